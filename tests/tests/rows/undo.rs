@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use eyrie_tests::load::Rng;
 use eyrie_tests::milvus::{Milvus, Storage, queue_setting};
 use eyrie_tests::place::wait_until;
-use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine, Runbook};
+use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine, Process, Runbook};
 use serde_json::{Value, json};
 
 use super::mistakes::press;
@@ -48,6 +48,7 @@ fn an_operator_undoes_mistakes_in_a_real_milvus_or_learns_why_not() -> Result<()
     let mut scene = Scene::start()?;
     scene.write(json!([
         ["create", "birds", false],
+        ["create", "twice", false],
         ["create", "generated", true],
         ["insert", "generated", 0, 9000, 1]
     ]))?;
@@ -55,6 +56,7 @@ fn an_operator_undoes_mistakes_in_a_real_milvus_or_learns_why_not() -> Result<()
 
     follow_the_runbook(&scene)?;
     press_the_button(&scene)?;
+    restore_repeated_keys_and_widen_the_period(&scene)?;
     continue_with_new_keys_after_a_kill(&scene)?;
     refuse_without_every_later_write(&mut scene)
 }
@@ -112,6 +114,24 @@ fn press_the_button(scene: &Scene) -> Result<()> {
     Ok(())
 }
 
+fn restore_repeated_keys_and_widen_the_period(scene: &Scene) -> Result<()> {
+    let times = scene.write(json!([
+        ["insert", "twice", 0, 5, 1],
+        ["insert", "twice", 0, 5, 2],
+        ["time"],
+        ["upsert", "twice", 0, 5, 3],
+        ["time"],
+        ["delete", "twice", 0, 5],
+        ["time"],
+    ]))?;
+    for (from, price, count) in [(&times[1], 3, 5), (&times[0], 2, 10)] {
+        scene.machine.run(&format!("eyrie backup undo --collection twice --from {from} --to {} --yes", times[2]))?;
+        let rows = scene.read("twice")?;
+        assert_eq!((&rows["ranges"], &rows["count"]), (&json!([[0, 5, price]]), &json!(count)));
+    }
+    Ok(())
+}
+
 /// An insert with generated keys cannot be repeated harmlessly.
 fn continue_with_new_keys_after_a_kill(scene: &Scene) -> Result<()> {
     let (machine, old_keys) = (&scene.machine, scene.read("generated")?["keys"].take());
@@ -129,7 +149,7 @@ fn continue_with_new_keys_after_a_kill(scene: &Scene) -> Result<()> {
     drop(first);
     // as if the responses had been lost
     std::fs::remove_file(&map)?;
-    machine.run_expecting(&undo, "8,900 have their earlier values back")?;
+    let report = machine.run_expecting(&undo, "8,900 have their earlier values back")?;
 
     let rows = scene.read("generated")?;
     assert_eq!((&rows["ranges"], &rows["count"]), (&json!([[0, 9000, 1]]), &json!(9000)));
@@ -139,7 +159,17 @@ fn continue_with_new_keys_after_a_kill(scene: &Scene) -> Result<()> {
         std::fs::read_to_string(&map)?.lines().skip(1).map(str::to_owned).collect::<BTreeSet<_>>() == pairs,
         "the map is wrong"
     );
-    machine.run_expecting(&undo, "Nothing was changed").map(drop)
+    machine.run_expecting(&undo, "Nothing was changed")?;
+
+    let reversal = report.lines().last().context("a command")?;
+    let (is_done, refusal) = machine
+        .try_run(&format!("sed '/^state/s/eyrie$/other/' eyrie.yaml > other.yaml; {reversal} --config other.yaml"))?;
+    ensure!(!is_done && refusal.contains("has no journal"), "{refusal}");
+    machine.run(&format!("{reversal} --yes"))?;
+    assert_eq!(scene.read("generated")?["count"], 100);
+    machine.run(&undo)?;
+    assert_eq!(scene.read("generated")?["count"], 9000);
+    Ok(())
 }
 
 fn refuse_without_every_later_write(scene: &mut Scene) -> Result<()> {
@@ -154,12 +184,30 @@ fn refuse_without_every_later_write(scene: &mut Scene) -> Result<()> {
         Ok(scene.machine.run("eyrie backup history --kind rows")?.contains(" 100 rows deleted"))
     })?;
 
-    let file = scene.machine.path("milvus/objects/import.json");
-    scene.write(json!([["import", "birds", file, 100, 110, 4]]))?;
-    refuse(scene, "an import into the collection")?;
-
+    // both happen while the question waits for its answer
+    let ask = |scene: &Scene, name: &str| {
+        let command = format!("until [ -e {name} ]; do sleep 0.1; done; sleep 3; echo y");
+        let process = scene.machine.start("asked.log", &format!("({command}) | {}", undo.replace(" --yes", "")))?;
+        scene.machine.poll("the plan is shown", || Ok(process.output().contains("Continue?")))?;
+        Ok::<_, anyhow::Error>(process)
+    };
+    let answer = |scene: &Scene, mut process: Process, name: &str, words: &str| {
+        std::fs::write(scene.machine.path(name), "")?;
+        scene.machine.poll("the undo has ended", || Ok(!process.is_running()))?;
+        let output = process.output();
+        ensure!(output.contains(words) && output.contains("Nothing was changed"), "{output}");
+        Ok(())
+    };
+    let asked = ask(scene, "stopped")?;
     scene.machine.backup.take().context("the agent")?.stop()?;
-    refuse(scene, "start the backup")?;
+    answer(scene, asked, "stopped", "start the backup")?;
+    scene.machine.backup = Some(scene.machine.start("backup.log", "eyrie agent")?);
+
+    let asked = ask(scene, "imported")?;
+    scene.write(json!([["import", "birds", scene.machine.path("milvus/objects/import.json"), 100, 110, 4]]))?;
+    answer(scene, asked, "imported", "an import into the collection")?;
+    refuse(scene, "an import into the collection")?;
+    scene.machine.backup.take().context("the agent")?.stop()?;
 
     scene.machine.run("cp eyrie.yaml with-queue.yaml; sed -i 's/queue: {[^}]*}, //' eyrie.yaml; eyrie backup take")?;
     let refusal = refuse(scene, "`milvus.queue` was turned off")?;

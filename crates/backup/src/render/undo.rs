@@ -16,7 +16,7 @@ impl Renderer {
         let command = self.typed.other("undo", &SUBJECT_FLAGS);
         let command =
             command.with(&["--from", &from_ms.to_rfc3339_millis()]).with(&["--to", &to_ms.to_rfc3339_millis()]);
-        let command = command.with(&["--inserts"]).with_if(has_new_keys, &["--new-keys", MAP_FILE]);
+        let command = command.with(&["--of-undo"]).with_if(has_new_keys, &["--new-keys", MAP_FILE]);
         safe_text(&command.to_shell())
     }
 
@@ -31,8 +31,8 @@ impl Renderer {
         let offer = format!("for new keys, and a file that maps the old ones to them, run {command}");
         match may_keep_keys {
             true => format!(
-                "to keep the keys, set the collection's property `allow_insert_auto_id` to true, and run this command \
-                 again; or, {offer}"
+                "to keep the keys, set the collection's property `allow_insert_auto_id` to true, run this command \
+                 again, and remove the property; or, {offer}"
             ),
             false => offer,
         }

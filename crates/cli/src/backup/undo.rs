@@ -3,9 +3,9 @@
 use std::io::IsTerminal;
 use std::path::PathBuf;
 
-use eyrie_backup::Result;
 use eyrie_backup::collection::undo::{PreparedUndo, UndoRequest, describe_fate, parse_end, parse_start, prepare};
 use eyrie_backup::render::Operation;
+use eyrie_backup::{ErrorKind, Result};
 use eyrie_basics::UnixMillis;
 use eyrie_text::printable;
 use serde_json::json;
@@ -43,6 +43,9 @@ pub(super) struct Undo {
     /// Also remove the rows that were added in the period
     #[arg(long)]
     inserts: bool,
+    /// Take back the undo whose writes have this period, and nothing else; its report has this command
+    #[arg(long, hide_short_help = true)]
+    of_undo: bool,
     /// If Milvus generates the keys: accept new ones, and map the old ones to them in this CSV file
     #[arg(long, value_name = "FILE")]
     new_keys: Option<PathBuf>,
@@ -94,7 +97,8 @@ impl Undo {
         match (undone, self.output) {
             (Ok(report), Output::Json) => progress::json(&json!({"event": "done", "done": report})),
             (Ok(report), Output::Text) => out(&format!("\n{report}")),
-            (Err(error), _) => return print_error(self.output, &error, FAILED),
+            (Err(error), _) if error.kind == ErrorKind::Unverified => return print_error(self.output, &error, FAILED),
+            (Err(error), _) => return print_error(self.output, &error, REFUSED),
         }
         DONE
     }
@@ -112,7 +116,8 @@ impl Undo {
             collection: self.collection.clone(),
             from_ms: self.from,
             to_ms: self.to,
-            removes_inserts: self.inserts,
+            removes_inserts: self.inserts || self.of_undo,
+            is_reversal: self.of_undo,
             key_map: self.new_keys.clone(),
             renderer: renderer(Operation::Undo),
         };

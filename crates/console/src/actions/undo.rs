@@ -30,6 +30,7 @@ pub(super) async fn prepare(shared: &Shared, wanted: Undo, reporter: &Reporter) 
         from_ms: wanted.from_ms,
         to_ms: wanted.to_ms,
         removes_inserts: wanted.removes_inserts,
+        is_reversal: false,
         key_map: None,
         renderer: renderer(shared, &wanted),
     };

@@ -15,10 +15,9 @@ use eyrie_milvus_backup as logical;
 use eyrie_milvus_backup::client::rows::{self, RowWrite, Written};
 use eyrie_object_storage::progress::Reporter;
 
-use super::imports::refuse_imports;
 use super::journal::{Intent, Line};
 use super::ledger::{KeyIndex, hash_write};
-use super::prepare::{KeySource, PreparedUndo, Session};
+use super::prepare::{KeySource, PreparedUndo, Session, WAITING, advise, offer_copy};
 use super::{UndoReport, text};
 use crate::findings::Remedy;
 use crate::limits::{
@@ -32,9 +31,16 @@ use crate::{Error, ErrorKind, Result};
 /// Keys that one request can write. It has one shard, so that Milvus responds with its exact time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Group {
-    is_delete: bool,
+    verb: Verb,
     partition: PartitionId,
     shard: u16,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Verb {
+    Upsert,
+    Insert,
+    Delete,
 }
 
 /// The content of one request.
@@ -67,36 +73,53 @@ impl PreparedUndo {
     /// Executes the plan. Succeeds only if the row log shows that every key has the wanted row.
     ///
     /// # Errors
-    /// What has failed. The same request continues.
+    /// Of the kind [`ErrorKind::Unverified`] if rows may have been written; the same request continues then.
     #[boxed(?Send)]
     pub async fn run(self, reporter: &Reporter) -> Result<UndoReport> {
         self.check_keys()?;
         let (began, mut session) = (Instant::now(), self.session);
-        session.journal.begin()?;
-        if let Some(map) = &mut session.key_map {
-            map.append(std::iter::empty())?;
-        }
+        let (request, name) = (session.request.clone(), session.collection.name.clone());
+        let is_old = self.planned_at.elapsed() > UNDO_LAG_MAX;
+        session.begin(is_old, reporter).await.map_err(|error| advise(error, &request, &name))?;
 
-        let (archive, point, renderer) = (session.archive.clone(), session.log.point, session.request.renderer.clone());
+        let (archive, point) = (session.archive.clone(), session.log.point);
         let (pending, acknowledged_ms, repaired) = Default::default();
         let mut writer = Writer { session, reporter, pending, acknowledged_ms, polled_at: began, written: 0, repaired };
         let converged = archive.holding(&[point], reporter, writer.converge()).await;
-        converged.and_then(|()| writer.finish(began)).map_err(|error| renderer.complete(describe_interruption(error)))
+        let finished = converged.and_then(|()| writer.finish(began));
+        finished.map_err(|error| request.renderer.complete(describe_interruption(error, offer_copy(&request, &name))))
+    }
+}
+
+impl Session {
+    /// Opens the files. While a plan waited for its confirmation, the backup may have stopped.
+    async fn begin(&mut self, is_plan_old: bool, reporter: &Reporter) -> Result<()> {
+        if is_plan_old {
+            reporter.step(WAITING);
+            self.log.wait_until(UnixMillis::now()).await?;
+            self.refuse_imports().await?;
+        }
+        if let Some(map) = &mut self.key_map {
+            map.append(std::iter::empty())?;
+        }
+        self.journal.begin()
     }
 }
 
 impl Writer<'_> {
     async fn converge(&mut self) -> Result<()> {
         self.poll().await?;
-        for _ in 0..UNDO_ROUNDS_MAX {
+        let mut rounds = 0;
+        while rounds < UNDO_ROUNDS_MAX {
             self.check_collection().await?;
             let groups = self.group_keys();
             if groups.is_empty() {
-                self.remove_unwanted_copies().await?;
-                let Session { archive, log, roots, collection, .. } = &self.session;
-                return refuse_imports(archive, log, roots, collection.id).await;
+                return self.remove_unwanted_copies().await;
             }
 
+            // a key with several rows takes a round for each
+            let is_appending = |group: &Group| group.verb == Verb::Insert && self.session.keys == KeySource::Client;
+            rounds += u32::from(!groups.keys().any(is_appending));
             for (group, keys) in groups {
                 self.write_group(group, keys).await?;
             }
@@ -133,8 +156,14 @@ impl Writer<'_> {
 
     /// Where an upsert would generate a key, one round deletes and the next inserts.
     fn group_of(&self, index: KeyIndex, step: Step) -> Group {
-        let is_delete = step.row.is_none() || step.has_row && self.session.keys != KeySource::Client;
-        Group { is_delete, partition: step.partition, shard: self.session.ledger.shards[index] }
+        let verb = match step {
+            Step { row: None, .. } => Verb::Delete,
+            Step { is_appended: true, .. } => Verb::Insert,
+            _ if self.session.keys == KeySource::Client => Verb::Upsert,
+            Step { has_row: true, .. } => Verb::Delete,
+            Step { has_row: false, .. } => Verb::Insert,
+        };
+        Group { verb, partition: step.partition, shard: self.session.ledger.shards[index] }
     }
 
     async fn write_group(&mut self, group: Group, mut keys: VecDeque<KeyIndex>) -> Result<()> {
@@ -152,7 +181,8 @@ impl Writer<'_> {
     /// Decides about each key again, with the newest writes.
     fn take_batch(&mut self, group: Group, keys: &mut VecDeque<KeyIndex>) -> Result<Batch> {
         let has_model = text::list_models(&self.session).next().is_some();
-        let rows_max = if has_model && !group.is_delete { UNDO_BATCH_ROWS_WITH_MODEL } else { UNDO_BATCH_ROWS };
+        let rows_max =
+            if has_model && group.verb != Verb::Delete { UNDO_BATCH_ROWS_WITH_MODEL } else { UNDO_BATCH_ROWS };
 
         let (mut batch, mut len) = (Batch::default(), 0);
         while batch.steps.len() < rows_max
@@ -162,7 +192,7 @@ impl Writer<'_> {
             let mut steps = self.session.ledger.list_steps(index).into_iter();
             let Some(step) = steps.find(|step| self.group_of(index, *step) == group) else { continue };
             len += self.session.ledger.keys[index].len();
-            if let Some(row) = step.row.filter(|_| !group.is_delete) {
+            if let Some(row) = step.row.filter(|_| group.verb != Verb::Delete) {
                 let row = self.session.ledger.rows.read(row)?;
                 len += row.len();
                 batch.rows.push(row);
@@ -175,20 +205,20 @@ impl Writer<'_> {
     async fn send(&mut self, group: Group, batch: &Batch) -> Result<()> {
         let Session { ledger, keys: source, .. } = &self.session;
         let keys: Vec<&PrimaryKey> = batch.steps.iter().map(|(index, _)| &ledger.keys[*index]).collect();
-        let has_new_keys = !group.is_delete && *source == KeySource::Milvus;
-        let write = if group.is_delete {
+        let has_new_keys = group.verb != Verb::Delete && *source == KeySource::Milvus;
+        let write = if group.verb == Verb::Delete {
             RowWrite::Delete(ledger.layout.select_keys(&keys))
         } else {
             let columns = ledger.layout.encode_columns((!has_new_keys).then_some(&keys), &batch.rows);
             let (columns, rows) =
-                (columns.map_err(|error| Error::new(ErrorKind::Unverified, error.to_string()))?, keys.len() as u32);
-            if *source == KeySource::Client {
+                (columns.map_err(|error| Error::new(ErrorKind::NotRestorable, error.to_string()))?, keys.len() as u32);
+            if group.verb == Verb::Upsert {
                 RowWrite::Upsert { columns, rows }
             } else {
                 RowWrite::Insert { columns, rows }
             }
         };
-        let rows = batch.steps.iter().map(|(_, step)| step.row.filter(|_| !group.is_delete));
+        let rows = batch.steps.iter().map(|(_, step)| step.row.filter(|_| group.verb != Verb::Delete));
         let digest =
             keys.iter().zip(rows).fold(0u64, |sum, (key, row)| sum.wrapping_add(hash_write(key, group.partition, row)));
 
@@ -223,7 +253,7 @@ impl Writer<'_> {
             after: known.fold(recent, HybridTs::max).0,
             to_ms: UnixMillis(known_ms.max(UnixMillis::now()).0 + UNDO_REQUEST_AGE_MAX_MS),
             digest,
-            is_delete: group.is_delete,
+            is_delete: group.verb == Verb::Delete,
         }
     }
 
@@ -244,20 +274,20 @@ impl Writer<'_> {
 
     fn record_copies(&mut self, batch: &Batch, new_keys: Vec<PrimaryKey>) -> Result<()> {
         if new_keys.len() != batch.steps.len() {
-            return Err(Error::new(ErrorKind::Unverified, "Milvus has not returned a key for each row"));
+            return Err(Error::new(ErrorKind::Unverified, "Milvus has not returned a key for each row")
+                .advise("see Milvus's log"));
         }
         let copies = &mut self.session.ledger.copies;
         self.pending.extend(new_keys.last().map(|key| (Trace::NewKey(key.clone()), Instant::now())));
         for (&(index, step), key) in batch.steps.iter().zip(new_keys) {
             copies.add_written(index, step, key);
-            copies.found.push(index);
         }
         self.write_key_map()
     }
 
     fn write_key_map(&mut self) -> Result<()> {
         let Session { key_map: Some(map), ledger, .. } = &mut self.session else { return Ok(()) };
-        let found = std::mem::take(&mut ledger.copies.found);
+        let found = std::mem::take(&mut ledger.copies.unmapped);
         if found.is_empty() {
             return Ok(());
         }
@@ -344,6 +374,7 @@ impl Writer<'_> {
             Trace::NewKey(key) => ledger.copies.awaited.contains(key),
         });
         self.polled_at = Instant::now();
+        self.session.refuse_imports().await?;
         self.write_key_map()
     }
 
@@ -382,19 +413,18 @@ impl Writer<'_> {
 }
 
 fn fail(error: logical::Error) -> Error {
-    Error::new(ErrorKind::Unverified, &error.what).advise(error.next_step().to_owned()).caused_by(error)
+    let next = error.next_step().split(", then run").next().unwrap_or_default().to_owned();
+    Error::new(ErrorKind::Unverified, &error.what).advise(next).caused_by(error)
 }
 
 /// No error may claim that nothing was changed once rows may have been written.
-fn describe_interruption(error: Error) -> Error {
+fn describe_interruption(error: Error, copy: Remedy) -> Error {
     let state =
         "The undo is not complete: only some rows may be back, and it may have overtaken writes of its last seconds";
     let interrupted = Error::new(ErrorKind::Unverified, format!("{}. {state}", error.what()));
     match error.kind {
         // a gap stays
-        ErrorKind::NotRestorable => interrupted.advise(
-            "compare the rows with a copy from before the period: `eyrie backup restore --collection NAME --at TIME --as COPY`",
-        ),
+        ErrorKind::NotRestorable => interrupted.with_remedy(copy),
         _ => interrupted.with_remedy(Remedy::RepeatUndo(error.next_step().to_owned())),
     }
     .caused_by(error)

@@ -6,23 +6,26 @@ use eyrie_milvus::ids::{CollectionId, TaskId};
 use eyrie_milvus::undo::find_import_target;
 use eyrie_milvus::{Key, Roots};
 
+use super::prepare::Session;
 use super::row_log::{RowLogReader, gap};
 use crate::Result;
 use crate::history::{EntryContent, History, HistoryEntry, HistoryQuery, KeySelection};
 use crate::repository::Archive;
 
-/// Searches the change log from the revision before the period on.
-pub(super) async fn refuse_imports(
-    archive: &Archive,
-    log: &RowLogReader,
-    roots: &Roots,
-    id: CollectionId,
-) -> Result<()> {
-    let (catalog, (timeline, revision)) = (&log.reading.catalog, log.point);
-    if log.mark.needs <= revision {
-        return Ok(());
+impl Session {
+    /// Searches the change log from the revision before the period on, if that can have news.
+    pub(super) async fn refuse_imports(&mut self) -> Result<()> {
+        let Self { archive, log, roots, collection, .. } = &*self;
+        if log.mark.needs > self.imports_checked_until {
+            search(archive, log, roots, collection.id).await?;
+            self.imports_checked_until = log.reading.catalog.current().newest_revision().unwrap_or_default();
+        }
+        Ok(())
     }
+}
 
+async fn search(archive: &Archive, log: &RowLogReader, roots: &Roots, id: CollectionId) -> Result<()> {
+    let (catalog, (timeline, revision)) = (&log.reading.catalog, log.point);
     let mut cause = None;
     let mut inspect = |entry: HistoryEntry| match &entry.what {
         EntryContent::Key(change) if entry.at.revision > revision => {

@@ -92,6 +92,22 @@ impl Journal {
         Ok((len > 0).then_some(recorded.times))
     }
 
+    /// The requests of all finished undos of the collection.
+    pub(super) fn list_finished(&self) -> Result<BTreeSet<HybridTs>> {
+        let (prefix, mut times) = (format!("{}-", self.collection), BTreeSet::new());
+        for entry in std::fs::read_dir(&self.folder).into_iter().flatten().flatten() {
+            if entry.file_name().to_str().is_some_and(|name| name.starts_with(&prefix) && name.ends_with(".done")) {
+                times.append(&mut parse(&entry.path())?.1.times);
+            }
+        }
+        Ok(times)
+    }
+
+    /// The directory of all journals.
+    pub(super) fn folder(&self) -> &Path {
+        &self.folder
+    }
+
     /// Locks the collection against other undos on this machine, and opens the file.
     pub(super) fn begin(&mut self) -> Result<()> {
         let (path, lock_path) =

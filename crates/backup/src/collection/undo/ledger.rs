@@ -1,7 +1,6 @@
 //! The keys that the period has touched, with all their writes. Finds the undo's own requests among these.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::num::NonZeroU64;
 use std::ops::RangeInclusive;
 
 use eyrie_milvus::ids::{HybridTs, PartitionId};
@@ -9,6 +8,7 @@ use eyrie_milvus::salvage::PrimaryKey;
 use eyrie_milvus::undo::{Change, Fate, KeyHistory, RowLayout, Rules, Step, StoredRow};
 use eyrie_milvus::wal::{Body, LogMessage};
 
+use super::copies::Copies;
 use super::journal::Intent;
 use super::row_store::{RowStore, hash};
 use crate::repository::rows::millis_of;
@@ -34,25 +34,8 @@ pub(super) struct Ledger {
     /// The digests of the requests that may be among those, by time and by whether they delete.
     candidates: BTreeMap<(HybridTs, bool), u64>,
     pub(super) copies: Copies,
-}
-
-/// The rows that come back under generated keys.
-#[derive(Debug, Default)]
-pub(super) struct Copies {
-    /// The new key of each old one.
-    pub(super) new_keys: BTreeMap<KeyIndex, PrimaryKey>,
-    /// Those of them that this undo has inserted.
-    pub(super) own: Vec<KeyIndex>,
-    /// The values of `new_keys`.
-    taken: BTreeSet<PrimaryKey>,
-    /// The rows without a new key, by their digest. A later insert with the same values is their copy.
-    wanted: BTreeSet<(NonZeroU64, KeyIndex, PartitionId)>,
-    /// The copies that were found in this way, and are not in the file yet.
-    pub(super) found: Vec<KeyIndex>,
-    /// The new keys that the row log does not have yet.
-    pub(super) awaited: BTreeSet<PrimaryKey>,
-    /// The times of the inserts of all copies.
-    pub(super) times: BTreeSet<HybridTs>,
+    /// For each request after the period, whether it only deletes.
+    later_requests: BTreeMap<HybridTs, bool>,
 }
 
 impl Ledger {
@@ -60,8 +43,8 @@ impl Ledger {
     pub(super) fn new(layout: RowLayout, rules: Rules, touched: Vec<(PrimaryKey, u16)>, rows: RowStore) -> Self {
         let (keys, shards): (Vec<_>, Vec<_>) = touched.into_iter().unzip();
         let histories = vec![KeyHistory::default(); keys.len()];
-        let (awaited, unanswered, candidates, copies) = Default::default();
-        Self { layout, rules, keys, shards, histories, rows, awaited, unanswered, candidates, copies }
+        let (awaited, unanswered, candidates, copies, later_requests) = Default::default();
+        Self { layout, rules, keys, shards, histories, rows, awaited, unanswered, candidates, copies, later_requests }
     }
 
     pub(super) fn find(&self, key: &PrimaryKey) -> Option<KeyIndex> {
@@ -87,6 +70,12 @@ impl Ledger {
         self.histories[index].list_steps(&self.rules)
     }
 
+    /// Whether the application has sent a delete after the period.
+    pub(super) fn has_later_deletes(&self) -> bool {
+        let is_of_undo = |time| self.rules.own.contains(time) || self.rules.earlier_undos.contains(time);
+        self.later_requests.iter().any(|(time, is_delete)| *is_delete && !is_of_undo(time))
+    }
+
     /// Takes an insert or a delete of the row log.
     pub(super) fn add(&mut self, message: &LogMessage<'_>) -> Result<()> {
         let (Body::Insert(written) | Body::Delete(written)) = message.body else { return Ok(()) };
@@ -104,11 +93,14 @@ impl Ledger {
         }
 
         self.awaited.remove(&time);
+        if time > *self.rules.period.end() {
+            *self.later_requests.entry(time).or_insert(true) &= matches!(message.body, Body::Delete(_));
+        }
         if time > *self.rules.period.end() && self.unanswered.iter().any(|intent| intent.allows(time)) {
             let sum = self.candidates.entry((time, matches!(message.body, Body::Delete(_)))).or_default();
             *sum = sum.wrapping_add(digest);
         }
-        self.find_copies(message)
+        self.follow_copies(message)
     }
 
     /// Takes the requests that match unanswered ones as the undo's own, and returns their times.
@@ -130,67 +122,9 @@ impl Ledger {
         claimed
     }
 
-    /// From now on, later inserts are compared with the rows that need a new key.
-    pub(super) fn expect_copies(&mut self) {
-        for index in 0..self.keys.len() {
-            for step in self.list_steps(index) {
-                self.copies.wanted.extend(step.row.map(|row| (row.digest, index, step.partition)));
-            }
-        }
-    }
-
-    /// Takes an insert that may have copies of earlier rows.
-    pub(super) fn find_copies(&mut self, message: &LogMessage<'_>) -> Result<()> {
-        let (Body::Insert(written), copies) = (message.body, &mut self.copies) else { return Ok(()) };
-        if message.time <= *self.rules.period.end() || copies.wanted.is_empty() && copies.taken.is_empty() {
-            return Ok(());
-        }
-        let keys = self.layout.read_keys(message).map_err(|error| unreadable(message, &error))?;
-        let (known, others): (Vec<_>, Vec<_>) = (0..).zip(keys).partition(|(_, key)| copies.taken.contains(key));
-        for (_, key) in &known {
-            copies.awaited.remove(key);
-            copies.times.insert(message.time);
-        }
-
-        let (positions, keys): (Vec<u64>, Vec<_>) = others.into_iter().filter(|_| !copies.wanted.is_empty()).unzip();
-        let rows = self.layout.read_rows(message, &positions).map_err(|error| unreadable(message, &error))?;
-        for (key, digest) in keys.into_iter().zip(rows.iter().map(|row| hash(row))) {
-            let equal = copies.wanted.range((digest, 0, PartitionId(i64::MIN))..).take_while(|one| one.0 == digest);
-            let mut placed = equal.filter(|(.., partition)| partition.0 <= 0 || *partition == written.path.partition);
-            if let Some(&(_, index, partition)) = placed.next() {
-                copies.wanted.remove(&(digest, index, partition));
-                copies.add(index, key);
-                copies.found.push(index);
-                // only the undo's own inserts are taken back with it
-                if self.unanswered.iter().any(|intent| intent.allows(message.time)) {
-                    copies.times.insert(message.time);
-                    copies.own.push(index);
-                }
-            }
-        }
-        Ok(())
-    }
-
     /// The rows of the undo's own requests are never written again.
     fn store(&mut self, row: &[u8], time: HybridTs) -> Result<StoredRow> {
         if self.rules.own.contains(&time) { Ok(StoredRow { digest: hash(row), offset: 0 }) } else { self.rows.add(row) }
-    }
-}
-
-impl Copies {
-    pub(super) fn add(&mut self, index: KeyIndex, new_key: PrimaryKey) {
-        self.taken.insert(new_key.clone());
-        self.new_keys.insert(index, new_key);
-    }
-
-    /// Takes the key that Milvus has acknowledged for a step.
-    pub(super) fn add_written(&mut self, index: KeyIndex, step: Step, new_key: PrimaryKey) {
-        if let Some(row) = step.row {
-            self.wanted.remove(&(row.digest, index, step.partition));
-        }
-        self.awaited.insert(new_key.clone());
-        self.own.push(index);
-        self.add(index, new_key);
     }
 }
 

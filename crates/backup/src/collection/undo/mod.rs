@@ -6,11 +6,12 @@
 //! segments  the earlier rows of these keys, from the binlogs that can have them (`log_files`)
 //! prepare   ─▶ plan
 //! execute   write ─▶ read the row log ─▶ compare ─▶ write what differs, until nothing does
-//! journal   which requests are the undo's own; `key_map` has the keys that Milvus has generated
+//! journal   which requests are the undo's own; `copies` and `key_map` have the keys that Milvus has generated
 //! ```
 //! [`prepare`] changes nothing. [`PreparedUndo::run`] can be interrupted at any point; the same request completes the
 //! rest. Neither future is `Send`. docs/design/undo.md has the reasons.
 
+mod copies;
 mod execute;
 mod imports;
 mod journal;
@@ -45,6 +46,8 @@ pub struct UndoRequest {
     pub to_ms: UnixMillis,
     /// Also removes the rows that the period has added.
     pub removes_inserts: bool,
+    /// The period must be that of a finished undo, and all of its own writes are taken back.
+    pub is_reversal: bool,
     /// Allows new keys where Milvus generates them, and maps the old ones to them in this file.
     pub key_map: Option<PathBuf>,
     /// Words the findings for the caller's command.

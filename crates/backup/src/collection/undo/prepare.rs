@@ -1,10 +1,10 @@
 //! Makes the plan of an undo: the keys of the period, their earlier rows, and what was written since.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{PointInTime, TimelineId, UnixMillis};
+use eyrie_archive::{PointInTime, Revision, TimelineId, UnixMillis};
 use eyrie_milvus::Roots;
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::logical::CollectionName;
@@ -16,12 +16,12 @@ use eyrie_milvus_backup::client::rows::{self, LiveCollection};
 use eyrie_milvus_backup::{Milvus, Version};
 use eyrie_object_storage::progress::Reporter;
 
+use super::super::copy::advise_on_archive;
 use super::super::metadata::Instance;
 use super::super::point::{Reader, Wanted, parse_name};
 use super::super::prepare::{refuse_connection, require_address};
 use super::super::text::refusal;
 use super::super::unflushed::clock_of;
-use super::imports::refuse_imports;
 use super::journal::{Journal, Recorded};
 use super::key_map::KeyMap;
 use super::ledger::{Ledger, unreadable};
@@ -31,11 +31,11 @@ use super::segments::read_earlier_rows;
 use super::{UndoPlan, UndoRequest, text};
 use crate::config::Config;
 use crate::findings::Remedy;
-use crate::limits::{MILVUS_CLOCK_LEAD_MAX_MS, UNDO_POLL, UNDO_SILENCE_MAX, UNDO_WAIT_MAX};
+use crate::limits::MILVUS_CLOCK_LEAD_MAX_MS;
 use crate::repository::Archive;
 use crate::repository::archive_reader::KeySpace;
 use crate::repository::pin::state_folder;
-use crate::repository::rows::last_of;
+use crate::repository::rows::{last_of, millis_of};
 use crate::{Error, ErrorKind, Result};
 
 /// The first release with the property [`ACCEPTS_KEYS`].
@@ -46,11 +46,15 @@ const TTL_SECS: &str = "collection.ttl.seconds";
 /// A period may end this far in the future: `--to` includes its whole second.
 const FUTURE_MAX_MS: u64 = 2000;
 
+/// The step in which the undo waits for the row log.
+pub(super) const WAITING: &str = "waiting for the backup to archive the newest writes";
+
 /// A validated undo. Nothing is changed yet.
 #[derive(Debug)]
 pub struct PreparedUndo {
     pub(super) plan: UndoPlan,
     pub(super) session: Session,
+    pub(super) planned_at: Instant,
 }
 
 /// Everything that an undo works with.
@@ -66,6 +70,8 @@ pub(super) struct Session {
     pub(super) ledger: Ledger,
     pub(super) journal: Journal,
     pub(super) key_map: Option<KeyMap>,
+    /// No import follows the period up to this revision.
+    pub(super) imports_checked_until: Revision,
 }
 
 /// Who chooses the key of a row that comes back.
@@ -105,7 +111,7 @@ impl PreparedUndo {
 
     /// Whether running it changes anything.
     pub fn has_work(&self) -> bool {
-        let has_unmapped_keys = self.session.key_map.is_some() && !self.session.ledger.copies.found.is_empty();
+        let has_unmapped_keys = self.session.key_map.is_some() && !self.session.ledger.copies.unmapped.is_empty();
         self.plan.to_write > 0 || self.plan.is_resumed || has_unmapped_keys
     }
 
@@ -135,16 +141,22 @@ pub async fn prepare(
     request: UndoRequest,
     reporter: &Reporter,
 ) -> Result<PreparedUndo> {
-    let (renderer, at_ms) = (request.renderer.clone(), UnixMillis(request.from_ms.0 - 1));
-    let start = Start::connect(config, archive, &request, reporter).await.map_err(|error| renderer.complete(error))?;
-    let other_name = format!("{}_before", start.collection.name.name);
+    let start = Start::connect(config, archive, &request, reporter).await;
+    let start = start.map_err(|error| request.renderer.complete(error))?;
+    let name = start.collection.name.clone();
+    start.plan(request.clone()).await.map_err(|error| advise(error, &request, &name))
+}
 
-    start.plan(request).await.map_err(|error| match error.kind {
-        ErrorKind::NotRestorable | ErrorKind::ObjectsMissing => {
-            renderer.complete(error.with_remedy(Remedy::RestoreCopy { at_ms, other_name }))
-        }
-        _ => renderer.complete(super::super::copy::advise_on_archive(error)),
+/// Completes an error from before the first write.
+pub(super) fn advise(error: Error, request: &UndoRequest, collection: &CollectionName) -> Error {
+    request.renderer.complete(match error.kind {
+        ErrorKind::NotRestorable | ErrorKind::ObjectsMissing => error.with_remedy(offer_copy(request, collection)),
+        _ => advise_on_archive(error),
     })
+}
+
+pub(super) fn offer_copy(request: &UndoRequest, collection: &CollectionName) -> Remedy {
+    Remedy::RestoreCopy { at_ms: UnixMillis(request.from_ms.0 - 1), other_name: format!("{}_before", collection.name) }
 }
 
 impl<'a> Start<'a> {
@@ -166,7 +178,7 @@ impl<'a> Start<'a> {
         let collection = rows::describe(&milvus, &name).await.map_err(|error| match error.kind {
             eyrie_milvus_backup::ErrorKind::NotFound => {
                 Error::new(ErrorKind::Request, format!("Milvus has no collection {name}")).advise(format!(
-                    "check the name; after a drop, run `eyrie backup restore --collection {name} --at before-drop`"
+                    "use its present name, as DATABASE.NAME if its database is not `default`; after a drop, run `eyrie backup restore --collection {name} --at before-drop`"
                 ))
             }
             _ => refusal(error),
@@ -204,7 +216,7 @@ impl<'a> Start<'a> {
         let reading = archive.read_catalog().await?;
         let mut log = RowLogReader::open(archive, reading, (timeline, keys.revision), shards.clone())?;
         if log.mark.until_ms <= request.to_ms || !log.is_complete_at(last_of(request.to_ms)) && !log.is_streaming {
-            self.wait_for_log(&mut log, request.to_ms).await?;
+            log.wait_until(request.to_ms).await?;
         }
 
         reporter.step("reading the row log");
@@ -220,19 +232,32 @@ impl<'a> Start<'a> {
             false => read_earlier_rows(reader, (&instance, &shards), collection, &mut ledger, reporter).await?,
         };
 
-        self.wait_for_log(&mut log, self.began_ms).await?;
+        reporter.step(WAITING);
+        log.wait_until(self.began_ms).await?;
         log.follow(&mut |_, message| ledger.add(message)).await?;
         ledger.claim_unanswered();
-        refuse_imports(archive, &log, &roots, id).await?;
 
-        let Self { milvus, collection, .. } = self;
+        let (Self { milvus, collection, .. }, imports_checked_until) = (self, keys.revision);
         let (archive, keys) = (archive.clone(), find_key_source(&collection, &ledger.layout));
-        let mut session =
-            Session { request, archive, milvus, collection, roots, keys, log, ledger, journal, key_map: None };
-        if session.keys == KeySource::Milvus {
+        let mut session = Session {
+            request,
+            archive,
+            milvus,
+            collection,
+            roots,
+            keys,
+            log,
+            ledger,
+            journal,
+            key_map: None,
+            imports_checked_until,
+        };
+        session.refuse_imports().await?;
+        session.refuse_hidden_names()?;
+        if session.keys != KeySource::Client {
             session.find_earlier_copies().await?;
         }
-        Ok(PreparedUndo { plan: session.describe(segments, segments_read), session })
+        Ok(PreparedUndo { plan: session.describe(segments, segments_read), session, planned_at: Instant::now() })
     }
 
     fn refuse_newer_collection(&self, keys: &KeySpace) -> Error {
@@ -248,29 +273,6 @@ impl<'a> Start<'a> {
         ))
     }
 
-    /// Waits until the log has every write from before a time. It must also advance, which shows that the backup runs; three
-    /// advances after that time suffice if the clocks differ.
-    async fn wait_for_log(&self, log: &mut RowLogReader, at_ms: UnixMillis) -> Result<()> {
-        self.reporter.step("waiting for the backup to archive the newest writes");
-        tokio::time::sleep(Duration::from_millis(at_ms.since(UnixMillis::now()))).await;
-        let (began, advances) = (Instant::now(), log.advances.0);
-        loop {
-            log.refresh().await?;
-            if log.advances.0 > 0 && log.mark.until_ms > at_ms {
-                return Ok(());
-            }
-            if log.advances.0 >= advances + 3 && is_current(log) {
-                return Ok(());
-            }
-            if began.elapsed() > UNDO_WAIT_MAX || log.advances.1.max(began).elapsed() > 2 * UNDO_SILENCE_MAX {
-                let cause = format!("the row log ends at {}, so later writes are not known", log.mark.until_ms);
-                let before = "start the backup if it is stopped, and see that `eyrie backup check` finds it current";
-                return Err(Error::new(ErrorKind::Request, cause).with_remedy(Remedy::RepeatUndo(before.into())));
-            }
-            tokio::time::sleep(UNDO_POLL).await;
-        }
-    }
-
     /// A ledger with the keys of the period, and none of their writes.
     async fn read_period(
         &self,
@@ -278,14 +280,24 @@ impl<'a> Start<'a> {
         log: &mut RowLogReader,
         (journal, recorded): (&Journal, Recorded),
     ) -> Result<Ledger> {
+        let requests = journal.find_reversed()?;
+        if request.is_reversal && requests.is_none() {
+            let cause = format!("{} has no journal of an undo with this period", journal.folder().display());
+            return Err(Error::new(ErrorKind::Request, cause).advise(
+                "run this where that undo ran, as the same user; or, to take back all writes of the period, also the \
+                 application's, use --inserts instead of --of-undo",
+            ));
+        }
+
         let schema = &self.collection.schema;
         let layout = RowLayout::of(schema).map_err(|error| Error::new(ErrorKind::NotRestorable, error.to_string()))?;
         let expired_ms =
             find_ttl_ms(&self.collection).map_or(0, |ttl_ms| self.began_ms.unsigned().saturating_sub(ttl_ms));
         let rules = Rules {
             period: HybridTs::from_unix_ms(request.from_ms.unsigned())..=last_of(request.to_ms),
-            requests: journal.find_reversed()?,
+            requests,
             own: recorded.times,
+            earlier_undos: journal.list_finished()?,
             removes_inserts: request.removes_inserts,
             partitions: self.collection.partitions.keys().copied().collect(),
             has_partition_key: schema.fields.iter().any(|field| field.is_partition_key),
@@ -317,16 +329,30 @@ impl Session {
         if let Some(path) = &self.request.key_map {
             let (map, pairs) = KeyMap::read(path, type_name(ledger.layout.key_field().data_type) != "Int64")?;
             for (old, new) in pairs {
-                let Some(index) = ledger.find(&old) else { continue };
+                let index = ledger.find(&old);
                 ledger.copies.add(index, new);
-                ledger.copies.own.extend(self.journal.is_resumed().then_some(index));
+                ledger.copies.own.extend(index.filter(|_| self.journal.is_resumed()));
             }
             self.key_map = Some(map);
         }
-        ledger.expect_copies();
-        self.log.scan(self.request.to_ms, UnixMillis(i64::MAX), &mut |_, message| ledger.find_copies(message)).await?;
-        if !self.journal.is_resumed() {
-            ledger.copies.times.clear();
+        (0..ledger.keys.len()).for_each(|index| ledger.expect_copy(index));
+        self.log.scan(self.request.to_ms, UnixMillis(i64::MAX), &mut |_, message| ledger.follow_copies(message)).await
+    }
+
+    /// Milvus would reject a whole request because of one such row.
+    fn refuse_hidden_names(&mut self) -> Result<()> {
+        let ledger = &mut self.ledger;
+        let count = if ledger.layout.may_hide_names() { ledger.keys.len() } else { 0 };
+        for index in 0..count {
+            for row in ledger.list_steps(index).into_iter().filter_map(|step| step.row) {
+                if let Some(name) = ledger.layout.find_hidden_name(&ledger.rows.read(row)?) {
+                    let key = eyrie_text::printable(ledger.keys[index].to_string());
+                    let cause = format!(
+                        "the row {key} had a dynamic field {name}, and Milvus rejects that since a field of this name was added"
+                    );
+                    return Err(Error::new(ErrorKind::NotRestorable, cause));
+                }
+            }
         }
         Ok(())
     }
@@ -379,16 +405,13 @@ async fn read_keys_before(reader: &mut Reader<'_>, from_ms: UnixMillis) -> Resul
 
     // The period is by Milvus's clock, and revisions are by the backup's.
     let lead_ms = clock_ms.saturating_sub(keys.at_ms.unsigned());
-    if lead_ms <= MILVUS_CLOCK_LEAD_MAX_MS {
+    let shards = roots.iter().flat_map(|layout| LogPositions::read(&layout.roots, keys.iter()).shards);
+    let flushed_ms = shards.map(|shard| millis_of(shard.checkpoint)).max().unwrap_or_default();
+    if lead_ms <= MILVUS_CLOCK_LEAD_MAX_MS && flushed_ms < from_ms {
         return Ok((timeline, keys));
     }
     let at_ms = keys.at_ms.min(UnixMillis(from_ms.0.saturating_sub_unsigned(lead_ms)));
     reader.keys(PointInTime::Time(at_ms), Some(timeline)).await
-}
-
-/// Whether the log is as new as the last record, by the backup's own clock.
-fn is_current(log: &RowLogReader) -> bool {
-    log.reading.catalog.head_at_ms().since(log.mark.until_ms) <= MILVUS_CLOCK_LEAD_MAX_MS
 }
 
 fn find_key_source(collection: &LiveCollection, layout: &RowLayout) -> KeySource {

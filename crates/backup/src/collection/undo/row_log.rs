@@ -1,7 +1,7 @@
 //! Reads the inserts and deletes of one collection from the row log, and follows it while it grows.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use eyrie_archive::record::{RowFile, RowMark};
 use eyrie_archive::{Reading, Revision, TimelineId, UnixMillis};
@@ -10,6 +10,8 @@ use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::wal::{Body, LogMessage, Shard, Transactions};
 use eyrie_object_storage::bucket::Bucket;
 
+use crate::findings::Remedy;
+use crate::limits::{MILVUS_CLOCK_LEAD_MAX_MS, UNDO_POLL, UNDO_SILENCE_MAX, UNDO_WAIT_MAX};
 use crate::repository::rows::{PartReader, millis_of};
 use crate::repository::{Archive, download};
 use crate::restore::{decode_all, is_damage};
@@ -68,6 +70,26 @@ impl RowLogReader {
         }
         self.mark = mark;
         Ok(())
+    }
+
+    /// Waits until the log has every write from before a time. It must also advance, which shows that the backup runs;
+    /// three advances after that time suffice if the clocks differ.
+    pub(super) async fn wait_until(&mut self, at_ms: UnixMillis) -> Result<()> {
+        tokio::time::sleep(Duration::from_millis(at_ms.since(UnixMillis::now()))).await;
+        let (began, advances) = (Instant::now(), self.advances.0);
+        loop {
+            self.refresh().await?;
+            let is_current = self.reading.catalog.head_at_ms().since(self.mark.until_ms) <= MILVUS_CLOCK_LEAD_MAX_MS;
+            if self.advances.0 > 0 && self.mark.until_ms > at_ms || self.advances.0 >= advances + 3 && is_current {
+                return Ok(());
+            }
+            if began.elapsed() > UNDO_WAIT_MAX || self.advances.1.max(began).elapsed() > 2 * UNDO_SILENCE_MAX {
+                let cause = format!("the row log ends at {}, so later writes are not known", self.mark.until_ms);
+                let before = "start the backup if it is stopped, and see that `eyrie backup check` finds it current";
+                return Err(Error::new(ErrorKind::Request, cause).with_remedy(Remedy::RepeatUndo(before.into())));
+            }
+            tokio::time::sleep(UNDO_POLL).await;
+        }
     }
 
     /// Whether it has all messages up to a time of Milvus.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use eyrie_archive::{PointInTime, UnixMillis};
-use eyrie_milvus::undo::Fate;
+use eyrie_milvus::undo::{Effect, Fate};
 use eyrie_text::printable;
 
 use super::prepare::{KeySource, Session, find_ttl_ms};
@@ -61,12 +61,11 @@ pub fn describe_fate(fate: Fate, rows: u64) -> &'static str {
 pub(super) fn explain(plan: &mut UndoPlan, session: &Session) {
     let (restores, ledger) = (plan.to_write > 0 && plan.rows.contains_key(&Fate::Restore), &session.ledger);
     if plan.has_new_keys {
-        plan.warnings.push("Milvus generates the keys of this collection, so the rows come back under new keys".into());
+        plan.warnings
+            .push("Milvus generates the keys of this collection, so the rows can come back only under new keys".into());
     }
-    if restores && session.keys != KeySource::Client && plan.rows.contains_key(&Fate::KeepNew) {
-        let text = "an upsert into this collection deletes a key and adds a new one. If the period has upserts, their rows \
-                    stay beside the earlier ones, unless you add --inserts";
-        plan.warnings.push(text.into());
+    if restores && session.keys != KeySource::Client && plan.inserted > 0 {
+        plan.warnings.extend(warn_of_upserts(session));
     }
     if let Some(ttl_ms) = find_ttl_ms(&session.collection).filter(|_| restores) {
         plan.warnings
@@ -76,16 +75,44 @@ pub(super) fn explain(plan: &mut UndoPlan, session: &Session) {
         plan.warnings.push(format!("Milvus calls the model of the function {} again for each row", printable(name)));
     }
 
+    if session.request.key_map.is_some() && session.keys != KeySource::Milvus {
+        plan.notes.push("the rows keep their keys, so --new-keys is not needed".into());
+    }
     if ledger.rules.requests.is_some() {
         plan.notes.push("this is the period of an earlier undo; only its own writes are taken back".into());
     }
+    if restores && plan.deleted > 0 && ledger.has_later_deletes() {
+        let text = "the collection has later deletes. One by a filter has not reached the rows that were missing: run it \
+                    again after the undo";
+        plan.notes.push(text.into());
+    }
+    let planned: u64 = [Fate::Restore, Fate::Remove].iter().filter_map(|fate| plan.rows.get(fate)).sum();
     if plan.is_resumed {
         plan.notes.push(format!("this continues an interrupted undo, with {} to write", plural(plan.to_write, "row")));
+    } else if planned > plan.to_write {
+        let how = if session.keys != KeySource::Client { ", or a later insert has the same values" } else { "" };
+        let rows = plural(planned - plan.to_write, "row");
+        plan.notes.push(format!("nothing is left to do for {rows}: an earlier undo has done it{how}"));
     }
-    if !ledger.copies.new_keys.is_empty() {
-        plan.notes
-            .push(format!("back already, under new keys: {}", plural(ledger.copies.new_keys.len() as u64, "row")));
-    }
+}
+
+/// Where Milvus generates keys, an upsert deletes one key and adds another, and nothing connects the two.
+fn warn_of_upserts(session: &Session) -> Vec<String> {
+    let ledger = &session.ledger;
+    let count = |fate| {
+        let judged = ledger.histories.iter().filter_map(|history| history.judge(&ledger.rules));
+        judged.filter(|judged| *judged == (Effect::Inserted, fate)).count() as u64
+    };
+    let (kept, replaced) = (count(Fate::KeepNew), count(Fate::DeletedLater));
+
+    let of_kept = "an upsert into this collection deletes a key and adds a new one. If the period has upserts, their rows \
+                   stay beside the earlier ones, unless you add --inserts";
+    let of_replaced = format!(
+        "the application has deleted or upserted {} that the period had added. If an upsert had added such a row, the \
+         row before it comes back nevertheless, and you must delete it",
+        plural(replaced, "row")
+    );
+    (kept > 0).then(|| of_kept.to_owned()).into_iter().chain((replaced > 0).then_some(of_replaced)).collect()
 }
 
 /// The names of the functions that call a model.

@@ -42,6 +42,8 @@ pub struct Rules {
     pub requests: Option<BTreeSet<HybridTs>>,
     /// The times of the undo's own requests.
     pub own: BTreeSet<HybridTs>,
+    /// Those of finished undos. They are not the application's, so they do not keep a key as it is.
+    pub earlier_undos: BTreeSet<HybridTs>,
     /// Whether new rows are removed.
     pub removes_inserts: bool,
     /// The partitions that exist now.
@@ -88,10 +90,12 @@ pub enum Fate {
 pub struct Step {
     /// The partition; -1 if Milvus chooses it.
     pub partition: PartitionId,
-    /// The only row that the key is to have there; `None` to delete.
+    /// The row to write; `None` to delete.
     pub row: Option<StoredRow>,
     /// Whether the key has a row there now.
     pub has_row: bool,
+    /// Whether such rows stay. Milvus allows several rows with one key; they come back one by one, the oldest first.
+    pub is_appended: bool,
 }
 
 /// The known writes of one key, in any order.
@@ -128,12 +132,14 @@ impl Change {
 impl KeyHistory {
     /// Adds a write. Binlogs and the row log may both have it.
     pub fn add(&mut self, change: Change) {
-        let identify = |one: &Change| (one.time, one.partition, one.row.map(|row| row.digest));
-        if self.0.iter().all(|known| identify(known) != identify(&change)) {
-            // there may be millions of keys, most of them with four changes or fewer
-            self.0.reserve_exact(1);
-            self.0.push(change);
+        let identify = |one: &Change| (one.time, one.partition, one.row.is_some());
+        if let Some(known) = self.0.iter_mut().find(|known| identify(known) == identify(&change)) {
+            *known = change;
+            return;
         }
+        // there may be millions of keys, most of them with four changes or fewer
+        self.0.reserve_exact(1);
+        self.0.push(change);
     }
 
     /// Whether a row of a binlog with this time and partition may be the state before the period.
@@ -145,13 +151,16 @@ impl KeyHistory {
     /// What the period did, and what follows from that; `None` if it left the key as it was.
     pub fn judge(&self, rules: &Rules) -> Option<(Effect, Fate)> {
         let period = self.find_period(rules)?;
-        let before = self.list_rows(rules, &|time| time < *period.start());
-        let after = self.list_rows(rules, &|time| time <= *period.end());
+        let before = self.list_rows(&|time| time < *period.start());
+        let after = self.list_rows(&|time| time <= *period.end());
 
         let is_kept = |row: &Change| after.iter().any(|other| is_same_row(rules, row, other));
         let is_old = |row: &Change| before.iter().any(|other| is_same_row(rules, row, other));
+        let hides_old = |row: &Change| !is_old(row) && before.iter().any(|other| other.partition == row.partition);
         let effect = match (before.iter().all(is_kept), after.iter().all(is_old)) {
             (true, true) => return None,
+            // a query by key returns only the newest row
+            (true, false) if after.iter().any(hides_old) => Effect::Overwritten,
             (true, false) => Effect::Inserted,
             (false, true) => Effect::Deleted,
             (false, false) => Effect::Overwritten,
@@ -173,24 +182,25 @@ impl KeyHistory {
     pub fn list_steps(&self, rules: &Rules) -> Vec<Step> {
         let (Some(period), Some((_, fate))) = (self.find_period(rules), self.judge(rules)) else { return Vec::new() };
         let mut wanted = match fate {
-            Fate::Restore | Fate::Remove => self.list_rows(rules, &|time| time < *period.start()),
-            Fate::WrittenLater | Fate::DeletedLater => self.list_rows(rules, &|time| !rules.own.contains(&time)),
+            Fate::Restore | Fate::Remove => self.list_rows(&|time| time < *period.start()),
+            Fate::WrittenLater | Fate::DeletedLater => self.list_rows(&|time| !rules.own.contains(&time)),
             Fate::KeepNew | Fate::PartitionDropped | Fate::Expired => return Vec::new(),
         };
-        let mut actual = self.list_rows(rules, &|_| true);
+        let mut actual = self.list_rows(&|_| true);
         for rows in [&mut wanted, &mut actual] {
-            rows.retain(|row| rules.partitions.contains(&row.partition));
+            rows.retain(|row| rules.partitions.contains(&row.partition) && row.time >= rules.expired_before);
         }
 
         let targets: BTreeSet<PartitionId> = wanted.iter().chain(&actual).map(|row| rules.target_of(row)).collect();
         let step_in = |partition| {
-            let find =
-                |rows: &[Change]| rows.iter().find(|row| rules.target_of(row) == partition).and_then(|row| row.row);
-            let (row, present) = (find(&wanted), find(&actual));
-            let is_equal = row.map(|row| row.digest) == present.map(|row| row.digest);
-            // An insert of the application beside the undo's row would leave the key with two.
-            let is_doubled = self.has_own_duplicate(rules, partition);
-            (!is_equal || is_doubled).then_some(Step { partition, row, has_row: present.is_some() })
+            let select = |rows: &[Change]| -> Vec<StoredRow> {
+                rows.iter().filter(|row| rules.target_of(row) == partition).filter_map(|row| row.row).collect()
+            };
+            let (wanted, actual) = (select(&wanted), select(&actual));
+            let equal = wanted.iter().zip(&actual).take_while(|(one, other)| one.digest == other.digest).count();
+            let (has_row, may_stay) = (!actual.is_empty(), equal == actual.len());
+            let row = wanted.get(if may_stay { equal } else { 0 }).copied();
+            (!may_stay || row.is_some()).then_some(Step { partition, row, has_row, is_appended: has_row && may_stay })
         };
         targets.into_iter().filter_map(step_in).collect()
     }
@@ -210,28 +220,20 @@ impl KeyHistory {
     /// never been does not count.
     fn find_later_write(&self, rules: &Rules, period: &RangeInclusive<HybridTs>) -> Option<&Change> {
         let is_later = |change: &&Change| {
-            change.time > *period.start() && !rules.selects(change.time) && !rules.own.contains(&change.time)
+            let is_of_undo = rules.own.contains(&change.time) || rules.earlier_undos.contains(&change.time);
+            change.time > *period.start() && !rules.selects(change.time) && !is_of_undo
         };
         let counts = |change: &&Change| self.0.iter().any(|row| row.row.is_some() && change.reaches(row));
         self.0.iter().filter(is_later).filter(counts).max_by_key(|change| (change.time, change.row.is_some()))
     }
 
-    /// The row that a query returns in each partition, if only the writes with these times count.
-    fn list_rows(&self, rules: &Rules, counts: &dyn Fn(HybridTs) -> bool) -> Vec<Change> {
-        let mut rows: Vec<Change> = self.list_live(counts).copied().collect();
-        rows.sort_by_key(|row| (rules.target_of(row), std::cmp::Reverse(row.time)));
-        rows.dedup_by_key(|row| rules.target_of(row));
+    /// The rows that exist if only the writes with these times count, oldest first.
+    fn list_rows(&self, counts: &dyn Fn(HybridTs) -> bool) -> Vec<Change> {
+        let changes = || self.0.iter().filter(|change| counts(change.time));
+        let is_live = |row: &&Change| row.row.is_some() && !changes().any(|change| change.removes(row));
+        let mut rows: Vec<Change> = changes().filter(is_live).copied().collect();
+        rows.sort_by_key(|row| (row.time, row.partition));
         rows
-    }
-
-    fn list_live<'h>(&'h self, counts: &'h dyn Fn(HybridTs) -> bool) -> impl Iterator<Item = &'h Change> {
-        let changes = move || self.0.iter().filter(move |change| counts(change.time));
-        changes().filter(move |row| row.row.is_some() && !changes().any(|change| change.removes(row)))
-    }
-
-    fn has_own_duplicate(&self, rules: &Rules, partition: PartitionId) -> bool {
-        let rows = || self.list_live(&|_| true).filter(|row| rules.target_of(row) == partition);
-        rows().count() > 1 && rows().any(|row| rules.own.contains(&row.time))
     }
 }
 

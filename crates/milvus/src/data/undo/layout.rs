@@ -9,7 +9,7 @@ use crate::data::binlog::{self, Physical, Values};
 use crate::data::logical::hidden_dynamic_field;
 use crate::data::logical::meta::{CollectionSchema, FieldSchema};
 use crate::data::salvage::PrimaryKey;
-use crate::data::wal::columns::{ARRAY_OF_VECTORS, Column, JSON, decode_deleted_keys};
+use crate::data::wal::columns::{ARRAY_OF_VECTORS, Column, GEOMETRY, JSON, decode_deleted_keys};
 use crate::data::wal::{Body, LogMessage};
 use crate::metadata::wire::{Content, fields, read_bytes};
 use crate::{Error, ErrorKind};
@@ -66,6 +66,21 @@ impl RowLayout {
     /// The IDs of the other fields, in the order of a row.
     pub fn field_ids(&self) -> impl Iterator<Item = i64> {
         self.fields.iter().map(|field| field.schema.field_id)
+    }
+
+    /// Whether fields were added after the dynamic one, so that [`RowLayout::find_hidden_name`] may find one.
+    pub fn may_hide_names(&self) -> bool {
+        let dynamic = self.fields.iter().find(|field| field.schema.is_dynamic);
+        dynamic.is_some_and(|dynamic| self.field_ids().any(|id| id > dynamic.schema.field_id))
+    }
+
+    /// A dynamic field of a row whose name is now that of a field of the schema. Milvus rejects such a row.
+    pub fn find_hidden_name(&self, mut row: &[u8]) -> Option<&str> {
+        let mut values = self.fields.iter().map(|field| (field, take_value(&mut row)));
+        let json = values.find(|(field, _)| field.schema.is_dynamic)?.1.ok()??;
+        let dynamic: serde_json::Map<_, _> = serde_json::from_slice(json).ok()?;
+        let plain = self.fields.iter().filter(|field| field.parent.is_none());
+        plain.map(|field| field.schema.name.as_str()).find(|name| dynamic.contains_key(*name))
     }
 
     /// The keys of an insert or a delete.
@@ -127,7 +142,11 @@ impl RowLayout {
         for (position, is_valid) in (first..).zip(&column.valid) {
             let value = if *is_valid { values.next() } else { None };
             if let Some((_, row)) = wanted.next_if(|(wanted, _)| **wanted == position) {
-                append_value(row, value.as_deref());
+                // Milvus 2.6.3 flushes a null geometry as an empty one
+                append_value(
+                    row,
+                    value.as_deref().filter(|value| !(value.is_empty() && field.schema.data_type == GEOMETRY)),
+                );
             }
         }
         Ok(())

@@ -192,3 +192,54 @@ fn format_geometry(binary: &[u8]) -> Result<Vec<u8>, Error> {
     });
     converted.ok().flatten().ok_or_else(|| invalid("a geometry is not valid"))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::data::binlog::{Column, Values};
+    use crate::data::logical::meta::{CollectionSchema, FieldSchema};
+    use crate::metadata::wire::{read_bytes, read_packed};
+
+    fn make_layout(data_type: i32) -> RowLayout {
+        let key = FieldSchema {
+            field_id: 100,
+            name: "id".into(),
+            is_primary_key: true,
+            data_type: 21,
+            ..FieldSchema::default()
+        };
+        let field = FieldSchema { field_id: 101, data_type, nullable: true, ..FieldSchema::default() };
+        RowLayout::of(&CollectionSchema { fields: vec![key, field], ..CollectionSchema::default() }).unwrap()
+    }
+
+    /// The texts that a request has at a path for the three rows of a column, and which rows are not null.
+    fn encode(data_type: i32, column: &Column, path: &[u32]) -> (Vec<String>, Vec<u64>) {
+        let (layout, mut rows) = (make_layout(data_type), vec![Vec::new(); 3]);
+        layout.append_field(0, (column, 0), &[0, 1, 2], &mut rows).unwrap();
+        let encoded = layout.encode_columns(None, &rows).unwrap().remove(0);
+
+        let array = path[..2].iter().fold(&encoded[..], |message, number| read_bytes(message, *number).next().unwrap());
+        let texts = read_bytes(array, VALUES).map(|text| String::from_utf8(text.to_vec()).unwrap());
+        (texts.collect(), read_packed(&encoded, VALID_OF_COLUMN).collect())
+    }
+
+    #[test]
+    fn a_geometry_is_sent_as_text_and_an_empty_one_as_null() {
+        let point = [&[1, 1, 0, 0, 0][..], &1.5f64.to_le_bytes(), &(-2f64).to_le_bytes()].concat();
+        let column = Column { values: Values::Texts(vec![Vec::new(), point]), valid: vec![true, false, true] };
+        assert_eq!(encode(GEOMETRY, &column, PATH_OF_GEOMETRIES), (vec!["POINT(1.5 -2)".to_owned()], vec![0, 0, 1]));
+    }
+
+    #[test]
+    fn a_time_keeps_its_microseconds() {
+        let column = Column { values: Values::Numbers(vec![-1]), valid: vec![false, true, false] };
+        let time = "1969-12-31T23:59:59.999999Z".to_owned();
+        assert_eq!(encode(TIMESTAMPTZ, &column, PATH_OF_TIMES), (vec![time], vec![0, 1, 0]));
+    }
+
+    #[test]
+    fn a_key_cannot_end_its_literal() {
+        let key = PrimaryKey::Text(b"a\\\"] or id != [\"\n"[..].into());
+        assert_eq!(make_layout(5).select_keys(&[&key]), r#"id in ["a\\\"] or id != [\"\n"]"#);
+    }
+}

@@ -12,6 +12,7 @@ fn rules() -> Rules {
         period: HybridTs(100)..=HybridTs(199),
         requests: None,
         own: BTreeSet::new(),
+        earlier_undos: BTreeSet::new(),
         removes_inserts: false,
         partitions: [PartitionId(1), PartitionId(2)].into(),
         has_partition_key: false,
@@ -107,6 +108,32 @@ fn of_listed_requests_only_those_are_undone() {
     assert_eq!(history(&[(10, 1, 7), (120, 1, 8)]).judge(&rules), None);
 }
 
+#[test]
+fn several_rows_of_one_key_come_back_in_their_order() {
+    let insert = |history: &mut KeyHistory, time, value| {
+        history.add(Change { time: HybridTs(time), partition: PartitionId(1), row: row(value) });
+    };
+    let (mut rules, mut history) = (rules(), history(&[(10, 1, 6)]));
+    insert(&mut history, 20, 7);
+    insert(&mut history, 150, 8);
+    assert_eq!(history.judge(&rules), Some((Effect::Overwritten, Fate::Restore)));
+    rules.own = [300, 301].map(HybridTs).into();
+
+    assert!(matches!(history.list_steps(&rules)[..], [Step { row: first, is_appended: false, .. }] if first == row(6)));
+    write(&mut history, 300, 1, row(6));
+    assert!(
+        matches!(history.list_steps(&rules)[..], [Step { row: second, is_appended: true, .. }] if second == row(7))
+    );
+    insert(&mut history, 301, 7);
+    assert_eq!(steps(&history, &rules), []);
+}
+
+#[test]
+fn a_period_can_be_widened_after_an_undo() {
+    let rules = Rules { earlier_undos: [HybridTs(300)].into(), ..rules() };
+    assert_eq!(steps(&history(&[(10, 1, 7), (110, 1, 8), (150, 1, 9), (300, 1, 8)]), &rules), [(1, 7)]);
+}
+
 proptest! {
     /// The application writes between each decision and its execution.
     #[test]
@@ -131,7 +158,9 @@ proptest! {
         }
 
         let rows = |history: &KeyHistory| {
-            history.list_rows(&rules, &|_| true).iter().map(|row| (row.partition, row.row)).collect::<Vec<_>>()
+            let mut rows = history.list_rows(&|_| true);
+            rows.sort_by_key(|row| row.partition);
+            rows.iter().map(|row| (row.partition, row.row)).collect::<Vec<_>>()
         };
         prop_assert_eq!(rows(&history), rows(&without_undo));
         prop_assert!(history.list_steps(&rules).is_empty());
