@@ -2,7 +2,7 @@
 //!
 //! Segments are filled with zeros, not only reserved: a later sync then writes no metadata (0.18 instead of 0.30 ms).
 //! The thread pauses often, but keeps its priority. If an append needs the segment sooner, the rest stays only reserved,
-//! and reads as zeros, too.
+//! and reads as zeros, too. The space may be reserved long before it is filled, so that a quiet member writes no zeros.
 
 use std::{
     fs::{self, File},
@@ -61,8 +61,19 @@ pub(super) struct SegmentAllocator {
 pub(super) struct PreallocCommand {
     /// The log is being closed: stop.
     cancel: AtomicBool,
+    /// The segment will be needed soon: write its zeros.
+    is_due: AtomicBool,
     /// An append waits for the segment: finish as soon as possible.
     is_needed: AtomicBool,
+}
+
+impl PreallocCommand {
+    /// Blocks until any command is given. Its sender unparks this thread.
+    fn wait_for_any(&self) {
+        while ![&self.cancel, &self.is_due, &self.is_needed].iter().any(|flag| flag.load(Ordering::Relaxed)) {
+            thread::park();
+        }
+    }
 }
 
 impl SegmentAllocator {
@@ -75,13 +86,13 @@ impl SegmentAllocator {
         self.want
     }
 
-    /// Starts preallocating the next segment, unless one is ready or in progress.
-    pub(super) fn start(&mut self) {
+    /// Starts reserving the space of the next segment, unless one is ready or in progress.
+    pub(super) fn reserve(&mut self) {
         if self.pending.is_some() || self.ready.is_some() {
             return;
         }
         let (sender, pending) = mpsc::sync_channel(1);
-        self.command.is_needed.store(false, Ordering::Relaxed);
+        self.command = Arc::default();
         let (path, want, command) = (self.dir.join(NEXT), self.want, self.command.clone());
         let spawned = thread::Builder::new().name("wal-prepare".into()).spawn(move || {
             let _ = sender.send(make(&path, want, SEGMENT_BYTES_MIN, Some(&command)));
@@ -89,6 +100,16 @@ impl SegmentAllocator {
         if let Ok(handle) = spawned {
             self.thread = Some(handle);
             self.pending = Some(pending);
+        }
+    }
+
+    /// The same, and also fills it with zeros.
+    pub(super) fn prepare(&mut self) {
+        self.reserve();
+        if !self.command.is_due.swap(true, Ordering::Relaxed)
+            && let Some(thread) = &self.thread
+        {
+            thread.thread().unpark();
         }
     }
 
@@ -104,9 +125,10 @@ impl SegmentAllocator {
     /// Returns the preallocated segment if it holds `need` bytes, otherwise creates one now. Waits for one in progress.
     pub(super) fn take(&mut self, need: u64) -> io::Result<PreallocatedSegment> {
         self.command.is_needed.store(true, Ordering::Relaxed);
+        self.join();
+
         let pending = self.pending.take();
         let ready = self.ready.take().or_else(|| pending.and_then(|pending| pending.recv().ok()));
-        self.join();
         match ready {
             Some(Ok(segment)) if segment.len >= need => Ok(segment),
             other => {
@@ -118,6 +140,7 @@ impl SegmentAllocator {
 
     fn join(&mut self) {
         if let Some(thread) = self.thread.take() {
+            thread.thread().unpark();
             let _ = thread.join();
         }
     }
@@ -164,6 +187,10 @@ fn fill(path: &Path, len: u64, command: Option<&PreallocCommand>) -> io::Result<
         Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => false,
         Err(e) => return Err(e.into()),
     };
+    if is_reserved && let Some(command) = command {
+        command.wait_for_any();
+    }
+
     let mut at = 0;
     while at < len {
         let n = (ZEROS.len() as u64).min(len - at);
@@ -196,6 +223,29 @@ mod tests {
     use std::os::unix::fs::MetadataExt;
 
     use super::*;
+
+    #[test]
+    fn a_reserved_segment_is_filled_only_when_it_is_due() {
+        let (dir, len) = (tempfile::tempdir().unwrap(), SEGMENT_BYTES_MIN);
+        let wait_until = |is_done: &mut dyn FnMut() -> bool, limit_ms| {
+            (0..limit_ms).inspect(|_| thread::sleep(Duration::from_millis(1))).any(|_| is_done())
+        };
+        let mut is_reserved = || fs::metadata(dir.path().join(NEXT)).is_ok_and(|file| file.blocks() * 512 >= len);
+        let mut allocator = SegmentAllocator::new(dir.path(), len);
+
+        for _ in 0..2 {
+            allocator.reserve();
+            assert!(wait_until(&mut is_reserved, 30_000));
+            assert!(!wait_until(&mut || allocator.ready_bytes() > 0, 300), "it was filled at once");
+
+            allocator.prepare();
+            assert!(wait_until(&mut || allocator.ready_bytes() == len, 30_000));
+            fs::remove_file(allocator.take(len).unwrap().path).unwrap();
+        }
+
+        allocator.reserve();
+        assert_eq!(allocator.take(len).unwrap().len, len);
+    }
 
     #[test]
     fn a_segment_that_is_needed_at_once_has_all_its_space_and_reads_as_zeros() {

@@ -39,7 +39,7 @@ use crate::{
 pub const SEGMENT_BYTES_MIN: u64 = 1 << 20;
 /// Maximum segment size: offsets have 32 bits, and recovery reads a segment at once.
 pub const SEGMENT_BYTES_MAX: u64 = 2 << 30;
-/// Size of the first segment of a new log: small, so that creation is fast; the next one is preallocated meanwhile.
+/// Size of the first segment of a new log: small, so that creation is fast; the next one is reserved meanwhile.
 const FIRST_SEGMENT_BYTES: u64 = 4 << 20;
 /// Preallocation of the next segment starts when 1/`PREPARE_AT` of the current one is used.
 const PREPARE_AT: u64 = 2;
@@ -136,7 +136,7 @@ impl Wal {
             poisoned: false,
             buffer: Vec::new(),
         };
-        wal.allocator.start();
+        wal.allocator.reserve();
         Ok(wal)
     }
 
@@ -470,8 +470,10 @@ impl Wal {
     }
 
     fn prepare_ahead(&mut self) {
-        if self.offset > self.current().len / PREPARE_AT || self.current().len < self.allocator.want() {
-            self.allocator.start();
+        if self.offset > self.current().len / PREPARE_AT {
+            self.allocator.prepare();
+        } else if self.current().len < self.allocator.want() {
+            self.allocator.reserve();
         }
     }
 }
