@@ -42,6 +42,37 @@ pub struct HashOutput {
     pub revision: Revision,
 }
 
+/// Hashes the included records, which it gets in order.
+#[derive(Debug)]
+pub struct HistoryHasher {
+    hash: u32,
+    raised: Option<Position>,
+}
+
+impl HistoryHasher {
+    /// `raised` is the position of an empty record that is included although the caller does not have it.
+    pub fn new(raised: Option<Position>) -> Self {
+        Self { hash: crc32c::crc32c(b"key"), raised }
+    }
+
+    /// Includes the next record.
+    pub fn add(&mut self, at: Position, tombstone: bool, record: &[u8]) {
+        if let Some(raised) = self.raised.take_if(|raised| *raised < at) {
+            self.add(raised, false, &[]);
+        }
+        let (key, len) = position_key(at, tombstone);
+        self.hash = crc32c::crc32c_append(crc32c::crc32c_append(self.hash, &key[..len]), record);
+    }
+
+    /// The hash of all records.
+    pub fn finish(mut self) -> u32 {
+        if let Some(raised) = self.raised.take() {
+            self.add(raised, false, &[]);
+        }
+        self.hash
+    }
+}
+
 impl<T: Tables> State<T> {
     /// Prepares the hash up to a revision (`None`: the current one). Scans the index once if the store was ever
     /// compacted; [`HashPlan::run`] does the rest.
@@ -92,29 +123,19 @@ impl<R: Records> HashPlan<R> {
         self.kept.sort_unstable();
         let mut kept = self.kept.iter().peekable();
         let compacted = self.compacted.map_or(-1, |revision| revision.0);
-        let mut hash = crc32c::crc32c(b"key");
+        let mut hasher = HistoryHasher::new(self.raised);
         let end = Position { main: self.revision.0.saturating_add(1), sub: 0 };
-        let mut add = |at: Position, tombstone: bool, record: &[u8]| {
-            let (key, len) = position_key(at, tombstone);
-            hash = crc32c::crc32c_append(crc32c::crc32c_append(hash, &key[..len]), record);
-        };
         self.records.scan(Position::default(), end, &mut |at, tombstone, record| {
-            if let Some(raised) = self.raised.take_if(|raised| *raised < at) {
-                add(raised, false, &[]);
-            }
             if at.main > compacted || kept.next_if_eq(&&at).is_some() {
-                add(at, tombstone, record);
+                hasher.add(at, tombstone, record);
             }
             true
         })?;
-        if let Some(raised) = self.raised {
-            add(raised, false, &[]);
-        }
 
         match kept.next() {
             Some(at) => Err(crate::open::damaged_record(*at, "the record is in the index, but missing in the tables")),
             None => Ok(HashOutput {
-                hash,
+                hash: hasher.finish(),
                 compact_revision: compacted,
                 hash_revision: self.revision,
                 revision: self.current,

@@ -44,7 +44,7 @@ pub use command_kind::CommandKind;
 pub use compaction::Progress;
 pub use deferred::DeferredRange;
 pub use fatal::{FatalError, ReadError};
-pub use hash::{HashOutput, HashPlan};
+pub use hash::{HashOutput, HashPlan, HistoryHasher};
 pub use ids::{AuthRevision, ClusterId, LeaseId, LogIndex, MemberId, Position, Revision, Term};
 pub use lease::Lease;
 pub use range::RangePlan;

@@ -3,10 +3,8 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
-use eyrie_state::record::{
-    self, META_COMPACT_FINISHED, META_COMPACT_SCHEDULED, META_RAISED, parse_position_key, position_key,
-};
-use eyrie_state::{Bucket, Position};
+use eyrie_state::record::{self, META_COMPACT_FINISHED, META_COMPACT_SCHEDULED, META_RAISED, parse_position_key};
+use eyrie_state::{Bucket, HistoryHasher, Position};
 
 use super::file::is_bump;
 use super::{SnapshotFile, not_etcds};
@@ -38,21 +36,19 @@ impl SnapshotFile {
         }
         let upto = if revision == 0 { i64::MAX } else { revision };
         let kept = self.kept(upto, compact_revision)?;
-        let mut hash = crc32c::crc32c(b"key");
+        let mut hasher = HistoryHasher::new(None);
         self.history::<Error>(|at, tombstone, record| {
             current = current.max(at.main);
             let dropped = at.main <= compact_revision && kept.binary_search(&at).is_err();
             if at.main <= upto && !dropped {
-                let (name, len) = position_key(at, tombstone);
-                hash = crc32c::crc32c_append(hash, &name[..len]);
-                hash = crc32c::crc32c_append(hash, record);
+                hasher.add(at, tombstone, record);
             }
             Ok(())
         })?;
         if revision > current {
             return Err(Error::new(ErrorKind::InvalidInput, "mvcc: required revision is a future revision"));
         }
-        Ok(HashKv { hash, revision: upto.min(current), compact_revision })
+        Ok(HashKv { hash: hasher.finish(), revision: upto.min(current), compact_revision })
     }
 
     /// The same as `hash_kv(0)`, without any state per key: `is_live` is called for each record in order, and returns
@@ -62,20 +58,20 @@ impl SnapshotFile {
     /// If a record is invalid.
     pub fn hash_kv_of(&self, mut is_live: impl FnMut(Position, &[u8]) -> bool) -> Result<HashKv, Error> {
         let compact_revision = self.compact_revision()?;
-        let (mut revision, mut hash, mut any) = (compact_revision.max(1), crc32c::crc32c(b"key"), false);
+        let mut revision = compact_revision.max(1);
+        let mut hasher = HistoryHasher::new(None);
+        let mut any = false;
         self.history::<Error>(|at, tombstone, record| {
             revision = revision.max(at.main);
             let is_live = is_live(at, record);
             any |= is_live;
             if at.main > compact_revision || is_live {
-                let (name, len) = position_key(at, tombstone);
-                hash = crc32c::crc32c_append(hash, &name[..len]);
-                hash = crc32c::crc32c_append(hash, record);
+                hasher.add(at, tombstone, record);
             }
             Ok(())
         })?;
         // without keys, etcd's rule is another one
-        if any { Ok(HashKv { hash, revision, compact_revision }) } else { self.hash_kv(0) }
+        if any { Ok(HashKv { hash: hasher.finish(), revision, compact_revision }) } else { self.hash_kv(0) }
     }
 
     /// The hash of a member that differs from the sender only in the mark of a raised revision, which releases up to
@@ -88,29 +84,20 @@ impl SnapshotFile {
         has_empty_record: bool,
         mut is_live: impl FnMut() -> bool,
     ) -> Result<Option<u32>, Error> {
-        let mut raised = raised_revision(&self.small(Bucket::Meta)?)?.map(|main| Position { main, sub: 0 });
+        let raised = raised_revision(&self.small(Bucket::Meta)?)?.map(|main| Position { main, sub: 0 });
         if raised.is_none() && !has_empty_record {
             return Ok(None);
         }
 
-        let (compact_revision, mut hash) = (self.compact_revision()?, crc32c::crc32c(b"key"));
-        let mut add = |at: Position, tombstone: bool, record: &[u8]| {
-            let (name, len) = position_key(at, tombstone);
-            hash = crc32c::crc32c_append(crc32c::crc32c_append(hash, &name[..len]), record);
-        };
+        let compact_revision = self.compact_revision()?;
+        let mut hasher = HistoryHasher::new(raised);
         self.history::<Error>(|at, tombstone, record| {
-            if let Some(raised) = raised.take_if(|raised| *raised < at) {
-                add(raised, false, &[]);
-            }
             if (is_live() || at.main > compact_revision) && !is_bump(record) {
-                add(at, tombstone, record);
+                hasher.add(at, tombstone, record);
             }
             Ok(())
         })?;
-        if let Some(raised) = raised {
-            add(raised, false, &[]);
-        }
-        Ok(Some(hash))
+        Ok(Some(hasher.finish()))
     }
 
     /// The last compacted revision, or -1 if there was no compaction.
