@@ -68,6 +68,11 @@ pub(crate) fn run(program: &str, args: Vec<OsString>) -> i32 {
              duration, set --auto-compaction-mode=periodic"
         );
     }
+    if config.max_learners == 0 {
+        log::warn!("with --max-learners=0, a damaged member cannot be rebuilt automatically");
+    } else if settings::number(&given, "max-learners", 0) > config.max_learners {
+        log::warn!("--max-learners is above the limit, and is lowered", "max-learners" = config.max_learners);
+    }
     let backup_config = given.get("backup-config-file").filter(|file| !file.is_empty());
     if backup_config.is_some() && !config.auto_membership {
         log::warn!("--backup-config-file has no effect without --auto-membership");

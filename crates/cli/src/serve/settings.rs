@@ -318,12 +318,12 @@ fn max_request_bytes(given: &FlagValues, default: usize) -> Result<usize, String
     }
 }
 
+/// etcd starts on any number. A member that joins by itself is a learner first.
 fn max_learners(given: &FlagValues) -> Result<usize, String> {
-    let most = number(given, "max-learners", 1usize);
-    if most == 0 || most > LEARNERS_MAX {
-        return Err(format!("--max-learners={most} must be between 1 and {LEARNERS_MAX}"));
+    match number(given, "max-learners", 1usize) {
+        0 if switch(given, "auto-membership", false) => Err("--auto-membership needs --max-learners=1 or more".into()),
+        most => Ok(most.min(LEARNERS_MAX)),
     }
-    Ok(most)
 }
 
 pub(super) fn number<N: std::str::FromStr>(given: &FlagValues, name: &str, default: N) -> N {

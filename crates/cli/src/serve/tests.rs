@@ -298,7 +298,6 @@ fn checks_between_flags_speak_as_etcd_does() {
             "--auto-compaction-retention 5x",
             "error parsing CompactionRetention: time: unknown unit \"x\" in duration \"5x\"",
         ),
-        ("--max-learners 17", "--max-learners=17 must be between 1 and 16"),
     ] {
         assert_eq!(refused(&format!("{own} {line}")), text, "{line}");
     }

@@ -39,6 +39,8 @@ fn older_names_mean_the_same_as_new_ones() {
     }
     assert_eq!(config("--data-dir /nowhere", &[("ETCD_EXPERIMENTAL_MAX_LEARNERS", "3")]).unwrap().max_learners, 3);
     assert!(read("--corrupt-check-time 60s --experimental-corrupt-check-time 1m", &[], "").is_ok());
+    assert_eq!([learners("--max-learners 0").unwrap(), learners("--max-learners 20").unwrap()], [0, 16]);
+
     let both = read("--max-learners 3 --experimental-max-learners 2", &[], "").unwrap_err();
     let why = "cannot specify both flags: --max-learners=3 and --experimental-max-learners=2 at the same time, please just \
                use --max-learners";
