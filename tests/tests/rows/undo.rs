@@ -27,8 +27,8 @@ struct Scene {
 
 #[test]
 fn a_real_milvus_has_the_rows_of_a_model_after_undos_beside_writes_and_kills() -> Result<()> {
-    let (first, count) =
-        (Rng::from_env().below(1_000_000), if std::env::var_os("EYRIE_LONG").is_some() { 30 } else { 2 });
+    let first = Rng::from_env().below(1_000_000);
+    let count = if std::env::var_os("EYRIE_LONG").is_some() { 30 } else { 2 };
     let seeds: Vec<String> = (first..first + count).map(|seed| seed.to_string()).collect();
 
     for seeds in seeds.chunks(SEEDS_PER_MILVUS) {
@@ -62,7 +62,8 @@ fn an_operator_undoes_mistakes_in_a_real_milvus_or_learns_why_not() -> Result<()
 }
 
 fn follow_the_runbook(scene: &Scene) -> Result<()> {
-    let (machine, page) = (&scene.machine, Runbook::read("rows-deleted.md")?);
+    let machine = &scene.machine;
+    let page = Runbook::read("rows-deleted.md")?;
     let times = scene.write(json!([
         ["pause"],
         ["time"],
@@ -134,7 +135,8 @@ fn restore_repeated_keys_and_widen_the_period(scene: &Scene) -> Result<()> {
 
 /// An insert with generated keys cannot be repeated harmlessly.
 fn continue_with_new_keys_after_a_kill(scene: &Scene) -> Result<()> {
-    let (machine, old_keys) = (&scene.machine, scene.read("generated")?["keys"].take());
+    let machine = &scene.machine;
+    let old_keys = scene.read("generated")?["keys"].take();
     let steps = json!([["flush", "generated"], ["time"], ["delete", "generated", 100, 9000], ["time"]]);
     let times = scene.write(steps)?;
     let undo = format!("eyrie backup undo --collection generated --from {} --to {} --yes", times[0], times[1]);
@@ -142,7 +144,8 @@ fn continue_with_new_keys_after_a_kill(scene: &Scene) -> Result<()> {
     ensure!(!is_done && refusal.contains("--new-keys new-keys.csv"), "{refusal}");
     assert_eq!(scene.read("generated")?["count"], 100);
 
-    let (undo, map) = (format!("{undo} --new-keys new-keys.csv"), machine.path("new-keys.csv"));
+    let undo = format!("{undo} --new-keys new-keys.csv");
+    let map = machine.path("new-keys.csv");
     let first = machine.start("undo.log", &undo)?;
     let has_pairs = || std::fs::read_to_string(&map).is_ok_and(|text| text.lines().count() > 1);
     ensure!(wait_until(Duration::from_secs(90), has_pairs), "{}", first.output());

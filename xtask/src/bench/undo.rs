@@ -80,7 +80,8 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     let mut bench = Bench { options: &options, eyrie, milvus, tail: None };
     bench.prepare(&etcd.address.to_string())?;
 
-    let (mut restores, mut undos) = (Vec::new(), Vec::new());
+    let mut restores = Vec::new();
+    let mut undos = Vec::new();
     for round in 1..=options.rounds {
         let period = bench.delete(round, 100)?;
         let restore = bench.run(&["restore", "--collection", "bench", "--at", &period.0, "--as", "copy"])?;
@@ -91,7 +92,8 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
         undos.push(undo.seconds);
     }
 
-    let (restore, undo) = (median(&restores), median(&undos));
+    let restore = median(&restores);
+    let undo = median(&undos);
     println!("{} of {} rows deleted, medians of {} rounds:", options.rows / 100, options.rows, options.rounds);
     println!("  restore --collection  {restore:7.2} s");
     let verdict = super::judge(undo / restore <= 0.2, "at most 0.2");
@@ -129,7 +131,9 @@ impl Bench<'_> {
         self.milvus.fill(0, self.options.rows)?;
         self.session(&["load"])?;
 
-        let (dir, objects, port) = (self.options.dir.display(), self.milvus.objects.display(), self.milvus.port);
+        let dir = self.options.dir.display();
+        let objects = self.milvus.objects.display();
+        let port = self.milvus.port;
         let config = format!(
             "source: {{endpoints: ['{etcd}']}}\narchive: '{dir}/archive'\nstate: '{dir}/state'\n\
              milvus: {{bucket: '{objects}', address: '127.0.0.1:{port}', queue: {{type: rocksmq, path: '{dir}/rocksmq'}}}}\n"

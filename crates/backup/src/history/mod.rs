@@ -6,11 +6,11 @@
 //! ```
 //! The inserts and deletes of the row log are placed between the revisions by their times.
 
-mod deletes;
 mod diff;
 mod entry;
 mod query;
 mod rows;
+mod write_runs;
 
 use std::collections::BTreeSet;
 
@@ -23,12 +23,12 @@ use eyrie_milvus::history::{Action, Deployments, MilvusEvent, Subject};
 use eyrie_milvus::ids::CollectionId;
 use futures::{StreamExt, TryStreamExt};
 
-pub use self::deletes::{DeleteRun, Deletes};
 pub use self::diff::{Difference, Differences, KeyDifferences, ObjectDifferences};
 pub use self::entry::{EntryContent, HistoryEntry, KeyChange, Position};
 use self::query::Bounds;
 pub use self::query::{HistoryQuery, KeySelection, KindFilter};
 use self::rows::{RowChange, RowHistory};
+pub use self::write_runs::{WriteRun, WriteRuns};
 use crate::Result;
 use crate::change::RevisionChanges;
 use crate::limits::HISTORY_FETCHES;

@@ -46,7 +46,8 @@ pub(super) async fn prepare(shared: &Shared, wanted: Undo, reporter: &Reporter) 
     };
     let details = hash_of(&(&planned.collection, planned.deleted, planned.overwritten, planned.inserted));
 
-    let (has_work, reporter) = (prepared.has_work(), reporter.clone());
+    let has_work = prepared.has_work();
+    let reporter = reporter.clone();
     let work = async move { Ok(Outcome::new(RunState::Succeeded, list_lines(&prepared.run(&reporter).await?))) };
     let work = if has_work { Some(Box::pin(work) as _) } else { None };
     Ok(PreparedAction { plan, pinned: ActionRequest::Undo(wanted), details, work })
@@ -54,7 +55,8 @@ pub(super) async fn prepare(shared: &Shared, wanted: Undo, reporter: &Reporter) 
 
 /// The same request for a terminal; advice derives its commands from it.
 fn renderer(shared: &Shared, wanted: &Undo) -> Renderer {
-    let (from, to) = (wanted.from_ms.to_rfc3339_millis(), wanted.to_ms.to_rfc3339_millis());
+    let from = wanted.from_ms.to_rfc3339_millis();
+    let to = wanted.to_ms.to_rfc3339_millis();
     let flags = ["--collection", &wanted.name, "--from", &from, "--to", &to];
     let flags = flags.into_iter().chain(wanted.removes_inserts.then_some("--inserts")).map(str::to_owned);
     Renderer::new(Operation::Undo, shared.commands.words.iter().cloned().chain(flags))

@@ -58,7 +58,8 @@ pub async fn describe(milvus: &Milvus, name: &CollectionName) -> Result<LiveColl
     let described = milvus.collection(name).await?;
     let schema = schema::schema(described.schema.unwrap_or_default());
     let name = CollectionName::new(&name.database, &schema.name);
-    let (db_name, collection_name) = (name.database.clone(), name.name.clone());
+    let db_name = name.database.clone();
+    let collection_name = name.name.clone();
     let listed =
         milvus.show_partitions(pb::ShowPartitionsRequest { db_name, collection_name, collection_id: 0 }).await?;
 
@@ -83,7 +84,8 @@ pub async fn write(
     partition: Option<&str>,
     write: RowWrite,
 ) -> Result<Written> {
-    let (db_name, collection_name) = (name.database.clone(), name.name.clone());
+    let db_name = name.database.clone();
+    let collection_name = name.name.clone();
     let partition_name = partition.unwrap_or_default().to_owned();
     let result = match write {
         RowWrite::Insert { columns: fields_data, rows: num_rows } => {

@@ -77,7 +77,8 @@ impl Ledger {
     }
 
     fn find_copies(&mut self, message: &LogMessage<'_>, keys: Vec<PrimaryKey>, partition: PartitionId) -> Result<()> {
-        let (copies, time) = (&mut self.copies, message.time);
+        let copies = &mut self.copies;
+        let time = message.time;
         let (known, others): (Vec<_>, Vec<_>) = (0..).zip(keys).partition(|(_, key)| copies.taken.contains_key(key));
         for (_, key) in &known {
             copies.awaited.remove(key);

@@ -77,14 +77,24 @@ impl PreparedUndo {
     #[boxed(?Send)]
     pub async fn run(self, reporter: &Reporter) -> Result<UndoReport> {
         self.check_keys()?;
-        let (began, mut session) = (Instant::now(), self.session);
-        let (request, name) = (session.request.clone(), session.collection.name.clone());
+        let began = Instant::now();
+        let mut session = self.session;
+        let request = session.request.clone();
+        let name = session.collection.name.clone();
         let is_old = self.planned_at.elapsed() > UNDO_LAG_MAX;
         session.begin(is_old, reporter).await.map_err(|error| advise(error, &request, &name))?;
 
-        let (archive, point) = (session.archive.clone(), session.log.point);
-        let (pending, acknowledged_ms, repaired) = Default::default();
-        let mut writer = Writer { session, reporter, pending, acknowledged_ms, polled_at: began, written: 0, repaired };
+        let archive = session.archive.clone();
+        let point = session.log.point;
+        let mut writer = Writer {
+            session,
+            reporter,
+            pending: VecDeque::new(),
+            acknowledged_ms: UnixMillis::default(),
+            polled_at: began,
+            written: 0,
+            repaired: BTreeSet::new(),
+        };
         let converged = archive.holding(&[point], reporter, writer.converge()).await;
         let finished = converged.and_then(|()| writer.finish(began));
         finished.map_err(|error| request.renderer.complete(describe_interruption(error, offer_copy(&request, &name))))
@@ -184,7 +194,8 @@ impl Writer<'_> {
         let rows_max =
             if has_model && group.verb != Verb::Delete { UNDO_BATCH_ROWS_WITH_MODEL } else { UNDO_BATCH_ROWS };
 
-        let (mut batch, mut len) = (Batch::default(), 0);
+        let mut batch = Batch::default();
+        let mut len = 0;
         while batch.steps.len() < rows_max
             && len < UNDO_BATCH_LEN
             && let Some(index) = keys.pop_front()
@@ -210,8 +221,8 @@ impl Writer<'_> {
             RowWrite::Delete(ledger.layout.select_keys(&keys))
         } else {
             let columns = ledger.layout.encode_columns((!has_new_keys).then_some(&keys), &batch.rows);
-            let (columns, rows) =
-                (columns.map_err(|error| Error::new(ErrorKind::NotRestorable, error.to_string()))?, keys.len() as u32);
+            let columns = columns.map_err(|error| Error::new(ErrorKind::NotRestorable, error.to_string()))?;
+            let rows = keys.len() as u32;
             if group.verb == Verb::Upsert {
                 RowWrite::Upsert { columns, rows }
             } else {
@@ -245,7 +256,8 @@ impl Writer<'_> {
 
     /// A known write of its keys must not be taken for the request, even if it is the same.
     fn describe_intent(&self, group: Group, batch: &Batch, digest: u64) -> Intent {
-        let (ledger, known_ms) = (&self.session.ledger, self.session.log.mark.complete_ms);
+        let ledger = &self.session.ledger;
+        let known_ms = self.session.log.mark.complete_ms;
         let known = batch.steps.iter().map(|(index, _)| ledger.histories[*index].newest_time());
         // the clocks of Milvus's channels differ a little
         let recent = HybridTs::from_unix_ms(known_ms.unsigned().saturating_sub(MILVUS_CLOCK_LEAD_MAX_MS));
@@ -316,7 +328,7 @@ impl Writer<'_> {
         }
         self.wait_until(|writer| {
             let is_lagging = writer.pending.front().is_some_and(|(_, at)| at.elapsed() > UNDO_LAG_MAX);
-            !is_lagging && writer.session.log.advances.1.elapsed() <= UNDO_SILENCE_MAX
+            !is_lagging && writer.session.log.advanced_at.elapsed() <= UNDO_SILENCE_MAX
         })
         .await
     }
@@ -327,11 +339,11 @@ impl Writer<'_> {
         self.wait_until(|writer| writer.pending.is_empty() && writer.session.ledger.copies.awaited.is_empty()).await?;
 
         // The streaming service has no ticks, and may append a write just after a later one.
-        let advances = self.session.log.advances.0;
+        let advances = self.session.log.advances;
         self.wait_until(|writer| {
             let Session { log, ledger, .. } = &writer.session;
             match log.is_streaming {
-                true => log.mark.until_ms > writer.acknowledged_ms || log.advances.0 > advances,
+                true => log.mark.until_ms > writer.acknowledged_ms || log.advances > advances,
                 false => ledger.rules.own.last().is_none_or(|time| log.is_complete_at(*time)),
             }
         })
@@ -339,7 +351,8 @@ impl Writer<'_> {
     }
 
     async fn wait_until(&mut self, is_done: impl Fn(&Self) -> bool) -> Result<()> {
-        let (mut progress_at, mut pending) = (Instant::now(), self.pending.len());
+        let mut progress_at = Instant::now();
+        let mut pending = self.pending.len();
         while !is_done(self) {
             if self.pending.len() < pending {
                 (progress_at, pending) = (Instant::now(), self.pending.len());

@@ -25,7 +25,8 @@ impl Session {
 }
 
 async fn search(archive: &Archive, log: &RowLogReader, roots: &Roots, id: CollectionId) -> Result<()> {
-    let (catalog, (timeline, revision)) = (&log.reading.catalog, log.point);
+    let catalog = &log.reading.catalog;
+    let (timeline, revision) = log.point;
     let mut cause = None;
     let mut inspect = |entry: HistoryEntry| match &entry.what {
         EntryContent::Key(change) if entry.at.revision > revision => {
@@ -38,7 +39,8 @@ async fn search(archive: &Archive, log: &RowLogReader, roots: &Roots, id: Collec
     };
     for key in [Key::ImportJob(TaskId(0)), Key::OldImportTask(TaskId(0))] {
         let prefix = Bytes::from(key.print(roots).trim_end_matches('0').to_owned());
-        let (since, keys) = (Some(PointInTime::Revision(revision)), Some(KeySelection::Prefix(prefix)));
+        let since = Some(PointInTime::Revision(revision));
+        let keys = Some(KeySelection::Prefix(prefix));
         let query = HistoryQuery { since, timeline: Some(timeline), keys, ..HistoryQuery::default() };
         History::new(archive.clone(), query, catalog)?.advance(catalog, &mut inspect).await?;
     }

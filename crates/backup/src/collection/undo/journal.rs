@@ -94,7 +94,8 @@ impl Journal {
 
     /// The requests of all finished undos of the collection.
     pub(super) fn list_finished(&self) -> Result<BTreeSet<HybridTs>> {
-        let (prefix, mut times) = (format!("{}-", self.collection), BTreeSet::new());
+        let prefix = format!("{}-", self.collection);
+        let mut times = BTreeSet::new();
         for entry in std::fs::read_dir(&self.folder).into_iter().flatten().flatten() {
             if entry.file_name().to_str().is_some_and(|name| name.starts_with(&prefix) && name.ends_with(".done")) {
                 times.append(&mut parse(&entry.path())?.1.times);
@@ -110,8 +111,8 @@ impl Journal {
 
     /// Locks the collection against other undos on this machine, and opens the file.
     pub(super) fn begin(&mut self) -> Result<()> {
-        let (path, lock_path) =
-            (self.path(self.period, "running"), self.folder.join(format!("{}.lock", self.collection)));
+        let path = self.path(self.period, "running");
+        let lock_path = self.folder.join(format!("{}.lock", self.collection));
         let lock = std::fs::create_dir_all(&self.folder).and_then(|()| File::create(&lock_path));
         let lock = lock.map_err(|cause| fail("create", &lock_path, cause))?;
         // some network file systems have no locks
@@ -216,7 +217,8 @@ mod tests {
         let (mut journal, recorded) = read(state.path(), PERIOD);
         assert_eq!(recorded, Recorded { times: [70, 71].map(HybridTs).into(), unanswered: vec![INTENT] });
         journal.begin().unwrap();
-        let (own, written) = ([70, 71, 72].map(HybridTs).into(), (UnixMillis(3000), UnixMillis(3001)));
+        let own = [70, 71, 72].map(HybridTs).into();
+        let written = (UnixMillis(3000), UnixMillis(3001));
         journal.finish(&own, Some(written)).unwrap();
 
         assert!(!read(state.path(), PERIOD).0.is_resumed());
@@ -226,8 +228,8 @@ mod tests {
     #[test]
     fn a_collection_has_one_undo_at_a_time() {
         let state = tempfile::tempdir().unwrap();
-        let (mut first, mut second) =
-            (read(state.path(), PERIOD).0, read(state.path(), (UnixMillis(1), UnixMillis(2))).0);
+        let mut first = read(state.path(), PERIOD).0;
+        let mut second = read(state.path(), (UnixMillis(1), UnixMillis(2))).0;
         first.begin().unwrap();
         assert!(second.begin().unwrap_err().what().contains("another undo"));
     }

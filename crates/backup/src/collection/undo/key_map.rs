@@ -66,7 +66,8 @@ mod tests {
     #[test]
     fn a_cut_line_is_replaced_and_another_file_is_left_alone() {
         let folder = tempfile::tempdir().unwrap();
-        let (path, number) = (folder.path().join("keys.csv"), PrimaryKey::Number);
+        let path = folder.path().join("keys.csv");
+        let number = PrimaryKey::Number;
         std::fs::write(&path, "old_key,new_key\r\n1,11\r\n2,1").unwrap();
 
         let (mut map, pairs) = KeyMap::read(&path, false).unwrap();

@@ -43,8 +43,19 @@ impl Ledger {
     pub(super) fn new(layout: RowLayout, rules: Rules, touched: Vec<(PrimaryKey, u16)>, rows: RowStore) -> Self {
         let (keys, shards): (Vec<_>, Vec<_>) = touched.into_iter().unzip();
         let histories = vec![KeyHistory::default(); keys.len()];
-        let (awaited, unanswered, candidates, copies, later_requests) = Default::default();
-        Self { layout, rules, keys, shards, histories, rows, awaited, unanswered, candidates, copies, later_requests }
+        Self {
+            layout,
+            rules,
+            keys,
+            shards,
+            histories,
+            rows,
+            awaited: BTreeSet::new(),
+            unanswered: Vec::new(),
+            candidates: BTreeMap::new(),
+            copies: Copies::default(),
+            later_requests: BTreeMap::new(),
+        }
     }
 
     pub(super) fn find(&self, key: &PrimaryKey) -> Option<KeyIndex> {
@@ -79,7 +90,8 @@ impl Ledger {
     /// Takes an insert or a delete of the row log.
     pub(super) fn add(&mut self, message: &LogMessage<'_>) -> Result<()> {
         let (Body::Insert(written) | Body::Delete(written)) = message.body else { return Ok(()) };
-        let (time, partition) = (message.time, written.path.partition);
+        let time = message.time;
+        let partition = written.path.partition;
         let keys = self.layout.read_keys(message).map_err(|error| unreadable(message, &error))?;
         let known = (0..).zip(&keys).filter_map(|(position, key)| Some((position, self.find(key)?)));
         let (positions, indexes): (Vec<u64>, Vec<KeyIndex>) = known.unzip();
@@ -105,7 +117,9 @@ impl Ledger {
 
     /// Takes the requests that match unanswered ones as the undo's own, and returns their times.
     pub(super) fn claim_unanswered(&mut self) -> Vec<HybridTs> {
-        let (candidates, own, mut claimed) = (&self.candidates, &mut self.rules.own, Vec::new());
+        let candidates = &self.candidates;
+        let own = &mut self.rules.own;
+        let mut claimed = Vec::new();
         self.unanswered.retain(|intent| {
             let is_match = |&(&(time, is_delete), digest): &(&(HybridTs, bool), &u64)| {
                 let is_upsert = is_delete && candidates.contains_key(&(time, false));

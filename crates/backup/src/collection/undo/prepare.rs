@@ -166,7 +166,8 @@ impl<'a> Start<'a> {
         request: &UndoRequest,
         reporter: &'a Reporter,
     ) -> Result<Self> {
-        let (began_ms, UndoRequest { from_ms, to_ms, .. }) = (UnixMillis::now(), request);
+        let began_ms = UnixMillis::now();
+        let UndoRequest { from_ms, to_ms, .. } = request;
         if from_ms > to_ms || to_ms.since(began_ms) > FUTURE_MAX_MS {
             let fault = if from_ms > to_ms { "ends before it begins" } else { "has not ended yet" };
             return Err(Error::new(ErrorKind::Request, format!("the period from {from_ms} to {to_ms} {fault}"))
@@ -205,7 +206,10 @@ impl<'a> Start<'a> {
         reader: &mut Reader<'_>,
         (timeline, keys): (TimelineId, &KeySpace),
     ) -> Result<PreparedUndo> {
-        let (config, archive, reporter, id) = (self.config, self.archive, self.reporter, self.collection.id);
+        let config = self.config;
+        let archive = self.archive;
+        let reporter = self.reporter;
+        let id = self.collection.id;
         let instance = Instance::find(keys, timeline, config.milvus_root(), &reader.wanted)?;
         let instance = instance.filter(|instance| instance.stored.collections().any(|(known, _)| known == id));
         let instance = instance.ok_or_else(|| self.refuse_newer_collection(keys))?;
@@ -237,8 +241,10 @@ impl<'a> Start<'a> {
         log.follow(&mut |_, message| ledger.add(message)).await?;
         ledger.claim_unanswered();
 
-        let (Self { milvus, collection, .. }, imports_checked_until) = (self, keys.revision);
-        let (archive, keys) = (archive.clone(), find_key_source(&collection, &ledger.layout));
+        let Self { milvus, collection, .. } = self;
+        let imports_checked_until = keys.revision;
+        let archive = archive.clone();
+        let keys = find_key_source(&collection, &ledger.layout);
         let mut session = Session {
             request,
             archive,
@@ -358,7 +364,10 @@ impl Session {
     }
 
     fn describe(&self, segments: u64, segments_read: u64) -> UndoPlan {
-        let (mut effects, mut rows, mut to_write, mut writes_rows) = (BTreeMap::new(), BTreeMap::new(), 0, false);
+        let mut effects = BTreeMap::new();
+        let mut rows = BTreeMap::new();
+        let mut to_write = 0;
+        let mut writes_rows = false;
         for (index, history) in self.ledger.histories.iter().enumerate() {
             let Some((effect, fate)) = history.judge(&self.ledger.rules) else { continue };
             *effects.entry(effect).or_insert(0) += 1;

@@ -7,7 +7,7 @@ use eyrie_archive::record::{RowFile, RowMark};
 use eyrie_archive::{Reading, Revision, TimelineId, UnixMillis};
 use eyrie_message_queue::Message;
 use eyrie_milvus::ids::HybridTs;
-use eyrie_milvus::wal::{Body, LogMessage, Shard, Transactions};
+use eyrie_milvus::wal::{Body, LogMessage, Shard, Transactions, truncates_shard};
 use eyrie_object_storage::bucket::Bucket;
 
 use crate::findings::Remedy;
@@ -35,8 +35,9 @@ pub(super) struct RowLogReader {
     /// The state of the log when it last did.
     pub(super) mark: RowMark,
     pub(super) is_streaming: bool,
-    /// How often the log has advanced, and when it last did.
-    pub(super) advances: (u64, Instant),
+    /// How often the log has advanced since it was opened.
+    pub(super) advances: u64,
+    pub(super) advanced_at: Instant,
 }
 
 #[derive(Debug, Default)]
@@ -52,9 +53,17 @@ impl RowLogReader {
         point: (TimelineId, Revision),
         shards: Vec<Shard>,
     ) -> Result<Self> {
-        let (cursor, mark, is_streaming) = Default::default();
-        let advances = (0, Instant::now());
-        let mut log = Self { archive: archive.clone(), reading, point, shards, cursor, mark, is_streaming, advances };
+        let mut log = Self {
+            archive: archive.clone(),
+            reading,
+            point,
+            shards,
+            cursor: Cursor::default(),
+            mark: RowMark::default(),
+            is_streaming: false,
+            advances: 0,
+            advanced_at: Instant::now(),
+        };
         (_, log.mark, log.is_streaming) = log.select(log.checkpoint_ms(), END)?;
         Ok(log)
     }
@@ -66,7 +75,8 @@ impl RowLogReader {
         }
         let mark = self.select(self.mark.newest_ms, END)?.1;
         if mark.until_ms != self.mark.until_ms {
-            self.advances = (self.advances.0 + 1, Instant::now());
+            self.advances += 1;
+            self.advanced_at = Instant::now();
         }
         self.mark = mark;
         Ok(())
@@ -76,14 +86,15 @@ impl RowLogReader {
     /// three advances after that time suffice if the clocks differ.
     pub(super) async fn wait_until(&mut self, at_ms: UnixMillis) -> Result<()> {
         tokio::time::sleep(Duration::from_millis(at_ms.since(UnixMillis::now()))).await;
-        let (began, advances) = (Instant::now(), self.advances.0);
+        let began = Instant::now();
+        let advances = self.advances;
         loop {
             self.refresh().await?;
             let is_current = self.reading.catalog.head_at_ms().since(self.mark.until_ms) <= MILVUS_CLOCK_LEAD_MAX_MS;
-            if self.advances.0 > 0 && self.mark.until_ms > at_ms || self.advances.0 >= advances + 3 && is_current {
+            if self.advances > 0 && self.mark.until_ms > at_ms || self.advances >= advances + 3 && is_current {
                 return Ok(());
             }
-            if began.elapsed() > UNDO_WAIT_MAX || self.advances.1.max(began).elapsed() > 2 * UNDO_SILENCE_MAX {
+            if began.elapsed() > UNDO_WAIT_MAX || self.advanced_at.max(began).elapsed() > 2 * UNDO_SILENCE_MAX {
                 let cause = format!("the row log ends at {}, so later writes are not known", self.mark.until_ms);
                 let before = "start the backup if it is stopped, and see that `eyrie backup check` finds it current";
                 return Err(Error::new(ErrorKind::Request, cause).with_remedy(Remedy::RepeatUndo(before.into())));
@@ -177,10 +188,15 @@ impl RowLogReader {
         visit: &mut Visitor<'_>,
     ) -> Result<()> {
         let Some(number) = self.shards.iter().position(|shard| shard.physical == physical) else { return Ok(()) };
-        let (shard, decoded) = (&self.shards[number], LogMessage::decode(&message.properties, &message.payload));
+        let shard = &self.shards[number];
+        let decoded = LogMessage::decode(&message.properties, &message.payload);
         if decoded.body == Body::Unreadable {
             return Err(gap(&format!("a message in the channel {physical} cannot be read")));
         }
+        if decoded.time > shard.checkpoint && truncates_shard(&message.properties, &shard.channel) {
+            return Err(gap(&format!("the collection was truncated at {}", millis_of(decoded.time))));
+        }
+
         let transactions = cursor.channels.entry(physical.to_owned()).or_default();
         let Some(request) = transactions.push(&decoded, message.clone()) else { return Ok(()) };
         if request.time < shard.checkpoint || millis_of(request.time) < from_ms {
@@ -207,7 +223,8 @@ impl RowLogReader {
 
     /// The files of a period, the state of their log, and whether it is one of the streaming service.
     fn select(&self, from_ms: UnixMillis, to_ms: UnixMillis) -> Result<(Vec<RowFile>, RowMark, bool)> {
-        let (catalog, (timeline, revision)) = (&self.reading.catalog, self.point);
+        let catalog = &self.reading.catalog;
+        let (timeline, revision) = self.point;
         let line = catalog.current();
         if line.id != timeline {
             return Err(gap(&format!("the source was restored or replaced since, which began timeline {}", line.id)));
@@ -222,7 +239,8 @@ impl RowLogReader {
             });
         };
 
-        let (log, checkpoint_ms) = (reach.log, self.checkpoint_ms());
+        let log = reach.log;
+        let checkpoint_ms = self.checkpoint_ms();
         let unread = self.shards.iter().find(|shard| !log.has_channel(&shard.physical, millis_of(shard.checkpoint)));
         let successor = line.rows.logs.last().filter(|last| last.start != log.start);
         let causes = [

@@ -45,7 +45,8 @@ impl RowStore {
     pub(super) fn read(&mut self, stored: StoredRow) -> Result<Vec<u8>> {
         self.file.flush().map_err(|cause| lack_room(self.folder.path(), cause))?;
         let read = || {
-            let (file, mut len) = (self.file.get_ref(), [0; 4]);
+            let file = self.file.get_ref();
+            let mut len = [0; 4];
             file.read_exact_at(&mut len, stored.offset)?;
             let mut row = vec![0; u32::from_le_bytes(len) as usize];
             file.read_exact_at(&mut row, stored.offset + 4)?;

@@ -139,10 +139,12 @@ impl SegmentReader<'_> {
 
     /// `paths` has one log of each group.
     async fn read_logs(&mut self, segment: &SegmentBackup, mut paths: BTreeMap<i64, &str>) -> Result<()> {
-        let (partition, mut logs) = (PartitionId(segment.partition_id), Vec::new());
+        let partition = PartitionId(segment.partition_id);
+        let mut logs = Vec::new();
         let keys = self.read_field(segment, self.ledger.layout.key_field().field_id, (&mut paths, &mut logs)).await?;
         let keys = PrimaryKey::from_values(keys).ok_or_else(|| invalid("its keys have an unknown type"))?;
-        let (count, ledger) = (keys.len() as u64, &*self.ledger);
+        let count = keys.len() as u64;
+        let ledger = &*self.ledger;
         let found: Vec<(u64, KeyIndex)> =
             (0..).zip(keys).filter_map(|(at, key)| Some((at, ledger.find(&key)?))).collect();
         if found.is_empty() {

@@ -59,7 +59,8 @@ pub fn describe_fate(fate: Fate, rows: u64) -> &'static str {
 
 /// Adds the warnings and notes.
 pub(super) fn explain(plan: &mut UndoPlan, session: &Session) {
-    let (restores, ledger) = (plan.to_write > 0 && plan.rows.contains_key(&Fate::Restore), &session.ledger);
+    let restores = plan.to_write > 0 && plan.rows.contains_key(&Fate::Restore);
+    let ledger = &session.ledger;
     if plan.has_new_keys {
         plan.warnings
             .push("Milvus generates the keys of this collection, so the rows can come back only under new keys".into());
@@ -103,7 +104,8 @@ fn warn_of_upserts(session: &Session) -> Vec<String> {
         let judged = ledger.histories.iter().filter_map(|history| history.judge(&ledger.rules));
         judged.filter(|judged| *judged == (Effect::Inserted, fate)).count() as u64
     };
-    let (kept, replaced) = (count(Fate::KeepNew), count(Fate::DeletedLater));
+    let kept = count(Fate::KeepNew);
+    let replaced = count(Fate::DeletedLater);
 
     let of_kept = "an upsert into this collection deletes a key and adds a new one. If the period has upserts, their rows \
                    stay beside the earlier ones, unless you add --inserts";
@@ -123,7 +125,8 @@ pub(super) fn list_models(session: &Session) -> impl Iterator<Item = &str> {
 impl fmt::Display for UndoPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.warnings.iter().try_for_each(|warning| writeln!(f, "WARNING: {warning}.\n"))?;
-        let (from, to) = (self.from_ms.to_rfc3339_millis(), self.to_ms.to_rfc3339_millis());
+        let from = self.from_ms.to_rfc3339_millis();
+        let to = self.to_ms.to_rfc3339_millis();
         writeln!(f, "Undo in {}, in Milvus at {}: from {from} to {to}", printable(&self.collection), self.milvus)?;
 
         let effects = [(self.deleted, "deleted"), (self.overwritten, "overwritten"), (self.inserted, "inserted")];

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use eyrie_backup::history::{DeleteRun, HistoryEntry};
+use eyrie_backup::history::{HistoryEntry, WriteRun};
 use eyrie_backup::repository::point_in_time::local_time;
 use eyrie_backup::wording::plural;
 use eyrie_text::printable;
@@ -44,7 +44,7 @@ impl Highlights {
     }
 
     /// The lines, after the unusual ones if they do not fit on a screen.
-    pub(super) fn into_page(self, deletes: Option<DeleteRun>) -> String {
+    pub(super) fn into_page(self, deletes: Option<WriteRun>) -> String {
         if self.lines.len() <= SCREEN_LINES || self.unusual.is_empty() && deletes.is_none() {
             return self.into_lines();
         }
@@ -54,7 +54,7 @@ impl Highlights {
             page += &format!("  {} earlier drops, gaps or restores\n", self.unusual_count - self.unusual.len());
         }
         page.extend(self.unusual.iter().map(|line| format!("  {line}")));
-        page.extend(deletes.map(|DeleteRun { before_ms, collection, rows, .. }| {
+        page.extend(deletes.map(|WriteRun { before_ms, collection, rows, .. }| {
             let (time, rows, collection) = (local_time(before_ms), plural(rows, "row"), printable(collection));
             format!("  {time}  the largest run of deletes follows: {rows} in `{collection}`\n")
         }));

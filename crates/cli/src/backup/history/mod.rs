@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
 use eyrie_archive::{PointInTime, TimelineId, UnixMillis};
-use eyrie_backup::history::{self, DeleteRun, Deletes, HistoryEntry, HistoryQuery, KeySelection, KindFilter};
+use eyrie_backup::history::{self, HistoryEntry, HistoryQuery, KeySelection, KindFilter, WriteRun, WriteRuns};
 use eyrie_backup::limits::FOLLOW_EVERY;
 use eyrie_backup::repository::point_in_time::{local_time, parse_at_or_label};
 use eyrie_backup::wording::plural;
@@ -81,7 +81,7 @@ struct Printer {
     count: u64,
     last_drop: Option<HistoryEntry>,
     /// `None` while new changes are followed without an end.
-    deletes: Option<Deletes>,
+    runs: Option<WriteRuns>,
     /// `None` if lines are printed at once.
     highlights: Option<Highlights>,
 }
@@ -96,7 +96,8 @@ impl History {
         let (_, archive) = self.settings.archive_with(&identities(&self.identity)?)?;
         let mut reading = archive.read_catalog().await?;
         reading.damage.iter().for_each(|damage| eprintln!("Warning: the archive's catalog is damaged: {damage}"));
-        let (catalog, mut query) = (&reading.catalog, self.query());
+        let catalog = &reading.catalog;
+        let mut query = self.query();
         let names_roots = catalog.fulls().iter().any(|(_, full)| full.taken.milvus_roots.iter().flatten().count() > 1);
         let mut printer = Printer {
             output: self.output,
@@ -105,7 +106,7 @@ impl History {
             has_row_log: catalog.timelines().any(|line| !line.rows.is_empty()),
             count: 0,
             last_drop: None,
-            deletes: (!self.follow).then(Deletes::default),
+            runs: (!self.follow).then(WriteRuns::default),
             highlights: (!self.follow && self.kind.is_empty() && query.keys.is_none()).then(Highlights::default),
         };
         let mut history = history::History::new(archive.clone(), query.clone(), catalog)?;
@@ -159,13 +160,14 @@ impl History {
         }
     }
 
-    fn offer_undo(&self, run: &DeleteRun, writes: &str, current: TimelineId) {
+    fn offer_undo(&self, run: &WriteRun, writes: &str, current: TimelineId) {
         if run.timeline != current {
             return;
         }
         let database = run.database.iter().filter(|database| *database != "default");
         let name = database.chain([&run.collection]).map(String::as_str).collect::<Vec<_>>().join(".");
-        let (from, to) = (UnixMillis(run.before_ms.0 + 1).to_rfc3339_millis(), run.until_ms.to_rfc3339_millis());
+        let from = UnixMillis(run.before_ms.0 + 1).to_rfc3339_millis();
+        let to = run.until_ms.to_rfc3339_millis();
         let flags = format!(
             "{} --collection {} --from {from} --to {to}",
             self.settings.flags(&self.identity),
@@ -184,16 +186,16 @@ impl History {
         if printer.count == 0 {
             eprintln!("No change matches. The history begins at the oldest full snapshot; see `eyrie backup list`.");
         }
-        if let Some(runs) = &printer.deletes {
+        if let Some(runs) = &printer.runs {
             // every application upserts, so those are offered only to a user who looks for something
             let upserts = runs.largest_upsert().filter(|_| self.collection.is_some() || !self.kind.is_empty());
-            let runs = [(runs.largest(), "deletes"), (upserts, "upserts")];
+            let runs = [(runs.largest_delete(), "deletes"), (upserts, "upserts")];
             for (run, writes) in runs.into_iter().filter_map(|(run, writes)| Some((run?, writes))) {
                 self.offer_undo(&run, writes, printer.current);
             }
         }
-        if let Some(DeleteRun { timeline, before_ms, collection, rows, .. }) =
-            printer.deletes.as_ref().and_then(Deletes::largest)
+        if let Some(WriteRun { timeline, before_ms, collection, rows, .. }) =
+            printer.runs.as_ref().and_then(WriteRuns::largest_delete)
         {
             eprintln!(
                 "\nTo start a Milvus on the state before the largest run of deletes ({} in `{}`):\n  eyrie backup open {} \
@@ -240,7 +242,8 @@ impl Printer {
         if self.output == Output::Json {
             return out(&format!("{}\n", json!(entry)));
         }
-        let (at, root) = (entry.at, entry.what.in_milvus().filter(|_| self.names_roots));
+        let at = entry.at;
+        let root = entry.what.in_milvus().filter(|_| self.names_roots);
         let root = root.map(|event| format!("{}: ", eyrie_text::printable(&event.root))).unwrap_or_default();
         let timeline =
             if at.timeline == self.current { String::new() } else { format!(" of timeline {}", at.timeline) };
@@ -253,7 +256,7 @@ impl Printer {
             out(&highlights.into_lines());
         }
 
-        self.deletes.iter_mut().for_each(|deletes| deletes.add(&entry));
+        self.runs.iter_mut().for_each(|runs| runs.add(&entry));
         if matches!(entry.what.names(), ["collection" | "partition", "dropped"]) {
             self.last_drop = Some(entry);
         }
@@ -261,7 +264,7 @@ impl Printer {
 
     fn print_held(&mut self) {
         if let Some(highlights) = self.highlights.take() {
-            out(&highlights.into_page(self.deletes.as_ref().and_then(Deletes::largest)));
+            out(&highlights.into_page(self.runs.as_ref().and_then(WriteRuns::largest_delete)));
         }
     }
 }

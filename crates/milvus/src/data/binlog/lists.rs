@@ -29,10 +29,13 @@ fn join_items<T: DataType>(
     item_level: i16,
     append: fn(&mut Vec<u8>, T::T),
 ) -> ParquetResult<Column> {
-    let (mut definitions, mut repetitions, mut items) = (Vec::new(), Vec::new(), Vec::new());
+    let mut definitions = Vec::new();
+    let mut repetitions = Vec::new();
+    let mut items = Vec::new();
     reader.read_records(rows, Some(&mut definitions), Some(&mut repetitions), &mut items)?;
 
-    let (mut lists, mut items) = (Vec::new(), items.into_iter());
+    let mut lists = Vec::new();
+    let mut items = items.into_iter();
     for (definition, repetition) in definitions.into_iter().zip(repetitions) {
         if repetition == 0 {
             lists.push(Vec::new());

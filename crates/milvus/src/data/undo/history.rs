@@ -144,7 +144,8 @@ impl KeyHistory {
 
     /// Whether a row of a binlog with this time and partition may be the state before the period.
     pub fn may_need(&self, rules: &Rules, time: HybridTs, partition: PartitionId) -> bool {
-        let (row, start) = (Change { time, partition, row: None }, *rules.period.start());
+        let row = Change { time, partition, row: None };
+        let start = *rules.period.start();
         time < start && !self.0.iter().any(|change| change.time < start && change.removes(&row))
     }
 
@@ -166,14 +167,18 @@ impl KeyHistory {
             (false, false) => Effect::Overwritten,
         };
 
-        let fate = match self.find_later_write(rules, &period) {
-            Some(Change { row: Some(_), .. }) => Fate::WrittenLater,
-            Some(_) => Fate::DeletedLater,
-            None if effect == Effect::Inserted && rules.removes_inserts => Fate::Remove,
-            None if effect == Effect::Inserted => Fate::KeepNew,
-            None if before.iter().all(|row| !rules.partitions.contains(&row.partition)) => Fate::PartitionDropped,
-            None if before.iter().all(|row| row.time < rules.expired_before) => Fate::Expired,
-            None => Fate::Restore,
+        let fate = if self.has_later_write(rules, &period) {
+            // another undo may have taken that write back
+            let is_gone = self.list_rows(&|time| !rules.own.contains(&time)).is_empty();
+            if is_gone { Fate::DeletedLater } else { Fate::WrittenLater }
+        } else if effect == Effect::Inserted {
+            if rules.removes_inserts { Fate::Remove } else { Fate::KeepNew }
+        } else if before.iter().all(|row| !rules.partitions.contains(&row.partition)) {
+            Fate::PartitionDropped
+        } else if before.iter().all(|row| row.time < rules.expired_before) {
+            Fate::Expired
+        } else {
+            Fate::Restore
         };
         Some((effect, fate))
     }
@@ -196,9 +201,11 @@ impl KeyHistory {
             let select = |rows: &[Change]| -> Vec<StoredRow> {
                 rows.iter().filter(|row| rules.target_of(row) == partition).filter_map(|row| row.row).collect()
             };
-            let (wanted, actual) = (select(&wanted), select(&actual));
+            let wanted = select(&wanted);
+            let actual = select(&actual);
             let equal = wanted.iter().zip(&actual).take_while(|(one, other)| one.digest == other.digest).count();
-            let (has_row, may_stay) = (!actual.is_empty(), equal == actual.len());
+            let has_row = !actual.is_empty();
+            let may_stay = equal == actual.len();
             let row = wanted.get(if may_stay { equal } else { 0 }).copied();
             (!may_stay || row.is_some()).then_some(Step { partition, row, has_row, is_appended: has_row && may_stay })
         };
@@ -216,15 +223,15 @@ impl KeyHistory {
         Some(times().min()?..=times().max()?)
     }
 
-    /// The newest write of the application that follows one of the period. A delete in a partition in which the key has
+    /// Whether a write of the application follows one of the period. A delete in a partition in which the key has
     /// never been does not count.
-    fn find_later_write(&self, rules: &Rules, period: &RangeInclusive<HybridTs>) -> Option<&Change> {
+    fn has_later_write(&self, rules: &Rules, period: &RangeInclusive<HybridTs>) -> bool {
         let is_later = |change: &&Change| {
             let is_of_undo = rules.own.contains(&change.time) || rules.earlier_undos.contains(&change.time);
             change.time > *period.start() && !rules.selects(change.time) && !is_of_undo
         };
-        let counts = |change: &&Change| self.0.iter().any(|row| row.row.is_some() && change.reaches(row));
-        self.0.iter().filter(is_later).filter(counts).max_by_key(|change| (change.time, change.row.is_some()))
+        let counts = |change: &Change| self.0.iter().any(|row| row.row.is_some() && change.reaches(row));
+        self.0.iter().filter(is_later).any(counts)
     }
 
     /// The rows that exist if only the writes with these times count, oldest first.

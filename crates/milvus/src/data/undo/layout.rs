@@ -50,7 +50,8 @@ impl RowLayout {
         let members =
             schema.struct_array_fields.iter().flat_map(|array| array.fields.iter().map(|one| (one, Some(&array.name))));
 
-        let (mut key, mut fields) = (None, Vec::new());
+        let mut key = None;
+        let mut fields = Vec::new();
         for (schema, parent) in plain.map(|field| (field, None)).chain(members) {
             let field = Field { schema: schema.clone(), column: Column::of_field(schema)?, parent: parent.cloned() };
             if schema.is_primary_key { key = Some(field) } else { fields.push(field) }

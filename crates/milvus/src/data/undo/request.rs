@@ -71,7 +71,8 @@ impl RowLayout {
 impl Field {
     /// A request has no placeholders for nulls.
     fn encode(&self, values: &[Option<&[u8]>]) -> Result<Vec<u8>, Error> {
-        let (schema, present) = (&self.schema, values.iter().flatten().copied());
+        let schema = &self.schema;
+        let present = values.iter().flatten().copied();
         let (path, converted): (_, Option<Result<Vec<_>, _>>) = match schema.data_type {
             TIMESTAMPTZ => (PATH_OF_TIMES, Some(present.clone().map(format_time).collect())),
             GEOMETRY => (PATH_OF_GEOMETRIES, Some(present.clone().map(format_geometry).collect())),
@@ -97,7 +98,8 @@ impl Field {
 
     /// A `ScalarField` or a `VectorField`.
     fn encode_data(&self, path: &[u32], physical: Physical, values: &[&[u8]]) -> Vec<u8> {
-        let (mut data, mut array) = (Vec::new(), Vec::new());
+        let mut data = Vec::new();
+        let mut array = Vec::new();
         let is_sparse = type_name(self.schema.data_type) == "SparseFloatVector";
         let dimension = if is_sparse { find_sparse_dimension(values) } else { self.dimension() };
         if path[0] == VECTORS {
@@ -130,7 +132,8 @@ impl Field {
 
     /// The `VectorField` with the vectors of one row.
     fn wrap_vectors(&self, vectors: &[u8]) -> Result<Vec<u8>, Error> {
-        let (mut encoded, mut floats) = (Vec::new(), Vec::new());
+        let mut encoded = Vec::new();
+        let mut floats = Vec::new();
         put_number(&mut encoded, DIMENSION, self.dimension());
         match type_name(self.schema.element_type).as_str() {
             "FloatVector" => {
@@ -153,7 +156,8 @@ impl Field {
 }
 
 fn encode_structs(name: &str, members: &[Vec<u8>]) -> Vec<u8> {
-    let (mut column, mut array) = (Vec::new(), Vec::new());
+    let mut column = Vec::new();
+    let mut array = Vec::new();
     members.iter().for_each(|member| put_bytes(&mut array, VALUES, member));
     put_number(&mut column, TYPE_OF_COLUMN, ARRAY_OF_STRUCTS);
     put_bytes(&mut column, NAME_OF_COLUMN, name.as_bytes());
@@ -214,7 +218,8 @@ mod tests {
 
     /// The texts that a request has at a path for the three rows of a column, and which rows are not null.
     fn encode(data_type: i32, column: &Column, path: &[u32]) -> (Vec<String>, Vec<u64>) {
-        let (layout, mut rows) = (make_layout(data_type), vec![Vec::new(); 3]);
+        let layout = make_layout(data_type);
+        let mut rows = vec![Vec::new(); 3];
         layout.append_field(0, (column, 0), &[0, 1, 2], &mut rows).unwrap();
         let encoded = layout.encode_columns(None, &rows).unwrap().remove(0);
 

@@ -24,6 +24,6 @@ pub use self::positions::{LogPositions, PhysicalChannel, Shard, is_beyond_log, i
 pub use self::replay::{Replay, Replayed};
 pub use self::sample::KeySample;
 pub use self::segments::{NewLog, SegmentBuilder};
-pub use self::streaming::{Properties, confirm_from, describe_tick};
+pub use self::streaming::{Properties, confirm_from, describe_tick, truncates_shard};
 pub use self::transactions::{Request, Transactions};
 pub use self::woodpecker::{EMBEDDED_NODE, NewWoodpecker, WoodpeckerFormat};

@@ -22,6 +22,7 @@ const TYPE: &str = "_t";
 const TIME: &str = "_tt";
 const HEADER: &str = "_h";
 const TRANSACTION: &str = "_tx";
+const SHARD: &str = "_vc";
 const BROADCAST: &str = "_bh";
 const CIPHER: &str = "_ch";
 /// The ID from which a consumer finds all later messages, or the mark that it is the message's own.
@@ -34,6 +35,8 @@ const DELETE: u64 = 3;
 const NEW_SEGMENT: u64 = 10;
 /// Types up to this one that are not named here are flushes, imports, and changes of collections and partitions.
 const LAST_CHANGE: u64 = 12;
+/// Of releases after 2.6.3.
+const TRUNCATE: u64 = 38;
 const BEGIN: u64 = 900;
 const COMMIT: u64 = 901;
 const ROLLBACK: u64 = 902;
@@ -80,6 +83,12 @@ pub(super) fn decode<'m>(properties: &Properties, payload: &'m [u8]) -> Option<L
         None => None,
     };
     Some(LogMessage { time, body, payload, transaction, is_streaming: true })
+}
+
+/// Whether a message removes all rows of the shard with this virtual channel.
+pub fn truncates_shard(properties: &Properties, channel: &str) -> bool {
+    let is_truncation = properties.get(TYPE).is_some_and(|number| number.parse() == Ok(TRUNCATE));
+    is_truncation && properties.get(SHARD).is_none_or(|shard| shard == channel)
 }
 
 /// The properties of a tick.
@@ -152,4 +161,19 @@ fn read_transaction(context: &[u8]) -> Transaction {
 fn base_36(number: u64) -> String {
     let digit = char::from_digit((number % 36) as u32, 36).unwrap_or('0');
     if number < 36 { digit.into() } else { format!("{}{digit}", base_36(number / 36)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_truncation_concerns_only_its_own_shard() {
+        let describe =
+            |number: &str| Properties::from([("_t".into(), number.into()), ("_vc".into(), "dml_0_7v0".into())]);
+
+        assert!(truncates_shard(&describe("38"), "dml_0_7v0"));
+        assert!(!truncates_shard(&describe("38"), "dml_0_8v0"));
+        assert!(!truncates_shard(&describe("13"), "dml_0_7v0"));
+    }
 }

@@ -26,7 +26,8 @@ fn make_ledger(folder: &std::path::Path) -> Ledger {
 
 /// The message of Milvus 2.3 that deletes [`KEY`].
 fn encode_delete(time: u64, partition: i64) -> Vec<u8> {
-    let (mut base, mut payload) = (Vec::new(), Vec::new());
+    let mut base = Vec::new();
+    let mut payload = Vec::new();
     uint64::encode(1, &401, &mut base);
     bytes::encode(1, &base, &mut payload);
     uint64::encode(8, &partition.cast_unsigned(), &mut payload);

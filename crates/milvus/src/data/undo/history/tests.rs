@@ -113,7 +113,8 @@ fn several_rows_of_one_key_come_back_in_their_order() {
     let insert = |history: &mut KeyHistory, time, value| {
         history.add(Change { time: HybridTs(time), partition: PartitionId(1), row: row(value) });
     };
-    let (mut rules, mut history) = (rules(), history(&[(10, 1, 6)]));
+    let mut rules = rules();
+    let mut history = history(&[(10, 1, 6)]);
     insert(&mut history, 20, 7);
     insert(&mut history, 150, 8);
     assert_eq!(history.judge(&rules), Some((Effect::Overwritten, Fate::Restore)));
@@ -134,6 +135,14 @@ fn a_period_can_be_widened_after_an_undo() {
     assert_eq!(steps(&history(&[(10, 1, 7), (110, 1, 8), (150, 1, 9), (300, 1, 8)]), &rules), [(1, 7)]);
 }
 
+#[test]
+fn a_row_that_another_undo_has_restored_is_not_called_deleted() {
+    let history = history(&[(10, 1, 6), (150, 1, 7), (250, ALL, 0), (300, 1, 7)]);
+    let rules = Rules { earlier_undos: [HybridTs(300)].into(), ..rules() };
+
+    assert_eq!(history.judge(&rules), Some((Effect::Overwritten, Fate::WrittenLater)));
+}
+
 proptest! {
     /// The application writes between each decision and its execution.
     #[test]
@@ -141,7 +150,8 @@ proptest! {
         past in prop::collection::vec((1..200u64, 1..3i64, 0..4u64), 1..8),
         races in prop::collection::vec((1..3i64, 0..4u64), 1..4),
     ) {
-        let (mut rules, mut history) = (rules(), history(&past));
+        let mut rules = rules();
+        let mut history = history(&past);
         let mut without_undo = history.clone();
         let mut races = races.into_iter();
 

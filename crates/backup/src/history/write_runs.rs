@@ -10,14 +10,14 @@ const PART_OF_LARGEST: u64 = 20;
 
 /// The seconds with deletes and with upserts, in the order of the history.
 #[derive(Debug, Default)]
-pub struct Deletes {
-    deletes: Vec<DeleteRun>,
-    upserts: Vec<DeleteRun>,
+pub struct WriteRuns {
+    deletes: Vec<WriteRun>,
+    upserts: Vec<WriteRun>,
 }
 
 /// Deletes, or upserts, in one collection without a long pause.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DeleteRun {
+pub struct WriteRun {
     /// Their timeline.
     pub timeline: TimelineId,
     /// The last time without any of them.
@@ -32,7 +32,7 @@ pub struct DeleteRun {
     pub rows: u64,
 }
 
-impl Deletes {
+impl WriteRuns {
     /// Remembers an entry if it is a delete or an upsert of the row log.
     pub fn add(&mut self, entry: &HistoryEntry) {
         let (Some(before_ms), Some(event)) = (entry.before_ms, entry.what.in_milvus()) else { return };
@@ -41,7 +41,7 @@ impl Deletes {
             ["rows", "upserted"] => &mut self.upserts,
             _ => return,
         };
-        seconds.push(DeleteRun {
+        seconds.push(WriteRun {
             timeline: entry.at.timeline,
             before_ms,
             until_ms: UnixMillis(entry.at.at_ms.0 / 1000 * 1000 + 999),
@@ -52,27 +52,28 @@ impl Deletes {
     }
 
     /// The run that has the second with the most deleted rows.
-    pub fn largest(&self) -> Option<DeleteRun> {
+    pub fn largest_delete(&self) -> Option<WriteRun> {
         find_largest(&self.deletes)
     }
 
     /// The same for upserts.
-    pub fn largest_upsert(&self) -> Option<DeleteRun> {
+    pub fn largest_upsert(&self) -> Option<WriteRun> {
         find_largest(&self.upserts)
     }
 }
 
-fn find_largest(seconds: &[DeleteRun]) -> Option<DeleteRun> {
+fn find_largest(seconds: &[WriteRun]) -> Option<WriteRun> {
     let largest = seconds.iter().max_by_key(|second| second.rows)?;
-    let is_part = |second: &&DeleteRun| {
+    let is_part = |second: &&WriteRun| {
         (second.timeline, &second.database, &second.collection)
             == (largest.timeline, &largest.database, &largest.collection)
             && second.rows >= largest.rows / PART_OF_LARGEST
     };
-    let seconds: Vec<&DeleteRun> = seconds.iter().filter(is_part).collect();
+    let seconds: Vec<&WriteRun> = seconds.iter().filter(is_part).collect();
 
     let mut runs = seconds.chunk_by(|one, next| next.before_ms.since(one.before_ms) <= DELETES_PAUSE_MAX_MS);
     let run = runs.find(|run| run.contains(&largest))?;
-    let (rows, until_ms) = (run.iter().map(|second| second.rows).sum(), run.last()?.until_ms);
-    Some(DeleteRun { rows, until_ms, ..(*run.first()?).clone() })
+    let rows = run.iter().map(|second| second.rows).sum();
+    let until_ms = run.last()?.until_ms;
+    Some(WriteRun { rows, until_ms, ..(*run.first()?).clone() })
 }
