@@ -11,6 +11,7 @@ Each step is a JSON list:
   ["pause"]                                         longer than the second of an event in the history
   ["time"]                                          notes a time between the writes before and after it
   ["read", NAME]                                    notes its rows as ranges [FIRST, END, PRICE], their count, and their keys
+  ["count", NAME, PRICE…]                           notes the number of rows with each price
 
 It prints these notes as JSON.
 """
@@ -66,6 +67,10 @@ def read(collection):
     return {"ranges": ranges, "count": count, "keys": [row["id"] for row in rows]}
 
 
+def count_prices(collection, *prices):
+    return [collection.query(f"price == {price}", ["count(*)"], **STRONG)[0]["count(*)"] for price in prices]
+
+
 def write(verb, collection, *arguments):
     if verb != "delete":
         return getattr(collection, verb)(make_rows(collection, *arguments), timeout=TIMEOUT)
@@ -90,6 +95,8 @@ def main():
             import_rows(Collection(arguments[0]), *arguments[1:])
         elif verb == "read":
             result.update(read(Collection(arguments[0])))
+        elif verb == "count":
+            result["counts"] = count_prices(Collection(arguments[0]), *arguments[1:])
         else:
             write(verb, Collection(arguments[0]), *arguments[1:])
     print(json.dumps(result))

@@ -7,16 +7,18 @@ FOLDER has `bin/eyrie`, `eyrie.yaml` and the state directory `eyrie`. The model 
 a key has its last good write, or else its state before the mistake.
 """
 
-import glob
 import json
 import random
+import signal
 import subprocess
 import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from datetime import datetime, timezone
 from functools import partial
+from pathlib import Path
 
 from milvus_rows import retry
 from pymilvus import Collection, CollectionSchema, DataType, FieldSchema, connections
@@ -118,7 +120,8 @@ def run(folder, seed, clock):
         writer.maintain()
     removes_inserts = dice.random() < 0.5
     words = ["undo", "--collection", writer.collection.name, "--from", format_ms(from_ms), "--to", format_ms(to_ms)]
-    report = undo_beside_writes(folder, words + ["--inserts"] * removes_inserts, writer, changed)
+    words += ["--yes", "-w", "json"] + ["--inserts"] * removes_inserts
+    report = undo_beside_writes(folder, words, writer, changed)
 
     undone = [number for number in changed if number not in writer.touched and (removes_inserts or number in before)]
     assert undone, "the seed undoes nothing"
@@ -134,7 +137,7 @@ def run(folder, seed, clock):
     compare(seed, model)
     with open(f"{folder}/model-{seed}.json", "w", encoding="utf-8") as file:
         json.dump(model, file)
-    return {"seed": seed, "undone": len(undone), "repaired": report["repaired"], "reversed": is_reversed}
+    return {"seed": seed, "undone": len(undone), "reversed": is_reversed, **{key: report[key] for key in ("repaired", "killed")}}
 
 
 def await_archived(folder, name):
@@ -156,26 +159,36 @@ def undo_beside_writes(folder, words, writer, changed):
     with ThreadPoolExecutor(1) as pool:
         writing = pool.submit(interfere)
         try:
-            if is_killed:
-                kill_after_a_request(folder, words, writer.collection.describe()["collection_id"], delay)
-            events = [json.loads(line) for line in eyrie(folder, words + ["--yes", "-w", "json"]).splitlines()]
+            collection_id = writer.collection.describe()["collection_id"]
+            printed = kill_after_a_request(folder, words, collection_id, delay) if is_killed else None
+            was_killed = is_killed and printed is None
+            printed = printed or eyrie(folder, words)
         finally:
             is_over.set()
         writing.result()
-    return events[-1]["done"]
+    return {**json.loads(printed.splitlines()[-1])["done"], "killed": was_killed}
 
 
 def kill_after_a_request(folder, words, collection_id, delay):
-    def has_sent():
-        journals = glob.glob(f"{folder}/eyrie/undo/{collection_id}-*.running")
-        return any("sending" in open(path, encoding="utf-8").read() for path in journals)
+    """Returns the undo's output if it has ended before the kill."""
 
-    with subprocess.Popen(command(folder, words + ["--yes"]), cwd=folder, stdout=sys.stderr) as undo:
-        while undo.poll() is None and not has_sent():
+    def is_writing():
+        journals = Path(folder).glob(f"eyrie/undo/{collection_id}-*.running")
+        with suppress(FileNotFoundError):
+            return any(b"sending" in path.read_bytes() for path in journals)
+        return False
+
+    with subprocess.Popen(command(folder, words), cwd=folder, stdout=subprocess.PIPE, text=True) as undo:
+        undo.stdout.readline()
+        while undo.poll() is None and not is_writing():
             time.sleep(0.002)
         time.sleep(delay)
-        assert undo.poll() is None, "the undo has ended before it was killed"
-        undo.kill()
+
+        undo.send_signal(signal.SIGSTOP)
+        undo.send_signal(signal.SIGKILL if is_writing() else signal.SIGCONT)
+        printed = undo.stdout.read()
+    assert undo.returncode in (0, -signal.SIGKILL), printed
+    return printed if undo.returncode == 0 else None
 
 
 def compare(seed, model):

@@ -1,6 +1,6 @@
 //! `eyrie backup undo` in a real Milvus, judged by its rows.
 //!
-//! The long form (`EYRIE_LONG=1`) runs 30 seeds instead of 2. `EYRIE_SEED` is the first of them.
+//! The long form (`EYRIE_LONG=1`) runs 30 seeds instead of 2. `EYRIE_SEED` chooses them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -54,11 +54,12 @@ fn an_operator_undoes_mistakes_in_a_real_milvus_or_learns_why_not() -> Result<()
     ]))?;
     scene.write(json!([["insert", "birds", 5000, 6000, 1], ["flush", "birds"], ["insert", "birds", 0, 2000, 1]]))?;
 
-    follow_the_runbook(&scene)?;
-    press_the_button(&scene)?;
-    restore_repeated_keys_and_widen_the_period(&scene)?;
-    continue_with_new_keys_after_a_kill(&scene)?;
-    refuse_without_every_later_write(&mut scene)
+    follow_the_runbook(&scene)
+        .and_then(|()| press_the_button(&scene))
+        .and_then(|()| restore_repeated_keys_and_widen_the_period(&scene))
+        .and_then(|()| continue_with_new_keys_after_a_kill(&scene))
+        .and_then(|()| refuse_without_every_later_write(&mut scene))
+        .with_context(|| format!("Milvus's log:\n{}", scene.milvus.session_log()))
 }
 
 fn follow_the_runbook(scene: &Scene) -> Result<()> {
@@ -125,10 +126,11 @@ fn restore_repeated_keys_and_widen_the_period(scene: &Scene) -> Result<()> {
         ["delete", "twice", 0, 5],
         ["time"],
     ]))?;
-    for (from, price, count) in [(&times[1], 3, 5), (&times[0], 2, 10)] {
+
+    // Milvus 2.3 does not return all keys from a segment that repeats some, but counts their rows
+    for (from, counts) in [(&times[1], [0, 0, 5]), (&times[0], [5, 5, 0])] {
         scene.machine.run(&format!("eyrie backup undo --collection twice --from {from} --to {} --yes", times[2]))?;
-        let rows = scene.read("twice")?;
-        assert_eq!((&rows["ranges"], &rows["count"]), (&json!([[0, 5, price]]), &json!(count)));
+        assert_eq!(scene.call(json!([["count", "twice", 1, 2, 3]]))?["counts"], json!(counts));
     }
     Ok(())
 }
@@ -164,7 +166,7 @@ fn continue_with_new_keys_after_a_kill(scene: &Scene) -> Result<()> {
     );
     machine.run_expecting(&undo, "Nothing was changed")?;
 
-    let reversal = report.lines().last().context("a command")?;
+    let reversal = report.lines().find(|line| line.contains("--of-undo")).context("a command")?;
     let (is_done, refusal) = machine
         .try_run(&format!("sed '/^state/s/eyrie$/other/' eyrie.yaml > other.yaml; {reversal} --config other.yaml"))?;
     ensure!(!is_done && refusal.contains("has no journal"), "{refusal}");
@@ -256,5 +258,6 @@ impl Scene {
 }
 
 fn start_milvus(machine: &Machine) -> Result<Milvus> {
-    Milvus::start_tuned(&machine.path("milvus"), &machine.place, ENDPOINT, Storage::Folder, &[])
+    // Milvus exits if a busy machine keeps it from renewing its session
+    Milvus::start_tuned(&machine.path("milvus"), &machine.place, ENDPOINT, Storage::Folder, &["COMMON_SESSION_TTL=20"])
 }

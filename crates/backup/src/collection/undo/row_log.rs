@@ -11,7 +11,7 @@ use eyrie_milvus::wal::{Body, LogMessage, Shard, Transactions, truncates_shard};
 use eyrie_object_storage::bucket::Bucket;
 
 use crate::findings::Remedy;
-use crate::limits::{MILVUS_CLOCK_LEAD_MAX_MS, UNDO_POLL, UNDO_SILENCE_MAX, UNDO_WAIT_MAX};
+use crate::limits::{MILVUS_CLOCK_LEAD_MAX_MS, UNDO_POLL, UNDO_WAIT_MAX};
 use crate::repository::rows::{PartReader, millis_of};
 use crate::repository::{Archive, download};
 use crate::restore::{decode_all, is_damage};
@@ -94,8 +94,11 @@ impl RowLogReader {
             if self.advances > 0 && self.mark.until_ms > at_ms || self.advances >= advances + 3 && is_current {
                 return Ok(());
             }
-            if began.elapsed() > UNDO_WAIT_MAX || self.advanced_at.max(began).elapsed() > 2 * UNDO_SILENCE_MAX {
-                let cause = format!("the row log ends at {}, so later writes are not known", self.mark.until_ms);
+            if began.elapsed() > UNDO_WAIT_MAX {
+                let stopped = self.reading.catalog.current().rows.stopped.as_ref();
+                let reason = stopped.map(|stopped| format!(": {}", stopped.cause)).unwrap_or_default();
+                let cause =
+                    format!("the row log ends at {}, so later writes are not known{reason}", self.mark.until_ms);
                 let before = "start the backup if it is stopped, and see that `eyrie backup check` finds it current";
                 return Err(Error::new(ErrorKind::Request, cause).with_remedy(Remedy::RepeatUndo(before.into())));
             }
