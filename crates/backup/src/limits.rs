@@ -525,6 +525,8 @@ pub const UNDO_BATCH_ROWS_WITH_MODEL: usize = 30;
 pub const UNDO_BATCH_LEN: usize = 4 << 20;
 /// The bytes of rows that an undo assembles from the column groups of a segment at once.
 pub const UNDO_WINDOW_LEN: u64 = 16 << 20;
+/// The rows of a field that an undo decodes at once. A whole log would take four times its size.
+pub const UNDO_DECODED_ROWS: usize = 512;
 /// The pause between two readings of the catalog during an undo.
 pub const UNDO_POLL: Duration = Duration::from_millis(100);
 /// An undo pauses while the row log lacks one of its own writes that is older than this. It bounds the race.

@@ -13,13 +13,16 @@ use eyrie_object_storage::bucket::Bucket;
 use futures::TryStreamExt;
 
 use super::row_store::{create_unnamed, lack_room};
-use crate::limits::UNDO_WINDOW_LEN;
+use crate::limits::{UNDO_DECODED_ROWS, UNDO_WINDOW_LEN};
 use crate::repository::relocation::CurrentIndex;
 use crate::repository::{Archive, download};
 use crate::{Error, ErrorKind, Result};
 
 /// The bytes at the end of a Parquet file that give the length of its footer.
 const END_LEN: u64 = 8;
+
+/// Gets some rows of a field, and the position of the first.
+type TakeRows<'t> = dyn FnMut(Column, u64) -> Result<()> + 't;
 
 /// A verified log in a temporary file. A group of columns can have a gigabyte, so it is decoded chunk by chunk.
 pub(super) struct LogFile {
@@ -57,22 +60,35 @@ impl LogFile {
         self.footer.as_ref().map_or(self.group == field, |footer| footer.position_of_any(field).is_some())
     }
 
-    /// Decodes the parts of a field that `is_wanted` accepts by their rows, and gives each to `take` with its first row.
+    /// Decodes the chunks of a field that `is_wanted` accepts by their rows. Returns the number of rows of the log.
     pub(super) fn read_field(
         &self,
         field: i64,
         is_wanted: &dyn Fn(&Chunk) -> bool,
-        take: &mut dyn FnMut(Column, u64) -> Result<()>,
-    ) -> Result<()> {
-        let Some(footer) = &self.footer else {
-            let column = Log::read(&self.read(0..self.len)?).and_then(|log| log.column()).map_err(invalid)?;
-            return take(column, 0);
-        };
+        take: &mut TakeRows<'_>,
+    ) -> Result<u64> {
+        let Some(footer) = &self.footer else { return self.read_events(take) };
         let chunks = footer.position_of_any(field).map(|column| footer.chunks(column)).unwrap_or_default();
         for chunk in chunks.iter().filter(|chunk| is_wanted(chunk)) {
-            take(footer.read_any_chunk(chunk, self.read(chunk.bytes.clone())?).map_err(invalid)?, chunk.rows.start)?;
+            decode_chunk(footer, chunk, self.read(chunk.bytes.clone())?, take)?;
         }
-        Ok(())
+        Ok(footer.rows)
+    }
+
+    /// In the log of one field, each event is a Parquet file.
+    fn read_events(&self, take: &mut TakeRows<'_>) -> Result<u64> {
+        let bytes = self.read(0..self.len)?;
+        let mut rows = 0;
+        for event in Log::read(&bytes).map_err(invalid)?.events {
+            let footer = Parquet::read(event.payload).map_err(invalid)?;
+            footer.physical().ok_or_else(|| invalid("a log has an unknown type"))?;
+            for chunk in footer.chunks(0) {
+                let encoded = bytes.slice_ref(&event.payload[chunk.bytes.start as usize..chunk.bytes.end as usize]);
+                decode_chunk(&footer, &chunk, encoded, &mut |column, first| take(column, rows + first))?;
+            }
+            rows += footer.rows;
+        }
+        Ok(rows)
     }
 
     fn read_end(&self, len: u64) -> Result<Bytes> {
@@ -86,7 +102,7 @@ impl LogFile {
     }
 }
 
-/// How many rows of these logs are assembled at once. A log of one field can only be decoded as a whole.
+/// How many rows of these logs are assembled at once. A log of one field is always decoded from its start.
 pub(super) fn count_rows_at_once(logs: &[LogFile], rows: u64) -> usize {
     if logs.iter().any(|log| log.footer.is_none()) {
         return usize::MAX;
@@ -108,14 +124,21 @@ pub(super) fn assemble(layout: &RowLayout, logs: &[LogFile], count: u64, positio
             layout.append_default(index, &mut rows).map_err(invalid)?;
             continue;
         };
-        log.read_field(field, &has_position, &mut |column, first| {
-            if log.footer.as_ref().map_or(column.valid.len() as u64, |footer| footer.rows) != count {
-                return Err(invalid("the logs of its fields differ in their number of rows"));
-            }
-            layout.append_field(index, (&column, first), positions, &mut rows).map_err(invalid)
-        })?;
+        let mut append =
+            |column, first| layout.append_field(index, (&column, first), positions, &mut rows).map_err(invalid);
+        if log.read_field(field, &has_position, &mut append)? != count {
+            return Err(invalid("the logs of its fields differ in their number of rows"));
+        }
     }
     Ok(rows)
+}
+
+fn decode_chunk(footer: &Parquet, chunk: &Chunk, encoded: Bytes, take: &mut TakeRows<'_>) -> Result<()> {
+    let mut reader = footer.open_chunk(chunk, encoded).map_err(invalid)?;
+    for first in chunk.rows.clone().step_by(UNDO_DECODED_ROWS) {
+        take(reader.read(UNDO_DECODED_ROWS).map_err(invalid)?, first)?;
+    }
+    Ok(())
 }
 
 pub(super) fn invalid(cause: impl ToString) -> Error {

@@ -7,7 +7,7 @@ use parquet::errors::{ParquetError, Result as ParquetResult};
 use super::{Column, Values};
 
 /// The value of each row is the bytes of its items. `item_level` is the definition level of an item that exists.
-pub(super) fn decode(reader: ColumnReader, rows: usize, item_level: i16) -> ParquetResult<Column> {
+pub(super) fn decode(reader: &mut ColumnReader, rows: usize, item_level: i16) -> ParquetResult<Column> {
     match reader {
         ColumnReader::FloatColumnReader(reader) => {
             join_items(reader, rows, item_level, |row, number| row.extend(number.to_le_bytes()))
@@ -24,7 +24,7 @@ pub(super) fn decode(reader: ColumnReader, rows: usize, item_level: i16) -> Parq
 }
 
 fn join_items<T: DataType>(
-    mut reader: ColumnReaderImpl<T>,
+    reader: &mut ColumnReaderImpl<T>,
     rows: usize,
     item_level: i16,
     append: fn(&mut Vec<u8>, T::T),

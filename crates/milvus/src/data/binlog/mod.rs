@@ -8,6 +8,7 @@
 //!
 //! All integers are little endian. All lengths are checked against the available bytes.
 
+mod chunk_reader;
 mod ends;
 mod lists;
 mod parquet;
@@ -17,6 +18,7 @@ mod write;
 use crate::Error;
 
 pub use self::parquet::{Annotation, Chunk, ColumnType, Parquet};
+pub use chunk_reader::ChunkReader;
 pub use ends::Ends;
 pub use values::{Column, Physical, Values};
 pub use write::{log, nullable_log, only};

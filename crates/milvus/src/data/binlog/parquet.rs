@@ -5,19 +5,15 @@
 //! caught. A damaged page can still reserve 2 GiB of address space, which is not used.
 
 use std::ops::Range;
-use std::sync::Arc;
 
 use bytes::Bytes;
-use parquet::basic::{ConvertedType, Encoding, Type};
-use parquet::column::page::{Page, PageMetadata, PageReader};
-use parquet::column::reader::{ColumnReader, ColumnReaderImpl, get_column_reader};
-use parquet::data_type::DataType;
-use parquet::errors::{ParquetError, Result as ParquetResult};
+use parquet::basic::{ConvertedType, Type};
+use parquet::errors::Result as ParquetResult;
 use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaData, ParquetMetaDataReader};
-use parquet::file::serialized_reader::SerializedPageReader;
 use parquet::schema::types::ColumnDescriptor;
 
-use super::{Column, Physical, Values, lists};
+use super::chunk_reader::{ChunkReader, Content};
+use super::{Column, Physical};
 use crate::Error;
 use crate::limits::LOG_VALUES_MAX;
 
@@ -30,7 +26,7 @@ const FIELD_LIST_KEY: &str = "group_field_id_list";
 const CUT: Error = Error::binlog("the Parquet data is truncated");
 const NO_PARQUET: Error = Error::binlog("the data is not a Parquet file");
 const BAD_FOOTER: Error = Error::binlog("the Parquet metadata is invalid");
-const BAD_PAGE: Error = Error::binlog("a page is damaged, or its compression or encoding is not supported");
+pub(super) const BAD_PAGE: Error = Error::binlog("a page is damaged, or its compression or encoding is not supported");
 pub(super) const UNSUPPORTED: Error = Error::binlog("the column type is not supported");
 
 /// The footer of a Parquet file.
@@ -221,46 +217,24 @@ impl Parquet {
     /// # Errors
     /// As [`Parquet::read_column`].
     pub fn read_chunk(&self, chunk: &Chunk, bytes: Bytes) -> Result<Column, Error> {
-        let physical = self.columns[chunk.column].physical.ok_or(UNSUPPORTED)?;
-        self.decode_chunk(chunk, bytes, Some(physical))
+        self.columns[chunk.column].physical.ok_or(UNSUPPORTED)?;
+        self.open_chunk(chunk, bytes)?.read(usize::MAX)
     }
 
-    /// Like [`Parquet::read_chunk`]. In a column of lists, the value of a row is the bytes of its items.
+    /// Like [`Parquet::read_chunk`], for some rows at a time. In a column of lists, the value of a row is the bytes of
+    /// its items.
     ///
     /// # Errors
     /// As [`Parquet::read_column`].
-    pub fn read_any_chunk(&self, chunk: &Chunk, bytes: Bytes) -> Result<Column, Error> {
-        match self.metadata.file_metadata().schema_descr().column(chunk.column).max_rep_level() {
-            1 => self.decode_chunk(chunk, bytes, None),
-            _ => self.read_chunk(chunk, bytes),
-        }
-    }
-
-    /// Without a physical type, the rows are lists.
-    fn decode_chunk(&self, chunk: &Chunk, bytes: Bytes, physical: Option<Physical>) -> Result<Column, Error> {
+    pub fn open_chunk(&self, chunk: &Chunk, bytes: Bytes) -> Result<ChunkReader, Error> {
         self.check_row_count()?;
-        let rows = (chunk.rows.end - chunk.rows.start) as usize;
-
-        let column = call_library(BAD_PAGE, || {
-            let metadata = self.metadata.row_group(chunk.row_group).column(chunk.column).clone();
-            let descriptor = metadata.column_descr_ptr();
-            let at_start = metadata.into_builder().set_dictionary_page_offset(None).set_data_page_offset(0).build()?;
-            let pages = SerializedPageReader::new(Arc::new(bytes), &at_start, rows, None)?;
-
-            let (item_level, items) = (descriptor.max_def_level(), at_start.num_values().unsigned_abs());
-            let rows_left = if physical.is_some() { rows } else { items.min(LOG_VALUES_MAX) as usize };
-            let reader = get_column_reader(descriptor, Box::new(CheckedPages { pages, rows_left }));
-            match physical {
-                Some(physical) => decode(reader, physical, rows),
-                None => lists::decode(reader, rows, item_level),
-            }
-        })?;
-
-        let value_count = column.valid.iter().filter(|is_valid| **is_valid).count();
-        if column.valid.len() != rows || column.values.len() != value_count {
-            return Err(Error::binlog("the number of values differs from the number of rows"));
-        }
-        Ok(column)
+        let metadata = self.metadata.row_group(chunk.row_group).column(chunk.column);
+        let content = match (self.columns[chunk.column].physical, metadata.column_descr()) {
+            (Some(physical), _) => Content::Values(physical),
+            (None, column) if column.max_rep_level() == 1 => Content::Lists { item_level: column.max_def_level() },
+            (None, _) => return Err(UNSUPPORTED),
+        };
+        ChunkReader::open(metadata, content, (chunk.rows.end - chunk.rows.start) as usize, bytes)
     }
 
     fn check_row_count(&self) -> Result<(), Error> {
@@ -317,77 +291,4 @@ fn locate(chunk: &ColumnChunkMetaData) -> Option<Range<u64>> {
     let dictionary = chunk.dictionary_page_offset().filter(|offset| *offset > 0);
     let start = u64::try_from(dictionary.unwrap_or(i64::MAX).min(chunk.data_page_offset())).ok()?;
     Some(start..start.checked_add(u64::try_from(chunk.compressed_size()).ok()?)?)
-}
-
-fn decode(reader: ColumnReader, physical: Physical, rows: usize) -> ParquetResult<Column> {
-    fn read<T: DataType>(
-        mut reader: ColumnReaderImpl<T>,
-        rows: usize,
-        convert: impl FnOnce(Vec<T::T>) -> Values,
-    ) -> ParquetResult<Column> {
-        let mut levels = Vec::new();
-        let mut values = Vec::new();
-        let (count, ..) = reader.read_records(rows, Some(&mut levels), None, &mut values)?;
-        // A required column has no levels.
-        let valid = if levels.is_empty() { vec![true; count] } else { levels.iter().map(|level| *level > 0).collect() };
-        Ok(Column { values: convert(values), valid })
-    }
-    fn join<T, const WIDTH: usize>(values: Vec<T>, to_bytes: fn(T) -> [u8; WIDTH]) -> Values {
-        Values::Fixed(WIDTH, values.into_iter().flat_map(to_bytes).collect())
-    }
-
-    match (reader, physical) {
-        (ColumnReader::BoolColumnReader(reader), _) => read(reader, rows, |all| join(all, |truth| [u8::from(truth)])),
-        (ColumnReader::Int32ColumnReader(reader), _) => read(reader, rows, |all| join(all, i32::to_le_bytes)),
-        (ColumnReader::Int64ColumnReader(reader), _) => read(reader, rows, Values::Numbers),
-        (ColumnReader::FloatColumnReader(reader), _) => read(reader, rows, |all| join(all, f32::to_le_bytes)),
-        (ColumnReader::DoubleColumnReader(reader), _) => read(reader, rows, |all| join(all, f64::to_le_bytes)),
-        (ColumnReader::ByteArrayColumnReader(reader), _) => {
-            read(reader, rows, |all| Values::Texts(all.iter().map(|text| text.data().to_vec()).collect()))
-        }
-        (ColumnReader::FixedLenByteArrayColumnReader(reader), Physical::Fixed(width)) => read(reader, rows, |all| {
-            Values::Fixed(width, all.iter().map(|value| value.data()).collect::<Vec<_>>().concat())
-        }),
-        _ => Err(ParquetError::General("the type is not supported".into())),
-    }
-}
-
-/// Refuses pages that claim more values than they can have, before memory is reserved for them.
-struct CheckedPages {
-    pages: SerializedPageReader<Bytes>,
-    rows_left: usize,
-}
-
-impl PageReader for CheckedPages {
-    fn get_next_page(&mut self) -> ParquetResult<Option<Page>> {
-        let Some(page) = self.pages.get_next_page()? else { return Ok(None) };
-        let count = page.num_values() as usize;
-        let limit = if page.is_dictionary_page() { page.buffer().len() } else { self.rows_left };
-        // Milvus does not use these encodings, whose counts are inside the data.
-        let has_own_counts = matches!(page.encoding(), Encoding::DELTA_BYTE_ARRAY | Encoding::DELTA_LENGTH_BYTE_ARRAY);
-        if count > limit || has_own_counts {
-            return Err(ParquetError::General("a page may have too many values".into()));
-        }
-
-        if !page.is_dictionary_page() {
-            self.rows_left -= count;
-        }
-        Ok(Some(page))
-    }
-
-    fn peek_next_page(&mut self) -> ParquetResult<Option<PageMetadata>> {
-        self.pages.peek_next_page()
-    }
-
-    fn skip_next_page(&mut self) -> ParquetResult<()> {
-        self.pages.skip_next_page()
-    }
-}
-
-impl Iterator for CheckedPages {
-    type Item = ParquetResult<Page>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        self.get_next_page().transpose()
-    }
 }
