@@ -22,6 +22,8 @@ Runs etcd's suites on Eyrie; all three by default. It needs Go, the network once
 tests/judges/expected.txt lists the tests that fail or do not apply. EYRIE_BIN names another binary.";
 
 const SUITES: [&str; 3] = ["common", "e2e", "robustness"];
+/// These run alone: they measure delays, or check some fifty passwords in 15 seconds.
+const TIMED_TESTS: [&str; 2] = ["WatchDelay", "AuthFromKeyPerm"];
 const ETCD_TESTS: &str = "go.etcd.io/etcd/tests/v3";
 
 struct Options {
@@ -47,8 +49,9 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
         tests.retain(|test| test.label.contains(&options.only));
         let (left_out, tests): (Vec<_>, Vec<_>) = tests.into_iter().partition(|test| expected.leaves_out(test));
 
-        // histories keep the processors busy, and the other tests mostly wait; those that measure delays run alone
-        let (timed, others): (Vec<_>, Vec<_>) = tests.into_iter().partition(|test| test.name.contains("WatchDelay"));
+        // histories keep the processors busy, and the other tests mostly wait
+        let (timed, others): (Vec<_>, Vec<_>) =
+            tests.into_iter().partition(|test| TIMED_TESTS.iter().any(|name| test.name.contains(name)));
         let threads = std::thread::available_parallelism()?.get() * if *suite == "robustness" { 1 } else { 3 };
         let mut outcomes = run_all(&runner, &others, threads)?;
         outcomes.extend(run_all(&runner, &timed, 1)?);

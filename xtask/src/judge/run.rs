@@ -10,6 +10,9 @@ use anyhow::{Context, Result};
 /// After this time, a test ends with a panic.
 const TIME_LIMIT: &str = "6m";
 
+/// Some tests stop a server without waiting for it. The suite's check of its own goroutines then fails after the verdict.
+const LEFT_GOROUTINES: &str = "\nPASS\nUnexpected goroutines running after all test(s).";
+
 /// A test at the top level of its suite.
 pub(super) struct Test {
     pub(super) suite: &'static str,
@@ -66,7 +69,7 @@ impl Outcome {
         let with_verdict = |verdict: &'static str| {
             log.lines().filter_map(move |line| line.trim_start().strip_prefix(verdict)?.split(' ').next())
         };
-        if is_success && with_verdict("--- PASS: ").any(|passed| passed == name) {
+        if (is_success || log.contains(LEFT_GOROUTINES)) && with_verdict("--- PASS: ").any(|passed| passed == name) {
             return Self::Passed;
         }
         if is_success && with_verdict("--- SKIP: ").any(|skipped| skipped == name) {
