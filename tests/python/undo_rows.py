@@ -7,8 +7,9 @@ from pymilvus import Collection, CollectionSchema, DataType, FieldSchema
 
 TIMEOUT = 120
 PARTITIONS = ["_default", "north", "south"]
+RARE_HAN = "\U00024e2d"
 # An expression needs escapes for some of these.
-KEY_PREFIXES = ["k", 'quote"', "back\\slash", "it's", "é鸟"]
+KEY_PREFIXES = ["k", 'quote"', "back\\slash", "it's", "é鸟", RARE_HAN]
 IS_CURRENT = hasattr(DataType, "INT8_VECTOR")
 
 
@@ -91,7 +92,7 @@ class Shape:
         return {**row, **{field: vectors[field] for field in self.vectors if field != "terms"}}
 
     def select(self, numbers):
-        quote = lambda key: '"' + key.replace("\\", "\\\\").replace('"', '\\"') + '"'
+        quote = lambda key: '"' + key.replace("\\", "\\\\").replace('"', '\\"').replace(RARE_HAN, r"\U00024e2d") + '"'
         keys = [self.make_key(number) for number in numbers]
         return f"id in [{', '.join(quote(key) if self.has_text_keys else str(key) for key in keys)}]"
 

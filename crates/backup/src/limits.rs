@@ -531,10 +531,17 @@ pub const UNDO_DECODED_ROWS: usize = 512;
 pub const UNDO_POLL: Duration = Duration::from_millis(100);
 /// An undo pauses while the row log lacks one of its own writes that is older than this. It bounds the race.
 pub const UNDO_LAG_MAX: Duration = Duration::from_secs(3);
-/// It also pauses while the row log has not advanced for this long. An idle one does every [`ROWS_IDLE_MARK_EVERY`].
+/// It also pauses while the row log has not advanced for this long.
 pub const UNDO_SILENCE_MAX: Duration = Duration::from_secs(7);
-/// How long an undo waits for a row log that does not advance.
-pub const UNDO_WAIT_MAX: Duration = Duration::from_secs(30);
+/// An undo asks the backup for a new mark if the last one is older than this. During writes, there is one a second.
+pub const UNDO_MARK_AGE_MAX_MS: u64 = 1500;
+/// How long an undo waits for a row log that does not advance. An idle backup that cannot be asked for a mark takes up to
+/// [`IDLE_AGE_MAX_MS`], and the mark that it then records is some seconds old.
+pub const UNDO_WAIT_MAX: Duration = Duration::from_millis(IDLE_AGE_MAX_MS + 10_000);
+/// The pause after a request that Milvus has rejected because of a rate limit.
+pub const UNDO_RATE_PAUSE: Duration = Duration::from_millis(500);
+/// How long an undo tries while Milvus rejects every request because of a rate limit.
+pub const UNDO_RATE_WAIT_MAX: Duration = Duration::from_secs(600);
 /// Rounds of an undo. Each after the first repairs the keys that the application wrote during the one before.
 pub const UNDO_ROUNDS_MAX: u32 = 20;
 /// How long after it was sent Milvus may still execute a request of a killed undo.

@@ -25,6 +25,8 @@ pub enum ErrorKind {
     Unavailable,
     /// This Milvus does not support the operation.
     Unsupported,
+    /// Milvus has not executed the request because of a rate limit.
+    RateLimited,
     /// Milvus rejected the request for another reason.
     Refused,
     /// The object storage failed.
@@ -44,6 +46,7 @@ impl ErrorKind {
             Self::Denied => "Denied",
             Self::Unavailable => "Unavailable",
             Self::Unsupported => "Unsupported",
+            Self::RateLimited => "RateLimited",
             Self::Refused => "Refused",
             Self::Store => "Store",
             Self::Damaged => "Damaged",
@@ -65,6 +68,7 @@ impl ErrorKind {
             Self::Denied => "check milvus.user and milvus.password, and the user's privileges",
             Self::Unavailable => "check that Milvus is running and healthy, then run again",
             Self::Unsupported => "upgrade Milvus to use this feature",
+            Self::RateLimited => "raise Milvus's rate limits (quotaAndLimits), then run again",
             Self::Refused => "fix the reported cause (Milvus's log has details), then run again",
             Self::Store => "run the same command again",
             Self::Damaged => "restore the file from another copy of this backup, or take another backup",

@@ -3,7 +3,7 @@
 //! The long form (`EYRIE_LONG=1`) runs 30 seeds instead of 2. `EYRIE_SEED` chooses them.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::load::Rng;
@@ -18,6 +18,8 @@ use super::mistakes::press;
 const SEEDS_AT_ONCE: usize = 3;
 /// Seeds after which Milvus is restarted, compared and replaced.
 const SEEDS_PER_MILVUS: usize = 15;
+/// After this time without writes, the backup records only one mark in as long a time.
+const IDLE_AGE: Duration = Duration::from_secs(27);
 
 /// A Milvus with its store and its backup.
 struct Scene {
@@ -57,6 +59,7 @@ fn an_operator_undoes_mistakes_in_a_real_milvus_or_learns_why_not() -> Result<()
     follow_the_runbook(&scene)
         .and_then(|()| press_the_button(&scene))
         .and_then(|()| restore_repeated_keys_and_widen_the_period(&scene))
+        .and_then(|()| undo_two_mistakes_beside_an_idle_milvus(&scene))
         .and_then(|()| continue_with_new_keys_after_a_kill(&scene))
         .and_then(|()| refuse_without_every_later_write(&mut scene))
         .with_context(|| format!("Milvus's log:\n{}", scene.milvus.session_log()))
@@ -100,7 +103,9 @@ fn follow_the_runbook(scene: &Scene) -> Result<()> {
     page.check_transcript("It shows its plan", &transcript, machine)?;
 
     machine.run_expecting(&with_times("Undo it")?, "Nothing was changed")?;
-    machine.run_expecting(&page.block("Find the period")?, "1,301 rows upserted").map(drop)
+    let history = machine.run_expecting(&page.block("Find the period")?, "1,301 rows upserted")?;
+    ensure!(history.contains("(during an undo)") && !history.contains("upserts (13"), "{history}");
+    Ok(())
 }
 
 fn press_the_button(scene: &Scene) -> Result<()> {
@@ -132,6 +137,29 @@ fn restore_repeated_keys_and_widen_the_period(scene: &Scene) -> Result<()> {
         scene.machine.run(&format!("eyrie backup undo --collection twice --from {from} --to {} --yes", times[2]))?;
         assert_eq!(scene.call(json!([["count", "twice", 1, 2, 3]]))?["counts"], json!(counts));
     }
+    Ok(())
+}
+
+fn undo_two_mistakes_beside_an_idle_milvus(scene: &Scene) -> Result<()> {
+    let steps = json!([["time"], ["upsert", "birds", 20, 40, 666], ["time"], ["delete", "birds", 30, 50], ["time"]]);
+    let rows = scene.read("birds")?;
+    let times = scene.write(steps)?;
+    let undo = |first: usize, flag| {
+        let period = format!("--from {} --to {}", times[first], times[first + 1]);
+        scene.machine.run(&format!("eyrie backup undo --collection birds {period} {flag}"))
+    };
+
+    // each plan needs a new mark of the row log
+    std::thread::sleep(IDLE_AGE);
+    let began = Instant::now();
+    for _ in 0..3 {
+        undo(1, "--dry-run")?;
+    }
+    ensure!(began.elapsed() < 2 * IDLE_AGE, "the plans have waited for the marks of an idle backup");
+
+    undo(1, "--yes")?;
+    undo(0, "--yes")?;
+    assert_eq!(scene.read("birds")?["ranges"], rows["ranges"]);
     Ok(())
 }
 
@@ -258,6 +286,5 @@ impl Scene {
 }
 
 fn start_milvus(machine: &Machine) -> Result<Milvus> {
-    // Milvus exits if a busy machine keeps it from renewing its session
-    Milvus::start_tuned(&machine.path("milvus"), &machine.place, ENDPOINT, Storage::Folder, &["COMMON_SESSION_TTL=20"])
+    Milvus::start_tuned(&machine.path("milvus"), &machine.place, ENDPOINT, Storage::Folder, &[])
 }

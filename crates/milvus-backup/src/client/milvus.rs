@@ -65,6 +65,8 @@ pub(crate) fn poll_backoff() -> Backoff {
 enum Repeat {
     Read,
     Write,
+    /// Not even after a rate limit: the caller must decide again.
+    Never,
 }
 
 /// A connection to Milvus. Clones share it.
@@ -191,6 +193,9 @@ impl Milvus {
                     (self.broken(name, &status), limited, passing)
                 }
             };
+            if limited && repeat == Repeat::Never {
+                return Err(Error::new(ErrorKind::RateLimited, failure.what));
+            }
             let again = limited && began.elapsed() < MILVUS_RATE_TIMEOUT
                 || passing && repeat == Repeat::Read && attempt < MILVUS_READ_ATTEMPTS;
             if !again {
@@ -355,9 +360,9 @@ calls! {
     Read get_collection_statistics(GetCollectionStatisticsRequest) -> GetCollectionStatisticsResponse;
     Read query(QueryRequest) -> QueryResults;
     Read search(SearchRequest) -> SearchResults;
-    Write insert(InsertRequest) -> MutationResult;
-    Write upsert(UpsertRequest) -> MutationResult;
-    Write delete(DeleteRequest) -> MutationResult;
+    Never insert(InsertRequest) -> MutationResult;
+    Never upsert(UpsertRequest) -> MutationResult;
+    Never delete(DeleteRequest) -> MutationResult;
     Read show_partitions(ShowPartitionsRequest) -> ShowPartitionsResponse;
     Read has_partition(HasPartitionRequest) -> BoolResponse;
     Write create_partition(CreatePartitionRequest) -> Status;

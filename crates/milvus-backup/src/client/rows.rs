@@ -1,4 +1,4 @@
-//! Writes and deletes rows in a running Milvus. A request that got no response is never repeated.
+//! Writes and deletes rows in a running Milvus. A request is never repeated.
 
 use std::collections::BTreeMap;
 

@@ -291,7 +291,9 @@ fn answer(headers: &HeaderMap, id: &str, data: Result<Value>) -> Response {
                 ErrorKind::Denied => (StatusCode::UNAUTHORIZED, 2),
                 ErrorKind::Unsupported => (StatusCode::NOT_IMPLEMENTED, 1),
                 ErrorKind::Unavailable | ErrorKind::Store => (StatusCode::BAD_GATEWAY, 3),
-                ErrorKind::Refused | ErrorKind::Damaged => (StatusCode::INTERNAL_SERVER_ERROR, 3),
+                ErrorKind::Refused | ErrorKind::RateLimited | ErrorKind::Damaged => {
+                    (StatusCode::INTERNAL_SERVER_ERROR, 3)
+                }
             };
             (status, code, failure.to_string(), Value::Null)
         }

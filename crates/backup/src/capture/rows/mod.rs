@@ -59,6 +59,7 @@ pub(super) struct Links {
     pub(super) followed: watch::Receiver<Followed>,
     pub(super) created: Created,
     pub(super) records: mpsc::Sender<RecordBody>,
+    pub(super) awaited_ms: watch::Receiver<UnixMillis>,
 }
 
 /// Reads the queue of one Milvus for one timeline.
@@ -70,6 +71,8 @@ pub(super) struct Follower {
     followed: watch::Receiver<Followed>,
     created: Created,
     records: mpsc::Sender<RecordBody>,
+    /// The first mark from this time on is recorded at once.
+    awaited_ms: watch::Receiver<UnixMillis>,
     /// The pause between two marks without messages.
     idle_mark_every: Duration,
 
@@ -147,7 +150,7 @@ impl Follower {
         backup: &BackupJob,
         (config, roots): (QueueConfig, Roots),
         catalog: &Catalog,
-        Links { followed, created, records }: Links,
+        Links { followed, created, records, awaited_ms }: Links,
         is_brief: bool,
     ) -> Self {
         let (kind, line) = (config.kind(), catalog.current());
@@ -161,6 +164,7 @@ impl Follower {
             followed,
             created,
             records,
+            awaited_ms,
             idle_mark_every: if is_brief { ROWS_READ_EVERY } else { ROWS_IDLE_MARK_EVERY },
             readers: BTreeMap::new(),
             checked: BTreeMap::new(),
@@ -327,6 +331,11 @@ impl Follower {
     fn is_cut_due(&self) -> bool {
         let Some(log) = &self.log else { return false };
         let Some((recorded, at)) = &self.recorded else { return self.failing_since.is_none() };
+        let awaited_ms = *self.awaited_ms.borrow();
+        if recorded.until_ms < awaited_ms && awaited_ms <= log.mark.until_ms {
+            return true;
+        }
+
         let is_later = log.mark.until_ms != recorded.until_ms;
         let is_awaited =
             recorded.newest_ms > recorded.complete_ms || recorded.until_ms == UnixMillis(0) || self.reported.is_some();

@@ -39,6 +39,7 @@ enum TailCommand {
     Expire(Box<Survey>, oneshot::Sender<Result<ExpiryResult>>),
     Repair(Vec<String>),
     RebuildIndex,
+    RenewRowMark,
     RecordIndex(Box<Rebuilt>, oneshot::Sender<Result<bool>>),
     Full,
     CancelFull,
@@ -108,6 +109,11 @@ impl TailHandle {
     #[boxed]
     pub async fn repair(&self, files: Vec<String>) {
         let _ = self.0.send(TailCommand::Repair(files)).await;
+    }
+
+    /// Requests a mark of the row log that is later than now, even beside an idle Milvus.
+    pub(super) async fn renew_row_mark(&self) {
+        let _ = self.0.send(TailCommand::RenewRowMark).await;
     }
 
     /// Requests a rebuild of a damaged object index.
@@ -196,6 +202,10 @@ impl Run<'_> {
                 if let Some(mirror) = &mut self.mirror {
                     mirror.repair(files);
                 }
+                Ok(())
+            }
+            TailCommand::RenewRowMark => {
+                self.rows.awaited_ms.send_replace(UnixMillis::now());
                 Ok(())
             }
             TailCommand::RebuildIndex => {

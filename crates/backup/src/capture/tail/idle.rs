@@ -55,6 +55,7 @@ impl Run<'_> {
             && cut.file.is_none()
             && is_settled
             && is_same
+            && known.until_ms >= *self.rows.awaited_ms.borrow()
             && channels(known) == channels(&cut.mark)
     }
 

@@ -61,7 +61,11 @@ async fn poll(bucket: Bucket, writer: WriterId, tail: TailHandle) {
                 continue;
             }
             first_seen.insert(file.clone(), Instant::now());
-            if files::is_request_to(&writer, &file) {
+            if files::is_renewal(&file) {
+                tail.renew_row_mark().await;
+                // if that fails, it is removed as abandoned
+                let _ = bucket.delete(&file).await;
+            } else if files::is_request_to(&writer, &file) {
                 let bucket = bucket.clone();
                 let tail = tail.clone();
                 responses.spawn(async move {

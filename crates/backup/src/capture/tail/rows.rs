@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use eyrie_archive::record::{RowStop, RowsCut, RowsMerged, RowsStopped};
-use eyrie_archive::{RecordBody, Revision};
+use eyrie_archive::{RecordBody, Revision, UnixMillis};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
@@ -26,6 +26,8 @@ pub(super) struct RowTasks {
     is_failing: bool,
     /// A mark that waits for the record of the next segment.
     pub(super) renewal: Option<RowsCut>,
+    /// Another process waits for a mark of this time.
+    pub(super) awaited_ms: watch::Sender<UnixMillis>,
 }
 
 struct FollowerTask {
@@ -141,7 +143,12 @@ impl Run<'_> {
         let (followed, receiver) = watch::channel(Followed::default());
         let (sender, records) = mpsc::channel(1);
         let created = Created::default();
-        let links = Links { followed: receiver, created: created.clone(), records: sender };
+        let links = Links {
+            followed: receiver,
+            created: created.clone(),
+            records: sender,
+            awaited_ms: self.rows.awaited_ms.subscribe(),
+        };
         let follower = Follower::new(self.backup, (config, roots), self.writer.catalog(), links, self.goal.is_some());
         let mut task = JoinSet::new();
         task.spawn(follower.run());

@@ -23,6 +23,8 @@ pub(super) struct Copies {
     taken: BTreeMap<PrimaryKey, Option<KeyIndex>>,
     /// The rows without a copy, by their digest. A later insert with the same values is their copy.
     wanted: BTreeSet<(NonZeroU64, KeyIndex, PartitionId)>,
+    /// Whether that insert need not be a known one of an undo. If the old key can come back, it must.
+    pub(super) may_be_any_insert: bool,
     /// The copies that are not in the map's file yet.
     pub(super) unmapped: BTreeSet<KeyIndex>,
     /// The new keys that the row log does not have yet.
@@ -88,6 +90,10 @@ impl Ledger {
         }
 
         let is_own = self.rules.own.contains(&time) || self.unanswered.iter().any(|intent| intent.allows(time));
+        if !(copies.may_be_any_insert || is_own || self.rules.earlier_undos.contains_key(&time)) {
+            return Ok(());
+        }
+
         // a row that is back under its old key is no copy
         let may_be_copy =
             |(_, key): &(u64, PrimaryKey)| !copies.wanted.is_empty() && self.keys.binary_search(key).is_err();
@@ -113,7 +119,7 @@ impl Ledger {
     fn delete_copy(&mut self, new_key: &PrimaryKey, time: HybridTs, partition: PartitionId) {
         let Some(index) = self.copies.find_old_key(new_key) else { return };
         self.copies.own.remove(&index);
-        if !self.rules.earlier_undos.contains(&time) {
+        if !self.rules.earlier_undos.contains_key(&time) {
             return self.histories[index].add(Change { time, partition, row: None });
         }
         self.copies.new_keys.remove(&index);

@@ -17,12 +17,13 @@ use eyrie_object_storage::progress::Reporter;
 
 use super::journal::{Intent, Line};
 use super::ledger::{KeyIndex, hash_write};
+use super::other_undos::refuse_unfinished;
 use super::prepare::{KeySource, PreparedUndo, Session, WAITING, advise, offer_copy};
 use super::{UndoReport, text};
 use crate::findings::Remedy;
 use crate::limits::{
     MILVUS_CLOCK_LEAD_MAX_MS, UNDO_BATCH_LEN, UNDO_BATCH_ROWS, UNDO_BATCH_ROWS_WITH_MODEL, UNDO_LAG_MAX, UNDO_POLL,
-    UNDO_REQUEST_AGE_MAX_MS, UNDO_ROUNDS_MAX, UNDO_SILENCE_MAX, UNDO_WAIT_MAX,
+    UNDO_RATE_PAUSE, UNDO_RATE_WAIT_MAX, UNDO_REQUEST_AGE_MAX_MS, UNDO_ROUNDS_MAX, UNDO_SILENCE_MAX, UNDO_WAIT_MAX,
 };
 use crate::repository::rows::millis_of;
 use crate::wording::plural;
@@ -50,6 +51,13 @@ struct Batch {
     rows: Vec<Vec<u8>>,
 }
 
+/// What became of a request.
+#[derive(PartialEq, Eq)]
+enum Sent {
+    Executed,
+    RateLimited,
+}
+
 /// What shows that the row log has a request.
 enum Trace {
     Time(HybridTs),
@@ -65,6 +73,8 @@ struct Writer<'a> {
     /// When the last request was acknowledged, by this machine's clock.
     acknowledged_ms: UnixMillis,
     polled_at: Instant,
+    /// Since when a rate limit has rejected every request.
+    limited_since: Option<Instant>,
     written: u64,
     repaired: BTreeSet<KeyIndex>,
 }
@@ -92,6 +102,7 @@ impl PreparedUndo {
             pending: VecDeque::new(),
             acknowledged_ms: UnixMillis::default(),
             polled_at: began,
+            limited_since: None,
             written: 0,
             repaired: BTreeSet::new(),
         };
@@ -109,9 +120,10 @@ impl Session {
             self.log.wait_until(UnixMillis::now()).await?;
             self.refuse_imports().await?;
         }
-        if let Some(map) = &mut self.key_map {
+        if let Some(map) = &self.key_map {
             map.append(std::iter::empty())?;
         }
+        refuse_unfinished(&self.journal, &self.request)?;
         self.journal.begin()
     }
 }
@@ -147,7 +159,9 @@ impl Writer<'_> {
                 ErrorKind::Unverified,
                 format!("{} was replaced, or has other fields now", now.name),
             )
-            .advise("wait until that change is complete"));
+            .advise(
+                "wait until that change is complete, and see that --collection names the collection with the mistake",
+            ));
         }
         ledger.rules.partitions = now.partitions.keys().copied().collect();
         collection.partitions = now.partitions;
@@ -180,9 +194,12 @@ impl Writer<'_> {
         while !keys.is_empty() {
             self.reporter.step(format!("writing: {} so far", plural(self.written, "row")));
             self.catch_up().await?;
+            self.check_collection().await?;
             let batch = self.take_batch(group, &mut keys)?;
-            if !batch.steps.is_empty() {
-                self.send(group, &batch).await?;
+
+            if !batch.steps.is_empty() && self.send(group, &batch).await? == Sent::RateLimited {
+                keys.extend(batch.steps.iter().map(|(index, _)| *index));
+                tokio::time::sleep(UNDO_RATE_PAUSE).await;
             }
         }
         Ok(())
@@ -213,7 +230,7 @@ impl Writer<'_> {
         Ok(batch)
     }
 
-    async fn send(&mut self, group: Group, batch: &Batch) -> Result<()> {
+    async fn send(&mut self, group: Group, batch: &Batch) -> Result<Sent> {
         let Session { ledger, keys: source, .. } = &self.session;
         let keys: Vec<&PrimaryKey> = batch.steps.iter().map(|(index, _)| &ledger.keys[*index]).collect();
         let has_new_keys = group.verb != Verb::Delete && *source == KeySource::Milvus;
@@ -234,7 +251,7 @@ impl Writer<'_> {
             keys.iter().zip(rows).fold(0u64, |sum, (key, row)| sum.wrapping_add(hash_write(key, group.partition, row)));
 
         let intent = self.describe_intent(group, batch, digest);
-        let written = self.call(group, intent, write).await?;
+        let Some(written) = self.call(group, intent, write).await? else { return Ok(Sent::RateLimited) };
         if has_new_keys {
             self.record_copies(batch, written.keys)?;
         } else if let Some(time) = written.time {
@@ -251,7 +268,21 @@ impl Writer<'_> {
         let repaired: Vec<KeyIndex> = batch.steps.iter().map(|(index, _)| *index).filter(is_repair).collect();
         self.written += batch.steps.len() as u64;
         self.repaired.extend(repaired);
-        Ok(())
+        self.check_receiver().await?;
+        Ok(Sent::Executed)
+    }
+
+    /// A request has only the name of its collection, which another one may have got just then.
+    async fn check_receiver(&self) -> Result<()> {
+        let Session { milvus, collection, .. } = &self.session;
+        if rows::describe(milvus, &collection.name).await.map_err(fail)?.id == collection.id {
+            return Ok(());
+        }
+        let name = &collection.name;
+        let cause = format!("another collection has got the name {name}, and may have received the last request");
+        Err(Error::new(ErrorKind::Unverified, cause).advise(format!(
+            "look for that write with `eyrie backup history --collection {name} --kind rows`, and undo it; give the first collection its name back"
+        )))
     }
 
     /// A known write of its keys must not be taken for the request, even if it is the same.
@@ -269,19 +300,28 @@ impl Writer<'_> {
         }
     }
 
-    /// Sends a request, with a line of the journal before and after it.
-    async fn call(&mut self, group: Group, intent: Intent, write: RowWrite) -> Result<Written> {
+    /// Sends a request, with a line of the journal before and after it. `None` after a rate limit.
+    async fn call(&mut self, group: Group, intent: Intent, write: RowWrite) -> Result<Option<Written>> {
         let Session { milvus, collection, journal, ledger, .. } = &mut self.session;
         journal.append(&[Line::Sending(intent)])?;
 
         let partition = collection.partitions.get(&group.partition).map(String::as_str);
-        let written = rows::write(milvus, &collection.name, partition, write).await.map_err(fail)?;
+        let written = match rows::write(milvus, &collection.name, partition, write).await {
+            Err(error) if error.kind == logical::ErrorKind::RateLimited => {
+                journal.append(&[Line::Rejected])?;
+                let limited_for = self.limited_since.get_or_insert_with(Instant::now).elapsed();
+                return if limited_for < UNDO_RATE_WAIT_MAX { Ok(None) } else { Err(fail(error)) };
+            }
+            written => written.map_err(fail)?,
+        };
+
+        self.limited_since = None;
         self.acknowledged_ms = UnixMillis::now();
         if let Some(time) = written.time {
             journal.append(&[Line::Acknowledged(time.0)])?;
             ledger.rules.own.insert(time);
         }
-        Ok(written)
+        Ok(Some(written))
     }
 
     fn record_copies(&mut self, batch: &Batch, new_keys: Vec<PrimaryKey>) -> Result<()> {

@@ -12,11 +12,14 @@ use eyrie_disk::atomic;
 use eyrie_milvus::ids::{CollectionId, HybridTs};
 use serde::{Deserialize, Serialize};
 
+use crate::config::Config;
+use crate::repository::pin::state_folder;
 use crate::repository::rows::millis_of;
 use crate::{Error, ErrorKind, Result};
 
 /// The version of the format.
 const JOURNAL_FORMAT: u32 = 1;
+const FOLDER: &str = "undo";
 
 /// A request that is about to be sent. If its response is lost, this finds it in the row log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,7 +37,11 @@ pub(super) struct Intent {
 #[serde(rename_all = "snake_case")]
 pub(super) enum Line {
     EyrieUndo(u32),
+    /// The period that is undone.
+    Period(UnixMillis, UnixMillis),
     Sending(Intent),
+    /// Milvus has not executed the request of the line before.
+    Rejected,
     /// The time of the request of the line before.
     Acknowledged(u64),
     /// The time of a request that was found in the row log.
@@ -44,6 +51,8 @@ pub(super) enum Line {
 /// What a journal says.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Recorded {
+    /// The period that is undone.
+    pub(super) period: (UnixMillis, UnixMillis),
     pub(super) times: BTreeSet<HybridTs>,
     /// The requests without a response.
     pub(super) unanswered: Vec<Intent>,
@@ -75,7 +84,7 @@ impl Journal {
         collection: CollectionId,
         period: (UnixMillis, UnixMillis),
     ) -> Result<(Self, Recorded)> {
-        let mut journal = Self { folder: state.join("undo"), collection, period, len: 0, opened: None };
+        let mut journal = Self { folder: state.join(FOLDER), collection, period, len: 0, opened: None };
         let (len, recorded) = parse(&journal.path(period, "running"))?;
         journal.len = len;
         Ok((journal, recorded))
@@ -92,16 +101,20 @@ impl Journal {
         Ok((len > 0).then_some(recorded.times))
     }
 
-    /// The requests of all finished undos of the collection.
-    pub(super) fn list_finished(&self) -> Result<BTreeSet<HybridTs>> {
-        let prefix = format!("{}-", self.collection);
-        let mut times = BTreeSet::new();
-        for entry in std::fs::read_dir(&self.folder).into_iter().flatten().flatten() {
-            if entry.file_name().to_str().is_some_and(|name| name.starts_with(&prefix) && name.ends_with(".done")) {
-                times.append(&mut parse(&entry.path())?.1.times);
-            }
-        }
-        Ok(times)
+    /// The finished undos of the collection.
+    pub(super) fn list_finished(&self) -> Result<Vec<Recorded>> {
+        self.list_others("done").map(|path| Ok(parse(&path)?.1)).collect()
+    }
+
+    /// Its undos of other periods that run or were interrupted.
+    pub(super) fn list_unfinished(&self) -> Result<Vec<(Recorded, PathBuf)>> {
+        self.list_others("running").map(|path| Ok((parse(&path)?.1, path))).collect()
+    }
+
+    fn list_others(&self, state: &'static str) -> impl Iterator<Item = PathBuf> {
+        let own = self.path(self.period, "running");
+        let of_collection = list_files(&self.folder, state).filter(|(collection, _)| *collection == self.collection);
+        of_collection.map(|(_, path)| path).filter(move |path| *path != own)
     }
 
     /// The directory of all journals.
@@ -127,7 +140,11 @@ impl Journal {
             atomic::sync_dir(&self.folder).map(|()| file)
         };
         self.opened = Some((open().map_err(|cause| fail("open", &path, cause))?, lock));
-        if self.is_resumed() { Ok(()) } else { self.append(&[Line::EyrieUndo(JOURNAL_FORMAT)]) }
+        if self.is_resumed() {
+            Ok(())
+        } else {
+            self.append(&[Line::EyrieUndo(JOURNAL_FORMAT), Line::Period(self.period.0, self.period.1)])
+        }
     }
 
     /// Appends lines durably.
@@ -157,6 +174,24 @@ impl Journal {
     }
 }
 
+/// The Unix seconds in which the undos of this machine have written to each collection, as far as that can be read.
+pub fn list_written_seconds(config: &Config) -> BTreeSet<(i64, i64)> {
+    let folder = state_folder(config.state.as_deref()).join(FOLDER);
+    let mut seconds = BTreeSet::new();
+    for (collection, path) in list_files(&folder, "done").chain(list_files(&folder, "running")) {
+        let times = parse(&path).unwrap_or_default().1.times;
+        seconds.extend(times.into_iter().map(|time| (collection.0, millis_of(time).0 / 1000)));
+    }
+    seconds
+}
+
+fn list_files(folder: &Path, state: &'static str) -> impl Iterator<Item = (CollectionId, PathBuf)> {
+    std::fs::read_dir(folder).into_iter().flatten().flatten().filter_map(move |entry| {
+        let collection = entry.file_name().to_str()?.strip_suffix(state)?.split_once('-')?.0.parse().ok()?;
+        Some((CollectionId(collection), entry.path()))
+    })
+}
+
 /// Returns the length of the complete lines. A crash may have cut the last one.
 fn parse(path: &Path) -> Result<(usize, Recorded)> {
     let bytes = match std::fs::read(path) {
@@ -169,6 +204,8 @@ fn parse(path: &Path) -> Result<(usize, Recorded)> {
     for line in serde_json::Deserializer::from_slice(&bytes[..len]).into_iter() {
         match line {
             Ok(Line::EyrieUndo(JOURNAL_FORMAT)) => {}
+            Ok(Line::Period(from_ms, to_ms)) => recorded.period = (from_ms, to_ms),
+            Ok(Line::Rejected) => drop(recorded.unanswered.pop()),
             Ok(Line::Sending(intent)) => recorded.unanswered.push(intent),
             Ok(Line::Acknowledged(time)) => {
                 recorded.unanswered.pop();
@@ -198,6 +235,9 @@ mod tests {
     const INTENT: Intent = Intent { after: 5, to_ms: UnixMillis(6), digest: u64::MAX, is_delete: true };
     /// Version 1 of the format, with a line that a crash has cut.
     const INTERRUPTED: &str = r#"{"eyrie_undo":1}
+{"period":[1000,1999]}
+{"sending":{"after":2,"to_ms":3,"digest":1,"is_delete":false}}
+"rejected"
 {"sending":{"after":3,"to_ms":4,"digest":1,"is_delete":false}}
 {"acknowledged":70}
 {"found":71}
@@ -215,7 +255,10 @@ mod tests {
         std::fs::write(state.path().join("undo/7-1000-1999.running"), INTERRUPTED).unwrap();
 
         let (mut journal, recorded) = read(state.path(), PERIOD);
-        assert_eq!(recorded, Recorded { times: [70, 71].map(HybridTs).into(), unanswered: vec![INTENT] });
+        assert_eq!(
+            recorded,
+            Recorded { period: PERIOD, times: [70, 71].map(HybridTs).into(), unanswered: vec![INTENT] }
+        );
         journal.begin().unwrap();
         let own = [70, 71, 72].map(HybridTs).into();
         let written = (UnixMillis(3000), UnixMillis(3001));

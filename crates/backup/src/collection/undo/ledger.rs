@@ -83,7 +83,7 @@ impl Ledger {
 
     /// Whether the application has sent a delete after the period.
     pub(super) fn has_later_deletes(&self) -> bool {
-        let is_of_undo = |time| self.rules.own.contains(time) || self.rules.earlier_undos.contains(time);
+        let is_of_undo = |time| self.rules.own.contains(time) || self.rules.earlier_undos.contains_key(time);
         self.later_requests.iter().any(|(time, is_delete)| *is_delete && !is_of_undo(time))
     }
 
@@ -98,9 +98,15 @@ impl Ledger {
         let rows = self.layout.read_rows(message, &positions).map_err(|error| unreadable(message, &error))?;
 
         let mut digest = 0u64;
+        let known_len = self.rows.len();
         for (number, index) in indexes.into_iter().enumerate() {
             let row = rows.get(number).map(|row| self.store(row, time)).transpose()?;
-            self.histories[index].add(Change { time, partition, row });
+            // a queue may have a message twice, and a message may have a key twice
+            let is_repeated =
+                |known: StoredRow| known.offset < known_len && row.is_some_and(|row| row.digest == known.digest);
+            if !self.histories[index].list_inserts(time, partition).any(is_repeated) {
+                self.histories[index].add(Change { time, partition, row });
+            }
             digest = digest.wrapping_add(hash_write(&self.keys[index], self.rules.target_in(partition), row));
         }
 

@@ -91,6 +91,11 @@ impl LogFile {
         Ok(rows)
     }
 
+    fn find_newest_field(&self) -> Option<i64> {
+        let Some(footer) = &self.footer else { return Some(self.group) };
+        footer.columns.iter().filter_map(|column| column.field).max()
+    }
+
     fn read_end(&self, len: u64) -> Result<Bytes> {
         self.read(self.len.saturating_sub(len)..self.len)
     }
@@ -118,10 +123,11 @@ pub(super) fn assemble(layout: &RowLayout, logs: &[LogFile], count: u64, positio
         positions.get(next).is_some_and(|position| chunk.rows.contains(position))
     };
 
+    let newest_field = logs.iter().filter_map(LogFile::find_newest_field).max().unwrap_or(0);
     let mut rows = vec![Vec::new(); positions.len()];
     for (index, field) in layout.field_ids().enumerate() {
         let Some(log) = logs.iter().find(|log| log.has(field)) else {
-            layout.append_default(index, &mut rows).map_err(invalid)?;
+            layout.append_default(index, newest_field, &mut rows).map_err(invalid)?;
             continue;
         };
         let mut append =

@@ -4,7 +4,7 @@
 //! row_log   the messages from the checkpoints before the period until now, without a gap
 //! ledger    the keys of the period, with all their writes; the rows wait in a temporary file (`row_store`)
 //! segments  the earlier rows of these keys, from the binlogs that can have them (`log_files`)
-//! prepare   ─▶ plan
+//! prepare   ─▶ plan, unless `imports` or `other_undos` refuse
 //! execute   write ─▶ read the row log ─▶ compare ─▶ write what differs, until nothing does
 //! journal   which requests are the undo's own; `copies` and `key_map` have the keys that Milvus has generated
 //! ```
@@ -18,6 +18,7 @@ mod journal;
 mod key_map;
 mod ledger;
 mod log_files;
+mod other_undos;
 mod prepare;
 mod row_log;
 mod row_store;
@@ -31,6 +32,7 @@ use eyrie_archive::UnixMillis;
 pub use eyrie_milvus::undo::Fate;
 use serde::Serialize;
 
+pub use self::journal::list_written_seconds;
 pub use self::prepare::{PreparedUndo, prepare};
 pub use self::text::{describe_fate, parse_end, parse_start};
 use crate::render::Renderer;

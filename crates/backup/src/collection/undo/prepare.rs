@@ -25,6 +25,7 @@ use super::super::unflushed::clock_of;
 use super::journal::{Journal, Recorded};
 use super::key_map::KeyMap;
 use super::ledger::{Ledger, unreadable};
+use super::other_undos::{map_requests, refuse_moved_rows, refuse_unfinished, span};
 use super::row_log::RowLogReader;
 use super::row_store::RowStore;
 use super::segments::read_earlier_rows;
@@ -45,6 +46,9 @@ const ACCEPTS_KEYS: &str = "allow_insert_auto_id";
 const TTL_SECS: &str = "collection.ttl.seconds";
 /// A period may end this far in the future: `--to` includes its whole second.
 const FUTURE_MAX_MS: u64 = 2000;
+
+const CORRECT_THE_PERIOD: &str = "correct --from and --to: a time without a date is local, and within the last 24 \
+                                  hours. `eyrie backup history --kind rows` shows when rows were written";
 
 /// The step in which the undo waits for the row log.
 pub(super) const WAITING: &str = "waiting for the backup to archive the newest writes";
@@ -171,7 +175,7 @@ impl<'a> Start<'a> {
         if from_ms > to_ms || to_ms.since(began_ms) > FUTURE_MAX_MS {
             let fault = if from_ms > to_ms { "ends before it begins" } else { "has not ended yet" };
             return Err(Error::new(ErrorKind::Request, format!("the period from {from_ms} to {to_ms} {fault}"))
-                .advise("correct --from and --to; `eyrie backup history --kind rows` shows when rows were written"));
+                .advise(CORRECT_THE_PERIOD));
         }
 
         let name = parse_name(&request.collection, "default", "--collection")?;
@@ -219,6 +223,7 @@ impl<'a> Start<'a> {
 
         let reading = archive.read_catalog().await?;
         let mut log = RowLogReader::open(archive, reading, (timeline, keys.revision), shards.clone())?;
+        log.wake_backup().await;
         if log.mark.until_ms <= request.to_ms || !log.is_complete_at(last_of(request.to_ms)) && !log.is_streaming {
             log.wait_until(request.to_ms).await?;
         }
@@ -297,13 +302,19 @@ impl<'a> Start<'a> {
 
         let schema = &self.collection.schema;
         let layout = RowLayout::of(schema).map_err(|error| Error::new(ErrorKind::NotRestorable, error.to_string()))?;
+        let finished = journal.list_finished()?;
+        refuse_unfinished(journal, request)?;
+        if find_key_source(&self.collection, &layout) == KeySource::Milvus {
+            refuse_moved_rows(&finished, request)?;
+        }
+
         let expired_ms =
             find_ttl_ms(&self.collection).map_or(0, |ttl_ms| self.began_ms.unsigned().saturating_sub(ttl_ms));
         let rules = Rules {
-            period: HybridTs::from_unix_ms(request.from_ms.unsigned())..=last_of(request.to_ms),
+            period: span((request.from_ms, request.to_ms)),
             requests,
             own: recorded.times,
-            earlier_undos: journal.list_finished()?,
+            earlier_undos: map_requests(&finished),
             removes_inserts: request.removes_inserts,
             partitions: self.collection.partitions.keys().copied().collect(),
             has_partition_key: schema.fields.iter().any(|field| field.is_partition_key),
@@ -332,7 +343,10 @@ impl Session {
     /// Finds the rows that are back already, under new keys: in the file, or by their values in the row log.
     async fn find_earlier_copies(&mut self) -> Result<()> {
         let ledger = &mut self.ledger;
-        if let Some(path) = &self.request.key_map {
+        ledger.copies.may_be_any_insert = self.keys == KeySource::Milvus;
+        if self.keys == KeySource::Milvus
+            && let Some(path) = &self.request.key_map
+        {
             let (map, pairs) = KeyMap::read(path, type_name(ledger.layout.key_field().data_type) != "Int64")?;
             for (old, new) in pairs {
                 let index = ledger.find(&old);
@@ -408,7 +422,11 @@ async fn read_keys_before(reader: &mut Reader<'_>, from_ms: UnixMillis) -> Resul
     let newest =
         line.newest_revision().filter(|newest| line.current_until(*newest).is_some_and(|until| until < from_ms));
     let at = newest.map_or(PointInTime::Time(UnixMillis(from_ms.0 - 1)), PointInTime::Revision);
-    let (timeline, keys) = reader.keys(at, None).await?;
+    let (timeline, keys) = reader.keys(at, None).await.map_err(|error| match error.kind {
+        // a copy of that time cannot be restored either
+        ErrorKind::NotRestorable => Error::new(ErrorKind::Request, error.what()).advise(CORRECT_THE_PERIOD),
+        _ => error,
+    })?;
     let roots = crate::live::layouts_of(&keys, None);
     let clock_ms = roots.iter().filter_map(|layout| clock_of(&keys, &layout.roots)).max().unwrap_or(0);
 

@@ -11,7 +11,8 @@ use eyrie_milvus::wal::{Body, LogMessage, Shard, Transactions, truncates_shard};
 use eyrie_object_storage::bucket::Bucket;
 
 use crate::findings::Remedy;
-use crate::limits::{MILVUS_CLOCK_LEAD_MAX_MS, UNDO_POLL, UNDO_WAIT_MAX};
+use crate::limits::{MILVUS_CLOCK_LEAD_MAX_MS, UNDO_MARK_AGE_MAX_MS, UNDO_POLL, UNDO_SILENCE_MAX, UNDO_WAIT_MAX};
+use crate::maintenance::requests::files::request_renewal;
 use crate::repository::rows::{PartReader, millis_of};
 use crate::repository::{Archive, download};
 use crate::restore::{decode_all, is_damage};
@@ -38,6 +39,8 @@ pub(super) struct RowLogReader {
     /// How often the log has advanced since it was opened.
     pub(super) advances: u64,
     pub(super) advanced_at: Instant,
+    /// When the backup was last asked for a mark, if none has come since.
+    asked_at: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
@@ -63,6 +66,7 @@ impl RowLogReader {
             is_streaming: false,
             advances: 0,
             advanced_at: Instant::now(),
+            asked_at: None,
         };
         (_, log.mark, log.is_streaming) = log.select(log.checkpoint_ms(), END)?;
         Ok(log)
@@ -77,9 +81,25 @@ impl RowLogReader {
         if mark.until_ms != self.mark.until_ms {
             self.advances += 1;
             self.advanced_at = Instant::now();
+            self.asked_at = None;
         }
         self.mark = mark;
+        self.wake_backup().await;
         Ok(())
+    }
+
+    /// Asks for a new mark if the last one is old: beside an idle Milvus, the backup records only two a minute.
+    pub(super) async fn wake_backup(&mut self) {
+        let age_ms = match self.advances {
+            0 => UnixMillis::now().0.abs_diff(self.mark.until_ms.0),
+            _ => self.advanced_at.elapsed().as_millis() as u64,
+        };
+        let is_due = age_ms > UNDO_MARK_AGE_MAX_MS && self.asked_at.is_none_or(|at| at.elapsed() > UNDO_SILENCE_MAX);
+        if is_due && self.reading.catalog.replica().is_none() {
+            self.asked_at = Some(Instant::now());
+            // without the right to write to the archive, it only takes longer
+            let _ = request_renewal(&self.archive.bucket).await;
+        }
     }
 
     /// Waits until the log has every write from before a time. It must also advance, which shows that the backup runs;
@@ -94,7 +114,7 @@ impl RowLogReader {
             if self.advances > 0 && self.mark.until_ms > at_ms || self.advances >= advances + 3 && is_current {
                 return Ok(());
             }
-            if began.elapsed() > UNDO_WAIT_MAX {
+            if self.advanced_at.max(began).elapsed() > UNDO_WAIT_MAX || began.elapsed() > 2 * UNDO_WAIT_MAX {
                 let stopped = self.reading.catalog.current().rows.stopped.as_ref();
                 let reason = stopped.map(|stopped| format!(": {}", stopped.cause)).unwrap_or_default();
                 let cause =

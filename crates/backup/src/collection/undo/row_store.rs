@@ -33,6 +33,11 @@ impl RowStore {
         self.folder.path().to_owned()
     }
 
+    /// The offset of the next row.
+    pub(super) fn len(&self) -> u64 {
+        self.len
+    }
+
     pub(super) fn add(&mut self, row: &[u8]) -> Result<StoredRow> {
         let stored = StoredRow { digest: hash(row), offset: self.len };
         let written = self.file.write_all(&(row.len() as u32).to_le_bytes()).and_then(|()| self.file.write_all(row));

@@ -156,6 +156,7 @@ impl SegmentReader<'_> {
             _ => return Err(invalid("the logs of its keys and times do not match")),
         };
         let time_at = |position: u64| HybridTs(times[position as usize].cast_unsigned());
+        // the row log or another segment may have had the row
         let Ledger { histories, rules, .. } = &*self.ledger;
         let is_wanted =
             |(position, index): &(u64, KeyIndex)| histories[*index].may_need(rules, time_at(*position), partition);

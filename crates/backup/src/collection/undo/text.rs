@@ -68,6 +68,7 @@ pub(super) fn explain(plan: &mut UndoPlan, session: &Session) {
     if restores && session.keys != KeySource::Client && plan.inserted > 0 {
         plan.warnings.extend(warn_of_upserts(session));
     }
+    plan.warnings.extend(warn_of_hidden_rows(session));
     if let Some(ttl_ms) = find_ttl_ms(&session.collection).filter(|_| restores) {
         plan.warnings
             .push(format!("the collection's TTL of {} begins again for the rows that come back", duration(ttl_ms)));
@@ -87,14 +88,39 @@ pub(super) fn explain(plan: &mut UndoPlan, session: &Session) {
                     again after the undo";
         plan.notes.push(text.into());
     }
+    if ledger.histories.iter().any(|one| one.judge(&ledger.rules) == Some((Effect::Overwritten, Fate::WrittenLater))) {
+        let text = "some overwritten rows were written again. After a partial upsert, their other fields are still wrong; \
+                    --dry-run lists the keys";
+        plan.notes.push(text.into());
+    }
+    if plan.rows.is_empty() {
+        let text = "check the period and the database above. A time without an offset is local, and a collection of \
+                    another database is DATABASE.NAME";
+        plan.notes.push(text.into());
+    }
+
     let planned: u64 = [Fate::Restore, Fate::Remove].iter().filter_map(|fate| plan.rows.get(fate)).sum();
     if plan.is_resumed {
         plan.notes.push(format!("this continues an interrupted undo, with {} to write", plural(plan.to_write, "row")));
     } else if planned > plan.to_write {
-        let how = if session.keys != KeySource::Client { ", or a later insert has the same values" } else { "" };
+        let how = if session.keys == KeySource::Milvus { ", or a later insert has the same values" } else { "" };
         let rows = plural(planned - plan.to_write, "row");
         plan.notes.push(format!("nothing is left to do for {rows}: an earlier undo has done it{how}"));
     }
+}
+
+/// An upsert replaces rows only in its own partition.
+fn warn_of_hidden_rows(session: &Session) -> Option<String> {
+    let ledger = &session.ledger;
+    let kept = (0..ledger.keys.len()).filter(|index| ledger.fate_of(*index) == Some(Fate::KeepNew));
+    let hiding = kept.filter(|index| ledger.histories[*index].had_row(&ledger.rules)).count() as u64;
+    (hiding > 0).then(|| {
+        format!(
+            "for {}, the period has added a row beside an earlier one in another partition. Queries return the new row, \
+             unless you add --inserts",
+            plural(hiding, "key")
+        )
+    })
 }
 
 /// Where Milvus generates keys, an upsert deletes one key and adds another, and nothing connects the two.

@@ -18,6 +18,7 @@ use crate::{Error, ErrorKind, Result};
 const FOLDER: &str = "requests/";
 const REQUEST: &str = ".request";
 const RESPONSE: &str = ".response";
+const RENEWAL: &str = ".renew";
 
 /// Interval at which the sender reads the response.
 const RESPONSE_POLL: Duration = Duration::from_millis(200);
@@ -97,6 +98,16 @@ async fn await_response(bucket: &Bucket, to: &WriterId, file: &str, limit: Durat
             _ => {}
         }
     }
+}
+
+/// Asks any writer to record soon how far its row log is complete. It deletes the file, and does not respond.
+pub(crate) async fn request_renewal(bucket: &Bucket) -> Result<()> {
+    Ok(bucket.put(&format!("{FOLDER}{}{RENEWAL}", ids::random_hex(8)), Vec::new()).await?)
+}
+
+/// Whether the file is one of [`request_renewal`].
+pub(crate) fn is_renewal(file: &str) -> bool {
+    file.ends_with(RENEWAL)
 }
 
 /// The names of all files of requests and responses.

@@ -2,11 +2,13 @@
 
 mod highlights;
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
 use eyrie_archive::{PointInTime, TimelineId, UnixMillis};
+use eyrie_backup::collection::undo::list_written_seconds;
 use eyrie_backup::history::{self, HistoryEntry, HistoryQuery, KeySelection, KindFilter, WriteRun, WriteRuns};
 use eyrie_backup::limits::FOLLOW_EVERY;
 use eyrie_backup::repository::point_in_time::{local_time, parse_at_or_label};
@@ -82,6 +84,8 @@ struct Printer {
     last_drop: Option<HistoryEntry>,
     /// `None` while new changes are followed without an end.
     runs: Option<WriteRuns>,
+    /// The IDs of collections, with the seconds in which an undo has written to them.
+    undo_seconds: BTreeSet<(i64, i64)>,
     /// `None` if lines are printed at once.
     highlights: Option<Highlights>,
 }
@@ -93,7 +97,7 @@ impl History {
     }
 
     async fn print(&self) -> Result<()> {
-        let (_, archive) = self.settings.archive_with(&identities(&self.identity)?)?;
+        let (config, archive) = self.settings.archive_with(&identities(&self.identity)?)?;
         let mut reading = archive.read_catalog().await?;
         reading.damage.iter().for_each(|damage| eprintln!("Warning: the archive's catalog is damaged: {damage}"));
         let catalog = &reading.catalog;
@@ -106,6 +110,7 @@ impl History {
             has_row_log: catalog.timelines().any(|line| !line.rows.is_empty()),
             count: 0,
             last_drop: None,
+            undo_seconds: list_written_seconds(&config),
             runs: (!self.follow).then(WriteRuns::default),
             highlights: (!self.follow && self.kind.is_empty() && query.keys.is_none()).then(Highlights::default),
         };
@@ -185,6 +190,9 @@ impl History {
     fn conclude(&self, printer: &Printer) {
         if printer.count == 0 {
             eprintln!("No change matches. The history begins at the oldest full snapshot; see `eyrie backup list`.");
+            if self.collection.is_some() {
+                eprintln!("--collection takes the name that a collection had at the time, not an alias.");
+            }
         }
         if let Some(runs) = &printer.runs {
             // every application upserts, so those are offered only to a user who looks for something
@@ -247,7 +255,12 @@ impl Printer {
         let root = root.map(|event| format!("{}: ", eyrie_text::printable(&event.root))).unwrap_or_default();
         let timeline =
             if at.timeline == self.current { String::new() } else { format!(" of timeline {}", at.timeline) };
-        let line = format!("{}  {root}{}  revision {}{timeline}\n", local_time(at.at_ms), entry.text, at.revision);
+        let collection = entry.what.in_milvus().and_then(|event| event.collection_id);
+        let is_of_undo = entry.before_ms.is_some()
+            && collection.is_some_and(|id| self.undo_seconds.contains(&(id.0, at.at_ms.0 / 1000)));
+        let mark = if is_of_undo { " (during an undo)" } else { "" };
+        let line =
+            format!("{}  {root}{}{mark}  revision {}{timeline}\n", local_time(at.at_ms), entry.text, at.revision);
         match &mut self.highlights {
             Some(highlights) => highlights.add(&entry, line),
             None => out(&line),
@@ -256,7 +269,9 @@ impl Printer {
             out(&highlights.into_lines());
         }
 
-        self.runs.iter_mut().for_each(|runs| runs.add(&entry));
+        if !is_of_undo && let Some(runs) = &mut self.runs {
+            runs.add(&entry);
+        }
         if matches!(entry.what.names(), ["collection" | "partition", "dropped"]) {
             self.last_drop = Some(entry);
         }

@@ -3,7 +3,7 @@
 //! The *wanted* rows never depend on the undo's own writes, and the *actual* rows include them. So the same comparison
 //! gives the first write, the rest of an interrupted undo, and the repair after a race with the application.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use serde::Serialize;
@@ -42,8 +42,8 @@ pub struct Rules {
     pub requests: Option<BTreeSet<HybridTs>>,
     /// The times of the undo's own requests.
     pub own: BTreeSet<HybridTs>,
-    /// Those of finished undos. They are not the application's, so they do not keep a key as it is.
-    pub earlier_undos: BTreeSet<HybridTs>,
+    /// Those of finished undos, each with the period that it has taken back. Neither keeps a key as it is.
+    pub earlier_undos: BTreeMap<HybridTs, RangeInclusive<HybridTs>>,
     /// Whether new rows are removed.
     pub removes_inserts: bool,
     /// The partitions that exist now.
@@ -130,11 +130,9 @@ impl Change {
 }
 
 impl KeyHistory {
-    /// Adds a write. Binlogs and the row log may both have it.
+    /// Adds a write. One request may insert a key several times.
     pub fn add(&mut self, change: Change) {
-        let identify = |one: &Change| (one.time, one.partition, one.row.is_some());
-        if let Some(known) = self.0.iter_mut().find(|known| identify(known) == identify(&change)) {
-            *known = change;
+        if change.row.is_none() && self.0.contains(&change) {
             return;
         }
         // there may be millions of keys, most of them with four changes or fewer
@@ -142,11 +140,26 @@ impl KeyHistory {
         self.0.push(change);
     }
 
-    /// Whether a row of a binlog with this time and partition may be the state before the period.
+    /// The known rows of one request.
+    pub fn list_inserts(&self, time: HybridTs, partition: PartitionId) -> impl Iterator<Item = StoredRow> {
+        self.0
+            .iter()
+            .filter(move |change| (change.time, change.partition) == (time, partition))
+            .filter_map(|change| change.row)
+    }
+
+    /// Whether it had a row before the period.
+    pub fn had_row(&self, rules: &Rules) -> bool {
+        !self.list_rows(&|time| time < *rules.period.start()).is_empty()
+    }
+
+    /// Whether a row of a binlog with this time and partition is not known yet, and may be the state before the period.
     pub fn may_need(&self, rules: &Rules, time: HybridTs, partition: PartitionId) -> bool {
         let row = Change { time, partition, row: None };
         let start = *rules.period.start();
-        time < start && !self.0.iter().any(|change| change.time < start && change.removes(&row))
+        time < start
+            && self.list_inserts(time, partition).next().is_none()
+            && !self.0.iter().any(|change| change.time < start && change.removes(&row))
     }
 
     /// What the period did, and what follows from that; `None` if it left the key as it was.
@@ -168,7 +181,7 @@ impl KeyHistory {
         };
 
         let fate = if self.has_later_write(rules, &period) {
-            // another undo may have taken that write back
+            // another undo may have taken back a delete after that write
             let is_gone = self.list_rows(&|time| !rules.own.contains(&time)).is_empty();
             if is_gone { Fate::DeletedLater } else { Fate::WrittenLater }
         } else if effect == Effect::Inserted {
@@ -227,11 +240,18 @@ impl KeyHistory {
     /// never been does not count.
     fn has_later_write(&self, rules: &Rules, period: &RangeInclusive<HybridTs>) -> bool {
         let is_later = |change: &&Change| {
-            let is_of_undo = rules.own.contains(&change.time) || rules.earlier_undos.contains(&change.time);
+            let is_of_undo = rules.own.contains(&change.time) || rules.earlier_undos.contains_key(&change.time);
             change.time > *period.start() && !rules.selects(change.time) && !is_of_undo
         };
         let counts = |change: &Change| self.0.iter().any(|row| row.row.is_some() && change.reaches(row));
-        self.0.iter().filter(is_later).any(counts)
+        self.0.iter().filter(is_later).any(|change| counts(change) && !self.is_taken_back(rules, change.time))
+    }
+
+    /// Whether an undo has taken back the write with this time, and was not taken back itself.
+    fn is_taken_back(&self, rules: &Rules, time: HybridTs) -> bool {
+        let later = self.0.iter().map(|change| change.time).filter(|other| *other > time);
+        let undos = later.filter(|other| rules.earlier_undos.get(other).is_some_and(|period| period.contains(&time)));
+        undos.max().is_some_and(|undo| !self.is_taken_back(rules, undo))
     }
 
     /// The rows that exist if only the writes with these times count, oldest first.

@@ -31,6 +31,22 @@ pub(super) struct Field {
     pub(super) column: Column,
     /// The name of the array of structs that it is a member of.
     pub(super) parent: Option<String>,
+    /// What Milvus makes of a null in a request. Rows from before the field was added can have nulls nevertheless.
+    default: Option<Vec<u8>>,
+}
+
+impl Field {
+    fn of(schema: &FieldSchema, parent: Option<String>) -> Result<Self, Error> {
+        // dynamic fields may have been turned on later
+        let column =
+            Column::of_field(&FieldSchema { nullable: schema.nullable || schema.is_dynamic, ..schema.clone() })?;
+        let default = match column.read_default() {
+            _ if schema.is_dynamic => Some(b"{}".to_vec()),
+            Ok(Some(default)) => default.values.iter().next().map(|value| value.to_vec()),
+            Ok(None) | Err(_) => None,
+        };
+        Ok(Self { schema: schema.clone(), column, parent, default })
+    }
 }
 
 impl RowLayout {
@@ -53,7 +69,7 @@ impl RowLayout {
         let mut key = None;
         let mut fields = Vec::new();
         for (schema, parent) in plain.map(|field| (field, None)).chain(members) {
-            let field = Field { schema: schema.clone(), column: Column::of_field(schema)?, parent: parent.cloned() };
+            let field = Field::of(schema, parent.cloned())?;
             if schema.is_primary_key { key = Some(field) } else { fields.push(field) }
         }
         Ok(Self { key: key.ok_or_else(|| invalid("the collection has no primary key"))?, fields })
@@ -144,10 +160,8 @@ impl RowLayout {
             let value = if *is_valid { values.next() } else { None };
             if let Some((_, row)) = wanted.next_if(|(wanted, _)| **wanted == position) {
                 // Milvus 2.6.3 flushes a null geometry as an empty one
-                append_value(
-                    row,
-                    value.as_deref().filter(|value| !(value.is_empty() && field.schema.data_type == GEOMETRY)),
-                );
+                let value = value.as_deref().filter(|value| !(value.is_empty() && field.schema.data_type == GEOMETRY));
+                append_value(row, value.or(field.default.as_deref()));
             }
         }
         Ok(())
@@ -156,13 +170,13 @@ impl RowLayout {
     /// Appends the field with this index to rows that were inserted before it was added.
     ///
     /// # Errors
-    /// Every row must have this field.
-    pub fn append_default(&self, index: usize, rows: &mut [Vec<u8>]) -> Result<(), Error> {
-        let Field { schema, column, .. } = &self.fields[index];
-        let default =
-            column.read_default()?.ok_or_else(|| invalid(format!("a segment lacks the field {}", schema.name)))?;
-        let value = default.values.iter().next();
-        rows.iter_mut().for_each(|row| append_value(row, value.as_deref()));
+    /// Every row must have this field, or the newest field of these rows was added after it.
+    pub fn append_default(&self, index: usize, newest_field: i64, rows: &mut [Vec<u8>]) -> Result<(), Error> {
+        let Field { schema, column, default, .. } = &self.fields[index];
+        if column.read_default()?.is_none() || newest_field > schema.field_id {
+            return Err(invalid(format!("a segment lacks the field {}", schema.name)));
+        }
+        rows.iter_mut().for_each(|row| append_value(row, default.as_deref()));
         Ok(())
     }
 }

@@ -59,10 +59,7 @@ impl RowLayout {
     pub fn select_keys(&self, keys: &[&PrimaryKey]) -> String {
         let literals = keys.iter().map(|key| match key {
             PrimaryKey::Number(number) => number.to_string(),
-            PrimaryKey::Text(_) => {
-                let text = key.to_string().replace('\\', r"\\").replace('"', r#"\""#);
-                format!("\"{}\"", text.replace('\n', r"\n").replace('\r', r"\r"))
-            }
+            PrimaryKey::Text(_) => quote(&key.to_string()),
         });
         format!("{} in [{}]", self.key.schema.name, literals.collect::<Vec<_>>().join(","))
     }
@@ -155,6 +152,16 @@ impl Field {
     }
 }
 
+fn quote(text: &str) -> String {
+    let escape = |character: char| match character {
+        '\\' | '"' | '\n' | '\r' => character.escape_default().to_string(),
+        // Milvus 2.6.3 cuts a Han character to 16 bits, and would select another key
+        '\u{10000}'.. => format!(r"\U{:08x}", u32::from(character)),
+        _ => character.to_string(),
+    };
+    format!("\"{}\"", text.chars().map(escape).collect::<String>())
+}
+
 fn encode_structs(name: &str, members: &[Vec<u8>]) -> Vec<u8> {
     let mut column = Vec::new();
     let mut array = Vec::new();
@@ -240,6 +247,11 @@ mod tests {
         let column = Column { values: Values::Numbers(vec![-1]), valid: vec![false, true, false] };
         let time = "1969-12-31T23:59:59.999999Z".to_owned();
         assert_eq!(encode(TIMESTAMPTZ, &column, PATH_OF_TIMES), (vec![time], vec![0, 1, 0]));
+    }
+
+    #[test]
+    fn a_character_above_16_bits_is_escaped() {
+        assert_eq!(quote("中\u{24e2d}"), r#""中\U00024e2d""#);
     }
 
     #[test]

@@ -15,7 +15,7 @@ fn make_ledger(folder: &std::path::Path) -> Ledger {
         period: HybridTs(100)..=HybridTs(199),
         requests: None,
         own: BTreeSet::new(),
-        earlier_undos: BTreeSet::new(),
+        earlier_undos: BTreeMap::new(),
         removes_inserts: false,
         partitions: [PARTITION].into(),
         has_partition_key: false,

@@ -12,7 +12,7 @@ fn rules() -> Rules {
         period: HybridTs(100)..=HybridTs(199),
         requests: None,
         own: BTreeSet::new(),
-        earlier_undos: BTreeSet::new(),
+        earlier_undos: BTreeMap::new(),
         removes_inserts: false,
         partitions: [PartitionId(1), PartitionId(2)].into(),
         has_partition_key: false,
@@ -131,26 +131,41 @@ fn several_rows_of_one_key_come_back_in_their_order() {
 
 #[test]
 fn a_period_can_be_widened_after_an_undo() {
-    let rules = Rules { earlier_undos: [HybridTs(300)].into(), ..rules() };
+    let rules = Rules { earlier_undos: [(HybridTs(300), HybridTs(140)..=HybridTs(199))].into(), ..rules() };
     assert_eq!(steps(&history(&[(10, 1, 7), (110, 1, 8), (150, 1, 9), (300, 1, 8)]), &rules), [(1, 7)]);
 }
 
 #[test]
-fn a_row_that_another_undo_has_restored_is_not_called_deleted() {
-    let history = history(&[(10, 1, 6), (150, 1, 7), (250, ALL, 0), (300, 1, 7)]);
-    let rules = Rules { earlier_undos: [HybridTs(300)].into(), ..rules() };
+fn a_later_write_that_was_undone_does_not_count_until_that_undo_is_taken_back() {
+    let undos = [(300, 240, 260), (400, 300, 300)].map(|(at, from, to)| (HybridTs(at), HybridTs(from)..=HybridTs(to)));
+    let rules = Rules { earlier_undos: undos.into(), ..rules() };
+    let judge = |later: &[_]| history(&[&[(10, 1, 6), (150, 1, 7)], later].concat()).judge(&rules).unwrap().1;
 
-    assert_eq!(history.judge(&rules), Some((Effect::Overwritten, Fate::WrittenLater)));
+    assert_eq!(judge(&[(250, ALL, 0), (300, 1, 7)]), Fate::Restore);
+    assert_eq!(judge(&[(250, ALL, 0), (300, 1, 7), (400, 1, 0)]), Fate::DeletedLater);
+    assert_eq!(judge(&[(220, 1, 8), (250, ALL, 0), (300, 1, 8)]), Fate::WrittenLater);
+    // the undo has left this key alone
+    assert_eq!(judge(&[(250, ALL, 0)]), Fate::DeletedLater);
+}
+
+#[test]
+fn a_key_that_one_request_has_inserted_twice_comes_back_twice() {
+    let rules = Rules { own: [HybridTs(300)].into(), ..rules() };
+    let history = history(&[(10, 1, 6), (10, 1, 7), (150, ALL, 0), (300, 1, 6)]);
+
+    assert!(matches!(history.list_steps(&rules)[..], [Step { row: next, is_appended: true, .. }] if next == row(7)));
+    assert!(!history.may_need(&rules, HybridTs(10), PartitionId(1)), "a binlog would add them again");
 }
 
 proptest! {
     /// The application writes between each decision and its execution.
     #[test]
     fn races_end_with_the_rows_of_the_application(
-        past in prop::collection::vec((1..200u64, 1..3i64, 0..4u64), 1..8),
+        past in prop::collection::btree_map(1..200u64, (1..3i64, 0..4u64), 1..8),
         races in prop::collection::vec((1..3i64, 0..4u64), 1..4),
     ) {
         let mut rules = rules();
+        let past: Vec<_> = past.into_iter().map(|(time, (partition, value))| (time, partition, value)).collect();
         let mut history = history(&past);
         let mut without_undo = history.clone();
         let mut races = races.into_iter();

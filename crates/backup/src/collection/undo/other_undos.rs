@@ -1,0 +1,138 @@
+//! What follows for an undo from the other undos of its collection.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use eyrie_archive::UnixMillis;
+use eyrie_milvus::ids::HybridTs;
+
+use super::UndoRequest;
+use super::journal::{Journal, Recorded};
+use crate::repository::rows::{last_of, millis_of};
+use crate::{Error, ErrorKind, Result};
+
+/// The times from the start of the first millisecond to the end of the last.
+pub(super) fn span((from_ms, to_ms): (UnixMillis, UnixMillis)) -> RangeInclusive<HybridTs> {
+    HybridTs::from_unix_ms(from_ms.unsigned())..=last_of(to_ms)
+}
+
+/// For each request of these undos, the period that it has taken back.
+pub(super) fn map_requests(undos: &[Recorded]) -> BTreeMap<HybridTs, RangeInclusive<HybridTs>> {
+    undos.iter().flat_map(|undo| undo.times.iter().map(|time| (*time, span(undo.period)))).collect()
+}
+
+/// An interrupted undo may have overtaken writes of the application, and only that undo repairs them.
+pub(super) fn refuse_unfinished(journal: &Journal, request: &UndoRequest) -> Result<()> {
+    let may_follow_start = |undo: &Recorded| {
+        let unanswered = undo.unanswered.iter().map(|intent| intent.to_ms);
+        undo.times.iter().map(|time| millis_of(*time)).chain(unanswered).any(|at_ms| at_ms >= request.from_ms)
+    };
+    let other = journal.list_unfinished()?.into_iter().find(|(undo, _)| may_follow_start(undo));
+
+    // two interrupted undos must not wait for each other
+    let (Some((undo, path)), false) = (other, journal.is_resumed()) else { return Ok(()) };
+    Err(Error::new(ErrorKind::Request, "another undo of this collection is running, or was interrupted").advise(format!(
+        "finish it first: run its command again, with {}. You can take it back afterwards. If it cannot finish, delete \
+         {}; its writes then count as the application's",
+        write_flags(undo.period),
+        path.display()
+    )))
+}
+
+/// Where Milvus generates keys, an undo moves rows to keys that an overlapping period does not connect with the old ones.
+pub(super) fn refuse_moved_rows(finished: &[Recorded], request: &UndoRequest) -> Result<()> {
+    let period = (request.from_ms, request.to_ms);
+    let refuse = |undo: &Recorded, advice: String| {
+        let cause = format!("the undo with {} has given rows of this period new keys", write_flags(undo.period));
+        Err(Error::new(ErrorKind::Request, cause).advise(advice))
+    };
+    let find_reversal = |undo: &Recorded| finished.iter().find(|other| other.period == find_written(undo));
+
+    for undo in finished.iter().filter(|undo| find_written(undo) != period) {
+        let has_its_writes = undo.times.range(span(period)).next().is_some();
+        let overlaps = undo.period != period && undo.period.0 <= period.1 && period.0 <= undo.period.1;
+        if has_its_writes || overlaps && request.removes_inserts {
+            let (first_ms, last_ms) = find_written(undo);
+            return refuse(
+                undo,
+                format!(
+                    "undo each mistake by its own period; leave out that one, and its writes from {first_ms} to {last_ms}"
+                ),
+            );
+        }
+
+        // each reversal takes back the one before
+        let chain: Vec<&Recorded> =
+            std::iter::successors(Some(undo), |undo| find_reversal(undo)).take(finished.len()).collect();
+        if undo.period == period
+            && request.removes_inserts
+            && chain.len().is_multiple_of(2)
+            && let Some(last) = chain.last()
+        {
+            let command = request.renderer.write_reversal(find_written(last), true);
+            return refuse(last, format!("take that one back instead, with `{command}`"));
+        }
+    }
+    Ok(())
+}
+
+/// The times of its first and last write.
+fn find_written(undo: &Recorded) -> (UnixMillis, UnixMillis) {
+    let ends = undo.times.first().zip(undo.times.last());
+    ends.map(|(first, last)| (millis_of(*first), millis_of(*last))).unwrap_or_default()
+}
+
+fn write_flags((from_ms, to_ms): (UnixMillis, UnixMillis)) -> String {
+    format!("--from {} --to {}", from_ms.to_rfc3339_millis(), to_ms.to_rfc3339_millis())
+}
+
+#[cfg(test)]
+mod tests {
+    use eyrie_milvus::ids::CollectionId;
+
+    use super::super::journal::Line;
+    use super::*;
+    use crate::render::{Operation, Renderer};
+
+    fn make_request(from_ms: i64, to_ms: i64) -> UndoRequest {
+        UndoRequest {
+            collection: "birds".into(),
+            from_ms: UnixMillis(from_ms),
+            to_ms: UnixMillis(to_ms),
+            removes_inserts: true,
+            is_reversal: false,
+            key_map: None,
+            renderer: Renderer::new(Operation::Undo, Vec::<String>::new()),
+        }
+    }
+
+    #[test]
+    fn an_interrupted_undo_stops_those_that_would_meet_its_writes() {
+        let state = tempfile::tempdir().unwrap();
+        let read =
+            |from, to| Journal::read(state.path(), CollectionId(7), (UnixMillis(from), UnixMillis(to))).unwrap().0;
+        let mut interrupted = read(10, 20);
+        interrupted.begin().unwrap();
+        interrupted.append(&[Line::Found(HybridTs::from_unix_ms(30).0)]).unwrap();
+
+        let check = |from, to| refuse_unfinished(&read(from, to), &make_request(from, to));
+        assert!(check(5, 20).unwrap_err().next_step().contains("--from 1970-01-01T00:00:00.010Z"));
+        assert!(check(10, 20).is_ok() && check(40, 50).is_ok());
+    }
+
+    #[test]
+    fn a_period_whose_rows_have_new_keys_is_neither_widened_nor_undone_after_its_reversal() {
+        let undos = [(10, 20, 30), (30, 30, 40)].map(|(from, to, written)| Recorded {
+            period: (UnixMillis(from), UnixMillis(to)),
+            times: [HybridTs::from_unix_ms(written)].into(),
+            unanswered: Vec::new(),
+        });
+        let check = |count, from, to| refuse_moved_rows(&undos[..count], &make_request(from, to));
+
+        assert!(check(1, 5, 20).is_err() && check(1, 25, 35).is_err());
+        assert!(
+            check(1, 10, 20).is_ok() && check(1, 30, 30).is_ok() && check(2, 40, 40).is_ok() && check(2, 1, 9).is_ok()
+        );
+        assert!(check(2, 10, 20).unwrap_err().next_step().contains("00.040Z --of-undo"));
+    }
+}
