@@ -279,8 +279,11 @@ impl World {
 
     /// Repeats a change until it shows, since an attempt without an answer may have had its effect.
     fn change_members(&self, words: &[&str], is_done: impl Fn(&MemberList) -> bool) -> Result<()> {
+        // with logins, a follower of etcd 3.5.1 cannot forward a promotion
+        let candidates = if words[0] == "promote" { self.members.len() } else { 1 };
+        let mut asked = (0..candidates).cycle();
         retry(LIMIT, || {
-            let outcome = self.ctl_at(0, &[&["member"], words].concat());
+            let outcome = self.ctl_at(asked.next().unwrap_or(0), &[&["member"], words].concat());
             ensure!(is_done(&self.list_members()?), "{outcome:?}");
             Ok(())
         })
