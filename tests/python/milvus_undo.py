@@ -22,7 +22,7 @@ from pathlib import Path
 
 from milvus_rows import retry
 from pymilvus import Collection, CollectionSchema, DataType, FieldSchema, connections
-from undo_rows import PARTITIONS, TIMEOUT, Shape, normalize
+from undo_rows import IS_CURRENT, PARTITIONS, TIMEOUT, Shape, normalize
 
 OLD_KEYS = 600
 ALL_KEYS = 800
@@ -73,6 +73,9 @@ class Writer:
             retry(lambda: self.collection.flush(timeout=TIMEOUT))
             if self.dice.random() < 0.7:
                 self.collection.compact(timeout=TIMEOUT)
+                # at its next start, Milvus 2.3.5 forgets deletes that it has flushed during a compaction
+                if not IS_CURRENT:
+                    self.collection.wait_for_compaction_completed(timeout=TIMEOUT)
 
 
 class Clock:
@@ -203,11 +206,19 @@ def compare(seed, model):
         found = retry(lambda: collection.query(every_key, ["*"], names, **options))  # pylint: disable=cell-var-from-loop
         found = {row["id"]: normalize(dict(row)) for row in found}
         wrong = [key for key in wanted.keys() | found.keys() if wanted.get(key) != found.get(key)]
-        assert not wrong, f"seed {seed}: {len(wrong)} rows differ: {found.get(wrong[0])} instead of {wanted.get(wrong[0])}"
+        differences = [describe_difference(key, found.get(key), wanted.get(key)) for key in wrong]
+        assert not wrong, f"seed {seed}: {len(wrong)} rows differ: {'; '.join(differences)}"
 
     # a query hides a second row with the same key
     count = collection.query(every_key, ["count(*)"], **options)[0]["count(*)"]
     assert count == len(model), f"seed {seed}: {count} rows instead of {len(model)}"
+
+
+def describe_difference(key, found, wanted):
+    versions = [row and row["document"]["version"] for row in (found, wanted)]
+    if versions[0] != versions[1]:
+        return f"{key} has version {versions[0]}, not {versions[1]}"
+    return f"{key} has {({name: found.get(name) for name in found | wanted if found.get(name) != wanted.get(name)})}"
 
 
 def compare_saved(folder, seed):

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::load::Rng;
-use eyrie_tests::milvus::{Milvus, Storage, queue_setting};
+use eyrie_tests::milvus::{Milvus, Storage, has_woodpecker, queue_setting};
 use eyrie_tests::place::wait_until;
 use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine, Process, Runbook};
 use serde_json::{Value, json};
@@ -20,6 +20,9 @@ const SEEDS_AT_ONCE: usize = 3;
 const SEEDS_PER_MILVUS: usize = 15;
 /// After this time without writes, the backup records only one mark in as long a time.
 const IDLE_AGE: Duration = Duration::from_secs(27);
+/// Milvus 2.3.5 loses deletes during a compaction (docs/support.md), so the seeds start and await each one.
+const MANUAL_COMPACTION: [&str; 2] =
+    ["DATACOORD_COMPACTION_ENABLEAUTOCOMPACTION=false", "DATACOORD_COMPACTION_CHECK_INTERVAL=1"];
 
 /// A Milvus with its store and its backup.
 struct Scene {
@@ -246,7 +249,11 @@ fn refuse_without_every_later_write(scene: &mut Scene) -> Result<()> {
     let refusal = refuse(scene, "`milvus.queue` was turned off")?;
     let advice = refusal.split('`').find(|text| text.starts_with("eyrie backup restore")).context("a command")?;
     scene.machine.run(advice)?;
-    assert_eq!([scene.read("birds")?["count"].take(), scene.read("birds_before")?["count"].take()], [3010, 3100]);
+
+    // the imported rows have another price, and Milvus may not serve them yet
+    for (collection, count) in [("birds", 2875), ("birds_before", 2975)] {
+        assert_eq!(scene.call(json!([["count", collection, 1]]))?["counts"], json!([count]));
+    }
     Ok(())
 }
 
@@ -286,5 +293,6 @@ impl Scene {
 }
 
 fn start_milvus(machine: &Machine) -> Result<Milvus> {
-    Milvus::start_tuned(&machine.path("milvus"), &machine.place, ENDPOINT, Storage::Folder, &[])
+    let settings: &[&str] = if has_woodpecker() { &[] } else { &MANUAL_COMPACTION };
+    Milvus::start_tuned(&machine.path("milvus"), &machine.place, ENDPOINT, Storage::Folder, settings)
 }

@@ -43,7 +43,10 @@ pub(super) fn refuse_unfinished(journal: &Journal, request: &UndoRequest) -> Res
 pub(super) fn refuse_moved_rows(finished: &[Recorded], request: &UndoRequest) -> Result<()> {
     let period = (request.from_ms, request.to_ms);
     let refuse = |undo: &Recorded, advice: String| {
-        let cause = format!("the undo with {} has given rows of this period new keys", write_flags(undo.period));
+        let cause = format!(
+            "Milvus generates the keys, so the undo with {} may have given rows of this period new ones",
+            write_flags(undo.period)
+        );
         Err(Error::new(ErrorKind::Request, cause).advise(advice))
     };
     let find_reversal = |undo: &Recorded| finished.iter().find(|other| other.period == find_written(undo));
@@ -56,7 +59,8 @@ pub(super) fn refuse_moved_rows(finished: &[Recorded], request: &UndoRequest) ->
             return refuse(
                 undo,
                 format!(
-                    "undo each mistake by its own period; leave out that one, and its writes from {first_ms} to {last_ms}"
+                    "undo each mistake by its own period; leave out that one, and its writes from {first_ms} to {last_ms}. If it \
+                     has kept the keys, set `allow_insert_auto_id` again instead"
                 ),
             );
         }

@@ -308,8 +308,8 @@ impl<'a> Start<'a> {
             refuse_moved_rows(&finished, request)?;
         }
 
-        let expired_ms =
-            find_ttl_ms(&self.collection).map_or(0, |ttl_ms| self.began_ms.unsigned().saturating_sub(ttl_ms));
+        let ttl_ms = find_ttl_ms(&self.collection).unwrap_or(u64::MAX);
+        let find_expiry = |at_ms: UnixMillis| HybridTs::from_unix_ms(at_ms.unsigned().saturating_sub(ttl_ms));
         let rules = Rules {
             period: span((request.from_ms, request.to_ms)),
             requests,
@@ -318,7 +318,8 @@ impl<'a> Start<'a> {
             removes_inserts: request.removes_inserts,
             partitions: self.collection.partitions.keys().copied().collect(),
             has_partition_key: schema.fields.iter().any(|field| field.is_partition_key),
-            expired_before: HybridTs::from_unix_ms(expired_ms),
+            expired_before: find_expiry(self.began_ms),
+            expired_at_start: find_expiry(request.from_ms),
         };
 
         let mut touched = BTreeSet::new();

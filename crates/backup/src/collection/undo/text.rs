@@ -93,6 +93,17 @@ pub(super) fn explain(plan: &mut UndoPlan, session: &Session) {
                     --dry-run lists the keys";
         plan.notes.push(text.into());
     }
+    let period = &ledger.rules.period;
+    if ledger
+        .rules
+        .earlier_undos
+        .values()
+        .any(|one| one != period && one.contains(period.start()) && one.contains(period.end()))
+    {
+        let text = "a wider period was undone before. If that was too wide, and is not taken back yet, first run the \
+                    command at the end of its report";
+        plan.notes.push(text.into());
+    }
     if plan.rows.is_empty() {
         let text = "check the period and the database above. A time without an offset is local, and a collection of \
                     another database is DATABASE.NAME";
@@ -126,21 +137,28 @@ fn warn_of_hidden_rows(session: &Session) -> Option<String> {
 /// Where Milvus generates keys, an upsert deletes one key and adds another, and nothing connects the two.
 fn warn_of_upserts(session: &Session) -> Vec<String> {
     let ledger = &session.ledger;
-    let count = |fate| {
-        let judged = ledger.histories.iter().filter_map(|history| history.judge(&ledger.rules));
-        judged.filter(|judged| *judged == (Effect::Inserted, fate)).count() as u64
+    let list_added = |fate| {
+        ledger.histories.iter().filter(move |history| history.judge(&ledger.rules) == Some((Effect::Inserted, fate)))
     };
-    let kept = count(Fate::KeepNew);
-    let replaced = count(Fate::DeletedLater);
+    let is_undone = |time| ledger.rules.earlier_undos.values().any(|period| period.contains(&time));
+    let kept = list_added(Fate::KeepNew).count() as u64;
+    let replaced = list_added(Fate::DeletedLater).count() as u64;
+    let moved = list_added(Fate::DeletedLater).filter(|history| is_undone(history.newest_time())).count() as u64;
 
     let of_kept = "an upsert into this collection deletes a key and adds a new one. If the period has upserts, their rows \
                    stay beside the earlier ones, unless you add --inserts";
     let of_replaced = format!(
         "the application has deleted or upserted {} that the period had added. If an upsert had added such a row, the \
-         row before it comes back nevertheless, and you must delete it",
+         row before it comes back nevertheless, also beside a newer one under another key. Then delete the unwanted row",
         plural(replaced, "row")
     );
-    (kept > 0).then(|| of_kept.to_owned()).into_iter().chain((replaced > 0).then_some(of_replaced)).collect()
+    let of_moved = format!(
+        "of those, another undo has restored {} under new keys. They are counted as deleted, but still exist: delete them \
+         by that undo's map of keys",
+        plural(moved, "row")
+    );
+    let warnings = [(kept, of_kept.to_owned()), (replaced, of_replaced), (moved, of_moved)];
+    warnings.into_iter().filter(|(rows, _)| *rows > 0).map(|(_, warning)| warning).collect()
 }
 
 /// The names of the functions that call a model.

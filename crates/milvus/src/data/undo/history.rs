@@ -42,7 +42,7 @@ pub struct Rules {
     pub requests: Option<BTreeSet<HybridTs>>,
     /// The times of the undo's own requests.
     pub own: BTreeSet<HybridTs>,
-    /// Those of finished undos, each with the period that it has taken back. Neither keeps a key as it is.
+    /// Those of finished undos, each with the period that it has taken back.
     pub earlier_undos: BTreeMap<HybridTs, RangeInclusive<HybridTs>>,
     /// Whether new rows are removed.
     pub removes_inserts: bool,
@@ -52,6 +52,8 @@ pub struct Rules {
     pub has_partition_key: bool,
     /// Rows from before this time have outlived the collection's TTL.
     pub expired_before: HybridTs,
+    /// Those from before this time had done so when the period began.
+    pub expired_at_start: HybridTs,
 }
 
 /// What the period did to a key.
@@ -150,7 +152,7 @@ impl KeyHistory {
 
     /// Whether it had a row before the period.
     pub fn had_row(&self, rules: &Rules) -> bool {
-        !self.list_rows(&|time| time < *rules.period.start()).is_empty()
+        !self.list_rows(&|time| (rules.expired_at_start..*rules.period.start()).contains(&time)).is_empty()
     }
 
     /// Whether a row of a binlog with this time and partition is not known yet, and may be the state before the period.
@@ -165,8 +167,8 @@ impl KeyHistory {
     /// What the period did, and what follows from that; `None` if it left the key as it was.
     pub fn judge(&self, rules: &Rules) -> Option<(Effect, Fate)> {
         let period = self.find_period(rules)?;
-        let before = self.list_rows(&|time| time < *period.start());
-        let after = self.list_rows(&|time| time <= *period.end());
+        let before = self.list_rows(&|time| (rules.expired_at_start..*period.start()).contains(&time));
+        let after = self.list_rows(&|time| (rules.expired_at_start..=*period.end()).contains(&time));
 
         let is_kept = |row: &Change| after.iter().any(|other| is_same_row(rules, row, other));
         let is_old = |row: &Change| before.iter().any(|other| is_same_row(rules, row, other));
@@ -236,15 +238,19 @@ impl KeyHistory {
         Some(times().min()?..=times().max()?)
     }
 
-    /// Whether a write of the application follows one of the period. A delete in a partition in which the key has
-    /// never been does not count.
+    /// Whether a write that must stay follows one of the period: that of the application, or of an undo that went further
+    /// back. A delete in a partition in which the key has never been does not count.
     fn has_later_write(&self, rules: &Rules, period: &RangeInclusive<HybridTs>) -> bool {
-        let is_later = |change: &&Change| {
-            let is_of_undo = rules.own.contains(&change.time) || rules.earlier_undos.contains_key(&change.time);
-            change.time > *period.start() && !rules.selects(change.time) && !is_of_undo
+        let is_later = |time| time > *period.start() && !rules.selects(time) && !rules.own.contains(&time);
+        let goes_further_back = |undone: &RangeInclusive<HybridTs>| {
+            self.0.iter().any(|change| change.time < *period.start() && undone.contains(&change.time))
         };
-        let counts = |change: &Change| self.0.iter().any(|row| row.row.is_some() && change.reaches(row));
-        self.0.iter().filter(is_later).any(|change| counts(change) && !self.is_taken_back(rules, change.time))
+        let counts = |change: &&Change| {
+            is_later(change.time)
+                && rules.earlier_undos.get(&change.time).is_none_or(goes_further_back)
+                && self.0.iter().any(|row| row.row.is_some() && change.reaches(row))
+        };
+        self.0.iter().filter(counts).any(|change| !self.is_taken_back(rules, change.time))
     }
 
     /// Whether an undo has taken back the write with this time, and was not taken back itself.

@@ -20,6 +20,7 @@ fn make_ledger(folder: &std::path::Path) -> Ledger {
         partitions: [PARTITION].into(),
         has_partition_key: false,
         expired_before: HybridTs(0),
+        expired_at_start: HybridTs(0),
     };
     Ledger::new(layout, rules, vec![(KEY, 0)], RowStore::create(folder).unwrap())
 }

@@ -17,6 +17,7 @@ fn rules() -> Rules {
         partitions: [PartitionId(1), PartitionId(2)].into(),
         has_partition_key: false,
         expired_before: HybridTs(0),
+        expired_at_start: HybridTs(0),
     }
 }
 
@@ -155,6 +156,21 @@ fn a_key_that_one_request_has_inserted_twice_comes_back_twice() {
 
     assert!(matches!(history.list_steps(&rules)[..], [Step { row: next, is_appended: true, .. }] if next == row(7)));
     assert!(!history.may_need(&rules, HybridTs(10), PartitionId(1)), "a binlog would add them again");
+}
+
+#[test]
+fn the_result_of_an_undo_that_went_further_back_stays() {
+    let rules = Rules { earlier_undos: [(HybridTs(300), HybridTs(40)..=HybridTs(199))].into(), ..rules() };
+
+    assert_eq!(steps(&history(&[(10, 1, 6), (50, 1, 7), (150, ALL, 0), (300, 1, 6)]), &rules), []);
+}
+
+#[test]
+fn a_row_is_new_if_the_earlier_one_had_expired() {
+    let rules =
+        Rules { expired_before: HybridTs(90), expired_at_start: HybridTs(20), removes_inserts: true, ..rules() };
+
+    assert_eq!(steps(&history(&[(10, 1, 6), (150, 1, 7)]), &rules), [(1, 0)]);
 }
 
 proptest! {
