@@ -20,7 +20,7 @@ use crate::shell;
 const USAGE: &str = "\
 cargo xtask bench undo [options]
   --rounds N   rounds of a delete, a restore and an undo (3)
-  --rows N     rows of 128 floats and a number; one in a hundred is deleted (1000000)
+  --rows N     rows of 128 floats; one in a hundred is deleted (1000000)
   --dir DIR    where Milvus's objects and the archive lie (<target>/bench/undo)
 Milvus and upstream's etcd come from <target>/peers. EYRIE_BIN names another binary.";
 

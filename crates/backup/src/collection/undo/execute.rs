@@ -302,7 +302,7 @@ impl Writer<'_> {
 
     /// Sends a request, with a line of the journal before and after it. `None` after a rate limit.
     async fn call(&mut self, group: Group, intent: Intent, write: RowWrite) -> Result<Option<Written>> {
-        let Session { milvus, collection, journal, ledger, .. } = &mut self.session;
+        let Session { milvus, collection, journal, ledger, keys, .. } = &mut self.session;
         journal.append(&[Line::Sending(intent)])?;
 
         let partition = collection.partitions.get(&group.partition).map(String::as_str);
@@ -318,7 +318,10 @@ impl Writer<'_> {
         self.limited_since = None;
         self.acknowledged_ms = UnixMillis::now();
         if let Some(time) = written.time {
-            journal.append(&[Line::Acknowledged(time.0)])?;
+            // Generated keys spread a request over all shards, each with its own time. After an interruption, the others
+            // must still be searched.
+            let is_spread = *keys == KeySource::Milvus && group.verb != Verb::Delete;
+            journal.append(&[if is_spread { Line::Found(time.0) } else { Line::Acknowledged(time.0) }])?;
             ledger.rules.own.insert(time);
         }
         Ok(Some(written))

@@ -44,7 +44,7 @@ pub(super) enum Line {
     Rejected,
     /// The time of the request of the line before.
     Acknowledged(u64),
-    /// The time of a request that was found in the row log.
+    /// The time of a request that was found in the row log, or one of the times of a request for several shards.
     Found(u64),
 }
 
