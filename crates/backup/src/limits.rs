@@ -523,7 +523,7 @@ pub const UNDO_BATCH_ROWS: usize = 4000;
 pub const UNDO_BATCH_ROWS_WITH_MODEL: usize = 30;
 /// The bytes in one request of an undo; Milvus accepts 64 MiB.
 pub const UNDO_BATCH_LEN: usize = 4 << 20;
-/// The bytes of rows that an undo assembles from the column groups of a segment at once.
+/// The bytes of rows that an undo assembles from the logs of a segment at once.
 pub const UNDO_WINDOW_LEN: u64 = 16 << 20;
 /// The rows of a field that an undo decodes at once. A whole log would take four times its size.
 pub const UNDO_DECODED_ROWS: usize = 512;

@@ -107,11 +107,8 @@ impl LogFile {
     }
 }
 
-/// How many rows of these logs are assembled at once. A log of one field is always decoded from its start.
+/// How many rows of these logs are assembled at once. A log of one field is decoded again each time.
 pub(super) fn count_rows_at_once(logs: &[LogFile], rows: u64) -> usize {
-    if logs.iter().any(|log| log.footer.is_none()) {
-        return usize::MAX;
-    }
     let row_len = logs.iter().map(|log| log.len).sum::<u64>() / rows.max(1);
     (UNDO_WINDOW_LEN / row_len.max(64)).max(1) as usize
 }

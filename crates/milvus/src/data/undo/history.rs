@@ -8,10 +8,11 @@ use std::ops::RangeInclusive;
 
 use serde::Serialize;
 
+use super::change_list::ChangeList;
 use crate::ids::{HybridTs, PartitionId};
 
 /// The partition of a delete or a request that names none.
-const ANY_PARTITION: PartitionId = PartitionId(-1);
+pub(super) const ANY_PARTITION: PartitionId = PartitionId(-1);
 
 /// The values of a row, which the caller keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,7 +103,7 @@ pub struct Step {
 
 /// The known writes of one key, in any order.
 #[derive(Clone, Debug, Default)]
-pub struct KeyHistory(Vec<Change>);
+pub struct KeyHistory(ChangeList);
 
 impl Rules {
     /// Whether the request with this time is to be undone.
@@ -134,12 +135,7 @@ impl Change {
 impl KeyHistory {
     /// Adds a write. One request may insert a key several times.
     pub fn add(&mut self, change: Change) {
-        if change.row.is_none() && self.0.contains(&change) {
-            return;
-        }
-        // there may be millions of keys, most of them with four changes or fewer
-        self.0.reserve_exact(1);
-        self.0.push(change);
+        self.0.add(change);
     }
 
     /// The known rows of one request.
@@ -245,10 +241,10 @@ impl KeyHistory {
         let goes_further_back = |undone: &RangeInclusive<HybridTs>| {
             self.0.iter().any(|change| change.time < *period.start() && undone.contains(&change.time))
         };
-        let counts = |change: &&Change| {
+        let counts = |change: &Change| {
             is_later(change.time)
                 && rules.earlier_undos.get(&change.time).is_none_or(goes_further_back)
-                && self.0.iter().any(|row| row.row.is_some() && change.reaches(row))
+                && self.0.iter().any(|row| row.row.is_some() && change.reaches(&row))
         };
         self.0.iter().filter(counts).any(|change| !self.is_taken_back(rules, change.time))
     }
@@ -263,8 +259,8 @@ impl KeyHistory {
     /// The rows that exist if only the writes with these times count, oldest first.
     fn list_rows(&self, counts: &dyn Fn(HybridTs) -> bool) -> Vec<Change> {
         let changes = || self.0.iter().filter(|change| counts(change.time));
-        let is_live = |row: &&Change| row.row.is_some() && !changes().any(|change| change.removes(row));
-        let mut rows: Vec<Change> = changes().filter(is_live).copied().collect();
+        let is_live = |row: &Change| row.row.is_some() && !changes().any(|change| change.removes(row));
+        let mut rows: Vec<Change> = changes().filter(is_live).collect();
         rows.sort_by_key(|row| (row.time, row.partition));
         rows
     }

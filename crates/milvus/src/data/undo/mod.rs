@@ -5,6 +5,7 @@
 //! ```
 //! docs/design/undo.md has the reasons.
 
+mod change_list;
 mod history;
 mod key_range;
 mod layout;
