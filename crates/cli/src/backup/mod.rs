@@ -192,6 +192,10 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
         Command::Open(_) | Command::Drill(_) => tokio::runtime::Builder::new_multi_thread(),
         _ => tokio::runtime::Builder::new_current_thread(),
     };
+    if matches!(arguments.command, Command::Undo(_)) {
+        // Reading the catalog starts dozens of threads. They would take turns with later reads, and each keep its buffers.
+        runtime.thread_keep_alive(std::time::Duration::from_millis(10));
+    }
     let runtime = match runtime.enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => return refused(&format!("cannot start: {error}")),
