@@ -106,7 +106,7 @@ json     backup diff --config {dir}/eyrie.yaml --to live
 goes-on  backup open --config {dir}/eyrie.yaml --listen-etcd 127.0.0.1:0
 json     backup verify --config {dir}/eyrie.yaml
 json     backup heal --config {dir}/eyrie.yaml
-fails    backup undo --config {dir}/eyrie.yaml --collection absent --from 2026-01-01T00:00:00Z --to 2026-01-01T00:00:01Z
+refuses  backup undo --config {dir}/eyrie.yaml --collection absent --from 2026-01-01T00:00:00Z --to 2026-01-01T00:00:01Z
 json     backup usage --config {dir}/eyrie.yaml
 json     backup copy --config {dir}/eyrie.yaml --to {dir}/replica
 json     backup keys list --config {dir}/eyrie.yaml
@@ -282,6 +282,8 @@ fn is_expected(expected: &str, status: ExitStatus, said: &str, told: &str) -> bo
         "text" => status.success(),
         // It needs more members, or is a difference that is meant; that it says so is enough.
         "fails" => status.code() == Some(1) && told.contains("rror"),
+        // It needs a running backup with a row log, which `rows::undo` has.
+        "refuses" => status.code() == Some(2) && told.contains("Nothing was changed"),
         // As upstream, the store and its client end by the signal.
         _ => status.success() || status.signal() == Some(Signal::INT.as_raw()),
     }
