@@ -102,7 +102,7 @@ pub(crate) fn project_of(
         return Err(Error::new(ErrorKind::NotFound, "no service of this project has the command `milvus run`")
             .advise("name the Compose file that starts Milvus, or Milvus's container with --container"));
     };
-    if standalone_count > 0 && milvus.len() > 1 {
+    if standalone_count > 0 && milvus.iter().filter_map(role).filter(|role| serves_data(role)).count() > 1 {
         return Err(Error::new(ErrorKind::Unsupported, "this project has more than one Milvus")
             .advise("give each Milvus a Compose file of its own"));
     }
@@ -149,6 +149,11 @@ fn list_services(config: &Value, containers: &[Container]) -> Vec<Service> {
 
 fn role(service: &Service) -> Option<String> {
     find_role(&service.command().join(" "))
+}
+
+/// Other roles, such as `cdc`, also run beside a standalone Milvus.
+fn serves_data(role: &str) -> bool {
+    ["standalone", "proxy", "mixture", "coord", "node"].iter().any(|ending| role.ends_with(ending))
 }
 
 /// The content of one of Milvus's files, if the project provides it.

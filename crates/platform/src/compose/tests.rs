@@ -106,3 +106,15 @@ fn a_project_needs_exactly_one_milvus() {
     assert!(read_project(&json!({"services": {"a": {}}}), &[]).is_err());
     assert!(read_project(&json!({"services": {"a": milvus, "b": milvus}}), &[]).is_err());
 }
+
+#[test]
+fn a_process_for_replication_is_no_second_milvus() {
+    let read_with = |role: &str| {
+        let services = json!({"a": {"command": ["milvus", "run", role]}, "m": {"command": "milvus run standalone"}});
+        read_project(&json!({ "services": services }), &[])
+    };
+
+    let project = read_with("cdc").unwrap();
+    assert_eq!(Vec::from_iter(project.milvus.iter().map(|service| service.name.as_str())), ["m", "a"]);
+    assert!(read_with("standalone").is_err() && read_with("querynode").is_err());
+}

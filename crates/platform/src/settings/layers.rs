@@ -133,8 +133,8 @@ impl Layers {
             let name = name.to_lowercase().replace('_', ".");
             sections.iter().any(|section| name.strip_prefix(section).is_some_and(|rest| rest.starts_with('.')))
         };
-        let is_open =
-            |name: &&str| is_in_section(name) && self.get_filled(name).is_some() && !table::is_understood(name);
+        let may_matter = |name: &str| self.get_filled(name).is_some_and(|value| !table::is_harmless(name, value));
+        let is_open = |name: &&str| is_in_section(name) && may_matter(name) && !table::is_understood(name);
         names.into_iter().filter(is_open).map(str::to_owned).collect()
     }
 

@@ -4,12 +4,15 @@ use super::{Etcd, Layers, Login, MilvusSettings, Mode, Queue, Secret, ServerTls,
 use crate::{Error, ErrorKind, Result};
 
 const DEFAULT_TOPIC_PREFIX: &str = "by-dev";
+/// Both the user and the password with which Milvus 3.0 logs in to etcd.
+const DEFAULT_ETCD_LOGIN: &str = "etcdadmin";
+const DEFAULT_HEALTH_PORT: u16 = 9091;
 
 impl Layers {
     /// Interprets the settings.
     ///
     /// # Errors
-    /// A port is invalid, or the metadata is not in etcd.
+    /// The port of the API or of the bucket is invalid, or the metadata is not in etcd.
     pub fn resolve(&self, mode: Mode) -> Result<MilvusSettings> {
         let store = self.get_or("metastore.type", "etcd");
         if store != "etcd" {
@@ -19,17 +22,20 @@ impl Layers {
         }
 
         let (storage, queue) = (self.resolve_storage()?, self.resolve_queue(mode));
+        let mut not_understood = self.list_not_understood(&list_used_sections(&storage, &queue));
+        let health_port = self.resolve_health_port(&mut not_understood);
+
         Ok(MilvusSettings {
             mode,
             etcd: self.resolve_etcd(),
             topic_prefix: self.resolve_topic_prefix(),
             port: self.get_port("proxy.port", 19530)?,
-            health_port: self.get_port("metrics.port", self.get_port("common.MetricsPort", 9091)?)?,
+            health_port,
             requires_login: self.is_on("common.security.authorizationEnabled"),
             first_root_password: Secret::new(&self.get_or("common.security.defaultRootPassword", "Milvus")),
             tls: self.resolve_server_tls(),
             variables: self.list_storage_variables(&storage),
-            not_understood: self.list_not_understood(&list_used_sections(&storage, &queue)),
+            not_understood,
             effective: self.effective(),
             storage,
             queue,
@@ -53,11 +59,32 @@ impl Layers {
             meta_path: self.get_or("etcd.metaSubPath", "meta"),
             embedded_dir: self.is_on("etcd.use.embed").then(|| self.get_or("etcd.data.dir", "default.etcd")),
             tls,
-            login: self.is_on("etcd.auth.enabled").then(|| Login {
-                name: self.get_or("etcd.auth.userName", ""),
-                secret: Secret::new(&self.get_or("etcd.auth.password", "")),
-            }),
+            login: self.resolve_etcd_login(),
         }
+    }
+
+    /// Milvus 3.0 logs in unless that is switched off. An etcd without authentication accepts any login.
+    fn resolve_etcd_login(&self) -> Option<Login> {
+        let is_enabled = match self.get_filled("etcd.auth.enabled") {
+            Some(_) => self.is_on("etcd.auth.enabled"),
+            None => self.get_filled("etcd.auth.password").is_some(),
+        };
+        (is_enabled && !self.is_on("etcd.use.embed")).then(|| Login {
+            name: self.get_or("etcd.auth.userName", DEFAULT_ETCD_LOGIN),
+            secret: Secret::new(&self.get_or("etcd.auth.password", DEFAULT_ETCD_LOGIN)),
+        })
+    }
+
+    /// A backup works without this port, so an invalid one is only added to `not_understood`.
+    fn resolve_health_port(&self, not_understood: &mut Vec<String>) -> u16 {
+        let mut port = DEFAULT_HEALTH_PORT;
+        for name in ["common.MetricsPort", "metrics.port"] {
+            match self.get_port(name, port) {
+                Ok(stated) => port = stated,
+                Err(_) => not_understood.push(name.to_owned()),
+            }
+        }
+        port
     }
 
     /// The old name also counts while the new one has its default.

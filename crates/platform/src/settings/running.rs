@@ -8,6 +8,22 @@ use super::layers::normalize;
 use super::table::FOLLOWED;
 use super::{EffectiveSettings, FILES, Layers, MilvusSettings, Mode};
 
+/// If a report hides one of these, its default would look like a move of Milvus.
+const LOCATIONS: [&str; 12] = [
+    "common.storageType",
+    "etcd.endpoints",
+    "etcd.rootPath",
+    "kafka.brokerList",
+    "localStorage.path",
+    "minio.address",
+    "minio.bucketName",
+    "minio.port",
+    "minio.rootPath",
+    "mq.type",
+    "pulsar.address",
+    "rocksmq.path",
+];
+
 /// The settings of connections, without secrets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunningSettings(BTreeMap<String, String>);
@@ -21,9 +37,14 @@ impl RunningSettings {
         let reported: BTreeMap<String, String> = serde_json::from_slice(report).ok()?;
         let mut settings = EffectiveSettings::default();
         for name in FOLLOWED {
-            let value = reported.get(&normalize(name)).and_then(|value| value.strip_suffix(']')?.rsplit_once('['));
-            value.into_iter().for_each(|(value, _)| settings.set(name, value));
+            let Some(text) = reported.get(&normalize(name)) else { continue };
+            match text.strip_suffix(']').and_then(|text| text.rsplit_once('[')) {
+                Some((value, _)) if !value.starts_with("***") => settings.set(name, value),
+                _ if LOCATIONS.contains(&name) => return None,
+                _ => {}
+            }
         }
+
         let is_complete = ["etcd.endpoints", "etcd.rootPath"].iter().all(|name| settings.get(name).is_some());
         is_complete.then_some(Self(settings.values))
     }

@@ -99,7 +99,8 @@ impl Layers {
             }
             _ => BucketAccess::S3(keys),
         };
-        let needs_host = ["aliyun", "tencent"].contains(&provider.as_str()) || address.contains("aliyuncs.com");
+        let needs_host =
+            ["aliyun", "huawei", "tencent"].contains(&provider.as_str()) || address.contains("aliyuncs.com");
         let of_process = || self.environment().get("SSL_CERT_FILE").filter(|path| !path.is_empty()).cloned();
 
         Ok(Storage::Bucket(Bucket {

@@ -1,4 +1,4 @@
-//! Every setting of Milvus 2.3 to 2.6 that concerns a connection. `docs/milvus-settings.md` says what Eyrie does with each.
+//! Every setting of Milvus 2.3 to 3.0 that concerns a connection. `docs/milvus-settings.md` says what Eyrie does with each.
 
 use super::layers::normalize;
 
@@ -69,10 +69,11 @@ pub(super) const FOLLOWED: [&str; 62] = [
 ];
 
 /// Those that a backup does not need: they tune Milvus's own client, or Eyrie finds their value in the keys.
-const NOT_NEEDED: [&str; 28] = [
+const NOT_NEEDED: [&str; 31] = [
     "etcd.config.path",
     "etcd.dialKeepAliveTime",
     "etcd.dialKeepAliveTimeout",
+    "etcd.dialTimeout",
     "etcd.kvSubPath",
     "etcd.log.level",
     "etcd.log.path",
@@ -85,6 +86,7 @@ const NOT_NEEDED: [&str; 28] = [
     "minio.maxConnections",
     "minio.requestTimeoutMs",
     "minio.ssl.tlsMinVersion",
+    "minio.ssl.useCRC32C",
     "pulsar.backlogAutoClearBytes",
     "pulsar.enableClientMetrics",
     "pulsar.maxMessageSize",
@@ -98,6 +100,7 @@ const NOT_NEEDED: [&str; 28] = [
     "rocksmq.rocksmqPageSize",
     "rocksmq.timtickerInterval",
     "woodpecker.meta.prefix",
+    "woodpecker.storage.forceLocalStorage",
 ];
 
 /// Those that Eyrie knows, and cannot follow. Unlike unknown ones, they are also found among the variables.
@@ -124,8 +127,18 @@ pub(super) fn is_understood(name: &str) -> bool {
         Some(option) => {
             is_among(&KAFKA_OPTIONS, option) || !["ssl", "sasl", "bootstrap"].iter().any(|word| option.contains(word))
         }
-        None => is_among(&FOLLOWED, &name) || is_among(&NOT_NEEDED, &name),
+        None => is_among(&FOLLOWED, &name) || is_among(&NOT_NEEDED, &name) || name.starts_with("tlsclusters"),
     }
+}
+
+/// Whether an unknown setting is switched off, or only tunes Milvus's client. New releases ship with such settings.
+pub(super) fn is_harmless(name: &str, value: &str) -> bool {
+    let name = normalize(name);
+    let is_off = ["false", "0", "default"].iter().any(|word| value.eq_ignore_ascii_case(word));
+    let is_tuning = ["timeout", "keepalive", "interval", "retry", "retries"].iter().any(|word| name.contains(word));
+
+    // A check of certificates that is switched off explains why only Milvus can connect.
+    (is_off && !name.contains("verif")) || is_tuning
 }
 
 #[cfg(test)]

@@ -43,7 +43,12 @@ fn an_old_name_counts_while_the_new_one_has_its_default() {
 
 #[test]
 fn each_cloud_is_addressed_as_milvus_does() {
-    for text in ["cloudProvider: aliyun", "cloudProvider: tencent", "address: oss-cn-beijing.aliyuncs.com"] {
+    for text in [
+        "cloudProvider: aliyun",
+        "cloudProvider: huawei",
+        "cloudProvider: tencent",
+        "address: oss-cn-beijing.aliyuncs.com",
+    ] {
         assert!(bucket_of(resolve(&format!("minio: {{{text}}}"), &[])).uses_virtual_host, "{text}");
     }
 
@@ -196,4 +201,59 @@ fn versions_come_from_tags() {
     for own_tag in ["milvus:latest", "team/milvus:1.4.0", "team/milvus:2.0.7", "team/milvus:2026.12"] {
         assert_eq!(version_of_image(own_tag), None);
     }
+}
+
+#[test]
+fn every_shipped_setting_is_understood() {
+    let shipped = include_str!("shipped.yaml");
+    for (name, _) in yaml::read_values(shipped).unwrap() {
+        assert!(table::is_understood(&name), "{name}");
+    }
+
+    for queue in ["default", "kafka", "pulsar", "woodpecker"] {
+        let of_compose = [
+            ("ETCD_ENDPOINTS", "etcd:2379"),
+            ("MINIO_ADDRESS", "minio:9000"),
+            ("MINIO_REGION", "r"),
+            ("MQ_TYPE", queue),
+        ];
+        let settings = resolve(shipped, &of_compose);
+        assert_eq!(settings.not_understood, [""; 0], "{queue}");
+        assert!(!matches!(settings.queue, Queue::Other(_)), "{queue}");
+    }
+}
+
+#[test]
+fn a_new_setting_is_not_named_while_it_is_off_or_only_tunes_a_client() {
+    let text =
+        "minio: {useA: false, useB: true, verifyHost: false, idleTimeout: 5s}\ntls.clusters.standby.caPemPath: /ca";
+    assert_eq!(resolve(text, &[]).not_understood, ["minio.useB", "minio.verifyHost"]);
+}
+
+#[test]
+fn the_login_to_etcd_has_the_defaults_of_milvus_3() {
+    let read = |etcd: &str| resolve(&format!("etcd: {{{etcd}}}"), &[]).etcd.login;
+    let with_password = |password| Some(Login { name: "etcdadmin".into(), secret: Secret::new(password) });
+
+    assert_eq!(read("auth.enabled: true"), with_password("etcdadmin"));
+    assert_eq!(read("auth.password: hunter2"), with_password("hunter2"));
+    for etcd in ["", "auth: {enabled: false, password: hunter2}", "auth.enabled: true, use.embed: true"] {
+        assert_eq!(read(etcd), None, "{etcd}");
+    }
+}
+
+#[test]
+fn an_invalid_health_port_is_only_named() {
+    let settings = resolve("", &[("METRICS_PORT", "tcp://metrics:80")]);
+    assert_eq!((settings.health_port, settings.not_understood), (9091, vec!["metrics.port".to_owned()]));
+    assert_eq!(resolve("common.MetricsPort: 1", &[("METRICS_PORT", "2")]).health_port, 2);
+}
+
+#[test]
+fn a_report_that_hides_the_bucket_is_not_used() {
+    let parse = |bucket: &str| {
+        let report = serde_json::json!({"etcdendpoints": "e:1[F]", "etcdrootpath": "r[F]", "miniobucketname": bucket});
+        RunningSettings::parse(report.to_string().as_bytes()).is_some()
+    };
+    assert_eq!(["b[F]", "*****", "*****[F]"].map(parse), [true, false, false]);
 }
