@@ -128,7 +128,19 @@ fn a_pulsar_that_cannot_be_read_is_left_out_until_a_setting_is_stated() -> Resul
         machine.backup(INIT, 0, "the message queue is not archived (Pulsar at 127.0.0.1:6650: Connection refused")?;
     ensure!(printed.contains("a restore can lose the writes of the last 60s"), "{printed}");
 
-    keep_edits_and_overrides(&machine)
+    keep_edits_and_overrides(&machine)?;
+    follow_stored_queue(&machine)
+}
+
+/// The files still name Pulsar, as after a switch of the queue in Milvus 2.6.14 or later.
+fn follow_stored_queue(machine: &Machine) -> Result<()> {
+    let mut put = machine.place.command(&Program::under_test()?.serve[0]);
+    put.args(["ctl", "--endpoints=127.0.0.1:2379", "put", "by-dev/config/mqtype", "rocksmq"]);
+    ensure!(bounded(&mut put, LIMIT)?.status.success(), "the key was not written");
+
+    let printed = machine.backup(&format!("{INIT} --set mq.type"), 0, "etcd sets mq.type to rocksmq")?;
+    ensure!(printed.contains("the writes of the last few seconds"), "{printed}");
+    Ok(())
 }
 
 fn keep_edits_and_overrides(machine: &Machine) -> Result<()> {

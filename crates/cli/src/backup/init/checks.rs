@@ -60,6 +60,15 @@ pub(super) async fn run_checks(config: &Config, checks: Checks) -> Result<Findin
         return Err(wrong(cause, "start Milvus once. If it runs, it uses other settings than those above"));
     }
 
+    findings.stored_queue = read_stored_queue(config, root).await?;
+    if checks.stops_at_other_queue
+        && let (Some(stored), Some(configured)) = (&findings.stored_queue, &milvus.queue)
+        && stored != configured.kind().setting()
+    {
+        findings.has_other_queue = true;
+        return Ok(findings);
+    }
+
     let objects = check_objects(milvus).await?;
     check_queue(config, &mut findings).await?;
     findings.warnings.extend(compare_places(config, milvus, &archive, &objects)?);
@@ -152,6 +161,21 @@ async fn count_collections(config: &Config, milvus: &MilvusSection, root: &str) 
         read.await?;
     }
     Ok(has_keys.then(|| census.count()))
+}
+
+/// Since 2.6.14, Milvus writes this key at its first start, and when its queue is switched.
+async fn read_stored_queue(config: &Config, root: &str) -> Result<Option<String>> {
+    let key = format!("{root}/config/mqtype");
+    let source = Source::connect(&config.source()?).await?;
+
+    let mut stored = None;
+    let read = source.pairs_now(key.as_bytes(), |pair| {
+        if pair.key == key.as_bytes() {
+            stored = String::from_utf8(pair.value.to_vec()).ok();
+        }
+    });
+    read.await?;
+    Ok(stored.filter(|kind| !["", "default"].contains(&kind.as_str())))
 }
 
 /// Whether the objects that the metadata names are there is left to the agent's first run.

@@ -46,6 +46,9 @@ pub(super) struct Checks {
     pub(super) in_agent: bool,
     /// Each receiver of notices gets a test.
     pub(super) tests_notices: bool,
+    /// They end early if Milvus's store names another kind of queue than the configuration.
+    #[serde(default)]
+    pub(super) stops_at_other_queue: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -81,6 +84,12 @@ pub(super) struct Findings {
     /// How long the broker lets the agent be away, unless a warning says that.
     #[serde(default)]
     pub(super) retention: Option<String>,
+    /// The `mq.type` in Milvus's store, which overrides its files and variables.
+    #[serde(default)]
+    pub(super) stored_queue: Option<String>,
+    /// Whether the checks have ended early, because the configuration has another one.
+    #[serde(default)]
+    pub(super) has_other_queue: bool,
     /// Why Pulsar cannot be read. A new agent then goes without it.
     #[serde(default)]
     pub(super) unreadable_queue: Option<String>,

@@ -125,7 +125,7 @@ impl Init {
     }
 
     fn print_files(&self) -> Result<()> {
-        let (site, archive) = self.find()?;
+        let (site, archive) = self.find(&Overrides::parse(&self.set)?)?;
         let (files, advice) = self.draft_files(site.as_ref(), &archive)?;
         file_content(&site.print(&files));
 
@@ -163,7 +163,7 @@ impl Init {
         Ok(if is_protected { DONE } else { FAILED })
     }
 
-    fn find(&self) -> Result<(Box<dyn Site>, Archive)> {
+    fn find(&self, overrides: &Overrides) -> Result<(Box<dyn Site>, Archive)> {
         let address = self.archive.as_deref().unwrap_or_default();
         let mut bucket: BucketConfig = crate::mirror::config(address, self.archive_config.as_deref(), None)
             .map_err(|cause| invalid(cause, "correct --archive or --archive-config"))?;
@@ -175,7 +175,7 @@ impl Init {
         let choices = Choices {
             image: self.image.clone(),
             own_image: OWN_IMAGE.to_owned(),
-            overrides: Overrides::parse(&self.set)?,
+            overrides: overrides.clone(),
             skips_queue: self.no_queue,
             replaces: self.replace,
             archive_folder,

@@ -4,6 +4,7 @@ use eyrie_backup::live::ApiState;
 use eyrie_platform::Result;
 use eyrie_platform::init::config::{Access, Archive, Keys, agent_files};
 use eyrie_platform::init::{AgentFiles, AgentState, Edits, Locations, Milvus, Record, Site, carry_over, parse_config};
+use eyrie_platform::settings::Overrides;
 use eyrie_text::printable;
 
 use super::access::{LOGIN_ADVICE, ask_login, first_login};
@@ -37,6 +38,8 @@ struct Draft<'a> {
     keeps_files: bool,
     /// Whether the archive is known to have backups.
     has_backups: bool,
+    /// Whether the queue that Milvus's store names takes precedence over that of `milvus`.
+    follows_stored_queue: bool,
 }
 
 impl Draft<'_> {
@@ -69,7 +72,11 @@ impl Draft<'_> {
     fn check(&self, state: &AgentState, tests_notices: bool) -> Result<Findings> {
         let files = if self.keeps_files { self.installed.clone() } else { self.write(&Keys::default()).0 };
         let in_agent = self.keeps_files && *state == AgentState::Running;
-        inside::check(self.site, &files, Checks { in_agent, tests_notices })
+        inside::check(
+            self.site,
+            &files,
+            Checks { in_agent, tests_notices, stops_at_other_queue: self.follows_stored_queue },
+        )
     }
 
     /// Tries Milvus's first password, unless there is another.
@@ -96,20 +103,32 @@ impl Init {
             access,
             keeps_files: false,
             has_backups: false,
+            follows_stored_queue: false,
         };
         draft.guess_login();
         Ok((draft.write(&keys).0, advice))
     }
 
     pub(super) fn prepare(&self) -> Result<Prepared> {
-        let (site, archive) = self.find()?;
+        self.prepare_with(&Overrides::parse(&self.set)?)
+    }
+
+    fn prepare_with(&self, overrides: &Overrides) -> Result<Prepared> {
+        let (site, archive) = self.find(overrides)?;
         let given = self.keys.read()?;
         line(&report::describe(site.milvus()));
 
         let (installed, state) = (site.read_files()?, site.state()?);
         let is_same_archive = archive::is_in(&archive, &installed.config);
         let mut warnings = self.compare_installed(site.milvus(), &installed, is_same_archive)?;
-        let (mut draft, findings) = self.draft_and_check(site.as_ref(), &archive, &installed, &state)?;
+        let (mut draft, findings) = self.draft_and_check(site.as_ref(), &archive, &installed, &state, overrides)?;
+        if findings.has_other_queue
+            && let Some(kind) = &findings.stored_queue
+        {
+            line(&format!("\nMilvus's etcd sets mq.type to {}, which overrides that. Using it:\n", printable(kind)));
+            let assignments = [self.set.clone(), vec![format!("mq.type={kind}")]].concat();
+            return self.prepare_with(&Overrides::parse(&assignments)?);
+        }
         line(&report::describe_findings(&findings));
 
         let keeps_files = draft.keeps_files;
@@ -179,6 +198,7 @@ impl Init {
         archive: &'a Archive,
         installed: &'a AgentFiles,
         state: &AgentState,
+        overrides: &Overrides,
     ) -> Result<(Draft<'a>, Findings)> {
         let milvus = site.milvus().clone();
         let login = self.access.read_login(&milvus)?;
@@ -187,8 +207,10 @@ impl Init {
         let is_unchanged = (&access.login, &access.webhooks) == (&before.login, &before.webhooks)
             && milvus.overrides == Record::of(&installed.secrets).overrides;
         let keeps_files = !installed.config.is_empty() && !self.replace && is_unchanged;
+        let follows_stored_queue = !states_queue(overrides);
 
-        let mut draft = Draft { site, archive, installed, milvus, access, keeps_files, has_backups: false };
+        let mut draft =
+            Draft { site, archive, installed, milvus, access, keeps_files, has_backups: false, follows_stored_queue };
         let is_guessed = draft.guess_login();
         let mut findings = draft.check(state, self.access.has_receivers())?;
         if matches!(findings.api, Some(ApiState::Denied(_))) && !is_login_given {
@@ -217,15 +239,20 @@ fn compare_running(milvus: &Milvus, findings: &Findings) -> Result<()> {
     };
     let (running, read) = (Locations::of(&running).keep_names(), Locations::of(&milvus.settings));
     let mut differences = running.find_moves(&read, &findings.locations);
-    // the report has the names as they are, but the kind of queue is derived from it
-    let states_queue = milvus.overrides.iter().any(|(name, _)| name == "mq.type");
-    differences.retain(|difference| !states_queue || difference.key != "milvus.queue.type");
+
+    // The kind of queue is only derived from the report, which also keeps the old one after a switch.
+    let is_queue_known = states_queue(&milvus.overrides) || findings.stored_queue.is_some();
+    differences.retain(|difference| !is_queue_known || difference.key != "milvus.queue.type");
     let Some(first) = differences.first() else { return Ok(()) };
     Err(invalid(
         format!("Milvus runs with {} as its `{}`, and its settings say {}", first.own, first.key, first.other),
         "if you have changed them, restart Milvus first. If it gets that value in a way that cannot be seen from here, \
          or if you have stated another, correct it with --set (docs/milvus-settings.md)",
     ))
+}
+
+fn states_queue(overrides: &Overrides) -> bool {
+    overrides.iter().any(|(name, _)| name == "mq.type")
 }
 
 fn has_same_content(first: &AgentFiles, second: &AgentFiles) -> bool {
