@@ -15,10 +15,11 @@ jobs:
       fail-fast: false
       matrix:
         line: ['2.4', '2.5', '2.6', '3']
-        cluster: ['0']
-        include:
-          - { line: '2.6', cluster: '1' }
-          - { line: '3', cluster: '1' }
+        cluster: ['0', '1']
+        suite: [tests, life]
+        exclude:
+          - { line: '2.4', cluster: '1' }
+          - { line: '2.5', cluster: '1' }
     # The images are built on this release, so their programs find their system's libraries.
     runs-on: ubuntu-22.04
     timeout-minutes: 300
@@ -55,6 +56,7 @@ jobs:
           sudo apt-get install -y -q libaio1 libgomp1 libopenblas-dev
       # The script installs packages, and the tests create network namespaces.
       - name: Run the tests as root
+        if: matrix.suite == 'tests'
         env:
           # A cluster has no embedded etcd.
           FILTER: ${{ matrix.cluster == '1' && 'not test(embedded_etcd)' || 'all()' }}
@@ -62,8 +64,13 @@ jobs:
           sudo git config --system --add safe.directory "$GITHUB_WORKSPACE"
           sudo --preserve-env env "PATH=$PATH" ./scripts/test --profile milvus -E "$FILTER"
       - name: Restore many seconds of a busy Milvus
-        if: ${{ !cancelled() && matrix.line != '2.4' }}
+        if: ${{ !cancelled() && matrix.suite == 'tests' && matrix.line != '2.4' }}
         env:
           # Woodpecker came with 2.6, and a cluster cannot use rocksmq.
           TESTS: ${{ matrix.line == '2.5' && 'every_second_is_restored_on_rocksmq' || matrix.cluster == '1' && 'on_woodpecker_in_the_bucket' || 'busy_milvus' }}
         run: sudo --preserve-env env "PATH=$PATH" EYRIE_LONG=1 ./scripts/test "$TESTS" --run-ignored only
+      - name: Live through thirty new seeds
+        if: matrix.suite == 'life'
+        run: |
+          sudo git config --system --add safe.directory "$GITHUB_WORKSPACE"
+          sudo --preserve-env env "PATH=$PATH" EYRIE_SEED=$((GITHUB_RUN_NUMBER * 100)) EYRIE_SEEDS=30 ./scripts/test life::

@@ -4,7 +4,6 @@ usage: milvus_journal.py HOST:PORT prepare JOURNAL          creates the collecti
        milvus_journal.py HOST:PORT write JOURNAL            continues the journal until it is killed
        milvus_journal.py HOST:PORT compare JOURNAL [--keep]
        milvus_journal.py HOST:PORT flush JOURNAL
-       milvus_journal.py HOST:PORT clean-up JOURNAL         creates and drops more collections than it writes to
 
 One thread writes to each collection, so a restored collection must have exactly the first operations of its thread.
 `compare` fails if no number of them gives its rows. It prints as JSON when the first missing operation was acknowledged,
@@ -22,6 +21,7 @@ import random
 import sys
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 from milvus_rows import retry
 from pymilvus import Collection, CollectionSchema, DataType, FieldSchema, connections, utility
@@ -207,12 +207,22 @@ def compare(path, keeps):
     return {"lost_acked_ms": min(lost, default=None), "last_began_ms": max(began, default=0), "operations": len(kept)}
 
 
-def clean_up():
-    fields = [FieldSchema("id", DataType.INT64, is_primary=True), FieldSchema("vector", DataType.FLOAT_VECTOR, dim=DIM)]
-    trials = [Collection(f"trial{number}", CollectionSchema(fields)) for number in range(2 * len(COLLECTIONS))]
-    time.sleep(2)
-    for trial in trials:
-        trial.drop(timeout=TIMEOUT)
+def compare_when_stable(path, keeps):
+    """A Milvus that is loading answers with a part of the rows."""
+
+    def check_stable():
+        first = compare(path, False)
+        time.sleep(0.5)
+        assert compare(path, False) == first, "the rows are still changing"
+
+    retry(check_stable)
+    return compare(path, keeps)
+
+
+def prepare(path):
+    open(path, "w").close()
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(create, COLLECTIONS.keys() - {"late"}))
 
 
 def main():
@@ -220,25 +230,14 @@ def main():
     host, port = address.split(":")
     retry(lambda: connections.connect(host=host, port=port, timeout=10))
     if command == "prepare":
-        open(path, "w").close()
-        for name in COLLECTIONS.keys() - {"late"}:
-            create(name)
+        prepare(path)
     elif command == "write":
         write(path)
-    elif command == "clean-up":
-        clean_up()
     elif command == "flush":
         for name in utility.list_collections():
             Collection(name).flush(timeout=4 * TIMEOUT)
     else:
-        # A Milvus that is loading answers with a part of the rows, so the result must be stable.
-        def stable():
-            first = compare(path, False)
-            time.sleep(0.5)
-            assert compare(path, False) == first, "the rows are still changing"
-
-        retry(stable)
-        print(json.dumps(compare(path, "--keep" in flags)), flush=True)
+        print(json.dumps(compare_when_stable(path, "--keep" in flags)), flush=True)
         os._exit(0)
 
 

@@ -45,14 +45,18 @@ pub struct RunningBroker {
 impl BrokerSetup {
     /// The one that `EYRIE_QUEUE` names, if any.
     pub fn choose() -> Result<Option<Self>> {
-        let Ok(name) = std::env::var("EYRIE_QUEUE") else { return Ok(None) };
-        let (product, variant) = name.split_once('-').unwrap_or((&name, ""));
-        Ok(Some(match (Product::find(product), variant) {
+        std::env::var("EYRIE_QUEUE").ok().as_deref().map(Self::parse).transpose()
+    }
+
+    /// The one with this name, such as `kafka-tls`.
+    pub fn parse(name: &str) -> Result<Self> {
+        let (product, variant) = name.split_once('-').unwrap_or((name, ""));
+        Ok(match (Product::find(product), variant) {
             (Some(product), "") => Self::Open(product),
             (Some(product), "tls") => Self::Secured(product),
             (Some(Product::Kafka), "cluster") => Self::KafkaCluster,
             _ => bail!("EYRIE_QUEUE must be kafka, pulsar, kafka-tls, pulsar-tls or kafka-cluster, not {name}"),
-        }))
+        })
     }
 
     fn product(self) -> Product {

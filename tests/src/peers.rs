@@ -19,8 +19,8 @@ use crate::binaries::source_dir;
 
 /// PyPI packages of the real Milvus server and its client. The last two pins keep the old client importable.
 const MILVUS_PACKAGES: [&str; 4] = ["milvus==2.3.5", "pymilvus==2.3.7", "marshmallow<4", "setuptools<81"];
-/// The client for a Milvus in [`milvus_home`].
-const NEWER_MILVUS_CLIENT: &str = "pymilvus==2.6.2";
+/// The client for a Milvus in [`milvus_home`], and for the life test on any release.
+const NEWER_MILVUS_CLIENT: &str = "pymilvus==2.6.19";
 /// The most used Python client. Its generated protobuf code predates protobuf 4.
 const PYTHON_CLIENT_PACKAGES: [&str; 2] = ["etcd3==0.12.0", "protobuf==3.20.3"];
 
@@ -83,7 +83,7 @@ pub fn fetch_all() -> Result<()> {
         ("etcd 3.6", || etcd_release(ETCD_RELEASES[1])),
         ("etcd 3.7", etcd),
         ("Milvus 2.3.5", milvus),
-        ("client of the chosen Milvus", milvus_python),
+        ("current client of Milvus", newer_milvus_python),
         ("MinIO", minio),
         ("Kafka", || Ok(Product::Kafka.fetch()?)),
         ("Pulsar", || Ok(Product::Pulsar.fetch()?)),
@@ -169,13 +169,13 @@ pub fn milvus_home() -> Option<PathBuf> {
 
 /// A Python with the client for the Milvus that tests run.
 pub fn milvus_python() -> Result<PathBuf> {
-    let environment = match milvus_home() {
-        Some(_) => {
-            once(&NEWER_MILVUS_CLIENT.replace("==", "-"), |dir| venv(dir, &[NEWER_MILVUS_CLIENT, "setuptools<81"]))?
-        }
-        None => milvus()?,
-    };
-    Ok(environment.join("bin/python"))
+    if milvus_home().is_some() { newer_milvus_python() } else { Ok(milvus()?.join("bin/python")) }
+}
+
+/// A Python with a current client of Milvus.
+pub fn newer_milvus_python() -> Result<PathBuf> {
+    let name = NEWER_MILVUS_CLIENT.replace("==", "-");
+    Ok(once(&name, |dir| venv(dir, &[NEWER_MILVUS_CLIENT, "setuptools<81"]))?.join("bin/python"))
 }
 
 /// The program built from `tests/woodpecker-peer` on this release of Woodpecker's Go module.

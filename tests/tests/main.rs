@@ -41,6 +41,7 @@ mod init;
 mod input_files;
 mod keys;
 mod leases;
+mod life;
 mod lifecycle;
 mod logical;
 mod long_reads;

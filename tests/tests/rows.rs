@@ -2,7 +2,6 @@
 
 mod busy_milvus;
 mod collections;
-mod disasters;
 mod format;
 mod mistakes;
 mod old_queue;
