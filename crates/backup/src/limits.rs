@@ -291,6 +291,22 @@ pub const DRILL_STOP_LIMIT: Duration = Duration::from_secs(10);
 pub const DRILL_OUTPUT_LEN_MAX: usize = 64 << 10;
 /// Objects that a drill reads completely by default; of all others it checks the length.
 pub const DRILL_OBJECTS_READ: usize = 100;
+/// The default of `agent.drill-compare-bytes`.
+pub const COMPARISON_BUDGET_LEN: u64 = 1 << 30;
+/// The bytes of that budget that allow one write in memory, where it takes 24: 100 MB by default.
+pub const COMPARISON_BUDGET_PER_WRITE: u64 = 256;
+/// The writes that a comparison may keep in memory with any budget.
+pub const COMPARED_WRITES_MIN: u64 = 1 << 20;
+/// The collections that one drill compares with the running Milvus. Each waits some seconds for the row log.
+pub const COMPARED_COLLECTIONS_MAX: usize = 8;
+/// The size of each sample of a collection: of its flushed rows, its unflushed rows, and its deletes.
+pub const COMPARED_ROWS: usize = 100;
+/// How often Milvus must give a different answer. While it exchanges segments, a single one can be wrong.
+pub const COMPARISON_ROUNDS: usize = 3;
+/// The pause between these rounds. Together they outlast the ten seconds in which Milvus updates what it serves.
+pub const COMPARISON_PAUSE: Duration = Duration::from_secs(5);
+/// Time limit for a query of a comparison.
+pub const COMPARISON_CALL_LIMIT: Duration = Duration::from_secs(30);
 /// Interval of progress requests on an idle watch.
 pub const PROGRESS_EVERY: Duration = Duration::from_millis(500);
 /// Records that are restored are sorted in portions that take this much memory. With more of them, they are merged from a

@@ -1,5 +1,7 @@
 //! Records of verifications, restore drills, expiries and checkpoints.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::{RowRange, Stored};
@@ -95,6 +97,18 @@ pub struct Drilled {
     pub rto_ms: u64,
     /// The comparisons made and their results, as text.
     pub detail: String,
+    /// Where the next drill continues to compare the archive with the running Milvus.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub turn: Option<ComparisonTurn>,
+}
+
+/// What each drill passes on to the next about its comparison with the running Milvus.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ComparisonTurn {
+    /// The ID of the collection whose turn was last.
+    pub last: i64,
+    /// The IDs of the collections that have differed, and have not agreed since.
+    pub differing: BTreeSet<i64>,
 }
 
 impl Drilled {

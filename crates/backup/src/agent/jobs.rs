@@ -40,7 +40,7 @@ pub enum Job {
     VerifyData,
     /// Applies the retention policy.
     Expire,
-    /// Tests a restore.
+    /// Tests a restore, and compares the archive with the running Milvus.
     Drill,
     /// Takes a logical backup and deletes old ones.
     Logical,
@@ -267,6 +267,10 @@ async fn drill(
         drill::drill(&Archive::open(&config, &identities)?, &request, &reporter).await
     })
     .await?;
+    for compared in report.comparison.iter().flat_map(|comparison| &comparison.collections) {
+        backup.reporter.info(format!("comparison with the running Milvus: {compared}"));
+    }
+
     let Some(drilled) = report.record() else { return Err(report.wrong.join("; ")) };
     let recorded = tail.record(report.records()).await;
     recorded.map_err(|error| error.to_string())?;

@@ -11,6 +11,7 @@
 //! execute    binlogs to Milvus's bucket ─▶ import under a temporary name ─▶ count, load, search ─▶ name and aliases
 //! export     binlogs and metadata files to a bucket
 //! undo       only the rows that a period has changed, through Milvus's API
+//! compare    the count and the newest rows, with those that the running Milvus serves
 //! ```
 //!
 //! [`prepare`] changes nothing. [`PreparedCollections::run`] can be interrupted at any point; the same request
@@ -23,6 +24,7 @@
 //! let report = prepared.run(&reporter).await?;
 //! ```
 
+pub mod compare;
 mod contents;
 mod copy;
 mod drops;

@@ -54,6 +54,10 @@ pub struct AgentSection {
     /// Directory for drills, with space for three times the metadata. Default: the directory for temporary files.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drill_scratch: Option<PathBuf>,
+    /// The bytes of rows that a drill may read to compare the archive with the running Milvus; 0 for no comparison.
+    /// Default: 1 GiB.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub drill_compare_bytes: Option<u64>,
     /// Percentage of objects that `verify` reads.
     pub sample_percent: u8,
     /// The agent reports itself unhealthy when the archive lags behind the source by more than this.
@@ -129,6 +133,7 @@ impl Default for AgentSection {
             drill_identity: None,
             drill_command: None,
             drill_scratch: None,
+            drill_compare_bytes: None,
             sample_percent: 5,
             healthy_lag_secs: 120,
             notify: Vec::new(),

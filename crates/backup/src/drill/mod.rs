@@ -5,6 +5,7 @@
 //! └─────────────── RTO ───────────────┘
 //! ```
 //! With a command that starts Milvus, the point in time is opened instead of restored, and every collection is searched.
+//! After a successful restore, the archive is compared with the running Milvus ([`compare`]).
 //!
 //! Changes nothing outside the temporary directory, but holds its point with a lease. Problems of the backup are in the report; an error means that the
 //! drill itself could not run.
@@ -29,7 +30,8 @@ pub use self::milvus::{MilvusCommand, MilvusReport};
 use self::objects::NeededObjects;
 pub use self::report::{CommandReport, DrillReport};
 use self::store::{Group, Store};
-use crate::collection;
+use crate::collection::{self, compare};
+use crate::config::Config;
 use crate::findings::Warning;
 use crate::limits::{BUMP_REVISION, DRILL_CACHE_LEN, DRILL_COMMAND_LIMIT};
 use crate::maintenance::requests;
@@ -64,6 +66,8 @@ pub struct DrillRequest {
     pub command: Option<String>,
     /// Starts a Milvus on the point in time, without a copy of its objects. Excludes `objects_to`.
     pub milvus: Option<MilvusCommand>,
+    /// The configuration whose running Milvus is compared with the newest state of the archive.
+    pub compare_with: Option<Config>,
     /// Time limit of the command, of the start of Milvus, and of each collection in it.
     pub command_limit: Duration,
     /// The command and the configuration behind the drill.
@@ -81,6 +85,7 @@ impl DrillRequest {
             objects_to: None,
             command: None,
             milvus: None,
+            compare_with: None,
             command_limit: DRILL_COMMAND_LIMIT,
             invocation: Invocation { renderer: Renderer::untyped(Operation::Drill, &[]), ..Invocation::default() },
         }
@@ -112,6 +117,7 @@ pub async fn drill(archive: &Archive, request: &DrillRequest, reporter: &Reporte
     if report.full.is_none() {
         drill.name_attempt(&mut report);
     }
+    drill.compare_with_milvus(&mut report).await;
     report.ok = report.wrong.is_empty();
     report.took_ms = millis(began.elapsed());
     Ok(report)
@@ -185,6 +191,21 @@ impl Drill<'_> {
         tokio::join!(running.process.stop(), self.check_objects(objects, report));
         store.stop().await;
         checked
+    }
+
+    /// Compares the collections whose turn it is. A drill that does not passes the turn on unchanged.
+    async fn compare_with_milvus(&self, report: &mut DrillReport) {
+        report.turn = compare::read_turn(self.catalog);
+        let (Some(config), true) = (&self.request.compare_with, report.wrong.is_empty()) else { return };
+
+        let mut archive = self.archive.clone();
+        self.scratch.path().clone_into(&mut archive.scratch);
+        let comparison =
+            compare::compare(config, &archive, report.turn.take().unwrap_or_default(), self.reporter).await;
+
+        report.wrong = comparison.list_problems();
+        report.turn = Some(comparison.turn.clone());
+        report.comparison = Some(comparison);
     }
 
     /// Holds the planned point, adds what the plan says to the report, and returns the objects to check.

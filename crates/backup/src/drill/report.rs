@@ -3,11 +3,12 @@
 use std::fmt;
 
 use eyrie_archive::limits::NAMED_MAX;
-use eyrie_archive::record::{DamagedFile, Depth, Drilled, Verified};
+use eyrie_archive::record::{ComparisonTurn, DamagedFile, Depth, Drilled, Verified};
 use eyrie_archive::{RecordBody, Revision, Seq, UnixMillis};
 use serde::Serialize;
 
 use super::MilvusReport;
+use crate::collection::compare::{ComparisonReport, describe_unresolved};
 use crate::findings::Warning;
 use crate::render::Findings;
 use crate::restore::{Digest, RowsPlan, Rpo};
@@ -60,6 +61,11 @@ pub struct DrillReport {
     pub command: Option<CommandReport>,
     /// What Milvus answered, if one was started.
     pub milvus: Option<MilvusReport>,
+    /// The comparison with the running Milvus, if one was due.
+    pub comparison: Option<ComparisonReport>,
+    /// Where the next comparison continues.
+    #[serde(skip)]
+    pub(super) turn: Option<ComparisonTurn>,
     /// Duration of the drill in milliseconds.
     pub took_ms: u64,
 }
@@ -78,13 +84,15 @@ pub struct CommandReport {
 impl DrillReport {
     /// The catalog record; `None` if no point in time could be resolved.
     pub fn record(&self) -> Option<Drilled> {
+        let unresolved = self.find_unresolved();
         Some(Drilled {
             full: self.full?,
             revision: self.revision?,
-            ok: self.ok,
+            ok: self.ok && unresolved.is_none(),
             rpo_ms: self.rpo_ms.unwrap_or_default(),
             rto_ms: self.rto_ms.unwrap_or_default(),
-            detail: if self.ok { self.summary() } else { self.problems() },
+            detail: if self.ok { unresolved.unwrap_or_else(|| self.summary()) } else { self.problems() },
+            turn: self.turn.clone().filter(|turn| *turn != ComparisonTurn::default()),
         })
     }
 
@@ -115,12 +123,26 @@ impl DrillReport {
         let window = self.rpo.as_ref().and_then(|rpo| rpo.queue_window);
         let rows = rows.map(|rows| window.map_or(rows.clone(), |window| format!("{rows} ({window})")));
         let warnings = (!self.warnings.is_empty()).then(|| format!("warnings: {}", self.warnings.len()));
-        [rows, Some(self.checked()), warnings].into_iter().flatten().collect::<Vec<_>>().join("; ")
+        let compared = self.comparison.as_ref().map(ComparisonReport::summarize);
+        [rows, Some(self.checked()), compared, warnings].into_iter().flatten().collect::<Vec<_>>().join("; ")
+    }
+
+    /// A successful drill without a comparison must not end the alarm about an earlier difference.
+    fn find_unresolved(&self) -> Option<String> {
+        if self.ok { describe_unresolved(&self.turn.as_ref()?.differing) } else { None }
     }
 
     /// The problems on one line.
     fn problems(&self) -> String {
-        self.wrong.join("; ").replace("\n  ", " ").chars().take(DETAIL_CHARS_MAX).collect()
+        let of_comparison = self.comparison.as_ref().map(ComparisonReport::list_recorded_problems);
+        of_comparison
+            .as_ref()
+            .unwrap_or(&self.wrong)
+            .join("; ")
+            .replace("\n  ", " ")
+            .chars()
+            .take(DETAIL_CHARS_MAX)
+            .collect()
     }
 
     fn checked(&self) -> String {
@@ -167,6 +189,10 @@ impl fmt::Display for DrillReport {
         )?;
         if self.digest.is_some() {
             writeln!(f, "  checked: {}", self.checked())?;
+        }
+        self.comparison.iter().try_for_each(|comparison| write!(f, "{comparison}"))?;
+        if let Some(unresolved) = self.find_unresolved() {
+            writeln!(f, "  `check` still fails: {unresolved}")?;
         }
         if let Some(milvus) = self.milvus.as_ref().filter(|milvus| milvus.answered_ms.is_some()) {
             writeln!(f, "  Milvus answered after {}", secs(milvus.answered_ms))?;

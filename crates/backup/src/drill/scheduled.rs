@@ -26,6 +26,7 @@ impl DrillRequest {
         Ok(Self {
             point: loss.as_ref().map(RequestedPoint::before).unwrap_or_default(),
             invocation,
+            compare_with: config.milvus.is_some().then(|| config.clone()),
             command: config.agent.drill_command.clone(),
             ..Self::new(program, scratch)
         })

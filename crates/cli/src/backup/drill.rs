@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use eyrie_archive::PointInTime;
 use eyrie_backup::Result;
 use eyrie_backup::capture::snapshot::MilvusBucket;
 use eyrie_backup::config::Config;
@@ -23,6 +24,8 @@ use crate::progress::{self, Progress};
 
 #[derive(clap::Args)]
 #[command(after_help = "\
+A drill of the newest point also compares some loaded collections with the running Milvus, which it only queries.
+
 The command is run by `sh -c` with these variables:
   EYRIE_ENDPOINT, ETCDCTL_ENDPOINTS   the restored store
   EYRIE_REVISION                      the revision that was restored
@@ -117,9 +120,15 @@ impl Drill {
         let scratch = self.scratch.clone().unwrap_or_else(|| config.temp_dir());
         let password = || SecretSource::Env("MILVUS_PASSWORD".into()).resolve();
         let login = self.milvus_user.clone().map(|user| password().map(|password| (user, password))).transpose()?;
+
+        // Milvus says nothing about an earlier point in time, or about a copy that no backup writes to.
+        let point = self.moment.requested(self.moment.at());
+        let is_newest = point.at() == PointInTime::Latest && point.timeline.is_none();
+        let is_own_archive = self.settings.archive_flags().all(|(flag, _)| flag == "--config");
         let request = DrillRequest {
+            compare_with: (is_newest && is_own_archive && config.milvus.is_some()).then(|| config.clone()),
             milvus: self.milvus.clone().map(|command| MilvusCommand { command, login }),
-            point: self.moment.requested(self.moment.at()),
+            point,
             read_data: self.read_data,
             objects_to: self.objects_to(&config)?,
             command: self.command.clone(),

@@ -82,6 +82,7 @@ fn describe(request: &DrillRequest, timeline: TimelineId, revision: Revision, ha
         Some("Starts a store on it, and compares its keys with the archived ones.".into()),
         has_objects.then_some(objects),
         request.command.as_ref().map(|_| "Runs `agent.drill-command` against that store.".into()),
+        request.compare_with.as_ref().map(|_| "Compares some loaded collections with the running Milvus.".into()),
         Some("Records the result in the archive, and deletes the directory. The live system is not changed.".into()),
     ];
     lines.into_iter().flatten().collect()

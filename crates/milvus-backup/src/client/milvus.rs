@@ -62,7 +62,7 @@ pub(crate) fn poll_backoff() -> Backoff {
 
 /// Whether a call may be retried when no response arrived.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Repeat {
+pub(super) enum Repeat {
     Read,
     Write,
     /// Not even after a rate limit: the caller must decide again.
@@ -146,7 +146,17 @@ impl Milvus {
         repeat: Repeat,
         request: Q,
     ) -> Result<Q::Response> {
-        let mut answer = Q::Response::default();
+        self.call_as(name, repeat, request).await
+    }
+
+    /// Makes a call, and decodes its response as an `R`.
+    pub(super) async fn call_as<R: prost::Message + Default + WithStatus>(
+        &self,
+        name: &str,
+        repeat: Repeat,
+        request: impl Unary,
+    ) -> Result<R> {
+        let mut answer = R::default();
         let mut receive = |bytes| {
             answer = unary::decode(bytes)?;
             Ok(answer.status())
@@ -290,7 +300,7 @@ impl Milvus {
 }
 
 /// A response with a Milvus status.
-trait WithStatus {
+pub(super) trait WithStatus {
     fn status(&self) -> pb::Status;
 }
 

@@ -4,6 +4,7 @@ pub mod flush;
 pub(crate) mod gc;
 pub(crate) mod http;
 pub(crate) mod milvus;
+pub mod queries;
 pub(crate) mod rbac;
 pub(crate) mod rest;
 pub mod rows;

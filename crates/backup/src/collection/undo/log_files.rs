@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use eyrie_archive::Entry;
-use eyrie_milvus::binlog::{Chunk, Column, Log, Parquet};
+use eyrie_milvus::binlog::{Chunk, Column, Log, Parquet, Values};
 use eyrie_milvus::undo::RowLayout;
 use eyrie_object_storage::bucket::Bucket;
 use futures::TryStreamExt;
@@ -25,7 +25,7 @@ const END_LEN: u64 = 8;
 type TakeRows<'t> = dyn FnMut(Column, u64) -> Result<()> + 't;
 
 /// A verified log in a temporary file. A group of columns can have a gigabyte, so it is decoded chunk by chunk.
-pub(super) struct LogFile {
+pub(in crate::collection) struct LogFile {
     file: File,
     folder: PathBuf,
     len: u64,
@@ -36,7 +36,12 @@ pub(super) struct LogFile {
 }
 
 impl LogFile {
-    pub(super) async fn fetch(archive: &Archive, entry: &Entry, group: i64, folder: &Path) -> Result<Self> {
+    pub(in crate::collection) async fn fetch(
+        archive: &Archive,
+        entry: &Entry,
+        group: i64,
+        folder: &Path,
+    ) -> Result<Self> {
         let copy = |from: Bucket, entry: Entry| async move {
             let stored = download::open_object(&from, &entry).await?;
             let mut content = download::object_stream(stored, &entry, &archive.identities).await?;
@@ -56,17 +61,25 @@ impl LogFile {
         Ok(log)
     }
 
-    pub(super) fn has(&self, field: i64) -> bool {
+    pub(in crate::collection) fn has(&self, field: i64) -> bool {
         self.footer.as_ref().map_or(self.group == field, |footer| footer.position_of_any(field).is_some())
     }
 
+    /// All values of a field without nulls.
+    pub(in crate::collection) fn read_values(&self, field: i64) -> Result<Values> {
+        let mut all: Option<Column> = None;
+        self.read_field(field, &|_| true, &mut |column, _| {
+            all = Some(match all.take() {
+                Some(all) => all.and(column).map_err(invalid)?,
+                None => column,
+            });
+            Ok(())
+        })?;
+        all.map_or(Ok(Values::Numbers(Vec::new())), |all| all.without_nulls().map_err(invalid))
+    }
+
     /// Decodes the chunks of a field that `is_wanted` accepts by their rows. Returns the number of rows of the log.
-    pub(super) fn read_field(
-        &self,
-        field: i64,
-        is_wanted: &dyn Fn(&Chunk) -> bool,
-        take: &mut TakeRows<'_>,
-    ) -> Result<u64> {
+    fn read_field(&self, field: i64, is_wanted: &dyn Fn(&Chunk) -> bool, take: &mut TakeRows<'_>) -> Result<u64> {
         let Some(footer) = &self.footer else { return self.read_events(take) };
         let chunks = footer.position_of_any(field).map(|column| footer.chunks(column)).unwrap_or_default();
         for chunk in chunks.iter().filter(|chunk| is_wanted(chunk)) {
@@ -107,6 +120,12 @@ impl LogFile {
     }
 }
 
+/// A verified log in memory.
+pub(in crate::collection) async fn download_log(archive: &Archive, entry: &Entry) -> Result<Bytes> {
+    let read = |from, entry| async move { download::object(&from, &archive.identities, &entry).await };
+    CurrentIndex::new(archive).read_anywhere(entry, read).await
+}
+
 /// How many rows of these logs are assembled at once. A log of one field is decoded again each time.
 pub(super) fn count_rows_at_once(logs: &[LogFile], rows: u64) -> usize {
     let row_len = logs.iter().map(|log| log.len).sum::<u64>() / rows.max(1);
@@ -114,7 +133,12 @@ pub(super) fn count_rows_at_once(logs: &[LogFile], rows: u64) -> usize {
 }
 
 /// The rows at these ascending positions, of logs with `count` rows.
-pub(super) fn assemble(layout: &RowLayout, logs: &[LogFile], count: u64, positions: &[u64]) -> Result<Vec<Vec<u8>>> {
+pub(in crate::collection) fn assemble(
+    layout: &RowLayout,
+    logs: &[LogFile],
+    count: u64,
+    positions: &[u64],
+) -> Result<Vec<Vec<u8>>> {
     let has_position = |chunk: &Chunk| {
         let next = positions.partition_point(|position| *position < chunk.rows.start);
         positions.get(next).is_some_and(|position| chunk.rows.contains(position))

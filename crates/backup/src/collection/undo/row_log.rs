@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use eyrie_archive::record::{RowFile, RowMark};
 use eyrie_archive::{Reading, Revision, TimelineId, UnixMillis};
 use eyrie_message_queue::Message;
+use eyrie_milvus::broadcast::{Broadcast, BroadcastKind};
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::wal::{Body, LogMessage, Shard, Transactions, truncates_shard};
 use eyrie_object_storage::bucket::Bucket;
@@ -13,7 +14,7 @@ use eyrie_object_storage::bucket::Bucket;
 use crate::findings::Remedy;
 use crate::limits::{MILVUS_CLOCK_LEAD_MAX_MS, UNDO_MARK_AGE_MAX_MS, UNDO_POLL, UNDO_SILENCE_MAX, UNDO_WAIT_MAX};
 use crate::maintenance::requests::files::request_renewal;
-use crate::repository::rows::{PartReader, millis_of};
+use crate::repository::rows::{PartReader, last_of, millis_of};
 use crate::repository::{Archive, download};
 use crate::restore::{decode_all, is_damage};
 use crate::{Error, ErrorKind, Result};
@@ -22,11 +23,11 @@ use crate::{Error, ErrorKind, Result};
 const END: UnixMillis = UnixMillis(i64::MAX);
 
 /// Gets each insert and delete, with the number of its shard.
-pub(super) type Visitor<'v> = dyn FnMut(usize, &LogMessage<'_>) -> Result<()> + 'v;
+pub(in crate::collection) type Visitor<'v> = dyn FnMut(usize, &LogMessage<'_>) -> Result<()> + 'v;
 
 /// The row log from the checkpoints of a revision on. A gap is an error of the kind [`ErrorKind::NotRestorable`].
 #[derive(Debug)]
-pub(super) struct RowLogReader {
+pub(in crate::collection) struct RowLogReader {
     archive: Archive,
     pub(super) reading: Reading,
     pub(super) point: (TimelineId, Revision),
@@ -50,7 +51,7 @@ struct Cursor {
 }
 
 impl RowLogReader {
-    pub(super) fn open(
+    pub(in crate::collection) fn open(
         archive: &Archive,
         reading: Reading,
         point: (TimelineId, Revision),
@@ -104,7 +105,7 @@ impl RowLogReader {
 
     /// Waits until the log has every write from before a time. It must also advance, which shows that the backup runs;
     /// three advances after that time suffice if the clocks differ.
-    pub(super) async fn wait_until(&mut self, at_ms: UnixMillis) -> Result<()> {
+    pub(in crate::collection) async fn wait_until(&mut self, at_ms: UnixMillis) -> Result<()> {
         tokio::time::sleep(Duration::from_millis(at_ms.since(UnixMillis::now()))).await;
         let began = Instant::now();
         let advances = self.advances;
@@ -137,11 +138,26 @@ impl RowLogReader {
     }
 
     /// Reads the messages that it has not read yet, up to [`RowLogReader::mark`] at least.
-    pub(super) async fn follow(&mut self, visit: &mut Visitor<'_>) -> Result<()> {
+    pub(in crate::collection) async fn follow(&mut self, visit: &mut Visitor<'_>) -> Result<()> {
         let mut cursor = std::mem::take(&mut self.cursor);
         let read = self.read(&mut cursor, (self.checkpoint_ms(), END), visit).await;
         self.cursor = cursor;
         read
+    }
+
+    /// The files that [`RowLogReader::follow`] would read now.
+    pub(in crate::collection) fn list_unread(&self) -> Result<Vec<RowFile>> {
+        let mut files = self.select(self.checkpoint_ms(), END)?.0;
+        files.retain(|file| file.last >= self.cursor.next_part);
+        Ok(files)
+    }
+
+    /// Lets [`RowLogReader::follow`] begin after this file, with the first time of which it gets every message.
+    pub(in crate::collection) fn skip_through(&mut self, file: &RowFile) {
+        self.cursor.next_part = file.last + 1;
+        for shard in &mut self.shards {
+            shard.checkpoint = shard.checkpoint.max(last_of(file.newest_ms));
+        }
     }
 
     fn checkpoint_ms(&self) -> UnixMillis {
@@ -226,6 +242,10 @@ impl RowLogReader {
             return Ok(());
         }
 
+        let is_unknown = |change: Broadcast| {
+            matches!(change.kind, BroadcastKind::Unknown(_)) && change.collection == Some(shard.collection)
+        };
+        let is_unknown_change = Broadcast::of_message(&message.properties).is_some_and(is_unknown);
         for message in decode_all(&request) {
             match message.body {
                 Body::Insert(rows) | Body::Delete(rows) if rows.path.collection == shard.collection => {
@@ -234,7 +254,7 @@ impl RowLogReader {
                     }
                     visit(number, &message)?;
                 }
-                Body::Unknown => {
+                body if body == Body::Unknown || is_unknown_change => {
                     let at_ms = millis_of(request.time);
                     return Err(gap(&format!("a message at {at_ms} has a type that this release does not know")));
                 }
@@ -285,5 +305,5 @@ impl RowLogReader {
 
 pub(super) fn gap(cause: &str) -> Error {
     let what = "the row log does not have every write between the period and now, so an undo could destroy later ones";
-    Error::new(ErrorKind::NotRestorable, format!("{what}: {cause}"))
+    Error::new(ErrorKind::NotRestorable, cause).context(what)
 }

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use eyrie_archive::Entry;
 use eyrie_milvus::binlog::Values;
 use eyrie_milvus::ids::{FieldId, HybridTs, PartitionId};
@@ -24,11 +23,10 @@ use super::super::copy::Binlog;
 use super::super::metadata::{CollectionAtPoint, Instance};
 use super::super::point::Reader;
 use super::ledger::{KeyIndex, Ledger};
-use super::log_files::{LogFile, assemble, count_rows_at_once, invalid};
+use super::log_files::{LogFile, assemble, count_rows_at_once, download_log, invalid};
 use crate::Result;
 use crate::limits::SEGMENTS_COUNTED_AT_ONCE;
-use crate::repository::relocation::CurrentIndex;
-use crate::repository::{Archive, download};
+use crate::repository::Archive;
 
 /// Reads the binlogs of one collection.
 struct SegmentReader<'a> {
@@ -197,19 +195,7 @@ impl SegmentReader<'_> {
         }
 
         let lacking = || invalid(format!("it lacks the field {field}"));
-        let mut all: Option<eyrie_milvus::binlog::Column> = None;
-        logs.iter().find(|log| log.has(field)).ok_or_else(lacking)?.read_field(
-            field,
-            &|_| true,
-            &mut |column, _| {
-                all = Some(match all.take() {
-                    Some(all) => all.and(column).map_err(invalid)?,
-                    None => column,
-                });
-                Ok(())
-            },
-        )?;
-        all.map_or(Ok(Values::Numbers(Vec::new())), |all| all.without_nulls().map_err(invalid))
+        logs.iter().find(|log| log.has(field)).ok_or_else(lacking)?.read_values(field)
     }
 
     async fn fetch(&self, group: i64, path: &str) -> Result<LogFile> {
@@ -222,11 +208,6 @@ impl SegmentReader<'_> {
             _ => Err(invalid("a log is missing")),
         }
     }
-}
-
-async fn download_log(archive: &Archive, entry: &Entry) -> Result<Bytes> {
-    let read = |from, entry| async move { download::object(&from, &archive.identities, &entry).await };
-    CurrentIndex::new(archive).read_anywhere(entry, read).await
 }
 
 fn describe(segment: &SegmentBackup) -> String {

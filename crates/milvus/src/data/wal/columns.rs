@@ -17,7 +17,7 @@ use crate::{Error, ErrorKind};
 
 const TIMES: u32 = 10;
 const ROW_IDS_OF_INSERT: u32 = 11;
-const COLUMNS_OF_INSERT: u32 = 13;
+pub(crate) const COLUMNS_OF_INSERT: u32 = 13;
 const KEYS_OF_DELETE: u32 = 12;
 const NUMBERS_OF_KEYS: u32 = 1;
 const TEXTS_OF_KEYS: u32 = 2;
@@ -161,6 +161,11 @@ impl Column {
     pub(crate) fn read_default(&self) -> Result<Option<binlog::Column>, Error> {
         let filled = self.valid.is_some().then(|| self.repeat_default(1)).transpose()?;
         Ok(filled.map(|(values, valid)| self.without_placeholders(values, valid)))
+    }
+
+    /// The number of values that an encoded insert has for the field.
+    pub(crate) fn count_values(&self, payload: &[u8]) -> usize {
+        find_column(payload, self.field).map_or(0, |column| decode_column(self.physical, column, self.path()).len())
     }
 
     /// The type of its values.

@@ -1,0 +1,140 @@
+//! Queries whose time is known by Milvus's clock, for a comparison with a backup. None of them changes or loads anything.
+
+use async_recursion::async_recursion as boxed;
+use eyrie_api::milvus as pb;
+use eyrie_api::unary::Unary;
+use eyrie_milvus::comparison::QueryPeriod;
+use eyrie_milvus::ids::HybridTs;
+use eyrie_milvus::logical::CollectionName;
+use prost::Message;
+
+use super::milvus::{Repeat, WithStatus};
+use crate::{Error, ErrorKind, Milvus, Result};
+
+/// The consistency level at which a query waits for the time that it names.
+const CUSTOMIZED: i32 = 4;
+/// The load state of partitions that can be queried.
+const LOADED: i32 = 3;
+/// A time before every row. The lowest numbers stand for consistency levels.
+const BEFORE_ALL_ROWS: HybridTs = HybridTs(1 << 32);
+
+/// The rows that are asked for.
+#[derive(Debug)]
+pub struct QueryTarget<'a> {
+    /// The connection.
+    pub milvus: &'a Milvus,
+    /// Their collection.
+    pub name: CollectionName,
+    /// Their partitions; none stands for all.
+    pub partitions: Vec<String>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct TimeRequest {}
+
+#[derive(Clone, PartialEq, Message)]
+struct TimeResponse {
+    #[prost(message, optional, tag = "1")]
+    status: Option<pb::Status>,
+    #[prost(uint64, tag = "2")]
+    timestamp: u64,
+}
+
+/// The result of a query with its columns still encoded, so that they can have any type.
+#[derive(Clone, PartialEq, Message)]
+struct EncodedResults {
+    #[prost(message, optional, tag = "1")]
+    status: Option<pb::Status>,
+    #[prost(bytes, repeated, tag = "2")]
+    columns: Vec<Vec<u8>>,
+}
+
+impl QueryTarget<'_> {
+    /// Whether the rows can be queried.
+    ///
+    /// # Errors
+    /// Milvus failed.
+    #[boxed]
+    pub async fn is_loaded(&self) -> Result<bool> {
+        let CollectionName { database: db_name, name: collection_name } = self.name.clone();
+        let request = pb::GetLoadStateRequest { db_name, collection_name, partition_names: self.partitions.clone() };
+        Ok(self.milvus.get_load_state(request).await?.state == LOADED)
+    }
+
+    /// Counts all rows. The period is a single time if Milvus shows that it can count as of one.
+    ///
+    /// # Errors
+    /// Milvus failed.
+    #[boxed]
+    pub async fn count_all(&self) -> Result<(u64, QueryPeriod)> {
+        let from = self.read_clock().await?;
+        let count = self.count_at("", from).await?;
+        let to = self.read_clock().await?;
+
+        let is_exact = count > 0 && matches!(self.count_at("", BEFORE_ALL_ROWS).await, Ok(0));
+        Ok((count, QueryPeriod { from, to: if is_exact { from } else { to } }))
+    }
+
+    /// Counts the rows that match an expression, at this time or, in older releases, a later one.
+    ///
+    /// # Errors
+    /// Milvus failed.
+    #[boxed]
+    pub async fn count_at(&self, expr: &str, time: HybridTs) -> Result<u64> {
+        // Milvus hides later writes only from the pages of an iterator.
+        let query_params = vec![pb::KeyValuePair { key: "iterator".into(), value: "true".into() }];
+        let request = pb::QueryRequest { query_params, ..self.build_request(expr, "count(*)", time) };
+        let columns = self.milvus.query(request).await?.fields_data;
+        let count = columns.first().and_then(|column| column.scalars.as_ref()?.long_data.as_ref()?.data.first());
+        count
+            .map(|count| count.unsigned_abs())
+            .ok_or_else(|| Error::new(ErrorKind::Refused, "a query returned no count"))
+    }
+
+    /// The encoded `FieldData` of the rows that match an expression. `field` is a name, or `*` for all.
+    ///
+    /// # Errors
+    /// Milvus failed.
+    #[boxed]
+    pub async fn read_rows(&self, expr: &str, field: &str) -> Result<(Vec<Vec<u8>>, QueryPeriod)> {
+        let from = self.read_clock().await?;
+        let request = self.build_request(expr, field, from);
+        let results: EncodedResults = self.milvus.call_as("query", Repeat::Read, request).await?;
+        Ok((results.columns, QueryPeriod { from, to: self.read_clock().await? }))
+    }
+
+    async fn read_clock(&self) -> Result<HybridTs> {
+        let response: TimeResponse = self.milvus.call_as("alloc_timestamp", Repeat::Read, TimeRequest {}).await?;
+        Ok(HybridTs(response.timestamp))
+    }
+
+    fn build_request(&self, expr: &str, field: &str, time: HybridTs) -> pb::QueryRequest {
+        pb::QueryRequest {
+            db_name: self.name.database.clone(),
+            collection_name: self.name.name.clone(),
+            expr: expr.to_owned(),
+            output_fields: vec![field.to_owned()],
+            partition_names: self.partitions.clone(),
+            guarantee_timestamp: time.0,
+            query_params: Vec::new(),
+            consistency_level: CUSTOMIZED,
+        }
+    }
+}
+
+impl Unary for TimeRequest {
+    const PATH: &'static str = "/milvus.proto.milvus.MilvusService/AllocTimestamp";
+    type Response = TimeResponse;
+}
+
+impl WithStatus for TimeResponse {
+    fn status(&self) -> pb::Status {
+        self.status.clone().unwrap_or_default()
+    }
+}
+
+impl WithStatus for EncodedResults {
+    fn status(&self) -> pb::Status {
+        self.status.clone().unwrap_or_default()
+    }
+}
