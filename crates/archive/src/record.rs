@@ -17,14 +17,17 @@ pub use self::copied::{Commit, Copied, CopiedItem, Position};
 pub use self::history::{HistoryClosed, HistorySummary};
 pub use self::inline::{Inline, StoredSetup, TailStored};
 pub use self::maintenance::{
-    Checkpoint, DamagedFile, DeletionDone, Depth, Drilled, Expired, ObjectsRemoved, Repacked, TailRange, UndeletedFile,
-    Verified,
+    Checkpoint, ComparisonTurn, DamagedFile, DeletionDone, Depth, Drilled, Expired, ObjectsRemoved, Repacked,
+    TailRange, UndeletedFile, Verified,
 };
 pub use self::milvus::{
     Acknowledged, Collection, CollectionPeak, Decrease, MilvusSummary, QueueWindow, SegmentFault, SegmentFaultKind,
     Unflushed, Unnamed,
 };
-pub use self::rows::{ChannelMark, RowFile, RowLogStart, RowMark, RowRange, RowStop, RowsCut, RowsMerged, RowsStopped};
+pub use self::rows::{
+    ChannelMark, RowFile, RowLogStart, RowMark, RowRange, RowStop, RowsCut, RowsMerged, RowsStopped, SwitchedQueue,
+    UnseenRows,
+};
 use crate::holds::{Held, Released};
 use crate::ids::{ArchiveId, Revision, Seq, Sha256, SourcePath, StoredPath, TimelineId, UnixMillis, WriterId};
 use crate::keys::KeysChanged;

@@ -141,7 +141,8 @@ impl Scene {
         let mut archive = Archive::open();
         archive.full(10);
         let (now, from) = (archive.now, Revision(10));
-        let channel = ChannelMark { name: "dml_0".into(), since_ms: now, id: vec![1], time: None, complete_ms: now };
+        let channel =
+            ChannelMark { name: "dml_0".into(), since_ms: now, id: vec![1], time: None, complete_ms: now, queue: None };
         let mark = RowMark { revision: from, checkpoint_ms: now, channels: vec![channel], ..RowMark::default() };
         let log =
             RowLogStart { began_ms: now, from, queue: "rocksmq".into(), is_streaming: false, lacks_until_ms: None };

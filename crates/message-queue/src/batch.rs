@@ -13,6 +13,8 @@ pub struct Batch {
     pub is_at_end: bool,
     /// Whether a read from the start has found that the first messages are gone, in a queue whose IDs do not show that.
     pub lacks_beginning: bool,
+    /// What was read although this release does not know it, as a sentence for the user.
+    pub warning: Option<String>,
 }
 
 /// A batch that is being read.
@@ -22,12 +24,13 @@ pub(crate) struct BatchBuilder {
     bytes: usize,
     messages: Vec<Message>,
     lacks_beginning: bool,
+    warning: Option<String>,
 }
 
 impl BatchBuilder {
     /// `from` is the requested ID, encoded as the reader encodes IDs.
     pub(crate) fn new(from: Bytes, max_bytes: usize) -> Self {
-        Self { from, max_bytes, bytes: 0, messages: Vec::new(), lacks_beginning: false }
+        Self { from, max_bytes, bytes: 0, messages: Vec::new(), lacks_beginning: false, warning: None }
     }
 
     pub(crate) fn push(&mut self, message: Message) {
@@ -37,6 +40,10 @@ impl BatchBuilder {
 
     pub(crate) fn note_lost_beginning(&mut self) {
         self.lacks_beginning = true;
+    }
+
+    pub(crate) fn warn(&mut self, warning: Option<String>) {
+        self.warning = self.warning.take().or(warning);
     }
 
     pub(crate) fn last(&self) -> Option<&Message> {
@@ -61,11 +68,16 @@ impl BatchBuilder {
 
     /// Ends the batch at the end of the channel.
     pub(crate) fn finish_at_end(self) -> Batch {
-        Batch { messages: self.messages, is_at_end: true, lacks_beginning: self.lacks_beginning }
+        Batch { messages: self.messages, is_at_end: true, lacks_beginning: self.lacks_beginning, warning: self.warning }
     }
 
     /// Ends the batch where more may follow.
     pub(crate) fn finish_early(self) -> Batch {
-        Batch { messages: self.messages, is_at_end: false, lacks_beginning: self.lacks_beginning }
+        Batch {
+            messages: self.messages,
+            is_at_end: false,
+            lacks_beginning: self.lacks_beginning,
+            warning: self.warning,
+        }
     }
 }

@@ -55,6 +55,26 @@ async fn woodpecker_on_a_volume_is_a_queue() {
 }
 
 #[tokio::test]
+async fn a_file_of_a_newer_version_is_read_with_a_warning() {
+    let dir = tempfile::tempdir().unwrap();
+    let all = messages(KIND, 1, 3);
+    let queue = local_queue(dir.path());
+    write(&queue, &channel(1), &all).await.unwrap();
+
+    // the header is a checksum, a type, a length, and 16 bytes that begin with the version
+    let file = dir.path().join("1/0/data.log");
+    let mut content = std::fs::read(&file).unwrap();
+    content[9] = 7;
+    let checksum = crc32fast::hash(&content[4..25]);
+    content[..4].copy_from_slice(&checksum.to_le_bytes());
+    std::fs::write(&file, content).unwrap();
+
+    let batch = queue.reader().read(&channel(1), KIND.start(), 1 << 30).await.unwrap();
+    assert_same(&batch.messages, &all);
+    assert!(batch.warning.unwrap().contains("version 7"));
+}
+
+#[tokio::test]
 async fn a_file_that_is_cut_at_any_byte_gives_its_whole_blocks_and_is_continued() {
     let dir = tempfile::tempdir().unwrap();
     let shrink = |message: Message| Message { payload: message.id.clone(), ..message };

@@ -170,7 +170,10 @@ impl Catalog {
             line.fulls
                 .values_mut()
                 .for_each(|full| (full.taken.milvus, full.taken.auth, full.taken.setup) = (None, None, None));
-            line.rows.logs.iter_mut().for_each(|log| (log.mark.complete_ts, log.start.lacks_until_ms) = (None, None));
+            for log in &mut line.rows.logs {
+                log.mark.remove_annotations();
+                log.start.lacks_until_ms = None;
+            }
             line.holes.values_mut().for_each(|hole| hole.found.details.clear());
         }
         state

@@ -24,7 +24,7 @@ pub struct RowLogStart {
     pub began_ms: UnixMillis,
     /// It begins at the checkpoints of this revision, so it serves no earlier one.
     pub from: Revision,
-    /// The type of the queue, as in Milvus's `mq.type`.
+    /// The type of the queue in which it began, as in Milvus's `mq.type`.
     pub queue: String,
     /// Whether the messages are those of Milvus's streaming service (2.6).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -78,6 +78,50 @@ pub struct RowMark {
     pub needs: Revision,
     /// The physical channels that are read.
     pub channels: Vec<ChannelMark>,
+    /// The types of queue beside [`RowLogStart::queue`] from which the log has messages.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_queues: Vec<String>,
+    /// Set while Milvus uses another queue than the writer's configuration names.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub switched: Option<Box<SwitchedQueue>>,
+    /// Set while the queue lacks rows that Milvus has flushed. `until_ms` then stays before them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unseen: Option<Box<UnseenRows>>,
+}
+
+/// See [`RowMark::switched`]. Types are named as in [`RowLogStart::queue`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SwitchedQueue {
+    /// The type that Milvus uses.
+    pub queue: String,
+    /// That of `milvus.queue`.
+    pub configured: String,
+}
+
+/// See [`RowMark::unseen`]. Its times are by Milvus's clock.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnseenRows {
+    /// Their physical channel.
+    pub channel: String,
+    /// The ID of their segment.
+    pub segment: i64,
+    /// Their number.
+    pub count: u64,
+    /// None of them is older.
+    pub from_ms: UnixMillis,
+    /// None of them is newer.
+    pub to_ms: UnixMillis,
+}
+
+impl RowMark {
+    /// Removes what an earlier release leaves out of its checkpoints.
+    pub(crate) fn remove_annotations(&mut self) {
+        self.complete_ts = None;
+        self.switched = None;
+        self.unseen = None;
+        self.other_queues.clear();
+        self.channels.iter_mut().for_each(|channel| channel.queue = None);
+    }
 }
 
 /// Where reading continues in a physical channel.
@@ -94,6 +138,9 @@ pub struct ChannelMark {
     pub time: Option<u64>,
     /// As [`RowMark::complete_ms`], for this channel.
     pub complete_ms: UnixMillis,
+    /// The type of the queue that has `id`, if it is not [`RowLogStart::queue`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub queue: Option<String>,
 }
 
 /// See [`RecordBody::RowsMerged`](super::RecordBody::RowsMerged).

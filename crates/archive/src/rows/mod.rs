@@ -106,6 +106,11 @@ impl RowLogs {
 }
 
 impl RowLog {
+    /// The types of queue from which it has messages, beginning with the first.
+    pub fn queues(&self) -> impl Iterator<Item = &str> {
+        [&self.start.queue].into_iter().chain(&self.mark.other_queues).map(String::as_str)
+    }
+
     /// The time before which it lacks messages, if it began after a gap, and a checkpoint is older than that.
     pub fn gap_after(&self, checkpoint_ms: UnixMillis) -> Option<UnixMillis> {
         self.start.lacks_until_ms.filter(|until_ms| checkpoint_ms < *until_ms)

@@ -15,6 +15,7 @@ use super::{Status, state_file};
 use crate::config::{Config, MilvusSection};
 use crate::limits::{MILVUS_MOVE_VALID_MS, MILVUS_PROBE_LIMIT, MILVUS_WATCH_PAUSE};
 use crate::live::RunningMilvus;
+use crate::objects::milvus::ROOT_DEFAULT;
 use crate::progress::Reporter;
 use crate::repository::setup::{without_secrets, write_config};
 use crate::source::Source;
@@ -28,6 +29,9 @@ pub struct Followed {
     reported: Option<Locations>,
     /// By the file of Milvus's settings at that time.
     of_file: Option<Locations>,
+    /// Whether the store says which queue Milvus uses. The row log then follows a switch, or reports that it cannot.
+    #[serde(default)]
+    follows_switches: bool,
     /// How Milvus has moved, and when that was last seen.
     moved: Option<(String, UnixMillis)>,
 }
@@ -58,7 +62,11 @@ impl Followed {
             None => (of_file?, self.of_file.as_ref()?),
         };
         let describe = |one: &Difference| format!("its `{}` is {}, and the agent's is {}", one.key, one.own, one.other);
-        let moves: Vec<String> = now.find_moves(earlier, &self.agent).iter().map(describe).collect();
+        let mut moves = now.find_moves(earlier, &self.agent);
+        if self.follows_switches && is_other_queue(&now, &self.agent) {
+            moves.retain(|one| !one.key.starts_with("milvus.queue."));
+        }
+        let moves: Vec<String> = moves.iter().map(describe).collect();
         (!moves.is_empty()).then(|| moves.join("; "))
     }
 }
@@ -80,6 +88,9 @@ pub(super) async fn watch(config: &Config, status: &Status, reporter: &Reporter)
     loop {
         let reported = milvus.read_running_settings().await.and_then(|running| running.resolve(mode));
         let [reported, of_file] = [reported, milvus.read_file()].map(|settings| settings.as_ref().map(Locations::of));
+        if reported.iter().chain(&of_file).any(|now| is_other_queue(now, &followed.agent)) {
+            followed.follows_switches = has_queue_type(config, section).await.unwrap_or(followed.follows_switches);
+        }
         let changed = followed.find_changes(reported, of_file);
 
         // a Milvus that has just lost its store ends within seconds
@@ -98,6 +109,22 @@ pub(super) async fn watch(config: &Config, status: &Status, reporter: &Reporter)
         }
         tokio::time::sleep(MILVUS_WATCH_PAUSE).await;
     }
+}
+
+fn is_other_queue(milvus: &Locations, agent: &Locations) -> bool {
+    milvus.compare(agent).iter().any(|difference| difference.key == "milvus.queue.type")
+}
+
+/// Whether Milvus keeps the kind of its queue in the store, as those releases do that can switch it.
+async fn has_queue_type(config: &Config, section: &MilvusSection) -> Option<bool> {
+    let key = format!("{}/config/mqtype", section.root.as_deref().unwrap_or(ROOT_DEFAULT).trim_end_matches('/'));
+    let read = async {
+        let mut exists = false;
+        let source = Source::connect(&config.source().ok()?).await.ok()?;
+        source.pairs_now(key.as_bytes(), |_| exists = true).await.ok()?;
+        Some(exists)
+    };
+    tokio::time::timeout(MILVUS_PROBE_LIMIT, read).await.ok()?
 }
 
 async fn runs_without_session(config: &Config, section: &MilvusSection) -> bool {
@@ -143,6 +170,16 @@ mod tests {
         assert_eq!(followed.find_changes(None, None), Some(moved));
         assert!(followed.find_move(UnixMillis(1000)).is_some() && followed.find_move(UnixMillis::now()).is_none());
         assert_eq!(followed.find_changes(Some(at("old")), None), None);
+    }
+
+    #[test]
+    fn another_kind_of_queue_is_a_move_only_for_a_milvus_that_cannot_switch() {
+        let on = |kind| Locations::of_config(&format!("milvus: {{queue: {{type: {kind}, path: /{kind}}}}}"));
+        for follows_switches in [false, true] {
+            let mut followed = Followed { agent: on("rocksmq"), follows_switches, ..Followed::default() };
+            followed.find_changes(Some(on("rocksmq")), None);
+            assert_eq!(followed.find_changes(Some(on("woodpecker")), None).is_none(), follows_switches);
+        }
     }
 
     #[test]

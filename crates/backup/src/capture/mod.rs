@@ -5,4 +5,4 @@ mod shard;
 pub mod snapshot;
 pub mod tail;
 
-pub use self::rows::QueueRetention;
+pub use self::rows::{QueueRetention, apply_queue_switch};

@@ -15,7 +15,7 @@ use futures::TryStreamExt;
 use super::replaced;
 use super::verify::Expected;
 use crate::agent::alarms::WrongRows;
-use crate::capture::rows::has_checkpoints;
+use crate::capture::rows::{has_checkpoints, locate_queue};
 use crate::config::Config;
 use crate::heal::{self, HealReport, HealRequest, PreparedHeal};
 use crate::limits::{RECOVERY_LOSS_MS, RECOVERY_POLL, RECOVERY_STORE_LIMIT};
@@ -122,6 +122,10 @@ impl LiveStore {
     pub(super) async fn has_queue(&self, settings: &Config, config: &QueueConfig) -> Result<bool> {
         let Some(layout) = &self.layout else { return Ok(true) };
         let positions = LogPositions::read(&layout.roots, self.keys.iter());
+        let config = match (positions.newest_kind(), &settings.milvus) {
+            (Some(kind), Some(section)) if kind != config.kind() => &locate_queue(section, kind)?,
+            _ => config,
+        };
 
         let queue = Queue::new(config, Some(open_bucket(settings)?.with_root()))?;
         Ok(has_checkpoints(&queue, config.kind(), &positions).await?)

@@ -172,7 +172,7 @@ pub(crate) fn without_secrets(mut config: Config) -> Config {
 }
 
 /// The secret of a queue's login, and the variable that stands for it.
-fn find_queue_secret(queue: &mut QueueConfig) -> Option<(&mut SecretSource, &'static str)> {
+pub(crate) fn find_queue_secret(queue: &mut QueueConfig) -> Option<(&mut SecretSource, &'static str)> {
     let name = match queue {
         QueueConfig::Kafka(_) => KAFKA_PASSWORD,
         QueueConfig::Pulsar(_) => PULSAR_TOKEN,

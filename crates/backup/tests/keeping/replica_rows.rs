@@ -135,7 +135,8 @@ fn start() -> RowLogStart {
 /// The mark after a part, all of whose messages Milvus has flushed.
 fn mark(part: u64, revision: i64) -> RowMark {
     let at = time_of(part, 0);
-    let channel = ChannelMark { name: "dml_0".into(), since_ms: LOG, id: Vec::new(), time: None, complete_ms: at };
+    let channel =
+        ChannelMark { name: "dml_0".into(), since_ms: LOG, id: Vec::new(), time: None, complete_ms: at, queue: None };
     let (revision, channels) = (Revision(revision), vec![channel]);
     RowMark {
         complete_ts: None,

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use eyrie_backup::capture::apply_queue_switch;
 use eyrie_backup::capture::snapshot::MilvusBucket;
 use eyrie_backup::collection::{CollectionRequest, RestorePoint, Selection};
 use eyrie_backup::config::{Config, QueueConfig};
@@ -217,14 +218,20 @@ struct QueueFlags {
 }
 
 impl QueueFlags {
+    fn names_configured(&self, config: &Config) -> bool {
+        let configured = config.milvus.as_ref().and_then(|milvus| milvus.queue.as_ref());
+        self.to_queue
+            .as_ref()
+            .zip(configured)
+            .is_some_and(|(named, configured)| named.to_string() == configured.to_string())
+    }
+
     fn target(&self, config: &Config) -> QueueTarget {
         let configured = config.milvus.as_ref().and_then(|milvus| milvus.queue.clone());
         match (self.to_queue.clone(), configured) {
             _ if self.empty_queue => QueueTarget::Empty,
             // an address has no credentials
-            (Some(named), Some(configured)) if named.to_string() == configured.to_string() => {
-                QueueTarget::Named(configured)
-            }
+            (_, Some(configured)) if self.names_configured(config) => QueueTarget::Named(configured),
             (Some(named), _) => QueueTarget::Named(named),
             (None, configured) => configured.map_or(QueueTarget::Unspecified, QueueTarget::Configured),
         }
@@ -274,8 +281,11 @@ impl Restore {
     }
 
     async fn open(&self) -> Result<(Archive, Request)> {
-        let (config, archive) = self.settings.archive_with(&self.moment.identities()?)?;
+        let (mut config, archive) = self.settings.archive_with(&self.moment.identities()?)?;
         let archive = archive.sharing_catalog();
+        if !self.queue.names_configured(&config) {
+            apply_queue_switch(&mut config, &archive, self.moment.timeline()).await;
+        }
         self.refuse_open_decisions(&config, &archive).await?;
         let token = match &self.metadata.initial_cluster_token {
             Some(token) => token.clone(),

@@ -84,6 +84,9 @@ impl Reader {
                     return Ok(batch.finish_early());
                 }
                 next = offset.saturating_add(1);
+                if message.properties.values().any(|value| value.contains(char::REPLACEMENT_CHARACTER)) {
+                    batch.warn(Some(format!("headers in the topic {topic} are not text; only their text is archived")));
+                }
                 batch.push(message);
             }
 

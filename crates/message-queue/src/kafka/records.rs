@@ -60,7 +60,7 @@ pub(super) fn decode(mut batches: Bytes, from: i64) -> Result<Vec<(i64, Message)
         let batch = RecordBatchDecoder::decode(&mut batches.split_to(len));
         let batch = batch.map_err(|error| Error::damaged(format!("a batch at offset {from} or later: {error}")))?;
         for record in batch.records.into_iter().filter(|record| record.offset >= from) {
-            messages.push((record.offset, to_message(record)?));
+            messages.push((record.offset, to_message(record)));
         }
     }
     Ok(messages)
@@ -71,12 +71,11 @@ fn read_batch_len(batches: &[u8]) -> Option<usize> {
     LENGTH_OF_BATCH.end.checked_add(rest as usize)
 }
 
-fn to_message(record: Record) -> Result<Message> {
+/// Milvus's own headers are text. Others, such as those that a proxy adds, need not be.
+fn to_message(record: Record) -> Message {
     let mut properties = BTreeMap::new();
     for (name, value) in record.headers {
-        let text = String::from_utf8(value.unwrap_or_default().into());
-        let not_text = |_| Error::damaged(format!("a header of the message at offset {} is not text", record.offset));
-        properties.insert(name.to_string(), text.map_err(not_text)?);
+        properties.insert(name.to_string(), String::from_utf8_lossy(&value.unwrap_or_default()).into_owned());
     }
-    Ok(Message { id: encode_number(record.offset), properties, payload: record.value.unwrap_or_default() })
+    Message { id: encode_number(record.offset), properties, payload: record.value.unwrap_or_default() }
 }

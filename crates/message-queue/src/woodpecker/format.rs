@@ -57,6 +57,8 @@ pub(super) struct Block {
     pub(super) index: BlockIndex,
     /// Encoded envelopes; at least one.
     pub(super) entries: Vec<Bytes>,
+    /// See [`check_header`].
+    pub(super) warning: Option<String>,
 }
 
 /// The description of a completed segment.
@@ -70,6 +72,7 @@ pub(super) struct Footer {
 impl Block {
     pub(super) fn decode(object: Bytes) -> Result<Self> {
         let size = to_u32(object.len())?;
+        let warning = check_header(object.clone())?;
         let mut input = Input::new(object);
         let (index, checksum) = read_block_head(&mut input)?;
         if index.size != size || checksum != crc32fast::hash(input.rest()) {
@@ -86,7 +89,7 @@ impl Block {
         if entries.is_empty() || usize::try_from(index.last_entry - index.first_entry + 1) != Ok(entries.len()) {
             return Err(Error::damaged("the block has other entries than its header says"));
         }
-        Ok(Self { index, entries })
+        Ok(Self { index, entries, warning })
     }
 }
 
@@ -115,11 +118,11 @@ pub(super) fn has_block_head(bytes: &Bytes) -> bool {
     bytes.windows(BLOCK_HEADER_LEN).enumerate().any(|(start, window)| window[4] == BLOCK_HEADER && is_head(start))
 }
 
-/// Fails if these first bytes of a file are a header of an unknown version.
-pub(super) fn check_header(start: Bytes) -> Result<()> {
+/// Checks the version, if these first bytes of a file are a header. Returns the warning about a newer one.
+pub(super) fn check_header(start: Bytes) -> Result<Option<String>> {
     match read_record(&mut Input::new(start)) {
         Ok((HEADER, mut body)) => check_version(body.u16()?),
-        _ => Ok(()),
+        _ => Ok(None),
     }
 }
 
@@ -308,11 +311,17 @@ const fn footer_len(format: WoodpeckerFormat) -> usize {
     }
 }
 
-fn check_version(version: u16) -> Result<()> {
-    if !FORMATS.map(version_of).contains(&version) {
+/// A newer version is read as long as its records have the known types and checksums. Returns the warning about that.
+fn check_version(version: u16) -> Result<Option<String>> {
+    if version < version_of(WoodpeckerFormat::V5) {
         return Err(Error::damaged(format!("version {version} of Woodpecker's format is not supported")));
     }
-    Ok(())
+    Ok((!FORMATS.map(version_of).contains(&version)).then(|| {
+        format!(
+            "Woodpecker's files have version {version}, which this release does not know. Their messages are archived, \
+             but a restore writes an older version; test one with `eyrie backup drill --milvus`"
+        )
+    }))
 }
 
 fn to_u32(len: usize) -> Result<u32> {

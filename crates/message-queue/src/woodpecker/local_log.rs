@@ -30,6 +30,8 @@ pub(super) struct SegmentFile {
     path: PathBuf,
     len: u64,
     pub(super) end: FileEnd,
+    /// See [`check_header`].
+    pub(super) warning: Option<String>,
 }
 
 impl LocalLog {
@@ -57,8 +59,9 @@ impl LocalLog {
         };
         let len = file.metadata().map_err(|error| Error::io("read", &path, &error))?.len();
 
-        let mut opened = SegmentFile { file, path, len, end: FileEnd::Open };
-        check_header(opened.read(0, HEADER_LEN)?).map_err(|error| error.within(opened.path.display()))?;
+        let mut opened = SegmentFile { file, path, len, end: FileEnd::Open, warning: None };
+        opened.warning =
+            check_header(opened.read(0, HEADER_LEN)?).map_err(|error| error.within(opened.path.display()))?;
         let end = opened.read(len.saturating_sub(FILE_END_LEN as u64), FILE_END_LEN)?;
         opened.end = read_file_end(&end).map_err(|error| error.within(opened.path.display()))?;
         Ok(Some(opened))

@@ -78,6 +78,7 @@ impl Scan {
                 continue;
             };
 
+            self.batch.warn(file.warning.clone());
             if !self.read_segment(&file)? {
                 return Ok(false);
             }

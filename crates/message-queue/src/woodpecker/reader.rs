@@ -256,6 +256,7 @@ impl Scan {
             }
         }
 
+        self.batch.warn(block.warning);
         for (entry, encoded) in (block.index.first_entry..).zip(block.entries) {
             if entry < self.next.entry {
                 continue;

@@ -107,7 +107,7 @@ impl QueueKind {
     }
 
     /// Converts Milvus's `WALName`.
-    fn from_number(number: i32) -> Option<QueueKind> {
+    pub(crate) fn from_number(number: i32) -> Option<QueueKind> {
         match number {
             1 => Some(QueueKind::RocksMq),
             2 => Some(QueueKind::Pulsar),
@@ -138,6 +138,32 @@ impl QueueKind {
         // a restore sets the positions of both to 0, and those of dropped collections stay so
         let number = Some(u64::from_le_bytes(id.try_into().ok()?)).filter(|number| *number != 0)?;
         Some(if number >= ROCKSMQ_ID_MIN { QueueKind::RocksMq } else { QueueKind::Kafka })
+    }
+
+    /// Whether an ID stands for the start of this queue. After a switch, Milvus has its own ways to say that.
+    pub fn is_start(self, id: &[u8]) -> bool {
+        match self {
+            QueueKind::RocksMq | QueueKind::Kafka => {
+                id.try_into().is_ok_and(|id| (-2..=0).contains(&i64::from_le_bytes(id)))
+            }
+            QueueKind::Pulsar => proto::PulsarId::decode(id).is_ok_and(|id| id.ledger == Some(u64::MAX)),
+            QueueKind::Woodpecker => id.is_empty() || id == self.start(),
+        }
+    }
+
+    /// Whether an ID has the form of this queue's IDs.
+    pub fn may_have(self, id: &[u8]) -> bool {
+        let number = id.try_into().ok().map(u64::from_le_bytes);
+        let fields = proto::PulsarId::decode(id).ok();
+        self.is_start(id)
+            || match self {
+                QueueKind::RocksMq => number.is_some_and(|number| number >= ROCKSMQ_ID_MIN),
+                QueueKind::Kafka => number.is_some_and(|number| number < ROCKSMQ_ID_MIN),
+                QueueKind::Pulsar => fields.is_some_and(|fields| fields.partition.is_some()),
+                QueueKind::Woodpecker => {
+                    fields.is_some_and(|fields| fields.partition.is_none() && fields.encoded_len() == id.len())
+                }
+            }
     }
 
     /// The value of Milvus's setting `mq.type`.

@@ -1,23 +1,24 @@
-//! Decides which channels the follower reads, and from where; and checks that they are those of this Milvus.
+//! Decides which channels the follower reads, in which queue, and from where.
 
-use std::cmp::Ordering;
+use std::collections::BTreeMap;
 
 use eyrie_archive::record::{ChannelMark, RowLogStart, RowMark};
 use eyrie_archive::{Catalog, Timeline};
 use eyrie_basics::UnixMillis;
-use eyrie_message_queue::{Message, compare_ids};
+use eyrie_message_queue::{Message, compare_ids, kind_of_type};
 use eyrie_milvus::QueueKind;
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::wal::{LogMessage, LogPositions, PhysicalChannel};
 
 use super::identity::Probe;
 use super::state::{LogState, begin_channel, check_first};
+use super::switch::describe_unknown_queue;
 use super::{Failure, Follower};
 use crate::limits::ROWS_EARLIER_TIMELINES;
 use crate::repository::rows::millis_of;
 use crate::{Error, ErrorKind};
 
-/// Where earlier logs of the same type of queue have ended.
+/// Where earlier logs have ended. Each mark names its queue.
 #[derive(Debug, Default)]
 pub(super) struct EarlierLogs {
     /// The last log of this timeline.
@@ -27,11 +28,9 @@ pub(super) struct EarlierLogs {
 }
 
 impl EarlierLogs {
-    pub(super) fn of(catalog: &Catalog, queue: &str) -> Self {
-        let ends = |line: &Timeline| {
-            let log = line.rows.logs.last().filter(|log| log.start.queue == queue);
-            log.map(|log| log.mark.channels.clone()).unwrap_or_default()
-        };
+    pub(super) fn of(catalog: &Catalog) -> Self {
+        let ends =
+            |line: &Timeline| line.rows.logs.last().map(|log| list_ends(&log.start, &log.mark)).unwrap_or_default();
         let before = catalog.timelines().rev().skip(1).take(ROWS_EARLIER_TIMELINES);
         Self { last: ends(catalog.current()), before_restore: before.flat_map(ends).collect() }
     }
@@ -40,8 +39,11 @@ impl EarlierLogs {
 impl Follower {
     /// The bucket of a Woodpecker service gets messages minutes late, so reading it to its end proves nothing.
     pub(super) fn check_readable(&self) -> Result<(), Failure> {
-        let is_service = self.positions.as_ref().is_some_and(|positions| positions.keys.is_woodpecker_service());
-        if !is_service || self.config.kind() != QueueKind::Woodpecker {
+        let Some(positions) = &self.positions else { return Ok(()) };
+        let is_in_woodpecker = |channel| matches!(self.choose_kind(channel), Ok(QueueKind::Woodpecker));
+        let is_configured = positions.channels.is_empty() && self.config.kind() == QueueKind::Woodpecker;
+        if !positions.keys.is_woodpecker_service() || !is_configured && !positions.channels.iter().any(is_in_woodpecker)
+        {
             return Ok(());
         }
 
@@ -53,86 +55,108 @@ impl Follower {
 
     /// Begins a log at the checkpoints, or adds the channels of new collections from their creation on.
     pub(super) async fn follow_new_channels(&mut self) -> Result<(), Failure> {
-        let (kind, Some(positions)) = (self.config.kind(), &self.positions) else { return Ok(()) };
+        if self.is_reconfigured() {
+            self.log = None;
+        }
+        let Some(positions) = &self.positions else { return Ok(()) };
         let is_streaming = positions.keys.is_streaming();
         if let Some(log) = self.log.as_ref().filter(|log| log.start.is_streaming != is_streaming) {
-            self.check_last_read(log.mark.channels.clone()).await?;
+            self.check_last_read(log.mark.channels.iter().map(|mark| (mark.clone(), log.kind_of(mark))).collect())
+                .await?;
             return Err(Failure::NewFormat { is_upgrade: is_streaming });
         }
 
-        let created = self.created.take();
-        if let Some(log) = &mut self.log {
-            // a collection may have been created and dropped since the last round
-            let created = LogPositions::read(&self.roots, created.iter().map(|(key, value)| (&key[..], &value[..])));
-            let created = created.channels(kind);
-            let all = || positions.channels.iter().chain(&created);
-            for channel in all() {
-                if log.mark.channels.iter().all(|known| known.name != channel.name) {
-                    let same = all().filter(|other| other.name == channel.name);
-                    let starts: Vec<_> = same.flat_map(|other| other.starts.iter().cloned()).collect();
-                    log.mark.channels.push(begin_channel(kind, &channel.name, &starts));
-                }
+        let created = self.changes.take_created();
+        let Some(log) = &self.log else { return self.begin_log().await };
+        // a collection may have been created and dropped since the last round
+        let created = LogPositions::read(&self.roots, created.iter().map(|(key, value)| (&key[..], &value[..])));
+        let created = created.channels(positions.kind);
+        let all = || positions.channels.iter().chain(&created);
+
+        let mut new = BTreeMap::new();
+        for channel in all().filter(|channel| log.mark.channels.iter().all(|known| known.name != channel.name)) {
+            let same = all().filter(|other| other.name == channel.name);
+            let mut starts: Vec<_> = same.flat_map(|other| other.starts.iter().cloned()).collect();
+            let mut kind = self.choose_kind(channel)?;
+            if is_streaming {
+                kind = find_first_queue(kind, log, &mut starts);
             }
-            return Ok(());
+            new.entry(channel.name.clone()).or_insert_with(|| (begin_channel(kind, &channel.name, &starts), kind));
         }
 
+        for (mark, kind) in new.into_values() {
+            // reading it reports a queue that cannot be found
+            let queue = self.locate(kind).map_or(kind.setting(), |config| config.type_name());
+            if let Some(log) = &mut self.log {
+                log.add_channel(mark, queue);
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the user has named another queue than that of the log, and no switch of Milvus explains that.
+    fn is_reconfigured(&self) -> bool {
+        let (Some(log), Some(positions)) = (&self.log, &self.positions) else { return false };
+        let is_same_kind = kind_of_type(&log.start.queue) == Some(self.config.kind());
+        log.start.queue != self.config.type_name()
+            && log.mark.other_queues.is_empty()
+            && (is_same_kind || !positions.keys.names_queues())
+    }
+
+    /// The kind of queue that a channel is in now.
+    fn choose_kind(&self, channel: &PhysicalChannel) -> Result<QueueKind, Failure> {
+        match channel.queue {
+            Some(named) => Ok(named.kind.ok_or_else(describe_unknown_queue)?),
+            None => Ok(self.positions.as_ref().map_or(self.config.kind(), |positions| positions.kind)),
+        }
+    }
+
+    async fn begin_log(&mut self) -> Result<(), Failure> {
+        let Some(positions) = &self.positions else { return Ok(()) };
         let from = positions.revisions.1;
-        let mut channels: Vec<ChannelMark> =
-            positions.channels.iter().map(|one| begin_channel(kind, &one.name, &one.checkpoints)).collect();
+        let is_streaming = positions.keys.is_streaming();
+        let first_kind = positions.kind;
+
+        let mut marks = Vec::new();
         let mut lacks_until_ms = None;
-        for channel in &mut channels {
-            if !self.has_beginning(channel).await? {
-                *channel = self.begin_after_gap(channel).await?;
-                lacks_until_ms = lacks_until_ms.max(Some(channel.since_ms));
+        for channel in positions.channels.clone() {
+            // its checkpoints may be past the announcement
+            if channel.is_switching {
+                return Err(Failure::switching(&channel));
             }
+            let kind = self.choose_kind(&channel)?;
+            let is_foreign = |(_, id): &(HybridTs, Vec<u8>)| compare_ids(kind, id, id).is_none();
+            if channel.queue.is_none() && channel.checkpoints.iter().all(is_foreign) {
+                return Err(
+                    self.not_the_queue(kind, "does not fit Milvus's checkpoints: Milvus uses another kind of queue")
+                );
+            }
+
+            let queue = self.locate(kind)?.type_name();
+            let mut mark =
+                ChannelMark { queue: Some(queue.into()), ..begin_channel(kind, &channel.name, &channel.checkpoints) };
+            if !self.has_beginning(&mark, kind).await? {
+                mark = self.begin_after_gap(&mark, kind).await?;
+                lacks_until_ms = lacks_until_ms.max(Some(mark.since_ms));
+            }
+            marks.push((mark, queue));
         }
 
-        let queue = self.config.type_name().into();
+        let queue = self.locate(first_kind)?.type_name().into();
         let start = RowLogStart { began_ms: UnixMillis::now(), from, queue, is_streaming, lacks_until_ms };
-        self.log =
-            Some(LogState::new(start, RowMark { revision: from.before(), channels, ..RowMark::default() }, kind));
+        let mut log = LogState::new(start, RowMark { revision: from.before(), ..RowMark::default() }, first_kind);
+        for (mark, queue) in marks {
+            log.add_channel(mark, queue);
+        }
+        self.log = Some(log);
         self.recorded = None;
         Ok(())
     }
 
-    /// A checkpoint that the queue does not have shows that Milvus writes to another one.
-    pub(super) async fn check_checkpoints(&mut self) -> Result<(), Failure> {
-        let (Some(log), Some(positions)) = (&self.log, &self.positions) else { return Ok(()) };
-        let (kind, mut unchecked) = (self.config.kind(), Vec::new());
-        for channel in &log.mark.channels {
-            let known = positions.channel(&channel.name).into_iter().flat_map(PhysicalChannel::known_positions);
-            let by_id = |(_, one): &&(_, Vec<u8>), (_, other): &&(_, Vec<u8>)| compare_ids(kind, one, other);
-            let Some(newest) = known.max_by(|one, other| by_id(one, other).unwrap_or(Ordering::Equal)) else {
-                continue;
-            };
-            // this log says that it lacks the messages at such a checkpoint
-            let is_in_gap = log.start.lacks_until_ms.is_some() && millis_of(newest.0) < channel.since_ms;
-            if is_in_gap {
-                continue;
-            }
-            if compare_ids(kind, &newest.1, &channel.id) == Some(Ordering::Greater) {
-                return Err(self.not_the_queue(&format!("ends before Milvus's checkpoint of {}", channel.name)));
-            }
-            if self.checked.get(&channel.name) != Some(&newest.1) {
-                unchecked.push((channel.name.clone(), newest.clone()));
-            }
-        }
-
-        for (name, checkpoint) in unchecked {
-            // The log has read on without a gap, so it has what retention has dropped since.
-            let mut probe = self.probe(&name)?;
-            if !probe.has_checkpoint(&checkpoint).await? && probe.find_oldest_after(&checkpoint.1).await?.is_none() {
-                return Err(self.not_the_queue(&format!("lacks the message at Milvus's checkpoint of {name}")));
-            }
-            self.checked.insert(name, checkpoint.1);
-        }
-        Ok(())
-    }
-
     /// A queue that was lost during an upgrade must not pass for the upgrade.
-    async fn check_last_read(&mut self, marks: Vec<ChannelMark>) -> Result<(), Failure> {
-        for mark in marks.iter().filter(|mark| mark.time.is_some()) {
-            if self.probe(&mark.name)?.find_last_read(mark).await?.is_none() {
+    async fn check_last_read(&mut self, marks: Vec<(ChannelMark, QueueKind)>) -> Result<(), Failure> {
+        for (mark, kind) in marks.iter().filter(|(mark, _)| mark.time.is_some()) {
+            if self.probe(&mark.name, *kind)?.find_last_read(mark).await?.is_none() {
                 return Err(Failure::lost_after(mark));
             }
         }
@@ -140,16 +164,16 @@ impl Follower {
     }
 
     /// Whether the queue has the messages from Milvus's checkpoint on.
-    async fn has_beginning(&mut self, channel: &ChannelMark) -> Result<bool, Failure> {
-        let kind = self.config.kind();
-        let is_same = |mark: &&ChannelMark| mark.name == channel.name && mark.time.is_some();
+    async fn has_beginning(&mut self, channel: &ChannelMark, kind: QueueKind) -> Result<bool, Failure> {
+        let is_same =
+            |mark: &&ChannelMark| mark.name == channel.name && mark.queue == channel.queue && mark.time.is_some();
 
         // After a restore, the checkpoints are at the start, which the old queue has too.
         let before_restore = self.earlier.before_restore.iter().filter(|_| channel.id == kind.start());
         for mark in before_restore.filter(is_same).cloned().collect::<Vec<_>>() {
-            let found = self.probe(&channel.name)?.find_last_read(&mark).await?;
+            let found = self.probe(&channel.name, kind)?.find_last_read(&mark).await?;
             if found.is_some_and(|old| !LogMessage::decode(&old.properties, &old.payload).is_closing_tick()) {
-                return Err(self.not_the_queue("is the one from before the restore"));
+                return Err(self.not_the_queue(kind, "is the one from before the restore"));
             }
         }
 
@@ -157,38 +181,55 @@ impl Follower {
         let is_later =
             |mark: &&ChannelMark| mark.time.is_some_and(|time| millis_of(HybridTs(time)) >= channel.since_ms);
         let is_replaced = match self.earlier.last.iter().filter(is_same).find(is_later).cloned() {
-            Some(mark) => self.probe(&channel.name)?.find_last_read(&mark).await?.is_none(),
+            Some(mark) => self.probe(&channel.name, kind)?.find_last_read(&mark).await?.is_none(),
             None => false,
         };
 
-        let Probe { reader, channel: named, .. } = self.probe(&channel.name)?;
+        let Probe { reader, channel: named, .. } = self.probe(&channel.name, kind)?;
         let batch = reader.read(&named, &channel.id, 1).await?;
         Ok(!is_replaced && !batch.lacks_beginning && check_first(kind, channel, batch.messages.first()).is_ok())
     }
 
     /// Begins at the oldest message. Only after an earlier log: a first one that lacks a checkpoint is on the wrong queue.
-    async fn begin_after_gap(&mut self, channel: &ChannelMark) -> Result<ChannelMark, Failure> {
-        let (kind, name, since_ms) = (self.config.kind(), &channel.name, channel.since_ms);
-        let Probe { reader, channel: named, .. } = self.probe(name)?;
+    async fn begin_after_gap(&mut self, channel: &ChannelMark, kind: QueueKind) -> Result<ChannelMark, Failure> {
+        let ChannelMark { name, since_ms, queue, .. } = channel;
+        let is_named = self.positions.as_ref().is_some_and(|positions| positions.keys.names_queues());
+        let follows_log = self.earlier.last.iter().any(|mark| is_named || mark.queue == *queue);
+        let Probe { reader, channel: named, .. } = self.probe(name, kind)?;
         let oldest = reader.read(&named, kind.start(), 1).await?.messages.into_iter().next();
 
         let time_of = |message: &Message| millis_of(LogMessage::decode(&message.properties, &message.payload).time);
-        match oldest.filter(|oldest| time_of(oldest) >= since_ms) {
+        match oldest.filter(|oldest| time_of(oldest) >= *since_ms) {
             // the first millisecond may have one half of an upsert
-            Some(oldest) if !self.earlier.last.is_empty() => Ok(ChannelMark {
+            Some(oldest) if follows_log => Ok(ChannelMark {
                 name: name.clone(),
                 since_ms: UnixMillis(time_of(&oldest).0 + 1),
                 id: oldest.id.to_vec(),
                 time: None,
                 complete_ms: UnixMillis(time_of(&oldest).0 - 1),
+                queue: queue.clone(),
             }),
-            _ => Err(self.not_the_queue(&format!("lacks the message at Milvus's checkpoint of {name} ({since_ms})"))),
+            _ => {
+                Err(self
+                    .not_the_queue(kind, &format!("lacks the message at Milvus's checkpoint of {name} ({since_ms})")))
+            }
         }
     }
+}
 
-    fn not_the_queue(&self, what: &str) -> Failure {
-        let next = "check that `milvus.queue` names the queue of this Milvus, and not a copy; if it does, flush its \
-                    collections";
-        Failure::Queue(Error::new(ErrorKind::SourceConfig, format!("the queue {} {what}", self.config)).advise(next))
-    }
+/// The marks of a log, each with the type of its queue.
+pub(super) fn list_ends(start: &RowLogStart, mark: &RowMark) -> Vec<ChannelMark> {
+    let name_queue = |channel: &ChannelMark| channel.queue.clone().or_else(|| Some(start.queue.clone()));
+    mark.channels.iter().map(|channel| ChannelMark { queue: name_queue(channel), ..channel.clone() }).collect()
+}
+
+/// The queue in which the first collection of a new channel was created: the present one, or one that the log has read
+/// before a switch. Removes the starts in other queues.
+fn find_first_queue(present: QueueKind, log: &LogState, starts: &mut Vec<(HybridTs, Vec<u8>)>) -> QueueKind {
+    let Some((_, first_id)) = starts.iter().min().filter(|(_, id)| !present.may_have(id)) else { return present };
+    let mut earlier = log.mark.other_queues.iter().chain([&log.start.queue]).filter_map(|queue| kind_of_type(queue));
+    let Some(kind) = earlier.find(|kind| kind.may_have(first_id)) else { return present };
+
+    starts.retain(|(_, id)| kind.may_have(id));
+    kind
 }

@@ -1,12 +1,45 @@
 //! Compares Milvus's flushes with the inserts that the follower has read.
 
-use eyrie_archive::RecordBody;
-use eyrie_archive::record::{Collection, SegmentFault, SegmentFaultKind};
+use eyrie_archive::record::{Collection, SegmentFault, SegmentFaultKind, UnseenRows};
+use eyrie_archive::{RecordBody, UnixMillis};
 use eyrie_milvus::Key;
 
 use super::{Failure, Follower};
+use crate::wording::plural;
 
 impl Follower {
+    /// Rows that Milvus has flushed must have passed through the queue. If some have not, no round counts until they arrive,
+    /// or until later inserts show that the queue is in use; a new log then begins.
+    pub(super) fn check_flushed_rows(&mut self) -> Result<(), Failure> {
+        let (Some(log), Some(positions)) = (&mut self.log, &self.positions) else { return Ok(()) };
+        log.mark.unseen.take_if(|unseen| unseen.count == 0);
+        if log.mark.unseen.is_none() {
+            let compared = std::mem::take(&mut self.flushed).into_values().filter_map(|flushed| {
+                let shard = positions.keys.shards.iter().find(|shard| shard.channel == flushed.shard);
+                let channel = shard.and_then(|shard| log.mark.channels.iter().find(|mark| mark.name == shard.physical));
+                log.seen.find_unseen(&flushed, channel)
+            });
+            if let Some(oldest) = compared.min_by_key(|unseen| unseen.from_ms) {
+                log.withdraw_after(UnixMillis(oldest.from_ms.0 - 1));
+                log.mark.unseen = Some(Box::new(oldest));
+            }
+        }
+
+        let Some(unseen) = log.mark.unseen.clone() else { return Ok(()) };
+        let UnseenRows { channel, segment, count, from_ms, .. } = &*unseen;
+        let cause = format!(
+            "Milvus has flushed {} that the backup never saw in the message queue (segment {segment}, written from {from_ms} on)",
+            plural(*count, "row")
+        );
+        if log.seen.has_passed(&unseen) || positions.channel(channel).is_none() {
+            return Err(Failure::Lost(cause));
+        }
+        Err(Failure::Unproven(format!(
+            "{cause}. Flushed rows are still archived; check that `milvus.queue` names the queue of this Milvus, and not a \
+             copy. If it does, the next insert into that collection begins a new row log"
+        )))
+    }
+
     /// Has each segment recorded whose inserts a checkpoint has passed without a flush. While the source does not respond,
     /// that waits for a later round.
     pub(super) async fn check_flushes(&mut self) -> Result<(), Failure> {

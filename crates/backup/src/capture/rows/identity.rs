@@ -20,6 +20,9 @@ pub(crate) fn list_used_channels(positions: &LogPositions, kind: QueueKind) -> V
 pub(crate) async fn has_checkpoints(queue: &Queue, kind: QueueKind, positions: &LogPositions) -> Result<bool> {
     let mut reader = queue.reader();
     for physical in positions.channels(kind) {
+        if physical.has_unreadable_progress || physical.queue.is_some_and(|named| named.kind != Some(kind)) {
+            return Ok(false);
+        }
         let channel = Channel { name: physical.name.clone(), log_id: physical.log_id };
         // Milvus writes a tick at each start. A checkpoint at the start of the queue would fit an empty one, too.
         if queue.is_empty(std::slice::from_ref(&channel)).await? {

@@ -6,28 +6,36 @@
 //! It runs as a task of its own: a slow or failing queue delays neither the change log nor the objects.
 
 mod channels;
+mod checkpoints;
+mod claims;
 mod flushes;
 mod identity;
+mod locate;
 mod part;
+mod readers;
 mod rescue;
 mod retention;
+mod seen_rows;
 mod state;
+mod switch;
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use eyrie_archive::record::{ChannelMark, RowMark, RowStop, RowsCut, RowsStopped};
 use eyrie_archive::{Catalog, RecordBody, Revision, TimelineId, UnixMillis};
-use eyrie_message_queue::{Channel, Queue, QueueConfig, QueueReader};
-use eyrie_milvus::Roots;
-use eyrie_milvus::wal::{LogPositions, PhysicalChannel};
+use eyrie_message_queue::{QueueConfig, QueueReader};
+use eyrie_milvus::ids::SegmentId;
+use eyrie_milvus::wal::{FlushedRows, LogPositions, PhysicalChannel};
+use eyrie_milvus::{QueueKind, Roots};
 use tokio::sync::{mpsc, watch};
 
-use self::channels::EarlierLogs;
-use self::identity::Probe;
+use self::channels::{EarlierLogs, list_ends};
 pub(crate) use self::identity::{has_checkpoints, list_used_channels};
+pub use self::locate::apply_queue_switch;
+pub(crate) use self::locate::locate_queue;
 pub(crate) use self::rescue::{Rescue, RescuedRows};
 pub use self::retention::QueueRetention;
 use self::state::{LogState, Round};
@@ -36,7 +44,6 @@ use crate::limits::{
     ROWS_BATCH_LEN, ROWS_CHANNELS_AT_ONCE, ROWS_CHECKPOINTS_EVERY, ROWS_CLOCK_LIMIT, ROWS_FAILING_MAX,
     ROWS_IDLE_MARK_EVERY, ROWS_PART_LEN, ROWS_READ_EVERY, ROWS_RETRY_PAUSE, ROWS_STALLED_MAX,
 };
-use crate::objects::milvus::MilvusBucket;
 use crate::repository::rows::{self, millis_of};
 use crate::source::Source;
 use crate::{Error, ErrorKind, Result};
@@ -50,14 +57,21 @@ pub(super) struct Followed {
     pub(super) needs: Revision,
 }
 
-/// Keys and values of the collections that the change log has shown since the last round.
+/// What the change log has shown since the last round.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Created(Arc<Mutex<BTreeMap<Bytes, Bytes>>>);
+pub(super) struct RecentChanges(Arc<Mutex<Changes>>);
+
+#[derive(Debug, Default)]
+struct Changes {
+    /// Keys and values of collections.
+    created: BTreeMap<Bytes, Bytes>,
+    flushed: BTreeMap<SegmentId, FlushedRows>,
+}
 
 /// What connects the follower to the tail.
 pub(super) struct Links {
     pub(super) followed: watch::Receiver<Followed>,
-    pub(super) created: Created,
+    pub(super) changes: RecentChanges,
     pub(super) records: mpsc::Sender<RecordBody>,
     pub(super) awaited_ms: watch::Receiver<UnixMillis>,
 }
@@ -65,22 +79,30 @@ pub(super) struct Links {
 /// Reads the queue of one Milvus for one timeline.
 pub(super) struct Follower {
     backup: BackupJob,
+    /// That of `milvus.queue`. Milvus may have switched to another.
     config: QueueConfig,
     roots: Roots,
     timeline: TimelineId,
     followed: watch::Receiver<Followed>,
-    created: Created,
+    changes: RecentChanges,
     records: mpsc::Sender<RecordBody>,
     /// The first mark from this time on is recorded at once.
     awaited_ms: watch::Receiver<UnixMillis>,
     /// The pause between two marks without messages.
     idle_mark_every: Duration,
 
-    readers: BTreeMap<String, Box<dyn QueueReader>>,
+    located: BTreeMap<QueueKind, QueueConfig>,
+    readers: BTreeMap<(QueueKind, String), Box<dyn QueueReader>>,
+    /// For each channel that is switching, the last message of the new queue that is older than the switch.
+    searched: BTreeMap<String, Vec<u8>>,
     earlier: EarlierLogs,
     /// For each channel, the ID of the last checkpoint that was found in it.
     checked: BTreeMap<String, Vec<u8>>,
     positions: Option<Positions>,
+    /// Whether a switch has made them outdated.
+    are_positions_stale: bool,
+    /// Flushes from before this round that are not compared with the log yet.
+    flushed: BTreeMap<SegmentId, FlushedRows>,
     /// The revision of the last checkpoints that were compared with the flushes.
     flushes_checked_at: Option<Revision>,
     log: Option<LogState>,
@@ -90,11 +112,14 @@ pub(super) struct Follower {
     failing_since: Option<Instant>,
     /// The recorded reason why the log does not grow.
     reported: Option<String>,
+    warned: BTreeSet<String>,
 }
 
 /// The channels, as the source had them recently.
 struct Positions {
     keys: LogPositions,
+    /// The kind of queue that they name, or else the configured one.
+    kind: QueueKind,
     channels: Vec<PhysicalChannel>,
     checkpoint_ms: UnixMillis,
     /// The revisions at which the first and the last of their keys were read.
@@ -106,6 +131,10 @@ struct Positions {
 enum Failure {
     /// The next round may succeed.
     Queue(Error),
+    /// Milvus is between two queues. That is reported only if it lasts.
+    Switching(String),
+    /// The messages are copied, but may not be all.
+    Unproven(String),
     /// The log can't be continued.
     Lost(String),
     /// The log can't be continued, because Milvus has begun or ceased to use the streaming service.
@@ -115,6 +144,13 @@ enum Failure {
 }
 
 impl Failure {
+    fn switching(channel: &PhysicalChannel) -> Self {
+        Self::Switching(format!(
+            "Milvus has not finished switching the message queue of {}; look for the cause in its log",
+            channel.name
+        ))
+    }
+
     fn lost_after(mark: &ChannelMark) -> Self {
         Self::Lost(format!(
             "the queue no longer has the messages of the channel {} after {}, which were not read yet: its retention has \
@@ -130,51 +166,69 @@ impl From<eyrie_message_queue::Error> for Failure {
     }
 }
 
-impl Created {
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self::Queue(error)
+    }
+}
+
+impl RecentChanges {
     /// Keeps the first value of each key: a later one may say that the collection is dropped.
-    pub(super) fn extend(&self, pairs: BTreeMap<Bytes, Bytes>) {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(super) fn add_created(&self, pairs: BTreeMap<Bytes, Bytes>) {
+        let mut known = self.lock();
         for (key, value) in pairs {
-            known.entry(key).or_insert(value);
+            known.created.entry(key).or_insert(value);
         }
     }
 
-    fn take(&self) -> BTreeMap<Bytes, Bytes> {
-        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    pub(super) fn add_flushed(&self, flushed: FlushedRows) {
+        self.lock().flushed.insert(flushed.segment, flushed);
+    }
+
+    fn take_created(&self) -> BTreeMap<Bytes, Bytes> {
+        std::mem::take(&mut self.lock().created)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Changes> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Follower {
-    /// Continues the timeline's log, if it has one of this queue. With `is_brief`, a command waits for the next mark.
+    /// Continues the timeline's log, if it has one. With `is_brief`, a command waits for the next mark.
     pub(super) fn new(
         backup: &BackupJob,
         (config, roots): (QueueConfig, Roots),
         catalog: &Catalog,
-        Links { followed, created, records, awaited_ms }: Links,
+        Links { followed, changes, records, awaited_ms }: Links,
         is_brief: bool,
     ) -> Self {
-        let (kind, line) = (config.kind(), catalog.current());
-        let log = line.rows.open_log().filter(|log| log.start.queue == config.type_name());
+        let line = catalog.current();
         Self {
             backup: backup.clone(),
-            earlier: EarlierLogs::of(catalog, config.type_name()),
+            earlier: EarlierLogs::of(catalog),
             config,
             roots,
             timeline: line.id,
             followed,
-            created,
+            changes,
             records,
             awaited_ms,
             idle_mark_every: if is_brief { ROWS_READ_EVERY } else { ROWS_IDLE_MARK_EVERY },
+            located: BTreeMap::new(),
             readers: BTreeMap::new(),
+            searched: BTreeMap::new(),
             checked: BTreeMap::new(),
             positions: None,
+            are_positions_stale: false,
+            flushed: BTreeMap::new(),
             flushes_checked_at: None,
-            log: log.map(|log| LogState::new(log.start.clone(), log.mark.clone(), kind)),
+            log: line.rows.open_log().and_then(LogState::resume),
             recorded: None,
             proven_at: Instant::now(),
             failing_since: None,
             reported: None,
+            warned: BTreeSet::new(),
         }
     }
 
@@ -197,26 +251,66 @@ impl Follower {
             // the source may have been replaced, which the tail finds out
             return Ok(());
         }
+        self.flushed.append(&mut self.changes.lock().flushed);
+        if self.log.is_none() {
+            self.flushed.clear();
+        }
         self.check_readable()?;
         self.follow_new_channels().await?;
 
-        let mut unread: Vec<usize> = (0..self.log.as_ref().map_or(0, |log| log.mark.channels.len())).collect();
-        let at_once = if self.config.kind().shares_files() { 1 } else { ROWS_CHANNELS_AT_ONCE };
+        self.read_channels().await?;
+        if self.follow_switches().await? {
+            // the new queue is not read to its end yet
+            return Ok(());
+        }
+        self.note_switched_queue()?;
+
+        let checked = self.compare_with_milvus().await;
+        if let (Some(log), Some(positions)) = (&mut self.log, &self.positions) {
+            // a channel without collections is dropped once a record shows that it was read
+            let recorded = self.recorded.as_ref().map(|(mark, _)| &mark.channels[..]).unwrap_or_default();
+            let is_used = |name: &str| positions.channel(name).is_some() || recorded.iter().all(|one| one.name != name);
+            match checked {
+                Ok(()) => log.end_round(round, is_used),
+                // a restore replays these messages, and warns that others may be lacking
+                Err(Failure::Unproven(_)) if log.start.is_streaming => log.end_round(None, |_| true),
+                Err(_) => {}
+            }
+        }
+        checked
+    }
+
+    /// Reads each channel to its end, or to the announcement of a switch.
+    async fn read_channels(&mut self) -> Result<(), Failure> {
+        let Some(log) = &mut self.log else { return Ok(()) };
+        log.announced.clear();
+        let shares_files = log.mark.channels.iter().any(|mark| log.kind_of(mark).shares_files());
+        let at_once = if shares_files { 1 } else { ROWS_CHANNELS_AT_ONCE };
+
+        let mut unread: Vec<usize> = (0..log.mark.channels.len()).collect();
         while !unread.is_empty() {
             for indexes in std::mem::take(&mut unread).chunks(at_once) {
                 unread.extend(self.read_batches(indexes).await?);
             }
         }
 
-        self.check_checkpoints().await?;
-        self.check_flushes().await?;
-        if let (Some(log), Some(positions)) = (&mut self.log, &self.positions) {
-            // a channel without collections is dropped once a record shows that it was read
-            let recorded = self.recorded.as_ref().map(|(mark, _)| &mark.channels[..]).unwrap_or_default();
-            let is_used = |name: &str| positions.channel(name).is_some() || recorded.iter().all(|one| one.name != name);
-            log.end_round(round, is_used);
+        if self.log.as_ref().is_some_and(|log| log.has_unreadable) {
+            self.warn_once(
+                "Milvus's queue has messages that this release cannot decode. They are archived, but a restore \
+                            leaves them out; upgrade Eyrie",
+            );
         }
         Ok(())
+    }
+
+    async fn compare_with_milvus(&mut self) -> Result<(), Failure> {
+        // the source does not respond, so this round does not count
+        if self.are_positions_stale {
+            return Ok(());
+        }
+        self.check_checkpoints().await?;
+        self.check_flushed_rows()?;
+        self.check_flushes().await
     }
 
     /// Reads Milvus's clock, and its channels if they may have changed. `None` while the source does not respond, which
@@ -226,8 +320,9 @@ impl Follower {
         let needs = self.followed.borrow().needs;
         let is_outdated =
             |known: &Positions| needs > known.revisions.0 || known.read_at.elapsed() > ROWS_CHECKPOINTS_EVERY;
-        if self.log.is_none() || self.positions.as_ref().is_none_or(is_outdated) {
+        if self.log.is_none() || self.are_positions_stale || self.positions.as_ref().is_none_or(is_outdated) {
             self.positions = Some(Positions::read(&self.backup.source, &self.roots, &self.config).await.ok()?);
+            self.are_positions_stale = false;
         }
 
         let (key, mut clock_ns) = (LogPositions::clock_key(&self.roots), 0);
@@ -246,49 +341,39 @@ impl Follower {
     /// Reads on in these channels. Returns those that are not at their end.
     async fn read_batches(&mut self, indexes: &[usize]) -> Result<Vec<usize>, Failure> {
         let Some(log) = &self.log else { return Ok(Vec::new()) };
-        let marks: Vec<ChannelMark> = indexes.iter().map(|index| log.mark.channels[*index].clone()).collect();
+        let marks = indexes.iter().map(|index| &log.mark.channels[*index]);
+        let marks: Vec<_> = marks.map(|mark| (mark.clone(), log.kind_of(mark))).collect();
         let mut reads = Vec::new();
-        for mark in &marks {
-            let (channel, mut reader) = (self.channel(&mark.name), self.take_reader(&mark.name)?);
+        for (mark, kind) in &marks {
+            let channel = self.channel(&mark.name);
+            let mut reader = self.take_reader(&mark.name, *kind)?;
             reads.push(async move { (reader.read(&channel, &mark.id, ROWS_BATCH_LEN).await, reader) });
         }
 
         let mut unread = Vec::new();
-        for ((index, mark), (batch, reader)) in indexes.iter().zip(&marks).zip(futures::future::join_all(reads).await) {
-            self.readers.insert(self.reader_name(&mark.name), reader);
+        let batches = futures::future::join_all(reads).await;
+        for ((index, (mark, kind)), (batch, reader)) in indexes.iter().zip(&marks).zip(batches) {
+            self.keep_reader(&mark.name, *kind, reader);
             let (batch, Some(log)) = (batch?, &mut self.log) else { break };
             if batch.lacks_beginning || log.take(*index, batch.messages).is_err() {
                 return Err(Failure::lost_after(mark));
             }
+
+            unread.extend((!batch.is_at_end && !log.announced.contains_key(&mark.name)).then_some(*index));
             if log.pending_len() >= ROWS_PART_LEN {
                 self.cut().await.map_err(Failure::Fatal)?;
             }
-            unread.extend((!batch.is_at_end).then_some(*index));
+            if let Some(warning) = batch.warning {
+                self.warn_once(&warning);
+            }
         }
         Ok(unread)
     }
 
-    fn probe(&mut self, name: &str) -> Result<Probe<'_>, Failure> {
-        let (kind, channel, reader) = (self.config.kind(), self.channel(name), self.take_reader(name)?);
-        Ok(Probe { reader: &mut **self.readers.entry(self.reader_name(name)).or_insert(reader), kind, channel })
-    }
-
-    fn take_reader(&mut self, channel: &str) -> Result<Box<dyn QueueReader>, Failure> {
-        if let Some(reader) = self.readers.remove(&self.reader_name(channel)) {
-            return Ok(reader);
+    fn warn_once(&mut self, warning: &str) {
+        if self.warned.insert(warning.to_owned()) {
+            self.backup.reporter.warn(warning);
         }
-        let bucket = self.backup.milvus.as_ref().map(MilvusBucket::with_root);
-        Ok(Queue::new(&self.config, bucket)?.reader())
-    }
-
-    /// All channels of rocksmq are in the same files. Those of other queues have a reader each, and are read at once.
-    fn reader_name(&self, channel: &str) -> String {
-        if self.config.kind().shares_files() { String::new() } else { channel.to_owned() }
-    }
-
-    fn channel(&self, name: &str) -> Channel {
-        let log_id = self.positions.as_ref().and_then(|positions| positions.keys.log_id(name));
-        Channel { name: name.to_owned(), log_id }
     }
 
     /// Stores what is due after a round, and says why the log does not grow.
@@ -304,13 +389,21 @@ impl Follower {
             Err(Failure::NewFormat { is_upgrade }) => {
                 return self.end_log("Milvus has changed the format of its messages".into(), is_upgrade).await;
             }
+            Err(Failure::Unproven(cause)) => {
+                self.failing_since = None;
+                self.report_failure(cause).await?;
+            }
+            Err(Failure::Switching(cause)) => {
+                self.are_positions_stale = true;
+                self.report_lasting_failure(cause, ROWS_STALLED_MAX).await?;
+            }
             Err(Failure::Queue(error)) => {
-                // secrets are read again
+                // secrets and Milvus's settings are read again
                 self.readers.clear();
-                let since = *self.failing_since.get_or_insert_with(Instant::now);
-                if error.kind != ErrorKind::SourceUnavailable || since.elapsed() >= ROWS_FAILING_MAX {
-                    self.report_failure(format!("{}; {}", error.what(), error.next_step())).await?;
-                }
+                self.located.clear();
+                let patience =
+                    if error.kind == ErrorKind::SourceUnavailable { ROWS_FAILING_MAX } else { Duration::ZERO };
+                self.report_lasting_failure(format!("{}; {}", error.what(), error.next_step()), patience).await?;
             }
         }
 
@@ -366,13 +459,29 @@ impl Follower {
     /// Has the end of the log recorded. The next round begins a new one.
     async fn end_log(&mut self, cause: String, is_upgrade: bool) -> Result<()> {
         self.cut().await?;
-        self.earlier.last = self.log.take().map(|log| log.mark.channels).unwrap_or_default();
+        self.earlier.last = self.log.take().map(|log| list_ends(&log.start, &log.mark)).unwrap_or_default();
+        self.searched.clear();
+        self.checked.clear();
         self.reported = None;
         self.send(RecordBody::RowsStopped(RowsStopped { kind: RowStop::Lost, cause, is_upgrade })).await
     }
 
-    /// Has the first failure recorded.
+    /// Reports a failure once it has lasted so long. A queue that Milvus has left is given up.
+    async fn report_lasting_failure(&mut self, cause: String, patience: Duration) -> Result<()> {
+        let age = self.failing_since.get_or_insert_with(Instant::now).elapsed();
+        if age >= ROWS_FAILING_MAX
+            && let Some(cause) = self.describe_abandoned_queue()
+        {
+            return self.end_log(cause, false).await;
+        }
+        if age >= patience { self.report_failure(cause).await } else { Ok(()) }
+    }
+
+    /// Has the first failure recorded, after the mark if that was set back.
     async fn report_failure(&mut self, cause: String) -> Result<()> {
+        if self.log.as_mut().is_some_and(|log| std::mem::take(&mut log.is_withdrawn)) {
+            self.cut().await?;
+        }
         if self.reported.is_some() {
             return Ok(());
         }
@@ -395,8 +504,10 @@ impl Positions {
 
         let read = LogPositions::read(roots, pairs.iter().map(|(key, value)| (&key[..], &value[..])));
         let at = |revision: Option<&Revision>| revision.copied().unwrap_or_default();
+        let kind = read.newest_kind().unwrap_or(config.kind());
         Ok(Self {
-            channels: read.channels(config.kind()),
+            kind,
+            channels: read.channels(kind),
             checkpoint_ms: read.oldest_checkpoint().map(millis_of).unwrap_or_default(),
             revisions: (at(revisions.first()), at(revisions.last())),
             read_at: Instant::now(),

@@ -52,8 +52,10 @@ impl Rescue<'_> {
         let used = self.positions.channels(self.config.kind());
         let marks = log.channels.iter().filter(|mark| used.iter().any(|channel| channel.name == mark.name));
         let marks: Vec<ChannelMark> = marks.cloned().collect();
+        let is_elsewhere =
+            |mark: &ChannelMark| mark.queue.as_ref().is_some_and(|queue| queue != self.config.type_name());
         // a log that has read nothing fits every queue
-        if marks.iter().all(|mark| mark.time.is_none()) {
+        if marks.iter().all(|mark| mark.time.is_none()) || marks.iter().any(is_elsewhere) {
             return Ok(None);
         }
         // the last message of a channel may be a tick that is older than the write before it
@@ -164,12 +166,13 @@ impl Rescue<'_> {
                 if batch.lacks_beginning || log.take(index, batch.messages).is_err() {
                     return Ok(None);
                 }
-                if (batch.is_at_end || log.pending_len() >= ROWS_PART_LEN)
+                let is_at_end = batch.is_at_end || log.announced.contains_key(&channel.name);
+                if (is_at_end || log.pending_len() >= ROWS_PART_LEN)
                     && let Some(part) = log.cut()
                 {
                     files.push(rows::write(&bucket, &Recipients::default(), TimelineId(1), part).await?);
                 }
-                if batch.is_at_end {
+                if is_at_end {
                     break;
                 }
             }

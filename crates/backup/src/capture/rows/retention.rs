@@ -6,7 +6,7 @@ use eyrie_milvus::wal::LogPositions;
 use eyrie_text::byte_size;
 
 use super::Positions;
-use crate::config::Config;
+use crate::config::{Config, MilvusSection};
 use crate::objects::milvus::{ROOT_DEFAULT, open_queue_bucket};
 use crate::source::Source;
 use crate::wording::duration;
@@ -27,14 +27,19 @@ impl QueueRetention {
     /// The queue cannot be reached, or refuses the login.
     pub async fn read(config: &Config) -> Result<Option<Self>> {
         let Some(section) = &config.milvus else { return Ok(None) };
-        let Some(settings) = section.queue.clone() else { return Ok(None) };
-        let queue = Queue::new(&settings, open_queue_bucket(section)?)?;
+        let Some(configured) = &section.queue else { return Ok(None) };
+        let positions = read_positions(config, configured).await;
+        let named = positions.as_ref().ok().and_then(LogPositions::newest_kind);
+        let settings = super::locate_queue(section, named.unwrap_or(configured.kind()))?;
+
+        let bucket = open_queue_bucket(&MilvusSection { queue: Some(settings.clone()), ..section.clone() })?;
+        let queue = Queue::new(&settings, bucket)?;
         queue.check_reachable().await?;
         if !settings.kind().is_broker() {
             return Ok(None);
         }
 
-        let Ok(positions) = read_positions(config, &settings).await else {
+        let Ok(positions) = positions else {
             let retention = Err("etcd does not respond, so Milvus's topics are unknown".to_owned());
             return Ok(Some(Self { queue: settings, retention }));
         };

@@ -8,14 +8,17 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 
 use eyrie_archive::record::{ChannelMark, RowLogStart, RowMark};
+use eyrie_archive::rows::RowLog;
 use eyrie_archive::{Revision, UnixMillis};
-use eyrie_message_queue::{Message, compare_ids};
+use eyrie_message_queue::{Message, compare_ids, kind_of_type};
 use eyrie_milvus::QueueKind;
 use eyrie_milvus::ids::HybridTs;
-use eyrie_milvus::wal::{Body, LogMessage, PendingInserts, Transactions};
+use eyrie_milvus::wal::{Body, LogMessage, NamedQueue, PendingInserts, Transactions};
 
 use super::Followed;
+use super::claims::Claims;
 use super::part::PartBuilder;
+use super::seen_rows::SeenRows;
 use crate::limits::{MILVUS_CLOCK_LEAD_MAX_MS, ROWS_ROUNDS_MAX};
 use crate::repository::rows::{Part, millis_of};
 
@@ -27,6 +30,15 @@ pub(super) struct LogState {
     pub(super) mark: RowMark,
     /// Of those that this process has read.
     pub(super) inserts: PendingInserts,
+    pub(super) seen: SeenRows,
+    /// Whether it has copied a message that it cannot decode.
+    pub(super) has_unreadable: bool,
+    /// The channels that rest at the announcement of a switch, with its target.
+    pub(super) announced: BTreeMap<String, NamedQueue>,
+    claims: Claims,
+    /// Whether the mark was set back, and that is not recorded yet.
+    pub(super) is_withdrawn: bool,
+    /// That of `start`.
     kind: QueueKind,
     part: PartBuilder,
     /// The time of the newest message before `part`.
@@ -76,6 +88,11 @@ impl LogState {
         let (inserts, part, held, ticks, newest, transactions, rounds) = Default::default();
         let (before_ms, was_cut_before_tick) = (mark.newest_ms, false);
         Self {
+            seen: SeenRows::new(mark.newest_ms, start.is_streaming),
+            has_unreadable: false,
+            announced: BTreeMap::new(),
+            claims: Claims::new(start.from),
+            is_withdrawn: false,
             start,
             mark,
             inserts,
@@ -91,35 +108,76 @@ impl LogState {
         }
     }
 
+    /// Continues a recorded log. `None` if this release does not know one of its queues.
+    pub(super) fn resume(log: &RowLog) -> Option<Self> {
+        let mut state = Self::new(log.start.clone(), log.mark.clone(), kind_of_type(&log.start.queue)?);
+        log.files.iter().for_each(|file| state.claims.add(file.complete_ms, file.revision));
+        state.claims.add(log.mark.until_ms, log.mark.revision);
+        log.mark.other_queues.iter().all(|queue| kind_of_type(queue).is_some()).then_some(state)
+    }
+
+    /// The kind of queue in which a channel is read.
+    pub(super) fn kind_of(&self, channel: &ChannelMark) -> QueueKind {
+        channel.queue.as_deref().and_then(kind_of_type).unwrap_or(self.kind)
+    }
+
+    /// Begins to read a channel in the queue of this type.
+    pub(super) fn add_channel(&mut self, channel: ChannelMark, queue: &str) {
+        self.mark.channels.push(channel);
+        self.set_queue(self.mark.channels.len() - 1, queue);
+    }
+
+    /// Continues a channel in the queue of this type. `messages` are the rest of the old queue, and the first of the new one.
+    pub(super) fn switch_channel(&mut self, index: usize, queue: &str, messages: Vec<Message>) {
+        let name = self.mark.channels[index].name.clone();
+        for message in messages {
+            let decoded = LogMessage::decode(&message.properties, &message.payload);
+            self.add(&name, &message, &decoded);
+            self.advance(index, &message, &decoded);
+        }
+        self.announced.remove(&name);
+        self.set_queue(index, queue);
+    }
+
+    /// No longer claims to have the writes after this time. Its messages stay.
+    pub(super) fn withdraw_after(&mut self, after_ms: UnixMillis) {
+        self.is_withdrawn = true;
+        self.claims.withdraw(&mut self.mark, after_ms);
+        self.rounds.clear();
+        // there, a restore takes ticks for proof
+        if !self.start.is_streaming {
+            self.mark.complete_ms = self.mark.complete_ms.min(after_ms);
+            self.mark.complete_ts = None;
+        }
+    }
+
     /// The size of the messages that are not cut yet.
     pub(super) fn pending_len(&self) -> usize {
         self.part.len()
     }
 
-    /// Takes messages that were read from the mark of the channel with this index.
+    /// Takes messages that were read from the mark of the channel with this index, up to the announcement of a switch.
     pub(super) fn take(&mut self, index: usize, messages: Vec<Message>) -> Result<(), Dropped> {
-        let channel = &self.mark.channels[index];
-        check_first(self.kind, channel, messages.first())?;
+        let channel = self.mark.channels[index].clone();
+        let kind = self.kind_of(&channel);
+        check_first(kind, &channel, messages.first())?;
 
-        let (name, mut is_known) = (channel.name.clone(), channel.time.is_some());
+        let mut is_known = channel.time.is_some();
         for message in messages {
             let decoded = LogMessage::decode(&message.properties, &message.payload);
-            let (time, is_tick) = (decoded.time, decoded.body == Body::Tick);
             if !std::mem::take(&mut is_known) {
-                self.add(&name, &message, &decoded);
+                self.add(&channel.name, &message, &decoded);
             }
+            self.advance(index, &message, &decoded);
 
-            let channel = &mut self.mark.channels[index];
-            (channel.id, channel.time) = (message.id.to_vec(), Some(time.0));
-            if is_tick {
-                // later messages may have the same millisecond
-                channel.complete_ms = channel.complete_ms.max(UnixMillis(millis_of(time).0 - 1));
-                self.ticks.insert(name.clone(), time);
+            // a queue that Milvus has returned to still has the announcement with which it was left
+            if let Some(target) = NamedQueue::of_announcement(&message.properties, decoded.time)
+                && target.kind != Some(kind)
+                && millis_of(target.time) >= channel.since_ms
+            {
+                self.announced.insert(channel.name, target);
+                break;
             }
-            match is_tick {
-                true => self.held.insert(name.clone(), detach(message)),
-                false => self.held.remove(&name),
-            };
         }
         Ok(())
     }
@@ -166,6 +224,7 @@ impl LogState {
         let Some(proven) = newest.and_then(|newest| self.rounds.drain(..=newest).next_back()) else { return false };
         let Round { began_ms, revision, checkpoint_ms, .. } = proven.round;
         (self.mark.until_ms, self.mark.revision) = (began_ms, revision);
+        self.claims.add(began_ms, revision);
         self.mark.needs = proven.needs.unwrap_or(revision);
         self.mark.checkpoint_ms = self.mark.checkpoint_ms.max(checkpoint_ms);
         true
@@ -194,7 +253,40 @@ impl LogState {
         self.mark.complete_ts.is_some_and(|complete| complete < self.newest.0)
     }
 
+    fn set_queue(&mut self, index: usize, queue: &str) {
+        let other = (queue != self.start.queue).then(|| queue.to_owned());
+        let new = other.clone().filter(|other| !self.mark.other_queues.contains(other));
+        self.mark.other_queues.extend(new);
+        self.mark.channels[index].queue = other;
+    }
+
+    /// Moves the mark of a channel to a message.
+    fn advance(&mut self, index: usize, message: &Message, decoded: &LogMessage<'_>) {
+        let channel = &mut self.mark.channels[index];
+        channel.id = message.id.to_vec();
+        channel.time = Some(decoded.time.0);
+        if decoded.body != Body::Tick {
+            self.held.remove(&channel.name);
+            return;
+        }
+
+        // later messages may have the same millisecond
+        channel.complete_ms = channel.complete_ms.max(UnixMillis(millis_of(decoded.time).0 - 1));
+        self.ticks.insert(channel.name.clone(), decoded.time);
+        self.held.insert(channel.name.clone(), detach(message));
+    }
+
     fn add(&mut self, channel: &str, message: &Message, decoded: &LogMessage<'_>) {
+        self.has_unreadable |= decoded.body == Body::Unreadable;
+        if let Body::Insert(rows) = decoded.body {
+            self.seen.add(channel, rows, millis_of(decoded.time));
+            // the right queue has them, once the user has named it
+            if let Some(unseen) = self.mark.unseen.as_mut().filter(|unseen| unseen.segment == rows.path.segment.0) {
+                let arrived = if millis_of(decoded.time) <= unseen.to_ms { rows.count } else { 0 };
+                unseen.count = unseen.count.saturating_sub(arrived);
+            }
+        }
+
         let transactions = self.transactions.entry(channel.to_owned()).or_default();
         if let Some(request) = transactions.push(decoded, decoded.body) {
             self.part.count(&request);
@@ -216,13 +308,23 @@ impl LogState {
 pub(super) fn begin_channel(kind: QueueKind, name: &str, positions: &[(HybridTs, Vec<u8>)]) -> ChannelMark {
     let since_ms = positions.iter().map(|(time, _)| millis_of(*time)).min().unwrap_or_default();
     let id = earliest_id(kind, positions).to_vec();
-    ChannelMark { name: name.to_owned(), since_ms, id, time: None, complete_ms: UnixMillis(since_ms.0 - 1) }
+    ChannelMark {
+        name: name.to_owned(),
+        since_ms,
+        id,
+        time: None,
+        complete_ms: UnixMillis(since_ms.0 - 1),
+        queue: None,
+    }
 }
 
-/// The earliest ID of these positions.
+/// The earliest ID of these positions; the start of the queue if they cannot be compared.
 fn earliest_id(kind: QueueKind, positions: &[(HybridTs, Vec<u8>)]) -> &[u8] {
-    let ids = positions.iter().map(|(_, id)| id.as_slice());
-    ids.min_by(|one, other| compare_ids(kind, one, other).unwrap_or(Ordering::Equal)).unwrap_or(kind.start())
+    let mut ids = positions.iter().map(|(_, id)| id.as_slice());
+    let first = ids.clone().next().unwrap_or(kind.start());
+    let earliest =
+        ids.try_fold(first, |earliest, id| Some(if compare_ids(kind, id, earliest)?.is_lt() { id } else { earliest }));
+    earliest.unwrap_or(kind.start())
 }
 
 /// Checks the first message that a read from the mark of a channel has returned.
@@ -239,8 +341,12 @@ pub(super) fn check_first(kind: QueueKind, channel: &ChannelMark, first: Option<
 }
 
 /// Copies a message, so that it does not keep its whole batch in memory.
-fn detach(message: Message) -> Message {
-    Message { id: message.id.to_vec().into(), payload: message.payload.to_vec().into(), properties: message.properties }
+fn detach(message: &Message) -> Message {
+    Message {
+        id: message.id.to_vec().into(),
+        payload: message.payload.to_vec().into(),
+        properties: message.properties.clone(),
+    }
 }
 
 #[cfg(test)]

@@ -4,11 +4,13 @@ use std::time::Instant;
 
 use eyrie_archive::record::{RowStop, RowsCut, RowsMerged, RowsStopped};
 use eyrie_archive::{RecordBody, Revision, UnixMillis};
+use eyrie_milvus::wal::GrowingSegments;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use super::run::Run;
-use crate::capture::rows::{Created, Followed, Follower, Links};
+use crate::capture::rows::{Followed, Follower, Links, RecentChanges};
+use crate::change::{self, RevisionChanges};
 use crate::limits::{MERGE_RETRY_AFTER, ROWS_MERGE_EVERY};
 use crate::progress::Event;
 use crate::repository::rows;
@@ -18,6 +20,8 @@ use crate::{Error, ErrorKind, Result};
 #[derive(Default)]
 pub(super) struct RowTasks {
     follower: Option<FollowerTask>,
+    changes: RecentChanges,
+    growing: GrowingSegments,
     merges: JoinSet<Result<RowsMerged>>,
     next_merge_at: Option<Instant>,
     /// Whether the settings were looked at for this timeline.
@@ -33,7 +37,6 @@ pub(super) struct RowTasks {
 struct FollowerTask {
     task: JoinSet<Error>,
     followed: watch::Sender<Followed>,
-    created: Created,
     records: mpsc::Receiver<RecordBody>,
 }
 
@@ -44,6 +47,20 @@ pub(super) enum RowNews {
 }
 
 impl RowTasks {
+    /// Tells the follower of the rows that a revision flushes.
+    pub(super) fn note_flushes(&mut self, changes: &RevisionChanges) {
+        if self.is_started && self.follower.is_none() {
+            return;
+        }
+        for event in &changes.events {
+            if let change::Event::Put { key, value, version, .. } = event
+                && let Some(flushed) = self.growing.observe(key, value, *version)
+            {
+                self.changes.add_flushed(flushed);
+            }
+        }
+    }
+
     /// The next news; pends forever if there is no task.
     ///
     /// # Errors
@@ -78,7 +95,7 @@ impl Run<'_> {
         let now = Followed { revision: self.collections.revision, needs: self.collections.beyond_log_at };
         let created = std::mem::take(&mut self.collections.created);
         if let Some(follower) = &self.rows.follower {
-            follower.created.extend(created);
+            self.rows.changes.add_created(created);
             follower.followed.send_if_modified(|known| std::mem::replace(known, now) != now);
             self.merge_rows_if_due();
         }
@@ -142,17 +159,16 @@ impl Run<'_> {
 
         let (followed, receiver) = watch::channel(Followed::default());
         let (sender, records) = mpsc::channel(1);
-        let created = Created::default();
         let links = Links {
             followed: receiver,
-            created: created.clone(),
+            changes: self.rows.changes.clone(),
             records: sender,
             awaited_ms: self.rows.awaited_ms.subscribe(),
         };
         let follower = Follower::new(self.backup, (config, roots), self.writer.catalog(), links, self.goal.is_some());
         let mut task = JoinSet::new();
         task.spawn(follower.run());
-        self.rows.follower = Some(FollowerTask { task, followed, created, records });
+        self.rows.follower = Some(FollowerTask { task, followed, records });
         Ok(())
     }
 

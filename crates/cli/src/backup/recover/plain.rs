@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use eyrie_archive::{TimelineId, UnixMillis};
 use eyrie_backup::Result;
+use eyrie_backup::capture::apply_queue_switch;
 use eyrie_backup::config::Config;
 use eyrie_backup::recovery::{self, NeededRestore, PlainRecovery};
 use eyrie_backup::render::Operation;
@@ -27,7 +28,9 @@ impl Recover {
     pub(super) async fn recover_plain(&self) -> Result<i32> {
         let options = self.options()?;
         let (config, archive) = self.settings.archive_with(&identities(&self.identity)?)?;
-        let config = recovery::complete_config(config, &archive, self.timeline.map(TimelineId)).await?;
+        let timeline = self.timeline.map(TimelineId);
+        let mut config = recovery::complete_config(config, &archive, timeline).await?;
+        apply_queue_switch(&mut config, &archive, timeline).await;
         let archive = open_archive(&config, &archive.identities)?;
 
         if self.output == Output::Text {

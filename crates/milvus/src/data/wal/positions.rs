@@ -5,17 +5,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use prost::Message;
 
 use super::streaming::parse_id;
+use super::switch::NamedQueue;
 use super::woodpecker::{Log, WoodpeckerFormat, WoodpeckerLogs};
 use crate::ids::{CollectionId, HybridTs};
 use crate::metadata::key::{Key, WalKey};
 use crate::metadata::queue::QueueKind;
 use crate::metadata::roots::{Part, Roots};
 use crate::metadata::value::TOMBSTONE;
+use crate::metadata::wire::has_field;
 use crate::proto;
 
 /// Protobuf numbers of the states "dropping" and "dropped" of collections and partitions.
 pub(super) const DROPPED_STATES: [i32; 2] = [2, 3];
 
+/// Field number of the state of a switch, in a streaming node's checkpoint.
+const SWITCH_OF_CHECKPOINT: u32 = 6;
 /// The default of `rootCoord.dmlChannelNum`.
 const DEFAULT_CHANNELS: u32 = 16;
 /// The further topics of a Milvus before 2.6, after its prefix.
@@ -26,11 +30,22 @@ const FIXED_TOPICS: [&str; 2] = ["replicate-msg", "datacoord-timetick-channel"];
 pub struct LogPositions {
     /// The shards of its live collections.
     pub shards: Vec<Shard>,
-    /// The checkpoints of its streaming nodes, by physical channel: the time, and the ID as text.
-    streaming: BTreeMap<String, (HybridTs, String)>,
+    /// The checkpoints of its streaming nodes, by physical channel.
+    streaming: BTreeMap<String, Progress>,
     /// Whether the streaming service has channels. A restore removes its checkpoints, but not these.
     has_streaming_channels: bool,
     woodpecker: WoodpeckerLogs,
+    unreadable_key: Option<String>,
+}
+
+/// The checkpoint of a streaming node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Progress {
+    time: HybridTs,
+    /// As text.
+    id: String,
+    queue: Option<NamedQueue>,
+    is_switching: bool,
 }
 
 /// One shard of a collection.
@@ -48,6 +63,7 @@ pub struct Shard {
     pub checkpoint: HybridTs,
     start_id: Option<Vec<u8>>,
     checkpoint_id: Option<Vec<u8>>,
+    queue: Option<NamedQueue>,
 }
 
 /// A physical channel in use. IDs are encoded as in Milvus's positions.
@@ -63,6 +79,12 @@ pub struct PhysicalChannel {
     pub starts: Vec<(HybridTs, Vec<u8>)>,
     /// Where its streaming node has been. That is saved seconds after a write, a checkpoint only after a flush.
     pub progress: Option<(HybridTs, Vec<u8>)>,
+    /// Whether that is absent because its ID cannot be parsed.
+    pub has_unreadable_progress: bool,
+    /// The queue that its newest checkpoint names.
+    pub queue: Option<NamedQueue>,
+    /// Whether Milvus is about to move it to another queue.
+    pub is_switching: bool,
 }
 
 impl PhysicalChannel {
@@ -100,33 +122,65 @@ impl LogPositions {
             let (raw, value) = (raw.as_ref(), value.as_ref());
             positions.woodpecker.observe(&log_prefixes, raw, value);
 
-            match Key::parse(roots, raw) {
-                Ok(Key::Collection(_, id)) => positions.add_collection(id, value),
+            let decoded = match Key::parse(roots, raw) {
+                Ok(Key::Collection(_, id)) => {
+                    proto::CollectionInfo::decode(value).map(|info| positions.add_collection(id, info))
+                }
                 Ok(Key::ChannelCheckpoint(name)) => {
-                    checkpoints.extend(proto::MsgPosition::decode(value).map(|at| (name, at)));
+                    proto::MsgPosition::decode(value).map(|at| drop(checkpoints.insert(name, at)))
                 }
-                Ok(Key::Wal(name, WalKey::Checkpoint)) => {
-                    let at = proto::WalCheckpoint::decode(value).unwrap_or_default();
-                    positions.streaming.insert(name, (HybridTs(at.time_tick), at.message_id.unwrap_or_default().id));
+                Ok(Key::Wal(name, WalKey::Checkpoint)) => positions.add_progress(name, value),
+                Ok(Key::Pchannel(_)) => {
+                    positions.has_streaming_channels = true;
+                    Ok(())
                 }
-                Ok(Key::Pchannel(_)) => positions.has_streaming_channels = true,
-                _ => {}
+                _ => Ok(()),
+            };
+            if decoded.is_err() {
+                positions.unreadable_key = Some(raw.escape_ascii().to_string());
             }
         }
 
         for shard in &mut positions.shards {
             let Some(at) = checkpoints.remove(&shard.channel) else { continue };
+            let queue = NamedQueue::of_position(at.wal_name, at.timestamp);
+            let has_id = !at.msg_id.is_empty() || queue.is_some();
             // the key of a collection outlives the drop of its channels by a moment
-            if at.timestamp != 0 && !HybridTs(at.timestamp).is_end() && !at.msg_id.is_empty() {
-                (shard.checkpoint, shard.checkpoint_id) = (HybridTs(at.timestamp), Some(at.msg_id));
+            if at.timestamp != 0 && !HybridTs(at.timestamp).is_end() && has_id {
+                shard.checkpoint = HybridTs(at.timestamp);
+                // after a switch, an empty ID stands for the start, and not for a message
+                shard.checkpoint_id = Some(at.msg_id).filter(|id| !id.is_empty());
+                shard.queue = queue;
             }
         }
         positions
     }
 
+    /// A collection or checkpoint whose value cannot be decoded. Channels or positions may then be lacking here.
+    pub fn unreadable_key(&self) -> Option<&str> {
+        self.unreadable_key.as_deref()
+    }
+
+    /// The kind of queue of the newest checkpoint that names a known one.
+    pub fn newest_kind(&self) -> Option<QueueKind> {
+        let all =
+            self.shards.iter().map(|shard| shard.queue).chain(self.streaming.values().map(|progress| progress.queue));
+        all.flatten().filter(|named| named.kind.is_some()).max_by_key(|named| named.time)?.kind
+    }
+
+    /// Whether the checkpoints say which queue they are in.
+    pub fn names_queues(&self) -> bool {
+        self.newest_kind().is_some()
+    }
+
+    /// The kinds of queue that the channels are in. There are two during a switch, and none if no checkpoint names one.
+    pub fn list_named_kinds(&self) -> BTreeSet<QueueKind> {
+        self.name_queues().values().filter_map(|named| named.kind).collect()
+    }
+
     /// Whether the messages are written by the streaming service (2.6).
     pub fn is_streaming(&self) -> bool {
-        self.has_streaming_channels || !self.streaming.is_empty()
+        self.has_streaming_channels
     }
 
     /// The oldest time from which the consumers of a shard continue; `None` if there is no shard.
@@ -134,23 +188,33 @@ impl LogPositions {
         self.shards.iter().map(|shard| shard.checkpoint).min()
     }
 
-    /// The physical channels that have shards, by name.
+    /// The physical channels that have shards, by name. Their IDs are those of the queue that each names, or else of `kind`.
     pub fn channels(&self, kind: QueueKind) -> Vec<PhysicalChannel> {
-        // The first ID of Woodpecker is empty. In other queues, a position without an ID is the start.
-        let is_id = |id: &Vec<u8>| !id.is_empty() || kind == QueueKind::Woodpecker;
-        let or_start = |id: Option<Vec<u8>>| id.filter(is_id).unwrap_or_else(|| kind.start().to_vec());
-
+        let queues = self.name_queues();
         let mut channels: BTreeMap<&str, PhysicalChannel> = BTreeMap::new();
         for shard in &self.shards {
             let name = &shard.physical;
-            let channel = channels.entry(name).or_insert_with(|| PhysicalChannel {
-                name: name.clone(),
-                log_id: self.log_id(name),
-                progress: self.streaming.get(name).map(|(at, text)| (*at, or_start(parse_id(kind, text)))),
-                ..PhysicalChannel::default()
+            let queue = queues.get(name.as_str()).copied();
+            let kind = queue.and_then(|named| named.kind).unwrap_or(kind);
+            // during a switch, some positions are still in the other queue
+            let is_here = |named: Option<NamedQueue>| named.is_none_or(|named| named.kind == Some(kind));
+
+            let channel = channels.entry(name).or_insert_with(|| {
+                let progress = self.streaming.get(name).filter(|progress| is_here(progress.queue));
+                let position = progress.and_then(|progress| progress.parse(kind));
+                PhysicalChannel {
+                    name: name.clone(),
+                    log_id: self.log_id(name),
+                    has_unreadable_progress: progress.is_some() && position.is_none(),
+                    progress: position,
+                    queue,
+                    is_switching: self.streaming.get(name).is_some_and(|progress| progress.is_switching),
+                    ..PhysicalChannel::default()
+                }
             });
-            channel.checkpoints.push((shard.checkpoint, or_start(shard.checkpoint_id.clone())));
-            channel.starts.push((shard.created, or_start(shard.start_id.clone())));
+            let checkpoint_id = if is_here(shard.queue) { shard.checkpoint_id.as_deref() } else { None };
+            channel.checkpoints.push((shard.checkpoint, normalize_id(kind, checkpoint_id)));
+            channel.starts.push((shard.created, normalize_id(kind, shard.start_id.as_deref())));
         }
         channels.into_values().collect()
     }
@@ -201,8 +265,37 @@ impl LogPositions {
         names.filter_map(|name| self.woodpecker.get(name))
     }
 
-    fn add_collection(&mut self, collection: CollectionId, value: &[u8]) {
-        let info = proto::CollectionInfo::decode(value).unwrap_or_default();
+    /// The queue of the newest checkpoint, for each physical channel with shards.
+    fn name_queues(&self) -> BTreeMap<&str, NamedQueue> {
+        let mut queues = BTreeMap::new();
+        for shard in &self.shards {
+            let of_node = self.streaming.get(&shard.physical).and_then(|progress| progress.queue);
+            for named in of_node.into_iter().chain(shard.queue) {
+                let newest = queues.entry(shard.physical.as_str()).or_insert(named);
+                if named.time > newest.time {
+                    *newest = named;
+                }
+            }
+        }
+        queues
+    }
+
+    fn add_progress(&mut self, physical: String, value: &[u8]) -> Result<(), prost::DecodeError> {
+        self.has_streaming_channels = true;
+        let checkpoint = proto::WalCheckpoint::decode(value)?;
+        let id = checkpoint.message_id.unwrap_or_default();
+
+        let progress = Progress {
+            time: HybridTs(checkpoint.time_tick),
+            queue: NamedQueue::of_position(id.wal_name, checkpoint.time_tick),
+            id: id.id,
+            is_switching: has_field(value, SWITCH_OF_CHECKPOINT),
+        };
+        self.streaming.insert(physical, progress);
+        Ok(())
+    }
+
+    fn add_collection(&mut self, collection: CollectionId, info: proto::CollectionInfo) {
         if DROPPED_STATES.contains(&info.state) {
             return;
         }
@@ -222,9 +315,25 @@ impl LogPositions {
                 checkpoint: created,
                 start_id,
                 checkpoint_id,
+                queue: None,
             });
         }
     }
+}
+
+impl Progress {
+    fn parse(&self, kind: QueueKind) -> Option<(HybridTs, Vec<u8>)> {
+        if self.queue.is_some() && self.id.is_empty() {
+            return Some((self.time, kind.start().to_vec()));
+        }
+        Some((self.time, normalize_id(kind, Some(&parse_id(kind, &self.id)?))))
+    }
+}
+
+/// The first ID of Woodpecker is empty. In other queues, a position without an ID is the start.
+fn normalize_id(kind: QueueKind, id: Option<&[u8]>) -> Vec<u8> {
+    let is_message = |id: &&[u8]| kind == QueueKind::Woodpecker || !id.is_empty() && !kind.is_start(id);
+    id.filter(is_message).unwrap_or(kind.start()).to_vec()
 }
 
 /// Whether a key changes what messages cannot replace: databases, collections, partitions, and imports.

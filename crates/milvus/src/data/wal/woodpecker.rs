@@ -58,10 +58,10 @@ enum Writer {
 }
 
 impl NewWoodpecker {
-    /// `None` for a release without Woodpecker, and for one whose Woodpecker is not known.
+    /// `None` for a release without Woodpecker. Later releases than 2.6 read its files, and keep the prefix that they find.
     pub fn of(generation: Generation, roots: &Roots) -> Option<Self> {
-        let woodpecker = Some(SHARED_PREFIX.to_owned());
-        (generation == Generation::V2_6).then(|| Self {
+        let woodpecker = roots.woodpecker.clone().or_else(|| Some(SHARED_PREFIX.to_owned()));
+        (generation >= Generation::V2_6).then(|| Self {
             format: WoodpeckerFormat::V5,
             has_keys: roots.woodpecker == woodpecker,
             roots: Roots { woodpecker, ..roots.clone() },
@@ -85,7 +85,8 @@ impl NewWoodpecker {
 impl WoodpeckerLogs {
     /// The prefixes of the keys of logs: the one below Milvus's root, and the shared one.
     pub(super) fn prefixes(roots: &Roots) -> [String; 2] {
-        let own = Roots { woodpecker: None, ..roots.clone() }.prefix(Part::Woodpecker);
+        let woodpecker = roots.woodpecker.clone().filter(|prefix| prefix != SHARED_PREFIX);
+        let own = Roots { woodpecker, ..roots.clone() }.prefix(Part::Woodpecker);
         [format!("{own}/logs/"), format!("{SHARED_PREFIX}/logs/")]
     }
 
@@ -128,9 +129,13 @@ impl Log {
 fn read_writer(segment: &[u8]) -> Writer {
     match read_bytes(segment, QUORUM_OF_SEGMENT).next() {
         None => Writer::Embedded(WoodpeckerFormat::V5),
-        Some(quorum) if read_bytes(quorum, NODES_OF_QUORUM).all(|node| node == EMBEDDED_NODE.as_bytes()) => {
-            Writer::Embedded(WoodpeckerFormat::V6)
-        }
+        Some(quorum) if is_embedded(quorum) => Writer::Embedded(WoodpeckerFormat::V6),
         Some(_) => Writer::Service,
     }
+}
+
+/// The embedded server is alone and on the loopback, whichever port a release gives it.
+fn is_embedded(quorum: &[u8]) -> bool {
+    let mut nodes = read_bytes(quorum, NODES_OF_QUORUM);
+    nodes.next().is_none_or(|first| first.starts_with(b"127.0.0.1:") && nodes.all(|node| node == first))
 }

@@ -4,7 +4,7 @@
 //! position. All three are reset, but keep their timestamps: data up to the checkpoint still counts as persisted, and
 //! consumption starts with new messages.
 
-use super::ChangeReason;
+use super::{ChangeReason, normalize_setting};
 use crate::Error;
 use crate::ids::HybridTs;
 use crate::metadata::catalog::is_finished_broadcast;
@@ -42,11 +42,17 @@ pub(super) fn why_dropped(key: &Key, value: &[u8]) -> Option<ChangeReason> {
     }
 }
 
-/// Sets the positions in a value to the start of an empty queue. `None` if the value has no positions.
+/// Whether a key is Milvus's own copy of `mq.type`. It overrides the files, which do not follow a switch of the queue.
+pub(super) fn is_queue_type(key: &Key) -> bool {
+    matches!(key, Key::Config(name) if normalize_setting(name) == "mqtype")
+}
+
+/// Points a value to the start of an empty queue. `None` if it does not refer to the queue.
 pub(super) fn reset(key: &Key, value: &[u8], kind: QueueKind) -> Result<Option<Vec<u8>>, Error> {
     let mut of_position = |position: &[u8]| reset_position(position, kind);
     let mut of_start = |start: &[u8]| reset_id(start, kind, true);
     match key {
+        _ if is_queue_type(key) => Ok((value != kind.setting().as_bytes()).then(|| kind.setting().into())),
         Key::ChannelCheckpoint(_) => fields(value).try_for_each(|field| field.map(drop)).map(|()| of_position(value)),
         Key::ChannelWatch(..) => edit_bytes(value, &POSITION_OF_WATCH, &mut of_position),
         Key::Collection(..) => edit_bytes(value, &STARTS_OF_COLLECTION, &mut of_start),
@@ -77,6 +83,7 @@ fn reset_position(position: &[u8], kind: QueueKind) -> Option<Vec<u8>> {
 }
 
 /// The first ID of a log of Woodpecker is empty. So a position that `is_in_use` has one, although the field is absent.
+/// Milvus panics if it finds such a position in another queue.
 fn reset_id(position: &[u8], kind: QueueKind, is_in_use: bool) -> Option<Vec<u8>> {
     let mut to_start = |id: &[u8]| (id != kind.start()).then(|| kind.start().to_vec());
     if has_field(position, ID_OF_POSITION) {
@@ -85,7 +92,7 @@ fn reset_id(position: &[u8], kind: QueueKind, is_in_use: bool) -> Option<Vec<u8>
 
     let mut new = position.to_vec();
     prost::encoding::bytes::encode(ID_OF_POSITION, &kind.start().to_vec(), &mut new);
-    (is_in_use && kind == QueueKind::Woodpecker).then_some(new)
+    is_in_use.then_some(new)
 }
 
 /// Raises Woodpecker's counter of logs to `least`. `None` for other keys, and if it is high enough.

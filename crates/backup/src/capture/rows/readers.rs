@@ -1,0 +1,57 @@
+//! Opens and keeps the follower's readers. During a switch, they are those of two queues.
+
+use eyrie_message_queue::{Channel, Queue, QueueConfig, QueueReader};
+use eyrie_milvus::QueueKind;
+
+use super::identity::Probe;
+use super::{Failure, Follower, locate_queue};
+use crate::objects::milvus::MilvusBucket;
+use crate::{Error, ErrorKind};
+
+impl Follower {
+    /// Milvus's queue of this kind.
+    pub(super) fn locate(&mut self, kind: QueueKind) -> Result<QueueConfig, Failure> {
+        let config = match (self.located.get(&kind), &self.backup.config.milvus) {
+            (Some(known), _) => return Ok(known.clone()),
+            (None, Some(section)) => locate_queue(section, kind)?,
+            (None, None) => self.config.clone(),
+        };
+        self.located.insert(kind, config.clone());
+        Ok(config)
+    }
+
+    pub(super) fn probe(&mut self, name: &str, kind: QueueKind) -> Result<Probe<'_>, Failure> {
+        let channel = self.channel(name);
+        let reader = self.take_reader(name, kind)?;
+        Ok(Probe { reader: &mut **self.readers.entry(name_reader(name, kind)).or_insert(reader), kind, channel })
+    }
+
+    pub(super) fn take_reader(&mut self, channel: &str, kind: QueueKind) -> Result<Box<dyn QueueReader>, Failure> {
+        if let Some(reader) = self.readers.remove(&name_reader(channel, kind)) {
+            return Ok(reader);
+        }
+        let bucket = self.backup.milvus.as_ref().map(MilvusBucket::with_root);
+        Ok(Queue::new(&self.locate(kind)?, bucket)?.reader())
+    }
+
+    pub(super) fn keep_reader(&mut self, channel: &str, kind: QueueKind, reader: Box<dyn QueueReader>) {
+        self.readers.insert(name_reader(channel, kind), reader);
+    }
+
+    pub(super) fn channel(&self, name: &str) -> Channel {
+        let log_id = self.positions.as_ref().and_then(|positions| positions.keys.log_id(name));
+        Channel { name: name.to_owned(), log_id }
+    }
+
+    pub(super) fn not_the_queue(&self, kind: QueueKind, what: &str) -> Failure {
+        let queue = self.located.get(&kind).unwrap_or(&self.config);
+        let next = "check that `milvus.queue` names the queue of this Milvus, and not a copy; if it does, flush its \
+                    collections";
+        Failure::Queue(Error::new(ErrorKind::SourceConfig, format!("the queue {queue} {what}")).advise(next))
+    }
+}
+
+/// All channels of rocksmq are in the same files. Those of other queues have a reader each, and are read at once.
+fn name_reader(channel: &str, kind: QueueKind) -> (QueueKind, String) {
+    (kind, if kind.shares_files() { String::new() } else { channel.to_owned() })
+}
