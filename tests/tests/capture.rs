@@ -178,19 +178,24 @@ fn a_running_backup_copies_a_missing_object_when_it_arrives() -> Result<()> {
 }
 
 #[test]
-fn an_object_of_the_wrong_size_counts_as_missing_until_it_is_right() -> Result<()> {
-    let milvus = backed_up()?;
-    milvus.flush(2)?;
-    put_statistics(&milvus, Some(10))?;
-    milvus.write_object(STATISTICS, "short")?;
+fn an_object_that_is_cut_off_counts_as_missing_until_it_has_its_end() -> Result<()> {
+    const CONTENT: &str = r#"[{"a":10}]"#;
+    for stated_size in [Some(10), Some(4000), None] {
+        let milvus = backed_up()?;
+        milvus.flush(2)?;
+        put_statistics(&milvus, stated_size)?;
+        milvus.write_object(STATISTICS, &CONTENT[..5])?;
 
-    let take = milvus.backup("take")?;
-    ensure!(take.code == 1 && take.text.contains("has 5 bytes of it, but the metadata says 10"), "{take:?}");
-    ensure!(milvus.backup("take")?.code == 1, "the second run accepts the short object");
+        let take = milvus.backup("take")?;
+        ensure!(take.code == 1 && take.text.contains("has 5 bytes of it, and its format shows"), "{take:?}");
+        ensure!(milvus.backup("take")?.code == 1, "the second run accepts the short object");
+        ensure!(milvus.backup("heal --dry-run")?.code == 1, "heal accepts the short object");
 
-    milvus.write_object(STATISTICS, "ten bytes.")?;
-    milvus.backup_ok("take")?;
-    assert_restores_bucket(&milvus, "")
+        milvus.write_object(STATISTICS, CONTENT)?;
+        milvus.backup_ok("take")?;
+        assert_restores_bucket(&milvus, "")?;
+    }
+    Ok(())
 }
 
 #[test]

@@ -75,7 +75,7 @@ fn a_file_that_was_archived_short_or_empty_is_not_taken_for_the_right_one() -> R
     let content = remove(&milvus, &short)?;
     milvus.write_object(&short, &content[..1])?;
     milvus.write_object(&empty, "")?;
-    milvus.backup_ok("take")?;
+    expect(&milvus.backup("take")?, Some(1), &empty)?;
     expect(&milvus.backup("heal")?, Some(1), &empty)?;
     remove(&milvus, &empty)?;
     expect(&milvus.backup("heal")?, Some(1), "no copy of")?;

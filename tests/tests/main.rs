@@ -22,6 +22,7 @@ mod deploy;
 mod disaster;
 mod disaster_rounds;
 mod doctor;
+mod drill_comparison;
 mod durability;
 mod etcd_compatibility;
 mod etcd_format;

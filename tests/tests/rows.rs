@@ -1,8 +1,10 @@
 //! The row log: Milvus's message queue in the archive, and restores to a second.
 
+mod broadcasts;
 mod busy_milvus;
 mod collections;
 mod format;
+mod hints;
 mod mistakes;
 mod old_queue;
 mod real_milvus;
@@ -14,6 +16,7 @@ mod scenes;
 mod segment_faults;
 mod small_queue;
 mod sweep;
+mod switch;
 mod transcripts;
 mod undo;
 mod woodpecker;

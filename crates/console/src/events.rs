@@ -97,10 +97,10 @@ impl Events {
         self.all.iter().rfind(|event| !event.is_of_rows())
     }
 
-    /// The timeline and the revision before the newest drop of a collection, which is named `DATABASE.NAME`.
+    /// The timeline and the revision before the newest drop or truncate of a collection, which is named `DATABASE.NAME`.
     pub(crate) fn before_last_drop(&self, name: &str) -> Option<(TimelineId, i64)> {
         let is_drop = |event: &&Event| {
-            (event.kind, event.action) == ("collection", "dropped")
+            matches!((event.kind, event.action), ("collection", "dropped" | "truncated"))
                 && event.collection.as_ref().is_some_and(|collection| collection.name == name)
         };
         let drop = self.all.iter().rfind(is_drop)?;
@@ -127,6 +127,7 @@ impl Event {
     /// Whether data was dropped, or many rows were deleted.
     pub(crate) fn is_loss(&self) -> bool {
         self.is_large_delete
+            || self.action == "truncated"
             || self.action == "dropped" && matches!(self.kind, "collection" | "partition" | "rows" | "database")
     }
 

@@ -28,7 +28,7 @@ pub mod restore_names;
 
 pub use data::documents::SnapshotPart;
 pub use data::object::{ObjectClass, ObjectName, ObjectRoot};
-pub use data::{binlog, logical, object, salvage, undo, wal};
+pub use data::{binlog, comparison, file_ends, logical, object, salvage, undo, wal};
 pub use error::{Error, ErrorKind};
 pub use metadata::catalog::Catalog;
 pub use metadata::consistency::{ConsistencyCheck, Verdict};
@@ -41,10 +41,10 @@ pub use metadata::roots::{Roots, clean_root, find_root};
 pub use metadata::transform::{Transform, TransformReport};
 pub use metadata::value::{BadValue, Value};
 pub use metadata::{
-    catalog, census, consistency, damage, description, downgrade, history, instance, key, layout, queue, readable,
-    references, remedy, roots, segment, transform, usage, value,
+    broadcast, catalog, census, consistency, damage, description, downgrade, history, instance, key, layout, queue,
+    readable, rebuild, references, remedy, rollback, roots, segment, transform, usage, value,
 };
-pub use release::Release;
+pub use release::{Release, ReleaseFault};
 
 /// Protobuf messages of metadata values, limited to the fields that a backup reads.
 #[allow(missing_docs, reason = "generated; proto/meta.proto says what they are")]

@@ -1,9 +1,10 @@
-//! Release lines of Milvus, such as 2.6 and 3.0. Patch releases of a line use the same etcd keys.
+//! Release lines of Milvus, such as 2.6 and 3.0, and the faults that only some of their patch releases have.
 
 use std::fmt;
+use std::ops::Range;
 use std::str::FromStr;
 
-use crate::{Error, ErrorKind};
+use crate::{Error, ErrorKind, Layout};
 
 /// A release line: major and minor version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -11,6 +12,20 @@ pub struct Release {
     major: u32,
     minor: u32,
 }
+
+/// A fault of Milvus that a restore must allow for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReleaseFault {
+    /// A streaming node gives up a flush that it begins before its assignment is recorded.
+    SkipsFirstFlush,
+    /// Its topics are in `public/default`, whatever `pulsar.tenant` and `pulsar.namespace` say.
+    IgnoresPulsarNamespace,
+    /// A loaded segment ignores deletes that are older than one that it has.
+    IgnoresOlderDeletes,
+}
+
+/// Major, minor and patch version.
+type Version = (u32, u32, u32);
 
 impl Release {
     pub(crate) const V2_2: Release = Release::new(2, 2);
@@ -50,9 +65,76 @@ impl fmt::Display for Release {
     }
 }
 
+impl ReleaseFault {
+    /// Whether a release that these keys name has it. Without a patch version, any release of the line counts.
+    pub fn may_affect(self, layout: &Layout) -> bool {
+        if layout.versions.is_empty() {
+            return self.may_affect_line(layout.release());
+        }
+        layout.versions.iter().any(|version| self.may_affect_version(version))
+    }
+
+    /// Whether any release of a line has it.
+    pub fn may_affect_line(self, Release { major, minor }: Release) -> bool {
+        self.versions().iter().any(|range| range.start <= (major, minor, u32::MAX) && (major, minor, 0) < range.end)
+    }
+
+    fn may_affect_version(self, version: &str) -> bool {
+        let Ok(line) = version.parse::<Release>() else { return true };
+
+        // A build such as 2.6.14-dev may precede the fix, so it has no patch version.
+        match version.split('.').nth(2).and_then(|patch| patch.parse().ok()) {
+            Some(patch) => self.versions().iter().any(|range| range.contains(&(line.major, line.minor, patch))),
+            None => self.may_affect_line(line),
+        }
+    }
+
+    /// By Milvus's source. The comments name the commits with the fixes.
+    fn versions(self) -> &'static [Range<Version>] {
+        match self {
+            // c384d2fa17
+            Self::SkipsFirstFlush => &[(2, 6, 0)..(2, 6, 14)],
+            // 0b6b97110b
+            Self::IgnoresPulsarNamespace => &[(2, 6, 0)..(2, 6, 9)],
+            // 8b35ff5ad7. Releases before 2.5.8 were not examined.
+            Self::IgnoresOlderDeletes => &[(0, 0, 0)..(2, 5, 8), (2, 5, 18)..(2, 6, 0), (2, 6, 2)..(2, 6, 16)],
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A Milvus with the streaming service, and with a process of each of these versions.
+    fn detect_layout(versions: &[&str]) -> Layout {
+        let keys = ["root-coord/database/db-info/1", "streamingcoord-meta/pchannel/dml_0"];
+        let mut pairs = keys.map(|key| (format!("by-dev/meta/{key}"), String::new())).to_vec();
+        for (id, version) in versions.iter().enumerate() {
+            pairs.push((format!("by-dev/meta/session/querynode-{id}"), format!(r#"{{"Version":"{version}"}}"#)));
+        }
+        Layout::detect(pairs.into_iter()).remove(0)
+    }
+
+    #[test]
+    fn a_fault_ends_with_the_release_that_has_its_fix() {
+        for (fault, affected, unaffected) in [
+            (ReleaseFault::SkipsFirstFlush, ["2.6.0", "2.6.13"], ["2.5.27", "2.6.14", "3.0.0-beta"]),
+            (ReleaseFault::IgnoresPulsarNamespace, ["2.6.0", "2.6.8"], ["2.5.27", "2.6.9", "3.0.0"]),
+            (ReleaseFault::IgnoresOlderDeletes, ["2.5.27", "2.6.15"], ["2.5.17", "2.6.16", "3.0.0"]),
+        ] {
+            let is_affected = |version| fault.may_affect(&detect_layout(&[version]));
+            assert_eq!(affected.map(is_affected), [true; 2], "{fault:?}");
+            assert_eq!(unaffected.map(is_affected), [false; 3], "{fault:?}");
+        }
+    }
+
+    #[test]
+    fn a_fault_is_assumed_unless_every_process_is_known_to_have_the_fix() {
+        for versions in [&[][..], &["2.6"], &["2.6.14-dev"], &["nightly"], &["2.6.20", "2.6.9"]] {
+            assert!(ReleaseFault::SkipsFirstFlush.may_affect(&detect_layout(versions)), "{versions:?}");
+        }
+    }
 
     #[test]
     fn versions_of_one_line_are_the_same_release() {

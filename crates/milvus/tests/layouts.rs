@@ -49,13 +49,13 @@ fn a_root_that_begins_with_a_slash_or_is_one_is_found() {
     assert_eq!((found.len(), found[0].roots.root.as_str(), found[0].classes.len()), (1, "/x", 2));
 }
 
-/// A sample contains only required objects, without duplicates.
+/// A sample contains only required objects that Milvus cannot compute again, without duplicates.
 #[test]
 fn a_sample_is_of_what_is_required() {
     let fixture = fixture("v2_4");
     let layout = &Layout::detect(fixture.pairs())[0];
     let references = References::of(layout.roots.clone(), ObjectRoot::bucket("files"), fixture.pairs());
-    let required = references.iter().filter(|object| object.need == LossImpact::Required).count();
+    let required = references.iter().filter(eyrie_milvus::ObjectRef::is_irreplaceable).count();
     for max in [1, 3, 1000] {
         let (all, sample) = references.sample(max);
         let paths: std::collections::BTreeSet<&String> = sample.iter().map(|object| &object.path).collect();

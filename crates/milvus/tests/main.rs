@@ -4,6 +4,7 @@ mod census;
 mod common;
 mod damage;
 mod downgrade;
+mod file_ends;
 mod generated;
 mod golden;
 mod histories;

@@ -9,6 +9,8 @@ pub(super) type Keys = BTreeMap<String, Vec<u8>>;
 
 /// Length of an object when it is first written: longer than its text.
 const OBJECT_LEN: usize = 64;
+/// An object begins and ends as a Parquet file does, so that its format shows whether it is cut off.
+const MAGIC: &str = "PAR1";
 /// Milvus writes the merged statistics of a segment under this ID, so a second flush reuses the name.
 const MERGED_STATISTICS_ID: u64 = 1;
 const PARTITION: u64 = 2;
@@ -62,7 +64,7 @@ pub(super) struct Model {
     last_id: u64,
     /// Versions that a restore has returned.
     archived: BTreeSet<u64>,
-    /// Versions that no backup can tell from others of the same name and length.
+    /// Versions that no backup can tell from others of the same name.
     ambiguous: BTreeSet<u64>,
     /// Versions that Milvus's bucket has lost at some time.
     removed: BTreeSet<u64>,
@@ -77,7 +79,7 @@ impl Object {
     }
 
     pub(super) fn bytes(&self) -> Vec<u8> {
-        format!("{:<len$}", self.text(), len = self.len).into_bytes()
+        format!("{MAGIC}{:<len$}{MAGIC}", self.text(), len = self.len - 2 * MAGIC.len()).into_bytes()
     }
 }
 
@@ -193,7 +195,8 @@ impl Model {
 
     /// Whether these bytes are right for the object.
     pub(super) fn accepts(&self, object: &Object, bytes: &[u8]) -> bool {
-        let is_other_version = bytes.len() == object.len && bytes.starts_with(object.name.as_bytes());
+        let is_other_version =
+            bytes.starts_with(format!("{MAGIC}{}", object.name).as_bytes()) && bytes.ends_with(MAGIC.as_bytes());
         bytes == object.bytes() || (is_other_version && self.ambiguous.contains(&object.version))
     }
 

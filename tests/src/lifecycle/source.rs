@@ -160,7 +160,7 @@ impl Source {
     pub(super) fn write_object(&self, object: &Object, len: usize) -> Result<()> {
         let path = PathBuf::from("bucket").join(&object.name);
         let folder = path.parent().context("the folder of an object")?;
-        let print = format!("printf '%-{len}.{len}s' '{}'", object.text());
+        let print = format!("printf '{}'", object.bytes()[..len].escape_ascii());
         self.shell.record(format!("mkdir -p {}; {print} > {}", folder.display(), path.display()));
 
         let upload = self.shell.dir.join("upload");

@@ -15,6 +15,7 @@ use super::woodpecker_peer::WoodpeckerPeer;
 
 /// The first key with this text is that of the first collection.
 const FIRST_COLLECTION: &str = "/collection-info/";
+const RECORDING_SCRIPT: &str = "milvus_recording.py";
 
 /// A store with the keys of a recording, beside its objects and its queue.
 pub(super) struct Scene {
@@ -111,20 +112,20 @@ fn an_archive_of_an_earlier_release_that_did_not_know_one_key_is_complete() -> R
 #[ignore = "it needs EYRIE_MILVUS_HOME, and writes to the folder that EYRIE_RECORDINGS names"]
 fn record() -> Result<()> {
     let folder = std::env::var("EYRIE_RECORDINGS").context("set EYRIE_RECORDINGS to a folder")?;
-    record_one(&format!("{folder}/rocksmq.tar.zst"), Storage::At(minio::PORT, "a-bucket"), &[])?;
+    record_one(RECORDING_SCRIPT, &format!("{folder}/rocksmq.tar.zst"), Storage::At(minio::PORT, "a-bucket"), &[])?;
     if !has_woodpecker() {
         return Ok(());
     }
-    record_one(&format!("{folder}/local.tar.zst"), Storage::Folder, &["MQ_TYPE=woodpecker"])
+    record_one(RECORDING_SCRIPT, &format!("{folder}/local.tar.zst"), Storage::Folder, &["MQ_TYPE=woodpecker"])
 }
 
-fn record_one(file: &str, storage: Storage, variables: &[&str]) -> Result<()> {
+pub(super) fn record_one(script: &str, file: &str, storage: Storage, variables: &[&str]) -> Result<()> {
     let mut machine = Machine::new("unused", "unused")?;
     let minio = Minio::start(&machine.path(""), &machine.place)?;
     machine.environment = minio.environment();
     machine.start_store(&format!("eyrie serve --data-dir {DATA_DIR}"))?;
     let milvus = Milvus::start_tuned(&machine.path("milvus"), &machine.place, ENDPOINT, storage, variables)?;
-    milvus.python("milvus_recording.py", &[])?;
+    milvus.python(script, &[])?;
     drop(milvus);
 
     machine.run("timeout 3 etcdctl watch --prefix '' --rev 1 -w json > milvus/revisions.jsonl || test $? = 124")?;
@@ -166,6 +167,22 @@ fn archive_and_restore(name: &str) -> Result<()> {
     let exported = scene.backup("export --to exported --name all")?;
     ensure!(exported.contains("from the row log") && !exported.contains("only the writes"), "{exported}");
     scene.backup("drill").map(drop)
+}
+
+#[test]
+fn only_a_release_that_can_skip_a_flush_gets_that_warning() -> Result<()> {
+    for (version, is_affected) in [("2.6.13", true), ("2.6.14", false)] {
+        let scene = Scene::unpack("2.6.3-rocksmq", true)?;
+        scene.put_revisions("before")?;
+        scene.put_revisions("from")?;
+        scene.machine.run("etcdctl del --prefix by-dev/meta/session/")?;
+        scene.machine.run(&format!("etcdctl put by-dev/meta/session/version {version}"))?;
+        scene.backup("take")?;
+
+        let report = scene.backup("restore --metadata-only --data-dir new --to-queue rocksmq:///var/lib/rebuilt")?;
+        ensure!(report.contains("can lose the replayed rows") == is_affected, "{version}: {report}");
+    }
+    Ok(())
 }
 
 #[test]
@@ -225,8 +242,13 @@ impl Scene {
 
     /// `side` is `before` or `from` the creation of the first collection.
     pub(super) fn put_revisions(&self, side: &str) -> Result<()> {
+        self.put_revisions_around(side, FIRST_COLLECTION)
+    }
+
+    /// The same for the first key with this text.
+    pub(super) fn put_revisions_around(&self, side: &str, text: &str) -> Result<()> {
         let script = source_dir().join("python/put_revisions.py");
-        let arguments = format!("{ENDPOINT} milvus/revisions.jsonl {side} {FIRST_COLLECTION}");
+        let arguments = format!("{ENDPOINT} milvus/revisions.jsonl {side} {text}");
         self.machine.run(&format!("python3 -B '{}' {arguments}", script.display())).map(drop)
     }
 
@@ -234,7 +256,7 @@ impl Scene {
         self.machine.run(&format!("eyrie backup {line} --config eyrie.yaml"))
     }
 
-    fn plan(&self, flags: &str) -> Result<Value> {
+    pub(super) fn plan(&self, flags: &str) -> Result<Value> {
         let output = self.backup(&format!("restore --data-dir new --into-existing --dry-run -w json {flags}"))?;
         let plan = output.lines().find(|line| line.contains("\"plan\"")).with_context(|| output.clone())?;
         Ok(serde_json::from_str::<Value>(plan)?["plan"].take())

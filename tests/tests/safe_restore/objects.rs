@@ -35,6 +35,24 @@ fn every_refusal_over_a_missing_object_leads_to_a_restore() -> Result<()> {
 }
 
 #[test]
+fn a_gap_in_one_collection_does_not_take_the_others_back() -> Result<()> {
+    let milvus = archived_milvus()?;
+    milvus.flush(2)?;
+    fs::remove_file(milvus.path("bucket").join(log_name(2, 1000)))?;
+    milvus.put(&[eyrie_tests::small_milvus::collection(2, "fish")])?;
+    milvus.backup("take")?;
+
+    let refusal = refused(&milvus, "restore --data-dir new --to-bucket ./new-bucket")?;
+    ensure!(refusal.contains("birds lacks 1 object") && refusal.contains("of segments with"), "{refusal}");
+    let first_advice = follow(&milvus, &refusal, "restore")?;
+    ensure!(first_advice.contains("fish") && first_advice.contains("birds lacks 1 object"), "{first_advice}");
+
+    let earlier = follow(&milvus, &refusal.replace("new", "earlier"), "--at latest")?;
+    ensure!(!earlier.contains("fish") && earlier.contains("Start Milvus"), "{earlier}");
+    Ok(())
+}
+
+#[test]
 fn short_object_is_left_out_and_replaces_nothing() -> Result<()> {
     let milvus = SmallMilvus::start()?;
     milvus.flush(1)?;

@@ -21,6 +21,7 @@ use super::{CollectionVerdict, PlannedCollection, TargetAction};
 use crate::findings::{CollectionWarning, Remedy};
 use crate::objects::rebuild::{self, Reading};
 use crate::render::describe_missing_binlogs;
+use crate::repository::cut_files::SuspectFiles;
 use crate::repository::download::check_object;
 use crate::wording::plural;
 use crate::{Error, ErrorKind, Result};
@@ -110,14 +111,17 @@ impl Reader<'_> {
         let listed = names.filter_map(|(name, _)| {
             let entry = find_log(logs, &name, collection)?;
             let is_usable = entry.len > 0
-                && collection.sizes.get(&name).is_none_or(|len| *len == entry.len)
                 && !self.catalog.is_damaged(&entry.stored.path)
                 && !reading.unconfirmed.contains(&entry.source);
             is_usable.then_some((name, entry))
         });
 
         let (bucket, identities) = (&self.archive.bucket, &self.archive.identities);
+        let suspects = &SuspectFiles::of(&self.catalog);
         let checks = futures::stream::iter(listed).map(|(name, entry)| async move {
+            if !suspects.is_usable(bucket, identities, entry, collection.sizes.get(&name).copied()).await? {
+                return Ok(None);
+            }
             match check_object(bucket, identities, entry, false).await {
                 Ok(()) => Ok(Some((name, entry))),
                 Err(error) if error.kind == ErrorKind::Damaged => Ok(None),

@@ -1,4 +1,4 @@
-//! Finds in the history when the selection was last dropped.
+//! Finds in the history when the selection was last dropped or truncated.
 //!
 //! The search begins at the newest full snapshot and goes back in growing steps, so that its cost depends on the age of
 //! the drop, and not on that of the archive.
@@ -19,7 +19,8 @@ use crate::limits::DROP_SERIES_PAUSE_MS;
 use crate::repository::Archive;
 use crate::repository::archive_reader::change_log_segment;
 
-/// The drop of a collection or a partition.
+/// The drop of a collection or a partition, or a truncate.
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct FoundDrop {
     /// The `etcd.rootPath` of its Milvus.
@@ -34,6 +35,10 @@ pub(super) struct FoundDrop {
     pub(super) at_ms: UnixMillis,
     /// Whether only a partition was dropped.
     pub(super) is_partition: bool,
+    /// Whether the collection has lost only its rows.
+    pub(super) is_truncate: bool,
+    /// Whether Milvus has recorded where it begins.
+    pub(super) is_task: bool,
     /// False if it happened in a gap of the change log.
     pub(super) is_exact: bool,
     pub(super) rows: i64,
@@ -136,8 +141,8 @@ fn select(entries: &[HistoryEntry], wanted: &Wanted, ignored: &[CollectionId]) -
             _ => false,
         };
         let (true, Some(id), Some(before)) = (is_subject, event.collection_id, entry.before_revision) else { continue };
-        if event.action != Action::Dropped {
-            drops.may_exist_again |= drops.last.is_empty();
+        drops.may_exist_again |= event.action != Action::Dropped && drops.last.is_empty();
+        if !event.is_removal() {
             continue;
         }
 
@@ -151,9 +156,15 @@ fn select(entries: &[HistoryEntry], wanted: &Wanted, ignored: &[CollectionId]) -
             revision: entry.at.revision,
             at_ms,
             is_partition: event.kind == Subject::Partition,
+            is_truncate: event.action == Action::Truncated,
+            is_task: event.is_task,
             is_exact: entry.exact,
             rows: event.rows.unwrap_or(0),
-            aliases: aliases_dropped_before(entries, id, at_ms),
+            aliases: if event.action == Action::Dropped {
+                aliases_dropped_before(entries, id, at_ms)
+            } else {
+                Vec::new()
+            },
         };
         let is_in_series = series_since.is_none_or(|later| later.since(at_ms) <= DROP_SERIES_PAUSE_MS);
         if is_in_series {
@@ -198,6 +209,7 @@ mod tests {
             rows: Some(1),
             detail: String::new(),
             first_revision: None,
+            is_task: false,
         };
         HistoryEntry {
             at: Position { timeline: TimelineId(1), revision: Revision(minute), at_ms: UnixMillis(minute * 60_000) },

@@ -18,6 +18,7 @@ use super::copy::Binlog;
 use super::metadata::Instance;
 use super::point::{Reader, Wanted};
 use super::unflushed::Until;
+use crate::findings::{ChangeOutcome, ChangeWarning, Warning};
 use crate::limits::SEGMENTS_COUNTED_AT_ONCE;
 use crate::repository::relocation::CurrentIndex;
 use crate::repository::rows::millis_of;
@@ -50,7 +51,7 @@ pub(crate) async fn count_restored_rows(archive: &Archive, plan: &RestorePlan) -
     let root = plan.milvus.first().map(|milvus| milvus.root.as_str());
     let mut reader = Reader::open(root, archive, Wanted::default(), true).await?;
     let point = archive.resolve(&reader.catalog, PointInTime::Revision(plan.revision), Some(plan.timeline)).await?;
-    let keys = archive.keys(&point).await?;
+    let (keys, _) = archive.read_settled_keys(&reader.catalog, &point, |_| true).await?;
     let Some(instance) = Instance::find(&keys, plan.timeline, root, &reader.wanted)? else {
         return Ok(BTreeMap::new());
     };
@@ -70,6 +71,13 @@ pub(crate) async fn count_restored_rows(archive: &Archive, plan: &RestorePlan) -
             && let Ok(count) = contents.count_rows(archive, until).await
         {
             counts.insert(CollectionId(contents.at_point.archived.backup.collection_id), count.alive);
+        }
+    }
+
+    // These logs end before a truncate that the restore has replayed.
+    for warning in plan.warnings.iter() {
+        if let Warning::Change(ChangeWarning { change, outcome: ChangeOutcome::Applied(_), .. }) = warning {
+            counts.retain(|id, _| Some(*id) != change.collection);
         }
     }
     Ok(counts)

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use eyrie_archive::{Catalog, PointInTime, RestoreRequest, Scope, TimelineId, UnixMillis};
+use eyrie_milvus::broadcast::BroadcastKind;
+use eyrie_milvus::ids::CollectionId;
 use eyrie_milvus::logical::CollectionName;
 use eyrie_milvus_backup::restore::staged::{RunningMilvus, StagedCollection};
 use eyrie_object_storage::progress::Reporter;
@@ -14,6 +16,7 @@ use super::metadata::{self, CollectionAtPoint};
 use super::text::{check_name, refusal};
 use super::unflushed::Until;
 use super::{RestorePoint, Selection};
+use crate::findings::{ChangeOutcome, ChangeWarning};
 use crate::findings::{CollectionWarning, Remedy, RowWarning, Warning};
 use crate::limits::{DROP_SERIES_PAUSE_MS, NAMES_SHOWN_MAX};
 use crate::maintenance::requests::is_backup_running;
@@ -73,6 +76,13 @@ impl Wanted {
             Some(collection) => is_in_database && *collection == name.name,
             None => is_in_database && !StagedCollection::is_temporary(&name.name),
         }
+    }
+
+    /// Whether a change concerns the selection. One that renames a collection may hide its wanted name.
+    pub(super) fn is_changed_by(&self, change: &ChangeWarning) -> bool {
+        let name = change.collection.as_deref().and_then(|name| name.split_once('.'));
+        change.change.kind == BroadcastKind::AlterCollection
+            || name.is_some_and(|(database, name)| self.has(&CollectionName::new(database, name)))
     }
 
     fn describe(&self) -> String {
@@ -183,6 +193,12 @@ impl<'a> Reader<'a> {
                     | Warning::RowsOf(_, RowWarning::EndsEarly { gap: None, .. })
             )
         };
+
+        // Milvus cannot be asked for a truncate, so only the archive shows one that has just happened.
+        if milvus.is_some() && is_backup_running(&self.catalog) {
+            tokio::time::sleep(DROP_POLL).await;
+            self.catalog = self.archive.read_catalog().await?.catalog;
+        }
         loop {
             let collections = self.read_before_drop(timeline, milvus).await?;
             let may_come = is_backup_running(&self.catalog) && began.elapsed() < DROP_ARCHIVED_WITHIN;
@@ -206,10 +222,8 @@ impl<'a> Reader<'a> {
             self.catalog.required_timeline(id)?;
         }
         let mut drops = self.find_drops(timeline).await?;
-        let mut collections = match milvus {
-            Some(milvus) if drops.may_exist_again => self.read_unarchived_drops(timeline, milvus).await?,
-            _ => Vec::new(),
-        };
+        let mut collections =
+            if drops.may_exist_again { self.read_unarchived_drops(timeline, milvus).await? } else { Vec::new() };
         if let Some(newest) = collections.first() {
             let is_recent = |drop: &FoundDrop| newest.at_ms.since(drop.at_ms) <= DROP_SERIES_PAUSE_MS;
             let continues_series = drops.last.first().is_some_and(is_recent);
@@ -223,7 +237,7 @@ impl<'a> Reader<'a> {
         }
         self.mention_earlier(&drops, &collections);
         if collections.is_empty() {
-            let cause = format!("the archive knows of no dropped {}", self.wanted.describe());
+            let cause = format!("the archive knows of no dropped or truncated {}", self.wanted.describe());
             return Err(Error::new(ErrorKind::NotRestorable, cause).with_remedy(Remedy::SeeDrops));
         }
         Ok(collections)
@@ -258,7 +272,9 @@ impl<'a> Reader<'a> {
     }
 
     async fn read_before(&mut self, drop: &FoundDrop) -> Result<CollectionAtPoint> {
-        let (timeline, keys) = self.keys(PointInTime::Revision(drop.before), Some(drop.timeline)).await?;
+        // Only this collection is taken from the revision, so the unfinished drops of others do not matter.
+        let is_own = |change: &ChangeWarning| change.change.collection == Some(drop.id);
+        let (timeline, keys) = self.read_keys(PointInTime::Revision(drop.before), Some(drop.timeline), is_own).await?;
         let instance = metadata::Instance::find(&keys, timeline, Some(&drop.root), &self.wanted)?;
         let instance = instance.filter(|instance| instance.stored.collections().any(|(id, _)| id == drop.id));
         let instance = instance.ok_or_else(|| self.not_found(&keys, Vec::new()))?;
@@ -282,30 +298,40 @@ impl<'a> Reader<'a> {
             self.warn(&drop.name, CollectionWarning::KeyDeleted { partition, at_ms });
         } else {
             let name = name_part(&drop.name, partition.as_deref());
-            self.notes.push(format!("the backup received the drop of {name} at {at_ms}"));
+            let change = if drop.is_truncate { "truncate" } else { "drop" };
+            self.notes.push(format!("the backup received the {change} of {name} at {at_ms}"));
         }
         Ok(collection)
     }
 
-    /// What the newest point in time has, but Milvus does not. An earlier drop of the same name would be the wrong one.
+    /// What the newest point in time has, but is removing, or Milvus does not have. An earlier drop of the same name would be
+    /// the wrong one.
     async fn read_unarchived_drops(
         &mut self,
         timeline: Option<TimelineId>,
-        milvus: &RunningMilvus,
+        milvus: Option<&RunningMilvus>,
     ) -> Result<Vec<CollectionAtPoint>> {
         let (timeline, keys) = self.keys(PointInTime::Latest, timeline).await?;
+        let begun = self.take_begun_drops();
         let Some(instance) = metadata::Instance::find(&keys, timeline, self.root, &self.wanted)? else {
             return Ok(Vec::new());
         };
+
         let database = self.wanted.database.as_deref().unwrap_or_default();
-        let live = milvus.collection_ids(database).await.map_err(refusal)?;
-        let live: BTreeMap<i64, String> = live.into_iter().map(|(name, id)| (id, name)).collect();
+        let mut live = BTreeMap::new();
+        if let Some(milvus) = milvus {
+            live.extend(
+                milvus.collection_ids(database).await.map_err(refusal)?.into_iter().map(|(name, id)| (id, name)),
+            );
+        }
 
         let mut collections = Vec::new();
         for (id, name) in instance.stored.collections().filter(|(_, name)| self.wanted.has(name)) {
-            let is_dropped = match (&self.wanted.partition, live.get(&id.0)) {
-                (None, live_name) => live_name.is_none(),
-                (Some(partition), live_name) => {
+            let is_dropped = match (milvus, &self.wanted.partition, live.get(&id.0)) {
+                _ if begun.contains(&id) => true,
+                (None, ..) => false,
+                (_, None, live_name) => live_name.is_none(),
+                (Some(milvus), Some(partition), live_name) => {
                     let live_id = match live_name.map(|name| CollectionName::new(database, name)) {
                         Some(live_name) => milvus.partition_id(&live_name, partition).await.map_err(refusal)?,
                         None => None,
@@ -324,11 +350,28 @@ impl<'a> Reader<'a> {
         Ok(collections)
     }
 
+    /// The collections whose unfinished drop or truncate was taken back. That is what the user has asked for, and no warning.
+    fn take_begun_drops(&mut self) -> BTreeSet<CollectionId> {
+        let mut begun = BTreeSet::new();
+        self.warnings.retain(|warning| {
+            let Warning::Change(ChangeWarning { change, partition, outcome: ChangeOutcome::TakenBack(_), .. }) =
+                warning
+            else {
+                return true;
+            };
+            if change.kind.removes_rows() && (partition.is_none() || *partition == self.wanted.partition) {
+                begun.extend(change.collection);
+            }
+            false
+        });
+        begun
+    }
+
     /// Names earlier drops that the user may have meant.
     fn mention_earlier(&mut self, drops: &Drops, collections: &[CollectionAtPoint]) {
         let mut left_out = BTreeSet::new();
         let (mut larger, mut smaller) = (BTreeSet::new(), BTreeSet::new());
-        for FoundDrop { name, rows, at_ms, timeline, before, .. } in &drops.earlier {
+        for FoundDrop { name, rows, at_ms, timeline, before, is_task, .. } in &drops.earlier {
             let Some(later) = collections.iter().find(|collection| collection.archived.name() == *name) else {
                 left_out.insert(name.to_string());
                 continue;
@@ -345,8 +388,8 @@ impl<'a> Reader<'a> {
                 larger.insert(name);
                 // writes may have gone on between a release, at which `before` ends, and the drop
                 let moment = match later.unflushed {
-                    Some(_) => PointInTime::Time(UnixMillis(at_ms.0 - 1)),
-                    None => PointInTime::Revision(*before),
+                    Some(_) if !is_task => PointInTime::Time(UnixMillis(at_ms.0 - 1)),
+                    _ => PointInTime::Revision(*before),
                 };
                 let point = RequestedPoint::named(moment, Some(*timeline));
                 let database = self.new_database.map(str::to_owned);
@@ -389,10 +432,20 @@ impl<'a> Reader<'a> {
         Ok(None)
     }
 
+    /// The keys of a point in time, without the steps of unfinished changes of the selection.
     pub(super) async fn keys(
         &mut self,
         at: PointInTime,
         timeline: Option<TimelineId>,
+    ) -> Result<(TimelineId, KeySpace)> {
+        self.read_keys(at, timeline, |_| true).await
+    }
+
+    async fn read_keys(
+        &mut self,
+        at: PointInTime,
+        timeline: Option<TimelineId>,
+        matters: impl Fn(&ChangeWarning) -> bool,
     ) -> Result<(TimelineId, KeySpace)> {
         let mut detour = Detour::new(
             self.archive,
@@ -408,7 +461,11 @@ impl<'a> Reader<'a> {
                 self.notes.push(note.clone());
             }
         }
-        Ok((point.timeline, self.archive.keys(&point).await?))
+
+        let is_wanted = |change: &ChangeWarning| self.wanted.is_changed_by(change) && matters(change);
+        let (keys, changes) = self.archive.read_settled_keys(&self.catalog, &point, is_wanted).await?;
+        changes.into_iter().for_each(|change| change.add_to(&mut self.warnings));
+        Ok((point.timeline, keys))
     }
 
     fn not_found(&self, keys: &KeySpace, mut names: Vec<String>) -> Error {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use eyrie_archive::record::RowFile;
 use eyrie_archive::rows::RowGap;
 use eyrie_archive::{Catalog, PointInTime, Revision, Sha256, UnixMillis};
+use eyrie_milvus::broadcast::BroadcastKind;
 use eyrie_milvus::ids::{CollectionId, HybridTs};
 use eyrie_milvus::logical::meta::{CollectionBackup, SegmentBackup};
 use eyrie_milvus::wal::{Body, LogMessage, LogPositions, NewLog, SegmentBuilder};
@@ -20,11 +21,13 @@ use super::copy::Binlog;
 use super::drops::FoundDrop;
 use super::metadata::{CollectionAtPoint, Instance};
 use super::point::Reader;
+use crate::findings::ChangeWarning;
 use crate::findings::{CollectionWarning, Remedy, RowWarning, Warning};
 use crate::limits::{MILVUS_CLOCK_LEAD_MAX_MS, NAMES_SHOWN_MAX};
 use crate::repository::archive_reader::KeySpace;
 use crate::repository::rows::millis_of;
 use crate::repository::{Archive, Point};
+use crate::restore::list_left_out;
 use crate::restore::{ArchivedRows, LogFile, Requests, RowSource, decode_all, is_damage};
 use crate::scratch::Scratch;
 use crate::{Error, ErrorKind, Result};
@@ -137,7 +140,34 @@ impl Reader<'_> {
             }
         };
         self.used_ids = conversion.builder.used_ids();
+        if let Until::Point(at) = until {
+            self.warn_of_later_changes(instance, at, &conversion.requests, &wanted)?;
+        }
         self.distribute(conversion, collections);
+        Ok(())
+    }
+
+    /// Names the changes of the wanted collections before which their writes end.
+    fn warn_of_later_changes(
+        &mut self,
+        instance: &Instance<'_>,
+        at: PointInTime,
+        requests: &Requests,
+        wanted: &BTreeSet<CollectionId>,
+    ) -> Result<()> {
+        let point = Point::new(&self.catalog, at, instance.timeline, instance.keys.revision)?;
+        let mut changes = list_left_out(&requests.left_out.changes, point.writes);
+        changes.retain(|(change, _)| match change.broadcast.collection {
+            Some(id) => wanted.contains(&id),
+            None => matches!(change.broadcast.kind, BroadcastKind::Unknown(_)),
+        });
+
+        if !changes.is_empty() {
+            let milvus = eyrie_milvus::Catalog::read(&instance.layout.roots, instance.keys.iter());
+            for (change, outcome) in changes {
+                ChangeWarning::new(change.broadcast, &milvus, outcome).add_to(&mut self.warnings);
+            }
+        }
         Ok(())
     }
 
@@ -178,7 +208,8 @@ impl Reader<'_> {
         // writes, even if the backup's clock is behind.
         let end_ms = clock_ms.map_or(drop.at_ms, |clock_ms| UnixMillis(clock_ms.cast_signed()));
         let dropped_ms = drop.at_ms.min(end_ms);
-        let shared_end_ms = drop.is_partition.then_some(dropped_ms);
+        // The message of a task ends the writes exactly.
+        let shared_end_ms = (drop.is_partition && !drop.is_task).then_some(dropped_ms);
         Ok(Cut {
             end: PointInTime::Time(end_ms),
             required: PointInTime::Time(dropped_ms),

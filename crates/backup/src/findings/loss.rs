@@ -1,5 +1,7 @@
 //! What a restore does not bring back.
 
+use super::ChangeWarning;
+
 use eyrie_archive::UnixMillis;
 use eyrie_archive::record::QueueWindow;
 use eyrie_milvus::transform::LostWindow;
@@ -11,6 +13,8 @@ pub enum Loss {
     OfCatalog(String),
     /// The unflushed writes after the end of the row log, which is earlier than the point in time.
     LaterWrites(UnixMillis),
+    /// So many inserts and deletes after a change that is not replayed.
+    AfterChange(ChangeWarning, u64),
     /// Objects of one collection.
     Objects(IncompleteCollection),
     /// A Milvus in the same store.
@@ -45,6 +49,10 @@ pub struct IncompleteCollection {
     pub name: String,
     /// The number of those objects.
     pub count: u64,
+    /// The rows of the segments that lack them.
+    pub rows: u64,
+    /// The deletes of those segments.
+    pub deletes: u64,
     /// The first of them, each with its fault.
     pub examples: Vec<(String, String)>,
 }

@@ -9,10 +9,14 @@ use crate::point::RequestedPoint;
 #[derive(Debug, Clone)]
 #[allow(missing_docs, reason = "the variants explain their fields")]
 pub enum Remedy {
+    /// Some collections lack objects: restore the others to their newest point, or all to the last complete one.
+    RestoreAroundGap { is_bucket_used: bool },
+    /// The archived copy of an index is damaged. Once the catalog knows that, a restore has Milvus build the index.
+    RecordIndexDamage,
     /// Restore the point before a loss, or accept the loss. A Milvus that still runs can get the dropped collections.
     ChooseSideOfLoss { before: RequestedPoint, is_partial: bool, may_restore_collections: bool },
     /// Restore the last complete revision, or a newer one in part.
-    ChooseRevision { complete: Revision, point: RequestedPoint, newer: Option<PartialRestore> },
+    ChooseRevision { complete: Revision, point: RequestedPoint },
     /// Do without objects that the archive lacks: with Milvus's bucket, in part, at a complete point, or for one of
     /// several instances.
     AvoidMissingObjects {

@@ -9,6 +9,7 @@ use eyrie_archive::{Revision, SourceLoss, SourcePath, TimelineId, UnixMillis, Ve
 use eyrie_message_queue::{Preparation, QueueConfig};
 use eyrie_milvus::logical::CollectionName;
 
+use super::ChangeWarning;
 use super::PartialRestore;
 use crate::Error;
 use crate::point::RequestedPoint;
@@ -38,6 +39,10 @@ pub enum Warning {
     UnknownMetadata { problem: String, objects: Option<UnknownObjects> },
     /// The users of this full snapshot may be stricter, but it cannot be read.
     UsersUnknown { revision: Revision, at_ms: UnixMillis, error: Error },
+    /// A change of Milvus was unfinished at the revision, or followed it.
+    Change(ChangeWarning),
+    /// These collections lack files of indexes or statistics. Milvus builds them again if the restore adapts the keys.
+    IndexesMissing { collections: Vec<String>, is_rebuilt: bool },
     /// These collections lack objects.
     Incomplete(Vec<String>),
     /// Objects of these collections may have the wrong content.

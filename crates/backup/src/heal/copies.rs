@@ -11,6 +11,7 @@ use bytes::Bytes;
 use eyrie_archive::{Entry, PointInTime, Revision, TimelineId};
 use eyrie_milvus::ids::SegmentPath;
 use eyrie_milvus::object::{is_written_again, may_change};
+use eyrie_milvus::rebuild::is_derived;
 use eyrie_milvus::{Key, ObjectClass, Roots, remedy};
 use eyrie_object_storage::crypto::Identities;
 
@@ -20,6 +21,7 @@ use crate::limits::PROOF_POINTS_MAX;
 use crate::live::{ArchivedFiles, Checked, DamagedCollection, DamagedFile};
 use crate::repository::Archive;
 use crate::repository::archive_reader::KeySpace;
+use crate::repository::cut_files::is_cut_in_archive;
 use crate::repository::download;
 use crate::restore::is_damage;
 use crate::source::Source;
@@ -73,6 +75,10 @@ impl<'a> CopyFinder<'a> {
             let Some(Ok(entry)) = found.get(&file.path) else { continue };
             if archived.catalog.is_damaged(&entry.stored.path) {
                 found.insert(file.path.clone(), Err(NoCopy::Damaged));
+            } else if may_be_cut(archived, file, entry)
+                && is_cut_in_archive(&archived.bucket, self.identities, entry).await?
+            {
+                found.insert(file.path.clone(), Err(NoCopy::OtherSize));
             } else if !has_tried_key || request.may_change_key_of(file) {
                 // the first one shows before any change whether the private key fits
                 match download::check_object(&archived.bucket, self.identities, entry, true).await {
@@ -169,7 +175,7 @@ impl HealRequest {
     /// Whether the request changes the metadata if this file has no copy.
     fn may_change_key_of(&self, file: &DamagedFile) -> bool {
         file.object.segment.is_some_and(|path| self.give_up_segments.contains(&path.segment.0))
-            || self.rebuild_indexes && file.class == ObjectClass::IndexFile
+            || self.rebuild_indexes && is_derived(&file.path)
             || self.forget_statistics && file.class == ObjectClass::StatsLog
     }
 }
@@ -184,6 +190,11 @@ impl fmt::Display for NoCopy {
             Self::Unproven => "the archive has the name, but no revision shows that it is the same content",
         })
     }
+}
+
+/// Whether the backup may have copied a file when that was short already.
+fn may_be_cut(archived: &ArchivedFiles, file: &DamagedFile, entry: &Entry) -> bool {
+    Some(entry.len) < file.expected_bytes || !archived.suspects.is_trusted(entry, file.object.size)
 }
 
 /// The newest revision with objects of each timeline, then those at which the keys were written; later timelines first.

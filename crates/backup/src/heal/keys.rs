@@ -40,7 +40,9 @@ pub(super) fn plan_changes(checked: &Checked, losses: &[PlannedLoss], now_ms: u6
             });
             let Some((value, key, name)) = found else {
                 return Err(Error::new(ErrorKind::Request, format!("the key that names {} was not found", file.path))
-                    .advise("give up its segment instead, with --give-up-segment"));
+                    .advise(
+                        "restore its collection instead, with `eyrie backup restore --collection NAME --replace`",
+                    ));
             };
 
             let (before, after, sessions) = (value.to_vec(), value.to_vec(), sessions.clone());

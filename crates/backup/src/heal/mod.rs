@@ -93,6 +93,9 @@ pub async fn prepare(
         };
         damaged = files::add_changed(&checked, &milvus, archived, &request, reporter).await?;
     }
+    if request.rebuild_indexes {
+        damaged.extend(list_indexes_elsewhere(&checked));
+    }
     damaged.retain(|collection| request.includes(&collection.name));
 
     reporter.step("looking for copies");
@@ -192,6 +195,17 @@ impl HealRequest {
         let is_named = |wanted: &str| name == wanted || name.split_once('.').is_some_and(|(_, own)| own == wanted);
         self.collection.as_deref().is_none_or(is_named)
     }
+}
+
+/// The indexes in Milvus's working directory. No check sees whether they are lost, so the user's word counts.
+fn list_indexes_elsewhere(checked: &Checked) -> impl Iterator<Item = DamagedCollection> {
+    checked.instances.iter().flat_map(|instance| {
+        let elsewhere = instance
+            .needed()
+            .filter(|object| instance.may_be_elsewhere(object) && !checked.present.contains_key(&object.path));
+        instance
+            .group_damage(elsewhere.map(|object| instance.damaged_file(object, live::Fault::Missing, None)).collect())
+    })
 }
 
 /// A misspelt name must not give "nothing to heal".

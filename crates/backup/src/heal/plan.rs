@@ -139,7 +139,11 @@ impl HealPlan {
         for id in &request.give_up_segments {
             if !self.losses.iter().any(|loss| loss.remedy == Remedy::GiveUpSegment && loss.segment == Some(*id)) {
                 let has_copies = self.copies.iter().any(|copy| copy.segment == Some(*id));
-                let why = if has_copies { "the archive has its damaged files" } else { "no damage of it was found" };
+                let why = match self.losses.iter().find(|loss| loss.segment == Some(*id)).and_then(PlannedLoss::flag) {
+                    Some(flag) => format!("all its rows can be read, and {flag} loses none"),
+                    None if has_copies => "the archive has its damaged files".into(),
+                    None => "no damage of it was found".into(),
+                };
                 return Err(Error::new(ErrorKind::Request, format!("segment {id} is not given up: {why}"))
                     .advise(format!("run the command without --give-up-segment {id}")));
             }
@@ -188,10 +192,10 @@ impl HealPlan {
         };
         let lost: Vec<&DamagedFile> = segment.files.iter().filter(|file| why(file).is_some()).collect();
         let is_given_up = segment.live.is_some_and(|path| request.give_up_segments.contains(&path.segment.0));
-        let remedies = match is_given_up && !lost.is_empty() {
-            true => vec![(Remedy::GiveUpSegment, lost)],
-            false => remedy::choose(segment, &lost),
-        };
+        let mut remedies = remedy::choose(segment, &lost);
+        if is_given_up && remedies.iter().any(|(remedy, _)| *remedy == Remedy::None) {
+            remedies = vec![(Remedy::GiveUpSegment, lost)];
+        }
 
         for (remedy, files) in remedies {
             let loses_segment = remedy == Remedy::GiveUpSegment;

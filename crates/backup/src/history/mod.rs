@@ -30,6 +30,7 @@ pub use self::query::{HistoryQuery, KeySelection, KindFilter};
 use self::rows::{RowChange, RowHistory};
 pub use self::write_runs::{WriteRun, WriteRuns};
 use crate::Result;
+use crate::change::Event;
 use crate::change::RevisionChanges;
 use crate::limits::HISTORY_FETCHES;
 use crate::repository::Archive;
@@ -284,7 +285,12 @@ impl History {
         let mut milvus = Deployments::default();
         if !full.taken.is_without_milvus() {
             let snapshot = self.archive.snapshot(&full.taken).await?;
-            snapshot.visit(|event| milvus.load((event.key(), event.value().map(|value| &**value))))?;
+            snapshot.visit(|event| match event {
+                Event::Put { key, value, create_revision, .. } => {
+                    milvus.load_created((key, Some(value)), create_revision.0)
+                }
+                Event::Delete { key } => milvus.load((key, None)),
+            })?;
         }
         let differences = self.milvus.differences(&milvus);
         (self.has_milvus, self.milvus) = (self.has_milvus(), milvus);

@@ -66,9 +66,10 @@ impl KeySelection {
 }
 
 impl KindFilter {
-    /// Whether an entry with this kind and action matches.
+    /// Whether an entry with this kind and action matches. A truncate also counts as dropped rows.
     pub fn has(&self, names: [&str; 2]) -> bool {
-        self.0.iter().all(|word| names.contains(word))
+        let matches = |names: [&str; 2]| self.0.iter().all(|word| names.contains(word));
+        matches(names) || names[1] == Action::Truncated.name() && matches(["rows", "dropped"])
     }
 }
 

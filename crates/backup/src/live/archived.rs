@@ -7,6 +7,7 @@ use eyrie_object_storage::bucket::Bucket;
 
 use crate::config::Config;
 use crate::repository::Archive;
+use crate::repository::cut_files::SuspectFiles;
 use crate::repository::index::read_index;
 use crate::repository::relocation::CurrentIndex;
 use crate::{ErrorKind, Result};
@@ -19,6 +20,7 @@ pub(crate) struct ArchivedFiles {
     pub(crate) places: CurrentIndex,
     pub(crate) bucket: Bucket,
     pub(crate) catalog: Catalog,
+    pub(crate) suspects: SuspectFiles,
     index: Index,
 }
 
@@ -31,7 +33,8 @@ impl ArchivedFiles {
             reading => reading?.catalog,
         };
         let index = read_index(&archive.bucket, &catalog).await?;
-        Ok(Some(Self { places: CurrentIndex::new(&archive), bucket: archive.bucket, catalog, index }))
+        let suspects = SuspectFiles::of(&catalog);
+        Ok(Some(Self { places: CurrentIndex::new(&archive), bucket: archive.bucket, suspects, catalog, index }))
     }
 
     /// The archived contents of a name, oldest first.
@@ -47,23 +50,33 @@ impl ArchivedFiles {
 
     /// The size of a file whose name has only one content.
     pub(crate) fn size(&self, path: &str) -> Option<u64> {
-        self.in_use(path).filter(|entry| entry.version().is_none() && !is_written_again(path)).map(|entry| entry.len)
+        if is_written_again(path) || self.suspects.may_be_cut(path) {
+            return None;
+        }
+        self.in_use(path).filter(|entry| entry.version().is_none()).map(|entry| entry.len)
     }
 
     /// The contents of a damaged file's name that may be the right one.
     pub(crate) fn candidates(&self, file: &DamagedFile) -> Vec<Entry> {
-        let fits = |entry: &Entry| match (file.object.size, file.fault) {
+        // The stated size decides only if a content has it.
+        let versions = self.versions(&file.path);
+        let confirmed_size = file.object.size.filter(|size| versions.iter().any(|entry| entry.len == *size));
+        let fits = |entry: &Entry| match (confirmed_size, file.fault) {
+            _ if self.suspects.is_outdated(entry, file.object.size) => false,
             (Some(size), _) => entry.len == size,
             // the backup may have copied the file when it was short already
-            (None, Fault::WrongSize) => Some(entry.len) > file.found_bytes && Some(entry.len) >= file.expected_bytes,
+            (None, Fault::WrongSize) => Some(entry.len) > file.found_bytes,
             (None, Fault::OtherContent) => Some(entry.len) >= file.found_bytes,
             (None, Fault::Missing) => entry.len > 0 || !has_header(&file.object.name),
         };
-        self.versions(&file.path).into_iter().filter(fits).collect()
+        versions.into_iter().filter(fits).collect()
     }
 
     /// Whether one of them is not known to be damaged.
     pub(crate) fn has(&self, file: &DamagedFile) -> bool {
-        self.candidates(file).iter().any(|entry| !self.catalog.is_damaged(&entry.stored.path))
+        let is_intact = |entry: &Entry| {
+            !self.catalog.is_damaged(&entry.stored.path) && self.suspects.is_trusted(entry, file.object.size)
+        };
+        self.candidates(file).iter().any(is_intact)
     }
 }

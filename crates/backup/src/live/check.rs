@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_milvus::damage::{DamagedFile, Sizes};
+use eyrie_milvus::damage::Sizes;
 use eyrie_milvus::instance::Instance;
 use futures::{StreamExt, TryStreamExt};
 
@@ -11,6 +11,7 @@ use super::archived::ArchivedFiles;
 use super::metadata::MetadataReader;
 use super::report::BucketReport;
 use super::source_keys::SourceKeys;
+use super::suspects::DamageFinder;
 use crate::Result;
 use crate::limits::{DAMAGE_CONFIRMATION_PAUSE, DAMAGE_CONFIRMATIONS, SUSPECTS_REQUESTED_MAX};
 use crate::objects::milvus::MilvusBucket;
@@ -50,7 +51,8 @@ pub(super) async fn examine_source(
     let mut present = list_if_needed(milvus, &instances).await?;
     let mut report = BucketReport::begin(milvus, keys.revision, &instances, &present, archived);
 
-    let mut suspects = find_suspects(&instances, &present, archived);
+    let mut finder = DamageFinder::new(milvus, archived);
+    let mut suspects = find_suspects(&mut finder, &instances, &present).await?;
     for _ in 0..DAMAGE_CONFIRMATIONS {
         if suspects.is_empty() {
             break;
@@ -62,10 +64,10 @@ pub(super) async fn examine_source(
         instances.clear();
         instances = reader.read(keys.iter()).await?;
         // files that only the newer keys name were written after the listing
-        suspects = &suspects & &find_suspects(&instances, &present, archived);
+        suspects = &suspects & &find_suspects(&mut finder, &instances, &present).await?;
     }
 
-    add_damage(&mut report, &instances, &present, &suspects, archived);
+    add_damage(&mut report, &instances, &present, &suspects, &mut finder).await?;
     Ok(Checked { keys, instances, present, report })
 }
 
@@ -75,35 +77,38 @@ pub(super) async fn examine_keys(keys: &KeySpace, milvus: &MilvusBucket) -> Resu
     let mut present = list_if_needed(milvus, &instances).await?;
     let mut report = BucketReport::begin(milvus, keys.revision, &instances, &present, None);
 
-    let suspects = find_suspects(&instances, &present, None);
+    let mut finder = DamageFinder::new(milvus, None);
+    let suspects = find_suspects(&mut finder, &instances, &present).await?;
     look_again(milvus, &suspects, &mut present).await?;
-    add_damage(&mut report, &instances, &present, &suspects, None);
+    add_damage(&mut report, &instances, &present, &suspects, &mut finder).await?;
     Ok(report)
 }
 
-fn find_damage(instance: &Instance, present: &Sizes, archived: Option<&ArchivedFiles>) -> Vec<DamagedFile> {
-    instance.find_damage(present, &|path| archived?.size(path))
+async fn find_suspects(
+    finder: &mut DamageFinder<'_>,
+    instances: &[Instance],
+    present: &Sizes,
+) -> Result<BTreeSet<String>> {
+    let mut suspects = BTreeSet::new();
+    for instance in instances {
+        suspects.extend(finder.find(instance, present).await?.into_iter().map(|file| file.path));
+    }
+    Ok(suspects)
 }
 
-fn find_suspects(instances: &[Instance], present: &Sizes, archived: Option<&ArchivedFiles>) -> BTreeSet<String> {
-    instances.iter().flat_map(|instance| find_damage(instance, present, archived)).map(|file| file.path).collect()
-}
-
-fn add_damage(
+async fn add_damage(
     report: &mut BucketReport,
     instances: &[Instance],
     present: &Sizes,
     suspects: &BTreeSet<String>,
-    archived: Option<&ArchivedFiles>,
-) {
+    finder: &mut DamageFinder<'_>,
+) -> Result<()> {
     for instance in instances {
-        let mut files = find_damage(instance, present, archived);
+        let mut files = finder.find(instance, present).await?;
         files.retain(|file| suspects.contains(&file.path));
-        for file in &mut files {
-            file.archived = archived.map(|archived| archived.has(file));
-        }
         report.add_damaged(instance.group_damage(files));
     }
+    Ok(())
 }
 
 /// A Milvus that has not flushed yet may not even have a bucket.

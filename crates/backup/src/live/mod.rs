@@ -12,6 +12,7 @@ mod check;
 mod metadata;
 mod report;
 mod source_keys;
+mod suspects;
 mod usage;
 
 use std::path::Path;

@@ -36,6 +36,8 @@ pub struct BucketReport {
     pub files_checked: u64,
     /// Those of them whose right size is not known, so that a short one goes unnoticed.
     pub sizes_unknown: u64,
+    /// Index files that Milvus keeps below its working directory, so that they were not looked for.
+    pub files_elsewhere: u64,
     /// Files are needed, and the bucket has none of them: its address or root path may be wrong.
     pub none_found: bool,
     /// The collections with damaged files.
@@ -54,8 +56,13 @@ impl BucketReport {
         archived: Option<&ArchivedFiles>,
     ) -> Self {
         let (mut files_checked, mut sizes_unknown, mut is_any_found) = (0, 0, false);
+        let mut files_elsewhere = 0;
         for instance in instances {
             for object in instance.needed() {
+                if instance.may_be_elsewhere(&object) && !present.contains_key(&object.path) {
+                    files_elsewhere += 1;
+                    continue;
+                }
                 let is_archived = archived.is_some_and(|archived| archived.size(&object.path).is_some());
                 files_checked += 1;
                 sizes_unknown += u64::from(!is_archived && !instance.knows_size(&object));
@@ -70,6 +77,7 @@ impl BucketReport {
             roots: instances.iter().map(|instance| instance.layout.roots.root.clone()).collect(),
             files_checked,
             sizes_unknown,
+            files_elsewhere,
             none_found: files_checked > 0 && !is_any_found,
             damaged: Vec::new(),
             unchecked: Vec::new(),
@@ -117,7 +125,11 @@ impl BucketReport {
                 count => format!("; the right size of {count} is not known"),
             };
             let files = plural(self.files_checked, "file");
-            return vec![format!("{} has all that Milvus needs: {files}{unknown}", self.bucket)];
+            let elsewhere = match self.files_elsewhere {
+                0 => String::new(),
+                count => format!("; not checked: {} in Milvus's working directory", plural(count, "index file")),
+            };
+            return vec![format!("{} has all that Milvus needs: {files}{unknown}{elsewhere}", self.bucket)];
         }
         let damaged = self.damaged.iter().map(ToString::to_string);
         let unchecked = self.unchecked.iter().map(|why| format!("the check of the bucket is incomplete: {why}"));

@@ -10,6 +10,7 @@ use eyrie_archive::index::Blocks;
 use eyrie_archive::names::{self, Encoding, Nonce, PackId, Packed, Version};
 use eyrie_archive::record::Stored;
 use eyrie_archive::{Entry, LivedMillis, ReferencedRange, Sha256, SourcePath};
+use eyrie_milvus::file_ends::{FileEnd, parse_log_path};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::{BlockHasher, Bucket, ByteRange, CopyCheck, Created, Hash, Reading, crc32c_append};
 use eyrie_object_storage::crypto::{Compress, Recipients, seal};
@@ -18,6 +19,7 @@ use futures::TryStreamExt;
 
 use super::tracker::{Content, Miss, Wanted, What};
 use crate::limits::{CHECKSUMMED_LEN_MIN, DOCUMENT_BYTES_MAX, PACKED_LEN_MAX, SMALL_OBJECT_LEN_MAX};
+use crate::repository::cut_files::examine_in_bucket;
 use crate::repository::download::{self, Check};
 use crate::repository::{blocks, upload};
 use crate::{Error, ErrorKind};
@@ -72,6 +74,8 @@ pub(super) struct CopyResult {
     pub(super) document: Option<Bytes>,
     /// The bytes to store for the only copied object, if they are left for a pack.
     pub(super) unstored: Option<Bytes>,
+    /// Whether the object lacks its end.
+    pub(super) is_cut: bool,
 }
 
 /// What a copy job does with a small object.
@@ -94,7 +98,7 @@ pub(super) struct Copier {
 impl Copier {
     /// Copies a requested object unless the archive has it already.
     pub(super) async fn copy_wanted(&self, wanted: &Wanted, small: SmallObjects) -> Result<CopyResult, CopyFault> {
-        let Wanted { path, what, before, len, takes_any_size } = wanted;
+        let Wanted { path, what, before, len, .. } = wanted;
         if *what == What::Folder {
             return Ok(CopyResult { copied: self.copy_folder(path).await?, ..CopyResult::default() });
         }
@@ -102,27 +106,37 @@ impl Copier {
         let version = before.as_ref().map(|before| before.next);
 
         let reading = self.open(path).await?;
-        if len.is_some_and(|len| len != reading.len) && !takes_any_size {
+        if wanted.requires_len && len.is_some_and(|len| len != reading.len) {
             return Err(CopyFault::Missed(Miss::OtherSize(reading.len)));
         }
+
+        // Unless the keys confirm the size of a log, its own format must.
+        let found_len = reading.len;
+        let is_examined = *len != Some(found_len) && parse_log_path(path).is_some();
+        let accept = |end| match end {
+            FileEnd::Cut if !wanted.takes_cut => Err(CopyFault::Missed(Miss::Cut(found_len))),
+            end => Ok(end == FileEnd::Cut),
+        };
         // The archive must have the content of a document that was parsed, even if the source has changed. One that
         // exceeds the limit is returned empty, so that parsing it fails.
         let is_document = *what == What::Document;
         let limit = if is_document { DOCUMENT_BYTES_MAX } else { SMALL_OBJECT_LEN_MAX };
         if reading.len <= limit {
             let bytes = download::joined(reading.bytes).await.map_err(|error| self.classify(path, error))?;
+            let is_cut = is_examined && accept(FileEnd::examine(path, found_len, &bytes, &bytes))?;
             let document = is_document.then(|| bytes.clone());
             let sha256 = Sha256::of(&bytes);
             if archived == Some(sha256) {
                 return Ok(CopyResult { document, ..CopyResult::default() });
             }
             let (copied, file) = self.encode(path, bytes, sha256, version).await?;
-            if small == SmallObjects::LeaveForPack && !is_document && fits_pack(&copied) {
-                return Ok(CopyResult { copied: vec![copied], document, unstored: Some(file) });
+            if small == SmallObjects::LeaveForPack && !is_document && !is_cut && fits_pack(&copied) {
+                return Ok(CopyResult { copied: vec![copied], document, unstored: Some(file), is_cut });
             }
-            return Ok(CopyResult { copied: vec![self.store(copied, file).await?], document, unstored: None });
+            return Ok(CopyResult { copied: vec![self.store(copied, file).await?], document, unstored: None, is_cut });
         }
 
+        let is_cut = is_examined && accept(self.examine(path, found_len).await?)?;
         let document = is_document.then(Bytes::new);
         let reading = if archived.is_some() {
             drop(reading);
@@ -133,7 +147,7 @@ impl Copier {
         } else {
             reading
         };
-        Ok(CopyResult { copied: vec![self.stream(path, reading, version).await?], document, unstored: None })
+        Ok(CopyResult { copied: vec![self.stream(path, reading, version).await?], document, unstored: None, is_cut })
     }
 
     /// Copies an object again whose file in the archive is damaged. Accepts only the recorded content.
@@ -181,7 +195,8 @@ impl Copier {
 
         let mut copied = Vec::new();
         for path in listed {
-            let wanted = Wanted { path, what: What::Object, before: None, len: None, takes_any_size: true };
+            let wanted =
+                Wanted { path, what: What::Object, before: None, len: None, requires_len: false, takes_cut: true };
             copied.extend(Box::pin(self.copy_wanted(&wanted, SmallObjects::Store)).await?.copied);
         }
         Ok(copied)
@@ -282,6 +297,10 @@ impl Copier {
 
     async fn open(&self, path: &str) -> Result<Reading, CopyFault> {
         self.from.read_stream(path, ByteRange::ALL).await.map_err(|error| self.classify(path, error))
+    }
+
+    async fn examine(&self, path: &str, len: u64) -> Result<FileEnd, CopyFault> {
+        examine_in_bucket(&self.from, path, len).await.map_err(|error| self.classify(path, error))
     }
 
     async fn hash(&self, path: &str) -> Result<Sha256, CopyFault> {

@@ -64,7 +64,7 @@ pub struct Mirror {
     done_since: Option<Instant>,
     /// Copied documents: recorded together with the last object that they list.
     documents: Vec<(String, Vec<Copied>)>,
-    /// Copies whose size contradicts the metadata, with the revisions that reference them.
+    /// Copies that are cut off, or of a name that was written again meanwhile, with the revisions that reference them.
     wrong_size: Vec<(Copied, Revision, Option<Revision>)>,
     /// Recorded objects that are damaged in the archive, to be copied again.
     to_repair: VecDeque<String>,
@@ -370,7 +370,7 @@ impl Mirror {
         self.last_failure = Some(error);
     }
 
-    fn take_in_copy(&mut self, path: String, CopyResult { copied, document, .. }: CopyResult) {
+    fn take_in_copy(&mut self, path: String, CopyResult { copied, document, is_cut, .. }: CopyResult) {
         self.failures_in_row = 0;
         self.done_since.get_or_insert_with(Instant::now);
         self.count.objects += copied.len() as u64;
@@ -382,13 +382,13 @@ impl Mirror {
         }
 
         let len = copied.first().map(|one| one.len).or_else(|| self.tracker.content(&path).map(|content| content.len));
-        if let Some(len) = len.filter(|len| !self.tracker.allows_len(&path, *len)) {
+        if let Some(len) = len.filter(|len| is_cut || !self.tracker.allows_len(&path, *len)) {
             if let Some(one) = copied.into_iter().next()
                 && let Some((from, to)) = self.tracker.keep_wrong_size(&path)
             {
                 self.wrong_size.push((one, from, to));
             }
-            self.take_in_miss(path, Miss::OtherSize(len));
+            self.take_in_miss(path, if is_cut { Miss::Cut(len) } else { Miss::OtherSize(len) });
         } else if copied.is_empty() {
             self.tracker.unchanged(&path);
         } else {

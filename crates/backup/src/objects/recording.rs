@@ -1,5 +1,7 @@
 //! Records what the mirror has copied: one index file, then its record.
 
+use std::collections::BTreeSet;
+
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::index::encode_piece;
 use eyrie_archive::limits::REPAIRED_NAMED_MAX;
@@ -90,6 +92,7 @@ impl Mirror {
         let lived_ms = writer.catalog().lived_at(UnixMillis::now());
 
         let mut entries: Vec<_> = self.wrong_size.drain(..).collect();
+        let suspects: BTreeSet<_> = entries.iter().map(|(copied, ..)| copied.stored.path.clone()).collect();
         let mut recorded = Vec::new();
         for (path, copies) in std::mem::take(&mut self.done) {
             let Some((since, until)) = self.tracker.uses(&path) else { continue };
@@ -114,7 +117,8 @@ impl Mirror {
         // marks first: an object may have been released before it was copied again
         let mut lines: Vec<Line> = marks.iter().flat_map(|mark| mark_lines(mark, timeline, &self.tracker)).collect();
         for entry in repairs.into_iter().chain(entries) {
-            self.tracker.has_content(entry.source.as_str(), Content::of(&entry));
+            let content = Content { may_be_cut: suspects.contains(&entry.stored.path), ..Content::of(&entry) };
+            self.tracker.has_content(entry.source.as_str(), content);
             lines.push(Line::Mirrored(entry));
         }
         let piece = store_lines(writer, &lines).await?;

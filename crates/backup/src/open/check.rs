@@ -16,6 +16,7 @@ use tokio::sync::oneshot;
 use super::directory::{self, OpenedState};
 use super::served::EntryTable;
 use super::{OpenRequest, Opened};
+use crate::findings::Warning;
 use crate::repository::{Archive, RequestedPoint};
 use crate::restore::{self, Changes, InstanceSelection, ObjectMode, ObjectsTarget, Request};
 use crate::{Error, ErrorKind, Result};
@@ -101,7 +102,9 @@ impl Opened {
 /// Writes the list of objects into the directory `path`, and also returns its hash.
 async fn compare(archive: &Archive, request: Request, path: &Path) -> Result<(CheckedObjects, EntryTable, Sha256)> {
     let mut restore = restore::prepare(archive, request, &Reporter::none()).await?;
-    let lacks_objects = restore.lacks_objects();
+    // the keys are served already, so it is too late to have Milvus rebuild an index
+    let lacks_indexes = restore.plan().warnings.iter().any(|warning| matches!(warning, Warning::IndexesMissing { .. }));
+    let lacks_objects = restore.lacks_objects() || lacks_indexes;
     let warnings = if lacks_objects {
         [restore.plan().warnings.lines(), restore.lost_objects().lines()].concat()
     } else {

@@ -5,6 +5,7 @@ use std::fmt;
 use eyrie_archive::UnixMillis;
 use eyrie_text::printable;
 
+use super::changes::name_change;
 use super::{Finding, KEEP_QUEUE_CONDITION, Renderer};
 use crate::findings::{IncompleteCollection, Loss};
 use crate::wording::{duration, plural};
@@ -15,6 +16,9 @@ impl Finding for Loss {
             Self::OfCatalog(description) => description.clone(),
             Self::LaterWrites(until_ms) => {
                 format!("inserts and deletes after {until_ms} that Milvus had not flushed: the row log ends there")
+            }
+            Self::AfterChange(change, count) => {
+                format!("inserts and deletes after {}: {}", name_change(change), plural(*count, "row"))
             }
             Self::Objects(collection) => collection.to_string(),
             Self::Instance { root, key_count, has_objects: true } => format!(
@@ -45,8 +49,12 @@ impl fmt::Display for IncompleteCollection {
             self.examples.iter().map(|(path, fault)| format!("{} ({fault})", printable(path))).collect();
         write!(f, "{} lacks {}: {}", printable(&self.name), plural(self.count, "object"), examples.join(", "))?;
         match self.count - examples.len() as u64 {
-            0 => Ok(()),
-            more => write!(f, " and {more} more"),
+            0 => {}
+            more => write!(f, " and {more} more")?,
         }
+
+        let counts = [(self.rows, "row"), (self.deletes, "delete")].into_iter().filter(|(count, _)| *count > 0);
+        let counts: Vec<String> = counts.map(|(count, unit)| plural(count, unit)).collect();
+        if counts.is_empty() { Ok(()) } else { write!(f, ", of segments with {}", counts.join(" and ")) }
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! Only this module knows the command that the user typed. It derives from it the commands that it proposes.
 
+mod changes;
 mod collections;
 mod command_line;
 mod losses;

@@ -29,12 +29,12 @@ impl Finding for Remedy {
             Self::ChooseSideOfLoss { before, is_partial, may_restore_collections } => {
                 renderer.offer_sides_of_loss(&renderer.repeat_at(*before, *is_partial), *may_restore_collections)
             }
-            Self::ChooseRevision { complete, point, newer } => {
-                format!("for revision {complete}, run {}{}", typed.at(*point), renderer.offer_newer(*newer))
-            }
+            Self::ChooseRevision { complete, point } => format!("for revision {complete}, run {}", typed.at(*point)),
             Self::AvoidMissingObjects { may_use_bucket, partial, complete, instances } => {
                 renderer.avoid_missing_objects(*may_use_bucket, *partial, *complete, instances)
             }
+            Self::RestoreAroundGap { is_bucket_used } => renderer.offer_sides_of_gap(*is_bucket_used),
+            Self::RecordIndexDamage => renderer.offer_index_rebuild(),
             Self::FixPoint(point) => {
                 format!("give all shards and the last step the same point, as in {}", typed.at(*point))
             }
@@ -180,6 +180,24 @@ impl Renderer {
                 &format!(". If Milvus still runs, {database} restores the dropped collections of a database into it");
         }
         next
+    }
+
+    fn offer_sides_of_gap(&self, is_bucket_used: bool) -> String {
+        let typed = self.typed.with_if(is_bucket_used && self.is_restore(), &["--into-existing"]);
+        format!(
+            "to restore all other collections to the newest second, and what exists of the incomplete ones, run {}; to take \
+             all collections back to the last complete point in time, run {}",
+            typed.with(&["--partial"]),
+            typed.with(&["--at", "latest"])
+        )
+    }
+
+    fn offer_index_rebuild(&self) -> String {
+        format!(
+            "no row is lost. Run {}, which records the damage; then {} has Milvus rebuild that index",
+            self.verify(&["--identity"]),
+            self.typed.with_if(self.is_restore(), &["--into-existing"])
+        )
     }
 
     fn avoid_missing_objects(

@@ -49,6 +49,8 @@ impl Finding for Warning {
                  users before clients can reach it",
                 error.what()
             ),
+            Self::Change(warning) => warning.describe(renderer),
+            Self::IndexesMissing { collections, is_rebuilt } => describe_missing_indexes(collections, *is_rebuilt),
             Self::Incomplete(names) => format!(
                 "this restore is incomplete. These collections lack objects and cannot be loaded: {}",
                 list_names(names)
@@ -117,6 +119,18 @@ pub(crate) fn describe_unknown_metadata(problem: &str) -> String {
 
 pub(super) fn list_names(names: &[String]) -> String {
     printable(names.join(", "))
+}
+
+fn describe_missing_indexes(collections: &[String], is_rebuilt: bool) -> String {
+    let next = if is_rebuilt {
+        "Milvus rebuilds them after its start, so these collections take longer to load"
+    } else {
+        "If these collections do not load, stop Milvus and run `eyrie backup heal --rebuild-indexes`"
+    };
+    format!(
+        "files of indexes or statistics of {} are not restored, which loses no row. {next}",
+        list_names(collections)
+    )
 }
 
 fn describe_outage(timeline: TimelineId, Outage { from_ms, to_ms, after, until, .. }: Outage) -> String {

@@ -26,10 +26,12 @@ use futures::{StreamExt, TryStreamExt};
 use sha2::{Digest, Sha256};
 
 use crate::change::{Event, RevisionChanges};
+use crate::findings::ChangeWarning;
 use crate::limits::TAIL_FETCHES;
 use crate::repository::Archive;
 use crate::repository::detour::Detour;
 use crate::repository::download;
+use crate::repository::open_tasks::OpenTasks;
 use crate::repository::point_in_time;
 use crate::repository::segment::Segment;
 use crate::source::{self, Source};
@@ -68,13 +70,41 @@ impl Archive {
     /// As [`full`] and [`tail`].
     #[boxed]
     pub async fn keys(&self, point: &RecoveryPoint) -> Result<KeySpace> {
+        Ok(self.read_keys(point).await?.0)
+    }
+
+    /// The same without the steps of those unfinished changes of Milvus that are wanted, and with a warning for each.
+    pub(crate) async fn read_settled_keys(
+        &self,
+        catalog: &Catalog,
+        point: &RecoveryPoint,
+        is_wanted: impl Fn(&ChangeWarning) -> bool,
+    ) -> Result<(KeySpace, Vec<ChangeWarning>)> {
+        let (mut keys, tasks) = self.read_keys(point).await?;
+        let taken = tasks.take_back((self, catalog, point.timeline), keys.pairs.iter(), is_wanted).await?;
+
+        for (key, value) in taken.edits {
+            match value {
+                Some(value) => keys.pairs.insert(key.into(), value.into()),
+                None => keys.pairs.remove(&key[..]),
+            };
+        }
+        Ok((keys, taken.warnings))
+    }
+
+    async fn read_keys(&self, point: &RecoveryPoint) -> Result<(KeySpace, OpenTasks)> {
         let mut pairs = BTreeMap::new();
-        let mut apply = |event: &Event| match event {
-            Event::Put { key, value, .. } => drop(pairs.insert(key.clone(), value.clone())),
-            Event::Delete { key } => drop(pairs.remove(key)),
+        let mut tasks = OpenTasks::default();
+        let mut apply = |event: &Event| {
+            tasks.apply(event);
+            match event {
+                Event::Put { key, value, .. } => pairs.insert(key.clone(), value.clone()),
+                Event::Delete { key } => pairs.remove(key),
+            };
         };
+
         let (revision, at_ms) = self.visit(point, &mut apply).await?;
-        Ok(KeySpace { revision, at_ms, pairs })
+        Ok((KeySpace { revision, at_ms, pairs }, tasks))
     }
 
     /// Visits changes that together give the live keys at a recovery point. Returns its revision and time.

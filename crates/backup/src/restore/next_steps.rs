@@ -210,8 +210,9 @@ impl Outcome<'_> {
         }
         if self.findings.has_lost() {
             return Some(NextStep::new(format!(
-                "Milvus cannot load {}. Before you run it, put the missing objects into the bucket if another copy \
-                 has them. Otherwise drop these collections in Milvus; the others have their objects",
+                "Milvus cannot load {}; the other collections have their objects. Before you run it, put the missing objects \
+                 into the bucket if another copy has them. Otherwise, `eyrie backup heal` shows how to give up only the \
+                 segments that lack them",
                 self.findings.incomplete_collections()
             )));
         }

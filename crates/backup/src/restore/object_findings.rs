@@ -1,7 +1,10 @@
 //! What a restore has found out about the objects of the restored Milvus. It decides whether Milvus may be started.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use eyrie_milvus::Catalog;
+use eyrie_milvus::file_ends::parse_log_path;
+use eyrie_milvus::ids::SegmentPath;
 use eyrie_text::printable;
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +24,8 @@ pub(super) struct ObjectFindings {
     pub(super) is_uncertain: bool,
     /// The required objects that are missing or wrong, by the name of their collection.
     lost: BTreeMap<String, IncompleteCollection>,
+    /// The segments of those objects.
+    lost_segments: BTreeSet<SegmentPath>,
 }
 
 /// The names of the collections that have objects.
@@ -34,12 +39,27 @@ pub(super) struct Owner(usize);
 impl ObjectFindings {
     /// Adds a required object that is missing or wrong.
     pub(super) fn add_lost(&mut self, collection: &str, path: &str, why: &str) {
+        self.lost_segments.extend(parse_log_path(path).and_then(|log| log.segment()));
         let lost = self.lost.entry(collection.to_owned()).or_default();
         collection.clone_into(&mut lost.name);
         lost.count += 1;
         if lost.examples.len() < OBJECTS_SHOWN_MAX {
             lost.examples.push((path.to_owned(), why.to_owned()));
         }
+    }
+
+    /// Adds to each incomplete collection of a Milvus how many rows and deletes depend on the lost objects.
+    pub(super) fn count_lost_rows(&mut self, milvus: &Catalog) {
+        for (path, segment) in self.lost_segments.iter().filter_map(|path| Some((path, milvus.segments.get(path)?))) {
+            let Some(lost) = self.lost.get_mut(&milvus.name_of(path.collection)) else { continue };
+            lost.rows = lost.rows.saturating_add(segment.visible_rows().unsigned_abs());
+            lost.deletes = lost.deletes.saturating_add(segment.deletes().unsigned_abs());
+        }
+    }
+
+    /// The number of incomplete collections.
+    pub(super) fn count_incomplete(&self) -> usize {
+        self.lost.len()
     }
 
     /// Whether required objects are missing or wrong.

@@ -36,7 +36,12 @@ pub(super) async fn size(client: &Client, root: &str) -> Option<Milvus> {
         read(client, segments, &mut pairs).await?;
         count_live(root, &pairs)
     } else {
-        Milvus { segments: segment_keys.unsigned_abs(), counts_dropped_segments: true, ..count_live(root, &pairs) }
+        Milvus {
+            segments: segment_keys.unsigned_abs(),
+            counts_dropped_segments: true,
+            rows: None,
+            ..count_live(root, &pairs)
+        }
     };
     (milvus.collections > 0).then_some(milvus)
 }
@@ -49,7 +54,10 @@ fn count_live(root: &str, pairs: &[KeyValue]) -> Milvus {
     let catalog = Catalog::read(&Roots::new(root), pairs());
     let segments = catalog.segments.iter();
     let live = segments.filter(|(path, segment)| segment.is_live() && census.name(path.collection).is_some());
-    Milvus { collections: census.count(), segments: live.count() as u64, counts_dropped_segments: false }
+    let rows: Vec<u64> = live.map(|(_, segment)| segment.visible_rows().unsigned_abs()).collect();
+    let segments = rows.len() as u64;
+    let rows = Some(rows.into_iter().fold(0, u64::saturating_add));
+    Milvus { collections: census.count(), segments, counts_dropped_segments: false, rows }
 }
 
 /// Reads the metadata below a root path. `None` if there is no Milvus or the cluster does not respond in time.

@@ -100,6 +100,8 @@ pub(crate) struct Milvus {
     pub(crate) segments: u64,
     /// There were too many segments to read their states, so `segments` is an upper bound.
     pub(crate) counts_dropped_segments: bool,
+    /// The flushed rows of those segments, if they were read.
+    pub(crate) rows: Option<u64>,
 }
 
 /// Information from Milvus's metadata.

@@ -453,10 +453,10 @@ impl Findings<'_> {
         }
     }
 
-    /// Sizing rules of thumb by the size of Milvus, assuming about a million vectors per segment.
+    /// Sizing rules of thumb by the size of Milvus. If its rows are not known, a segment counts as a million.
     fn of_size(&mut self, seen: &Observations) {
         let Some(milvus) = seen.milvus.filter(|milvus| milvus.segments > 0) else { return };
-        let (scale, nodes, cores, gib) = match milvus.segments {
+        let (scale, nodes, cores, gib) = match milvus.rows.map_or(milvus.segments, |rows| rows.div_ceil(1_000_000)) {
             ..=1 => return,
             2..=10 => ("10 million", 3, 1, 2),
             11..=100 => ("100 million", 3, 2, 4),

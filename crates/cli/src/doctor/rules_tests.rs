@@ -59,7 +59,7 @@ fn healthy() -> Observations {
         listed: (1..=3).map(listed).collect(),
         alarms: vec![],
         are_alarms_unknown: false,
-        milvus: Some(Milvus { collections: 20, segments: 80, counts_dropped_segments: false }),
+        milvus: Some(Milvus { collections: 20, segments: 80, counts_dropped_segments: false, rows: Some(80_000_000) }),
         metadata: Some(metadata(None)),
         here: vec![],
         machine: (4, 16 << 30),
@@ -198,6 +198,16 @@ fn a_large_milvus_wants_more_than_one_member() {
         found,
         [(Severity::Warning, "few-members"), (Severity::Warning, "small-machine"), (Severity::Note, "no-redundancy")]
     );
+}
+
+#[test]
+fn many_small_segments_are_no_large_milvus() {
+    let found = after(|seen| {
+        seen.listed.truncate(1);
+        seen.members.truncate(1);
+        seen.milvus = seen.milvus.map(|milvus| Milvus { rows: Some(600), ..milvus });
+    });
+    assert_eq!(found, [(Severity::Note, "no-redundancy")]);
 }
 
 /// The finding of a kind after a change to the healthy cluster, as one text.

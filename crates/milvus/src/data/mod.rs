@@ -1,7 +1,9 @@
 //! What Milvus keeps outside of etcd: the objects in its bucket, the messages in its queue, and its logical backups.
 
 pub mod binlog;
+pub mod comparison;
 pub(crate) mod documents;
+pub mod file_ends;
 pub mod logical;
 pub mod object;
 pub mod salvage;

@@ -6,13 +6,13 @@ use serde::Serialize;
 
 use crate::data::documents::foreign_folder;
 use crate::ids::{CollectionId, DatabaseId, FieldId, HybridTs, IndexId, PartitionId, SegmentId, TaskId};
+use crate::metadata::broadcast::is_finished_task;
 use crate::metadata::key::Key;
 use crate::metadata::queue::{QueueEvidence, QueueKind};
 use crate::metadata::references::UnparsedKey;
 use crate::metadata::roots::Roots;
 use crate::metadata::segment::SegmentTable;
 use crate::metadata::value::{SNAPSHOT_COMMITTED, Value};
-use crate::metadata::wire::read_number;
 use crate::proto;
 
 /// The ID of the default database, which may have no key.
@@ -289,10 +289,7 @@ pub(crate) fn is_import_open(state: i32) -> bool {
 
 /// Whether this is a schema change that is complete. Milvus keeps those for a while, to recognize repetitions.
 pub(crate) fn is_finished_broadcast(key: &Key, value: &[u8]) -> bool {
-    const STATE_OF_TASK: u32 = 2;
-    const DONE: u64 = 2;
-    const TOMBSTONE: u64 = 5;
-    matches!(key, Key::BroadcastTask(_)) && matches!(read_number(value, STATE_OF_TASK), DONE | TOMBSTONE)
+    matches!(key, Key::BroadcastTask(_)) && is_finished_task(value)
 }
 
 fn index_of(index: proto::FieldIndex) -> Index {

@@ -20,6 +20,7 @@ use prost::Message;
 
 use crate::data::logical::CollectionName;
 use crate::ids::{CollectionId, DatabaseId, HybridTs, LogId, SegmentId, canonical_number};
+use crate::metadata::broadcast::{Broadcast, BroadcastKind, collection_of_channel, split_task_key};
 use crate::metadata::catalog::DEFAULT_DATABASE;
 use crate::metadata::roots::{Part, Roots};
 use crate::metadata::value::{SegmentState, TOMBSTONE};
@@ -102,6 +103,8 @@ struct Instance {
     open_segments: BTreeMap<(CollectionId, SegmentId), String>,
     /// For each segment that has one, the first binlog that begins at the same time as an earlier one.
     repeated_binlogs: BTreeMap<(CollectionId, SegmentId), LogId>,
+    /// The collections whose drop has begun, by the ID of its task.
+    open_drops: BTreeMap<String, CollectionId>,
     /// The channel of each segment that is being imported.
     importing_segments: BTreeMap<(CollectionId, SegmentId), String>,
 }
@@ -112,6 +115,7 @@ enum CensusKey<'k> {
     Database(DatabaseId),
     Collection(Option<DatabaseId>, CollectionId),
     Checkpoint(&'k str),
+    BroadcastTask(&'k str),
     Segment(CollectionId, SegmentId),
     /// The binlogs of a segment's first field, or of its first group of columns.
     FirstBinlogs(CollectionId, SegmentId),
@@ -152,9 +156,8 @@ impl Census {
             CensusKey::Segment(collection, _) => {
                 (proto::SegmentInfo::decode(value).ok()?.state != SegmentState::DROPPED).then_some(collection)
             }
-            // the name of a virtual channel ends with `_<collection>v<shard>`
             CensusKey::Checkpoint(channel) if !HybridTs(proto::MsgPosition::decode(value).ok()?.timestamp).is_end() => {
-                canonical_number(channel.rsplit_once('_')?.1.split_once('v')?.0).map(CollectionId)
+                collection_of_channel(channel)
             }
             _ => None,
         }
@@ -195,7 +198,8 @@ impl Census {
     }
 
     /// The same without the temporary and the replaced collections of restores, whose drop is no loss. A replacement
-    /// counts from the moment at which the replaced collection has given up the name.
+    /// counts from the moment at which the replaced collection has given up the name. A collection counts only until
+    /// the first step of its drop, so that the revision before a decrease has all of it.
     pub fn count_in_service(&self) -> u64 {
         let names = || self.out_of_service.iter().map(|key| self.collections[key].full_name.as_str());
         let is_between_names = |target: &&str| {
@@ -203,7 +207,23 @@ impl Census {
                 && self.collections().all(|(_, name)| name != *target)
         };
         let replacements = names().filter_map(target_of_temporary).filter(is_between_names).count();
-        (self.collections.len() - self.out_of_service.len() + replacements) as u64
+
+        let dropping: BTreeSet<&CollectionKey> =
+            self.list_dropping().filter(|key| !self.out_of_service.contains(key)).collect();
+        (self.collections.len() - self.out_of_service.len() - dropping.len() + replacements) as u64
+    }
+
+    /// The live collections whose drop has begun.
+    fn list_dropping(&self) -> impl Iterator<Item = &CollectionKey> {
+        let drops = self
+            .instances
+            .iter()
+            .flat_map(|(prefix, instance)| instance.open_drops.values().map(move |id| (prefix, *id)));
+        drops.filter_map(|(prefix, id)| {
+            let first = CollectionKey { id, prefix: prefix.clone(), database: None };
+            let (key, _) = self.collections.range(first..).next()?;
+            (key.id == id && key.prefix == *prefix).then_some(key)
+        })
     }
 
     /// The live collections, sorted by ID. Outside the default database, a name is `database.collection`.
@@ -298,6 +318,11 @@ impl Census {
             CensusKey::Clock => {
                 let nanoseconds = value.and_then(|value| value.try_into().ok()).map(u64::from_be_bytes);
                 set(&mut self.clocks_ms, prefix.to_owned(), nanoseconds.map(|ns| ns / 1_000_000));
+            }
+            CensusKey::BroadcastTask(id) => {
+                let drop =
+                    value.and_then(Broadcast::of_open_task).filter(|task| task.kind == BroadcastKind::DropCollection);
+                set(&mut self.instance(prefix).open_drops, id.to_owned(), drop.and_then(|drop| drop.collection));
             }
             CensusKey::Database(id) => self.set_database(prefix, id, value),
             CensusKey::Collection(database, id) => {
@@ -427,6 +452,9 @@ fn classify(key: &[u8]) -> Option<(&str, CensusKey<'_>)> {
     }
 
     let id = canonical_number(last)?;
+    if let Some((prefix, task)) = split_task_key(key) {
+        return Some((prefix, CensusKey::BroadcastTask(task)));
+    }
     if let Some(prefix) = folder.strip_suffix("/root-coord/database/db-info") {
         return Some((prefix, CensusKey::Database(DatabaseId(id))));
     }

@@ -14,6 +14,7 @@ use crate::ids::{BuildId, CollectionId, SegmentPath};
 use crate::limits::FINDINGS_NAMED_MAX;
 use crate::metadata::catalog::{Catalog, CollectionState};
 use crate::metadata::key::LogKind;
+use crate::metadata::rebuild::Rebuild;
 use crate::metadata::references::{LossImpact, ObjectRef, References};
 use crate::metadata::segment::Segment;
 use crate::metadata::value::{SegmentLevel, SegmentState};
@@ -58,6 +59,8 @@ pub struct KeysToRemove {
     pub segments: BTreeSet<SegmentPath>,
     /// Builds of deleted indexes.
     pub builds: BTreeSet<(SegmentPath, BuildId)>,
+    /// Indexes and statistics in use, which Milvus must compute again.
+    pub rebuilds: BTreeSet<Rebuild>,
 }
 
 /// Number and total size of objects.
@@ -232,13 +235,16 @@ impl ConsistencyCheck {
 }
 
 impl KeysToRemove {
-    /// The same as [`ConsistencyCheck::strip`]. `len_of` returns the size of an object that exists; it is called only
-    /// for those of dropped segments and deleted indexes.
-    pub fn of(references: &References, len_of: impl Fn(&str) -> Option<u64>) -> KeysToRemove {
+    /// The keys whose objects do not exist. `exists` is not asked about objects without which rows are lost.
+    #[must_use]
+    pub fn of(references: &References, mut exists: impl FnMut(&ObjectRef) -> bool) -> KeysToRemove {
         let mut keys = KeysToRemove::default();
-        for object in references.iter().filter(|one| !matches!(one.need, LossImpact::Required | LossImpact::Rebuilt)) {
-            if len_of(&object.path).is_none_or(|len| object.size.is_some_and(|size| size != len)) {
-                keys.add(&object);
+        for object in references.iter() {
+            match object.need {
+                LossImpact::Required => keys.rebuilds.extend(Rebuild::of(&object).filter(|_| !exists(&object))),
+                LossImpact::Rebuilt => {}
+                _ if exists(&object) => {}
+                _ => drop(keys.add(&object)),
             }
         }
         keys

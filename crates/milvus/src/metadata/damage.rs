@@ -10,6 +10,7 @@ use crate::ids::{CollectionId, LogId, SegmentId, SegmentPath};
 use crate::limits::SEGMENTS_NAMED_MAX;
 use crate::metadata::instance::Instance;
 use crate::metadata::key::LogKind;
+use crate::metadata::rebuild::is_packed_index;
 use crate::metadata::references::ObjectRef;
 use crate::metadata::remedy::{self, Remedy};
 use crate::metadata::value::{SegmentLevel, SegmentState};
@@ -88,23 +89,31 @@ pub enum Fault {
 }
 
 impl Instance {
-    /// The needed files that are missing or have a wrong size. `archived_bytes` gives the size that a file once had.
+    /// The needed files that are missing or have an unexpected size. `archived_bytes` gives the size that a file once had.
+    /// A size is only a reason to examine the file's format.
     pub fn find_damage(&self, present: &Sizes, archived_bytes: &dyn Fn(&str) -> Option<u64>) -> Vec<DamagedFile> {
         let damage = |object: ObjectRef| {
             let Some(found) = present.get(&object.path) else {
-                return Some(self.damaged_file(object, Fault::Missing, None));
+                return (!self.may_be_elsewhere(&object)).then(|| self.damaged_file(object, Fault::Missing, None));
             };
             // The archive's copy may be the short one, so a longer file is no damage.
-            let least = archived_bytes(&object.path).max(self.least_bytes(&object)).filter(|least| *least > 0);
+            let archived = archived_bytes(&object.path);
+            let least = archived.max(self.least_bytes(&object)).filter(|least| *least > 0);
             let is_wrong = match (object.size, least) {
-                (Some(size), _) => found != size,
+                (Some(size), _) => found != size && Some(found) != archived,
                 (None, Some(least)) => found < least,
                 (None, None) => found == 0 && has_header(&object.name),
             };
-            let expected_bytes = object.size.or(least);
+            let expected_bytes = least.or(object.size);
             is_wrong.then(|| DamagedFile { expected_bytes, ..self.damaged_file(object, Fault::WrongSize, Some(found)) })
         };
         self.needed().filter_map(damage).collect()
+    }
+
+    /// Whether Milvus may keep this file below its working directory, where no check can see it.
+    #[must_use]
+    pub fn may_be_elsewhere(&self, object: &ObjectRef) -> bool {
+        self.references.objects_at().is_folder() && is_packed_index(&object.path)
     }
 
     /// Whether [`Instance::find_damage`] would notice that this file is short.
@@ -223,6 +232,7 @@ impl fmt::Display for DamagedFile {
         match (self.fault, self.found_bytes, self.expected_bytes) {
             (Fault::Missing, ..) => f.write_str("missing"),
             (Fault::WrongSize, Some(found), Some(expected)) => write!(f, "{found} bytes instead of {expected}"),
+            (Fault::WrongSize, Some(found @ 1..), None) => write!(f, "cut off after {found} bytes"),
             (Fault::WrongSize, ..) => f.write_str("empty"),
             (Fault::OtherContent, ..) => f.write_str("differs from the archived content"),
         }

@@ -1,5 +1,6 @@
 //! What Milvus keeps in etcd: its keys and values, what they reference, and how a restore changes them.
 
+pub mod broadcast;
 pub mod catalog;
 pub mod census;
 pub mod consistency;
@@ -12,8 +13,10 @@ pub mod key;
 pub mod layout;
 pub mod queue;
 pub mod readable;
+pub mod rebuild;
 pub mod references;
 pub mod remedy;
+pub mod rollback;
 pub mod roots;
 pub mod segment;
 pub mod transform;

@@ -8,18 +8,15 @@ use serde::Serialize;
 use crate::data::object::{Listed, ObjectName, is_full_stats_path};
 use crate::metadata::damage::{DamagedFile, DamagedSegment};
 use crate::metadata::key::{Key, LogKind};
+use crate::metadata::rebuild::Rebuild;
 use crate::metadata::value::{BadValue, SegmentState, bad};
-use crate::metadata::wire::{remove_fields, retain_bytes, set_number};
+use crate::metadata::wire::{retain_bytes, set_number};
 use crate::proto;
 
 /// Field numbers of a segment's value.
 const STATE_OF_SEGMENT: u32 = 6;
 const DROPPED_AT: u32 = 16;
-/// Field numbers of the value of an index build: its state, and the names and total size of its files.
-const STATE_OF_BUILD: u32 = 9;
-const RESULT_OF_BUILD: [u32; 2] = [11, 14];
-/// The state of a build that waits for an index node. Its next attempt writes to another folder.
-const BUILD_UNISSUED: u64 = 1;
+
 /// Field number of the list of a field's logs.
 const LOGS_OF_FIELD: u32 = 2;
 
@@ -27,7 +24,7 @@ const LOGS_OF_FIELD: u32 = 2;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Remedy {
-    /// Milvus builds the index again from the rows. Nothing is lost.
+    /// Milvus builds the index, the text index or the JSON statistics again from the rows. Nothing is lost.
     RebuildIndex,
     /// The reference is removed, since the segment's merged statistics have the same. Nothing is lost.
     ForgetStatistics,
@@ -40,9 +37,10 @@ pub enum Remedy {
 /// The remedies for those files of a segment that have no copy, each with its files.
 pub fn choose<'f>(segment: &DamagedSegment, lost: &[&'f DamagedFile]) -> Vec<(Remedy, Vec<&'f DamagedFile>)> {
     let remedy_of = |file: &DamagedFile| match &file.object.name {
-        _ if segment.live.is_none() || is_full_stats_path(&file.path) => Remedy::None,
+        _ if segment.live.is_none() => Remedy::None,
+        _ if Rebuild::of(&file.object).is_some() => Remedy::RebuildIndex,
+        _ if is_full_stats_path(&file.path) => Remedy::None,
         _ if file.is_superseded => Remedy::ForgetStatistics,
-        ObjectName::IndexFile(..) => Remedy::RebuildIndex,
         ObjectName::Listed(Listed::Index, _) => Remedy::None,
         _ => Remedy::GiveUpSegment,
     };
@@ -59,9 +57,7 @@ impl Remedy {
     /// The key that this remedy changes because of a file.
     pub fn key(self, file: &DamagedFile) -> Option<Key> {
         match (self, &file.object.name) {
-            (Remedy::RebuildIndex, ObjectName::IndexFile(build, _)) => {
-                Some(Key::SegmentIndex(build.segment, build.build))
-            }
+            (Remedy::RebuildIndex, _) => Rebuild::of(&file.object).map(Rebuild::key),
             (Remedy::ForgetStatistics, ObjectName::Log(LogKind::Stats, segment, field, _)) => {
                 Some(Key::Logs(LogKind::Stats, *segment, *field))
             }
@@ -77,8 +73,9 @@ impl Remedy {
     /// [`BadValue`] if the value is not a protobuf message.
     pub fn edit(self, file: &DamagedFile, key: &Key, value: &[u8], now_ms: u64) -> Result<Vec<u8>, BadValue> {
         let edited = match (self, &file.object.name) {
-            (Remedy::RebuildIndex, _) => remove_fields(value, &RESULT_OF_BUILD)
-                .and_then(|rest| set_number(rest.as_deref().unwrap_or(value), STATE_OF_BUILD, BUILD_UNISSUED)),
+            (Remedy::RebuildIndex, _) => {
+                Rebuild::of(&file.object).map_or(Ok(value.to_vec()), |rebuild| rebuild.edit(value))
+            }
             (Remedy::ForgetStatistics, ObjectName::Log(.., id)) => {
                 let suffix = format!("/{id}");
                 let is_lost = |log: proto::Binlog| log.log_id == id.0 || log.log_path.ends_with(&suffix);

@@ -98,6 +98,11 @@ impl SegmentTable {
         self.0.get_or_insert_with(path, Segment::leftover)
     }
 
+    /// Marks a segment as dropped.
+    pub fn mark_dropped(&mut self, path: SegmentPath) {
+        self.get_or_leftover(path).state = SegmentState::Dropped;
+    }
+
     pub(crate) fn remove(&mut self, path: &SegmentPath) {
         self.0.remove(path);
     }

@@ -119,6 +119,7 @@ impl Run<'_> {
     pub(super) fn follow_collections(&mut self, changes: &RevisionChanges) {
         let seen = self.collections.follow(changes);
         self.find_mended_segments(changes);
+        self.rows.note_flushes(changes);
         let (Some(mirror), Some(milvus)) = (&mut self.mirror, &self.backup.milvus) else { return };
         let tracked = mirror.tracker().references();
         let Some(new) = seen.iter().find(|roots| milvus.is_untracked(roots, tracked)) else { return };

@@ -210,7 +210,7 @@ impl fmt::Display for ComparedRows {
             (judgement.only_in_milvus, "only in Milvus"),
             (judgement.different_rows, "with other values"),
             (judgement.equal_rows, "equal"),
-            (judgement.equal_deletes, "deleted in both"),
+            (judgement.equal_deletes, "absent from both"),
             (judgement.undecided_keys, "not compared"),
         ]);
         if sample.is_empty() { Ok(()) } else { write!(f, "; recent rows: {sample}") }

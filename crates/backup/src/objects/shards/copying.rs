@@ -199,7 +199,8 @@ impl Copying<'_> {
                     sleep(pause).await;
                 }
                 let (path, len) = (task.path.clone(), Some(task.listed.len));
-                let wanted = Wanted { path, what: What::Object, before: None, len, takes_any_size: false };
+                let wanted =
+                    Wanted { path, what: What::Object, before: None, len, requires_len: true, takes_cut: false };
                 Finished::Copy(task, copier.copy_wanted(&wanted, small).await)
             });
         }

@@ -2,7 +2,7 @@
 
 use eyrie_archive::Shard;
 use eyrie_milvus::object::is_written_again;
-use eyrie_milvus::{LossImpact, ObjectName, ObjectRef, References};
+use eyrie_milvus::{ObjectName, ObjectRef, References};
 use eyrie_paged::{PagedMap, Sorter};
 
 /// An object of a share: its size according to the metadata, and whether a restore needs it.
@@ -14,7 +14,8 @@ pub(super) fn select(shard: Shard, milvus: &[References]) -> PagedMap<String, Me
     for references in milvus {
         for object in references.iter().filter(|object| shard_of(object, shard.count) == shard) {
             if is_immutable(&object.name, &object.path) {
-                share.push(object.path, (object.size, object.need == LossImpact::Required));
+                let is_required = object.is_irreplaceable();
+                share.push(object.path, (object.size, is_required));
             }
         }
     }

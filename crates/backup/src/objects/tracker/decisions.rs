@@ -14,8 +14,10 @@ pub struct Wanted {
     pub before: Option<Before>,
     /// Its size in bytes according to the metadata.
     pub len: Option<u64>,
-    /// Whether to copy it even if it has another size.
-    pub takes_any_size: bool,
+    /// Whether another size means another content than the wanted one. Otherwise the size is a hint.
+    pub requires_len: bool,
+    /// Whether to copy it even if it is cut off.
+    pub takes_cut: bool,
 }
 
 /// The archived content of a name that is checked again.
@@ -82,6 +84,8 @@ pub enum Miss {
     NotFound,
     /// An object of this size in bytes.
     OtherSize(u64),
+    /// An object that lacks its end, after so many bytes.
+    Cut(u64),
     /// An object with another hash.
     OtherContent,
 }

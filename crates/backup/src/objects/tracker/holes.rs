@@ -10,6 +10,7 @@ use eyrie_archive::{Revision, Seq, SourcePath};
 use eyrie_milvus::object::is_written_again;
 
 use crate::limits::HOLE_RECORDS_MAX;
+use crate::repository::cut_files::{EXISTS_CAUSE, names_existing_files};
 
 /// Missing objects, and the records that describe them.
 #[derive(Debug, Clone, Default)]
@@ -102,6 +103,9 @@ impl Absences {
             |old: &&mut Absence| old.to.is_none_or(|to| to >= new.from) && new.to.is_none_or(|to| to >= old.from);
         match ranges.iter_mut().find(overlaps) {
             Some(old) => {
+                if new.cause.starts_with(EXISTS_CAUSE) {
+                    old.cause = new.cause;
+                }
                 old.from = old.from.min(new.from);
                 old.to = old.to.zip(new.to).map(|(one, other)| one.max(other));
             }
@@ -213,6 +217,7 @@ impl Absences {
             let same = |hole: &HoleFound| {
                 (hole.from, hole.to, hole.count, &hole.objects)
                     == (written.from, written.to, written.count, &written.objects)
+                    && names_existing_files(hole) == names_existing_files(written)
             };
             match found.iter().position(same) {
                 Some(at) => drop(found.remove(at)),

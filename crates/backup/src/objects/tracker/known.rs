@@ -5,10 +5,13 @@ use eyrie_archive::record::HoleFound;
 use eyrie_archive::{
     Catalog, Entry, Index, ReferencedRange, Revision, Seq, Sha256, SourcePath, StoredPath, TimelineId,
 };
+use eyrie_milvus::object::is_written_again;
+use eyrie_milvus::rebuild::is_derived;
 use eyrie_paged::PagedMap;
 use serde::{Deserialize, Serialize};
 
 use super::holes::Absences;
+use crate::repository::cut_files::{SuspectFiles, names_existing_files};
 
 /// What the archive knows of objects.
 #[derive(Debug, Clone)]
@@ -51,6 +54,8 @@ pub struct Content {
     pub version: Option<Version>,
     /// Whether the file is known to be damaged.
     pub is_damaged: bool,
+    /// Whether the source's object may have lacked its end when it was copied.
+    pub may_be_cut: bool,
     /// The name of its file.
     pub stored: StoredPath,
 }
@@ -59,7 +64,14 @@ impl Content {
     /// The content of an index entry.
     pub fn of(entry: &Entry) -> Self {
         let stored = entry.stored.path.clone();
-        Self { sha256: entry.sha256, len: entry.len, version: entry.version(), is_damaged: false, stored }
+        Self {
+            sha256: entry.sha256,
+            len: entry.len,
+            version: entry.version(),
+            is_damaged: false,
+            may_be_cut: false,
+            stored,
+        }
     }
 
     /// The same content, whose file is damaged.
@@ -75,14 +87,15 @@ impl Content {
         }
     }
 
-    /// Whether the file is intact and has the size that the metadata states.
-    pub(super) fn fits(&self, expected_len: Option<u64>) -> bool {
-        !self.is_damaged && self.has_len(expected_len)
+    /// Whether the file is intact, and [may be meant](Content::may_be_meant).
+    pub(super) fn fits(&self, path: &str, stated_len: Option<u64>) -> bool {
+        !self.is_damaged && self.may_be_meant(path, stated_len)
     }
 
-    /// Whether it has the size that the metadata states, if any.
-    pub(super) fn has_len(&self, expected_len: Option<u64>) -> bool {
-        expected_len.is_none_or(|len| len == self.len)
+    /// Whether this can be the content of keys that state such a size. Sizes are hints, so they only tell apart the
+    /// contents of a name that Milvus writes again.
+    pub(super) fn may_be_meant(&self, path: &str, stated_len: Option<u64>) -> bool {
+        stated_len == Some(self.len) || !self.may_be_cut && (stated_len.is_none() || !is_written_again(path))
     }
 }
 
@@ -114,6 +127,7 @@ impl Known {
         let timeline = line.id;
         let (mut recorded, mut used_since, mut damaged) = (PagedMap::new(), PagedMap::new(), Vec::new());
 
+        let suspects = SuspectFiles::of(catalog);
         for (path, versions) in index.paths() {
             let path = String::from(path);
             // the newest of several versions comes last
@@ -130,7 +144,11 @@ impl Known {
                         && entry.uses.iter().any(|one| one.timeline < timeline),
                     used_to: uses().map(|one| one.to.unwrap_or(newest.max(one.from))).max(),
                     replaces_at: uses().map(|one| one.from).min().filter(|_| known.used_to.is_some()),
-                    content: Some(Content { is_damaged: catalog.is_damaged(&entry.stored.path), ..Content::of(entry) }),
+                    content: Some(Content {
+                        is_damaged: catalog.is_damaged(&entry.stored.path),
+                        may_be_cut: suspects.may_be_cut(&path),
+                        ..Content::of(entry)
+                    }),
                 };
             }
 
@@ -147,7 +165,9 @@ impl Known {
                 one.meets(timeline, hole.from, hole.from) && lasts
             };
             let entry = index.at(path, timeline, hole.from);
-            entry.is_some_and(|entry| entry.uses.iter().any(covers) && len.is_none_or(|len| len == entry.len))
+            let is_accepted = |entry: &Entry| len.map_or(!names_existing_files(hole), |len| len == entry.len);
+            // Earlier releases have recorded files that Milvus can compute again.
+            is_derived(path.as_str()) || entry.is_some_and(|entry| entry.uses.iter().any(covers) && is_accepted(&entry))
         };
         let absences = Absences::of_records(holes.collect::<Vec<(Seq, _)>>(), is_archived);
         Self { timeline, recorded, used_since, damaged, absences }

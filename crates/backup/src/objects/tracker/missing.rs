@@ -6,10 +6,13 @@ use std::collections::BTreeMap;
 use eyrie_archive::Revision;
 use eyrie_archive::record::{Collection, MissingObject};
 use eyrie_milvus::object::is_written_again;
+use eyrie_milvus::rebuild::is_derived;
 use eyrie_milvus::{LossImpact, ObjectName, References};
 
 use super::holes::{Absence, Absences, Unnamed, UnnamedKind};
+use super::{Content, History};
 use super::{IndexUpdate, MISSES_UNTIL_LOST, Miss, ObjectTracker, PendingObject, Retry, State, Trust};
+use crate::repository::cut_files::EXISTS_CAUSE;
 
 /// Which missing objects to try again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,18 +34,24 @@ impl ObjectTracker {
         self.absences.is_changed
     }
 
-    /// The source's bucket does not have the object, or not with the size that the metadata states.
+    /// The source's bucket does not have the object, or only a part of it, or another content.
     pub fn not_found(&mut self, path: &str, miss: Miss) -> Retry {
         let Some(open) = self.open.get_mut(path) else { return Retry::No };
+        open.misses += 1;
         if !open.is_holding {
+            if matches!(miss, Miss::OtherSize(_)) && open.misses < MISSES_UNTIL_LOST {
+                return Retry::Later;
+            }
             self.set_aside(path);
             return Retry::No;
         }
-        open.misses += 1;
+
+        // A restore has Milvus compute such a file again, so no revision waits for it or lacks it.
+        let is_derived = is_derived(path);
 
         let need = self.milvus.get(open.milvus).and_then(|references| references.need(&open.name));
         let is_extra = need == Some(LossImpact::Rebuilt) && !open.was_needed;
-        let is_final = open.misses >= MISSES_UNTIL_LOST || is_extra;
+        let is_final = open.misses >= MISSES_UNTIL_LOST || is_extra || is_derived;
         let content = self.recorded.get(path).and_then(|known| known.content);
         let content = content.as_ref();
         let is_trusted = match open.trust {
@@ -50,7 +59,13 @@ impl ObjectTracker {
             Trust::IfAbsent => is_final && content.is_some_and(|content| !content.is_damaged),
             Trust::None => false,
         };
-        if is_trusted && content.is_some_and(|content| content.has_len(open.len)) {
+        // An earlier run has accepted the content that the first revision has.
+        let is_settled = self.history == History::Continuous
+            && open.since <= self.began_at
+            && open.trust == Trust::Full
+            && !self.absences.is_open(path);
+        let is_meant = |content: &Content| is_settled || content.may_be_meant(path, open.len);
+        if is_trusted && content.is_some_and(is_meant) {
             // the source lost it, but the archive has it and everything that it lists
             self.unchanged(path);
             return Retry::No;
@@ -60,7 +75,7 @@ impl ObjectTracker {
         }
 
         open.is_passed_over = need != Some(LossImpact::Required);
-        if open.was_needed || !open.is_passed_over {
+        if !is_derived && (open.was_needed || !open.is_passed_over) {
             let last_needed = open.last_needed().unwrap_or(self.now.before()).max(open.since);
             let to = open.is_passed_over.then_some(last_needed);
             let absence = Absence { from: open.since, to, cause: miss.cause(open.len), detail: open.detail(path) };
@@ -191,7 +206,7 @@ impl ObjectTracker {
 
     /// The metadata states another size for a pending object after revision `to`.
     pub(super) fn note_superseded(&mut self, path: &str, open: &PendingObject, to: Revision) {
-        let has_content = self.content(path).is_some_and(|content| content.fits(open.len));
+        let has_content = self.content(path).is_some_and(|content| content.fits(path, open.len));
         // An interrupted run may have recorded a later content. It has then decided about the revisions before that.
         let replaced_at = self.recorded.get(path).and_then(|known| known.replaces_at);
         let from = replaced_at.map_or(open.since, |at| at.max(open.since));
@@ -223,7 +238,7 @@ impl ObjectTracker {
             };
             // it was copied for later revisions of this timeline
             let is_same = (known.is_used || known.used_to > Some(to)) && known.replaces_at.is_none();
-            if is_same && known.content.as_ref().is_some_and(|content| content.fits(len)) {
+            if is_same && known.content.as_ref().is_some_and(|content| content.fits(&path, len)) {
                 let is_used = known.is_used;
                 self.mark_used(path.clone(), from);
                 if !is_used {
@@ -241,6 +256,7 @@ impl ObjectTracker {
         let Some(open) = self.open.get_mut(path) else { return };
         self.queue.remove(&open.turn(path));
         open.state = State::Missing;
+        open.misses = 0;
         self.set_aside.insert(path.to_owned());
 
         if let Some(until) = open.until {
@@ -289,7 +305,10 @@ impl Miss {
     fn cause(self, expected_len: Option<u64>) -> String {
         match (self, expected_len) {
             (Self::OtherSize(len), Some(expected)) => {
-                format!("Milvus's bucket has {len} bytes of it, but the metadata says {expected}")
+                format!("{EXISTS_CAUSE}{len} bytes of it, but the metadata says {expected}")
+            }
+            (Self::Cut(len), _) => {
+                format!("{EXISTS_CAUSE}{len} bytes of it, and its format shows that its end is missing")
             }
             _ => "not found in Milvus's bucket".into(),
         }

@@ -276,8 +276,8 @@ impl ObjectTracker {
         // Documents are read in every run, since nothing else stores what they list.
         let is_same = |known: &Recorded| {
             let is_tracked = known.is_used || known.used_to >= Some(since);
-            let has_len = |content: &Content| content.has_len(object.size);
-            is_tracked && !object.name.may_be_replaced() && known.content.as_ref().is_none_or(has_len)
+            let may_be_meant = |content: &Content| content.may_be_meant(&object.path, object.size);
+            is_tracked && !object.name.may_be_replaced() && known.content.as_ref().is_none_or(may_be_meant)
         };
         let is_pending = self.open.contains_key(&object.path);
         if let Some(open) = self.open.get_mut(&object.path).filter(|open| open.is_holding && open.until.is_some())
@@ -317,8 +317,8 @@ impl ObjectTracker {
             return;
         }
 
-        // The earlier revisions state another size, so no content can serve both them and this one.
-        if open.len.is_some() && object.size.is_some() && open.since < since {
+        // The earlier revisions state another size for a name that is written again, so they mean another content.
+        if is_written_again(&object.path) && open.len.is_some() && object.size.is_some() && open.since < since {
             let earlier = open.clone();
             self.note_superseded(&object.path, &earlier, since.before());
             self.restart(&object.path, since);

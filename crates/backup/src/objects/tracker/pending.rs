@@ -4,6 +4,7 @@ use eyrie_archive::Revision;
 use eyrie_archive::names::Version;
 use eyrie_milvus::ObjectName;
 use eyrie_milvus::ids::CollectionId;
+use eyrie_milvus::object::is_written_again;
 use serde::{Deserialize, Serialize};
 
 use super::{Before, Content, MISSES_UNTIL_LOST, ObjectTracker, Wanted, What};
@@ -82,6 +83,15 @@ impl PendingObject {
         self.needed_until.into_iter().chain(self.until).min()
     }
 
+    /// Whether an object of another size than the stated one is refused. `archived` is the recorded content of its name.
+    fn requires_len(&self, path: &str, archived: Option<&Content>) -> bool {
+        // The source has changed a content that the keys confirm.
+        let is_confirmed = self.trust == Trust::Full && archived.is_some_and(|content| self.len == Some(content.len));
+        // The source may have the content of a later revision, which gets a moment to arrive.
+        let may_be_later = is_written_again(path) && (self.until.is_some() || self.misses + 1 < MISSES_UNTIL_LOST);
+        !self.name.is_document() && (is_confirmed || may_be_later)
+    }
+
     pub(super) fn turn(&self, path: &str) -> CopyPriority {
         (!self.name.is_urgent(), self.since, path.to_owned())
     }
@@ -111,9 +121,10 @@ impl ObjectTracker {
                 .as_ref()
                 .map(|had| Before { sha256: is_usable(had).then_some(had.sha256), next: had.next(now) });
             let is_last_attempt = open.is_holding && open.misses + 1 >= MISSES_UNTIL_LOST;
-            let takes_any_size = is_last_attempt && open.was_needed && content.is_none();
+            let requires_len = open.requires_len(&path, content.as_ref());
+            let takes_cut = is_last_attempt && open.was_needed && content.is_none();
             let len = open.len.filter(|_| what == What::Object);
-            wanted.push(Wanted { path, what, before, len, takes_any_size });
+            wanted.push(Wanted { path, what, before, len, requires_len, takes_cut });
         }
         wanted
     }
@@ -155,8 +166,8 @@ impl ObjectTracker {
 
     /// Whether the metadata, as it is now, allows a pending object to have this size.
     pub fn allows_len(&self, path: &str, len: u64) -> bool {
-        let expected = self.open.get(path).filter(|open| !open.name.is_document()).and_then(|open| open.len);
-        expected.is_none_or(|expected| expected == len)
+        let Some(open) = self.open.get(path) else { return true };
+        open.len.is_none_or(|stated| stated == len) || !open.requires_len(path, self.content(path).as_ref())
     }
 
     /// The revisions that reference an object, for its index entry: the first, and the last once known.

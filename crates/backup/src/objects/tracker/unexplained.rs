@@ -133,7 +133,7 @@ impl ObjectTracker {
     fn required_paths(&self) -> impl Iterator<Item = String> {
         self.milvus.iter().flat_map(|references| {
             let prefix = references.objects_at().prefix();
-            let files = references.iter().filter(|one| one.need == LossImpact::Required && !one.name.is_folder());
+            let files = references.iter().filter(|one| one.is_irreplaceable() && !one.name.is_folder());
             files.map(|object| object.path).filter(move |path| path.starts_with(&prefix))
         })
     }

@@ -9,6 +9,7 @@
 //! If there are many, one listing at the end confirms them all. Otherwise each is confirmed after its write.
 
 use eyrie_archive::{Entry, SourcePath, names};
+use eyrie_milvus::rebuild::is_derived;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_paged::{PagedList, PagedSet};
@@ -17,6 +18,7 @@ use futures::{StreamExt, TryStreamExt};
 use super::objects::{self, is_damage};
 use crate::findings::Remedy;
 use crate::limits::{CHECKED_BY_LISTING_MIN, LISTED_PER_REQUEST, RESTORED_AT_ONCE_LEN_MAX};
+use crate::render::Operation;
 use crate::repository::Archive;
 use crate::repository::download;
 use crate::repository::neighbors::{StoredObject, in_reading_order};
@@ -179,7 +181,11 @@ impl Copying<'_> {
             entry.source,
             error.what()
         );
-        let remedy = Remedy::SkipDamagedObjects(self.restore.plan.point.into());
+        let remedy = if is_derived(entry.source.as_str()) && self.restore.request.operation() != Operation::Drill {
+            Remedy::RecordIndexDamage
+        } else {
+            Remedy::SkipDamagedObjects(self.restore.plan.point.into())
+        };
         Error::new(ErrorKind::Damaged, cause).with_remedy(remedy).caused_by(error)
     }
 }

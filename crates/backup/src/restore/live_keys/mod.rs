@@ -21,6 +21,7 @@ use std::sync::mpsc::sync_channel;
 
 use bytes::Bytes;
 use eyrie_api::mvccpb::KeyValue;
+use eyrie_archive::Revision;
 use eyrie_disk::snapshot::{HashKv, SnapshotFile};
 use eyrie_milvus::{RootFinder, Roots};
 use eyrie_state::{LeaseId, Position, record};
@@ -34,6 +35,7 @@ pub(crate) use self::runs::{InHistory, Record};
 use crate::change::{Event, RevisionChanges};
 use crate::limits::HASHED_BATCHES;
 use crate::repository::archive_reader::temporary_fault;
+use crate::repository::open_tasks::OpenTasks;
 use crate::{Error, ErrorKind, Result};
 
 /// All records of a store up to one revision, from which its live keys are determined.
@@ -266,6 +268,16 @@ impl LiveKeys {
     /// [`LiveKeys::check_pairs`].
     pub(crate) fn pairs(&self) -> impl Iterator<Item = (Bytes, Bytes)> + Clone {
         self.milvus.iter()
+    }
+
+    /// The unfinished tasks of all Milvus instances.
+    pub(crate) fn find_open_tasks(&self) -> OpenTasks {
+        let mut tasks = OpenTasks::default();
+        for record in self.milvus.records() {
+            let view = record::view(&record).unwrap_or_default();
+            tasks.put(&record[view.key], &record[view.value], Revision(view.create_revision));
+        }
+        tasks
     }
 
     /// Fails if an iteration over [`LiveKeys::pairs`] has ended early.

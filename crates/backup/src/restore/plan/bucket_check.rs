@@ -5,6 +5,7 @@ use std::time::Duration;
 use eyrie_archive::{Entry, SourcePath, UnixMillis};
 use eyrie_message_queue::{Queue, QueueConfig};
 use eyrie_milvus::consistency::KeysToRemove;
+use eyrie_milvus::rebuild::is_packed_index;
 use eyrie_milvus::wal::LogPositions;
 use eyrie_milvus::{Layout, LossImpact, ObjectRef, QueueKind, References};
 use eyrie_paged::{PagedList, PagedSet};
@@ -69,16 +70,30 @@ impl BucketCheck<'_> {
         }
 
         for instance in self.instances {
-            for object in instance.references.iter().flat_map(References::iter) {
-                let Some(why) = fault(&object, &usable) else { continue };
+            let objects = || instance.references.iter().flat_map(References::iter);
+            let cut = find_cut(self.target, &usable, objects(), |object, len| self.is_in_doubt(object, len)).await?;
+            for object in objects().filter(ObjectRef::is_irreplaceable) {
+                let Some(why) = fault(&object, &usable, &cut) else { continue };
                 let why = if changed.contains(object.path.as_str()) { "has other content than then" } else { &why };
                 findings.add_lost(&instance.owner_of(&object), &object.path, why);
             }
+            findings.count_lost_rows(&instance.catalog);
         }
         if findings.has_lost() && !request.partial {
             return Err(self.refuse(&usable, findings).await);
         }
-        Ok(milvus::keys_to_remove(self.instances, |path| usable.objects.read(path, |existing| existing.len)))
+        Ok(milvus::keys_to_remove(self.instances, &self.target.at, |object| {
+            usable.objects.contains_key(object.path.as_str())
+        }))
+    }
+
+    /// Whether the size of an object in the bucket is a reason to examine its end.
+    fn is_in_doubt(&self, object: &ObjectRef, len: u64) -> bool {
+        if object.size == Some(len) {
+            return false;
+        }
+        let is_as_archived = || self.archived.index.get(&object.path).is_some_and(|entry| entry.len == len);
+        self.archived.suspects.may_be_cut(&object.path) || object.size.is_some() && !is_as_archived()
     }
 
     /// The objects whose content differs from the archived one. Reads only those that may have been written again.
@@ -107,7 +122,7 @@ impl BucketCheck<'_> {
         let entry = archived.index.get(&object.path).filter(is_known)?;
         // a restore to another root has adapted the paths in the files of Milvus's snapshots
         let is_adapted = self.target.from != self.target.at && object.size.is_none() && object.segment.is_none();
-        if is_adapted || object.size.is_some_and(|size| size != entry.len) {
+        if is_adapted || !archived.suspects.is_trusted(&entry, object.size) {
             return None;
         }
 
@@ -193,8 +208,10 @@ async fn check_keys(
         }
         let mut references = milvus::references_of(&layout.roots, &target.from, keys.iter());
         documents::read(&mut references, &DocumentSource::Bucket(&target)).await?;
-        for object in references.iter() {
-            if let Some(why) = fault(&object, &usable) {
+        let is_in_doubt = |object: &ObjectRef, len| object.size.is_some_and(|size| size != len);
+        let cut = find_cut(&target, &usable, references.iter(), is_in_doubt).await?;
+        for object in references.iter().filter(|object| !(target.at.is_folder() && is_packed_index(&object.path))) {
+            if let Some(why) = fault(&object, &usable, &cut) {
                 let owner = object.collection.map_or("Milvus".into(), |id| catalog.name_of(id));
                 findings.add_lost(&owner, &object.path, &why);
             }
@@ -227,8 +244,31 @@ async fn is_woodpecker_lost(
     Ok(!has_checkpoints(&queue, config.kind(), &positions).await?)
 }
 
+/// The required objects that lack their end. Reads only those whose size is in doubt.
+async fn find_cut(
+    target: &ObjectTarget<'_>,
+    listing: &Listing,
+    objects: impl Iterator<Item = ObjectRef>,
+    is_in_doubt: impl Fn(&ObjectRef, u64) -> bool,
+) -> Result<PagedSet<SourcePath>> {
+    let doubted = objects.filter(ObjectRef::is_irreplaceable).filter_map(|object| {
+        let len = listing
+            .objects
+            .read(object.path.as_str(), |existing| existing.len)
+            .filter(|len| is_in_doubt(&object, *len))?;
+        Some((SourcePath::new(object.path).ok()?, len))
+    });
+    let doubted: PagedList<(SourcePath, u64)> = doubted.collect();
+
+    let reads = doubted
+        .into_iter()
+        .map(|(path, len)| async move { Ok::<_, Error>(target.is_cut(&path, len).await?.then_some(path)) });
+    let read = futures::stream::iter(reads).buffer_unordered(target.bucket.parallel());
+    read.try_filter_map(async |cut| Ok(cut)).try_collect().await
+}
+
 /// What is wrong with a required object.
-fn fault(object: &ObjectRef, usable: &Listing) -> Option<String> {
+fn fault(object: &ObjectRef, usable: &Listing, cut: &PagedSet<SourcePath>) -> Option<String> {
     if object.need != LossImpact::Required {
         return None;
     }
@@ -237,9 +277,8 @@ fn fault(object: &ObjectRef, usable: &Listing) -> Option<String> {
         let has_files = next.is_some_and(|(path, _)| path.as_str().starts_with(&object.path));
         return (!has_files).then(|| "missing".into());
     }
-    match (usable.objects.read(object.path.as_str(), |existing| existing.len), object.size) {
-        (None, _) => Some("missing".into()),
-        (Some(len), Some(size)) if len != size => Some(format!("wrong size: {len} bytes instead of {size}")),
-        (Some(_), _) => None,
+    match usable.objects.read(object.path.as_str(), |existing| existing.len) {
+        None => Some("missing".into()),
+        Some(len) => cut.contains(object.path.as_str()).then(|| format!("cut off after {len} bytes")),
     }
 }

@@ -3,7 +3,7 @@
 //! ```text
 //! target has the archived content ─────────────────────────────▶ present
 //! archived content is missing, short, damaged or doubtful,
-//!     and the target has an object of the right size ──────────▶ kept, not verified
+//!     and the target has an object that is not cut off ────────▶ kept, not verified
 //! archived content is missing, short or damaged ───────────────▶ lost
 //! otherwise ───────────────────────────────────────────────────▶ copied; replaces an object only if that is allowed
 //! ```
@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 
 use eyrie_archive::restore::RestoreSteps;
 use eyrie_archive::{Catalog, Entry, Index, SourcePath, Timeline};
+use eyrie_milvus::rebuild::is_derived;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_paged::PagedMap;
 use futures::{StreamExt, TryStreamExt};
@@ -21,7 +22,9 @@ use serde::{Deserialize, Serialize};
 use super::milvus::{self, MilvusInstance, WantedObject, WantedObjects};
 use super::objects::{self, Listing, ObjectTarget};
 use crate::findings::{ObjectDoubt, Remedy, Warning};
+use crate::repository::Archive;
 use crate::repository::Point;
+use crate::repository::cut_files::SuspectFiles;
 use crate::restore::object_findings::{ObjectFindings, Owner, Owners};
 use crate::restore::request::Request;
 use crate::restore::shards::{Receipt, VerifiedRanges};
@@ -29,6 +32,8 @@ use crate::{Error, ErrorKind, Result};
 
 /// The objects of one revision in the archive.
 pub(super) struct ArchivedObjects<'a> {
+    pub(super) archive: &'a Archive,
+    pub(super) suspects: SuspectFiles,
     pub(super) catalog: &'a Catalog,
     pub(super) line: &'a Timeline,
     pub(super) point: Point,
@@ -107,6 +112,10 @@ struct Candidate {
     existing_len: Option<u64>,
     /// Whether the bucket has the archived content.
     is_equal: bool,
+    /// Whether the archived content is the one that the keys mean, and has its end.
+    is_archived_usable: bool,
+    /// Whether the bucket has another content, which could be used.
+    is_existing_usable: bool,
 }
 
 impl Comparison<'_> {
@@ -191,7 +200,11 @@ impl Comparison<'_> {
 
         // exactly the objects that would be read otherwise
         let comparable = |(path, object): (SourcePath, WantedObject)| {
-            let entry = self.archived.index.get(path.as_str()).filter(|entry| object.fits(entry))?;
+            let entry = self
+                .archived
+                .index
+                .get(path.as_str())
+                .filter(|entry| self.archived.suspects.is_trusted(entry, object.len))?;
             let existing = listing.objects.get(&path).filter(|existing| existing.len == entry.len)?;
             Some((entry, existing))
         };
@@ -219,11 +232,21 @@ impl Comparison<'_> {
     ) -> Result<Candidate> {
         let archived = self.archived.index.get(path.as_str());
         let existing_len = listing.objects.read(&path, |existing| existing.len);
-        let is_equal = match archived.as_ref().filter(|entry| wanted.fits(entry) && existing_len == Some(entry.len)) {
+        let Archive { bucket, identities, .. } = self.archived.archive;
+        let is_archived_usable = match &archived {
+            Some(entry) => self.archived.suspects.is_usable(bucket, identities, entry, wanted.len).await?,
+            None => false,
+        };
+
+        let is_equal = match archived.as_ref().filter(|entry| is_archived_usable && existing_len == Some(entry.len)) {
             Some(entry) => verified.contains(&path) || objects::has_content(self.target, entry).await?,
             None => false,
         };
-        Ok(Candidate { path, wanted, archived, existing_len, is_equal })
+        let is_existing_usable = match existing_len {
+            Some(len @ 1..) if !is_equal => wanted.len == Some(len) || !self.target.is_cut(&path, len).await?,
+            _ => false,
+        };
+        Ok(Candidate { path, wanted, archived, existing_len, is_equal, is_archived_usable, is_existing_usable })
     }
 
     fn not_empty(&self, why: &str) -> Error {
@@ -239,28 +262,21 @@ impl ArchivedObjects<'_> {
     }
 }
 
-impl WantedObject {
-    /// Whether the size of an archived content agrees with the metadata.
-    fn fits(&self, entry: &Entry) -> bool {
-        self.len.is_none_or(|len| len == entry.len)
-    }
-
-    /// Why it can't be copied from an archive that has a content of this size.
-    fn fault(&self, archived_len: Option<u64>) -> String {
-        match (archived_len, self.len) {
-            (None, _) => "not in the archive".into(),
-            (Some(archived), Some(len)) if len != archived => {
-                format!("{archived} bytes in the archive, but {len} according to the metadata")
-            }
-            (Some(_), _) => "damaged in the archive".into(),
+impl Candidate {
+    /// Why it can't be copied from the archive.
+    fn describe_fault(&self) -> String {
+        match &self.archived {
+            None => "not in the archive".into(),
+            Some(_) if self.is_archived_usable => "damaged in the archive".into(),
+            Some(entry) => format!("the {} bytes in the archive are cut off, or of another time", entry.len),
         }
     }
 }
 
 impl CopyPlan {
-    /// The size that an object will have in the target.
-    pub(super) fn len_afterwards(&self, path: &str) -> Option<u64> {
-        self.objects.read(path, |object| object.entry.len).or_else(|| self.kept.get(path))
+    /// Whether an object will be in the target.
+    pub(super) fn will_have(&self, path: &str) -> bool {
+        self.objects.contains_key(path) || self.kept.contains_key(path)
     }
 
     fn decide(
@@ -271,23 +287,29 @@ impl CopyPlan {
         steps: &mut RestoreSteps,
         findings: &mut ObjectFindings,
     ) {
-        let Candidate { path, wanted, archived: entry, existing_len, is_equal } = candidate;
-        let (archived_len, owner) = (entry.as_ref().map(|entry| entry.len), wanted.owner);
+        let fault = candidate.describe_fault();
+        let Candidate { path, wanted, archived: entry, existing_len, is_equal, is_archived_usable, is_existing_usable } =
+            candidate;
+        let owner = wanted.owner;
         // nothing has verified an optional content of another revision, and Milvus can do without it
-        let entry = entry.filter(|entry| wanted.fits(entry) && (wanted.is_required || archived.is_of_revision(entry)));
+        let entry = entry.filter(|entry| is_archived_usable && (wanted.is_required || archived.is_of_revision(entry)));
         let is_of_other_revision = !is_complete && entry.as_ref().is_some_and(|entry| !archived.is_of_revision(entry));
         let is_unconfirmed = archived.unconfirmed.contains(&path);
 
-        let has_right_size = |len: &u64| wanted.len.map_or(*len > 0, |expected| expected == *len);
-        if let Some(len) = existing_len.filter(|len| !is_equal && has_right_size(len))
+        if let Some(len) = existing_len
+            && is_existing_usable
             && (entry.is_none() || is_of_other_revision || is_unconfirmed)
         {
             self.kept.insert(path, len);
             return;
         }
+        // Milvus rebuilds an index, which is better than one that cannot be verified
+        if is_unconfirmed && !is_equal && is_derived(path.as_str()) {
+            return;
+        }
         let Some(entry) = entry.filter(|entry| is_equal || !archived.catalog.is_damaged(&entry.stored.path)) else {
             if wanted.is_required {
-                findings.add_lost(self.owners.name(owner), path.as_str(), &wanted.fault(archived_len));
+                findings.add_lost(self.owners.name(owner), path.as_str(), &fault);
             }
             return;
         };

@@ -97,6 +97,11 @@ impl Attempt<'_> {
                 Err(error) => archive.may_avoid(error),
             };
             if !(has_met_damage && detour.find_way().await?) {
+                if let Ok(prepared) = &planned
+                    && let Err(refusal) = self.refuse_setback(&detour, prepared).await
+                {
+                    return Ok((Err(refusal), detour.catalog));
+                }
                 // without the damaged file, the catalog only knows that the point is not there
                 let explain =
                     |error: Error| first_error.filter(|_| error.kind == ErrorKind::NotRestorable).unwrap_or(error);

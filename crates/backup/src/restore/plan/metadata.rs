@@ -14,7 +14,9 @@ use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::limits::MIRROR_PROGRESS_EVERY;
 use eyrie_object_storage::progress::Reporter;
 
+use crate::findings::ChangeWarning;
 use crate::repository::archive_reader::{self, invalid_database, temporary_fault};
+use crate::restore::Digest;
 use crate::restore::live_keys::{History, LiveKeys, LoadFault};
 use crate::restore::system_buckets::SystemBuckets;
 use crate::{Error, ErrorKind, Result};
@@ -22,6 +24,10 @@ use crate::{Error, ErrorKind, Result};
 /// The metadata of a point in time.
 pub(super) struct Metadata {
     pub(super) keys: LiveKeys,
+    /// That of the keys as the source had them.
+    pub(super) source_digest: Digest,
+    /// The unfinished changes of Milvus, once they are taken back.
+    pub(super) open_tasks: Vec<ChangeWarning>,
     pub(super) buckets: SystemBuckets,
     pub(super) revision: i64,
     /// Its time by the backup's clock.
@@ -92,7 +98,15 @@ async fn read_all(
         return Err(Error::damaged(name, what));
     }
     let keys = tokio::task::spawn_blocking(|| history.live_keys()).await??;
-    Ok(Metadata { revision: keys.revision, keys, buckets, at_ms, stored_bytes: stored_bytes(point) })
+    Ok(Metadata {
+        revision: keys.revision,
+        source_digest: keys.digest().clone(),
+        open_tasks: Vec::new(),
+        keys,
+        buckets,
+        at_ms,
+        stored_bytes: stored_bytes(point),
+    })
 }
 
 /// Loads a full snapshot, and compares it with what the catalog recorded: revision, number of keys, and the digest that

@@ -6,9 +6,10 @@ use bytes::Bytes;
 use eyrie_archive::{Index, ReferencedRange, SourcePath, Timeline};
 use eyrie_milvus::consistency::KeysToRemove;
 use eyrie_milvus::layout::UnsupportedLayout;
+use eyrie_milvus::rebuild::is_packed_index;
 use eyrie_milvus::transform::{Options, Outcome, Queue};
 use eyrie_milvus::{
-    Catalog, Layout, LossImpact, ObjectName, ObjectRef, ObjectRoot, QueueKind, References, Release, Roots, Transform,
+    Catalog, Description, Layout, ObjectName, ObjectRef, ObjectRoot, QueueKind, References, Release, Roots, Transform,
     TransformReport, clean_root,
 };
 use eyrie_paged::PagedMap;
@@ -45,9 +46,9 @@ pub(super) type WantedObjects = PagedMap<SourcePath, WantedObject>;
 /// An object that a restore wants.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct WantedObject {
-    /// Its length, if the metadata has it.
+    /// The length that the metadata states, which is a hint.
     pub(super) len: Option<u64>,
-    /// Whether its collection can't be loaded without it.
+    /// Whether its collection is incomplete without it.
     pub(super) is_required: bool,
     pub(super) owner: Owner,
 }
@@ -56,6 +57,16 @@ impl MilvusInstance {
     /// The name of an object's collection.
     pub(super) fn owner_of(&self, object: &ObjectRef) -> String {
         object.collection.map_or_else(|| "Milvus".into(), |id| self.catalog.name_of(id))
+    }
+
+    /// Describes it without the rows that a replay removes.
+    pub(super) fn describe(mut self, replay: Option<&ReplayKeys>) -> Description {
+        if let Some(replay) = replay
+            && replay.root == self.layout.roots.root
+        {
+            replay.removed.iter().for_each(|path| self.catalog.segments.mark_dropped(*path));
+        }
+        Description::of(&self.layout, &self.catalog)
     }
 
     /// Whether it has keys, values or documents that cannot be parsed.
@@ -143,7 +154,7 @@ pub(super) fn wanted(found: &[MilvusInstance], archived: &ArchivedObjects<'_>) -
         let mut collections = BTreeMap::new();
         for object in instance.references.iter().flat_map(References::iter) {
             let owner = *collections.entry(object.collection).or_insert_with(|| owners.add(instance.owner_of(&object)));
-            let is_required = object.need == LossImpact::Required;
+            let is_required = object.is_irreplaceable();
             if object.name.is_folder() {
                 let below = index.below(&object.path);
                 below.for_each(|entry| add(entry.source, WantedObject { len: None, is_required, owner }));
@@ -164,9 +175,15 @@ pub(super) fn wanted(found: &[MilvusInstance], archived: &ArchivedObjects<'_>) -
     Ok((wanted, owners))
 }
 
-/// The keys to remove from each instance, so that it matches the objects whose size `len_of` returns.
-pub(super) fn keys_to_remove(found: &[MilvusInstance], len_of: impl Fn(&str) -> Option<u64>) -> Vec<KeysToRemove> {
-    let of_instance = |found: &MilvusInstance| found.references.as_ref().map(|all| KeysToRemove::of(all, &len_of));
+/// The keys to remove from each instance, so that it matches the objects that will exist at `at`.
+pub(super) fn keys_to_remove(
+    found: &[MilvusInstance],
+    at: &ObjectRoot,
+    exists: impl Fn(&ObjectRef) -> bool,
+) -> Vec<KeysToRemove> {
+    // With local storage, Milvus would look for a packed index in its working directory.
+    let is_found = |object: &ObjectRef| exists(object) && !(at.is_folder() && is_packed_index(&object.path));
+    let of_instance = |found: &MilvusInstance| found.references.as_ref().map(|all| KeysToRemove::of(all, is_found));
     found.iter().map(of_instance).map(Option::unwrap_or_default).collect()
 }
 
@@ -224,6 +241,7 @@ pub(super) fn edits(
             used_log_id,
             replayed,
             superseded,
+            removed: replay.map(|replay| replay.removed.clone()).unwrap_or_default(),
         };
         let mut transform = Transform::new(&one.layout, &one.catalog, options);
         for (key, value) in keys.pairs() {

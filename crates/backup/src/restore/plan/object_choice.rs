@@ -19,6 +19,7 @@ use super::{ObjectsPlan, private_keys};
 use crate::findings::{Remedy, UnknownObjects, Warning};
 use crate::objects::rebuild;
 use crate::render::describe_unknown_metadata;
+use crate::repository::cut_files::SuspectFiles;
 use crate::restore::object_findings::{ObjectFindings, Owners};
 use crate::restore::request::{ObjectMode, ObjectsTarget};
 use crate::restore::targets::MetadataTarget;
@@ -98,6 +99,8 @@ impl Planner<'_> {
         let unchecked = found.iter().filter(|instance| instance.references.is_none());
         chosen.findings.unchecked_roots = unchecked.map(|instance| instance.layout.roots.root.clone()).collect();
         let archived = ArchivedObjects {
+            archive: self.archive,
+            suspects: SuspectFiles::of(self.catalog),
             catalog: self.catalog,
             line: self.timeline(),
             point: self.chosen,
@@ -116,7 +119,20 @@ impl Planner<'_> {
             let check = BucketCheck { archived: &archived, at_ms, rewritten, instances: found, target: &target };
             chosen.keys_to_remove = check.run(self.request, &mut chosen.findings).await?;
         }
+        self.warn_of_missing_indexes(found, &chosen.keys_to_remove);
         Ok(chosen)
+    }
+
+    fn warn_of_missing_indexes(&mut self, found: &[MilvusInstance], keys_to_remove: &[KeysToRemove]) {
+        let names = found.iter().zip(keys_to_remove).flat_map(|(instance, keys)| {
+            keys.rebuilds.iter().map(|rebuild| instance.catalog.name_of(rebuild.collection()))
+        });
+        let collections = Vec::from_iter(names.collect::<BTreeSet<_>>());
+
+        if !collections.is_empty() {
+            let is_rebuilt = self.request.changes.is_some() && self.request.metadata.is_some();
+            self.warnings.push(Warning::IndexesMissing { collections, is_rebuilt });
+        }
     }
 
     /// The choice before any object is considered.
@@ -171,6 +187,7 @@ impl Planner<'_> {
     ) -> Result<()> {
         let comparison = Comparison { archived, target, request: self.request };
         let plan = comparison.plan(found, &mut chosen.steps, &mut chosen.findings, reporter).await?;
+        found.iter().for_each(|instance| chosen.findings.count_lost_rows(&instance.catalog));
         if chosen.findings.has_lost() && !self.request.partial {
             return Err(self.refuse_incomplete(&chosen.findings).await);
         }
@@ -178,8 +195,8 @@ impl Planner<'_> {
             self.check_confirmed(&plan).await?;
         }
 
-        if self.request.metadata.is_some() {
-            chosen.keys_to_remove = milvus::keys_to_remove(found, |path| plan.len_afterwards(path));
+        if self.request.shard.is_none() {
+            chosen.keys_to_remove = milvus::keys_to_remove(found, &target.at, |object| plan.will_have(&object.path));
         }
         chosen.plan = Some(ObjectsPlan {
             to: target.bucket.to_string(),

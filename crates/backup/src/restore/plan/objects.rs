@@ -4,12 +4,14 @@ use std::time::SystemTime;
 
 use eyrie_archive::{Entry, Sha256, SourcePath};
 use eyrie_milvus::ObjectRoot;
+use eyrie_milvus::file_ends::FileEnd;
 use eyrie_object_storage::bucket::{Bucket, Stat};
 use eyrie_paged::PagedMap;
 use futures::TryStreamExt;
 use serde::{Deserialize, Serialize};
 
 use crate::Result;
+use crate::repository::cut_files::examine_in_bucket;
 use crate::restore::request::ObjectsTarget;
 use crate::restore::shards;
 
@@ -70,6 +72,14 @@ impl<'a> ObjectTarget<'a> {
         let source = source.as_str();
         let below = source.strip_prefix(&*self.from.prefix()).unwrap_or(source);
         format!("{}{below}", self.at.prefix())
+    }
+
+    /// Whether an object of `len` bytes at the target lacks its end, or was deleted since the listing.
+    pub(super) async fn is_cut(&self, source: &SourcePath, len: u64) -> Result<bool> {
+        match examine_in_bucket(self.bucket, &self.name(source), len).await {
+            Err(error) if error.is_not_found() => Ok(true),
+            end => Ok(end? == FileEnd::Cut),
+        }
     }
 
     /// The name in the archive for a name at the target.

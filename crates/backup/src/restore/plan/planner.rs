@@ -4,7 +4,7 @@
 use std::time::Instant;
 
 use eyrie_archive::{Catalog, Index, RecoveryPoint, Revision, Timeline, UnixMillis};
-use eyrie_milvus::{Description, Layout, TransformReport};
+use eyrie_milvus::{Layout, TransformReport};
 use eyrie_object_storage::progress::Reporter;
 
 use super::documents::{self, DocumentSource};
@@ -18,6 +18,7 @@ use super::point::revision_of;
 use super::rows::PlannedReplay;
 use super::rpo::{self, Rpo};
 use super::{Notes, PreparedRestore, RestorePlan, downgrade, revisions, rows};
+use crate::findings::{ChangeOutcome, ChangeWarning};
 use crate::findings::{Loss, RowWarning, Warning};
 use crate::limits::RATE_BYTES_MIN;
 use crate::repository::{Archive, Point};
@@ -65,7 +66,8 @@ impl<'p> Planner<'p> {
     /// Makes the plan.
     pub(super) async fn plan(mut self, read: Metadata, reporter: &Reporter, began: Instant) -> Result<PreparedRestore> {
         let Self { archive, request, point, .. } = self;
-        let (source_digest, at_ms) = (read.keys.digest().clone(), UnixMillis(read.at_ms));
+        let at_ms = UnixMillis(read.at_ms);
+        self.warnings.extend(read.open_tasks.into_iter().map(Warning::Change));
         let mut rpo = self.measure_rpo(&read.keys, at_ms);
         let Selection { found, left_out, removals, moved, mut objects, is_unchecked } =
             self.select(&read.keys, at_ms, reporter).await?;
@@ -93,13 +95,13 @@ impl<'p> Planner<'p> {
             at_ms,
             full: point.full.taken.revision,
             segments: point.tail.len(),
-            source_digest,
+            source_digest: read.source_digest,
             restored_digest: keys.digest().clone(),
             final_revision: Revision(final_revision),
             metadata: request.metadata.as_ref().map(MetadataTarget::names).unwrap_or_default(),
             objects: objects.plan,
             rows: rows.as_ref().and_then(|rows| rows::describe(rows, &found)),
-            milvus: found.iter().map(|found| Description::of(&found.layout, &found.catalog)).collect(),
+            milvus: found.into_iter().map(|found| found.describe(replay_keys.as_ref())).collect(),
             left_out,
             changes,
             rpo,
@@ -153,6 +155,9 @@ impl<'p> Planner<'p> {
     ) -> Vec<Loss> {
         let mut losses: Vec<Loss> = objects.steps.lost.iter().cloned().map(Loss::OfCatalog).collect();
         losses.extend(self.warnings.iter().filter_map(|warning| match warning {
+            Warning::Change(change @ ChangeWarning { outcome: ChangeOutcome::LeftOut(_, count @ 1..), .. }) => {
+                Some(Loss::AfterChange(change.clone(), *count))
+            }
             Warning::Rows(RowWarning::EndsEarly { until_ms, .. }) => Some(Loss::LaterWrites(*until_ms)),
             Warning::Rows(RowWarning::Gap { from_ms, to_ms }) => Some(Loss::OfCatalog(format!(
                 "inserts and deletes from {from_ms} to {to_ms} that Milvus had not flushed: the row log has a gap there"

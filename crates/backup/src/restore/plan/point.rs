@@ -1,9 +1,11 @@
 //! Chooses the point in time. Stops where the default would lose data, and warns where the choice may surprise.
 
+use eyrie_archive::names;
 use eyrie_archive::{
     Catalog, Completeness, EndBound, LostData, MissingData, PointInTime, RecoveryPoint, RestoreRequest, Revision,
     Scope, SourceLoss, Timeline,
 };
+use eyrie_milvus::rebuild::is_derived;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use futures::TryStreamExt;
@@ -39,6 +41,9 @@ pub(super) async fn choose(
     catalog: &Catalog,
     request: &Request,
 ) -> Result<ChosenPoint> {
+    let with_rebuilds = forgive_damaged_indexes(catalog, request);
+    let catalog = with_rebuilds.as_ref().unwrap_or(catalog);
+
     let asked = request.point.with_scope(Scope::MetadataOnly);
     let of_metadata = point_in_time::resolve(archive, catalog, identities, asked).await?;
     let line = catalog.required_timeline(of_metadata.timeline)?;
@@ -62,6 +67,14 @@ pub(super) async fn choose(
     warnings
         .extend(faults.filter(|fault| fault.may_affect(chosen.revision)).cloned().map(Warning::FollowsSegmentFault));
     Ok(ChosenPoint { chosen, point, warnings })
+}
+
+/// The catalog without the damage of files that Milvus computes again, if it has any. A drill tests the archive as it is.
+fn forgive_damaged_indexes(catalog: &Catalog, request: &Request) -> Option<Catalog> {
+    let paths = catalog.damaged().map(|(path, _)| path);
+    let derived: Vec<_> =
+        paths.filter(|path| names::object_source(path).is_some_and(|source| is_derived(source.as_str()))).collect();
+    (!derived.is_empty() && request.operation() != Operation::Drill).then(|| catalog.clone().without_damage(derived))
 }
 
 /// The revision at which a resolved point ends.
@@ -131,7 +144,7 @@ impl Choice<'_> {
     /// The recovery point with the objects that the request needs.
     fn resolve_with_objects(&self) -> Result<RecoveryPoint> {
         let at = match self.request.point.at() {
-            PointInTime::Latest => PointInTime::Latest,
+            PointInTime::Latest => self.find_last_copied().map_or(PointInTime::Latest, PointInTime::Revision),
             PointInTime::Revision(_) | PointInTime::Time(_) | PointInTime::Held(_) => {
                 PointInTime::Revision(self.asked.revision)
             }
@@ -160,6 +173,17 @@ impl Choice<'_> {
         }
     }
 
+    /// The default of a partial restore around a gap. The objects of the last revisions were still being copied, so these
+    /// would make further collections incomplete. The row log has their writes.
+    fn find_last_copied(&self) -> Option<Revision> {
+        let copied = self.line.mirrored_to.filter(|copied| *copied < self.asked.revision)?;
+        let is_around_gap = self.request.partial
+            && self.is_default()
+            && self.restores_objects()
+            && self.catalog.verdict(self.line, copied).state == Completeness::ObjectsMissing;
+        (is_around_gap && !self.line.rows.is_empty()).then_some(copied)
+    }
+
     /// Warns if `latest` is not the newest archived revision. Stops if the default lacks most of its collections.
     async fn check_fallback(&self, chosen: Revision) -> Result<Option<Warning>> {
         let newest = self.line.newest_revision().filter(|newest| *newest > chosen);
@@ -170,14 +194,23 @@ impl Choice<'_> {
 
         let has = self.collections_at(chosen).unwrap_or(u64::MAX);
         let newest_has = self.collections_at(newest).unwrap_or(0);
-        if self.is_default() && verdict.state == Completeness::ObjectsMissing && newest_has > has.saturating_mul(2) {
+        if self.is_default()
+            && !self.request.partial
+            && verdict.state == Completeness::ObjectsMissing
+            && newest_has > has.saturating_mul(2)
+        {
             let cause = format!(
                 "revision {chosen} is the newest complete point in time, but has only {has} of {newest_has} \
                  collections; {}",
                 describe_newest(newest, &verdict)
             );
             let point = RequestedPoint::revision(self.line.id, chosen);
-            let remedy = Remedy::ChooseRevision { complete: chosen, point, newer: partial };
+            let remedy = match partial {
+                Some(PartialRestore { is_bucket_used, .. }) if self.request.operation() != Operation::Drill => {
+                    Remedy::RestoreAroundGap { is_bucket_used }
+                }
+                _ => Remedy::ChooseRevision { complete: chosen, point },
+            };
             return Err(Error::new(ErrorKind::NotRestorable, cause).with_remedy(remedy));
         }
         Ok(Some(Warning::NotNewest { chosen, newest, verdict: Box::new(verdict), partial }))

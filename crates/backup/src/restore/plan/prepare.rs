@@ -242,7 +242,7 @@ fn restrict_to_shard(request: &mut Request) -> Result<()> {
 
 async fn read_and_plan(mut planner: Planner<'_>, reporter: &Reporter, began: Instant) -> Result<PreparedRestore> {
     let newest = planner.read_metadata(planner.point, reporter).await?;
-    planner.survey_queue(&newest.keys, UnixMillis(newest.at_ms)).await?;
+    let newest = planner.settle(newest).await?;
     let earlier = planner.find_consistent_point(&newest, reporter).await?;
 
     let mut chosen = planner.chosen;
@@ -283,6 +283,25 @@ impl Planner<'_> {
         read.map_err(|error| if is_damage(&error) { error.with_remedy(Remedy::RecordMetadataDamage) } else { error })
     }
 
+    /// Decides about the old queue, and takes back unfinished changes.
+    async fn settle(&mut self, metadata: Metadata) -> Result<Metadata> {
+        let at_ms = UnixMillis(metadata.at_ms);
+        let warning_count = self.warnings.len();
+        self.survey_queue(&metadata.keys, at_ms).await?;
+
+        let metadata = self.take_back_open_tasks(metadata).await?;
+        if metadata.keys.revision != metadata.revision {
+            // The old queue is read again, from the earlier checkpoints. It cannot be kept for these keys.
+            let choice = self.queue.choice;
+            self.warnings.truncate(warning_count);
+            self.survey_queue(&metadata.keys, at_ms).await?;
+            if self.keeps_queue() {
+                self.queue.choice = choice;
+            }
+        }
+        Ok(metadata)
+    }
+
     /// The point to use instead of `newest` if that is ahead of the row log, with its metadata and a note.
     async fn find_consistent_point(
         &self,
@@ -293,11 +312,12 @@ impl Planner<'_> {
             return Ok(None);
         };
         let (at, timeline) = (PointInTime::Revision(revision), Some(self.point.timeline));
-        let Ok(point) = self.catalog.resolve(RestoreRequest { at, timeline, scope: Scope::Everything }) else {
+        let scope = if self.point.lacks.is_some() && self.request.partial { Scope::Partial } else { Scope::Everything };
+        let Ok(point) = self.catalog.resolve(RestoreRequest { at, timeline, scope }) else {
             return Ok(None);
         };
 
-        let earlier = self.read_metadata(&point, reporter).await?;
+        let earlier = self.take_back_open_tasks(self.read_metadata(&point, reporter).await?).await?;
         let note = step_back((Revision(newest.revision), newest.keys.pairs()), (revision, earlier.keys.pairs()));
         newest.keys.check_pairs().and(earlier.keys.check_pairs())?;
         Ok(note.map(|note| (point, earlier, note)))

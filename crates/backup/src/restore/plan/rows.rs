@@ -2,7 +2,7 @@
 
 use eyrie_archive::{PointInTime, Revision, UnixMillis};
 use eyrie_milvus::wal::HiddenDeletes;
-use eyrie_milvus::{Catalog, Generation, Layout, TransformReport};
+use eyrie_milvus::{Catalog, Layout, ReleaseFault, TransformReport};
 
 use super::instances::InstanceSplit;
 use super::milvus::{MilvusInstance, queue_steps};
@@ -95,8 +95,19 @@ impl<'p> Planner<'p> {
     ) {
         let is_replayed = |one: &MilvusInstance| rows.is_some_and(|rows| rows.keys.root == one.layout.roots.root);
         for one in found.iter().filter(|one| self.request.metadata.is_some() && !is_replayed(one)) {
-            let hidden = HiddenDeletes::of_keys(&one.layout.roots, keys.pairs());
-            self.warnings.extend(warn_of_hidden_deletes(&one.catalog, &hidden));
+            if self.may_have_fault(&one.layout, ReleaseFault::IgnoresOlderDeletes) {
+                let hidden = HiddenDeletes::of_keys(&one.layout.roots, keys.pairs());
+                self.warnings.extend(warn_of_hidden_deletes(&one.catalog, &hidden));
+            }
+        }
+    }
+
+    /// Whether the release that will start on these keys may have a fault.
+    fn may_have_fault(&self, layout: &Layout, fault: ReleaseFault) -> bool {
+        let downgrade = self.request.changes.as_ref().filter(|changes| changes.is_downgrade(layout));
+        match downgrade.and_then(|changes| changes.release) {
+            Some(older) => fault.may_affect_line(older),
+            None => fault.may_affect(layout),
         }
     }
 
@@ -132,7 +143,7 @@ impl<'p> Planner<'p> {
             request,
             changes,
             roots: &one.layout.roots,
-            generation: one.layout.generation,
+            layout: &one.layout,
             milvus: &one.catalog,
             objects,
             may_keep_queue: context.may_keep_queue,
@@ -146,7 +157,7 @@ impl<'p> Planner<'p> {
         if let Some(rows) = &rows {
             context.queue_steps = queue_steps(found.iter().filter(|one| one.layout.roots.root != rows.keys.root));
             let has_inserts = rows.archived.replay.replayed().values().any(|replayed| replayed.inserts > 0);
-            if has_inserts && one.layout.generation == Generation::V2_6 && !changes.queue.is_private() {
+            if has_inserts && ReleaseFault::SkipsFirstFlush.may_affect(&one.layout) && !changes.queue.is_private() {
                 self.warnings.push(Warning::Rows(RowWarning::FlushMayBeSkipped(line.id)));
             }
         }

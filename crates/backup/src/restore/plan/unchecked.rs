@@ -4,6 +4,8 @@
 //! more, there is no such plan.
 
 use eyrie_archive::{Entry, SourcePath};
+use eyrie_milvus::LossImpact;
+use eyrie_milvus::rebuild::is_packed_index;
 use eyrie_milvus::{Layout, ObjectRoot, References};
 
 use super::milvus::{self, MilvusInstance};
@@ -52,7 +54,8 @@ impl Planner<'_> {
             self.notes.extend(notes);
             let mut chosen = self.without_objects(&found, Some(&target));
             // it is not known which objects of dropped segments and deleted indexes exist
-            chosen.keys_to_remove = milvus::keys_to_remove(&found, |_| None);
+            chosen.keys_to_remove =
+                milvus::keys_to_remove(&found, &target.at, |object| object.need == LossImpact::Required);
             chosen.plan = Some(ObjectsPlan {
                 to: target.bucket.to_string(),
                 server: target.bucket.server(),
@@ -94,8 +97,7 @@ impl Planner<'_> {
                     Err(error) if is_damage(&error) => return Ok(None),
                     versions => versions?,
                 };
-                let entry = Entry::version_at(versions, timeline, revision);
-                match entry.filter(|entry| object.size.is_none_or(|size| size == entry.len)) {
+                match Entry::version_at(versions, timeline, revision) {
                     Some(entry) => entries.push(entry),
                     None => return Ok(None),
                 }
@@ -110,5 +112,11 @@ fn needs_index(instance: &MilvusInstance) -> bool {
     // until the result of a compaction is visible, Milvus may need the dropped segments that it was made of
     let mut segments = instance.catalog.segments.values();
     let needs_dropped = segments.any(|one| one.is_live() && !one.visible && !one.compacted_from.is_empty());
-    needs_dropped || instance.unknown_metadata().is_some() || instance.references.iter().any(References::has_unread)
+    // the archive of a local storage usually lacks the packed indexes
+    let mut local = instance.references.iter().filter(|references| references.objects_at().prefix().is_empty());
+    let may_lack_indexes = local.any(|references| references.iter().any(|object| is_packed_index(&object.path)));
+    needs_dropped
+        || may_lack_indexes
+        || instance.unknown_metadata().is_some()
+        || instance.references.iter().any(References::has_unread)
 }

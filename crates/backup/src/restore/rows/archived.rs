@@ -5,18 +5,21 @@ use std::sync::Arc;
 
 use eyrie_archive::limits::ROWS_CURRENT_MS;
 use eyrie_archive::record::{RowFile, RowMark};
-use eyrie_archive::rows::{RowGap, RowReach, RowVerdict};
+use eyrie_archive::rows::{RowGap, RowLog, RowReach, RowVerdict};
 use eyrie_archive::{Catalog, Revision, StoredPath, Timeline, UnixMillis};
 use eyrie_message_queue::{LOCAL_WOODPECKER, kind_of_type};
+use eyrie_milvus::broadcast::BroadcastKind;
 use eyrie_milvus::ids::{CollectionId, HybridTs};
 use eyrie_milvus::wal::{Body, LogPositions, Replay, Shard};
+use eyrie_milvus::wal::{LaterChange, LaterChanges};
 use eyrie_milvus::{QueueKind, Roots};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 
-use super::files::{LogFile, Origin, Seam};
+use super::files::{LogFile, Origin, Seam, choose_queue_type};
 use super::{Requests, decode_all};
 use crate::capture::rows::RescuedRows;
+use crate::findings::ChangeOutcome;
 use crate::findings::RowWarning;
 use crate::limits::MILVUS_CLOCK_LEAD_MAX_MS;
 use crate::repository::rows::{last_of, millis_of};
@@ -62,6 +65,8 @@ pub(crate) struct ArchivedRows {
     pub(crate) skipped: Vec<(UnixMillis, UnixMillis)>,
     /// The queue at the source.
     pub(crate) kind: QueueKind,
+    /// The queues that the messages come from.
+    pub(super) read_kinds: BTreeSet<QueueKind>,
     /// Whether that was Woodpecker on Milvus's volume.
     pub(crate) is_local_woodpecker: bool,
     pub(crate) is_streaming: bool,
@@ -83,6 +88,8 @@ pub(crate) struct ArchivedRows {
     pub(super) is_overtaken: bool,
     /// The size that a broker must accept for the largest message.
     pub(super) largest_message_bytes: usize,
+    /// The changes after the revision of which the user must know, once the messages are counted.
+    pub(super) later_changes: Vec<(LaterChange, ChangeOutcome)>,
     /// What the user must know before using the result.
     pub(crate) warnings: Vec<RowWarning>,
 }
@@ -182,6 +189,7 @@ impl RowSource<'_> {
         files.extend(LogFile::all_of(&reach, Origin::Archive));
         let has_skipped = !reach.skipped.is_empty();
         let is_to_end = wanted_ms == END && reach.gap.is_none() && unread.is_empty() && !has_skipped;
+        let queue = choose_queue_type(reach.log, &positions);
         Ok(Some(ArchivedRows {
             earlier_files: list_earlier_files(&reach, &replay, checkpoint_ms),
             prefetched: None,
@@ -192,8 +200,9 @@ impl RowSource<'_> {
             positions,
             replay,
             files,
-            kind: kind_of(&reach.log.start.queue)?,
-            is_local_woodpecker: reach.log.start.queue == LOCAL_WOODPECKER,
+            kind: kind_of(queue)?,
+            read_kinds: self.line.rows.logs.iter().flat_map(RowLog::queues).filter_map(kind_of_type).collect(),
+            is_local_woodpecker: queue == LOCAL_WOODPECKER,
             is_streaming: reach.log.start.is_streaming,
             revision_ms: self.at_ms,
             keys_until_ms: metadata_ms,
@@ -205,6 +214,7 @@ impl RowSource<'_> {
             is_damaged: has_skipped || !is_complete && matches!(reach.gap, Some(RowGap::Damaged { .. })),
             is_overtaken,
             largest_message_bytes: 0,
+            later_changes: Vec::new(),
             warnings,
         }))
     }
@@ -274,13 +284,29 @@ impl RowSource<'_> {
         let files = archived.map(|file| file.file.stored.clone()).collect();
         rows.prefetched = Some(download::prefetch(rows.prefetched.as_ref().unwrap_or(self.archive), files).await);
 
-        let (mut requests, mut unknown) = (Requests::default(), 0);
-        for file in rows.files.clone() {
-            match self.count_file(&file, rows, &mut requests).await {
-                Err(error) if is_damage(&error) => return Ok(Some((file.file.stored.path, error))),
-                counted => unknown += counted?,
+        let (requests, unknown) = loop {
+            let mut uncounted = rows.replay.clone();
+            let mut requests = Requests::default();
+            let mut unknown = 0;
+            for file in rows.files.clone() {
+                match self.count_file(&file, rows, &mut requests).await {
+                    Err(error) if is_damage(&error) => return Ok(Some((file.file.stored.path, error))),
+                    counted => unknown += counted?,
+                }
             }
-        }
+
+            // An earlier point is chosen to precede a change, although its writes may end a moment after that.
+            let applicable = requests.left_out.changes.list_applicable(&rows.replay);
+            if applicable.is_empty() || self.point.writes != WritesEnd::Newest {
+                break (requests, unknown);
+            }
+            for change in applicable {
+                uncounted.apply(&change);
+                rows.later_changes.push((change.clone(), ChangeOutcome::Applied(millis_of(change.time()))));
+            }
+            rows.replay = uncounted;
+        };
+        rows.later_changes.extend(list_left_out(&requests.left_out.changes, self.point.writes));
 
         let later_rows: u64 = requests.left_out.later_rows.values().sum();
         if later_rows > 0 {
@@ -327,6 +353,20 @@ fn is_complete(reach: &RowReach<'_>, wanted_ms: UnixMillis) -> bool {
     // A later message in one channel of the streaming service says nothing about the others.
     let has_later_messages = reach.complete_ms >= wanted_ms && (was_read_later || !reach.log.start.is_streaming);
     has_later_messages || was_read_later && reach.gap.is_none()
+}
+
+/// The changes that a replay up to this end leaves out, and that the user may expect. Nobody expects one that follows a
+/// chosen revision.
+pub(crate) fn list_left_out(changes: &LaterChanges, end: WritesEnd) -> Vec<(LaterChange, ChangeOutcome)> {
+    let expected = changes.list().into_iter().filter(|change| match end {
+        _ if matches!(change.broadcast.kind, BroadcastKind::Unknown(_)) => true,
+        WritesEnd::Newest => true,
+        WritesEnd::At(_) => change.broadcast.kind.removes_rows(),
+        WritesEnd::NextRevision => false,
+    });
+    expected
+        .map(|change| (change.clone(), ChangeOutcome::LeftOut(millis_of(change.time()), change.later_writes)))
+        .collect()
 }
 
 pub(super) fn warn_of_skipped(periods: &[(UnixMillis, UnixMillis)]) -> impl Iterator<Item = RowWarning> {

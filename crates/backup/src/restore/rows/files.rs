@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use eyrie_archive::UnixMillis;
 use eyrie_archive::record::RowFile;
-use eyrie_archive::rows::RowReach;
-use eyrie_message_queue::QueueConfig;
+use eyrie_archive::rows::{RowLog, RowReach};
+use eyrie_message_queue::{QueueConfig, kind_of_type};
 use eyrie_milvus::Roots;
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::wal::{LogPositions, Replay};
@@ -112,6 +112,7 @@ impl ArchivedRows {
             seam: None,
             skipped: Vec::new(),
             kind: rescued.from.kind(),
+            read_kinds: [rescued.from.kind()].into(),
             is_local_woodpecker: matches!(rescued.from, QueueConfig::LocalWoodpecker { .. }),
             is_streaming: positions.is_streaming(),
             positions,
@@ -124,6 +125,7 @@ impl ArchivedRows {
             is_damaged: false,
             is_overtaken: false,
             largest_message_bytes: 0,
+            later_changes: Vec::new(),
             warnings: Vec::new(),
         };
         rows.append(rescued);
@@ -158,4 +160,15 @@ impl ArchivedRows {
         };
         PartReader::open(bucket, identities, &file.file).await
     }
+}
+
+/// The type of queue that these keys belong to. In the middle of a switch it is never Woodpecker, since some channels
+/// have no log there.
+pub(super) fn choose_queue_type<'l>(log: &'l RowLog, positions: &LogPositions) -> &'l str {
+    let named = positions.list_named_kinds();
+    let lacks_logs = positions.shards.iter().any(|shard| positions.log_id(&shard.physical).is_none());
+    let rank = |queue: &&str| {
+        kind_of_type(queue).map(|kind| (kind.has_keys() && lacks_logs, !named.contains(&kind), kind.has_keys()))
+    };
+    log.queues().min_by_key(rank).unwrap_or(&log.start.queue)
 }

@@ -2,6 +2,7 @@
 
 use eyrie_message_queue::{Queue, QueueConfig};
 use eyrie_milvus::QueueKind;
+use eyrie_milvus::broadcast::BroadcastKind;
 use eyrie_milvus::wal::LogPositions;
 
 use super::choice::QueueContent;
@@ -9,7 +10,9 @@ use super::old_queue::{OldQueue, examine};
 use super::plan::RowPlanner;
 use super::{ArchivedRows, QueueTarget, ReplayKeys};
 use crate::capture::rows::list_used_channels;
+use crate::findings::{ChangeOutcome, ChangeWarning};
 use crate::findings::{QueueWarning, Remedy, Warning};
+use crate::point::millis_of;
 use crate::restore::live_keys::LiveKeys;
 use crate::wording::plural;
 use crate::{Error, ErrorKind, Result};
@@ -26,8 +29,7 @@ impl RowPlanner<'_> {
         (warnings, notes): (&mut Vec<Warning>, &mut Vec<String>),
     ) -> Result<Option<ReplayKeys>> {
         let positions = LogPositions::read(self.roots, keys.pairs());
-        // the streaming service registers such segments itself
-        if !self.check_kept(&positions, warnings).await? || positions.is_streaming() {
+        if !self.check_kept(&positions, warnings).await? {
             return Ok(None);
         }
         let Some(rescued) = self.surveyor(keys).rescue(None, warnings).await else { return Ok(None) };
@@ -36,12 +38,44 @@ impl RowPlanner<'_> {
         if let Some((_, error)) = self.source.count(&mut rows).await? {
             return Err(error);
         }
+        // the streaming service registers such segments itself
+        if positions.is_streaming() {
+            return Ok(self.complete_later_changes(rows, warnings));
+        }
+
         let segments = rows.replay.new_segments();
         if !segments.is_empty() {
             let count = plural(segments.len() as u64, "segment");
             notes.push(format!("the kept queue has rows of {count} that the keys lack; these are added"));
         }
         Ok(Some(ReplayKeys::new(self.roots, None, &segments)))
+    }
+
+    /// Milvus completes a change in its queue only if it has the key of its task. Returns the keys of those that the
+    /// archive lacks.
+    fn complete_later_changes(&self, mut rows: ArchivedRows, warnings: &mut Vec<Warning>) -> Option<ReplayKeys> {
+        let mut tasks = Vec::new();
+        for (change, outcome) in rows.later_changes {
+            let kind = change.broadcast.kind;
+            let has_task = self.milvus.broadcasts.contains(&change.broadcast.id.to_string());
+            let outcome = match change.to_task(&rows.replay, rows.kind) {
+                Some(task) => {
+                    tasks.push(task);
+                    rows.replay.apply(&change);
+                    ChangeOutcome::Applied(millis_of(change.time()))
+                }
+                None if has_task => continue,
+                None if kind.removes_rows() || matches!(kind, BroadcastKind::Unknown(_)) => {
+                    ChangeOutcome::InKeptQueue(millis_of(change.time()))
+                }
+                None => outcome,
+            };
+            ChangeWarning::new(change.broadcast, self.milvus, outcome).add_to(warnings);
+        }
+
+        let mut keys = ReplayKeys::new(self.roots, None, &tasks);
+        keys.removed.clone_from(rows.replay.removed_segments());
+        (!tasks.is_empty()).then_some(keys)
     }
 
     /// Returns whether the queue is known to be intact.

@@ -32,7 +32,7 @@ use eyrie_milvus::wal::Replayed;
 use eyrie_text::{byte_size, printable};
 use serde::Serialize;
 
-pub(crate) use self::archived::{ArchivedRows, RowSource};
+pub(crate) use self::archived::{ArchivedRows, RowSource, list_left_out};
 pub(super) use self::choice::QueueAction;
 pub(crate) use self::files::LogFile;
 pub use self::old_queue::OldQueue;

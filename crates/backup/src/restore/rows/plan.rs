@@ -7,7 +7,7 @@ use eyrie_message_queue::{Channel, Needs, Preparation, Queue, QueueConfig};
 use eyrie_milvus::ids::CollectionId;
 use eyrie_milvus::value::SegmentLevel;
 use eyrie_milvus::wal::{HiddenDeletes, NewWoodpecker};
-use eyrie_milvus::{Catalog, Generation, Key, QueueKind, Roots};
+use eyrie_milvus::{Catalog, Key, Layout, QueueKind, ReleaseFault, Roots};
 use eyrie_object_storage::bucket::Bucket;
 
 use super::{
@@ -15,6 +15,7 @@ use super::{
     RowsPlan, Surveyor,
 };
 use crate::capture::rows::{RescuedRows, list_used_channels};
+use crate::findings::ChangeWarning;
 use crate::findings::{QueueWarning, Remedy, RowWarning, Warning};
 use crate::limits::{LOG_IDS_PER_RESTORE, LOG_IDS_PER_TIMELINE};
 use crate::restore::live_keys::LiveKeys;
@@ -29,7 +30,7 @@ pub(in crate::restore) struct RowPlanner<'a> {
     pub(in crate::restore) request: &'a Request,
     pub(in crate::restore) changes: &'a Changes,
     pub(in crate::restore) roots: &'a Roots,
-    pub(in crate::restore) generation: Generation,
+    pub(in crate::restore) layout: &'a Layout,
     pub(in crate::restore) milvus: &'a Catalog,
     /// Milvus's bucket, if objects are restored or checked.
     pub(in crate::restore) objects: Option<&'a ObjectsTarget>,
@@ -72,9 +73,14 @@ impl RowPlanner<'_> {
         };
         self.source.verify_earlier_files(&mut archived).await?;
         warnings.extend(archived.warnings.iter().cloned().map(Warning::Rows));
+        for (change, outcome) in &archived.later_changes {
+            ChangeWarning::new(change.broadcast, self.milvus, *outcome).add_to(warnings);
+        }
         warnings.extend(list_names(self.milvus, &archived.unread).map(RowWarning::Unread).map(Warning::Rows));
         let hidden = archived.replay.hidden_deletes();
-        warnings.extend(warn_of_hidden_deletes(self.milvus, &hidden));
+        if ReleaseFault::IgnoresOlderDeletes.may_affect(self.layout) {
+            warnings.extend(warn_of_hidden_deletes(self.milvus, &hidden));
+        }
 
         let woodpecker = self.find_new_woodpecker(&archived, &config)?;
         let mut needs = describe_needs(&archived);
@@ -107,6 +113,7 @@ impl RowPlanner<'_> {
         prepared.keys = ReplayKeys::new(roots, Some(kind), &added);
         prepared.keys.replayed = prepared.archived.replay.written_segments();
         prepared.keys.superseded = hidden.superseded;
+        prepared.keys.removed = prepared.archived.replay.removed_segments().clone();
         prepared.keys.last_log_id = last_log_id;
         Ok(Some(prepared))
     }
@@ -210,11 +217,10 @@ impl RowPlanner<'_> {
         if !config.kind().has_keys() || rows.kind.has_keys() {
             return Ok(None);
         }
-        let found = NewWoodpecker::of(self.generation, self.roots).filter(|_| rows.is_streaming);
+        let found = NewWoodpecker::of(self.layout.generation, self.roots).filter(|_| rows.is_streaming);
         found.map(Some).ok_or_else(|| {
             let cause = format!(
-                "only a Milvus 2.6 can change from {} to Woodpecker: earlier releases have none, and the files of later \
-                 ones are not known",
+                "only a Milvus 2.6 or later can change from {} to Woodpecker: earlier releases have none",
                 rows.kind.setting()
             );
             let advice = "name a queue of another kind".to_owned();
@@ -224,14 +230,17 @@ impl RowPlanner<'_> {
 
     /// Only a configuration that the backup has worked with shows that this Milvus looks there.
     fn check_namespace(&self, config: &QueueConfig, found: &ArchivedRows, warnings: &mut Vec<Warning>) -> Result<()> {
-        let Some(default) = config.without_namespace().filter(|_| found.is_streaming) else { return Ok(()) };
+        if !found.is_streaming || !ReleaseFault::IgnoresPulsarNamespace.may_affect(self.layout) {
+            return Ok(());
+        }
+
+        let Some(default) = config.without_namespace() else { return Ok(()) };
         if self.changes.old_queue.as_ref().is_some_and(|old| old.config == *config) {
             warnings.push(Warning::Queue(QueueWarning::NamespaceMayBeIgnored { default }));
             return Ok(());
         }
 
-        let cause =
-            format!("early releases of Milvus 2.6 ignore the namespace of {config}, and would not find the writes");
+        let cause = format!("Milvus 2.6.0 to 2.6.8 ignore the namespace of {config}, and would not find the writes");
         let next =
             format!("use --to-queue {default}; or, if your release is known to use the namespace, set `milvus.queue`");
         Err(Error::new(ErrorKind::Request, cause).advise(next))

@@ -21,6 +21,9 @@ pub struct ReplayKeys {
     pub(in crate::restore) replayed: BTreeSet<SegmentPath>,
     /// L0 segments to drop, because their deletes are replayed.
     pub(in crate::restore) superseded: BTreeSet<SegmentPath>,
+    /// Segments to drop, because a truncate or the drop of their partition is replayed.
+    #[serde(default)]
+    pub(in crate::restore) removed: BTreeSet<SegmentPath>,
     /// The highest ID of Woodpecker's rebuilt logs.
     pub(in crate::restore) last_log_id: u64,
 }
@@ -33,6 +36,7 @@ impl ReplayKeys {
             added: added.iter().map(|(key, value)| (key.print(roots), value.clone())).collect(),
             replayed: BTreeSet::new(),
             superseded: BTreeSet::new(),
+            removed: BTreeSet::new(),
             last_log_id: 0,
         }
     }

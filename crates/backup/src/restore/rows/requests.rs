@@ -1,12 +1,13 @@
 //! Turns the messages of the row log into the requests that took effect, and selects those that the keys lack.
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use eyrie_message_queue::{Message, compare_ids};
 use eyrie_milvus::QueueKind;
-use eyrie_milvus::ids::CollectionId;
+use eyrie_milvus::ids::{CollectionId, HybridTs};
+use eyrie_milvus::wal::LaterChanges;
 use eyrie_milvus::wal::{Body, LogMessage, Request, Transactions};
 
 use super::ArchivedRows;
@@ -27,6 +28,7 @@ pub(crate) struct Requests {
 #[derive(Default)]
 struct ChannelState {
     last_id: Option<Bytes>,
+    newest: HybridTs,
     transactions: Transactions<Message>,
 }
 
@@ -35,6 +37,8 @@ struct ChannelState {
 pub(crate) struct LeftOut {
     /// Rows for a collection, partition or field that was created after the revision.
     pub(crate) later_rows: BTreeMap<CollectionId, u64>,
+    /// Changes after the revision, and the writes that depend on them.
+    pub(crate) changes: LaterChanges,
     unreadable: u64,
     /// Commits whose transaction began in a file that is not there.
     broken: u64,
@@ -54,7 +58,7 @@ impl Requests {
             self.channels.clear();
         }
         let state = self.channels.entry(channel.to_owned()).or_default();
-        if rows.is_streaming && state.is_repeated(rows.kind, &message) {
+        if rows.is_streaming && state.is_repeated(&rows.read_kinds, &message) {
             return None;
         }
         let request = state.transactions.push(&decode(&message), message.clone())?;
@@ -69,6 +73,12 @@ impl Requests {
         }
         self.left_out.unreadable += u64::from(decode(&message).body == Body::Unreadable);
 
+        let changes = &mut self.left_out.changes;
+        changes.observe(&rows.replay, channel, &decode(&message), &message.properties);
+        if decode_all(&request).filter(|message| changes.leave_out(&rows.replay, channel, message)).count() > 0 {
+            return None;
+        }
+
         // The delete of an upsert must not be replayed without its insert.
         let is_later = millis_of(request.time) >= rows.revision_ms && request.time <= rows.cut;
         if is_later && decode_all(&request).any(|one| rows.replay.is_beyond_keys(&one)) {
@@ -81,11 +91,15 @@ impl Requests {
 
 impl ChannelState {
     /// The release 0.2.0 has repeated the last message of each channel in every part.
-    fn is_repeated(&mut self, kind: QueueKind, message: &Message) -> bool {
-        let is_new = |last: &Bytes| compare_ids(kind, &message.id, last) == Some(Ordering::Greater);
-        if !self.last_id.as_ref().is_none_or(is_new) {
+    fn is_repeated(&mut self, kinds: &BTreeSet<QueueKind>, message: &Message) -> bool {
+        let time = decode(message).time;
+        let is_new =
+            |last: &Bytes| kinds.iter().any(|kind| compare_ids(*kind, &message.id, last) == Some(Ordering::Greater));
+        // after a switch of the queue, IDs begin again
+        if time <= self.newest && !self.last_id.as_ref().is_none_or(is_new) {
             return true;
         }
+        self.newest = self.newest.max(time);
         self.last_id = Some(Bytes::copy_from_slice(&message.id));
         false
     }
@@ -96,7 +110,8 @@ impl LeftOut {
     pub(crate) fn list_unusable(&self) -> Vec<RowWarning> {
         let undecodable = (self.unreadable > 0).then_some(RowWarning::Undecodable(self.unreadable));
         let broken = (self.broken > 0).then_some(RowWarning::BrokenRequests(self.broken));
-        undecodable.into_iter().chain(broken).collect()
+        let unknown = Some(self.changes.count_finished_unknown()).filter(|count| *count > 0);
+        undecodable.into_iter().chain(broken).chain(unknown.map(RowWarning::UnknownLeftOut)).collect()
     }
 
     fn count_later(&mut self, message: &LogMessage<'_>) {

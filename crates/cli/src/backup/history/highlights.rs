@@ -25,7 +25,10 @@ pub(super) struct Highlights {
 impl Highlights {
     /// Holds back the line of an entry.
     pub(super) fn add(&mut self, entry: &HistoryEntry, line: String) {
-        if matches!(entry.what.names(), ["gap" | "restore", _] | ["database" | "collection" | "partition", "dropped"]) {
+        if matches!(
+            entry.what.names(),
+            ["gap" | "restore", _] | ["database" | "collection" | "partition", "dropped" | "truncated"]
+        ) {
             self.unusual_count += 1;
             self.unusual.push_back(line.clone());
             self.unusual.drain(..self.unusual.len().saturating_sub(UNUSUAL_MAX));

@@ -1,5 +1,6 @@
 //! `history`: what happened, and when.
 
+mod drops;
 mod highlights;
 
 use std::collections::BTreeSet;
@@ -14,11 +15,11 @@ use eyrie_backup::limits::FOLLOW_EVERY;
 use eyrie_backup::repository::point_in_time::{local_time, parse_at_or_label};
 use eyrie_backup::wording::plural;
 use eyrie_backup::{Error, ErrorKind, Result};
-use eyrie_milvus::history::{MilvusEvent, Subject};
 use eyrie_object_storage as storage;
 use eyrie_text::shell_word;
 use serde_json::json;
 
+use self::drops::Drops;
 use self::highlights::Highlights;
 use super::settings::{Settings, identities};
 use super::{DONE, Output, ended, until_stopped};
@@ -79,9 +80,8 @@ struct Printer {
     current: TimelineId,
     /// Whether the source has several Milvus, so that each line names its own.
     names_roots: bool,
-    has_row_log: bool,
     count: u64,
-    last_drop: Option<HistoryEntry>,
+    drops: Drops,
     /// `None` while new changes are followed without an end.
     runs: Option<WriteRuns>,
     /// The IDs of collections, with the seconds in which an undo has written to them.
@@ -107,9 +107,14 @@ impl History {
             output: self.output,
             current: catalog.current().id,
             names_roots,
-            has_row_log: catalog.timelines().any(|line| !line.rows.is_empty()),
             count: 0,
-            last_drop: None,
+            drops: Drops {
+                flags: self.settings.flags(&self.identity),
+                current: catalog.current().id,
+                names_roots,
+                has_row_log: catalog.timelines().any(|line| !line.rows.is_empty()),
+                newest: Default::default(),
+            },
             undo_seconds: list_written_seconds(&config),
             runs: (!self.follow).then(WriteRuns::default),
             highlights: (!self.follow && self.kind.is_empty() && query.keys.is_none()).then(Highlights::default),
@@ -219,28 +224,14 @@ impl History {
                 );
             }
         }
-        if let Some(HistoryEntry { at, before_revision: Some(before), what, .. }) = &printer.last_drop {
-            let timeline =
-                if at.timeline == printer.current { String::new() } else { format!(" --timeline {}", at.timeline) };
-            let flags = self.settings.flags(&self.identity);
-            if let Some(event) = what.in_milvus() {
-                let selection = selection_flags(event, printer.names_roots);
-                // writes may have gone on between a release, at which `before` ends, and the drop
-                let is_searched = printer.has_row_log && self.until.is_none();
-                let moment = if is_searched { "before-drop".to_owned() } else { before.to_string() };
-                eprintln!(
-                    "\nTo undo the last drop in the running Milvus:\n  eyrie backup restore {flags} {selection} --at \
-                     {moment}{timeline}"
-                );
-                if !printer.has_row_log {
-                    eprintln!("The archive has no row log, so rows that Milvus had not flushed do not come back.");
-                }
-            }
-            eprintln!(
-                "\nTo start a Milvus on the state before the last drop:\n  eyrie backup open {flags} --at {before}{timeline} \
-                 --listen-etcd 127.0.0.1:0 --listen-s3 127.0.0.1:0"
-            );
-        }
+        printer.drops.print_commands(self.until.is_none() && !self.may_hide_drops(printer));
+    }
+
+    /// Whether the filter shows only drops or only truncates, of a Milvus that has both.
+    fn may_hide_drops(&self, printer: &Printer) -> bool {
+        let shows = |action| self.kind.is_empty() || self.kind.iter().any(|kind| kind.has(["collection", action]));
+        let last = printer.drops.newest.front().and_then(|entry| entry.what.in_milvus());
+        last.is_some_and(|event| event.is_task) && !(shows("dropped") && shows("truncated"))
     }
 }
 
@@ -248,7 +239,11 @@ impl Printer {
     fn print(&mut self, entry: HistoryEntry) {
         self.count += 1;
         if self.output == Output::Json {
-            return out(&format!("{}\n", json!(entry)));
+            let mut line = json!(entry);
+            if let Some(command) = self.drops.write_exact_command(&entry) {
+                line["command"] = command.into();
+            }
+            return out(&format!("{line}\n"));
         }
         let at = entry.at;
         let root = entry.what.in_milvus().filter(|_| self.names_roots);
@@ -272,9 +267,7 @@ impl Printer {
         if !is_of_undo && let Some(runs) = &mut self.runs {
             runs.add(&entry);
         }
-        if matches!(entry.what.names(), ["collection" | "partition", "dropped"]) {
-            self.last_drop = Some(entry);
-        }
+        self.drops.add(entry);
     }
 
     fn print_held(&mut self) {
@@ -282,20 +275,4 @@ impl Printer {
             out(&highlights.into_page(self.runs.as_ref().and_then(WriteRuns::largest_delete)));
         }
     }
-}
-
-/// The flags of `restore` that select what an event has dropped.
-fn selection_flags(event: &MilvusEvent, names_root: bool) -> String {
-    let collection = event.collection.as_deref().unwrap_or_default();
-    let mut flags = match event.database.as_deref() {
-        None | Some("default") => format!("--collection {}", shell_word(collection)),
-        Some(database) => format!("--collection {}", shell_word(format!("{database}.{collection}"))),
-    };
-    if event.kind == Subject::Partition {
-        flags += &format!(" --partition {}", shell_word(&event.name));
-    }
-    if names_root {
-        flags += &format!(" --milvus-root {}", shell_word(&event.root));
-    }
-    flags
 }

@@ -1,6 +1,7 @@
 //! Restores one collection: creates, fills, counts and loads it.
 
 use eyrie_api::milvus as pb;
+use eyrie_milvus::broadcast::TRUNCATING;
 use eyrie_milvus::logical::meta::CollectionSchema;
 use eyrie_milvus::logical::{CollectionName, is_load_wanted};
 use eyrie_object_storage::ids;
@@ -130,6 +131,9 @@ impl Run<'_> {
         let mut made = schema::schema_back(schema, &target.name)?;
         let later = schema::fields_added_later(&mut made);
         let mut properties = schema::pairs_back(&item.collection.properties);
+        // Only the end of a truncate would remove this mark.
+        properties.retain(|pair| pair.key != TRUNCATING);
+        made.properties.retain(|pair| pair.key != TRUNCATING);
         // Imported rows include function outputs; without this property Milvus computes them itself.
         let keeps = !schema.functions.is_empty() && self.milvus.version() >= KEEPS_OUTPUTS;
         let is_kept = properties.iter().any(|pair| pair.key == KEEP_OUTPUTS && pair.value == "true");

@@ -24,11 +24,11 @@ pub use values::{Column, Physical, Values};
 pub use write::{log, nullable_log, only};
 
 /// The first four bytes.
-const MAGIC: u32 = 0x00ff_fabc;
+pub(super) const MAGIC: u32 = 0x00ff_fabc;
 /// Length of the magic number in bytes.
 const MAGIC_LEN: usize = 4;
 /// Length of an event header: timestamp, event type, length, position of the next event.
-const HEADER_LEN: usize = 17;
+pub(super) const HEADER_LEN: usize = 17;
 /// Length of the descriptor's fixed part: four IDs, two timestamps, the data type.
 const DESCRIPTOR_LEN: usize = 52;
 /// Length of the post-header lengths: one byte per event type.

@@ -47,7 +47,7 @@ pub struct Judgement {
     pub is_counted: bool,
     /// Sampled rows that both have, with equal values in the compared fields.
     pub equal_rows: u64,
-    /// Sampled keys that both have deleted.
+    /// Sampled keys that neither has a row for, because it was deleted or has expired.
     pub equal_deletes: u64,
     /// Sampled keys that prove nothing: they were written meanwhile, are repeated, or may have expired.
     pub undecided_keys: u64,

@@ -194,6 +194,15 @@ pub fn remove_incomplete(
             (resolve(segment, LogKind::Insert, find), resolve(segment, LogKind::Delta, find));
         let has_all_rows = fault.is_none() && missing_inserts.is_empty();
         if has_all_rows {
+            // The binlogs can be read, so they stay although the segment counts further rows.
+            let SegmentBackup { segment_id, num_of_rows, .. } = *segment;
+            if let Some(logged) = logged_rows(&segment.binlogs).filter(|logged| *logged < num_of_rows) {
+                removed
+                    .faults
+                    .push(format!("segment {segment_id} has {num_of_rows} rows, but its binlogs only {logged}"));
+                removed.rows += num_of_rows.abs_diff(logged);
+                segment.num_of_rows = logged;
+            }
             removed.deletes += missing_deltas.iter().map(|(_, entries)| entries.unsigned_abs().max(1)).sum::<u64>();
         } else {
             removed.rows += segment.num_of_rows.unsigned_abs().max(1);
@@ -213,15 +222,14 @@ pub fn remove_incomplete(
     removed
 }
 
-/// Why the keys of a segment do not name all of its rows, if so.
+/// Why no row can be read from the files that the keys of a segment name, if so.
 fn metadata_fault(collection: &CollectionBackup, segment: &SegmentBackup, release: &str) -> Option<String> {
     if let Some(incomplete) = check_segment(collection, segment, release).filter(|found| found.is_certain) {
         return Some(incomplete.to_string());
     }
     let SegmentBackup { segment_id, num_of_rows, .. } = segment;
-    let logged = if segment.binlogs.is_empty() { Some(0) } else { logged_rows(&segment.binlogs) };
-    let logged = logged.filter(|logged| logged < num_of_rows)?;
-    Some(format!("segment {segment_id} has {num_of_rows} rows, but its binlogs only {logged}"))
+    (segment.binlogs.is_empty() && *num_of_rows > 0)
+        .then(|| format!("segment {segment_id} has {num_of_rows} rows, but no binlogs"))
 }
 
 /// Resolves the logs of one kind. Removes those that do not exist, and returns them with their numbers of entries.
@@ -374,9 +382,9 @@ mod tests {
         let find =
             |name: &ObjectName| matches!(name, ObjectName::Log(.., LogId(2 | 3 | 50))).then(|| (String::new(), 7));
         let removed = remove_incomplete(&mut collection, "2.4", &find);
-        assert_eq!((removed.missing.len(), removed.rows, removed.deletes), (3, 25, 7));
+        assert_eq!((removed.missing.len(), removed.rows, removed.deletes), (3, 15, 7));
         assert_eq!(removed.faults, ["segment 3 has 15 rows, but its binlogs only 10"]);
         let kept: Vec<_> = collection.segments().map(|segment| (segment.segment_id, segment.is_l0)).collect();
-        assert_eq!((kept, collection.size), (vec![(2, false), (5, true)], 14));
+        assert_eq!((kept, collection.size), (vec![(2, false), (3, false), (5, true)], 21));
     }
 }

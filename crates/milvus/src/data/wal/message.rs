@@ -68,7 +68,7 @@ pub enum Body {
     Commit,
     /// It ends a transaction without effect.
     Rollback,
-    /// Another change, such as the creation of a collection. The keys have the same one.
+    /// Another change, such as the creation of a collection. [`LaterChanges`](super::LaterChanges) finds those that the keys lack.
     Other,
     /// It goes to a single shard, and its type is that of a newer Milvus.
     Unknown,

@@ -7,17 +7,22 @@
 
 pub(crate) mod columns;
 mod delete_order;
+mod later_changes;
+mod flushed_rows;
 mod message;
 mod pending_inserts;
 mod positions;
 mod replay;
 mod sample;
 mod segments;
-mod streaming;
+pub(crate) mod streaming;
+mod switch;
 mod transactions;
 mod woodpecker;
 
 pub use self::delete_order::HiddenDeletes;
+pub use self::later_changes::{LaterChange, LaterChanges};
+pub use self::flushed_rows::{FlushedRows, GrowingSegments};
 pub use self::message::{Body, LogMessage, NewSegment, Rows, Transaction};
 pub use self::pending_inserts::PendingInserts;
 pub use self::positions::{LogPositions, PhysicalChannel, Shard, is_beyond_log, is_collection};
@@ -25,5 +30,6 @@ pub use self::replay::{Replay, Replayed};
 pub use self::sample::KeySample;
 pub use self::segments::{NewLog, SegmentBuilder};
 pub use self::streaming::{Properties, confirm_from, describe_tick, truncates_shard};
+pub use self::switch::{NamedQueue, is_opening_tick};
 pub use self::transactions::{Request, Transactions};
 pub use self::woodpecker::{EMBEDDED_NODE, NewWoodpecker, WoodpeckerFormat};

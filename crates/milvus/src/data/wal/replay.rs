@@ -1,7 +1,7 @@
 //! Selects the messages that bring the keys and binlogs of one revision to a later time.
 //!
 //! Messages are cut by time, never by position. The delete and the insert of an upsert have the same time, so both are
-//! replayed or neither. Changes of collections are not replayed: the keys decide.
+//! replayed or neither. Changes of collections are not replayed: the keys decide, apart from [`Replay::apply`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -9,9 +9,11 @@ use std::ops::Range;
 use prost::Message;
 use serde::Serialize;
 
+use super::LaterChange;
 use super::delete_order::{DeleteOrder, HiddenDeletes};
 use super::positions::DROPPED_STATES;
 use super::{Body, KeySample, LogMessage, Rows, Shard};
+use crate::broadcast::{Broadcast, BroadcastKind, is_finished_task};
 use crate::ids::{CollectionId, FieldId, HybridTs, PartitionId, SegmentPath};
 use crate::limits::{LOG_ENDS_KEPT, REPEATED_DELETES_AGE_MAX_MS};
 use crate::metadata::key::{Key, LogKind};
@@ -30,6 +32,8 @@ const PLAIN_STORAGE_VERSION_MAX: i64 = 2;
 /// Field numbers of the members of a struct, and of the ID of each.
 const MEMBERS_OF_STRUCT: u32 = 4;
 const ID_OF_MEMBER: u32 = 1;
+/// Milvus saves its clock three seconds ahead; the rest is a margin.
+const CLOCK_LEAD_MS: u64 = 4_000;
 
 /// What one revision lacks.
 #[derive(Clone, Debug, Default)]
@@ -56,6 +60,14 @@ pub struct Replay {
     /// The formats that the streaming service has chosen for new segments.
     storage_versions: BTreeMap<SegmentPath, i64>,
     delete_order: DeleteOrder,
+    /// Whether the keys have all steps of a broadcast, by its ID. Milvus forgets old tasks.
+    is_task_finished: BTreeMap<u64, bool>,
+    /// Milvus's saved clock.
+    clock_ms: u64,
+    /// The partitions whose drop is applied.
+    dropped_partitions: BTreeSet<(CollectionId, PartitionId)>,
+    /// The segments whose rows an applied change removes.
+    removed: BTreeSet<SegmentPath>,
 }
 
 /// The messages of one collection.
@@ -123,6 +135,57 @@ impl Replay {
     pub fn may_lack(&self, physical: &str, time: HybridTs) -> bool {
         let shards = self.shards.get(physical).filter(|_| time <= self.until);
         shards.is_some_and(|shards| shards.values().any(|shard| time >= shard.checkpoint))
+    }
+
+    /// Whether a broadcast is in the period of the replay, and the keys lack its result.
+    pub(super) fn lacks(&self, physical: &str, time: HybridTs, change: Broadcast) -> bool {
+        let is_finished = self.is_task_finished.get(&change.id).copied();
+        if time > self.until || is_finished == Some(true) {
+            return false;
+        }
+
+        let shard = change.collection.and_then(|id| self.shards.get(physical)?.get(&id));
+        match change.kind {
+            BroadcastKind::Upkeep => false,
+            // Milvus flushes a shard up to a truncate before it drops the segments.
+            BroadcastKind::Truncate => shard.is_some_and(|shard| time > shard.checkpoint),
+            BroadcastKind::DropCollection => shard.is_some(),
+            BroadcastKind::DropPartition(id) => {
+                shard.is_some_and(|shard| self.partitions.contains(&(shard.collection, id)))
+            }
+            _ => is_finished.is_some() || time.unix_ms() + CLOCK_LEAD_MS >= self.clock_ms,
+        }
+    }
+
+    /// The physical channels of a collection.
+    pub(super) fn list_channels(&self, collection: CollectionId) -> impl Iterator<Item = &String> {
+        self.shards.iter().filter(move |(_, shards)| shards.contains_key(&collection)).map(|(physical, _)| physical)
+    }
+
+    /// Continues after a truncate or the drop of a partition, without the rows that it has removed. Call it before any
+    /// message is counted.
+    pub fn apply(&mut self, change: &LaterChange) {
+        let Some(collection) = change.broadcast.collection else { return };
+        let segments = self.stored_until.keys().filter(|path| path.collection == collection);
+
+        if let BroadcastKind::DropPartition(partition) = change.broadcast.kind {
+            self.removed.extend(segments.filter(|path| path.partition == partition));
+            self.dropped_partitions.insert((collection, partition));
+        } else {
+            self.removed.extend(segments);
+            for (physical, time) in &change.times {
+                if let Some(shard) = self.shards.get_mut(physical).and_then(|shards| shards.get_mut(&collection)) {
+                    shard.checkpoint = shard.checkpoint.max(*time);
+                }
+            }
+        }
+        self.is_task_finished.insert(change.broadcast.id, true);
+    }
+
+    /// The segments that must be dropped for the applied changes.
+    #[must_use]
+    pub fn removed_segments(&self) -> &BTreeSet<SegmentPath> {
+        &self.removed
     }
 
     /// Adds any message to the sample of keys. The insert of an upsert may be in binlogs, while its delete is replayed.
@@ -232,7 +295,8 @@ impl Replay {
         let is_inclusive = self.is_streaming || message.is_streaming;
         let follows =
             |shard: &Shard| message.time > shard.checkpoint || is_inclusive && message.time == shard.checkpoint;
-        let is_later = |rows: &Rows| shards.get(&rows.path.collection).is_some_and(follows);
+        let is_dropped = |rows: &Rows| self.dropped_partitions.contains(&(rows.path.collection, rows.path.partition));
+        let is_later = |rows: &Rows| shards.get(&rows.path.collection).is_some_and(follows) && !is_dropped(rows);
 
         match &message.body {
             Body::Tick | Body::Unknown => self.may_lack(physical, message.time),
@@ -283,6 +347,10 @@ impl Replay {
 
                 let capacity = self.capacities.entry(path.collection).or_default();
                 *capacity = read_number(value, CAPACITY_OF_SEGMENT).max(*capacity);
+            }
+            Key::BroadcastTask(id) => self.is_task_finished.extend(id.parse().map(|id| (id, is_finished_task(value)))),
+            Key::Clock(name) if name == "gid/timestamp" => {
+                self.clock_ms = value.try_into().map_or(0, u64::from_be_bytes) / 1_000_000;
             }
             Key::Pchannel(_) | Key::Wal(..) => self.is_streaming = true,
             Key::Logs(kind @ (LogKind::Insert | LogKind::Delta), path, _) => {

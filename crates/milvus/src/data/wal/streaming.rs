@@ -17,23 +17,24 @@ use crate::metadata::wire::{read_bytes, read_number};
 /// The properties of a message.
 pub type Properties = BTreeMap<String, String>;
 
-const VERSION: &str = "_v";
-const TYPE: &str = "_t";
+pub(crate) const VERSION: &str = "_v";
+pub(crate) const TYPE: &str = "_t";
 const TIME: &str = "_tt";
-const HEADER: &str = "_h";
+pub(crate) const HEADER: &str = "_h";
 const TRANSACTION: &str = "_tx";
-const SHARD: &str = "_vc";
-const BROADCAST: &str = "_bh";
+pub(super) const SHARD: &str = "_vc";
+pub(crate) const BROADCAST: &str = "_bh";
 const CIPHER: &str = "_ch";
 /// The ID from which a consumer finds all later messages, or the mark that it is the message's own.
-const CONFIRMED_ID: &str = "_lc";
+pub(super) const CONFIRMED_ID: &str = "_lc";
 const CONFIRMS_ITSELF: &str = "_lcs";
 
 const TICK: u64 = 1;
 const INSERT: u64 = 2;
 const DELETE: u64 = 3;
 const NEW_SEGMENT: u64 = 10;
-/// Types up to this one that are not named here are flushes, imports, and changes of collections and partitions.
+/// Types in this range that are not named here are flushes, imports, and changes of collections and partitions.
+const FIRST_CHANGE: u64 = 4;
 const LAST_CHANGE: u64 = 12;
 /// Of releases after 2.6.3.
 const TRUNCATE: u64 = 38;
@@ -73,7 +74,7 @@ pub(super) fn decode<'m>(properties: &Properties, payload: &'m [u8]) -> Option<L
         BEGIN => Body::Begin,
         COMMIT => Body::Commit,
         ROLLBACK => Body::Rollback,
-        ..=LAST_CHANGE => Body::Other,
+        FIRST_CHANGE..=LAST_CHANGE => Body::Other,
         _ if properties.contains_key(BROADCAST) => Body::Other,
         _ => Body::Unknown,
     };

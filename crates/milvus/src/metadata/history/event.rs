@@ -58,6 +58,7 @@ named! {
         Inserted = "inserted",
         Upserted = "upserted",
         Restored = "restored",
+        Truncated = "truncated",
     }
 }
 
@@ -83,12 +84,22 @@ pub struct MilvusEvent {
     pub rows: Option<i64>,
     /// Details, such as changed properties. Never contains a password hash.
     pub detail: String,
-    /// For a drop that took several revisions: the first of them.
+    /// For a change that took several revisions: the first of them.
     #[serde(skip)]
     pub first_revision: Option<i64>,
+    /// Whether Milvus has recorded where the change begins. Otherwise `first_revision` is inferred, and writes may follow it.
+    #[serde(skip)]
+    pub is_task: bool,
 }
 
 impl MilvusEvent {
+    /// Whether a collection or a partition has lost all its rows, by a drop or a truncate.
+    #[must_use]
+    pub fn is_removal(&self) -> bool {
+        matches!(self.kind, Subject::Collection | Subject::Partition)
+            && matches!(self.action, Action::Dropped | Action::Truncated)
+    }
+
     /// Whether the event concerns a collection, given as `name`, `database.name` or ID.
     pub fn is_of(&self, wanted: &str) -> bool {
         let (Some(database), Some(name), Some(id)) = (&self.database, &self.collection, self.collection_id) else {

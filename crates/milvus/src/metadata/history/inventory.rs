@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::item::{Item, ItemId};
 use super::segments::{RowChanges, Segments, Totals};
+use super::tasks::{OpenTask, Tasks, UNCOUNTED};
 use super::{Action, KeyChange, MilvusEvent, Subject, grouped};
+use crate::broadcast::{Broadcast, BroadcastKind};
 use crate::ids::{CollectionId, DatabaseId, PartitionId, SegmentPath};
 use crate::limits::DROP_STEPS_MS;
 use crate::metadata::catalog::DEFAULT_DATABASE;
@@ -21,9 +23,11 @@ pub(super) struct Inventory {
     /// Describes role and object by the ID of a grantee. Entries stay, since privileges may be deleted after them.
     grantees: BTreeMap<String, String>,
     drops: BTreeMap<CollectionId, PossibleDrop>,
+    pub(super) tasks: Tasks,
 }
 
-/// Milvus 2.6 releases a collection and drops its indexes and segments before it marks the collection as dropped.
+/// Before 2.6.5, a drop has no task. Milvus 2.6 releases the collection and drops its indexes and segments before it marks
+/// the collection as dropped.
 #[derive(Clone, Copy, Debug)]
 struct PossibleDrop {
     first_revision: i64,
@@ -37,12 +41,14 @@ struct PossibleDrop {
 struct Before {
     items: BTreeMap<ItemId, Option<Item>>,
     segments: BTreeMap<SegmentPath, Totals>,
+    /// The tasks that the revision finishes.
+    tasks: Vec<OpenTask>,
 }
 
 impl Inventory {
     pub(super) fn new(roots: Roots) -> Self {
-        let (items, segments, grantees, drops) = Default::default();
-        Self { roots, items, segments, grantees, drops }
+        let (items, segments, grantees, drops, tasks) = Default::default();
+        Self { roots, items, segments, grantees, drops, tasks }
     }
 
     pub(super) fn is_at(&self, roots: &Roots) -> bool {
@@ -66,6 +72,14 @@ impl Inventory {
         for (collection, changes) in self.segments.changes(&before.segments) {
             events.extend(self.row_events(collection, &changes));
         }
+
+        let mut tasks = std::mem::take(&mut self.tasks);
+        tasks.date_new(revision);
+        tasks.observe(|change| self.describe_subject(change));
+        tasks.join(&mut events);
+        self.tasks = tasks;
+
+        events.extend(before.tasks.iter().filter_map(|task| self.truncate_event(task)));
         events.iter_mut().for_each(|event| self.follow_drop(event, revision, at_ms));
         events
     }
@@ -80,6 +94,13 @@ impl Inventory {
             if let ItemId::Collection(id) = *id
                 && is_in_both(id)
             {
+                if self.tasks.list_truncated_until(&new.tasks).any(|truncated| truncated == id) {
+                    let rows = Some(self.segments.totals(id, None).rows);
+                    events.push(MilvusEvent {
+                        rows,
+                        ..self.event(Subject::Collection, Action::Truncated, self.collection(id))
+                    });
+                }
                 events.extend(self.row_difference(id, new));
             }
         }
@@ -114,6 +135,8 @@ impl Inventory {
             let Ok(value) = decode() else { return };
             before.segments.entry(path).or_insert_with(|| self.segments.totals_of(&path));
             self.segments.set(path, &key, value);
+        } else if let Key::BroadcastTask(id) = &key {
+            before.tasks.extend(self.tasks.set(id, raw));
         } else if let (Key::Grantee(role, kind, object), Some(id)) = (&key, raw) {
             let text = format!(" on {kind} `{object}` for role `{role}`");
             self.grantees.insert(String::from_utf8_lossy(id).into_owned(), text);
@@ -180,7 +203,7 @@ impl Inventory {
         let is_drop = event.action == Action::Dropped;
         event.rows = Some(self.segments.totals(collection, partition).rows).filter(|rows| *rows > 0 || is_drop);
         if is_drop && self.segments.has_unflushed(collection, partition) {
-            event.detail = "unflushed rows are not counted".to_owned();
+            UNCOUNTED.clone_into(&mut event.detail);
         }
     }
 
@@ -239,17 +262,47 @@ impl Inventory {
             rows: None,
             detail: String::new(),
             first_revision: None,
+            is_task: false,
         }
+    }
+
+    /// The name of a task's collection with its database, and whether the task drops unflushed rows.
+    fn describe_subject(&self, change: Broadcast) -> Option<(String, bool)> {
+        let id = change.collection?;
+        let collection = self.collection(id)?;
+        let has_unflushed = match change.kind {
+            BroadcastKind::DropCollection => self.segments.has_unflushed(id, None),
+            BroadcastKind::DropPartition(partition) => self.segments.has_unflushed(id, Some(partition)),
+            _ => false,
+        };
+        Some((format!("{}.{}", self.database_name(collection.database()), collection.name), has_unflushed))
+    }
+
+    /// The event of a finished task, if that is a truncate.
+    fn truncate_event(&self, task: &OpenTask) -> Option<MilvusEvent> {
+        let collection = self.collection(task.change.collection?)?;
+        (task.change.kind == BroadcastKind::Truncate).then(|| MilvusEvent {
+            rows: Some(task.rows),
+            first_revision: task.first_revision,
+            is_task: true,
+            ..self.event(Subject::Collection, Action::Truncated, Some(collection))
+        })
     }
 
     /// Remembers the steps that may lead to the drop of a collection, and adds them to the drop's event.
     fn follow_drop(&mut self, event: &mut MilvusEvent, revision: i64, at_ms: i64) {
         let Some(id) = event.collection_id else { return };
         let begun = self.drops.remove(&id).filter(|begun| at_ms.saturating_sub(begun.at_ms) <= DROP_STEPS_MS);
+        // Up to 2.6.7, a shard can be dropped before the task has its key. Other earlier steps are changes of their own.
+        let has_dropped_rows = begun.as_ref().is_some_and(|begun| begun.rows > 0);
+        if event.is_task && !(event.is_removal() && has_dropped_rows) {
+            return;
+        }
+
         let mut steps = begun.unwrap_or(PossibleDrop { first_revision: revision, at_ms, rows: 0 });
         steps.rows = steps.rows.saturating_add(event.rows.unwrap_or(0));
         match (event.kind, event.action) {
-            (Subject::Collection, Action::Dropped) => {
+            (kind, Action::Dropped) if kind == Subject::Collection || event.is_task => {
                 (event.first_revision, event.rows) = (Some(steps.first_revision), Some(steps.rows));
             }
             (_, Action::Released) | (Subject::Index | Subject::Rows, Action::Dropped) => {

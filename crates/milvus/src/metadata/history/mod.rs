@@ -11,6 +11,7 @@ mod inventory;
 mod item;
 mod segments;
 mod summary;
+mod tasks;
 #[cfg(test)]
 mod tests;
 
@@ -64,6 +65,12 @@ impl Deployments {
             self.unclaimed.insert(key.to_vec(), value.map(<[u8]>::to_vec));
         }
         self.all.iter_mut().for_each(|one| one.load(change));
+    }
+
+    /// The same for a key that was created at this revision, which tells where an unfinished task has begun.
+    pub fn load_created(&mut self, change: KeyChange<'_>, revision: i64) {
+        self.load(change);
+        self.all.iter_mut().for_each(|one| one.tasks.date_new(revision));
     }
 
     /// Applies the changes of one revision, which happened at `at_ms`.

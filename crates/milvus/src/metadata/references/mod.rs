@@ -34,6 +34,7 @@ use crate::ids::{BuildId, CollectionId, IndexId, SegmentPath};
 use crate::limits::KEYS_PER_PAGE;
 use crate::metadata::key::{Key, UnknownKey};
 use crate::metadata::layout::{is_known, version_in};
+use crate::metadata::rebuild::is_derived;
 use crate::metadata::roots::Roots;
 use crate::metadata::value::{BadValue, SegmentState};
 
@@ -78,7 +79,7 @@ pub struct ObjectRef {
     pub collection: Option<CollectionId>,
     /// The segment, if known from the metadata.
     pub segment: Option<SegmentPath>,
-    /// The size in bytes, if known from the metadata.
+    /// The size in bytes that the metadata states. It is a hint: a file of another size may be intact.
     pub size: Option<u64>,
     /// The consequence of losing it.
     pub need: LossImpact,
@@ -161,6 +162,14 @@ struct Reference {
 enum Wanted {
     Yes,
     No,
+}
+
+impl ObjectRef {
+    /// Whether a point in time is incomplete without the object: it is required, and Milvus cannot compute it again.
+    #[must_use]
+    pub fn is_irreplaceable(&self) -> bool {
+        self.need == LossImpact::Required && !is_derived(&self.path)
+    }
 }
 
 impl References {
@@ -261,11 +270,10 @@ impl References {
         self.objects.iter_from(first).map(|(name, namings)| self.describe(&name, &namings))
     }
 
-    /// The number of required objects, and a sample of at most `max` of them, spread over the metadata. The sample
+    /// The number of irreplaceable objects, and a sample of at most `max` of them, spread over the metadata. The sample
     /// prefers objects whose paths depend on the configured root.
     pub fn sample(&self, max: usize) -> (u64, Vec<ObjectRef>) {
-        let required =
-            || self.objects.iter().filter(|(name, namings)| self.need_of(name, namings) == LossImpact::Required);
+        let required = || self.objects.iter().filter(|(name, namings)| self.describe(name, namings).is_irreplaceable());
         let count = |(all, placed), (name, _): (ObjectName, _)| (all + 1, placed + usize::from(!name.is_as_written()));
         let (all, placed): (usize, usize) = required().fold((0, 0), count);
         let (of, written) = if placed > 0 { (placed, false) } else { (all, true) };

@@ -23,6 +23,13 @@ pub(crate) enum Unnamed {
     Path(String),
 }
 
+impl Unnamed {
+    /// The path of a file without rows makes no point in time incomplete. Everything else is archived, with a warning.
+    pub(super) fn without_rows(self) -> Self {
+        Self::Form(self.to_string())
+    }
+}
+
 impl From<Unnamed> for String {
     fn from(unnamed: Unnamed) -> Self {
         unnamed.to_string()
@@ -59,8 +66,10 @@ pub(super) fn of_segment(path: SegmentPath, segment: &proto::SegmentInfo, at: &O
         let build = StatsBuild { segment: path, field: FieldId(*field), build, version };
         for file in &text.files {
             match (is_full_stats_path(file), &manifest) {
-                (true, _) => named.push((written(file, at)?, None)),
-                (false, None) => named.push((ObjectName::TextIndex(build, safe(file)?), None)),
+                (true, _) => named.push((written_statistics(file, at)?, None)),
+                (false, None) => {
+                    named.push((ObjectName::TextIndex(build, safe(file).map_err(Unnamed::without_rows)?), None))
+                }
                 (false, Some(_)) => named.push((own("text_index", *field, file)?, None)),
             }
         }
@@ -72,8 +81,10 @@ pub(super) fn of_segment(path: SegmentPath, segment: &proto::SegmentInfo, at: &O
         let format = (json.data_format > 1).then_some(json.data_format);
         for file in &json.files {
             match (is_full_stats_path(file), &manifest) {
-                (true, _) => named.push((written(file, at)?, None)),
-                (false, None) => named.push((ObjectName::JsonStats(format, build, safe(file)?), None)),
+                (true, _) => named.push((written_statistics(file, at)?, None)),
+                (false, None) => {
+                    named.push((ObjectName::JsonStats(format, build, safe(file).map_err(Unnamed::without_rows)?), None))
+                }
                 (false, Some(_)) => named.push((own("json_stats", *field, file)?, None)),
             }
         }
@@ -97,7 +108,7 @@ pub(super) fn of_logs(kind: LogKind, path: SegmentPath, logs: &proto::FieldBinlo
     logs.binlogs.iter().map(one).collect()
 }
 
-/// Whether `log_size` is known to be the size of the object.
+/// Whether `log_size` is likely to be the size of the object, so that another size is a reason to read the object.
 ///
 /// For flushed insert logs, Milvus 2.3 stores the size in memory there; for compacted ones, the object's size. Newer
 /// releases store the size in memory separately; if both are equal, the object's size was unknown. For column groups
@@ -119,7 +130,11 @@ pub(super) fn of_index(path: SegmentPath, build: BuildId, index: &proto::Segment
         other => return Err(Unnamed::Form(format!("index path version {other} is not supported"))),
     };
     let build = IndexBuild { segment: path, build, version: index.index_version, collection_first };
-    index.index_file_keys.iter().map(|file| Ok((ObjectName::IndexFile(build, safe(file)?), None))).collect()
+    index
+        .index_file_keys
+        .iter()
+        .map(|file| Ok((ObjectName::IndexFile(build, safe(file).map_err(Unnamed::without_rows)?), None)))
+        .collect()
 }
 
 /// The metadata file of a complete snapshot, which lists its other files.
@@ -165,6 +180,11 @@ pub(crate) fn written(path: &str, at: &ObjectRoot) -> Result<ObjectName, Unnamed
         relative.ok_or_else(|| Unnamed::Path(format!("`{path}` is not under the root path of the objects")))?;
     let relative = safe(relative)?;
     Ok(below.and_then(ObjectName::parse_log).unwrap_or(ObjectName::AsWritten(relative)))
+}
+
+/// The same for a text index or JSON statistics. With local storage, their path may be a relative one.
+fn written_statistics(path: &str, at: &ObjectRoot) -> Result<ObjectName, Unnamed> {
+    written(path, at).or_else(|_| safe(path).map(ObjectName::AsWritten)).map_err(Unnamed::without_rows)
 }
 
 pub(crate) fn safe(name: &str) -> Result<Box<str>, Unnamed> {

@@ -55,7 +55,7 @@ impl References {
                 Ok(Vec::new())
             }
             (Key::PartitionStats(c, p, channel, version), _) => {
-                let channel = safe(channel).map_err(unparsed)?;
+                let channel = safe(channel).map_err(Unnamed::without_rows).map_err(unparsed)?;
                 Ok(vec![(ObjectName::PartitionStats(*c, *p, channel, *version), None)])
             }
             (Key::Snapshot(collection, id), Value::Snapshot(snapshot)) => {
@@ -63,7 +63,7 @@ impl References {
                     self.snapshots.remove(&(*collection, *id));
                     return Ok(Vec::new());
                 }
-                let named = of_snapshot(&snapshot, at).map_err(unparsed)?;
+                let named = of_snapshot(&snapshot, at).map_err(Unnamed::without_rows).map_err(unparsed)?;
                 self.snapshots.entry((*collection, *id)).or_default();
                 Ok(named)
             }

@@ -31,6 +31,7 @@ use crate::metadata::consistency::KeysToRemove;
 use crate::metadata::key::{Key, WalKey};
 use crate::metadata::layout::Layout;
 use crate::metadata::queue::QueueKind;
+use crate::metadata::rebuild::Rebuild;
 use crate::metadata::roots::Roots;
 use crate::metadata::value::{BadValue, FILE_RESOURCE, SNAPSHOT_COMMITTED, SegmentState, TOMBSTONE, bad, message};
 use crate::metadata::wire::{edit_bytes, remove_fields, set_number};
@@ -62,6 +63,8 @@ pub struct Options {
     pub replayed: BTreeSet<SegmentPath>,
     /// L0 segments that are dropped, since the new queue has all their deletes.
     pub superseded: BTreeSet<SegmentPath>,
+    /// Segments that are dropped, since the replay follows a truncate or the drop of their partition.
+    pub removed: BTreeSet<SegmentPath>,
 }
 
 impl Options {
@@ -79,6 +82,7 @@ impl Options {
             used_log_id: 0,
             replayed: BTreeSet::new(),
             superseded: BTreeSet::new(),
+            removed: BTreeSet::new(),
         }
     }
 }
@@ -128,8 +132,6 @@ pub struct Transform {
     compactions: BTreeSet<TaskId>,
     /// The collections that have a replica so far.
     replicated: BTreeSet<CollectionId>,
-    /// Whether Milvus gets another kind of queue than it had.
-    changes_queue: bool,
     report: TransformReport,
 }
 
@@ -159,7 +161,6 @@ impl Transform {
             imports: catalog.imports.keys().copied().collect(),
             compactions: open.map(|(plan, _)| *plan).collect(),
             replicated: BTreeSet::new(),
-            changes_queue: matches!((options.queue, catalog.queue()), (Queue::Lost(new), Some(old)) if new != old),
             options,
             report,
         }
@@ -229,10 +230,8 @@ impl Transform {
         Ok(match key {
             Key::Session(_) => Some(ChangeReason::Session),
             Key::Release if self.options.downgrade => Some(ChangeReason::NewerRelease),
+            Key::Config(_) if queue::is_queue_type(key) => None,
             Key::Config(name) if self.options.beside_source && is_connection(name) => Some(ChangeReason::Connection),
-            Key::Config(name) if self.changes_queue && normalize_setting(name) == "mqtype" => {
-                Some(ChangeReason::Connection)
-            }
             Key::SnapshotWork(..) => Some(ChangeReason::SnapshotWork),
             Key::Snapshot(..) => {
                 let snapshot: proto::SnapshotInfo = message(key, value)?;
@@ -242,6 +241,11 @@ impl Transform {
                     true if self.options.downgrade => Some(ChangeReason::SnapshotUnknown),
                     true => self.options.snapshots.contains(key).then_some(ChangeReason::SnapshotFiles),
                 }
+            }
+            Key::StatsTask(_) => {
+                let is_repeated =
+                    Rebuild::of_task(value).is_some_and(|task| self.options.strip.rebuilds.contains(&task));
+                is_repeated.then_some(ChangeReason::Rebuild)
             }
             Key::OldImportTask(_) => Some(ChangeReason::Import),
             Key::ImportJob(job) if self.imports.contains(job) => Some(ChangeReason::Import),
@@ -288,12 +292,14 @@ impl Transform {
             self.report.count(ChangeReason::SegmentFlush);
         }
         if let Key::Segment(path) = key
-            && (self.ends.contains(path) || self.options.superseded.contains(path))
+            && let Some(reason) = self.why_ended(path)
         {
             new = Some(set_number(value, STATE_OF_SEGMENT, SegmentState::DROPPED as u64).map_err(wrong)?);
-            let reason =
-                if self.ends.contains(path) { ChangeReason::SegmentEnds } else { ChangeReason::DeletesReplayed };
             self.report.count(reason);
+        }
+        for rebuild in Rebuild::select(&self.options.strip.rebuilds, key) {
+            new = Some(rebuild.edit(new.as_deref().unwrap_or(value)).map_err(wrong)?);
+            self.report.count(ChangeReason::Rebuild);
         }
         if let Queue::Lost(kind) = self.options.queue
             && let Some(reset) = queue::reset(key, new.as_deref().unwrap_or(value), kind).map_err(wrong)?
@@ -314,6 +320,16 @@ impl Transform {
             self.report.count(ChangeReason::MovedObjects);
         }
         Ok(new)
+    }
+
+    /// Why a segment is marked as dropped, if it is.
+    fn why_ended(&self, path: &SegmentPath) -> Option<ChangeReason> {
+        let reasons = [
+            (&self.options.removed, ChangeReason::RowsRemoved),
+            (&self.ends, ChangeReason::SegmentEnds),
+            (&self.options.superseded, ChangeReason::DeletesReplayed),
+        ];
+        reasons.into_iter().find_map(|(segments, reason)| segments.contains(path).then_some(reason))
     }
 
     /// Handles a key that cannot be parsed: of another program, or of this deployment with an unknown class.

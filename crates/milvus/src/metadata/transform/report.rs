@@ -25,6 +25,10 @@ pub enum ChangeReason {
     Replication,
     /// Its objects are missing and not required.
     ObjectsGone,
+    /// An index or statistics without files, which Milvus computes again.
+    Rebuild,
+    /// A segment whose rows a replayed truncate or drop has removed.
+    RowsRemoved,
     /// An interrupted import.
     Import,
     /// A compaction without a result; Milvus schedules it again.
@@ -113,6 +117,8 @@ impl ChangeReason {
                 "the replication between clusters was removed. This Milvus neither feeds a standby nor follows a primary, and accepts writes. An earlier standby may have later rows; for a new one, set up replication again"
             }
             ChangeReason::ObjectsGone => "dropped segments and deleted indexes with missing objects were omitted",
+            ChangeReason::Rebuild => "indexes and statistics without files were reset; Milvus builds them again",
+            ChangeReason::RowsRemoved => "segments are dropped: a later truncate or drop has removed their rows",
             ChangeReason::Import => "import tasks were omitted",
             ChangeReason::Compaction => "unfinished compactions were omitted; Milvus starts them again",
             ChangeReason::SnapshotWork => "unfinished snapshots, exports and refreshes were omitted; start them again",
@@ -167,10 +173,6 @@ impl TransformReport {
             let files = import.files.join(", ");
             format!("import {job} into {} was interrupted; import these files again: {files}", import.collection)
         });
-        let broadcasts = self
-            .broadcasts
-            .iter()
-            .map(|task| format!("schema change {task} was in progress: check whether it must be repeated"));
         let values = self
             .values_with_root
             .iter()
@@ -178,7 +180,7 @@ impl TransformReport {
         let expiring = self.expiring.iter().map(|(collection, secs)| {
             format!("rows of {collection} expire {secs} s after they were written: older rows are deleted soon after the start")
         });
-        imports.chain(broadcasts).chain(values).chain(expiring).collect()
+        imports.chain(values).chain(expiring).collect()
     }
 
     /// The longest window of each collection.

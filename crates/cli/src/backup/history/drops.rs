@@ -1,0 +1,94 @@
+//! The commands that undo the drops and truncates of a history.
+
+use std::collections::VecDeque;
+
+use eyrie_archive::TimelineId;
+use eyrie_backup::history::HistoryEntry;
+use eyrie_milvus::history::{Action, MilvusEvent, Subject};
+use eyrie_text::shell_word;
+
+/// The newest drops whose commands follow a history.
+const DROPS_SHOWN_MAX: usize = 10;
+
+/// The newest drops and truncates, and what their commands need.
+pub(super) struct Drops {
+    /// The user's flags for the archive and its key.
+    pub(super) flags: String,
+    pub(super) current: TimelineId,
+    /// Whether the source has several Milvus.
+    pub(super) names_roots: bool,
+    pub(super) has_row_log: bool,
+    pub(super) newest: VecDeque<HistoryEntry>,
+}
+
+impl Drops {
+    /// Keeps an entry if it is a drop or a truncate.
+    pub(super) fn add(&mut self, entry: HistoryEntry) {
+        if entry.what.in_milvus().is_some_and(MilvusEvent::is_removal) {
+            self.newest.push_front(entry);
+            self.newest.truncate(DROPS_SHOWN_MAX);
+        }
+    }
+
+    /// The command that undoes an entry, if it is a drop or a truncate whose first step Milvus has recorded.
+    pub(super) fn write_exact_command(&self, entry: &HistoryEntry) -> Option<String> {
+        let event = entry.what.in_milvus().filter(|event| event.is_removal() && event.is_task)?;
+        Some(self.write_command(entry, event, &entry.before_revision?.to_string()))
+    }
+
+    /// Prints the commands. `is_last`: no filter can have hidden a later drop or truncate.
+    pub(super) fn print_commands(&self, is_last: bool) {
+        let Some(last) = self.newest.front() else { return };
+        let (Some(before), Some(event)) = (last.before_revision, last.what.in_milvus()) else { return };
+        let change = if event.action == Action::Truncated { "truncate" } else { "drop" };
+
+        // writes may have gone on between a release, at which `before` ends, and the drop
+        let moment = if self.has_row_log && is_last { "before-drop".to_owned() } else { before.to_string() };
+        eprintln!("\nTo undo the last {change} in the running Milvus:\n  {}", self.write_command(last, event, &moment));
+        if event.action == Action::Truncated {
+            eprintln!("The present collection, with the rows written since, is kept under another name.");
+        }
+        if !self.has_row_log {
+            eprintln!("The archive has no row log, so rows that Milvus had not flushed do not come back.");
+        }
+
+        let earlier: Vec<String> =
+            self.newest.iter().skip(1).filter_map(|entry| self.write_exact_command(entry)).collect();
+        if !earlier.is_empty() {
+            eprintln!("\nFor earlier drops and truncates, newest first:");
+            earlier.iter().for_each(|command| eprintln!("  {command}"));
+        }
+
+        eprintln!(
+            "\nTo start a Milvus on the state before the last {change}:\n  eyrie backup open {} --at {before}{} \
+             --listen-etcd 127.0.0.1:0 --listen-s3 127.0.0.1:0",
+            self.flags,
+            self.write_timeline(last)
+        );
+    }
+
+    fn write_command(&self, entry: &HistoryEntry, event: &MilvusEvent, moment: &str) -> String {
+        let collection = event.collection.as_deref().unwrap_or_default();
+        let name = match event.database.as_deref() {
+            None | Some("default") => shell_word(collection),
+            Some(database) => shell_word(format!("{database}.{collection}")),
+        };
+
+        let mut command = format!("eyrie backup restore {} --collection {name}", self.flags);
+        if event.kind == Subject::Partition {
+            command += &format!(" --partition {}", shell_word(&event.name));
+        }
+        if self.names_roots {
+            command += &format!(" --milvus-root {}", shell_word(&event.root));
+        }
+        command += &format!(" --at {moment}{}", self.write_timeline(entry));
+        if event.action == Action::Truncated {
+            command += " --replace";
+        }
+        command
+    }
+
+    fn write_timeline(&self, entry: &HistoryEntry) -> String {
+        if entry.at.timeline == self.current { String::new() } else { format!(" --timeline {}", entry.at.timeline) }
+    }
+}

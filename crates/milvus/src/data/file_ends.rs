@@ -1,0 +1,105 @@
+//! Tells from the first and the last bytes of a file of Milvus whether its end is missing.
+//!
+//! The sizes in Milvus's keys cannot tell that: in some releases they are estimates.
+
+use super::binlog::{HEADER_LEN, MAGIC};
+use super::object::{ObjectName, ObjectRoot};
+use crate::LogKind;
+
+/// The bytes to read at each end of a file.
+pub const END_LEN: usize = 4096;
+
+/// A Parquet file begins and ends with one of these: plain or encrypted.
+const PARQUET_MAGICS: [&[u8]; 2] = [b"PAR1", b"PARE"];
+/// Where the header of a binlog's event has the length of that event.
+const LENGTH_OF_EVENT: usize = 9;
+/// BM25 statistics are their version, two totals, and one pair of numbers for each term.
+const BM25_VERSION: [u8; 4] = [0; 4];
+const BM25_HEADER_LEN: u64 = 20;
+const BM25_TERM_LEN: u64 = 8;
+
+/// What the format of a file shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FileEnd {
+    /// The file ends as its format requires.
+    Intact,
+    /// Its end is missing.
+    Cut,
+    /// The format is not known, or does not mark its end.
+    Unknown,
+}
+
+impl FileEnd {
+    /// Examines a file of `len` bytes. `head` and `tail` have at least [`END_LEN`] bytes, or else all.
+    #[must_use]
+    pub fn examine(path: &str, len: u64, head: &[u8], tail: &[u8]) -> Self {
+        let kind = match parse_log_path(path) {
+            Some(ObjectName::Log(kind, ..)) => Some(kind),
+            _ => None,
+        };
+        let binlog_magic = MAGIC.to_le_bytes();
+
+        let is_within = |magic: &[u8]| magic.starts_with(head);
+        if kind.is_some() && (is_within(&binlog_magic) || PARQUET_MAGICS.into_iter().any(is_within)) {
+            return Self::Cut;
+        }
+        if head.starts_with(&binlog_magic) {
+            return examine_binlog(len, head, tail);
+        }
+        if PARQUET_MAGICS.iter().any(|magic| head.starts_with(magic)) {
+            return if ends_as_parquet(tail) { Self::Intact } else { Self::Cut };
+        }
+
+        match kind {
+            Some(LogKind::Stats) => examine_json(head, tail),
+            Some(LogKind::Bm25) if head.starts_with(&BM25_VERSION) => match len.checked_sub(BM25_HEADER_LEN) {
+                Some(terms_len) if terms_len.is_multiple_of(BM25_TERM_LEN) => Self::Unknown,
+                _ => Self::Cut,
+            },
+            _ => Self::Unknown,
+        }
+    }
+}
+
+/// The log at a path below any root; `None` for other files.
+#[must_use]
+pub fn parse_log_path(path: &str) -> Option<ObjectName> {
+    ObjectName::parse_log(ObjectRoot::of_object(path)?.strip(path)?)
+}
+
+fn ends_as_parquet(tail: &[u8]) -> bool {
+    PARQUET_MAGICS.iter().any(|magic| tail.ends_with(magic))
+}
+
+/// Follows the lengths of the events as far as `head` reaches.
+fn examine_binlog(len: u64, head: &[u8], tail: &[u8]) -> FileEnd {
+    let mut end = size_of_val(&MAGIC);
+    let mut events = 0;
+    while (end + HEADER_LEN) as u64 <= len {
+        let length = head.get(end + LENGTH_OF_EVENT..).and_then(<[u8]>::first_chunk);
+        match length.map(|bytes| u32::from_le_bytes(*bytes) as usize) {
+            Some(length) if length >= HEADER_LEN => end += length,
+            _ => return FileEnd::Unknown,
+        }
+        events += 1;
+    }
+
+    // The first event only describes the others.
+    match (end as u64).cmp(&len) {
+        _ if events < 2 => FileEnd::Cut,
+        std::cmp::Ordering::Equal => FileEnd::Intact,
+        std::cmp::Ordering::Greater => FileEnd::Cut,
+        std::cmp::Ordering::Less if ends_as_parquet(tail) => FileEnd::Intact,
+        std::cmp::Ordering::Less => FileEnd::Unknown,
+    }
+}
+
+/// The statistics of one flush are an object, and merged ones are a list of objects. Their last bytes also end inner parts.
+fn examine_json(head: &[u8], tail: &[u8]) -> FileEnd {
+    let end: &[u8] = match head {
+        [b'{'] | [b'{', b'"', ..] => b"}",
+        [b'['] | [b'[', b'{', ..] => b"]",
+        _ => return FileEnd::Unknown,
+    };
+    if tail.trim_ascii_end().ends_with(end) { FileEnd::Unknown } else { FileEnd::Cut }
+}

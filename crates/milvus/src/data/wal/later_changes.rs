@@ -1,0 +1,165 @@
+//! The broadcasts among replayed messages that the keys of the revision lack.
+//!
+//! Writes after a truncate, on top of the rows before it, would be a state that never was. So a shard ends before a
+//! change that removes rows or is unknown, unless the replay [applies](Replay::apply) that change.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::streaming::{CONFIRMED_ID, Properties, SHARD};
+use super::{Body, LogMessage, Replay};
+use crate::broadcast::{Broadcast, BroadcastKind, collection_of_channel, encode_delivered_task};
+use crate::ids::{CollectionId, HybridTs};
+use crate::{Key, QueueKind};
+
+/// Follows the messages of one replay, each channel in its order.
+#[derive(Debug, Default)]
+pub struct LaterChanges {
+    /// By the ID of the task.
+    changes: BTreeMap<u64, LaterChange>,
+    /// The changes that have ended each shard, oldest first: their times and IDs.
+    ends: BTreeMap<(CollectionId, String), Vec<(HybridTs, u64)>>,
+    /// The IDs of broadcasts of an unknown type whose tasks are finished in the keys.
+    finished_unknown: BTreeSet<u64>,
+}
+
+/// A change after the revision.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LaterChange {
+    /// What it does.
+    pub broadcast: Broadcast,
+    /// When it took effect, by physical channel.
+    pub times: BTreeMap<String, HybridTs>,
+    /// The inserts and deletes of its collection that follow it and are left out, up to the next such change.
+    pub later_writes: u64,
+    /// Its first message.
+    properties: Properties,
+    payload: Vec<u8>,
+}
+
+impl LaterChanges {
+    /// Takes a message of a physical channel, with its properties.
+    pub fn observe(&mut self, replay: &Replay, physical: &str, message: &LogMessage<'_>, properties: &Properties) {
+        let Some(broadcast) = Broadcast::of_message(properties) else { return };
+        // The coordinator gets a copy, at another time than the shard that may share its channel.
+        let is_for_shard = properties.get(SHARD).is_some_and(|channel| collection_of_channel(channel).is_some());
+        if broadcast.kind.removes_rows() && !is_for_shard {
+            return;
+        }
+
+        let time = message.time;
+        let is_unknown = matches!(broadcast.kind, BroadcastKind::Unknown(_));
+        if !replay.lacks(physical, time, broadcast) {
+            if is_unknown && replay.may_lack(physical, time) {
+                self.finished_unknown.insert(broadcast.id);
+            }
+            return;
+        }
+
+        // After a crash, Milvus may send a change again. The first message counts.
+        let new = LaterChange {
+            broadcast,
+            times: BTreeMap::new(),
+            later_writes: 0,
+            properties: properties.clone(),
+            payload: message.payload.to_vec(),
+        };
+        self.changes.entry(broadcast.id).or_insert(new).times.entry(physical.to_owned()).or_insert(time);
+        if let Some(collection) = broadcast.collection
+            && (is_unknown || broadcast.kind.removes_rows())
+        {
+            self.ends.entry((collection, physical.to_owned())).or_default().push((time, broadcast.id));
+        }
+    }
+
+    /// Whether a message follows the end of its shard. Counts the rows of one that does.
+    pub fn leave_out(&mut self, replay: &Replay, physical: &str, message: &LogMessage<'_>) -> bool {
+        let (Body::Insert(rows) | Body::Delete(rows)) = message.body else { return false };
+        if self.ends.is_empty() || !replay.may_lack(physical, message.time) {
+            return false;
+        }
+
+        let ends = self.ends.get(&(rows.path.collection, physical.to_owned()));
+        let Some((_, id)) = ends.and_then(|ends| ends.iter().rfind(|(time, _)| *time < message.time)) else {
+            return false;
+        };
+        self.changes
+            .entry(*id)
+            .and_modify(|change| change.later_writes = change.later_writes.saturating_add(rows.count));
+        true
+    }
+
+    /// The changes, oldest first.
+    #[must_use]
+    pub fn list(&self) -> Vec<LaterChange> {
+        let mut changes: Vec<LaterChange> = self.changes.values().cloned().collect();
+        changes.sort_by_key(LaterChange::time);
+        changes
+    }
+
+    /// The changes to apply, so that the writes after them are not lost. A change that no write follows is not among
+    /// them: without it, its collection is as it once was, and has more rows.
+    #[must_use]
+    pub fn list_applicable(&self, replay: &Replay) -> Vec<LaterChange> {
+        let mut applicable = Vec::new();
+        let mut waiting: BTreeMap<CollectionId, Vec<LaterChange>> = BTreeMap::new();
+        let mut ended = BTreeSet::new();
+
+        for change in self.list() {
+            let Some(collection) = change.broadcast.collection.filter(|id| !ended.contains(id)) else { continue };
+            let has_all_shards = change.has_all_shards(replay);
+            match change.broadcast.kind {
+                BroadcastKind::Truncate | BroadcastKind::DropPartition(_) if has_all_shards => {
+                    let has_writes = change.later_writes > 0;
+                    let earlier = waiting.entry(collection).or_default();
+                    earlier.push(change);
+                    if has_writes {
+                        applicable.append(earlier);
+                    }
+                }
+                BroadcastKind::Truncate | BroadcastKind::DropPartition(_) | BroadcastKind::Unknown(_) => {
+                    ended.insert(collection);
+                }
+                _ => {}
+            }
+        }
+        applicable
+    }
+
+    /// The number of broadcasts of an unknown type that are not replayed, because the keys have their result.
+    #[must_use]
+    pub fn count_finished_unknown(&self) -> u64 {
+        self.finished_unknown.len() as u64
+    }
+}
+
+impl LaterChange {
+    /// The key and the value of a task with which Milvus completes a truncate or the drop of a partition in its own queue,
+    /// as after a crash. `None` for other changes, and for one that has not reached all shards.
+    #[must_use]
+    pub fn to_task(&self, replay: &Replay, queue: QueueKind) -> Option<(Key, Vec<u8>)> {
+        let is_known = matches!(self.broadcast.kind, BroadcastKind::Truncate | BroadcastKind::DropPartition(_));
+        if !is_known || !self.has_all_shards(replay) {
+            return None;
+        }
+
+        // Milvus requires valid IDs, but uses only the times.
+        let id = (queue, self.properties.get(CONFIRMED_ID)?.as_str());
+        let time_of = |channel: &str| {
+            let own = channel.rsplit_once('_').and_then(|(physical, _)| self.times.get(physical));
+            own.copied().unwrap_or(self.time())
+        };
+        let value = encode_delivered_task(&self.properties, &self.payload, id, time_of)?;
+        Some((Key::BroadcastTask(self.broadcast.id.to_string()), value))
+    }
+
+    fn has_all_shards(&self, replay: &Replay) -> bool {
+        let mut channels = self.broadcast.collection.into_iter().flat_map(|id| replay.list_channels(id));
+        channels.all(|physical| self.times.contains_key(physical))
+    }
+
+    /// When it reached its first channel.
+    #[must_use]
+    pub fn time(&self) -> HybridTs {
+        self.times.values().copied().min().unwrap_or_default()
+    }
+}

@@ -1,0 +1,187 @@
+//! Broadcasts: how Milvus changes collections, indexes, loads, databases and users since 2.6.5.
+//!
+//! ```text
+//! put the task's key ─▶ a message to each shard ─▶ change keys, in many revisions and any order ─▶ mark the task as finished
+//! ```
+//! The keys are consistent only before the first step and after the last, so a task is treated as a transaction. Numbers
+//! are those of `messages.proto` and `streaming.proto` in Milvus 3.0.0.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use prost::Message;
+
+use super::wire::{put_bytes, put_number, read_bytes, read_number};
+use crate::ids::{CollectionId, HybridTs, PartitionId, canonical_number};
+use crate::wal::Properties;
+use crate::wal::streaming::{BROADCAST, HEADER, TYPE, VERSION};
+use crate::{QueueKind, proto};
+
+/// The property that a collection has while it is truncated. It turns automatic compactions off.
+pub const TRUNCATING: &str = "collection.on.truncating";
+
+const TASK_FOLDER: &str = "/streamingcoord-meta/broadcast-task";
+const MESSAGE_OF_TASK: u32 = 1;
+const STATE_OF_TASK: u32 = 2;
+/// The states "done" and "tombstone". Milvus keeps the latter for a while, to recognize repetitions.
+const FINISHED_STATES: [u64; 2] = [2, 5];
+/// The state of a task whose messages come from elsewhere. It holds no lock, so a collection can have several.
+const REPLICATED: u64 = 4;
+/// For each channel of a task: whether it has the message, and where.
+const FLAGS_OF_TASK: u32 = 3;
+const POSITIONS_OF_TASK: u32 = 4;
+const IDS_OF_POSITION: [u32; 2] = [1, 2];
+const TIME_OF_POSITION: u32 = 3;
+const PAYLOAD_OF_MESSAGE: u32 = 1;
+const PROPERTIES_OF_MESSAGE: u32 = 2;
+const ID_OF_BROADCAST: u32 = 1;
+const CHANNELS_OF_BROADCAST: u32 = 2;
+const PARTITION_OF_HEADER: u32 = 2;
+
+/// One change, as its task and each of its messages describe it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Broadcast {
+    /// The ID of its task.
+    pub id: u64,
+    /// What it does.
+    pub kind: BroadcastKind,
+    /// The collection that it changes.
+    pub collection: Option<CollectionId>,
+}
+
+/// What a broadcast does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BroadcastKind {
+    /// Creates a collection.
+    CreateCollection,
+    /// Drops a collection, with its indexes, its load and its grants.
+    DropCollection,
+    /// Creates a partition.
+    CreatePartition,
+    /// Drops this partition.
+    DropPartition(PartitionId),
+    /// Removes all rows of a collection.
+    Truncate,
+    /// Changes the name, the fields or the properties of a collection.
+    AlterCollection,
+    /// Loads or releases a collection or its partitions.
+    Load,
+    /// Creates, changes or drops an index.
+    Index,
+    /// Changes users, roles or grants.
+    Access,
+    /// Changes a database, an alias or a resource group.
+    Naming,
+    /// Begins or ends work that has keys of its own: an import, a snapshot or a refresh.
+    Job,
+    /// Changes no data: a flush, a switch of the queue, or the settings of replication.
+    Upkeep,
+    /// A type that this version does not know.
+    Unknown(u64),
+}
+
+impl Broadcast {
+    /// Reads the properties of a message; `None` if the message is no broadcast.
+    #[must_use]
+    pub fn of_message(properties: &Properties) -> Option<Self> {
+        use BroadcastKind as Kind;
+
+        let decode = |name| Some(STANDARD.decode(properties.get(name)?).unwrap_or_default());
+        let broadcast = decode(BROADCAST)?;
+        let header = decode(HEADER).unwrap_or_default();
+        let read_id = |field| read_number(&header, field).cast_signed();
+
+        // Each type has the ID of its collection in another field of its header.
+        let (kind, collection_field) = match properties.get(TYPE)?.parse().ok()? {
+            5 => (Kind::CreateCollection, Some(1)),
+            6 => (Kind::DropCollection, Some(1)),
+            7 => (Kind::CreatePartition, Some(1)),
+            8 => (Kind::DropPartition(PartitionId(read_id(PARTITION_OF_HEADER))), Some(1)),
+            12 => (Kind::AlterCollection, Some(1)),
+            13 => (Kind::AlterCollection, Some(2)),
+            14 | 15 => (Kind::Load, Some(2)),
+            16..=20 | 32 | 33 => (Kind::Naming, None),
+            21..=31 => (Kind::Access, None),
+            34 => (Kind::Index, Some(2)),
+            35 | 36 => (Kind::Index, Some(1)),
+            38 => (Kind::Truncate, Some(2)),
+            11 | 39..=46 => (Kind::Job, None),
+            4 | 9 | 37 | 700 | 800 => (Kind::Upkeep, None),
+            number => (Kind::Unknown(number), None),
+        };
+
+        let mut channels = read_bytes(&broadcast, CHANNELS_OF_BROADCAST).flat_map(str::from_utf8);
+        let of_header = collection_field.map(read_id).filter(|id| *id > 0).map(CollectionId);
+        let collection = channels.find_map(collection_of_channel).or(of_header);
+        Some(Self { id: read_number(&broadcast, ID_OF_BROADCAST), kind, collection })
+    }
+
+    /// Reads the value of a task. One that cannot be read is of an unknown kind.
+    #[must_use]
+    pub fn of_task(value: &[u8]) -> Self {
+        let entries = read_bytes(value, MESSAGE_OF_TASK).flat_map(|message| read_bytes(message, PROPERTIES_OF_MESSAGE));
+        let properties = entries.flat_map(proto::KeyValuePair::decode).map(|entry| (entry.key, entry.value)).collect();
+        Self::of_message(&properties).unwrap_or(Self { id: 0, kind: BroadcastKind::Unknown(0), collection: None })
+    }
+
+    /// The same if the task is not finished.
+    #[must_use]
+    pub fn of_open_task(value: &[u8]) -> Option<Self> {
+        (!is_finished_task(value)).then(|| Self::of_task(value))
+    }
+}
+
+impl BroadcastKind {
+    /// Whether the change removes rows.
+    #[must_use]
+    pub fn removes_rows(self) -> bool {
+        matches!(self, Self::DropCollection | Self::DropPartition(_) | Self::Truncate)
+    }
+}
+
+/// The prefix of the metadata of a Milvus and the ID of a task, if this is the key of one.
+#[must_use]
+pub fn split_task_key(key: &[u8]) -> Option<(&str, &str)> {
+    let (folder, id) = str::from_utf8(key).ok()?.rsplit_once('/')?;
+    Some((folder.strip_suffix(TASK_FOLDER)?, id))
+}
+
+/// The value of a task that has sent this message to all its channels, and has changed no key yet.
+pub(crate) fn encode_delivered_task(
+    properties: &Properties,
+    payload: &[u8],
+    (queue, id): (QueueKind, &str),
+    time_of: impl Fn(&str) -> HybridTs,
+) -> Option<Vec<u8>> {
+    let mut message = Vec::new();
+    put_bytes(&mut message, PAYLOAD_OF_MESSAGE, payload);
+    for name in [VERSION, TYPE, HEADER, BROADCAST] {
+        let entry = proto::KeyValuePair { key: name.to_owned(), value: properties.get(name)?.clone() };
+        put_bytes(&mut message, PROPERTIES_OF_MESSAGE, &entry.encode_to_vec());
+    }
+
+    let broadcast = STANDARD.decode(properties.get(BROADCAST)?).ok()?;
+    let channels: Vec<&str> = read_bytes(&broadcast, CHANNELS_OF_BROADCAST).flat_map(str::from_utf8).collect();
+    let mut task = Vec::new();
+    put_bytes(&mut task, MESSAGE_OF_TASK, &message);
+    put_number(&mut task, STATE_OF_TASK, REPLICATED);
+    put_bytes(&mut task, FLAGS_OF_TASK, &vec![1; channels.len()]);
+
+    let id = proto::MessageId { id: id.to_owned(), wal_name: queue.number().try_into().ok()? }.encode_to_vec();
+    for channel in channels {
+        let mut position = Vec::new();
+        IDS_OF_POSITION.into_iter().for_each(|field| put_bytes(&mut position, field, &id));
+        put_number(&mut position, TIME_OF_POSITION, time_of(channel).0);
+        put_bytes(&mut task, POSITIONS_OF_TASK, &position);
+    }
+    Some(task)
+}
+
+/// Whether the task with this value has made all its steps.
+pub(crate) fn is_finished_task(value: &[u8]) -> bool {
+    FINISHED_STATES.contains(&read_number(value, STATE_OF_TASK))
+}
+
+/// The name of a shard's virtual channel ends with `_<collection>v<shard>`.
+pub(crate) fn collection_of_channel(channel: &str) -> Option<CollectionId> {
+    canonical_number(channel.rsplit_once('_')?.1.split_once('v')?.0).map(CollectionId)
+}

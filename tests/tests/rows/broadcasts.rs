@@ -1,0 +1,155 @@
+//! Drops and truncates of a recorded Milvus 2.6.20 take many revisions, and count as one step.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, Result, ensure};
+use eyrie_tests::load::Rng;
+use eyrie_tests::milvus::Storage;
+use serde_json::Value;
+
+use super::recorded::{Scene, record_one};
+
+pub(super) const RECORDING: &str = "2.6.20-changes-local";
+/// They are dropped at the same time, each with 30 flushed rows and 5 others.
+const DROPPED: [&str; 4] = ["ants", "bees", "crabs", "doves"];
+
+/// A collection as a restore gives it: its rows before deletes, its indexes, and whether it is loaded.
+type Restored = (u64, usize, bool);
+
+#[test]
+#[ignore = "it needs EYRIE_MILVUS_HOME, and writes to the folder that EYRIE_RECORDINGS names"]
+fn record() -> Result<()> {
+    let folder = std::env::var("EYRIE_RECORDINGS").context("set EYRIE_RECORDINGS to a folder")?;
+    let file = format!("{folder}/changes-local.tar.zst");
+    record_one("milvus_changes_recording.py", &file, Storage::Folder, &["MQ_TYPE=woodpecker"])
+}
+
+#[test]
+fn each_drop_and_truncate_is_one_event_whose_command_has_all_rows() -> Result<()> {
+    let scene = archive_all()?;
+    let drops = list_drops(&scene)?;
+
+    let text_of = |drop: &Value| drop["text"].as_str().unwrap_or_default().to_owned();
+    let mut texts: Vec<String> = drops.iter().map(text_of).collect();
+    texts.sort();
+    let mut expected = Vec::from(DROPPED.map(|name| format!("collection `{name}` dropped (3")));
+    expected.extend([
+        "collection `refilled` truncated (35 rows)".into(),
+        "partition `winter` of `seasons` dropped (2".into(),
+    ]);
+    ensure!(texts.len() == 6 && texts.iter().zip(&expected).all(|(text, start)| text.starts_with(start)), "{texts:#?}");
+
+    for (number, drop) in drops.iter().enumerate() {
+        let command = drop["command"].as_str().context("a command")?;
+        let selection =
+            &command[command.find("--collection").context("a selection")?..command.find(" --at").context("a point")?];
+        let rows = if drop["kind"] == "partition" { 25 } else { 35 };
+
+        for at in ["before-drop".to_owned(), drop["before_revision"].to_string()] {
+            let output = scene.backup(&format!(
+                "export {selection} --at {at} --to ./exports --name n{number}_{} -w json",
+                at.len()
+            ))?;
+            let plan = output.lines().find(|line| line.contains("\"done\"")).with_context(|| output.clone())?;
+            let plan = &serde_json::from_str::<Value>(plan)?["done"]["collections"][0];
+            ensure!(plan["rows"] == rows && plan["indexes"][0] == "FLAT on vector", "{selection} --at {at}: {output}");
+        }
+    }
+    ensure!(!scene.machine.try_run("grep -r collection.on.truncating exports")?.0);
+    Ok(())
+}
+
+#[test]
+fn no_revision_restores_half_of_a_change() -> Result<()> {
+    let scene = archive_all()?;
+    let drops = list_drops(&scene)?;
+    let first = drops.iter().filter_map(|drop| drop["before_revision"].as_u64()).min().context("a drop")?;
+    let last = drops.iter().filter_map(|drop| drop["revision"].as_u64()).max().context("a drop")?;
+
+    let step = if std::env::var_os("EYRIE_LONG").is_some() { 1 } else { 3 };
+    for revision in (first + Rng::from_env().below(step as u64)..=last).step_by(step) {
+        let plan = scene.plan(&format!("--at {revision} --move-queue-aside"))?;
+        for (name, found) in list_collections(&plan) {
+            let possible_rows: &[u64] = match name.as_str() {
+                "indexed" => continue,
+                "refilled" => &[35, 0, 10],
+                "seasons" => &[55, 30, 33],
+                _ => &[35],
+            };
+            let is_whole = possible_rows.iter().any(|rows| found == (*rows, 1, true));
+            ensure!(is_whole, "revision {revision} has {name} with {found:?}: {}", plan["warnings"]);
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn the_revision_advised_after_a_loss_precedes_the_first_step_of_all_drops() -> Result<()> {
+    let scene = archive_all()?;
+    let drops = list_drops(&scene)?;
+    let of_collections = drops.iter().filter(|drop| DROPPED.iter().any(|name| drop["name"] == *name));
+    let before = of_collections.filter_map(|drop| drop["before_revision"].as_u64()).min().context("a drop")?;
+
+    let (_, said) = scene.machine.try_run("eyrie backup check --config eyrie.yaml")?;
+    ensure!(said.contains(&format!("revision {before} of timeline 1")), "not {before}: {said}");
+    Ok(())
+}
+
+#[test]
+fn a_replay_applies_a_later_truncate_and_names_the_drops_that_it_leaves_out() -> Result<()> {
+    let mut scene = Scene::unpack(RECORDING, true)?;
+    scene.put_revisions_around("before", "before_changes")?;
+    scene.backup("take")?;
+    scene.machine.store = None;
+
+    let plan = scene.plan("")?;
+    let found = list_collections(&plan);
+    ensure!([found["refilled"].0, found["seasons"].0, found["ants"].0] == [10, 33, 35], "{found:?}");
+    let changes =
+        ["truncate of default.refilled", "drop of partition winter of default.seasons", "drop of default.ants"];
+    ensure!(changes.iter().all(|change| plan["warnings"].to_string().contains(change)), "{}", plan["warnings"]);
+
+    // Milvus finishes both changes in its own queue, if it gets their tasks.
+    scene.backup("restore --metadata-only --data-dir kept --keep-queue")?;
+    let count_tasks = |scene: &mut Scene, folder: &str| {
+        scene.machine.store = None;
+        scene.machine.start_store(&format!("eyrie serve --data-dir {folder}"))?;
+        let keys =
+            scene.machine.run("etcdctl get --keys-only --prefix by-dev/meta/streamingcoord-meta/broadcast-task/")?;
+        anyhow::Ok(keys.split_whitespace().count())
+    };
+    ensure!(count_tasks(&mut scene, "kept")? == count_tasks(&mut scene, eyrie_tests::runbook::DATA_DIR)? + 2);
+    Ok(())
+}
+
+/// The archive has every revision from before the first change on.
+fn archive_all() -> Result<Scene> {
+    let scene = Scene::unpack(RECORDING, true)?;
+    for side in ["before", "from"] {
+        scene.put_revisions_around(side, "before_changes")?;
+        scene.backup("take")?;
+    }
+    Ok(scene)
+}
+
+fn list_drops(scene: &Scene) -> Result<Vec<Value>> {
+    let history = scene.backup("history --kind dropped,released,altered -w json")?;
+    history.lines().filter(|line| line.starts_with('{')).map(|line| Ok(serde_json::from_str(line)?)).collect()
+}
+
+fn list_collections(plan: &Value) -> BTreeMap<String, Restored> {
+    let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
+    let replayed = list(&plan["rows"]["collections"]);
+
+    let existing =
+        list(&plan["milvus"][0]["databases"][0]["collections"]).into_iter().filter(|found| found["state"] == "created");
+    let describe = |collection: Value| {
+        let name = collection["name"].as_str()?;
+        let inserts = replayed.iter().find(|rows| rows["collection"] == format!("default.{name}"));
+        let rows = collection["rows"].as_u64()? + inserts.and_then(|rows| rows["inserts"].as_u64()).unwrap_or(0);
+        Some((name.to_owned(), (rows, collection["indexes"].as_object()?.len(), collection["loaded"] == true)))
+    };
+    let found: BTreeMap<_, _> = existing.filter_map(describe).collect();
+    assert!(found.contains_key("refilled") && found.contains_key("seasons"), "{plan}");
+    found
+}

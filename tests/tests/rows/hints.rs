@@ -1,0 +1,167 @@
+//! What the keys of a recorded Milvus 2.6.20 say about its files is a hint, and its indexes can be built again.
+
+use anyhow::{Context, Result, ensure};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use eyrie_tests::load::Rng;
+use eyrie_tests::small_milvus::Message;
+use prost::Message as _;
+use serde_json::Value;
+
+use super::broadcasts::RECORDING;
+use super::recorded::Scene;
+
+/// Field numbers of counts and sizes: of a log, of a segment, and of an index build.
+const HINTS_OF_LOG: [u32; 3] = [1, 5, 7];
+const HINTS_OF_SEGMENT: [u32; 2] = [5, 7];
+const HINTS_OF_BUILD: [u32; 3] = [4, 14, 19];
+
+/// The logs of one field, still encoded.
+#[derive(prost::Message)]
+struct FieldLogs {
+    #[prost(int64, tag = "1")]
+    field: i64,
+    #[prost(bytes = "vec", repeated, tag = "2")]
+    logs: Vec<Vec<u8>>,
+}
+
+#[test]
+fn flushed_deletes_and_indexes_in_the_working_directory_are_no_damage() -> Result<()> {
+    let scene = Scene::unpack(RECORDING, true)?;
+    scene.put_revisions_around("before", "before_changes")?;
+    let report = expect_complete(&scene)?;
+    ensure!(
+        report.contains("indexes or statistics of default.indexed") && report.contains("Milvus rebuilds"),
+        "{report}"
+    );
+    scene.backup("export --collection indexed --to ./exports --name one")?;
+
+    ensure!(!read_restored_keys(scene)?.contains("milvus_packed"));
+    Ok(())
+}
+
+#[test]
+fn any_sizes_counts_and_unknown_fields_leave_the_backup_complete() -> Result<()> {
+    let mut rng = Rng::from_env();
+    for _ in 0..if std::env::var_os("EYRIE_LONG").is_some() { 30 } else { 2 } {
+        let scene = Scene::unpack(RECORDING, false)?;
+        change_recorded_values(&scene, &mut rng)?;
+        scene.put_revisions_around("before", "before_changes")?;
+        expect_complete(&scene)?;
+
+        // the second time, and without Milvus's files
+        scene.put_revisions_around("from", "before_changes")?;
+        scene.backup("take")?;
+        scene.machine.run("mv milvus/objects/{delta,stats,insert}_log .")?;
+        scene.backup("take")?;
+        ensure!(scene.backup("heal")?.contains("Healed"));
+    }
+    Ok(())
+}
+
+#[test]
+fn a_log_that_is_cut_off_is_found_whatever_size_is_stated() -> Result<()> {
+    for folder in ["delta_log", "insert_log", "stats_log"] {
+        let scene = Scene::unpack(RECORDING, false)?;
+        scene.put_revisions_around("before", "before_changes")?;
+        scene.machine.run(&format!("find milvus/objects/{folder} -type f -exec truncate -s -9 {{}} +"))?;
+
+        let restore = "restore --data-dir new --metadata-only";
+        for command in ["take", "take", "heal --dry-run", restore] {
+            let (is_fine, said) = scene.machine.try_run(&format!("eyrie backup {command} --config eyrie.yaml"))?;
+            ensure!(!is_fine && said.contains(folder), "{command}: {said}");
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn an_index_that_the_archive_has_lost_is_built_again() -> Result<()> {
+    let scene = Scene::unpack(RECORDING, false)?;
+    scene.put_revisions_around("before", "before_changes")?;
+    scene.machine.add_milvus_settings("pack-from: 0")?;
+    scene.backup("take")?;
+    scene.machine.run("rm -r archive/objects/index_files milvus/objects/index_files")?;
+
+    let restore = "restore --data-dir new --to-bucket ./objects";
+    let (is_restored, refusal) = scene.machine.try_run(&format!("eyrie backup {restore} --config eyrie.yaml"))?;
+    ensure!(!is_restored && refusal.contains("no row is lost"), "{refusal}");
+    let mut report = String::new();
+    for command in eyrie_tests::runbook::list_advice(&refusal).filter(|advice| advice.starts_with("eyrie ")) {
+        report = scene.machine.try_run(command)?.1;
+    }
+    ensure!(report.contains("Restored and verified") && report.contains("Milvus rebuilds"), "{report}");
+    Ok(())
+}
+
+/// Takes a backup, and restores every log from it. Returns the report.
+fn expect_complete(scene: &Scene) -> Result<String> {
+    scene.backup("take")?;
+    ensure!(scene.backup("heal --dry-run")?.contains("Nothing to heal"));
+    scene.backup("restore --data-dir checked --metadata-only --empty-queue --dry-run")?;
+
+    let report = scene.backup("restore --data-dir new --to-bucket ./objects --empty-queue")?;
+    let indexed = scene.machine.run("ls milvus/objects/delta_log | head -1")?;
+    for kind in ["insert_log", "delta_log"] {
+        let folder = format!("objects/{kind}/{}", indexed.trim());
+        scene.machine.run(&format!("diff -r {folder} milvus/{folder}"))?;
+    }
+    Ok(report)
+}
+
+/// The keys of the segments in use and of all index builds, after a restore.
+fn read_restored_keys(mut scene: Scene) -> Result<String> {
+    let read = "for folder in segment-index datacoord-meta/s; do etcdctl get --prefix by-dev/meta/$folder/; done | tr -cd '[:print:]'";
+    ensure!(scene.machine.run(read)?.contains("milvus_packed"), "the recording has no packed index");
+
+    scene.machine.store = None;
+    scene.machine.start_store("eyrie serve --data-dir new")?;
+    scene.machine.run(read)
+}
+
+fn change_recorded_values(scene: &Scene, rng: &mut Rng) -> Result<()> {
+    let file = scene.machine.path("milvus/revisions.jsonl");
+    let mut changed = String::new();
+    for line in std::fs::read_to_string(&file)?.lines() {
+        let mut response: Value = serde_json::from_str(line)?;
+        for event in response["Events"].as_array_mut().context("events")? {
+            let [Some(key), Some(value)] = ["key", "value"].map(|part| event["kv"][part].as_str()) else { continue };
+            let value = change_value(&String::from_utf8(STANDARD.decode(key)?)?, STANDARD.decode(value)?, rng)?;
+            event["kv"]["value"] = STANDARD.encode(value).into();
+        }
+        changed += &format!("{response}\n");
+    }
+    Ok(std::fs::write(file, changed)?)
+}
+
+fn change_value(key: &str, value: Vec<u8>, rng: &mut Rng) -> Result<Vec<u8>> {
+    let is_in = |folders: &[&str]| folders.iter().any(|folder| key.contains(&format!("/{folder}/")));
+    Ok(if is_in(&["binlog", "deltalog", "statslog", "bm25log"]) {
+        let FieldLogs { field, logs } = FieldLogs::decode(&value[..])?;
+        let logs = logs.into_iter().map(|log| change_fields(log, &HINTS_OF_LOG, rng)).collect();
+        change_fields(FieldLogs { field, logs }.encode_to_vec(), &[], rng)
+    } else if is_in(&["s"]) {
+        change_fields(value, &HINTS_OF_SEGMENT, rng)
+    } else if is_in(&["segment-index"]) {
+        change_fields(value, &HINTS_OF_BUILD, rng)
+    } else if is_in(&["collection-info", "partitions", "fields", "field-index", "channel-cp", "broadcast-task"]) {
+        change_fields(value, &[], rng)
+    } else {
+        value
+    })
+}
+
+/// Of a repeated number, the last one counts. Also adds two unknown fields.
+fn change_fields(value: Vec<u8>, numbers: &[u32], rng: &mut Rng) -> Vec<u8> {
+    let mut message = Message(value).number(900, rng.below(1 << 30)).bytes(901, "of a later release");
+    for field in numbers {
+        message = match rng.below(5) {
+            0 => message,
+            1 => message.number(*field, 0),
+            2 => message.number(*field, u64::MAX),
+            3 => message.number(*field, rng.below(1 << 30) << 10),
+            _ => message.number(*field, rng.below(5000)),
+        };
+    }
+    message.0
+}
