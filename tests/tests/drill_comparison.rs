@@ -11,12 +11,15 @@ const ADDRESS: &str = "127.0.0.1:19530";
 const SCRIPT: &str = "milvus_compared.py";
 const DRILL: &str = "eyrie backup drill --config eyrie.yaml --identity identity";
 const CHECK: &str = "eyrie backup check --config eyrie.yaml";
+const START_JOB: &str =
+    r#"curl -sf -X POST -H "Authorization: Bearer $(cat eyrie/console-token)" 127.0.0.1:9280/api/v1/jobs/drill/run"#;
 
 #[test]
 fn drill_accepts_concurrent_writes_of_a_real_milvus_and_finds_rows_that_the_archive_lacks() -> Result<()> {
     let mut machine = Machine::new("/var/lib/milvus/objects", "/var/lib/archive")?;
     let dir = machine.path("milvus");
     machine.encrypt("identity")?;
+    machine.run("echo 'agent: {drill-identity: !file identity }' >> eyrie.yaml")?;
     machine.add_milvus_settings(&format!("address: '{ADDRESS}', queue: {{{}}}", queue_setting(&dir)))?;
     machine.start_store(&format!("eyrie serve --data-dir {DATA_DIR}"))?;
     let milvus = Milvus::start(&dir, &machine.place, ENDPOINT)?;
@@ -43,8 +46,10 @@ fn drill_accepts_concurrent_writes_of_a_real_milvus_and_finds_rows_that_the_arch
     let segments = format!("by-dev/meta/datacoord-meta/s/{}/", quiet["id"]);
     machine.run(&format!("etcdctl --endpoints {ENDPOINT} del --prefix {segments}"))?;
     machine.wait_for_backup()?;
-    let report = drill(&machine)?;
-    ensure!(report["ok"] == false && find(&report, "quiet")?["result"] == "different", "{report}");
+    machine.run(START_JOB)?;
+    machine.poll("the agent's drill raises its alarm", || {
+        Ok(machine.place.get("http://127.0.0.1:9180/status").unwrap_or_default().contains("drill_failed"))
+    })?;
     let (is_ok, stdout) = machine.try_run(CHECK)?;
     ensure!(!is_ok && stdout.contains("330 rows in Milvus") && stdout.contains("Flush the collection"), "{stdout}");
 

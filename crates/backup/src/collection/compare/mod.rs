@@ -25,6 +25,7 @@ use eyrie_archive::{Catalog, Scope};
 use eyrie_milvus::ids::CollectionId;
 use eyrie_milvus::logical::is_load_wanted;
 use eyrie_milvus_backup::{Milvus, Version};
+use eyrie_object_storage::ids;
 use eyrie_object_storage::progress::Reporter;
 
 pub(crate) use self::report::describe_unresolved;
@@ -100,7 +101,10 @@ async fn connect(config: &Config, catalog: &Catalog) -> Result<Milvus> {
     if catalog.current().rows.is_empty() {
         return Err(obstacle("the archive has no row log, which `milvus.queue` turns on"));
     }
-    if catalog.replica().is_some() || !is_backup_running(catalog) {
+
+    // `is_backup_running` looks for another process, but the agent is itself the backup.
+    let is_agent = ids::host_and_pid(catalog.writer()) == Some((ids::host(), std::process::id()));
+    if catalog.replica().is_some() || !(is_agent || is_backup_running(catalog)) {
         return Err(obstacle("no running backup writes to this archive"));
     }
 
