@@ -21,7 +21,10 @@ fn every_proper_beginning_of_a_log_is_cut_off() {
     let binlog = [vec![0xbc, 0xfa, 0xff, 0], encode_event(&[1; 80]), encode_event(&parquet)].concat();
     let statistics = br#"[{"fieldID":100,"bf":{"m":9}}]"#.to_vec();
 
-    for (path, file) in [(DELETES, parquet), (DELETES, binlog), (STATISTICS, statistics)] {
+    for (path, file) in
+        [(DELETES, parquet), (DELETES, binlog), (STATISTICS, statistics), (STATISTICS, br#"{"bf":{"m":9}}"#.to_vec())]
+    {
+        assert_eq!(examine(path, &vec![0; file.len()]), FileEnd::Cut);
         assert_ne!(examine(path, &file), FileEnd::Cut);
         for len in 0..file.len() {
             assert_eq!(examine(path, &file[..len]), FileEnd::Cut, "{len} of {} bytes", file.len());

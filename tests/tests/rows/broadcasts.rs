@@ -3,8 +3,11 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, ensure};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use eyrie_tests::load::Rng;
 use eyrie_tests::milvus::Storage;
+use eyrie_tests::small_milvus::Message;
 use serde_json::Value;
 
 use super::recorded::{Scene, record_one};
@@ -12,6 +15,10 @@ use super::recorded::{Scene, record_one};
 pub(super) const RECORDING: &str = "2.6.20-changes-local";
 /// They are dropped at the same time, each with 30 flushed rows and 5 others.
 const DROPPED: [&str; 4] = ["ants", "bees", "crabs", "doves"];
+
+const INDEXED_ID: u64 = 471_519_134_183_851_021;
+/// A recorded revision at which the truncate is unfinished.
+const INSIDE_TRUNCATE: u64 = 608;
 
 /// A collection as a restore gives it: its rows before deletes, its indexes, and whether it is loaded.
 type Restored = (u64, usize, bool);
@@ -109,27 +116,81 @@ fn a_replay_applies_a_later_truncate_and_names_the_drops_that_it_leaves_out() ->
         ["truncate of default.refilled", "drop of partition winter of default.seasons", "drop of default.ants"];
     ensure!(changes.iter().all(|change| plan["warnings"].to_string().contains(change)), "{}", plan["warnings"]);
 
-    // Milvus finishes both changes in its own queue, if it gets their tasks.
-    scene.backup("restore --metadata-only --data-dir kept --keep-queue")?;
-    let count_tasks = |scene: &mut Scene, folder: &str| {
-        scene.machine.store = None;
-        scene.machine.start_store(&format!("eyrie serve --data-dir {folder}"))?;
-        let keys =
-            scene.machine.run("etcdctl get --keys-only --prefix by-dev/meta/streamingcoord-meta/broadcast-task/")?;
-        anyhow::Ok(keys.split_whitespace().count())
-    };
-    ensure!(count_tasks(&mut scene, "kept")? == count_tasks(&mut scene, eyrie_tests::runbook::DATA_DIR)? + 2);
+    let exported = scene.backup("export --collection refilled --at before-drop --to ./exports --name old")?;
+    ensure!(exported.contains("35 rows"), "{exported}");
+
+    expect_that_the_queue_is_not_kept(&scene)
+}
+
+#[test]
+fn a_queue_with_an_unfinished_truncate_is_not_kept() -> Result<()> {
+    let mut scene = Scene::unpack(RECORDING, true)?;
+    rewrite_revisions(&scene, |revision| revision <= INSIDE_TRUNCATE)?;
+    take_before_and_after_changes(&scene)?;
+    scene.machine.store = None;
+
+    expect_that_the_queue_is_not_kept(&scene)
+}
+
+#[test]
+fn a_task_of_an_unknown_type_that_stays_open_costs_no_flushed_rows() -> Result<()> {
+    let scene = Scene::unpack(RECORDING, false)?;
+    let first_segment = format!("/s/{INDEXED_ID}/");
+    scene.put_revisions_around("before", &first_segment)?;
+    scene.backup("take")?;
+
+    let property = |name: &str, value: &str| Message(Vec::new()).bytes(1, name).bytes(2, value).0;
+    let header = Message(Vec::new()).number(1, 7).bytes(2, format!("by-dev-rootcoord-dml_0_{INDEXED_ID}v0"));
+    let message =
+        Message(Vec::new()).bytes(2, property("_t", "99")).bytes(2, property("_bh", &STANDARD.encode(header.0)));
+    std::fs::write(scene.machine.path("task"), Message(Vec::new()).bytes(1, message.0).number(2, 1).0)?;
+    scene.machine.run("etcdctl put by-dev/meta/streamingcoord-meta/broadcast-task/7 < task")?;
+    scene.put_revisions_around("from", &first_segment)?;
+    scene.backup("take")?;
+
+    let plan = scene.plan("--at latest --empty-queue")?;
+    ensure!(list_collections(&plan)["indexed"].0 == 1100, "{plan}");
+    ensure!(plan["warnings"].to_string().contains("unknown type (99) was still in progress"), "{plan}");
     Ok(())
+}
+
+fn expect_that_the_queue_is_not_kept(scene: &Scene) -> Result<()> {
+    let restore = "eyrie backup restore --config eyrie.yaml --metadata-only --data-dir kept --keep-queue";
+    let (is_restored, refusal) = scene.machine.try_run(restore)?;
+    ensure!(!is_restored && refusal.contains("truncate of default.refilled"), "{refusal}");
+
+    let advice = eyrie_tests::runbook::list_advice(&refusal).next().context("an advice")?;
+    let report = scene.machine.run(advice)?;
+    ensure!(report.contains("is replayed, with the writes after it"), "{report}");
+    Ok(())
+}
+
+/// Keeps only some of the recorded revisions.
+fn rewrite_revisions(scene: &Scene, is_kept: impl Fn(u64) -> bool) -> Result<()> {
+    let file = scene.machine.path("milvus/revisions.jsonl");
+    let mut kept = String::new();
+    for line in std::fs::read_to_string(&file)?.lines() {
+        let mut response: Value = serde_json::from_str(line)?;
+        let events = response["Events"].as_array_mut().context("events")?;
+        events.retain(|event| event["kv"]["mod_revision"].as_u64().is_some_and(&is_kept));
+        kept += &format!("{response}\n");
+    }
+    Ok(std::fs::write(file, kept)?)
 }
 
 /// The archive has every revision from before the first change on.
 fn archive_all() -> Result<Scene> {
     let scene = Scene::unpack(RECORDING, true)?;
+    take_before_and_after_changes(&scene)?;
+    Ok(scene)
+}
+
+fn take_before_and_after_changes(scene: &Scene) -> Result<()> {
     for side in ["before", "from"] {
         scene.put_revisions_around(side, "before_changes")?;
         scene.backup("take")?;
     }
-    Ok(scene)
+    Ok(())
 }
 
 fn list_drops(scene: &Scene) -> Result<Vec<Value>> {

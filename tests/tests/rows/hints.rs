@@ -66,11 +66,27 @@ fn a_log_that_is_cut_off_is_found_whatever_size_is_stated() -> Result<()> {
         scene.put_revisions_around("before", "before_changes")?;
         scene.machine.run(&format!("find milvus/objects/{folder} -type f -exec truncate -s -9 {{}} +"))?;
 
+        scene.machine.try_run("eyrie backup take --shard 1/1 --config eyrie.yaml")?;
         let restore = "restore --data-dir new --metadata-only";
         for command in ["take", "take", "heal --dry-run", restore] {
             let (is_fine, said) = scene.machine.try_run(&format!("eyrie backup {command} --config eyrie.yaml"))?;
             ensure!(!is_fine && said.contains(folder), "{command}: {said}");
         }
+    }
+    Ok(())
+}
+
+#[test]
+fn an_index_that_is_cut_off_is_not_restored() -> Result<()> {
+    for is_cut in [false, true] {
+        let scene = Scene::unpack(RECORDING, false)?;
+        scene.put_revisions_around("before", "before_changes")?;
+        if is_cut {
+            scene.machine.run("find milvus/objects/index_files -type f -exec truncate -s -9 {} +")?;
+        }
+
+        expect_complete(&scene)?;
+        ensure!(scene.machine.path("objects/index_files").exists() != is_cut);
     }
     Ok(())
 }

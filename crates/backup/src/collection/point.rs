@@ -234,6 +234,9 @@ impl<'a> Reader<'a> {
 
         for drop in &drops.last {
             collections.push(self.read_before(drop).await?);
+            if drop.is_truncate && milvus.is_some() && !is_backup_running(&self.catalog) {
+                self.warn(&drop.name, CollectionWarning::TruncateMayBeOld(drop.at_ms));
+            }
         }
         self.mention_earlier(&drops, &collections);
         if collections.is_empty() {
@@ -312,10 +315,12 @@ impl<'a> Reader<'a> {
         milvus: Option<&RunningMilvus>,
     ) -> Result<Vec<CollectionAtPoint>> {
         let (timeline, keys) = self.keys(PointInTime::Latest, timeline).await?;
-        let begun = self.take_begun_drops();
+        let mut begun = self.take_begun_drops();
         let Some(instance) = metadata::Instance::find(&keys, timeline, self.root, &self.wanted)? else {
             return Ok(Vec::new());
         };
+
+        begun.extend(self.list_logged_drops(&instance).await?);
 
         let database = self.wanted.database.as_deref().unwrap_or_default();
         let mut live = BTreeMap::new();

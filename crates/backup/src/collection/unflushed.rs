@@ -171,16 +171,45 @@ impl Reader<'_> {
         Ok(())
     }
 
+    /// The wanted collections with a drop or a truncate that only the row log has.
+    pub(super) async fn list_logged_drops(&self, instance: &Instance<'_>) -> Result<Vec<CollectionId>> {
+        let Some((rows, cut)) = self.select_newest(instance).await?.filter(|(rows, _)| rows.positions.is_streaming())
+        else {
+            return Ok(Vec::new());
+        };
+        let mut reading = Conversion::new(self.archive, rows, cut, SegmentBuilder::new(std::iter::empty(), 0));
+        reading.channels.clear();
+        reading.read().await?;
+
+        let changes = reading.requests.left_out.changes.list();
+        let wanted = changes.into_iter().filter_map(|change| {
+            let id = change.broadcast.collection?;
+            let partition = match &self.wanted.partition {
+                Some(name) => Some(instance.stored.partition_id(id, name)?),
+                None => None,
+            };
+            match change.broadcast.kind {
+                BroadcastKind::DropPartition(dropped) => (partition == Some(dropped.0)).then_some(id),
+                kind => kind.removes_rows().then_some(id),
+            }
+        });
+        Ok(wanted.collect())
+    }
+
     /// A revision of a few seconds earlier to use for the latest point in time, if binlogs of the wanted collections have
     /// later writes than the row log. Those could be one half of an upsert.
     pub(super) async fn consistent_revision(&self, instance: &Instance<'_>) -> Result<Option<Revision>> {
+        Ok(self.select_newest(instance).await?.and_then(|(rows, _)| rows.consistent_revision))
+    }
+
+    async fn select_newest(&self, instance: &Instance<'_>) -> Result<Option<(ArchivedRows, Cut)>> {
         if !self.has_row_log(instance)? {
             return Ok(None);
         }
         let cut = self.cut_of(instance, Until::Point(PointInTime::Latest)).await?;
         let wanted = instance.stored.collections().filter(|(_, name)| self.wanted.has(name)).map(|(id, _)| id);
         let rows = self.select(&self.catalog, instance, cut, &wanted.collect()).await?.rows;
-        Ok(rows.and_then(|rows| rows.consistent_revision))
+        Ok(rows.map(|rows| (rows, cut)))
     }
 
     fn has_row_log(&self, instance: &Instance<'_>) -> Result<bool> {

@@ -26,6 +26,8 @@ pub enum ChangeOutcome {
     TakenBack(Revision),
     /// It was unfinished, and the archive lacks the revision before it.
     HalfDone,
+    /// It has been unfinished since after this revision, and stays so for the sake of the rows that were flushed since.
+    Overtaken(Revision),
     /// It was unfinished, and has no steps to take back.
     Unconfirmed,
     /// It followed the revision at this time, and the replay removes its rows.
@@ -56,7 +58,12 @@ impl ChangeWarning {
         });
         match known {
             Some(_) if matches!(self.outcome, ChangeOutcome::LeftOut(_, 0)) => {}
-            Some(known) if known.outcome != ChangeOutcome::HalfDone || *known == self => *known = self,
+            Some(known)
+                if !matches!(known.outcome, ChangeOutcome::HalfDone | ChangeOutcome::Overtaken(_))
+                    || *known == self =>
+            {
+                *known = self
+            }
             _ => warnings.push(Warning::Change(self)),
         }
     }

@@ -51,6 +51,8 @@ pub enum Remedy {
     FreeQueue { queue: QueueConfig, topics: Vec<String>, may_keep: bool, has_later_writes: bool },
     /// Rebuild a queue that cannot be kept.
     RebuildQueue,
+    /// Rebuild an intact queue from its own messages. A broker cannot keep those beside the new ones.
+    ReplaceQueue { is_broker: bool },
 
     /// Look for the drop in the history.
     SeeDrops,

@@ -166,6 +166,8 @@ pub enum CollectionWarning {
     DroppedInGap { partition: Option<String>, from_ms: UnixMillis, to_ms: UnixMillis },
     /// The archive ends at this time, before its drop.
     DropNotArchived { partition: Option<String>, until_ms: UnixMillis },
+    /// No backup is running, so a truncate after the one at this time would be unknown.
+    TruncateMayBeOld(UnixMillis),
     /// An earlier collection of its name had more rows, at this point. `database` is the new name of its database.
     EarlierWasLarger { dropped_ms: UnixMillis, rows: i64, point: RequestedPoint, database: Option<String> },
     /// The archive lacks binlogs, so that rows are missing, or deleted ones come back.

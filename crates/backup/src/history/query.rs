@@ -66,10 +66,11 @@ impl KeySelection {
 }
 
 impl KindFilter {
-    /// Whether an entry with this kind and action matches. A truncate also counts as dropped rows.
+    /// Whether an entry with this kind and action matches. A truncate also counts as a drop, as for `before-drop`.
     pub fn has(&self, names: [&str; 2]) -> bool {
         let matches = |names: [&str; 2]| self.0.iter().all(|word| names.contains(word));
-        matches(names) || names[1] == Action::Truncated.name() && matches(["rows", "dropped"])
+        matches(names)
+            || names[1] == Action::Truncated.name() && (matches(["rows", "dropped"]) || matches([names[0], "dropped"]))
     }
 }
 

@@ -11,6 +11,7 @@ use eyrie_archive::names::{self, Encoding, Nonce, PackId, Packed, Version};
 use eyrie_archive::record::Stored;
 use eyrie_archive::{Entry, LivedMillis, ReferencedRange, Sha256, SourcePath};
 use eyrie_milvus::file_ends::{FileEnd, parse_log_path};
+use eyrie_milvus::rebuild::is_derived;
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::{BlockHasher, Bucket, ByteRange, CopyCheck, Created, Hash, Reading, crc32c_append};
 use eyrie_object_storage::crypto::{Compress, Recipients, seal};
@@ -110,9 +111,10 @@ impl Copier {
             return Err(CopyFault::Missed(Miss::OtherSize(reading.len)));
         }
 
-        // Unless the keys confirm the size of a log, its own format must.
+        // Unless the keys confirm the size of a file, its own format must. A required size may come from a listing.
         let found_len = reading.len;
-        let is_examined = *len != Some(found_len) && parse_log_path(path).is_some();
+        let is_confirmed = *len == Some(found_len) && !wanted.requires_len;
+        let is_examined = !is_confirmed && (parse_log_path(path).is_some() || is_derived(path));
         let accept = |end| match end {
             FileEnd::Cut if !wanted.takes_cut => Err(CopyFault::Missed(Miss::Cut(found_len))),
             end => Ok(end == FileEnd::Cut),

@@ -18,10 +18,19 @@ impl Finding for ChangeWarning {
                 "{change} was in progress, and the archive does not have the state before it. It may be HALF DONE: repeat \
                  it before clients write, or choose a later point in time"
             ),
-            ChangeOutcome::Unconfirmed => format!("{change} was in progress: check whether it must be repeated"),
-            ChangeOutcome::Applied(at_ms) => format!(
-                "{change} at {at_ms} is replayed, with the writes after it. The rows that it has removed are not restored"
+            ChangeOutcome::Overtaken(revision) => format!(
+                "{change} was still in progress while Milvus flushed more rows. Those are restored, so the change may be HALF \
+                 DONE. The state before it is at revision {revision}"
             ),
+            ChangeOutcome::Unconfirmed => format!("{change} was in progress: check whether it must be repeated"),
+            ChangeOutcome::Applied(at_ms) => {
+                let is_partition = matches!(self.change.kind, BroadcastKind::DropPartition(_));
+                let rest = if is_partition { ". Drop the partition again if it still exists" } else { "" };
+                format!(
+                    "{change} at {at_ms} is replayed, with the writes after it. The rows that it has removed are not \
+                     restored; an earlier time in --at has them{rest}"
+                )
+            }
             ChangeOutcome::LeftOut(at_ms, 0) => {
                 format!(
                     "{change} at {at_ms} is not restored, because it follows the revision. Repeat it if it was intended"

@@ -30,6 +30,11 @@ impl Renderer {
                 name_part(name, partition.as_deref()),
                 self.typed.other("take", &[])
             ),
+            Warning::TruncateMayBeOld(at_ms) => format!(
+                "the last archived truncate of {name} is used, of {at_ms}, but no backup is running. If there was a later \
+                 one, run {} first",
+                self.typed.other("take", &[])
+            ),
             Warning::EarlierWasLarger { dropped_ms, rows, point, database } => format!(
                 "an earlier collection {name}, dropped at {dropped_ms}, had more rows: {rows}. For that one, run {}",
                 self.select_only(name, database.as_deref()).at(*point)

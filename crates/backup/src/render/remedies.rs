@@ -69,6 +69,13 @@ impl Finding for Remedy {
             Self::FreeQueue { queue, topics, may_keep, has_later_writes } => {
                 renderer.free_queue(queue, topics, *may_keep, *has_later_writes)
             }
+            Self::ReplaceQueue { is_broker: false } => {
+                format!("for a new queue, run {}", typed.without(&["--keep-queue"]).with(&["--move-queue-aside"]))
+            }
+            Self::ReplaceQueue { is_broker: true } => format!(
+                "leave its topics as they are, and name another broker with --to-queue; or, to change to Woodpecker, run {}",
+                typed.without(&["--keep-queue"]).with(&["--to-queue", "woodpecker"])
+            ),
             Self::RebuildQueue => format!(
                 "put the original queue back; or, to rebuild it from the archive, run {}",
                 typed.without(&["--keep-queue"])

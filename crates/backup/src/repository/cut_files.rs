@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use eyrie_archive::record::HoleFound;
 use eyrie_archive::{Catalog, Entry};
-use eyrie_milvus::file_ends::{END_LEN, FileEnd};
+use eyrie_milvus::file_ends::{END_LEN, FileEnd, head_len};
 use eyrie_milvus::object::is_written_again;
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
@@ -84,13 +84,13 @@ pub(crate) fn names_existing_files(hole: &HoleFound) -> bool {
 
 /// Reads both ends of a file of `len` bytes in Milvus's bucket.
 pub(crate) async fn examine_in_bucket(bucket: &Bucket, path: &str, len: u64) -> storage::Result<FileEnd> {
-    let end_len = len.min(END_LEN as u64);
-    let read = |start: u64| async move {
-        download::joined(bucket.read_stream(path, start..start + end_len).await?.bytes).await
+    let head_len = head_len(path, len);
+    let read = |range: std::ops::Range<u64>| async move {
+        download::joined(bucket.read_stream(path, range).await?.bytes).await
     };
 
-    let head = if len == 0 { Bytes::new() } else { read(0).await? };
-    let tail = if len == end_len { head.clone() } else { read(len - end_len).await? };
+    let head = if len == 0 { Bytes::new() } else { read(0..head_len).await? };
+    let tail = if len == head_len { head.clone() } else { read(len - END_LEN as u64..len).await? };
     Ok(FileEnd::examine(path, len, &head, &tail))
 }
 
@@ -109,7 +109,9 @@ async fn examine_in_archive(archive: &Bucket, identities: &Identities, entry: &E
     let mut head = Vec::new();
     let mut tail = Vec::new();
     while let Some(part) = content.try_next().await? {
-        head.extend(part.iter().take(END_LEN - head.len()));
+        if (head.len() as u64) < head_len(entry.source.as_str(), entry.len) {
+            head.extend_from_slice(&part);
+        }
         tail.extend_from_slice(&part);
         tail.drain(..tail.len().saturating_sub(END_LEN));
     }

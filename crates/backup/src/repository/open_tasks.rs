@@ -49,6 +49,14 @@ impl OpenTasks {
         }
     }
 
+    /// An unfinished truncate of one Milvus.
+    pub(crate) fn find_truncate(&self, roots: &Roots) -> Option<Broadcast> {
+        self.list_newest_first(roots)
+            .into_iter()
+            .map(|(change, _)| change)
+            .find(|change| change.kind == BroadcastKind::Truncate)
+    }
+
     /// Reads the keys from before each wanted task. `pairs` are those of the revision.
     pub(crate) async fn take_back<B: AsRef<[u8]>>(
         &self,
@@ -70,11 +78,18 @@ impl OpenTasks {
                 }
 
                 if let Some(rollback) = Rollback::of(&roots, change) {
-                    warning.outcome = ChangeOutcome::HalfDone;
-                    if let Some(before) = read_keys(archive, catalog, (timeline, created.before()), &rollback).await? {
-                        taken.edits.extend(rollback.list_edits(&before, &select_keys(pairs.clone(), &rollback)));
-                        warning.outcome = ChangeOutcome::TakenBack(created.before());
-                    }
+                    let now = select_keys(pairs.clone(), &rollback);
+                    warning.outcome = match read_keys(archive, catalog, (timeline, created.before()), &rollback).await?
+                    {
+                        None => ChangeOutcome::HalfDone,
+                        Some(before) if rollback.is_overtaken(&before, &now) => {
+                            ChangeOutcome::Overtaken(created.before())
+                        }
+                        Some(before) => {
+                            taken.edits.extend(rollback.list_edits(&before, &now));
+                            ChangeOutcome::TakenBack(created.before())
+                        }
+                    };
                 }
                 taken.warnings.push(warning);
             }

@@ -8,11 +8,15 @@ use crate::LogKind;
 
 /// The bytes to read at each end of a file.
 pub const END_LEN: usize = 4096;
+/// Statistics up to this size are parsed: their last bytes also end inner parts.
+const PARSED_LEN_MAX: u64 = 4 << 20;
 
 /// A Parquet file begins and ends with one of these: plain or encrypted.
 const PARQUET_MAGICS: [&[u8]; 2] = [b"PAR1", b"PARE"];
 /// Where the header of a binlog's event has the length of that event.
 const LENGTH_OF_EVENT: usize = 9;
+/// The first event of an encrypted binlog has this name. The lengths of the other events are encrypted too.
+const ENCRYPTION_KEY: &[u8] = b"\"edek\"";
 /// BM25 statistics are their version, two totals, and one pair of numbers for each term.
 const BM25_VERSION: [u8; 4] = [0; 4];
 const BM25_HEADER_LEN: u64 = 20;
@@ -23,14 +27,14 @@ const BM25_TERM_LEN: u64 = 8;
 pub enum FileEnd {
     /// The file ends as its format requires.
     Intact,
-    /// Its end is missing.
+    /// Its end is missing, or it has zeros in place of its content, as after a power failure.
     Cut,
     /// The format is not known, or does not mark its end.
     Unknown,
 }
 
 impl FileEnd {
-    /// Examines a file of `len` bytes. `head` and `tail` have at least [`END_LEN`] bytes, or else all.
+    /// Examines a file of `len` bytes. `head` has at least [`head_len`] bytes, and `tail` [`END_LEN`], or else all.
     #[must_use]
     pub fn examine(path: &str, len: u64, head: &[u8], tail: &[u8]) -> Self {
         let kind = match parse_log_path(path) {
@@ -51,7 +55,12 @@ impl FileEnd {
         }
 
         match kind {
-            Some(LogKind::Stats) => examine_json(head, tail),
+            Some(LogKind::Insert | LogKind::Delta | LogKind::Stats)
+                if head.iter().take(END_LEN).all(|byte| *byte == 0) =>
+            {
+                Self::Cut
+            }
+            Some(LogKind::Stats) => examine_json(len, head, tail),
             Some(LogKind::Bm25) if head.starts_with(&BM25_VERSION) => match len.checked_sub(BM25_HEADER_LEN) {
                 Some(terms_len) if terms_len.is_multiple_of(BM25_TERM_LEN) => Self::Unknown,
                 _ => Self::Cut,
@@ -59,6 +68,13 @@ impl FileEnd {
             _ => Self::Unknown,
         }
     }
+}
+
+/// The bytes to read at the beginning of a file of `len` bytes.
+#[must_use]
+pub fn head_len(path: &str, len: u64) -> u64 {
+    let is_parsed = len <= PARSED_LEN_MAX && matches!(parse_log_path(path), Some(ObjectName::Log(LogKind::Stats, ..)));
+    if is_parsed { len } else { len.min(END_LEN as u64) }
 }
 
 /// The log at a path below any root; `None` for other files.
@@ -73,6 +89,10 @@ fn ends_as_parquet(tail: &[u8]) -> bool {
 
 /// Follows the lengths of the events as far as `head` reaches.
 fn examine_binlog(len: u64, head: &[u8], tail: &[u8]) -> FileEnd {
+    if head.windows(ENCRYPTION_KEY.len()).take(END_LEN).any(|bytes| bytes == ENCRYPTION_KEY) {
+        return FileEnd::Unknown;
+    }
+
     let mut end = size_of_val(&MAGIC);
     let mut events = 0;
     while (end + HEADER_LEN) as u64 <= len {
@@ -94,12 +114,17 @@ fn examine_binlog(len: u64, head: &[u8], tail: &[u8]) -> FileEnd {
     }
 }
 
-/// The statistics of one flush are an object, and merged ones are a list of objects. Their last bytes also end inner parts.
-fn examine_json(head: &[u8], tail: &[u8]) -> FileEnd {
+/// The statistics of one flush are an object, and merged ones are a list of objects.
+fn examine_json(len: u64, head: &[u8], tail: &[u8]) -> FileEnd {
     let end: &[u8] = match head {
         [b'{'] | [b'{', b'"', ..] => b"}",
         [b'['] | [b'[', b'{', ..] => b"]",
         _ => return FileEnd::Unknown,
     };
-    if tail.trim_ascii_end().ends_with(end) { FileEnd::Unknown } else { FileEnd::Cut }
+    let ends_early = || serde_json::from_slice::<serde::de::IgnoredAny>(head).is_err_and(|error| error.is_eof());
+    if tail.trim_ascii_end().ends_with(end) && !(head.len() as u64 == len && ends_early()) {
+        FileEnd::Unknown
+    } else {
+        FileEnd::Cut
+    }
 }

@@ -22,8 +22,8 @@ pub const TRUNCATING: &str = "collection.on.truncating";
 const TASK_FOLDER: &str = "/streamingcoord-meta/broadcast-task";
 const MESSAGE_OF_TASK: u32 = 1;
 const STATE_OF_TASK: u32 = 2;
-/// The states "done" and "tombstone". Milvus keeps the latter for a while, to recognize repetitions.
-const FINISHED_STATES: [u64; 2] = [2, 5];
+/// The states of a task in progress. Milvus keeps a finished one for a while, to recognize repetitions.
+const OPEN_STATES: [u64; 4] = [0, 1, 3, REPLICATED];
 /// The state of a task whose messages come from elsewhere. It holds no lock, so a collection can have several.
 const REPLICATED: u64 = 4;
 /// For each channel of a task: whether it has the message, and where.
@@ -178,7 +178,7 @@ pub(crate) fn encode_delivered_task(
 
 /// Whether the task with this value has made all its steps.
 pub(crate) fn is_finished_task(value: &[u8]) -> bool {
-    FINISHED_STATES.contains(&read_number(value, STATE_OF_TASK))
+    !OPEN_STATES.contains(&read_number(value, STATE_OF_TASK))
 }
 
 /// The name of a shard's virtual channel ends with `_<collection>v<shard>`.

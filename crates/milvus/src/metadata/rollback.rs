@@ -4,11 +4,16 @@
 //! row log repeats their writes from the earlier checkpoints. All other collections stay as they are.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use super::broadcast::{Broadcast, BroadcastKind, collection_of_channel};
 use super::wire::read_number;
 use crate::ids::CollectionId;
-use crate::{Catalog, Key, Roots};
+use crate::wal::LogPositions;
+use crate::{Catalog, Key, LogKind, Roots};
+
+/// A truncate or a drop that takes longer is stuck.
+const TASK_DURATION_MAX: Duration = Duration::from_mins(5);
 
 /// Field numbers of the collection in the values of compactions and imports, and in those of other tasks.
 const COLLECTION_OF_JOB: u32 = 3;
@@ -22,6 +27,7 @@ pub type Pairs = BTreeMap<Vec<u8>, Vec<u8>>;
 pub struct Rollback {
     roots: Roots,
     scope: Scope,
+    kind: BroadcastKind,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,15 +56,34 @@ impl Rollback {
             Kind::Access => Scope::Access,
             Kind::CreatePartition | Kind::Index | Kind::Naming | Kind::Job | Kind::Upkeep => return None,
         };
-        Some(Self { roots: roots.clone(), scope })
+        Some(Self { roots: roots.clone(), scope, kind: change.kind })
     }
 
     /// Whether [`Rollback::list_edits`] needs this key.
     #[must_use]
     pub fn reads(&self, raw: &[u8], value: &[u8]) -> bool {
         Key::parse(&self.roots, raw).is_ok_and(|key| {
-            matches!(key, Key::Database(_) | Key::Grantee(..) | Key::GranteeId(..)) || self.has(&key, value)
+            matches!(key, Key::Clock(_) | Key::Database(_) | Key::Grantee(..) | Key::GranteeId(..))
+                || self.has(&key, value)
         })
+    }
+
+    /// Whether Milvus has gone on to flush rows beside a task that is stuck or unknown. Those must not be taken back.
+    #[must_use]
+    pub fn is_overtaken(&self, before: &Pairs, now: &Pairs) -> bool {
+        let clock_key = LogPositions::clock_key(&self.roots);
+        let read_clock = |pairs: &Pairs| Some(u64::from_be_bytes(*pairs.get(clock_key.as_bytes())?.first_chunk()?));
+        let open_for = read_clock(now)
+            .zip(read_clock(before))
+            .map(|(now, before)| Duration::from_nanos(now.saturating_sub(before)));
+        let may_last = match self.kind {
+            BroadcastKind::Unknown(_) => true,
+            BroadcastKind::DropCollection => false,
+            _ => open_for > Some(TASK_DURATION_MAX),
+        };
+
+        let mut changed = now.iter().filter(|(raw, value)| before.get(*raw) != Some(value));
+        may_last && changed.any(|(raw, _)| matches!(Key::parse(&self.roots, raw), Ok(Key::Logs(LogKind::Insert, ..))))
     }
 
     /// The values that lead from the keys `now` back to those `before` the task; `None` deletes a key.

@@ -155,8 +155,8 @@ impl Rules<'_> {
             None => "No point in time of this timeline is complete.".into(),
         };
         let sentence = format!("The newest point in time, revision {}, {newest}. {safe}", newest.revision);
-        let advice =
-            "The backup copies missing objects when they are in Milvus's bucket again. See what can be restored:";
+        let advice = "The backup copies missing objects when they are in Milvus's bucket again. All else is still archived, and a \
+             restore with --partial has it. See what can be restored:";
         Some(Alarm::new(AlarmKind::ObjectsMissing, sentence, advice).with_command("backup list"))
     }
 

@@ -367,5 +367,5 @@ pub(super) fn drill_result(drilled: &Drilled) -> (JobResult, Option<String>) {
     if drilled.ok {
         return (JobResult::Ok, None);
     }
-    (JobResult::Failed, Some(format!("revision {} could not be restored: {}", drilled.revision, drilled.detail)))
+    (JobResult::Failed, Some(format!("the drill of revision {} failed: {}", drilled.revision, drilled.detail)))
 }

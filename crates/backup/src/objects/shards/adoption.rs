@@ -157,7 +157,7 @@ impl Mirror {
     fn adopt_with_pack(&mut self, path: &str) -> bool {
         let Some(Adoption { stage: Stage::Adopting(adoptable), .. }) = &mut self.adoption else { return false };
         let Some(copy) = adoptable.copies.remove(path) else { return false };
-        if !self.tracker.take_as_copied(path, copy.entry.len) {
+        if !self.tracker.take_as_copied(path) {
             return false;
         }
 
@@ -169,7 +169,7 @@ impl Mirror {
             for member in members {
                 // one that is not waiting yet stays: a manifest that is being read may list it
                 let copy = adoptable.copies.get(&member.1);
-                if let Some(copy) = copy.filter(|copy| self.tracker.take_as_copied(&member.1, copy.entry.len)) {
+                if let Some(copy) = copy.filter(|_| self.tracker.take_as_copied(&member.1)) {
                     adoptable.copies.remove(&member.1);
                     adoptable.by_pack.remove(&member);
                     copies.push(copy);

@@ -141,10 +141,10 @@ impl ShardJob<'_> {
         let earlier = receipts::confirm(&self.archive.bucket, &files, &sealed_to, source.clone()).await?.copies;
 
         let mut tasks = PagedList::new();
-        for (path, (len, is_required)) in share {
+        for (path, is_required) in share {
             if earlier.contains_key(&path) || index.get(&path).is_some() {
                 summary.copied_before += 1;
-            } else if let Some(listed) = source.get(&path).filter(|listed| len.is_none_or(|len| len == listed.len)) {
+            } else if let Some(listed) = source.get(&path) {
                 tasks.push(Task { path, listed, is_required });
             } else {
                 summary.not_found += u64::from(is_required);

@@ -5,17 +5,15 @@ use eyrie_milvus::object::is_written_again;
 use eyrie_milvus::{ObjectName, ObjectRef, References};
 use eyrie_paged::{PagedMap, Sorter};
 
-/// An object of a share: its size according to the metadata, and whether a restore needs it.
-pub(super) type Member = (Option<u64>, bool);
-
-/// The objects of a shard that never change, by path. The files that only a document lists are left to the backup.
-pub(super) fn select(shard: Shard, milvus: &[References]) -> PagedMap<String, Member> {
-    let mut share: Sorter<String, Member> = Sorter::default();
+/// The objects of a shard that never change, by path, and whether a restore needs each. The files that only a document
+/// lists are left to the backup.
+pub(super) fn select(shard: Shard, milvus: &[References]) -> PagedMap<String, bool> {
+    let mut share: Sorter<String, bool> = Sorter::default();
     for references in milvus {
         for object in references.iter().filter(|object| shard_of(object, shard.count) == shard) {
             if is_immutable(&object.name, &object.path) {
                 let is_required = object.is_irreplaceable();
-                share.push(object.path, (object.size, is_required));
+                share.push(object.path, is_required);
             }
         }
     }

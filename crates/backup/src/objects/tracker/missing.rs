@@ -308,7 +308,7 @@ impl Miss {
                 format!("{EXISTS_CAUSE}{len} bytes of it, but the metadata says {expected}")
             }
             (Self::Cut(len), _) => {
-                format!("{EXISTS_CAUSE}{len} bytes of it, and its format shows that its end is missing")
+                format!("{EXISTS_CAUSE}{len} bytes of it, and its format shows that it is incomplete")
             }
             _ => "not found in Milvus's bucket".into(),
         }

@@ -134,14 +134,11 @@ impl ObjectTracker {
         self.queue.first().map(|(.., path)| path)
     }
 
-    /// Accepts an existing copy of `len` bytes for a waiting object that the index does not have. It then counts as
+    /// Accepts an existing copy for a waiting object that the index does not have. It then counts as
     /// [copied](ObjectTracker::copied).
-    pub(crate) fn take_as_copied(&mut self, path: &str, len: u64) -> bool {
+    pub(crate) fn take_as_copied(&mut self, path: &str) -> bool {
         let Some(open) = self.open.get_mut(path) else { return false };
-        let is_accepted = open.state == State::Waiting
-            && !open.name.is_document()
-            && open.len.is_none_or(|expected| expected == len)
-            && !self.recorded.contains_key(path);
+        let is_accepted = open.state == State::Waiting && !open.name.is_document() && !self.recorded.contains_key(path);
         if is_accepted {
             open.state = State::Copied;
             self.queue.remove(&open.turn(path));

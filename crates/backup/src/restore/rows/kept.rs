@@ -2,7 +2,7 @@
 
 use eyrie_message_queue::{Queue, QueueConfig};
 use eyrie_milvus::QueueKind;
-use eyrie_milvus::broadcast::BroadcastKind;
+use eyrie_milvus::broadcast::{Broadcast, BroadcastKind};
 use eyrie_milvus::wal::LogPositions;
 
 use super::choice::QueueContent;
@@ -12,7 +12,7 @@ use super::{ArchivedRows, QueueTarget, ReplayKeys};
 use crate::capture::rows::list_used_channels;
 use crate::findings::{ChangeOutcome, ChangeWarning};
 use crate::findings::{QueueWarning, Remedy, Warning};
-use crate::point::millis_of;
+use crate::point::{WritesEnd, millis_of};
 use crate::restore::live_keys::LiveKeys;
 use crate::wording::plural;
 use crate::{Error, ErrorKind, Result};
@@ -22,12 +22,15 @@ impl RowPlanner<'_> {
     /// stores the deletes of upserts, but not their rows.
     ///
     /// # Errors
-    /// The queue is not the one of these keys, such as one that a restore has rebuilt.
+    /// The queue is not the one of these keys, such as one that a restore has rebuilt, or it has a truncate that they lack.
     pub(in crate::restore) async fn plan_kept(
         &self,
         keys: &LiveKeys,
         (warnings, notes): (&mut Vec<Warning>, &mut Vec<String>),
     ) -> Result<Option<ReplayKeys>> {
+        if let Some(truncate) = keys.find_open_tasks().find_truncate(self.roots) {
+            return Err(self.refuse_truncate(truncate));
+        }
         let positions = LogPositions::read(self.roots, keys.pairs());
         if !self.check_kept(&positions, warnings).await? {
             return Ok(None);
@@ -35,11 +38,18 @@ impl RowPlanner<'_> {
         let Some(rescued) = self.surveyor(keys).rescue(None, warnings).await else { return Ok(None) };
 
         let mut rows = ArchivedRows::of_old_queue(&self.source, self.roots, keys.pairs(), rescued);
-        if let Some((_, error)) = self.source.count(&mut rows).await? {
+        // Milvus reads its queue to the end, whatever the point in time is.
+        let mut whole = self.source;
+        whole.point.writes = WritesEnd::Newest;
+        if let Some((_, error)) = whole.count(&mut rows).await? {
             return Err(error);
         }
         // the streaming service registers such segments itself
         if positions.is_streaming() {
+            let mut changes = rows.later_changes.iter().map(|(change, _)| change.broadcast);
+            if let Some(truncate) = changes.find(|change| change.kind == BroadcastKind::Truncate) {
+                return Err(self.refuse_truncate(truncate));
+            }
             return Ok(self.complete_later_changes(rows, warnings));
         }
 
@@ -51,20 +61,34 @@ impl RowPlanner<'_> {
         Ok(Some(ReplayKeys::new(self.roots, None, &segments)))
     }
 
+    /// Without its task, Milvus leaves the old rows. With it, Milvus finishes the truncate after it has read the later writes,
+    /// and also drops their segments, which have no position yet.
+    fn refuse_truncate(&self, truncate: Broadcast) -> Error {
+        let name = truncate.collection.map(|id| eyrie_text::printable(self.milvus.name_of(id))).unwrap_or_default();
+        let cause = format!(
+            "the message queue cannot be kept: it has a truncate of {name} that is not finished at this point in time, and \
+             Milvus would lose the rows that were written after it"
+        );
+        let is_broker = self.milvus.queue().is_some_and(QueueKind::is_broker);
+        Error::new(ErrorKind::Request, cause).with_remedy(Remedy::ReplaceQueue { is_broker })
+    }
+
     /// Milvus completes a change in its queue only if it has the key of its task. Returns the keys of those that the
     /// archive lacks.
     fn complete_later_changes(&self, mut rows: ArchivedRows, warnings: &mut Vec<Warning>) -> Option<ReplayKeys> {
         let mut tasks = Vec::new();
         for (change, outcome) in rows.later_changes {
             let kind = change.broadcast.kind;
-            let has_task = self.milvus.broadcasts.contains(&change.broadcast.id.to_string());
+            if self.milvus.broadcasts.contains(&change.broadcast.id.to_string()) {
+                continue;
+            }
             let outcome = match change.to_task(&rows.replay, rows.kind) {
                 Some(task) => {
                     tasks.push(task);
                     rows.replay.apply(&change);
                     ChangeOutcome::Applied(millis_of(change.time()))
                 }
-                None if has_task => continue,
+
                 None if kind.removes_rows() || matches!(kind, BroadcastKind::Unknown(_)) => {
                     ChangeOutcome::InKeptQueue(millis_of(change.time()))
                 }

@@ -73,11 +73,7 @@ impl Requests {
         }
         self.left_out.unreadable += u64::from(decode(&message).body == Body::Unreadable);
 
-        let changes = &mut self.left_out.changes;
-        changes.observe(&rows.replay, channel, &decode(&message), &message.properties);
-        if decode_all(&request).filter(|message| changes.leave_out(&rows.replay, channel, message)).count() > 0 {
-            return None;
-        }
+        self.left_out.changes.observe(&rows.replay, channel, &decode(&message), &message.properties);
 
         // The delete of an upsert must not be replayed without its insert.
         let is_later = millis_of(request.time) >= rows.revision_ms && request.time <= rows.cut;
@@ -85,7 +81,11 @@ impl Requests {
             decode_all(&request).for_each(|one| self.left_out.count_later(&one));
             return None;
         }
-        Some(request)
+
+        // This comes last: a change is applied only for the sake of writes that can be replayed.
+        let changes = &mut self.left_out.changes;
+        let ended = decode_all(&request).filter(|message| changes.leave_out(&rows.replay, channel, message)).count();
+        (ended == 0).then_some(request)
     }
 }
 

@@ -227,11 +227,11 @@ impl History {
         printer.drops.print_commands(self.until.is_none() && !self.may_hide_drops(printer));
     }
 
-    /// Whether the filter shows only drops or only truncates, of a Milvus that has both.
+    /// Whether the filter hides the drops of collections, of a Milvus that also has truncates.
     fn may_hide_drops(&self, printer: &Printer) -> bool {
-        let shows = |action| self.kind.is_empty() || self.kind.iter().any(|kind| kind.has(["collection", action]));
+        let shows_drops = self.kind.is_empty() || self.kind.iter().any(|kind| kind.has(["collection", "dropped"]));
         let last = printer.drops.newest.front().and_then(|entry| entry.what.in_milvus());
-        last.is_some_and(|event| event.is_task) && !(shows("dropped") && shows("truncated"))
+        last.is_some_and(|event| event.is_task) && !shows_drops
     }
 }
 

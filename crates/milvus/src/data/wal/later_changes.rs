@@ -133,28 +133,31 @@ impl LaterChanges {
 }
 
 impl LaterChange {
-    /// The key and the value of a task with which Milvus completes a truncate or the drop of a partition in its own queue,
+    /// The key and the value of a task with which Milvus completes the drop of a partition in its own queue,
     /// as after a crash. `None` for other changes, and for one that has not reached all shards.
     #[must_use]
     pub fn to_task(&self, replay: &Replay, queue: QueueKind) -> Option<(Key, Vec<u8>)> {
-        let is_known = matches!(self.broadcast.kind, BroadcastKind::Truncate | BroadcastKind::DropPartition(_));
+        let is_known = matches!(self.broadcast.kind, BroadcastKind::DropPartition(_));
         if !is_known || !self.has_all_shards(replay) {
             return None;
         }
 
         // Milvus requires valid IDs, but uses only the times.
         let id = (queue, self.properties.get(CONFIRMED_ID)?.as_str());
-        let time_of = |channel: &str| {
-            let own = channel.rsplit_once('_').and_then(|(physical, _)| self.times.get(physical));
-            own.copied().unwrap_or(self.time())
-        };
-        let value = encode_delivered_task(&self.properties, &self.payload, id, time_of)?;
+
+        let value = encode_delivered_task(&self.properties, &self.payload, id, |channel| self.time_in(channel))?;
         Some((Key::BroadcastTask(self.broadcast.id.to_string()), value))
     }
 
     fn has_all_shards(&self, replay: &Replay) -> bool {
         let mut channels = self.broadcast.collection.into_iter().flat_map(|id| replay.list_channels(id));
         channels.all(|physical| self.times.contains_key(physical))
+    }
+
+    /// When it reached a virtual channel.
+    pub(super) fn time_in(&self, channel: &str) -> HybridTs {
+        let own = channel.rsplit_once('_').and_then(|(physical, _)| self.times.get(physical));
+        own.copied().unwrap_or(self.time())
     }
 
     /// When it reached its first channel.

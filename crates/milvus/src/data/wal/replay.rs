@@ -43,6 +43,8 @@ pub struct Replay {
     partitions: BTreeSet<(CollectionId, PartitionId)>,
     /// For each known segment, the time up to which its rows are in binlogs.
     stored_until: BTreeMap<SegmentPath, HybridTs>,
+    /// The segments with rows in binlogs: their virtual channel, and where those rows begin.
+    starts: BTreeMap<SegmentPath, (String, HybridTs)>,
     capacities: BTreeMap<CollectionId, u64>,
     primary_keys: BTreeMap<CollectionId, proto::FieldSchema>,
     /// The highest ID of a field in each collection. A field that is added gets the next one.
@@ -172,7 +174,11 @@ impl Replay {
             self.removed.extend(segments.filter(|path| path.partition == partition));
             self.dropped_partitions.insert((collection, partition));
         } else {
-            self.removed.extend(segments);
+            // Writes go on while Milvus truncates.
+            let is_later = |path: &SegmentPath| {
+                self.starts.get(path).is_some_and(|(channel, start)| *start >= change.time_in(channel))
+            };
+            self.removed.extend(segments.filter(|path| !is_later(path)));
             for (physical, time) in &change.times {
                 if let Some(shard) = self.shards.get_mut(physical).and_then(|shards| shards.get_mut(&collection)) {
                     shard.checkpoint = shard.checkpoint.max(*time);
@@ -229,6 +235,8 @@ impl Replay {
         if self.stored_until.get(&rows.path).is_some_and(|until| until.0 > 0) {
             self.delete_order.count_appended(&shard.channel, message.time);
         }
+        // A segment that gets rows after an applied truncate was begun after it.
+        self.removed.remove(&rows.path);
         replayed.inserts = replayed.inserts.saturating_add(rows.count);
         let (_, count, newest) =
             self.written.entry(rows.path).or_insert_with(|| (shard.channel.clone(), 0, message.time));
@@ -338,6 +346,9 @@ impl Replay {
             Key::Segment(path) => {
                 let info = proto::SegmentInfo::decode(value).unwrap_or_default();
                 let (level, is_live) = (SegmentLevel::from_number(info.level), info.state != SegmentState::DROPPED);
+                if let Some(start) = info.start_position.filter(|_| is_live) {
+                    self.starts.insert(*path, (info.insert_channel.clone(), HybridTs(start.timestamp)));
+                }
                 self.delete_order.add_segment(*path, info.insert_channel, level, is_live);
 
                 let is_open =
