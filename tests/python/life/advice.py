@@ -10,8 +10,8 @@ from .host import log, retry, run, run_json, try_run
 
 # The refusals whose first command the operator follows.
 REFUSALS_MAX = 4
-# These findings of `doctor` are true of a store with one member on a busy test machine.
-MACHINE_FINDINGS = {"slow-sync", "slow-commit", "slow-answer", "small-machine", "few-members", "one-disk"}
+# These findings of `doctor` are true of a busy test machine.
+MACHINE_FINDINGS = {"slow-sync", "slow-commit", "slow-answer", "small-machine", "one-disk"}
 
 
 class Operator:
@@ -41,7 +41,9 @@ class Operator:
         is_clean_up = (
             self.knows_of_clean_up and checked["loss"] and checked["loss"].get("cause", "dropped") == "dropped"
         )
-        assert checked["ok"] or is_clean_up and len(checked["problems"]) == 1, f"check fails: {checked['problems']}\n{checked}"
+        assert checked["ok"] or is_clean_up and len(checked["problems"]) == 1, (
+            f"check fails: {checked['problems']}\n{checked}"
+        )
         return checked
 
     def wait_until_protected(self, since_ms: int) -> None:

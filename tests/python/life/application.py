@@ -152,6 +152,12 @@ class Application:
             return
         raise AssertionError(f"Milvus has no index for {field}")
 
+    def rename(self, collection: Collection, database: str) -> None:
+        name = self.make_name("drawn")
+        self.call(collection, "rename_collection", name, database)
+        log(f"{collection} is now {database}.{name}")
+        collection.database, collection.name = database, name
+
     def create_partition(self, collection: Collection) -> None:
         name = self.make_name("partition")
         self.call(collection, "create_partition", name)

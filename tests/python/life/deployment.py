@@ -38,6 +38,8 @@ class Deployment:
         self.store = list(STORES)[seed % len(STORES)]
         self.has_minio = {"woodpecker": True, "woodpecker-local": False}.get(self.queue, rng.random() < 0.4)
         self.has_broker = self.queue.startswith(("kafka", "pulsar"))
+        # Since 2.6, Milvus ends when a busy machine delays the renewal of a short session.
+        self.session_ttl_secs = self.facts["session_ttl_secs"] * (2 if self.facts["has_woodpecker"] else 1)
 
         self.data_dir = str(Path("eyrie-store/data").absolute())
         self.objects = Path(f"minio/{self.facts['bucket']}/files" if self.has_minio else "milvus/objects").absolute()
@@ -91,12 +93,13 @@ class Deployment:
         """A Milvus that is to outlive its store gets sessions with which it goes on for half a minute."""
         log("Milvus starts")
         self.host.ask("kill_milvus")
-        self.host.ask("start_milvus", variables=self.variables + ["COMMON_SESSION_TTL=30"] * outlives_store)
+        ttl_secs = 30 if outlives_store else self.session_ttl_secs
+        self.host.ask("start_milvus", variables=[*self.variables, f"COMMON_SESSION_TTL={ttl_secs}"])
 
     def stop_milvus(self) -> None:
         """Returns when its sessions have ended."""
         self.host.ask("kill_milvus")
-        time.sleep(self.facts["session_ttl_secs"] + 2)
+        time.sleep(self.session_ttl_secs + 2)
 
     def disturb_broker(self, rng: Random) -> None:
         if self.has_broker and not (rng.random() < 0.5 and self.host.ask("unload_topics")):

@@ -56,7 +56,7 @@ def run_json(command: str) -> Any:
 def retry(action: Callable[[], T], patience_secs: float = TIMEOUT_SECS) -> T:
     """Repeats an action until it raises nothing."""
     end = time.monotonic() + patience_secs
-    pause_secs = 0.5
+    pause_secs = 1.0
     while True:
         try:
             return action()

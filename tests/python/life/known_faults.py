@@ -29,8 +29,10 @@ OF_RESTORE: Faults = {
     ),
 }
 OF_UNDO: Faults = {"undo cannot read a nullable or added vector": has_nullable_vector}
-# The test grants them again.
+# Newer releases delete the grants of a dropped collection, and move those of a renamed one.
 LOST_GRANTS = "restore --collection does not bring grants back"
+# What `restore --collection` adds to a collection with functions.
+LEFT_PROPERTY = {"disable_func_runtime_check": "false"}
 
 
 def avoids(faults: Faults, collection: Collection) -> bool:
@@ -44,6 +46,8 @@ def avoids(faults: Faults, collection: Collection) -> bool:
 
 # 2.3.5 has them only in memory.
 STORES_ALTERED_PROPERTIES_SINCE = (2, 4)
+# Minutes after a drop, 2.6.20 deletes the grants of whichever collection has the name then. So the test renames it.
+SWEEPS_GRANTS_BY_NAME_SINCE = (2, 6)
 
 
 def list_harmful_indexes(release: Release, deployment: Deployment) -> list[str]:

@@ -30,8 +30,10 @@ def drop_collection(app: Application, operator: Operator) -> None:
     app.call(collection, "drop_collection")
 
     operator.follow(ask_history(f"--since {since} --collection {collection} --kind collection.dropped"))
-    grant_again(app, catalog, collection)
+    allow_known_faults(app, catalog, collection)
     compare(app, catalog, [collection])
+    if app.release >= known_faults.SWEEPS_GRANTS_BY_NAME_SINCE:
+        app.rename(collection, collection.database)
 
 
 def drop_partition(app: Application, operator: Operator) -> None:
@@ -61,7 +63,7 @@ def truncate(app: Application, operator: Operator) -> None:
     report = operator.follow(ask_history(f"--since {since} --collection {collection} --kind collection.truncated"))
     for replaced in set(re.findall(rf"{collection.name}_replaced_\w+", report)):
         app.connect(collection.database).drop_collection(replaced)
-    grant_again(app, catalog, collection)
+    allow_known_faults(app, catalog, collection)
     compare(app, catalog, [collection])
 
 
@@ -128,13 +130,17 @@ def choose_victim(app: Application, faults: Faults, fits: Callable[[Collection],
         return app.create_collection(is_victim)
 
 
-def grant_again(app: Application, catalog: Catalog, collection: Collection) -> None:
-    """Newer releases delete the grants of a dropped collection, and move those of a renamed one."""
-    for grant in catalog.values():
+def allow_known_faults(app: Application, catalog: Catalog, collection: Collection) -> None:
+    """Changes what is expected of a collection that `restore --collection` has created."""
+    for key, grant in list(catalog.items()):
         is_of_collection = isinstance(grant, Grant) and f"{grant.db_name}.{grant.object_name}" == str(collection)
         if is_of_collection and grant not in list_grants(app, grant.role_name):
             log(f"KNOWN FAULT: {known_faults.LOST_GRANTS} ({grant})")
-            app.root.grant_privilege_v2(grant.role_name, grant.privilege, grant.object_name, grant.db_name)
+            del catalog[key]
+
+    if known_faults.LEFT_PROPERTY.items() <= app.call(collection, "describe_collection")["properties"].items():
+        log(f"KNOWN FAULT: restore --collection leaves the property {known_faults.LEFT_PROPERTY}")
+        catalog[f"{collection} properties"] |= known_faults.LEFT_PROPERTY
 
 
 def mark_time() -> str:

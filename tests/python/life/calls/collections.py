@@ -64,12 +64,8 @@ def drop_collection(app: Application) -> object:
 @call()
 def rename_collection(app: Application) -> object:
     collection = app.choose_collection()
-    old_name = str(collection)
-    name = app.make_name("drawn")
-    database = collection.database if collection.aliases else app.choose(app.databases)
-    app.call(collection, "rename_collection", name, database)
-    collection.database, collection.name = database, name
-    return f"{old_name} to {collection}"
+    app.rename(collection, collection.database if collection.aliases else app.choose(app.databases))
+    return collection
 
 
 @call(STORES_ALTERED_PROPERTIES_SINCE, weight=2)
