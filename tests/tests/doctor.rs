@@ -19,6 +19,8 @@ const NOTICE_LIMIT: Duration = Duration::from_secs(15);
 const QUOTA_BYTES: &str = "16777216";
 /// One put; a word of a command line can be 128 KiB at most.
 const VALUE_BYTES: usize = 100_000;
+/// A flushed segment of almost a million rows.
+const LARGE_SEGMENT: &str = "\x28\u{80}\x3d\x30\x04";
 
 #[test]
 fn a_full_store_of_eyrie_is_reported_and_cured() -> Verdict {
@@ -53,10 +55,10 @@ fn dropped_collections_and_segments_are_not_counted() -> Result<()> {
     for (key, value) in [
         ("root-coord/database/collection-info/1/7", "\x12\x03\n\x01a"),
         ("root-coord/database/collection-info/1/8", "\x12\x03\n\x01b\x68\x02"),
-        ("datacoord-meta/s/7/1/1", "\x30\x04"),
-        ("datacoord-meta/s/7/1/2", "\x30\x04"),
+        ("datacoord-meta/s/7/1/1", LARGE_SEGMENT),
+        ("datacoord-meta/s/7/1/2", LARGE_SEGMENT),
         ("datacoord-meta/s/7/1/3", "\x30\x06"),
-        ("datacoord-meta/s/8/1/4", "\x30\x04"),
+        ("datacoord-meta/s/8/1/4", LARGE_SEGMENT),
     ] {
         store.etcdctl_ok(&["put", &format!("by-dev/meta/{key}"), value])?;
     }
@@ -72,7 +74,7 @@ fn proposed_commands_repeat_the_flags_but_no_password() -> Result<()> {
     let store = Setup::new(&Program::under_test()?, dir.path())?.start()?;
     store.etcdctl_ok(&["put", "by-dev/meta/root-coord/collection/7", "\x12\x03\n\x01a"])?;
     for segment in [1, 2] {
-        store.etcdctl_ok(&["put", &format!("by-dev/meta/datacoord-meta/s/7/1/{segment}"), "\x30\x04"])?;
+        store.etcdctl_ok(&["put", &format!("by-dev/meta/datacoord-meta/s/7/1/{segment}"), LARGE_SEGMENT])?;
     }
 
     let text = String::from_utf8(doctor(&["--endpoints", &store.endpoint(), "--user", "ann:hunter2"])?.stdout)?;

@@ -25,7 +25,7 @@ fn milvus_moves_from_etcd_to_eyrie_and_back() -> Result<()> {
     let hash = hash.split(", ").nth(1).context("a hash")?.trim();
     assert!(saved.contains(&format!(", {hash}")), "{hash} is not in {saved}");
     let (_, checked) = machine.try_run(&page.block("check that it has registered")?)?;
-    let expected = ["by-dev/meta/session/rootcoord", "Milvus 2.3.5 at `by-dev`", "3 members are recommended"];
+    let expected = ["by-dev/meta/session/rootcoord", "Milvus 2.3.5 at `by-dev`", "run three members"];
     assert!(expected.iter().all(|words| checked.contains(words)), "{checked}");
 
     let back = Runbook::read_page("migrate.md")?.block("## Back to etcd")?.replace("EYRIE", "127.0.0.1");

@@ -215,7 +215,7 @@ async fn an_object_that_vanished_is_a_hole_until_nothing_needs_it() {
 }
 
 #[tokio::test]
-async fn an_object_whose_name_cannot_be_archived_is_a_hole_and_stops_nothing() {
+async fn an_index_whose_name_cannot_be_archived_stops_nothing() {
     for name in [b"a\x1bb", b"a\\b"] {
         let (mut etcd, segment) = (Etcd::start().await, Segment::recorded());
         let (milvus, archive) = (Bucket::memory(), Bucket::memory());
@@ -226,7 +226,7 @@ async fn an_object_whose_name_cannot_be_archived_is_a_hole_and_stops_nothing() {
         etcd.put(key, [&index[..], name].concat()).await;
         let backup = backup(&etcd, Some(&milvus), &archive).await;
         take(&backup).await.unwrap();
-        assert_eq!(must_be_whole(&archive).await.current().holes.len(), 1);
+        assert_eq!(must_be_whole(&archive).await.current().holes.len(), 0);
         let deleted = etcd.delete(key).await;
         take(&backup).await.unwrap();
         // While the value was not understood, all objects were archived.

@@ -16,7 +16,7 @@ pub(super) const RECORDING: &str = "2.6.20-changes-local";
 /// They are dropped at the same time, each with 30 flushed rows and 5 others.
 const DROPPED: [&str; 4] = ["ants", "bees", "crabs", "doves"];
 
-const INDEXED_ID: u64 = 471_519_134_183_851_021;
+pub(super) const INDEXED_ID: u64 = 471_519_134_183_851_021;
 /// A recorded revision at which the truncate is unfinished.
 const INSIDE_TRUNCATE: u64 = 608;
 
@@ -41,7 +41,7 @@ fn each_drop_and_truncate_is_one_event_whose_command_has_all_rows() -> Result<()
     texts.sort();
     let mut expected = Vec::from(DROPPED.map(|name| format!("collection `{name}` dropped (3")));
     expected.extend([
-        "collection `refilled` truncated (35 rows)".into(),
+        "collection `refilled` truncated (35 rows; as of revision 579)".into(),
         "partition `winter` of `seasons` dropped (2".into(),
     ]);
     ensure!(texts.len() == 6 && texts.iter().zip(&expected).all(|(text, start)| text.starts_with(start)), "{texts:#?}");

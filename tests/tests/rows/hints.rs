@@ -8,7 +8,7 @@ use eyrie_tests::small_milvus::Message;
 use prost::Message as _;
 use serde_json::Value;
 
-use super::broadcasts::RECORDING;
+use super::broadcasts::{INDEXED_ID, RECORDING};
 use super::recorded::Scene;
 
 /// Field numbers of counts and sizes: of a log, of a segment, and of an index build.
@@ -117,9 +117,7 @@ fn expect_complete(scene: &Scene) -> Result<String> {
     scene.backup("restore --data-dir checked --metadata-only --empty-queue --dry-run")?;
 
     let report = scene.backup("restore --data-dir new --to-bucket ./objects --empty-queue")?;
-    let indexed = scene.machine.run("ls milvus/objects/delta_log | head -1")?;
-    for kind in ["insert_log", "delta_log"] {
-        let folder = format!("objects/{kind}/{}", indexed.trim());
+    for folder in [format!("objects/insert_log/{INDEXED_ID}"), format!("objects/delta_log/{INDEXED_ID}/-1")] {
         scene.machine.run(&format!("diff -r {folder} milvus/{folder}"))?;
     }
     Ok(report)

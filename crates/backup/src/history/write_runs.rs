@@ -35,6 +35,14 @@ pub struct WriteRun {
 impl WriteRuns {
     /// Remembers an entry if it is a delete or an upsert of the row log.
     pub fn add(&mut self, entry: &HistoryEntry) {
+        // No undo reaches across a truncate.
+        if let Some(event) = entry.what.in_milvus().filter(|_| entry.what.names() == ["collection", "truncated"]) {
+            let is_of_another =
+                |run: &WriteRun| (&run.database, Some(&run.collection)) != (&event.database, event.collection.as_ref());
+            self.deletes.retain(is_of_another);
+            self.upserts.retain(is_of_another);
+        }
+
         let (Some(before_ms), Some(event)) = (entry.before_ms, entry.what.in_milvus()) else { return };
         let seconds = match entry.what.names() {
             ["rows", "deleted"] => &mut self.deletes,

@@ -76,8 +76,8 @@ impl Renderer {
                 format!("an interrupted run has restored {name} already; its rows stay as they are now")
             }
             Warning::Replaced(rows) => format!(
-                "the existing {name} has {}. It is kept under another name; what was written to it after this point in time \
-                 is only there",
+                "the existing {name} has {}, and may have unflushed ones. It is kept under another name; what was \
+                 written to it after this point in time is only there",
                 plural(*rows, "flushed row")
             ),
             Warning::NoIndex => {

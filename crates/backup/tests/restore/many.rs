@@ -118,7 +118,7 @@ fn count(calls: &FaultInjector, action: Action, prefix: &str) -> usize {
 async fn packed_objects_cost_one_read_for_each_pack_and_one_write_each() {
     let dir = tempfile::tempdir().unwrap();
     for (name, key_folder) in [("plain", None), ("encrypted", Some(dir.path()))] {
-        let archived = Archived::of([small(199), vec![Vec::new()]].concat(), key_folder).await;
+        let archived = Archived::of([small(199), vec![vec![1]]].concat(), key_folder).await;
         archived.repack(2).await;
         let ((archive, reads), (target, writes)) =
             (FaultInjector::over(&archived.archive), FaultInjector::over(&Bucket::memory()));

@@ -26,7 +26,7 @@ async fn install(etcd: &mut Etcd, root: &str, bucket: &Bucket, root_path: &str) 
 
 async fn install_segment(etcd: &mut Etcd, root: &str, bucket: &Bucket, root_path: &str, segment: &Segment) {
     for (path, len) in &segment.objects {
-        bucket.put(&format!("{root_path}{path}"), vec![root_path.len() as u8; *len as usize]).await.unwrap();
+        bucket.put(&format!("{root_path}{path}"), vec![root_path.len() as u8 + 1; *len as usize]).await.unwrap();
     }
     for (key, value) in &segment.keys {
         let key = String::from_utf8(key.clone()).unwrap();

@@ -6,7 +6,7 @@ use super::model::Metadata;
 use super::rules::{Finding, Severity};
 
 pub(super) const KIND: &str = "milvus-unflushed";
-const ADVICE: &str = "Set `milvus.queue` in eyrie.yaml, if you have not: the backup then archives the queue (docs/rows.md). \
+const ADVICE: &str = "A backup that `eyrie backup init` has set up archives the queue; in others, set `milvus.queue` (docs/rows.md). \
                       Where that is not possible, limit the loss instead. \
                       The cheaper way is `dataNode.segment.syncPeriod: 30` in milvus.yaml (since 2.6, \
                       also lower `streaming.flush.l0.maxLifetime`): it needs a restart of Milvus, and makes more small \

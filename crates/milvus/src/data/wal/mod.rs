@@ -7,8 +7,8 @@
 
 pub(crate) mod columns;
 mod delete_order;
-mod later_changes;
 mod flushed_rows;
+mod later_changes;
 mod message;
 mod pending_inserts;
 mod positions;
@@ -21,8 +21,8 @@ mod transactions;
 mod woodpecker;
 
 pub use self::delete_order::HiddenDeletes;
-pub use self::later_changes::{LaterChange, LaterChanges};
 pub use self::flushed_rows::{FlushedRows, GrowingSegments};
+pub use self::later_changes::{LaterChange, LaterChanges};
 pub use self::message::{Body, LogMessage, NewSegment, Rows, Transaction};
 pub use self::pending_inserts::PendingInserts;
 pub use self::positions::{LogPositions, PhysicalChannel, Shard, is_beyond_log, is_collection};

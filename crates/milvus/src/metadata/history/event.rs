@@ -131,6 +131,9 @@ impl fmt::Display for MilvusEvent {
             (_, None) => write!(f, "{kind} `{name}` {action}")?,
         }
         match (rows, self.detail.as_str()) {
+            (_, super::tasks::UNCOUNTED) if self.rows == Some(0) => {
+                write!(f, " (only unflushed rows, which are not counted)")
+            }
             (None, "") => Ok(()),
             (None, detail) => write!(f, " ({detail})"),
             (Some(rows), "") => write!(f, " ({rows})"),
