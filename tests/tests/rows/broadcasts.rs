@@ -19,6 +19,8 @@ const DROPPED: [&str; 4] = ["ants", "bees", "crabs", "doves"];
 pub(super) const INDEXED_ID: u64 = 471_519_134_183_851_021;
 /// A recorded revision at which the truncate is unfinished.
 const INSIDE_TRUNCATE: u64 = 608;
+/// One between the truncate and the drop of the partition.
+const AFTER_TRUNCATE: u64 = 615;
 
 /// A collection as a restore gives it: its rows before deletes, its indexes, and whether it is loaded.
 type Restored = (u64, usize, bool);
@@ -41,7 +43,7 @@ fn each_drop_and_truncate_is_one_event_whose_command_has_all_rows() -> Result<()
     texts.sort();
     let mut expected = Vec::from(DROPPED.map(|name| format!("collection `{name}` dropped (3")));
     expected.extend([
-        "collection `refilled` truncated (35 rows; as of revision 579)".into(),
+        "collection `refilled` truncated (35 rows; began at revision 579)".into(),
         "partition `winter` of `seasons` dropped (2".into(),
     ]);
     ensure!(texts.len() == 6 && texts.iter().zip(&expected).all(|(text, start)| text.starts_with(start)), "{texts:#?}");
@@ -130,6 +132,21 @@ fn a_queue_with_an_unfinished_truncate_is_not_kept() -> Result<()> {
     scene.machine.store = None;
 
     expect_that_the_queue_is_not_kept(&scene)
+}
+
+#[test]
+fn a_kept_queue_gets_the_task_of_a_later_drop_of_a_partition() -> Result<()> {
+    let mut scene = Scene::unpack(RECORDING, true)?;
+    rewrite_revisions(&scene, |revision| revision <= AFTER_TRUNCATE)?;
+    take_before_and_after_changes(&scene)?;
+    let list = "etcdctl get --keys-only --prefix by-dev/meta/streamingcoord-meta/broadcast-task/";
+    let tasks = scene.machine.run(list)?.split_whitespace().count();
+    scene.machine.store = None;
+
+    scene.backup("restore --metadata-only --data-dir kept --keep-queue")?;
+    scene.machine.start_store("eyrie serve --data-dir kept")?;
+    ensure!(scene.machine.run(list)?.split_whitespace().count() == tasks + 1);
+    Ok(())
 }
 
 #[test]

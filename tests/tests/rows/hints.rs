@@ -52,7 +52,7 @@ fn any_sizes_counts_and_unknown_fields_leave_the_backup_complete() -> Result<()>
         // the second time, and without Milvus's files
         scene.put_revisions_around("from", "before_changes")?;
         scene.backup("take")?;
-        scene.machine.run("mv milvus/objects/{delta,stats,insert}_log .")?;
+        scene.machine.run("cd milvus/objects && rm -r delta_log stats_log insert_log")?;
         scene.backup("take")?;
         ensure!(scene.backup("heal")?.contains("Healed"));
     }

@@ -297,9 +297,9 @@ fn an_l0_segment_that_would_hide_a_replayed_delete_is_dropped() -> Result<()> {
 #[test]
 fn a_restore_warns_of_hidden_deletes_with_and_without_the_row_log() -> Result<()> {
     let mut queue = SmallQueue::start("")?;
-    queue.milvus.store.etcdctl_ok(&["put", "by-dev/meta/session/version", "2.6.15"])?;
     queue.delete_into_segment()?;
     queue.compact_a_delete()?;
+    queue.milvus.store.etcdctl_ok(&["put", "by-dev/meta/session/version", "2.6.15"])?;
     queue.save_checkpoint()?;
     queue.take_ok()?;
 

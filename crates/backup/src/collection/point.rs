@@ -240,7 +240,7 @@ impl<'a> Reader<'a> {
         }
         self.mention_earlier(&drops, &collections);
         if collections.is_empty() {
-            let cause = format!("the archive knows of no dropped or truncated {}", self.wanted.describe());
+            let cause = format!("the archive knows of no dropped {}, and of no truncate", self.wanted.describe());
             return Err(Error::new(ErrorKind::NotRestorable, cause).with_remedy(Remedy::SeeDrops));
         }
         Ok(collections)

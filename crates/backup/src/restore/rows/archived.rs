@@ -159,9 +159,7 @@ impl RowSource<'_> {
             |reach: &RowReach<'_>| reach.complete_ms >= checkpoint_ms || is_recent(reach) && reach.gap.is_none();
         let Some(mut reach) = reach_to(wanted_ms).filter(is_useful) else { return Ok(None) };
 
-        let is_read = |shard: &Shard| reach.log.has_channel(&shard.physical, millis_of(shard.checkpoint));
-        let unread: BTreeSet<_> =
-            positions.shards.iter().filter(|shard| !is_read(shard)).map(|shard| shard.collection).collect();
+        let unread = list_unread(&positions, reach.log);
         let shards = positions.shards.iter().filter(|shard| !unread.contains(&shard.collection));
         let mut replay = Replay::new(roots, pairs, shards.cloned().collect());
 
@@ -371,6 +369,12 @@ pub(crate) fn list_left_out(changes: &LaterChanges, end: WritesEnd) -> Vec<(Late
 
 pub(super) fn warn_of_skipped(periods: &[(UnixMillis, UnixMillis)]) -> impl Iterator<Item = RowWarning> {
     periods.iter().map(|&(from_ms, to_ms)| RowWarning::Gap { from_ms, to_ms })
+}
+
+/// The collections with a shard whose channel the log lacks.
+fn list_unread(positions: &LogPositions, log: &RowLog) -> BTreeSet<CollectionId> {
+    let is_read = |shard: &Shard| log.has_channel(&shard.physical, millis_of(shard.checkpoint));
+    positions.shards.iter().filter(|shard| !is_read(shard)).map(|shard| shard.collection).collect()
 }
 
 fn list_earlier_files(reach: &RowReach<'_>, replay: &Replay, checkpoint_ms: UnixMillis) -> Vec<LogFile> {

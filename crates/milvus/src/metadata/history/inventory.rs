@@ -284,7 +284,7 @@ impl Inventory {
         (task.change.kind == BroadcastKind::Truncate).then(|| MilvusEvent {
             rows: Some(task.rows),
             // Milvus finishes seconds later, so writes that it keeps can precede this event.
-            detail: task.first_revision.map(|first| format!("as of revision {first}")).unwrap_or_default(),
+            detail: task.first_revision.map(|first| format!("began at revision {first}")).unwrap_or_default(),
             first_revision: task.first_revision,
             is_task: true,
             ..self.event(Subject::Collection, Action::Truncated, Some(collection))
