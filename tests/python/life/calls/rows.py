@@ -43,7 +43,10 @@ def delete(app: Application) -> object:
 
     remainder = app.rng.randrange(17)
     app.ensure_loaded(collection)
-    app.call(collection, "delete", filter=f"serial % 17 == {remainder}", consistency_level="Strong")
+    condition = f"serial % 17 == {remainder}"
+    # The delete of 2.3.5 does not wait for earlier writes, as a query does.
+    app.call(collection, "query", filter=condition, output_fields=["serial"], consistency_level="Strong")
+    app.call(collection, "delete", filter=condition, consistency_level="Strong")
     collection.rows = {serial: row for serial, row in collection.rows.items() if serial % 17 != remainder}
     return f"{collection}, by a filter"
 
