@@ -210,6 +210,13 @@ class Application:
         if self.rng.random() < 0.5:
             self.call(collection, "load_collection")
 
+    def revoke(self, role: str, object_type: str, privilege: str, name: str, database: str) -> None:
+        """Only the newer call takes the built-in groups of privileges."""
+        if privilege.startswith("Collection"):
+            self.root.revoke_privilege_v2(role, privilege, name, database)
+        else:
+            self.root.revoke_privilege(role, object_type, privilege, name, database)
+
     def drop_aliases(self, collection: Collection) -> None:
         """Milvus demands that before a drop. The model keeps them."""
         for alias in collection.aliases:

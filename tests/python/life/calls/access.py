@@ -72,7 +72,7 @@ def alter_role(app: Application) -> object:
 def drop_role(app: Application) -> object:
     name = choose_role(app)
     for grant in list_grants(app, name):
-        app.root.revoke_privilege(*grant)
+        app.revoke(*grant)
     app.root.drop_role(name)
     return name
 

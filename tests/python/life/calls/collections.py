@@ -39,7 +39,7 @@ def drop_database_properties(app: Application) -> object:
 def drop_database(app: Application) -> object:
     name = app.choose(name for name in app.databases[1:] if all(one.database != name for one in app.collections))
     for grant in [grant for role in app.root.list_roles() for grant in list_grants(app, role) if grant.db_name == name]:
-        app.root.revoke_privilege(*grant)
+        app.revoke(*grant)
     app.root.drop_database(name)
     app.databases.remove(name)
     return name
