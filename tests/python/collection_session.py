@@ -172,6 +172,7 @@ def main():
         Collection("ants").load(["winter"] if what == "load-winter" else None, timeout=TIMEOUT)
     elif what == "more-ants":
         insert(Collection("ants"), range(500, 510), "summer")
+        Collection("ants").flush(timeout=TIMEOUT)
     elif what == "drop-zoo":
         utility.drop_alias("colony")
         for collection in utility.list_collections():

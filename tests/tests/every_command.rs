@@ -116,7 +116,7 @@ json     backup release first --config {dir}/eyrie.yaml
 json     backup migrate --config {dir}/eyrie.yaml
 json     backup expire --config {dir}/eyrie.yaml
 json     backup restore --config {dir}/eyrie.yaml --at latest --data-dir {dir}/back --to-bucket {dir}/objects-back
-json     backup export --config {dir}/eyrie.yaml --to {dir}/exported --name all
+json     backup export --config {dir}/eyrie.yaml --to {dir}/exported --name aviary --database aviary
 json     backup drill --config {dir}/eyrie.yaml
 goes-on  agent --config {dir}/eyrie.yaml
 goes-on  console --config {dir}/eyrie.yaml

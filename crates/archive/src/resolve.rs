@@ -199,9 +199,32 @@ impl Catalog {
         match ask.at {
             PointInTime::Latest | PointInTime::Held(_) => resolved,
             PointInTime::Time(at_ms) => resolved.map(|point| RecoveryPoint { outage: line.outage_at(at_ms), ..point }),
+            PointInTime::Revision(number) if let (Err(_), Err(error)) = (&resolved, self.refuse_unix_time(number)) => {
+                Err(error)
+            }
             PointInTime::Revision(_) if ask.timeline.is_some() => resolved,
             PointInTime::Revision(revision) => self.mention_other_timeline(resolved, revision),
         }
+    }
+
+    /// Refuses a number that looks like a Unix time, unless it is a revision of some timeline.
+    ///
+    /// # Errors
+    /// Names that time.
+    pub fn refuse_unix_time(&self, number: Revision) -> Result<(), Error> {
+        let Some((time, _)) = UnixMillis::of_number(number.0.unsigned_abs()) else { return Ok(()) };
+        let has_it = |line: &Timeline| {
+            line.fulls.values().any(|full| full.taken.revision <= number)
+                && line.newest_revision() >= Some(number.before())
+        };
+        if self.timelines().any(has_it) {
+            return Ok(());
+        }
+        Err(Error::new(
+            ErrorKind::NotRestorable,
+            format!("{number} looks like the Unix time of {time}, and is no revision of this archive"),
+        )
+        .advise(format!("for that time, write @{number} or {time}")))
     }
 
     /// A revision without a timeline is one of the current timeline, but the user may mean an earlier one.

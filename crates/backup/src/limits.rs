@@ -562,3 +562,19 @@ pub const UNDO_RATE_WAIT_MAX: Duration = Duration::from_secs(600);
 pub const UNDO_ROUNDS_MAX: u32 = 20;
 /// How long after it was sent Milvus may still execute a request of a killed undo.
 pub const UNDO_REQUEST_AGE_MAX_MS: i64 = 60_000;
+
+/// The largest journal of an undo that is read from the archive: that of millions of requests.
+pub const UNDO_JOURNAL_LEN_MAX: u64 = 256 << 20;
+/// The time before and after a run of deletes whose requests show what is usual, in milliseconds.
+pub const UNUSUAL_CONTEXT_MS: i64 = 30_000;
+/// `history` reads at most this much of the row log to narrow the undo that it offers, so that it stays quick.
+pub const UNUSUAL_READ_LEN_MAX: u64 = 256 << 20;
+
+/// The pause between two readings of Milvus's grants. Milvus's proxies go on accepting a grant that it has deleted by mistake.
+pub const GRANTS_WATCH_PAUSE: Duration = Duration::from_secs(10);
+/// The agent gives grants again only if it has seen them this recently, in milliseconds.
+pub const GRANTS_KNOWN_FOR_MS: u64 = 600_000;
+/// While the grants stay the same, the collections that they name are read again after this time.
+pub const GRANTS_NAMES_AGE_MAX: Duration = Duration::from_secs(25);
+/// A status waits no longer for the names of collections from the source, and as long for those from the archive.
+pub const NAMES_READ_LIMIT: Duration = Duration::from_secs(2);

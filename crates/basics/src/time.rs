@@ -23,6 +23,21 @@ impl UnixMillis {
         Self(i64::try_from(millis).unwrap_or(i64::MAX))
     }
 
+    /// The time that a number may stand for, with its unit in milliseconds: a Unix time from 2017 to 2039 in seconds or
+    /// a finer unit, or a timestamp of Milvus.
+    pub fn of_number(number: u64) -> Option<(Self, i64)> {
+        let readings = [
+            (number.saturating_mul(1000), 1000),
+            (number, 1),
+            (number / 1000, 1),
+            (number >> 18, 1),
+            (number / 1_000_000, 1),
+        ];
+        let plausible =
+            readings.into_iter().find(|(millis, _)| (1_500_000_000_000..2_200_000_000_000).contains(millis));
+        plausible.map(|(millis, unit_ms)| (Self::from_unsigned(millis), unit_ms))
+    }
+
     /// The milliseconds for a format that stores them without a sign; 0 before the epoch.
     pub fn unsigned(self) -> u64 {
         u64::try_from(self.0).unwrap_or(0)

@@ -1,21 +1,24 @@
 //! Follows the archive in the background: its catalog, and the events in its history.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use eyrie_archive::catalog::Full;
 use eyrie_archive::{Catalog, PointInTime, Reading, UnixMillis};
 use eyrie_backup::agent::{KnownArchive, Monitor, Status};
 use eyrie_backup::config::Config;
 use eyrie_backup::history::{History, HistoryQuery};
+use eyrie_backup::live::names::CollectionNames;
 use eyrie_backup::repository::Archive;
 use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
+use eyrie_object_storage::crypto::Identities;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use crate::events::Events;
-use crate::limits::HISTORY_RETRY_PAUSE;
+use crate::limits::{HISTORY_RETRY_PAUSE, NAMES_VALID_FOR};
 use crate::ranges::{self, Range};
 
 /// The archive.
@@ -25,6 +28,7 @@ pub(crate) struct FollowedArchive {
     pub(crate) events: RwLock<Events>,
     /// Whether a client has asked for events.
     is_history_wanted: watch::Sender<bool>,
+    names: tokio::sync::Mutex<Option<(Instant, CollectionNames)>>,
 }
 
 /// What is known of the archive.
@@ -38,9 +42,24 @@ pub(crate) struct Known {
 }
 
 impl FollowedArchive {
-    pub(crate) fn new(reader: Archive) -> Self {
-        let (known, events, is_history_wanted) = Default::default();
-        Self { reader: Mutex::new(reader), known, events, is_history_wanted }
+    pub(crate) fn open(config: &Config) -> Result<Self> {
+        let reader = Archive::open(config, &Identities::load(config.console.identity.as_ref())?)?;
+        let (known, events, is_history_wanted, names) = Default::default();
+        Ok(Self { reader: Mutex::new(reader), known, events, is_history_wanted, names })
+    }
+
+    /// Replaces the IDs of collections in a response by their names, if this reader has the private key.
+    pub(crate) async fn fill_in_names(&self, config: &Config, response: &mut serde_json::Value) {
+        let known = self.last_known();
+        let is_wanted = config.console.identity.is_some() && CollectionNames::are_wanted_in(&response.to_string());
+        let Some(catalog) = known.catalog().filter(|_| is_wanted) else { return };
+
+        let mut cached = self.names.lock().await;
+        if cached.as_ref().is_none_or(|(at, _)| at.elapsed() > NAMES_VALID_FOR) {
+            let names = CollectionNames::read(config, &self.reader(), catalog).await;
+            *cached = Some((Instant::now(), names));
+        }
+        cached.iter().for_each(|(_, names)| names.fill_in_json(response));
     }
 
     pub(crate) fn reader(&self) -> Archive {

@@ -59,3 +59,6 @@ pub(crate) const ACTION_LINES_MAX: usize = 100;
 pub(crate) const ACTION_STACK_LEN: usize = 8 << 20;
 /// Deletes of so many rows of a collection within a second are marked in the chart.
 pub(crate) const LARGE_DELETE_ROWS: i64 = 1000;
+
+/// How long the names of collections are shown before they are read again.
+pub(crate) const NAMES_VALID_FOR: Duration = Duration::from_secs(15);

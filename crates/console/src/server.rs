@@ -6,12 +6,9 @@ use std::sync::Arc;
 
 use eyrie_api::listener::Listener;
 use eyrie_backup::agent::{AgentHandle, Monitor, serve_http, state_file};
-use eyrie_backup::config::Config;
-use eyrie_backup::config::ConsoleSection;
-use eyrie_backup::repository::Archive;
+use eyrie_backup::config::{Config, ConsoleSection};
 use eyrie_backup::{Error, ErrorKind, Result};
-use eyrie_object_storage::bucket::SecretSource;
-use eyrie_object_storage::crypto::Identities;
+use futures::future::join_all;
 use tokio::sync::Semaphore;
 
 use crate::access::Access;
@@ -48,15 +45,15 @@ pub struct Console {
     pub token_file: Option<PathBuf>,
 }
 
-/// What all requests share.
+/// What all requests share. If the private key is only the agent's, clients without a token get a copy that lacks it.
 pub(crate) struct Shared {
     pub(crate) config: Config,
-    pub(crate) access: Access,
+    pub(crate) access: Arc<Access>,
     pub(crate) archive: FollowedArchive,
-    pub(crate) cluster: Cluster,
-    pub(crate) commands: Commands,
-    pub(crate) actions: Actions,
-    pub(crate) trends: Trends,
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) commands: Arc<Commands>,
+    pub(crate) actions: Arc<Actions>,
+    pub(crate) trends: Arc<Trends>,
     pub(crate) agent: Option<AgentHandle>,
     pub(crate) monitor: Monitor,
     pub(crate) reads: Arc<Semaphore>,
@@ -70,7 +67,7 @@ impl Console {
     pub fn start(setup: Setup) -> Result<Self> {
         let no_thread = |cause: std::io::Error| Error::new(ErrorKind::Internal, cause.to_string());
         let Setup { config, config_file, program, agent, monitor, inspector } = setup;
-        let identity: Option<&SecretSource> = config.console.identity.as_ref();
+
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(no_thread)?;
         let (access, token_file) = Access::new(&config)?;
         let listener = runtime.block_on(listen(&config.console))?;
@@ -80,23 +77,29 @@ impl Console {
         let folder = if agent.is_some() { "console" } else { "console-without-agent" };
         let state = state_file::path(&config, folder, &config.archive.url);
         let shared = Arc::new(Shared {
-            actions: Actions::open(state.with_extension("actions.json")),
-            trends: Trends::open(state.with_extension("trends.json")),
-            access,
-            archive: FollowedArchive::new(Archive::open(&config, &Identities::load(identity)?)?),
-            cluster: Cluster::new(inspector),
-            commands: Commands::new(&program, &config_file, &config),
+            actions: Actions::open(state.with_extension("actions.json")).into(),
+            trends: Trends::open(state.with_extension("trends.json")).into(),
+            access: access.into(),
+            archive: FollowedArchive::open(&config)?,
+            cluster: Cluster::new(inspector).into(),
+            commands: Commands::new(&program, &config_file, &config).into(),
             agent,
             monitor,
             reads: Arc::new(Semaphore::new(READS_MAX)),
             config,
         });
-        let (handle, indexed) = (runtime.handle().clone(), shared.clone());
-        let index = move || handle.block_on(indexed.archive.follow_history(&indexed.monitor.status));
+        let with_key = shared.add_agent_key().map(Arc::new);
+        let router = api::router(shared.clone(), with_key.clone().unwrap_or(shared.clone()));
+        let views: Vec<Arc<Shared>> = with_key.into_iter().chain([shared.clone()]).collect();
+
+        let (handle, indexed) = (runtime.handle().clone(), views.clone());
+        let index = move || {
+            handle.block_on(join_all(indexed.iter().map(|view| view.archive.follow_history(&view.monitor.status))))
+        };
         let all = async move {
             tokio::join!(
-                serve(listener, &shared),
-                shared.archive.follow_catalog(&shared.monitor, &shared.config),
+                serve(listener, router),
+                join_all(views.iter().map(|view| view.archive.follow_catalog(&view.monitor, &view.config))),
                 shared.cluster.follow(),
                 shared.trends.follow(&shared)
             );
@@ -104,6 +107,27 @@ impl Console {
         std::thread::Builder::new().name("console".into()).spawn(move || runtime.block_on(all)).map_err(no_thread)?;
         std::thread::Builder::new().name("console-history".into()).spawn(index).map_err(no_thread)?;
         Ok(Self { url, token_file })
+    }
+}
+
+impl Shared {
+    /// The same with the key of the agent's drills, if the console has no other. A drill reports a key that is unreadable.
+    fn add_agent_key(&self) -> Option<Self> {
+        let mut config = self.config.clone();
+        config.console.identity =
+            Some(config.agent.drill_identity.clone().filter(|_| config.console.identity.is_none())?);
+        Some(Self {
+            archive: FollowedArchive::open(&config).ok()?,
+            config,
+            access: self.access.clone(),
+            cluster: self.cluster.clone(),
+            commands: self.commands.clone(),
+            actions: self.actions.clone(),
+            trends: self.trends.clone(),
+            agent: self.agent.clone(),
+            monitor: self.monitor.clone(),
+            reads: self.reads.clone(),
+        })
     }
 }
 
@@ -119,7 +143,7 @@ async fn listen(section: &ConsoleSection) -> Result<Listener> {
     })
 }
 
-async fn serve(listener: Listener, shared: &Arc<Shared>) {
-    let router = api::router(shared.clone()).merge(assets::router());
+async fn serve(listener: Listener, api: axum::Router) {
+    let router = api.merge(assets::router());
     serve_http(listener, router.layer(axum::middleware::map_response(assets::secured))).await;
 }

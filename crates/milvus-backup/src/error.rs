@@ -33,9 +33,16 @@ pub enum ErrorKind {
     Store,
     /// A backup is corrupt or incomplete.
     Damaged,
+    /// A collection has all its rows, but Milvus has rejected something else of it.
+    Unfinished,
 }
 
 impl ErrorKind {
+    /// Whether Milvus has answered, and will give the same answer again.
+    pub(crate) fn is_rejection(self) -> bool {
+        matches!(self, Self::Refused | Self::Denied | Self::Unsupported)
+    }
+
     /// Stable identifier for machine-readable output.
     pub fn word(self) -> &'static str {
         match self {
@@ -50,6 +57,7 @@ impl ErrorKind {
             Self::Refused => "Refused",
             Self::Store => "Store",
             Self::Damaged => "Damaged",
+            Self::Unfinished => "Unfinished",
         }
     }
 
@@ -71,6 +79,7 @@ impl ErrorKind {
             Self::RateLimited => "raise Milvus's rate limits (quotaAndLimits), then run again",
             Self::Refused => "fix the reported cause (Milvus's log has details), then run again",
             Self::Store => "run the same command again",
+            Self::Unfinished => "do this yourself; or fix the reported cause, and run the same command again",
             Self::Damaged => "restore the file from another copy of this backup, or take another backup",
         }
     }

@@ -25,4 +25,4 @@ pub use client::milvus::{Milvus, Version};
 pub use clients::Clients;
 pub use commands::{archived, check, copy, create, restore, salvage, scheduled, secondary, verify};
 pub use error::{Error, ErrorKind, Result};
-pub use repository::{object_roots, store};
+pub use repository::{lock, object_roots, store};

@@ -61,6 +61,8 @@ pub const META_LEN_MAX: u64 = 2 << 30;
 /// Maximum size of a binlog that is read to count its rows, in bytes: Milvus closes binlogs at 16 MB, compaction writes
 /// up to 64 MB.
 pub const LOG_LEN_MAX: u64 = 1 << 30;
+/// The largest file that a restore converts. A column group can be as large as its segment, which is 2 GiB with DiskANN.
+pub const CONVERTED_FILE_LEN_MAX: u64 = 4 << 30;
 /// Approximate size of the parts of a column group that are fetched at once, and of the binlogs that are made from it.
 pub const COLUMN_PART_LEN: u64 = 32 << 20;
 /// Maximum number of rows of a binlog that is made from a column group. It limits the memory for repeated strings,
@@ -95,6 +97,10 @@ pub const READ_BACK_LIMIT: Duration = Duration::from_secs(120);
 pub const WORKING_EVERY: Duration = Duration::from_secs(20);
 /// Maximum number of successive stale locks under one name.
 pub const WORKING_DEAD_MAX: usize = 1000;
+/// The primary keys that one query asks for.
+pub const KEYS_PER_QUERY: usize = 4096;
+/// A count that may rightly be below that of an import is final once it has not changed for so long.
+pub const COUNT_SETTLES_WITHIN: Duration = Duration::from_secs(30);
 /// Tasks that the REST API remembers; the oldest finished ones are deleted first.
 pub const TASKS_KEPT: usize = 1000;
 /// Open connections of the REST API; far fewer than the usual limit of 1024 files, which its tasks need, too.

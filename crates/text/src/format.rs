@@ -27,6 +27,12 @@ pub fn plural(count: u64, noun: &str) -> String {
     }
 }
 
+/// A count that may be known only within a range, with its noun: `3 rows`, or `1 to 3 rows`.
+pub fn plural_range(count: &std::ops::RangeInclusive<u64>, noun: &str) -> String {
+    let most = plural(*count.end(), noun);
+    if count.start() == count.end() { most } else { format!("{} to {most}", count.start()) }
+}
+
 /// Formats an error: `what` failed, what is `safe` (may be empty), and on a line of its own the `next` step for the
 /// user, an imperative sentence. None of the texts needs a final full stop. The result is [`safe_text`].
 pub fn error_message(what: &str, safe: &str, next: &str) -> String {

@@ -22,7 +22,7 @@ mod value;
 pub mod yaml;
 
 pub use error::{Flaw, ReadError};
-pub use format::{byte_size, error_line, error_message, plural, printable, shell_word};
+pub use format::{byte_size, error_line, error_message, plural, plural_range, printable, shell_word};
 pub use output::{safe_json, safe_text};
 pub use pem::{pem, read_pem};
 pub use read::{decode, read, read_within};

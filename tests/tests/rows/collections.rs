@@ -246,7 +246,11 @@ fn nest(number: u32, content: Vec<u8>) -> Vec<u8> {
 
 /// Returns the plan, and what Arrow reads in the binlogs.
 fn export(queue: &SmallQueue, name: &str, flags: &str) -> Result<(String, Value)> {
-    let plan = queue.milvus.backup_ok(&format!("export --to backups --name {name} {flags}"))?;
+    let exported = queue.milvus.backup(&format!("export --to backups --name {name} {flags}"))?;
+    let plan = exported.text;
+    let lacks_writes = plan.contains("WARNING");
+    ensure!(exported.code == i32::from(lacks_writes) && plan.contains("Exported IN PART") == lacks_writes, "{plan}");
+
     let mut python = Command::new(peers::milvus()?.join("bin/python"));
     python.arg("-B").arg(source_dir().join("python/read_binlogs.py")).arg(queue.milvus.path("backups").join(name));
     let output = python.output()?;

@@ -14,7 +14,7 @@ fn after_a_lost_store_the_writes_that_only_the_old_queue_has_are_restored() -> R
     queue.lose_store()?;
 
     let report = queue.milvus.backup_ok("recover --yes")?;
-    ensure!(report.contains(RESTORED) && report.contains("7 rows, of which up to 1 are deleted"), "{report}");
+    ensure!(report.contains(RESTORED) && report.contains("6 to 7 rows"), "{report}");
     let all = [&[archived], &later[..]].concat();
     ensure!(queue.read_writes("rdb_data")? == all, "{report}");
 

@@ -29,7 +29,7 @@ fn a_restore_has_the_writes_up_to_its_time_and_no_later_ones() -> Result<()> {
     ensure!(queue.read_writes("before-queue")? == [insert.as_str()]);
     let report = queue.milvus.backup_ok(&format!("restore {}", queue.targets("latest")))?;
     ensure!(queue.read_writes("latest-queue")? == [insert, delete]);
-    ensure!(report.contains("birds  50,000 rows, of which up to 40,000 are deleted"), "{report}");
+    ensure!(report.contains("birds  10,000 to 50,000 rows"), "{report}");
     Ok(())
 }
 

@@ -79,6 +79,7 @@ fn follow_the_runbook(scene: &Scene) -> Result<()> {
         ["time"],
         ["pause"],
         ["upsert", "birds", 0, 15, 2],
+        ["pause"],
         ["insert", "birds", 2000, 2100, 2],
     ]))?;
     machine.poll("the writes are archived", || {

@@ -208,6 +208,22 @@ fn local_clients_read_but_other_sites_and_names_do_not() -> Result<()> {
 }
 
 #[test]
+fn the_key_of_the_agent_shows_the_past_only_to_a_user_who_has_signed_in() -> Result<()> {
+    let world = World::new("milvus: {bucket: {dir}/objects}\nagent: {drill-identity: !file key}")?;
+    recorded_milvus::write(&world.store, &world.path("objects"))?;
+    let _tail = world.start(&format!("tail --recipient {}", world.keygen()?))?;
+    let _console = world.serving("eyrie console --config eyrie.yaml", "The console is at")?;
+    world.shows("overview", "You can go back to any moment")?;
+    let token = std::fs::read_to_string(world.path("state/eyrie/console-token"))?;
+    let admin = format!("-HAuthorization: Bearer {}", token.trim());
+
+    for (arguments, status) in [(&[admin.as_str()][..], 200), (&[], 503), (&["-HAuthorization: Bearer wrong"], 401)] {
+        assert_eq!(world.request(URL, "keys?at=latest", arguments)?.0, status, "{arguments:?}");
+    }
+    Ok(())
+}
+
+#[test]
 fn other_addresses_have_tls_and_two_roles() -> Result<()> {
     let world = World::new(
         "console: {listen: '0.0.0.0:9280', read-token: !file read, admin-token: !file admin, cert-file: cert, key-file: key}",

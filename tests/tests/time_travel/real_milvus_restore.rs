@@ -35,8 +35,7 @@ fn a_dropped_collection_is_restored_by_one_command_and_exported() -> Result<()> 
 
     let command = Runbook::read("collection-dropped.md")?.block("Restore it")?;
     let (report, plan) = output(&mut world.command(&format!("{command} --config eyrie.yaml --identity key"))?, 0)?;
-    // The number of deletes varies: Milvus writes one to every segment whose bloom filter matches its key.
-    has_all(&plan, &["3000 rows in 2 segments, before ", "indexes: IVF_FLAT on vector"])?;
+    has_all(&plan, &[&format!("{} rows in 2 segments", birds::ROWS), "indexes: IVF_FLAT on vector"])?;
     assert_eq!(plan.contains("aliases: current"), birds::has_alias(), "{plan}");
     has_all(&report, &["Restored default.birds", &format!("{} rows, a search has 10 results", birds::ROWS)])?;
     birds.check_restored()?;
@@ -50,7 +49,9 @@ fn a_dropped_collection_is_restored_by_one_command_and_exported() -> Result<()> 
     std::fs::write(world.path("backups/begun/binlogs/1"), "of another tool")?;
     world.refuses("export --identity key --to backups --name begun", "already exists")?;
     std::fs::remove_dir_all(world.path("backups/begun"))?;
-    has_all(&world.run("export --identity key --to backups --name all")?, &["Exported 2 collections"])?;
+    // There is no row log, and `fish` has unflushed rows.
+    let all = output(&mut world.command("export --identity key --to backups --name all")?, 1)?.0;
+    has_all(&all, &["Exported IN PART: 2 collections"])?;
     let storage = |folder| format!("storage: {{provider: local, rootPath: '{}'}}", world.path(folder).display());
     let settings =
         format!("configVersion: v2\nmilvus: {{{}}}\nbackup: {{{}}}", storage("live/objects"), storage("backups"));

@@ -312,6 +312,15 @@ pub struct AddCollectionFieldRequest {
     #[prost(bytes = "vec", tag = "5")]
     pub schema: ::prost::alloc::vec::Vec<u8>,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AllocTimestampRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AllocTimestampResponse {
+    #[prost(message, optional, tag = "1")]
+    pub status: ::core::option::Option<Status>,
+    #[prost(uint64, tag = "2")]
+    pub timestamp: u64,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LoadCollectionRequest {
     #[prost(string, tag = "2")]
@@ -320,6 +329,12 @@ pub struct LoadCollectionRequest {
     pub collection_name: ::prost::alloc::string::String,
     #[prost(int32, tag = "4")]
     pub replica_number: i32,
+    #[prost(string, repeated, tag = "5")]
+    pub resource_groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "7")]
+    pub load_fields: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "8")]
+    pub skip_load_dynamic_field: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReleaseCollectionRequest {
@@ -401,6 +416,9 @@ pub struct SearchRequest {
     pub db_name: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub collection_name: ::prost::alloc::string::String,
+    /// The filter.
+    #[prost(string, tag = "5")]
+    pub dsl: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "6")]
     pub placeholder_group: ::core::option::Option<PlaceholderGroup>,
     /// 1: the filter is a Boolean expression.
@@ -457,6 +475,13 @@ pub struct FieldData {
 pub struct ScalarField {
     #[prost(message, optional, tag = "3")]
     pub long_data: ::core::option::Option<LongArray>,
+    #[prost(message, optional, tag = "6")]
+    pub string_data: ::core::option::Option<StringArray>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StringArray {
+    #[prost(string, repeated, tag = "1")]
+    pub data: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InsertRequest {
@@ -553,6 +578,12 @@ pub struct LoadPartitionsRequest {
     pub partition_names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(int32, tag = "5")]
     pub replica_number: i32,
+    #[prost(string, repeated, tag = "6")]
+    pub resource_groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "8")]
+    pub load_fields: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "9")]
+    pub skip_load_dynamic_field: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CreateIndexRequest {
@@ -1319,6 +1350,15 @@ pub mod milvus_service_server {
     /// Generated trait containing gRPC methods that should be implemented for use with MilvusServiceServer.
     #[async_trait]
     pub trait MilvusService: std::marker::Send + std::marker::Sync + 'static {
+        async fn alloc_timestamp(
+            &self,
+            request: tonic::Request<super::AllocTimestampRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AllocTimestampResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
         async fn get_version(
             &self,
             request: tonic::Request<super::GetVersionRequest>,
@@ -1843,6 +1883,41 @@ pub mod milvus_service_server {
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
+                "/milvus.proto.milvus.MilvusService/AllocTimestamp" => {
+                    #[allow(non_camel_case_types)]
+                    struct AllocTimestampSvc<T: MilvusService>(pub Arc<T>);
+                    impl<
+                        T: MilvusService,
+                    > tonic::server::UnaryService<super::AllocTimestampRequest>
+                    for AllocTimestampSvc<T> {
+                        type Response = super::AllocTimestampResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AllocTimestampRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as MilvusService>::alloc_timestamp(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AllocTimestampSvc(inner);
+                        let res = crate::unary::respond(method, req.map(tonic::body::Body::new), max_decoding_message_size).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/milvus.proto.milvus.MilvusService/GetVersion" => {
                     #[allow(non_camel_case_types)]
                     struct GetVersionSvc<T: MilvusService>(pub Arc<T>);

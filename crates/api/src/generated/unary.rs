@@ -179,6 +179,10 @@ impl Unary for crate::health::HealthCheckRequest {
     const PATH: &'static str = "/grpc.health.v1.Health/Check";
     type Response = crate::health::HealthCheckResponse;
 }
+impl Unary for crate::milvus::AllocTimestampRequest {
+    const PATH: &'static str = "/milvus.proto.milvus.MilvusService/AllocTimestamp";
+    type Response = crate::milvus::AllocTimestampResponse;
+}
 impl Unary for crate::milvus::GetVersionRequest {
     const PATH: &'static str = "/milvus.proto.milvus.MilvusService/GetVersion";
     type Response = crate::milvus::GetVersionResponse;

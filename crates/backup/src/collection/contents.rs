@@ -21,6 +21,7 @@ use super::{CollectionVerdict, PlannedCollection, TargetAction};
 use crate::findings::{CollectionWarning, Remedy};
 use crate::objects::rebuild::{self, Reading};
 use crate::render::describe_missing_binlogs;
+use crate::repository::Archive;
 use crate::repository::cut_files::SuspectFiles;
 use crate::repository::download::check_object;
 use crate::wording::plural;
@@ -37,6 +38,8 @@ pub(super) struct Contents {
     /// Each binlog, by its path below the folder of a backup.
     pub(super) binlogs: BTreeMap<String, Binlog>,
     pub(super) verdict: CollectionVerdict,
+    /// Its rows after the deletes, once they are counted.
+    pub(super) live_rows: Option<u64>,
 }
 
 impl Reader<'_> {
@@ -86,6 +89,7 @@ impl Reader<'_> {
                 missing_deletes: removed.deletes,
                 unflushed_ms: at_point.unflushed_ms,
                 is_row_log_damaged: at_point.is_row_log_damaged,
+                omits_writes: at_point.omits_writes,
                 replayed: at_point.unflushed.as_ref().map(|unflushed| unflushed.writes),
                 l0_deletes: deletes(at_point.archived.backup.segments().filter(|segment| segment.is_l0)),
                 compacted_segments: at_point.archived.compacted.len() as u64,
@@ -93,7 +97,7 @@ impl Reader<'_> {
             if let Some(unflushed) = &mut at_point.unflushed {
                 binlogs.append(&mut unflushed.move_into(&mut at_point.archived.backup));
             }
-            let contents = Contents { at_point, binlogs, verdict };
+            let contents = Contents { at_point, binlogs, verdict, live_rows: None };
             self.explain(&contents);
             all.push(contents);
         }
@@ -153,7 +157,7 @@ impl Reader<'_> {
     }
 
     /// Warns of what makes an import differ from what the user expects: rows that expire, and repeated primary keys.
-    pub(super) async fn warn_of_surprises(&mut self, contents: &Contents) {
+    pub(super) fn warn_of_surprises(&mut self, contents: &Contents, repeated_keys: u64) {
         let (name, backup) = (contents.at_point.archived.name(), &contents.at_point.archived.backup);
         let of_schema = backup.schema.iter().flat_map(|schema| &schema.properties);
         for property in backup.properties.iter().chain(of_schema) {
@@ -166,13 +170,8 @@ impl Reader<'_> {
             }
         }
 
-        // the import reports a damaged log
-        let mut fields = backup.schema.iter().flat_map(|schema| &schema.fields);
-        if fields.any(|field| field.is_primary_key && !field.auto_id)
-            && let Ok(count) = contents.count_rows(self.archive, None).await
-            && count.repeated > 0
-        {
-            self.warn(&name, CollectionWarning::RepeatedKeys(count.repeated));
+        if repeated_keys > 0 {
+            self.warn(&name, CollectionWarning::RepeatedKeys(repeated_keys));
         }
     }
 
@@ -199,6 +198,21 @@ impl Reader<'_> {
 }
 
 impl Contents {
+    /// Counts its live rows. Returns how many of them were seen to repeat a key.
+    pub(super) async fn count_live_rows(&mut self, archive: &Archive) -> u64 {
+        let backup = &self.at_point.archived.backup;
+        let has_generated_keys = backup.schema.iter().flat_map(|schema| &schema.fields).any(|field| field.auto_id);
+        if has_generated_keys && backup.segments().all(|segment| segment.deltalogs.is_empty()) {
+            self.live_rows = Some(backup.rows().unsigned_abs());
+            return 0;
+        }
+
+        // the copy reports a damaged log
+        let count = self.count_rows(archive, None).await.ok();
+        self.live_rows = count.as_ref().map(|count| count.alive);
+        count.map_or(0, |count| count.repeated)
+    }
+
     /// Whether any of its rows are encrypted in the archive.
     pub(super) fn is_encrypted(&self) -> bool {
         self.at_point.unflushed.as_ref().is_some_and(|unflushed| unflushed.is_encrypted)
@@ -234,6 +248,7 @@ impl Contents {
             at_ms: *at_ms,
             rows: backup.rows().unsigned_abs(),
             deletes: deletes(backup.segments()),
+            live_rows: self.live_rows,
             segments: backup.segments().filter(|segment| !segment.is_l0).count() as u64,
             objects: self.entries().count() as u64,
             bytes: self.entries().map(|entry| entry.len).sum(),
@@ -241,6 +256,7 @@ impl Contents {
             partitions: backup.partition_backups.iter().map(|partition| partition.partition_name.clone()).collect(),
             indexes: indexes.collect(),
             aliases: backup.aliases.clone(),
+            grants: Vec::new(),
             load: is_load_wanted(&backup.load_state) && backup.has_index,
             verdict: self.verdict.clone(),
         }

@@ -8,7 +8,7 @@ use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
 use futures::{StreamExt, TryStreamExt};
 
-use super::unflushed::TemporaryLog;
+use super::temporary_log::TemporaryLog;
 use crate::findings::Remedy;
 use crate::repository::Archive;
 use crate::repository::relocation::CurrentIndex;

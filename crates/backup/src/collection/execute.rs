@@ -110,7 +110,8 @@ fn describe(job: &StagedCollection, contents: &Contents, outcome: StagedOutcome)
         search_results: outcome.search_results,
         aliases: outcome.aliases,
         replaced: outcome.replaced.map(|name| name.to_string()),
-        complete: contents.verdict.is_complete(),
+        complete: contents.verdict.has_all_rows(),
+        left_to_do: outcome.left_to_do,
     }
 }
 

@@ -109,7 +109,10 @@ async fn plan_export(
     reporter.step("reading the catalog");
     let mut reader = Reader::open(config.milvus_root(), archive, wanted, request.partial).await?;
     let found = reader.read(request.at, request.timeline, None, reporter).await?;
-    let contents = reader.find_binlogs(found, reporter).await?;
+    let mut contents = reader.find_binlogs(found, reporter).await?;
+    for collection in &mut contents {
+        collection.count_live_rows(archive).await;
+    }
 
     let Reader { mut warnings, notes, .. } = reader;
     if contents.iter().any(Contents::is_encrypted) {

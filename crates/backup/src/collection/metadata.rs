@@ -42,6 +42,8 @@ pub(super) struct CollectionAtPoint {
     pub(super) unflushed_ms: Option<u64>,
     /// Whether it lacks writes because a file of the row log is damaged.
     pub(super) is_row_log_damaged: bool,
+    /// Whether it lacks writes of the row log for another reason.
+    pub(super) omits_writes: bool,
     /// All writes up to this time are in its binlogs.
     pub(super) flushed_until_ms: Option<UnixMillis>,
     /// The sizes of those binlogs for which Milvus has recorded them.
@@ -107,6 +109,7 @@ impl<'k> Instance<'k> {
             version: self.layout.versions.last().cloned().unwrap_or_else(|| self.layout.release().to_string()),
             unflushed_ms: self.unflushed_ms.get(&id).copied(),
             is_row_log_damaged: false,
+            omits_writes: false,
             flushed_until_ms: self.checkpoints.get(&id).and_then(|at| at.unix_ms().try_into().ok()).map(UnixMillis),
             sizes: self.sizes.get(&id).cloned().unwrap_or_default(),
             unflushed: None,

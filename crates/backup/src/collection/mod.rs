@@ -30,10 +30,12 @@ mod copy;
 mod drops;
 mod execute;
 mod export;
+mod later_settings;
 mod live_rows;
 mod metadata;
 mod point;
 mod prepare;
+mod temporary_log;
 mod text;
 pub mod undo;
 mod unflushed;
@@ -129,6 +131,8 @@ pub struct PlannedCollection {
     pub rows: u64,
     /// Deletes that are applied to these rows, including those of L0 segments.
     pub deletes: u64,
+    /// The rows after these deletes; `None` if they cannot be counted.
+    pub live_rows: Option<u64>,
     /// Segments with rows.
     pub segments: u64,
     /// Objects that are read from the archive, without the row log.
@@ -143,6 +147,8 @@ pub struct PlannedCollection {
     pub indexes: Vec<String>,
     /// The aliases that it gets.
     pub aliases: Vec<String>,
+    /// The grants that it gets again, each as `PRIVILEGE for the role ROLE`.
+    pub grants: Vec<String>,
     /// Whether it is loaded and searched.
     pub load: bool,
     /// What the point in time has and lacks of it.
@@ -177,6 +183,8 @@ pub struct CollectionVerdict {
     pub unflushed_ms: Option<u64>,
     /// Whether writes are missing because a file of the row log is damaged.
     pub is_row_log_damaged: bool,
+    /// Whether the row log has writes that are left out, or has a gap. A warning says why.
+    pub omits_writes: bool,
     /// What the row log adds; `None` if it is not used.
     pub replayed: Option<ReplayedWrites>,
     /// Deletes in L0 segments.
@@ -226,8 +234,10 @@ pub struct RestoredCollection {
     pub aliases: Vec<String>,
     /// The name that the replaced collection has now.
     pub replaced: Option<String>,
-    /// False if binlogs were missing, and the request was partial.
+    /// False if rows or deletes of the point in time are missing, or may be.
     pub complete: bool,
+    /// The steps that Milvus has rejected, each with its reason.
+    pub left_to_do: Vec<String>,
 }
 
 impl CollectionRequest {
@@ -247,7 +257,19 @@ impl CollectionRequest {
     }
 }
 
+impl CollectionReport {
+    /// Whether every collection has all its rows, and nothing is left to do.
+    pub fn is_complete(&self) -> bool {
+        self.collections.iter().all(|collection| collection.complete && collection.left_to_do.is_empty())
+    }
+}
+
 impl CollectionVerdict {
+    /// Whether the result has every write of the point in time, also those that Milvus had not flushed.
+    pub fn has_all_rows(&self) -> bool {
+        self.is_complete() && self.unflushed_ms.is_none() && !self.omits_writes
+    }
+
     /// Whether the archive has every binlog, and no needed file of the row log is damaged.
     pub fn is_complete(&self) -> bool {
         (self.missing_objects, self.missing_rows, self.missing_deletes) == (0, 0, 0) && !self.is_row_log_damaged

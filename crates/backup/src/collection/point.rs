@@ -16,8 +16,7 @@ use super::metadata::{self, CollectionAtPoint};
 use super::text::{check_name, refusal};
 use super::unflushed::Until;
 use super::{RestorePoint, Selection};
-use crate::findings::{ChangeOutcome, ChangeWarning};
-use crate::findings::{CollectionWarning, Remedy, RowWarning, Warning};
+use crate::findings::{ChangeOutcome, ChangeWarning, CollectionWarning, Remedy, RowWarning, Warning};
 use crate::limits::{DROP_SERIES_PAUSE_MS, NAMES_SHOWN_MAX};
 use crate::maintenance::requests::is_backup_running;
 use crate::repository::archive_reader::KeySpace;
@@ -49,12 +48,14 @@ pub(super) struct Reader<'a> {
     pub(super) notes: Vec<String>,
     /// Whether damage is accepted.
     pub(super) partial: bool,
+    /// Whether the state before a drop or a truncate is wanted.
+    pub(super) is_before_drop: bool,
     /// The IDs that were given to segments and logs from the row log.
     pub(super) used_ids: i64,
     /// The name under which a database is restored, if that is not its own.
     pub(super) new_database: Option<&'a str>,
     /// The `etcd.rootPath` of the Milvus, if it is configured.
-    root: Option<&'a str>,
+    pub(super) root: Option<&'a str>,
 }
 
 impl Wanted {
@@ -115,8 +116,8 @@ impl<'a> Reader<'a> {
         let is_behind = reading.catalog.replica().is_some_and(|replica| replica.has_unfinished_round());
         let warnings = warning.or(is_behind.then_some(Warning::CopyUnfinished)).into_iter().collect();
         let catalog = reading.catalog;
-        let notes = Vec::new();
-        Ok(Self { archive, catalog, wanted, warnings, notes, partial, used_ids: 0, new_database: None, root })
+        let (notes, is_before_drop, used_ids, new_database) = Default::default();
+        Ok(Self { archive, catalog, wanted, warnings, notes, partial, is_before_drop, used_ids, new_database, root })
     }
 
     pub(super) fn warn(&mut self, collection: &CollectionName, warning: CollectionWarning) {
@@ -138,6 +139,7 @@ impl<'a> Reader<'a> {
             }
             RestorePoint::BeforeDrop => {
                 reporter.step("searching the history for the drop");
+                self.is_before_drop = true;
                 self.read_before_archived_drop(timeline, milvus).await
             }
         };
@@ -376,7 +378,7 @@ impl<'a> Reader<'a> {
     fn mention_earlier(&mut self, drops: &Drops, collections: &[CollectionAtPoint]) {
         let mut left_out = BTreeSet::new();
         let (mut larger, mut smaller) = (BTreeSet::new(), BTreeSet::new());
-        for FoundDrop { name, rows, at_ms, timeline, before, is_task, .. } in &drops.earlier {
+        for FoundDrop { name, rows, at_ms, timeline, before, is_task, is_truncate, .. } in &drops.earlier {
             let Some(later) = collections.iter().find(|collection| collection.archived.name() == *name) else {
                 left_out.insert(name.to_string());
                 continue;
@@ -386,8 +388,12 @@ impl<'a> Reader<'a> {
                 continue;
             }
             if later.archived.backup.rows() + unflushed >= *rows {
-                let note =
-                    format!("an earlier collection {name} was dropped at {at_ms}; the last one of this name is used");
+                let note = match is_truncate {
+                    true => format!("{name} was also truncated earlier, at {at_ms}"),
+                    false => format!(
+                        "an earlier collection {name} was dropped at {at_ms}; the last one of this name is used"
+                    ),
+                };
                 self.notes.extend(smaller.insert(name).then_some(note));
             } else {
                 larger.insert(name);

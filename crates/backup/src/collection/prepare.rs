@@ -83,11 +83,19 @@ async fn plan_all(
     }
     let found = reader.read(request.at, request.timeline, Some(&milvus), reporter).await?;
     let mut planner = Planner { request: &request, milvus: &milvus, reader };
-    let found = planner.leave_out_existing(found).await?;
+    let mut found = planner.leave_out_existing(found).await?;
+    if let Err(error) = planner.adopt_later_settings(&mut found).await {
+        let text = format!(
+            "grants and replicas may be those of the point in time, since later ones cannot be read: {}",
+            error.what()
+        );
+        planner.reader.warnings.push(Warning::Reported(text));
+    }
 
     let (mut collections, mut jobs) = (Vec::new(), Vec::new());
     for mut contents in planner.reader.find_binlogs(found, reporter).await? {
-        planner.reader.warn_of_surprises(&contents).await;
+        let repeated_keys = contents.count_live_rows(archive).await;
+        planner.reader.warn_of_surprises(&contents, repeated_keys);
         let (job, planned) = planner.plan(&mut contents).await?;
         collections.push(planned);
         jobs.push((job, contents));
@@ -143,7 +151,7 @@ impl Planner<'_> {
         let (mut wanted, mut existing) = (Vec::new(), Vec::new());
         for collection in found {
             let target = target_name(self.request, &collection.archived.name())?;
-            let job = StagedCollection { source: collection.archived.clone(), target, partition: None, replace: false };
+            let job = StagedCollection::new(collection.archived.clone(), target);
             if self.milvus.is_taken(&job).await.map_err(refusal)? {
                 existing.push(job.target.to_string());
             } else {
@@ -161,6 +169,24 @@ impl Planner<'_> {
         Ok(wanted)
     }
 
+    async fn adopt_later_settings(&self, found: &mut [CollectionAtPoint]) -> Result<()> {
+        let Wanted { database: Some(database), partition: None, .. } = &self.reader.wanted else { return Ok(()) };
+        if self.request.new_name.is_some() {
+            return Ok(());
+        }
+        if self.request.replace {
+            self.reader.adopt_present_load(found).await?;
+        }
+
+        let live = self.milvus.collection_ids(database).await.map_err(refusal)?;
+        let is_gone = |one: &&mut CollectionAtPoint| live.values().all(|id| *id != one.archived.backup.collection_id);
+        let mut dropped: Vec<_> = found.iter_mut().filter(is_gone).collect();
+        if dropped.is_empty() || self.reader.is_before_drop {
+            return Ok(());
+        }
+        self.reader.adopt_last_grants(&mut dropped, self.request.timeline).await
+    }
+
     async fn plan(&mut self, contents: &mut Contents) -> Result<(StagedCollection, PlannedCollection)> {
         let source = contents.at_point.archived.name();
         let target = target_name(self.request, &source)?;
@@ -176,10 +202,9 @@ impl Planner<'_> {
 
         let partition = self.reader.wanted.partition.clone().filter(|_| !is_renamed);
         let mut job = StagedCollection {
-            source: contents.at_point.archived.clone(),
-            target,
             partition,
             replace: self.request.replace,
+            ..StagedCollection::new(contents.at_point.archived.clone(), target)
         };
         let (state, warnings) = self.milvus.inspect(&job).await.map_err(refusal)?;
         self.reader.warnings.extend(warnings.into_iter().map(Warning::Reported));
@@ -194,6 +219,7 @@ impl Planner<'_> {
             TargetState::LacksPartition | TargetState::PartitionBegun => {
                 planned.load = self.milvus.rows_and_load(&job.target).await.map_err(refusal)?.1;
                 planned.indexes.clear();
+                self.explain_present_ttl(&job.target);
                 if state == TargetState::PartitionBegun { TargetAction::Resume } else { TargetAction::AddPartition }
             }
             TargetState::Renamed => {
@@ -202,7 +228,31 @@ impl Planner<'_> {
             }
             TargetState::PartitionTaken => return Err(self.partition_taken(&job, contents)),
         };
+
+        if is_renamed || matches!(state, TargetState::LacksPartition | TargetState::PartitionBegun) {
+            job.source.grants.clear();
+        }
+        planned.grants = job.source.grants.iter().map(ToString::to_string).collect();
+        if !planned.grants.is_empty() && self.milvus.deletes_grants_twice() {
+            self.reader.notes.push(format!(
+                "hours after a drop, Milvus deletes the grants on the name {} once more. Keep the agent running, with \
+         `milvus.address`: it gives them back",
+                job.target
+            ));
+        }
         Ok((job, planned))
+    }
+
+    /// A partition does not bring its TTL along.
+    fn explain_present_ttl(&mut self, target: &CollectionName) {
+        for warning in &mut self.reader.warnings {
+            if let Warning::Collection(_, CollectionWarning::Expires(_)) = warning {
+                *warning = Warning::Reported(format!(
+                    "if {target} still has a TTL, older rows are left out. To keep them, first set its property \
+                     collection.ttl.seconds to 0"
+                ));
+            }
+        }
     }
 
     /// Checks that the existing collection may be replaced. Returns whether its replacement is loaded because it is.
@@ -219,14 +269,12 @@ impl Planner<'_> {
         }
 
         self.reader.warn(target, CollectionWarning::Replaced(rows));
-        let backup = &mut job.source.backup;
-        if is_loaded && !backup.has_index {
-            self.reader.warn(target, CollectionWarning::NoIndex);
-        } else if is_loaded {
-            let partitions = backup.partition_backups.iter_mut().map(|partition| &mut partition.load_state);
-            partitions.chain([&mut backup.load_state]).for_each(|state| "Loaded".clone_into(state));
+        for field in self.milvus.adapt_replacement(job).await.map_err(refusal)? {
+            self.reader
+                .notes
+                .push(format!("{field} had no index at this point in time, and gets the one that it has now"));
         }
-        Ok(is_loaded && backup.has_index)
+        Ok(is_loaded)
     }
 
     /// The commands name the revision: once the partition is dropped, the latest one no longer has it.

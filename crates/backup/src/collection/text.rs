@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use eyrie_milvus_backup as logical;
-use eyrie_text::{byte_size, printable};
+use eyrie_text::{byte_size, plural_range, printable};
 
 use super::{
     CollectionPlan, CollectionReport, ExportPlan, PlannedCollection, ReplayedWrites, RestorePoint, RestoredCollection,
@@ -103,11 +103,8 @@ impl fmt::Display for PlannedCollection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { source, revision, at_ms, timeline, .. } = self;
         writeln!(f, "{} at revision {revision} ({at_ms}), timeline {timeline}", printable(source))?;
-        let deletes = match self.deletes {
-            0 => String::new(),
-            deletes => format!(", before {}", plural(deletes, "delete")),
-        };
-        writeln!(f, "  {} in {}{deletes}", plural(self.rows, "row"), plural(self.segments, "segment"))?;
+        let rows = self.live_rows.map_or(self.rows.saturating_sub(self.deletes)..=self.rows, |rows| rows..=rows);
+        writeln!(f, "  {} in {}", plural_range(&rows, "row"), plural(self.segments, "segment"))?;
         if let Some(ReplayedWrites { until_ms, inserts, deletes }) = self.verdict.replayed {
             let (inserts, deletes) = (plural(inserts, "insert"), plural(deletes, "delete"));
             writeln!(f, "  with the unflushed writes up to {until_ms}, from the row log: {inserts}, {deletes}")?;
@@ -119,6 +116,7 @@ impl fmt::Display for PlannedCollection {
             ("partitions", &self.partitions),
             ("indexes", &self.indexes),
             ("aliases", &self.aliases),
+            ("grants", &self.grants),
         ];
         for (title, names) in lists.into_iter().filter(|(_, names)| !names.is_empty()) {
             let (shown, others) = names.split_at(names.len().min(NAMES_SHOWN_MAX));
@@ -142,7 +140,9 @@ impl fmt::Display for RestoredCollection {
         let verb = if self.complete { "Restored" } else { "Restored IN PART:" };
         let partition = self.partition.as_ref().map(|name| format!("the partition {name} of ")).unwrap_or_default();
         let searched = match (self.loaded, self.search_results) {
-            (false, _) => "not loaded, so not searched".to_owned(),
+            (false, _) => {
+                if self.left_to_do.is_empty() { "not loaded, so not searched" } else { "not searched" }.to_owned()
+            }
             (true, None) => "loaded; it has no dense vectors to search".to_owned(),
             (true, Some(results)) => format!("a search has {}", plural(results as u64, "result")),
         };
@@ -151,6 +151,7 @@ impl fmt::Display for RestoredCollection {
         if !self.aliases.is_empty() {
             writeln!(f, "  aliases: {}", self.aliases.join(", "))?;
         }
+        self.left_to_do.iter().try_for_each(|step| writeln!(f, "  LEFT TO DO: {}", printable(step)))?;
         if let Some(replaced) = &self.replaced {
             writeln!(
                 f,

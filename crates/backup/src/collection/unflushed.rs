@@ -3,12 +3,11 @@
 //! The log is read once for the plan, which therefore knows every row. The binlogs wait in temporary files.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use eyrie_archive::record::RowFile;
 use eyrie_archive::rows::RowGap;
-use eyrie_archive::{Catalog, PointInTime, Revision, Sha256, UnixMillis};
+use eyrie_archive::{Catalog, PointInTime, Revision, UnixMillis};
 use eyrie_milvus::broadcast::BroadcastKind;
 use eyrie_milvus::ids::{CollectionId, HybridTs};
 use eyrie_milvus::logical::meta::{CollectionBackup, SegmentBackup};
@@ -21,14 +20,13 @@ use super::copy::Binlog;
 use super::drops::FoundDrop;
 use super::metadata::{CollectionAtPoint, Instance};
 use super::point::Reader;
-use crate::findings::ChangeWarning;
-use crate::findings::{CollectionWarning, Remedy, RowWarning, Warning};
+use super::temporary_log::TemporaryLog;
+use crate::findings::{ChangeOutcome, ChangeWarning, CollectionWarning, Remedy, RowWarning, Warning};
 use crate::limits::{MILVUS_CLOCK_LEAD_MAX_MS, NAMES_SHOWN_MAX};
 use crate::repository::archive_reader::KeySpace;
 use crate::repository::rows::millis_of;
 use crate::repository::{Archive, Point};
-use crate::restore::list_left_out;
-use crate::restore::{ArchivedRows, LogFile, Requests, RowSource, decode_all, is_damage};
+use crate::restore::{ArchivedRows, LogFile, Requests, RowSource, decode_all, is_damage, list_left_out};
 use crate::scratch::Scratch;
 use crate::{Error, ErrorKind, Result};
 
@@ -51,16 +49,6 @@ pub(super) struct Unflushed {
     binlogs: BTreeMap<String, Binlog>,
     /// Whether it is to become a single partition.
     is_partition: bool,
-}
-
-/// A binlog in a temporary file.
-#[derive(Debug, Clone)]
-pub(super) struct TemporaryLog {
-    pub(super) len: u64,
-    pub(super) sha256: Sha256,
-    path: PathBuf,
-    /// Removed with its last log.
-    _folder: Arc<Scratch>,
 }
 
 /// The times of a point, by which messages are selected.
@@ -124,6 +112,7 @@ impl Reader<'_> {
             }
             for collection in collections.iter_mut() {
                 collection.is_row_log_damaged = is_damaged;
+                collection.omits_writes |= rows.is_none() && gap.is_some();
             }
             let Some(rows) = rows else {
                 let names = names_of(collections.iter());
@@ -141,7 +130,7 @@ impl Reader<'_> {
         };
         self.used_ids = conversion.builder.used_ids();
         if let Until::Point(at) = until {
-            self.warn_of_later_changes(instance, at, &conversion.requests, &wanted)?;
+            self.warn_of_later_changes(instance, at, &conversion.requests, collections)?;
         }
         self.distribute(conversion, collections);
         Ok(())
@@ -153,18 +142,24 @@ impl Reader<'_> {
         instance: &Instance<'_>,
         at: PointInTime,
         requests: &Requests,
-        wanted: &BTreeSet<CollectionId>,
+        collections: &mut [CollectionAtPoint],
     ) -> Result<()> {
         let point = Point::new(&self.catalog, at, instance.timeline, instance.keys.revision)?;
         let mut changes = list_left_out(&requests.left_out.changes, point.writes);
         changes.retain(|(change, _)| match change.broadcast.collection {
-            Some(id) => wanted.contains(&id),
+            Some(id) => collections.iter().any(|collection| id_of(collection) == id),
             None => matches!(change.broadcast.kind, BroadcastKind::Unknown(_)),
         });
 
         if !changes.is_empty() {
             let milvus = eyrie_milvus::Catalog::read(&instance.layout.roots, instance.keys.iter());
             for (change, outcome) in changes {
+                for collection in collections.iter_mut().filter(|one| change.broadcast.collection == Some(id_of(one))) {
+                    let has_later_writes = matches!(outcome, ChangeOutcome::LeftOut(_, 1..));
+                    // The writes after a truncate are not wanted in the state before it.
+                    collection.omits_writes |=
+                        has_later_writes && !(self.is_before_drop && change.broadcast.kind.removes_rows());
+                }
                 ChangeWarning::new(change.broadcast, &milvus, outcome).add_to(&mut self.warnings);
             }
         }
@@ -302,16 +297,19 @@ impl Reader<'_> {
             let (id, name) = (id_of(collection), collection.archived.name());
             let segments = match conversion.builder.segments(id) {
                 _ if rows.unread.contains(&id) => {
+                    collection.omits_writes = true;
                     self.warn(&name, CollectionWarning::Unread);
                     continue;
                 }
                 Err(fault) => {
+                    collection.omits_writes = true;
                     self.warn(&name, CollectionWarning::Unconvertible(fault.to_string()));
                     continue;
                 }
                 Ok(segments) => segments,
             };
             if let Some(later) = conversion.requests.left_out.later_rows.get(&id).filter(|_| !is_partition) {
+                collection.omits_writes = true;
                 self.warn(&name, CollectionWarning::LaterSchema { rows: *later, revision: collection.revision });
             }
 
@@ -330,6 +328,8 @@ impl Reader<'_> {
         if conversion.unknown > 0 {
             unusable.push(RowWarning::UnknownLeftOut(conversion.unknown));
         }
+        let has_gap = rows.warnings.iter().any(|warning| matches!(warning, RowWarning::Gap { .. }));
+        collections.iter_mut().for_each(|collection| collection.omits_writes |= has_gap || !unusable.is_empty());
         let doubtful = (conversion.doubtful > 0).then_some(RowWarning::DeletesNearDrop(conversion.doubtful));
         if !names.is_empty() {
             self.warnings.extend(
@@ -419,11 +419,7 @@ impl<'a> Conversion<'a> {
                     Arc::new(Scratch::make(&self.archive.scratch, "eyrie-rows-").map_err(|error| error.advise(advice))?)
                 }
             };
-            let path = folder.path().join(name.replace('/', "-"));
-            std::fs::write(&path, &bytes).map_err(|cause| Error::local("write", &path, cause).advise(advice))?;
-
-            let log =
-                TemporaryLog { len: bytes.len() as u64, sha256: Sha256::of(&bytes), path, _folder: folder.clone() };
+            let log = TemporaryLog::write(&folder, &name, &bytes).map_err(|error| error.advise(advice))?;
             self.binlogs.entry(collection).or_default().insert(name, Binlog::Replayed(log));
             self.folder = Some(folder);
         }
@@ -465,17 +461,6 @@ impl Unflushed {
             }
         }
         std::mem::take(&mut self.binlogs)
-    }
-}
-
-impl TemporaryLog {
-    /// Its verified content.
-    pub(super) fn read(&self) -> Result<Vec<u8>> {
-        let bytes = std::fs::read(&self.path).map_err(|cause| Error::local("read", &self.path, cause))?;
-        if Sha256::of(&bytes) != self.sha256 {
-            return Err(Error::local("read", &self.path, "the file has changed since it was written"));
-        }
-        Ok(bytes)
     }
 }
 

@@ -9,8 +9,7 @@ use eyrie_archive::{Revision, SourceLoss, SourcePath, TimelineId, UnixMillis, Ve
 use eyrie_message_queue::{Preparation, QueueConfig};
 use eyrie_milvus::logical::CollectionName;
 
-use super::ChangeWarning;
-use super::PartialRestore;
+use super::{ChangeWarning, PartialRestore};
 use crate::Error;
 use crate::point::RequestedPoint;
 
@@ -190,8 +189,7 @@ pub enum CollectionWarning {
     AlreadyRestored,
     /// The existing one, with so many flushed rows, gets another name.
     Replaced(u64),
-    /// It had no index, unlike the one that it replaces.
-    NoIndex,
+
     /// Only Eyrie can restore its export.
     LacksTermVectors,
 }

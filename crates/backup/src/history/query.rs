@@ -95,7 +95,9 @@ impl Bounds {
         let timeline = catalog.required_timeline(asked)?;
         let bound = |at| match at {
             PointInTime::Latest => Ok(Bound::Revision(asked, timeline.newest_revision().unwrap_or_default().next())),
-            PointInTime::Revision(revision) => Ok(Bound::Revision(asked, revision)),
+            PointInTime::Revision(revision) => {
+                catalog.refuse_unix_time(revision).map(|()| Bound::Revision(asked, revision))
+            }
             PointInTime::Time(at_ms) => Ok(Bound::Time(at_ms)),
             PointInTime::Held(label) => {
                 catalog.required_hold(label).map(|held| Bound::Revision(held.timeline, held.revision))

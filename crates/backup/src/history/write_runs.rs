@@ -1,12 +1,21 @@
 //! Finds the period of the largest delete or upsert of a history: a script writes in batches, over several seconds.
 
 use eyrie_archive::{TimelineId, UnixMillis};
+use eyrie_milvus::ids::CollectionId;
 
 use super::HistoryEntry;
 use crate::limits::DELETES_PAUSE_MAX_MS;
 
 /// A second belongs to the largest delete only with at least this part of its rows, so that everyday deletes do not.
 const PART_OF_LARGEST: u64 = 20;
+/// So many much smaller seconds before the largest one show what is usual.
+const USUAL_SECONDS_MIN: usize = 2;
+/// They must be so many times smaller, or be spread over so long a time. The batches of one script differ in size too.
+const USUAL_FACTOR_MIN: u64 = 8;
+const USUAL_SPAN_MIN_MS: u64 = 15_000;
+
+/// Seconds that are further from the largest one say nothing about it.
+const USUAL_SECONDS_WITHIN_MS: u64 = 600_000;
 
 /// The seconds with deletes and with upserts, in the order of the history.
 #[derive(Debug, Default)]
@@ -30,15 +39,20 @@ pub struct WriteRun {
     pub database: Option<String>,
     /// Their rows.
     pub rows: u64,
+    /// The ID of the collection.
+    pub collection_id: Option<CollectionId>,
+    /// Whether they are upserts.
+    pub is_upsert: bool,
 }
 
 impl WriteRuns {
     /// Remembers an entry if it is a delete or an upsert of the row log.
     pub fn add(&mut self, entry: &HistoryEntry) {
-        // No undo reaches across a truncate.
-        if let Some(event) = entry.what.in_milvus().filter(|_| entry.what.names() == ["collection", "truncated"]) {
-            let is_of_another =
-                |run: &WriteRun| (&run.database, Some(&run.collection)) != (&event.database, event.collection.as_ref());
+        // No undo reaches across a truncate or a drop.
+        if let Some(event) =
+            entry.what.in_milvus().filter(|_| matches!(entry.what.names(), ["collection", "truncated" | "dropped"]))
+        {
+            let is_of_another = |run: &WriteRun| run.collection_id != event.collection_id;
             self.deletes.retain(is_of_another);
             self.upserts.retain(is_of_another);
         }
@@ -55,6 +69,8 @@ impl WriteRuns {
             until_ms: UnixMillis(entry.at.at_ms.0 / 1000 * 1000 + 999),
             collection: event.collection.clone().unwrap_or_default(),
             database: event.database.clone(),
+            collection_id: event.collection_id,
+            is_upsert: entry.what.names() == ["rows", "upserted"],
             rows: event.rows.unwrap_or(0).unsigned_abs(),
         });
     }
@@ -72,16 +88,59 @@ impl WriteRuns {
 
 fn find_largest(seconds: &[WriteRun]) -> Option<WriteRun> {
     let largest = seconds.iter().max_by_key(|second| second.rows)?;
-    let is_part = |second: &&WriteRun| {
-        (second.timeline, &second.database, &second.collection)
-            == (largest.timeline, &largest.database, &largest.collection)
-            && second.rows >= largest.rows / PART_OF_LARGEST
-    };
-    let seconds: Vec<&WriteRun> = seconds.iter().filter(is_part).collect();
+    let is_of_collection =
+        |second: &&WriteRun| (second.timeline, second.collection_id) == (largest.timeline, largest.collection_id);
+    let mut seconds: Vec<&WriteRun> = seconds.iter().filter(is_of_collection).collect();
+    let usual_max = find_usual_max(&seconds, largest);
+    seconds.retain(|second| second.rows >= largest.rows / PART_OF_LARGEST && second.rows > usual_max);
 
     let mut runs = seconds.chunk_by(|one, next| next.before_ms.since(one.before_ms) <= DELETES_PAUSE_MAX_MS);
     let run = runs.find(|run| run.contains(&largest))?;
     let rows = run.iter().map(|second| second.rows).sum();
     let until_ms = run.last()?.until_ms;
     Some(WriteRun { rows, until_ms, ..(*run.first()?).clone() })
+}
+
+/// The most rows of a second with only everyday writes; 0 if there are none, or if the largest second does not stand out.
+fn find_usual_max(seconds: &[&WriteRun], largest: &WriteRun) -> u64 {
+    let is_small = |second: &&&WriteRun| second.rows <= largest.rows / 3;
+    let is_near = |second: &&&WriteRun| second.before_ms.0.abs_diff(largest.before_ms.0) <= USUAL_SECONDS_WITHIN_MS;
+    let small = || seconds.iter().filter(is_small).filter(is_near);
+    if small().filter(|second| second.before_ms < largest.before_ms).count() < USUAL_SECONDS_MIN {
+        return 0;
+    }
+
+    let mut rows: Vec<u64> = small().map(|second| second.rows).collect();
+    rows.sort_unstable();
+    let median = rows[rows.len() / 2];
+    let ends = small().next().zip(small().next_back());
+    let is_lasting = ends.is_some_and(|(first, last)| last.before_ms.since(first.before_ms) >= USUAL_SPAN_MIN_MS);
+    if is_lasting || median * USUAL_FACTOR_MIN <= largest.rows { 2 * median } else { 0 }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The rows of the largest run among consecutive seconds with these rows.
+    fn count_largest(rows: &[u64]) -> u64 {
+        let seconds = (0..).step_by(1000).zip(rows).map(|(at_ms, rows)| WriteRun {
+            timeline: TimelineId(1),
+            before_ms: UnixMillis(at_ms - 1),
+            until_ms: UnixMillis(at_ms + 999),
+            collection: "birds".into(),
+            database: None,
+            rows: *rows,
+            collection_id: None,
+            is_upsert: false,
+        });
+        find_largest(&seconds.collect::<Vec<_>>()).unwrap().rows
+    }
+
+    #[test]
+    fn a_run_has_the_uneven_batches_of_a_script_but_no_everyday_deletes() {
+        assert_eq!(count_largest(&[100, 120, 110, 600, 150, 130, 140]), 1350);
+        assert_eq!(count_largest(&[20, 20, 20, 300, 20, 20]), 300);
+        assert_eq!(count_largest(&[&[100; 30][..], &[600, 100]].concat()), 600);
+    }
 }

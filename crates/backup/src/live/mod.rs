@@ -10,6 +10,7 @@ mod api;
 mod archived;
 mod check;
 mod metadata;
+pub mod names;
 mod report;
 mod source_keys;
 mod suspects;

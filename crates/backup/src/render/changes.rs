@@ -60,7 +60,7 @@ pub(super) fn name_change(warning: &ChangeWarning) -> String {
         }
         BroadcastKind::Truncate => format!("the truncate of {collection}"),
         BroadcastKind::AlterCollection => format!("a change of the name, fields or properties of {collection}"),
-        BroadcastKind::Load => format!("a load or release of {collection}"),
+        BroadcastKind::Load | BroadcastKind::Release => format!("a load or release of {collection}"),
         BroadcastKind::Index => format!("a change of an index of {collection}"),
         BroadcastKind::Access => "a change of users, roles or grants".into(),
         BroadcastKind::Naming => "a change of a database, an alias or a resource group".into(),

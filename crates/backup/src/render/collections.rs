@@ -36,7 +36,7 @@ impl Renderer {
                 self.typed.other("take", &[])
             ),
             Warning::EarlierWasLarger { dropped_ms, rows, point, database } => format!(
-                "an earlier collection {name}, dropped at {dropped_ms}, had more rows: {rows}. For that one, run {}",
+                "an earlier collection {name}, dropped or truncated at {dropped_ms}, had more rows: {rows}. For that one, run {}",
                 self.select_only(name, database.as_deref()).at(*point)
             ),
             Warning::Incomplete { revision, causes, rows, deletes } => {
@@ -80,9 +80,7 @@ impl Renderer {
                  written to it after this point in time is only there",
                 plural(*rows, "flushed row")
             ),
-            Warning::NoIndex => {
-                format!("{name} had no index at this point in time, so it cannot be searched afterwards")
-            }
+
             Warning::LacksTermVectors => format!(
                 "{name}: only `eyrie milvus-backup restore` can restore it, because Milvus must analyze the texts of its \
                  unflushed rows"

@@ -11,6 +11,14 @@ const SUBJECT_FLAGS: [&str; 5] = ["--identity", "--milvus-root", "--milvus-addre
 const MAP_FILE: &str = "new-keys.csv";
 
 impl Renderer {
+    /// The same for a command that always means this period. One with `15m ago` would not continue its undo.
+    pub(crate) fn with_period(&self, from_ms: UnixMillis, to_ms: UnixMillis) -> Self {
+        let mut fixed = self.clone();
+        fixed.typed =
+            self.typed.with(&["--from", &from_ms.to_rfc3339_millis()]).with(&["--to", &to_ms.to_rfc3339_millis()]);
+        fixed
+    }
+
     /// The command that takes back the writes of an undo, for a shell.
     pub(crate) fn write_reversal(&self, (from_ms, to_ms): (UnixMillis, UnixMillis), has_new_keys: bool) -> String {
         let command = self.typed.other("undo", &SUBJECT_FLAGS);

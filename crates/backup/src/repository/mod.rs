@@ -23,6 +23,7 @@ pub(crate) mod rows;
 pub mod segment;
 pub mod setup;
 pub mod traces;
+pub mod typed_time;
 pub mod upload;
 
 use eyrie_archive::UnixMillis;

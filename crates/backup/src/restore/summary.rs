@@ -179,19 +179,19 @@ fn write_collections(f: &mut Formatter<'_>, all: &[CollectionRows]) -> fmt::Resu
     };
     let number = |count: u64| grouped(i64::try_from(count).unwrap_or(i64::MAX));
     let name_width = shown.iter().map(|one| title(one).chars().count()).max().unwrap_or(0);
-    let rows_width = shown.first().map_or(0, |largest| number(largest.rows).len());
+    // A delete may name a key that has no row.
+    let count = |one: &CollectionRows| match one.deletes.min(one.rows) {
+        0 => number(one.rows),
+        deletes => format!("{} to {}", number(one.rows - deletes), number(one.rows)),
+    };
+    let rows_width = shown.iter().map(|one| count(one).len()).max().unwrap_or(0);
 
     if !shown.is_empty() {
         writeln!(f)?;
     }
     for one in shown {
-        let deletes = if one.deletes.min(one.rows) == 0 {
-            String::new()
-        } else {
-            format!(", of which up to {} are deleted", number(one.deletes.min(one.rows)))
-        };
         let unit = if one.rows == 1 { "row" } else { "rows" };
-        writeln!(f, "  {:name_width$}  {:>rows_width$} {unit}{deletes}", title(one), number(one.rows))?;
+        writeln!(f, "  {:name_width$}  {:>rows_width$} {unit}", title(one), count(one))?;
     }
     match others.len() {
         0 => Ok(()),

@@ -52,7 +52,7 @@ impl Source {
     }
 
     /// Returns the revision that was read; `None` if the source does not have it.
-    async fn read_pairs(
+    pub(crate) async fn read_pairs(
         &self,
         prefix: &[u8],
         revision: Revision,

@@ -106,11 +106,12 @@ impl CollectionRestore {
 
         let restored = prepared.run(&reporter).await;
         progress.finish();
+        let code = if restored.as_ref().is_ok_and(|report| report.is_complete()) { DONE } else { FAILED };
         match (restored, output) {
             (Ok(report), Output::Json) => progress::json(&json!({"event": "done", "done": report})),
             (Ok(report), Output::Text) => out(&report.to_string()),
             (Err(error), _) => return print_error(output, &error, FAILED),
         }
-        DONE
+        code
     }
 }

@@ -6,7 +6,7 @@ use eyrie_backup::findings::Warning;
 use eyrie_backup::history::Differences;
 use eyrie_backup::render::{Finding, Renderer};
 use eyrie_backup::repository::archive_reader::KeySpace;
-use eyrie_backup::repository::point_in_time::{local_time, parse_at_or_label};
+use eyrie_backup::repository::point_in_time::parse_until;
 use eyrie_backup::source::Source;
 use serde_json::json;
 
@@ -92,7 +92,7 @@ impl Diff {
         }
         let [from, to] = [old, new].map(|(keys, timeline)| {
             let of = timeline.map_or("the live source".into(), |timeline| format!("timeline {timeline}"));
-            format!("revision {} of {of} ({})", keys.revision, local_time(keys.at_ms))
+            format!("revision {} of {of} ({})", keys.revision, keys.at_ms.to_readable())
         });
         out(&format!("From {from}\nto   {to}:\n{differences}"));
         Ok(())
@@ -102,6 +102,6 @@ impl Diff {
 fn parse_side(text: &str) -> Result<Side, String> {
     match text.trim().eq_ignore_ascii_case("live") {
         true => Ok(Side::Live),
-        false => parse_at_or_label(text).map(Side::Archived).map_err(|why| format!("{why}; or `live`")),
+        false => parse_until(text).map(Side::Archived).map_err(|why| format!("{why}; or `live`")),
     }
 }

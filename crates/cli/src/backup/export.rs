@@ -24,7 +24,7 @@ Common tasks:
 
 Restore it with `eyrie milvus-backup restore -n NAME`. The backup is not encrypted.
 
-Exit code: 0 exported and verified, 1 failed (run the same command again to continue), 2 nothing was written.")]
+Exit code: 0 all rows are exported, 1 only a part is, or it failed (the same command continues), 2 nothing was written.")]
 pub(super) struct Export {
     #[command(flatten)]
     settings: Settings,
@@ -87,7 +87,7 @@ impl Export {
                 );
             }
         }
-        DONE
+        if has_all_rows(plan) { DONE } else { FAILED }
     }
 
     async fn prepare(&self, reporter: &Reporter) -> Result<PreparedExport> {
@@ -105,9 +105,12 @@ impl Export {
     }
 }
 
+fn has_all_rows(plan: &ExportPlan) -> bool {
+    plan.collections.iter().all(|collection| collection.verdict.has_all_rows())
+}
+
 fn conclusion(plan: &ExportPlan) -> String {
-    let is_complete = plan.collections.iter().all(|collection| collection.verdict.is_complete());
-    let verb = if is_complete { "Exported" } else { "Exported IN PART:" };
+    let verb = if has_all_rows(plan) { "Exported" } else { "Exported IN PART:" };
     let collections = plural(plan.collections.len() as u64, "collection");
     let ExportPlan { name, to, .. } = plan;
     format!(

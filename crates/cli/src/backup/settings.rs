@@ -8,6 +8,7 @@ use eyrie_backup::collection::RestorePoint;
 use eyrie_backup::config::{Config, MilvusSection, check_endpoints};
 use eyrie_backup::maintenance::requests::is_backup_running;
 use eyrie_backup::repository::point_in_time::{is_relative, parse_at_or_label};
+use eyrie_backup::repository::typed_time::parse_start;
 use eyrie_backup::repository::{Archive, RequestedPoint, When};
 use eyrie_backup::{Error, Result};
 use eyrie_object_storage::bucket::{BucketConfig, BucketUrl, SecretSource};
@@ -55,7 +56,7 @@ pub(super) struct Settings {
     )]
     replica: Option<String>,
     /// Read the archive as it was at this time, before its files were deleted or overwritten (S3 with versions)
-    #[arg(long, help_heading = "Archive and source", value_name = "TIME", value_parser = parse_time, hide_short_help = true)]
+    #[arg(long, help_heading = "Archive and source", value_name = "TIME", value_parser = parse_start, hide_short_help = true)]
     as_of: Option<UnixMillis>,
     /// Public key to encrypt the archive for; may be repeated
     #[arg(long, help_heading = "Archive and source", value_name = "age1...", hide_short_help = true)]
@@ -140,13 +141,6 @@ impl<At: AtFlag> Moment<At> {
     /// The private keys.
     pub(super) fn identities(&self) -> Result<Identities> {
         identities(&self.identity)
-    }
-}
-
-fn parse_time(text: &str) -> Result<UnixMillis, String> {
-    match parse_at_or_label(text) {
-        Ok(PointInTime::Time(at)) => Ok(at),
-        _ => Err("use a time such as 10:42:06, '15m ago' or 2026-11-22T12:04:05Z".into()),
     }
 }
 

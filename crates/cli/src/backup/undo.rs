@@ -3,9 +3,10 @@
 use std::io::IsTerminal;
 use std::path::PathBuf;
 
-use eyrie_backup::collection::undo::{PreparedUndo, UndoRequest, describe_fate, parse_end, parse_start, prepare};
+use eyrie_backup::collection::undo::{PreparedUndo, UndoRequest, describe_fate, prepare};
 use eyrie_backup::render::Operation;
-use eyrie_backup::{ErrorKind, Result};
+use eyrie_backup::repository::typed_time::{localize_times, parse_end, parse_start};
+use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_basics::UnixMillis;
 use eyrie_text::printable;
 use serde_json::json;
@@ -34,12 +35,22 @@ pub(super) struct Undo {
     /// The collection: NAME or DATABASE.NAME
     #[arg(long, value_name = "NAME")]
     collection: String,
-    /// The first time of the period, such as 10:42:07 or 2026-11-22T10:42:07.250Z
+    /// The first time of the period, such as 10:42:07, '2026-11-22 10:42' or '15m ago'
     #[arg(long, value_name = "TIME", value_parser = parse_start)]
     from: UnixMillis,
-    /// Its last time; without a fraction, the whole second is included
+    /// Its last time, or now; the whole last minute or second is included
     #[arg(long, value_name = "TIME", value_parser = parse_end)]
     to: UnixMillis,
+    /// Take back only requests with at least N rows in a shard; history proposes this where it is needed
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 0,
+        hide_default_value = true,
+        hide_short_help = true,
+        conflicts_with = "of_undo"
+    )]
+    min_rows: u64,
     /// Also remove the rows that were added in the period
     #[arg(long)]
     inserts: bool,
@@ -73,7 +84,7 @@ impl Undo {
     pub(super) async fn run(self) -> i32 {
         let prepared = match self.prepare().await {
             Ok(prepared) => prepared,
-            Err(error) => return print_error(self.output, &error, REFUSED),
+            Err(error) => return self.report_error(&error, REFUSED),
         };
         self.print_plan(&prepared);
         if self.dry_run || !prepared.has_work() {
@@ -83,12 +94,12 @@ impl Undo {
                     .check_keys()
                     .err()
                     .into_iter()
-                    .for_each(|error| out(&format!("Next: {}.\n", error.next_step())));
+                    .for_each(|error| out(&format!("Next: {}.\n", localize_times(error.next_step()))));
             }
             return DONE;
         }
         if let Err(error) = prepared.check_keys().and_then(|()| self.confirm()) {
-            return print_error(self.output, &error, REFUSED);
+            return self.report_error(&error, REFUSED);
         }
 
         let progress = Progress::status(self.output);
@@ -96,9 +107,9 @@ impl Undo {
         progress.finish();
         match (undone, self.output) {
             (Ok(report), Output::Json) => progress::json(&json!({"event": "done", "done": report})),
-            (Ok(report), Output::Text) => out(&format!("\n{report}")),
-            (Err(error), _) if error.kind == ErrorKind::Unverified => return print_error(self.output, &error, FAILED),
-            (Err(error), _) => return print_error(self.output, &error, REFUSED),
+            (Ok(report), Output::Text) => out(&localize_times(&format!("\n{report}"))),
+            (Err(error), _) if error.kind == ErrorKind::Unverified => return self.report_error(&error, FAILED),
+            (Err(error), _) => return self.report_error(&error, REFUSED),
         }
         DONE
     }
@@ -116,6 +127,7 @@ impl Undo {
             collection: self.collection.clone(),
             from_ms: self.from,
             to_ms: self.to,
+            min_rows: self.min_rows,
             removes_inserts: self.inserts || self.of_undo,
             is_reversal: self.of_undo,
             key_map: self.new_keys.clone(),
@@ -143,7 +155,15 @@ impl Undo {
             }
             out("\n");
         }
-        out(&plan.to_string());
+        out(&localize_times(&plan.to_string()));
+    }
+
+    /// Prints an error in the time zone of the plan, and returns the exit code.
+    fn report_error(&self, error: &Error, code: i32) -> i32 {
+        match self.output {
+            Output::Json => print_error(self.output, error, code),
+            Output::Text => print_error(self.output, &localize_times(&error.to_string()), code),
+        }
     }
 
     fn confirm(&self) -> Result<()> {

@@ -1,11 +1,11 @@
 //! `create`.
 
 use eyrie_milvus::logical::meta::FORMAT_SNAPSHOT;
-use eyrie_milvus::logical::{CollectionName, Filter};
+use eyrie_milvus::logical::{CollectionName, Filter, bound_live_rows};
 use eyrie_milvus_backup::create::{self, Created, Options, Strategy};
 use eyrie_milvus_backup::{Clients, Error, ErrorKind, Milvus};
 use eyrie_object_storage::crypto::Recipients;
-use eyrie_text::byte_size;
+use eyrie_text::{byte_size, plural_range};
 use serde_json::json;
 
 use super::{Context, DONE, FAILED, list};
@@ -143,7 +143,7 @@ impl Create {
         let created = create::create(&clients, &context.settings, &options, &progress.reporter()).await;
         progress.finish();
         let created = created?;
-        finished(context.output, &created);
+        finished(context, &created);
         Ok(if created.failed.is_empty() { DONE } else { FAILED })
     }
 }
@@ -185,7 +185,7 @@ async fn planned(context: &Context, options: &Options) -> Result<i32, Error> {
             let mut page = format!("{} would contain {} collections:\n", plan.name, plan.collections.len());
             for (name, rows) in &plan.collections {
                 page += &match rows {
-                    Some(rows) => format!("  {name}  {rows} rows in the bucket now\n"),
+                    Some(rows) => format!("  {name}  {rows} rows in the bucket now, with deleted ones\n"),
                     None => format!("  {name}\n"),
                 };
             }
@@ -195,12 +195,13 @@ async fn planned(context: &Context, options: &Options) -> Result<i32, Error> {
     Ok(DONE)
 }
 
-fn finished(output: Output, created: &Created) {
+fn finished(context: &Context, created: &Created) {
     let info = &created.info;
     let is_export = info.format == FORMAT_SNAPSHOT;
     let rows: i64 = info.collection_backups.iter().map(|collection| collection.rows()).sum();
     let (objects, bytes) = created.copied;
-    match output {
+    let rows_min = info.collection_backups.iter().map(|collection| *bound_live_rows(collection).start()).sum();
+    match context.output {
         Output::Json => json(&json!({
             "event": "created", "name": created.name.as_str(), "id": info.id, "size": info.size,
             "collections": info.collection_backups.len(), "rows": (!is_export).then_some(rows), "objects_copied": objects,
@@ -209,7 +210,7 @@ fn finished(output: Output, created: &Created) {
         Output::Text => {
             let what = match is_export {
                 true => "exported by Milvus with their indexes".to_owned(),
-                false => format!("{rows} rows in logs"),
+                false => plural_range(&(rows_min..=rows.unsigned_abs()), "row"),
             };
             let mut page = format!(
                 "Created backup {}: {} collections, {what}, {}; {objects} objects copied",
@@ -229,7 +230,8 @@ fn finished(output: Output, created: &Created) {
             }
             page +=
                 &format!("To restore it under new names: restore -n {} -s _restored --rebuild_index\n", created.name);
-            out(&page);
+            let success = format!("create backup success\n{}", context.write_duration());
+            context.print_result(&page, if created.failed.is_empty() { &success } else { "" });
         }
     }
 }

@@ -27,6 +27,7 @@ pub(super) async fn list(context: &Context) -> Result<i32, Error> {
                 json(&machine(one));
             }
         }
+        Output::Text if context.serves_scripts => super::scripts::print_names(&listed),
         Output::Text if listed.is_empty() => out(&format!("No backups in {}.\n", store.bucket())),
         Output::Text => out(&page(&listed)),
     }
@@ -90,13 +91,20 @@ pub(crate) fn page(listed: &[Listed]) -> String {
 
 pub(super) async fn get(context: &Context, typed: &str) -> Result<i32, Error> {
     let store = Store::open(&context.settings)?;
-    let mut backup = store.read(&name(typed)?).await?;
+    let name = name(typed)?;
+    let mut backup = store.read(&name).await?;
     // As in the short format of milvus-backup, omits the individual segments, of which there may be thousands.
     for collection in &mut backup.info.collection_backups {
         collection.l0_segments.clear();
         collection.partition_backups.iter_mut().for_each(|partition| partition.segment_backups.clear());
     }
     let text = match context.output {
+        Output::Text if context.serves_scripts => {
+            let mut brief = json!(backup.info);
+            brief["progress"] = backup.info.progress.into();
+            brief["meta_size"] = store.measure_metadata(&name).await?.into();
+            serde_json::to_string_pretty(&brief)
+        }
         Output::Text => serde_json::to_string_pretty(&backup.info),
         Output::Json => serde_json::to_string(&backup.info),
     };
@@ -127,7 +135,9 @@ pub(super) async fn delete(context: &Context, delete: &Delete) -> Result<i32, Er
     deleted?;
     match context.output {
         Output::Json => json(&json!({ "event": "deleted", "name": name.as_str(), "objects": keys.len() })),
-        Output::Text => out(&format!("{name} deleted: {} objects\n", keys.len())),
+        Output::Text => {
+            context.print_result(&format!("{name} deleted: {} objects\n", keys.len()), "delete backup done\n")
+        }
     }
     Ok(DONE)
 }

@@ -7,12 +7,14 @@ pub(crate) mod list;
 mod moving;
 mod restore;
 mod salvage;
+mod scripts;
 mod secondary;
 mod server;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use std::time::Instant;
 
 use clap::{Parser, Subcommand};
 use eyrie_milvus_backup::config::{ConfigSources, Read, Settings, file, read};
@@ -132,6 +134,9 @@ struct Delete {
 
 /// What all commands need.
 struct Context {
+    /// Whether the program was called under the name of Zilliz's.
+    serves_scripts: bool,
+    began: Instant,
     settings: Settings,
     output: Output,
 }
@@ -157,7 +162,12 @@ pub(crate) fn run(program: &str, args: Vec<OsString>) -> i32 {
         Ok(runtime) => runtime,
         Err(error) => return report_failure(arguments.output, &format!("cannot start: {error}"), "start"),
     };
-    let context = Context { settings: read.settings, output: arguments.output };
+    let context = Context {
+        serves_scripts: program == "milvus-backup",
+        began: Instant::now(),
+        settings: read.settings,
+        output: arguments.output,
+    };
     let code = runtime.block_on(async {
         match arguments.command {
             Command::Check(check) => context.check(&check).await,
@@ -229,16 +239,18 @@ impl Context {
                     ),
                 };
                 let copies = if seen.server_side { "server-side" } else { "through this program" };
-                out(&format!(
+                let mut page = format!(
                     "Milvus    {}\nStorage   {}{empty}\nBackups   {}  (written, copied, read and deleted)\nCopies    {copies}\n",
                     seen.milvus, seen.storage, seen.backup
-                ));
+                );
                 for folder in &seen.left {
-                    out(&format!(
+                    page += &format!(
                         "Left      {folder} in Milvus's storage: temporary copies of an active or interrupted restore; running the same \
                          restore again deletes them. If no restore is active, they can be deleted manually\n"
-                    ));
+                    );
                 }
+                let verdict = if empty.is_empty() { "Success!" } else { "!!! Milvus root path is empty !!! " };
+                self.print_result(&page, &format!("\nMilvus version: {}\n\n{verdict}\n", seen.version));
             }
         }
         Ok(DONE)

@@ -1,9 +1,9 @@
 //! `restore`.
 
-use eyrie_milvus::logical::Renames;
+use eyrie_milvus::logical::{Renames, bound_live_rows};
 use eyrie_milvus_backup::restore::{self, Action, Changes, Item, Options, Restored};
 use eyrie_milvus_backup::{Clients, Error, ErrorKind};
-use eyrie_text::{byte_size, plural};
+use eyrie_text::{byte_size, plural, plural_range};
 use serde_json::{Value, json};
 
 use super::create::filter;
@@ -101,7 +101,7 @@ impl Restore {
         let restored = restore::restore(&clients, &context.settings, &name, &options, &progress.reporter()).await;
         progress.finish();
         let restored = restored?;
-        finished(context.output, &restored, self.rebuild_index);
+        finished(context, &restored, self.rebuild_index);
         Ok(if restored.failed.is_empty() { DONE } else { FAILED })
     }
 }
@@ -135,8 +135,8 @@ fn planned(output: Output, items: &[Item]) {
                 let what = match &item.collection.snapshot_backup {
                     Some(_) => "exported by Milvus".to_owned(),
                     None => format!(
-                        "{} rows in logs, {}",
-                        rows(item),
+                        "{}, {}",
+                        plural_range(&bound_live_rows(&item.collection), "row"),
                         plural(item.collection.segments().count() as u64, "segment")
                     ),
                 };
@@ -155,8 +155,8 @@ pub(super) fn ends(restored: &Restored) -> (Vec<Value>, Vec<Value>) {
     (done.collect(), failed.collect())
 }
 
-fn finished(output: Output, restored: &Restored, indexed: bool) {
-    match output {
+fn finished(context: &Context, restored: &Restored, indexed: bool) {
+    match context.output {
         Output::Json => {
             let (done, failed) = ends(restored);
             json(&json!({ "event": "restored", "done": done, "failed": failed }));
@@ -167,13 +167,15 @@ fn finished(output: Output, restored: &Restored, indexed: bool) {
                 page += &format!("{name} restored: {rows} rows, counted by Milvus\n");
             }
             for (name, why) in &restored.failed {
-                page += &format!("{name} NOT restored: {}\n", why.line());
+                let state = if why.kind == ErrorKind::Unfinished { "NOT ready" } else { "NOT restored" };
+                page += &format!("{name} {state}: {}\n", why.line());
             }
             if !indexed && !restored.done.is_empty() {
                 page +=
                     "Indexes were not built (use --rebuild_index); a collection without an index cannot be loaded.\n";
             }
-            out(&page);
+            let success = context.write_duration();
+            context.print_result(&page, if restored.failed.is_empty() { &success } else { "" });
         }
     }
 }

@@ -189,6 +189,12 @@ impl Restore {
         for line in &plan.left_out {
             eprintln!("Warning: skipped: {line}");
         }
+        if context.output == Output::Text {
+            eprintln!(
+                "Note: the bucket does not show a truncate or a dropped partition. If their files are still there, their rows \
+                 come back; --segments leaves them out."
+            );
+        }
         if source.is(&context.settings.storage) {
             eprintln!(
                 "Warning: the running Milvus uses this bucket. In some hours, its garbage collection will delete binlogs that are \
@@ -319,7 +325,9 @@ fn page(found: &FoundCollection) -> String {
         format!("{id} {}{}", type_name(field.data_type), field.dim().map_or(String::new(), |dim| format!("({dim})")))
     };
     let (guessed, certain): (Vec<_>, Vec<_>) = seen.fields.iter().partition(|(_, field)| field.is_type_guessed);
-    page += &format!("  Certain    fields {}\n", certain.into_iter().map(describe).collect::<Vec<_>>().join(", "));
+    let certain = certain.into_iter().map(describe).collect::<Vec<_>>().join(", ");
+    page +=
+        &format!("  Certain    fields {}\n", if certain.is_empty() { "only by their IDs and names" } else { &certain });
     match (seen.key, seen.likely_key()) {
         (Some(key), _) => page += &format!("             the primary key is field {key}: it has statistics\n"),
         (None, Some(key)) => page += &format!("  Guess      the primary key is field {key}: there are no statistics\n"),

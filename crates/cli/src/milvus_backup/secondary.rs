@@ -96,7 +96,7 @@ fn planned(output: Output, plan: &StandbyPlan) {
             }
             for one in &plan.collections {
                 page += &format!(
-                    "would create {} with the id {}: {} rows in logs, {}, {}, {} {}{}\n",
+                    "would create {} with the id {}: {} rows with deleted ones, {}, {}, {} {}{}\n",
                     one.name,
                     one.id,
                     one.rows,

@@ -254,13 +254,13 @@ impl Progress {
         let left = line
             .seconds_left
             .map_or(String::new(), |secs| format!(", {} left", HumanDuration(Duration::from_secs(secs))));
+        let total = if line.bytes_total > 0 { format!(" of {}", byte_size(line.bytes_total)) } else { String::new() };
         format!(
-            "{}: {} of {} objects, {} of {}, {rate}/s{left}",
+            "{}: {} of {} objects, {}{total}, {rate}/s{left}",
             line.verb,
             line.objects,
             line.objects_total,
-            byte_size(line.bytes),
-            byte_size(line.bytes_total)
+            byte_size(line.bytes)
         )
     }
 }

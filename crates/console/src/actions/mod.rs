@@ -89,11 +89,10 @@ impl ActionKind {
 
     /// What to set before the action can work.
     pub(crate) fn missing_setting(self, config: &Config) -> Option<&'static str> {
-        let needs_key = !config.recipients.is_empty() && config.console.identity.is_none();
+        let needs_key =
+            !config.recipients.is_empty() && config.console.identity.is_none() && config.agent.drill_identity.is_none();
         match self {
-            Self::Drill if needs_key && config.agent.drill_identity.is_none() => {
-                Some("set `agent.drill-identity` or `console.identity`")
-            }
+            Self::Drill if needs_key => Some("set `agent.drill-identity` or `console.identity`"),
             Self::Drill => None,
             _ if config.milvus.is_none() => Some("add the section `milvus` to the configuration"),
             Self::TakeBack | Self::Undo if config.milvus.as_ref().is_some_and(|milvus| milvus.address.is_none()) => {

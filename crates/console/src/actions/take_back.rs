@@ -92,7 +92,7 @@ fn describe(plan: &CollectionPlan) -> Vec<String> {
 }
 
 fn summarize(report: &CollectionReport) -> Outcome {
-    let is_complete = report.collections.iter().all(|collection| collection.complete);
+    let is_complete = report.is_complete();
     let lines = report.collections.iter().map(|collection| collection.to_string().trim_end().to_owned());
     let outcome = Outcome::new(if is_complete { RunState::Succeeded } else { RunState::Incomplete }, lines);
     outcome.with_warnings(&report.warnings.lines())

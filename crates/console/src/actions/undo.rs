@@ -31,6 +31,7 @@ pub(super) async fn prepare(shared: &Shared, wanted: Undo, reporter: &Reporter) 
         to_ms: wanted.to_ms,
         removes_inserts: wanted.removes_inserts,
         is_reversal: false,
+        min_rows: 0,
         key_map: None,
         renderer: renderer(shared, &wanted),
     };

@@ -5,7 +5,7 @@ use axum::http::StatusCode;
 use eyrie_archive::{PointInTime, Revision};
 use eyrie_backup::agent::Job;
 use eyrie_backup::collection::RestorePoint;
-use eyrie_backup::collection::undo::{parse_end, parse_start};
+use eyrie_backup::repository::typed_time::{parse_end, parse_start};
 use serde_json::json;
 
 use super::{Call, Json, Problem, RouteResult};

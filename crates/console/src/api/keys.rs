@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use eyrie_backup::history::{EntryContent, History, HistoryEntry, HistoryQuery, KeySelection};
-use eyrie_backup::repository::point_in_time::parse_at;
+use eyrie_backup::repository::point_in_time::{parse_at, parse_until};
 use eyrie_basics::hex;
 use eyrie_milvus::readable::{Format, Readable};
 use eyrie_text::printable;
@@ -68,7 +68,7 @@ pub(super) async fn changes(call: Call) -> RouteResult {
         key if key.is_empty() => KeySelection::Prefix(bytes(&call, "prefix")?.into()),
         key => KeySelection::Key(key.into()),
     };
-    let (since, until) = (call.parse("since", parse_at)?, call.parse("until", parse_at)?);
+    let (since, until) = (call.parse("since", parse_at)?, call.parse("until", parse_until)?);
     let query = HistoryQuery { since, until, timeline: call.timeline()?, keys: Some(keys), ..HistoryQuery::default() };
     let known = call.shared.archive.known().await;
     let (catalog, mut newest, mut count) = (known.required_catalog()?, VecDeque::new(), 0);

@@ -61,9 +61,9 @@ fn routes() -> [(&'static str, MethodRouter<Arc<Shared>>); 18] {
         ("/overview", get(overview::overview)),
         ("/live", get(overview::live)),
         ("/cluster", get(overview::cluster)),
-        ("/timeline", get(timeline::timeline)),
+        ("/timeline", get(|call| with_names(call, timeline::timeline))),
         ("/events", get(timeline::events)),
-        ("/point", get(|call| reading(call, timeline::point))),
+        ("/point", get(|call| with_names(call, |call| reading(call, timeline::point)))),
         ("/collections", get(|call| reading(call, milvus::collections))),
         ("/collection", get(|call| reading(call, milvus::collection))),
         ("/keys", get(|call| reading(call, keys::keys))),
@@ -78,19 +78,24 @@ fn routes() -> [(&'static str, MethodRouter<Arc<Shared>>); 18] {
     ]
 }
 
-pub(crate) fn router(shared: Arc<Shared>) -> Router {
+/// `signed_in` serves the clients with a token.
+pub(crate) fn router(shared: Arc<Shared>, signed_in: Arc<Shared>) -> Router {
     let api = routes().into_iter().fold(Router::new(), |router, (path, route)| router.route(path, route));
     let api = api.fallback(async || Problem::not_found("there is no such route", "see /api/v1/openapi.json"));
-    Router::new().nest("/api/v1", api.layer(from_fn_with_state(shared.clone(), admit)).with_state(shared))
+    Router::new().nest("/api/v1", api.layer(from_fn_with_state(signed_in, admit)).with_state(shared))
 }
 
 fn definition() -> Value {
     eyrie_text::yaml::parse(OPENAPI).expect("a test reads the definition")
 }
 
-async fn admit(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Result<Response, Problem> {
+async fn admit(State(signed_in): State<Arc<Shared>>, request: Request, next: Next) -> Result<Response, Problem> {
     let (mut head, body) = request.into_parts();
-    head.extensions.insert(shared.access.check(&head.method, &head.headers).await?);
+    head.extensions.insert(signed_in.access.check(&head.method, &head.headers).await?);
+    // The check has refused a wrong token.
+    if head.headers.contains_key(header::AUTHORIZATION) {
+        head.extensions.insert(signed_in);
+    }
     Ok(next.run(Request::from_parts(head, body)).await)
 }
 
@@ -108,6 +113,14 @@ async fn reading<F: Future<Output = RouteResult> + 'static>(call: Call, route: f
         drop(permit);
     });
     receiver.await.map_err(|_| Error::new(ErrorKind::Internal, "the request ended unexpectedly"))?
+}
+
+/// Runs a route whose response may have IDs in the place of the names of collections.
+async fn with_names<F: Future<Output = RouteResult>>(call: Call, route: fn(Call) -> F) -> RouteResult {
+    let shared = call.shared.clone();
+    let mut response = route(call).await?;
+    shared.archive.fill_in_names(&shared.config, &mut response.0).await;
+    Ok(response)
 }
 
 impl Call {
@@ -153,7 +166,7 @@ impl FromRequestParts<Arc<Shared>> for Call {
 
     async fn from_request_parts(parts: &mut Parts, shared: &Arc<Shared>) -> Result<Self, Problem> {
         let Query(parameters) = Query::try_from_uri(&parts.uri).map_err(Problem::invalid)?;
-        Ok(Self { shared: shared.clone(), parameters })
+        Ok(Self { shared: parts.extensions.get().unwrap_or(shared).clone(), parameters })
     }
 }
 
@@ -207,7 +220,8 @@ impl From<Error> for Problem {
             ErrorKind::NotRestorable => (StatusCode::NOT_FOUND, "choose another moment"),
             ErrorKind::Storage(storage::ErrorKind::NoMatchingKey) => (
                 StatusCode::SERVICE_UNAVAILABLE,
-                "to see the content of the past, run `eyrie console --identity FILE`, or set `console.identity`",
+                "to see the content of the past, sign in if the agent has the private key; otherwise run `eyrie console \
+                 --identity FILE`, or set `console.identity`",
             ),
             _ => (StatusCode::SERVICE_UNAVAILABLE, error.next_step()),
         };

@@ -59,6 +59,12 @@ pub(super) async fn cluster(call: Call) -> Json {
 }
 
 async fn describe(shared: &Shared, role: Role) -> Json {
+    let mut overview = describe_with_ids(shared, role).await;
+    shared.archive.fill_in_names(&shared.config, &mut overview.0).await;
+    overview
+}
+
+async fn describe_with_ids(shared: &Shared, role: Role) -> Json {
     let known = shared.archive.known().await;
     let catalog = known.catalog();
     let health = shared.monitor.status.health();

@@ -10,6 +10,7 @@ use eyrie_api::backoff::Backoff;
 use eyrie_api::client::{Address, Config, Tls as ClientTls, TlsFiles, dial};
 use eyrie_api::milvus as pb;
 use eyrie_api::unary::{self, Call, Unary};
+use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::logical::CollectionName;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::metadata::AsciiMetadataValue;
@@ -275,6 +276,11 @@ impl Milvus {
         self.describe_collection(pb::DescribeCollectionRequest { db_name, collection_name, collection_id: 0 }).await
     }
 
+    /// A timestamp above those of all earlier writes.
+    pub(crate) async fn read_clock(&self) -> Result<HybridTs> {
+        Ok(HybridTs(self.alloc_timestamp(pb::AllocTimestampRequest {}).await?.timestamp))
+    }
+
     /// Gives a collection another name in its database.
     pub(crate) async fn rename_collection(&self, collection: &CollectionName, new_name: &str) -> Result<()> {
         let CollectionName { database: db_name, name: old_name } = collection.clone();
@@ -347,11 +353,12 @@ answers! {
     ListCredUsersResponse SelectRoleResponse SelectGrantResponse FlushAllResponse GetFlushAllStateResponse
     DescribeSnapshotResponse ExportSnapshotResponse GetExportSnapshotStateResponse RestoreExternalSnapshotResponse
     GetRestoreSnapshotStateResponse GetReplicateConfigurationResponse SearchResults RunAnalyzerResponse
-    MutationResult
+    MutationResult AllocTimestampResponse
 }
 
 calls! {
     Read get_version(GetVersionRequest) -> GetVersionResponse;
+    Read alloc_timestamp(AllocTimestampRequest) -> AllocTimestampResponse;
     Read list_databases(ListDatabasesRequest) -> ListDatabasesResponse;
     Write create_database(CreateDatabaseRequest) -> Status;
     Read describe_database(DescribeDatabaseRequest) -> DescribeDatabaseResponse;

@@ -2,6 +2,7 @@
 
 pub mod flush;
 pub(crate) mod gc;
+pub mod grants;
 pub(crate) mod http;
 pub(crate) mod milvus;
 pub mod queries;

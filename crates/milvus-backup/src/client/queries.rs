@@ -2,7 +2,6 @@
 
 use async_recursion::async_recursion as boxed;
 use eyrie_api::milvus as pb;
-use eyrie_api::unary::Unary;
 use eyrie_milvus::comparison::QueryPeriod;
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::logical::CollectionName;
@@ -27,17 +26,6 @@ pub struct QueryTarget<'a> {
     pub name: CollectionName,
     /// Their partitions; none stands for all.
     pub partitions: Vec<String>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct TimeRequest {}
-
-#[derive(Clone, PartialEq, Message)]
-struct TimeResponse {
-    #[prost(message, optional, tag = "1")]
-    status: Option<pb::Status>,
-    #[prost(uint64, tag = "2")]
-    timestamp: u64,
 }
 
 /// The result of a query with its columns still encoded, so that they can have any type.
@@ -67,9 +55,9 @@ impl QueryTarget<'_> {
     /// Milvus failed.
     #[boxed]
     pub async fn count_all(&self) -> Result<(u64, QueryPeriod)> {
-        let from = self.read_clock().await?;
+        let from = self.milvus.read_clock().await?;
         let count = self.count_at("", from).await?;
-        let to = self.read_clock().await?;
+        let to = self.milvus.read_clock().await?;
 
         let is_exact = count > 0 && matches!(self.count_at("", BEFORE_ALL_ROWS).await, Ok(0));
         Ok((count, QueryPeriod { from, to: if is_exact { from } else { to } }))
@@ -97,15 +85,10 @@ impl QueryTarget<'_> {
     /// Milvus failed.
     #[boxed]
     pub async fn read_rows(&self, expr: &str, field: &str) -> Result<(Vec<Vec<u8>>, QueryPeriod)> {
-        let from = self.read_clock().await?;
+        let from = self.milvus.read_clock().await?;
         let request = self.build_request(expr, field, from);
         let results: EncodedResults = self.milvus.call_as("query", Repeat::Read, request).await?;
-        Ok((results.columns, QueryPeriod { from, to: self.read_clock().await? }))
-    }
-
-    async fn read_clock(&self) -> Result<HybridTs> {
-        let response: TimeResponse = self.milvus.call_as("alloc_timestamp", Repeat::Read, TimeRequest {}).await?;
-        Ok(HybridTs(response.timestamp))
+        Ok((results.columns, QueryPeriod { from, to: self.milvus.read_clock().await? }))
     }
 
     fn build_request(&self, expr: &str, field: &str, time: HybridTs) -> pb::QueryRequest {
@@ -119,17 +102,6 @@ impl QueryTarget<'_> {
             query_params: Vec::new(),
             consistency_level: CUSTOMIZED,
         }
-    }
-}
-
-impl Unary for TimeRequest {
-    const PATH: &'static str = "/milvus.proto.milvus.MilvusService/AllocTimestamp";
-    type Response = TimeResponse;
-}
-
-impl WithStatus for TimeResponse {
-    fn status(&self) -> pb::Status {
-        self.status.clone().unwrap_or_default()
     }
 }
 

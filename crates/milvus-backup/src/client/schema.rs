@@ -113,14 +113,16 @@ pub(crate) fn schema_back(schema: &meta::CollectionSchema, name: &str) -> Result
 }
 
 /// Removes and returns the fields that were added after the collection was created, to be added again in the same
-/// order. Field ids are sequential, and the hidden dynamic field is the last one of the original schema.
+/// order. Field IDs are sequential; the hidden dynamic field and the arrays of structs follow the original fields.
 pub(crate) fn fields_added_later(schema: &mut pb::CollectionSchema) -> Vec<pb::FieldSchema> {
-    if !schema.enable_dynamic_field || !schema.struct_array_fields.is_empty() {
-        return Vec::new();
-    }
     schema.fields.sort_by_key(|field| field.field_id);
     let first = schema.fields.first().map_or(0, |field| field.field_id);
     let gap = schema.fields.iter().zip(first..).position(|(field, id)| field.field_id != id);
+
+    let inputs: Vec<&String> = schema.functions.iter().flat_map(|function| &function.input_field_names).collect();
+    let can_be_added =
+        |field: &pb::FieldSchema| field.nullable && !field.is_function_output && !inputs.contains(&&field.name);
+    let gap = gap.filter(|gap| schema.fields[*gap..].iter().all(can_be_added));
     gap.map(|gap| schema.fields.split_off(gap)).unwrap_or_default()
 }
 
@@ -170,27 +172,42 @@ fn function_back(function: &meta::FunctionSchema) -> pb::FunctionSchema {
     }
 }
 
-/// Describes the first difference between two schemas that affects rows.
+/// Describes the first reason why a collection cannot take the rows of a backup. Fields are matched by name.
 pub(crate) fn difference(backup: &meta::CollectionSchema, found: &meta::CollectionSchema) -> Option<String> {
-    if backup.enable_dynamic_field != found.enable_dynamic_field {
-        return Some("only one of them has dynamic fields enabled".into());
-    }
-    for field in backup.fields.iter().filter(|field| !field.is_dynamic) {
-        let Some(other) = found.fields.iter().find(|other| other.name == field.name) else {
-            return Some(format!("the field {} is missing", field.name));
-        };
-        let law = |field: &meta::FieldSchema| {
-            let params: std::collections::BTreeMap<_, _> =
-                field.type_params.iter().map(|pair| (pair.key.clone(), pair.value.clone())).collect();
-            (field.field_id, field.data_type, field.element_type, field.is_primary_key, field.is_partition_key, params)
-        };
-        if law(field) != law(other) {
-            return Some(format!("the field {} has a different id, type or size", field.name));
+    let (stored, existing) = (backup.list_stored_fields(), found.list_stored_fields());
+    for field in &stored {
+        match existing.iter().find(|other| other.name == field.name) {
+            None if field.is_dynamic => return Some("only the backup has dynamic fields enabled".into()),
+            None => return Some(format!("the field {} is missing", field.name)),
+            Some(other) if !field.is_dynamic && !takes_values_of(other, field) => {
+                return Some(format!("the field {} has a different id, type or size", field.name));
+            }
+            Some(_) => {}
         }
     }
-    let extra =
-        found.fields.iter().find(|other| !other.is_dynamic && !backup.fields.iter().any(|f| f.name == other.name));
+
+    let mut required = existing.iter().filter(|other| !other.is_dynamic && !other.nullable);
+    let extra = required.find(|other| stored.iter().all(|field| field.name != other.name));
     extra.map(|field| format!("the field {} is in Milvus, but not in the backup", field.name))
+}
+
+fn takes_values_of(target: &meta::FieldSchema, source: &meta::FieldSchema) -> bool {
+    // Old backups lack the IDs, by which binlogs are found.
+    let describe = |field: &meta::FieldSchema| {
+        (field.field_id == 0, field.data_type, field.element_type, field.is_primary_key, field.is_partition_key)
+    };
+    let fits = |key: &str| {
+        let [target, source] = [target, source].map(|field| field.type_params.iter().find(|pair| pair.key == key));
+        let number = |pair: Option<&KeyValue>| pair?.value.parse::<u64>().ok();
+        match key {
+            "mmap.enabled" | "warmup" => true,
+            "max_length" | "max_capacity" => number(target) >= number(source),
+            _ => target == source,
+        }
+    };
+    describe(target) == describe(source)
+        && (target.nullable || !source.nullable)
+        && target.type_params.iter().chain(&source.type_params).all(|pair| fits(&pair.key))
 }
 
 /// Users and roles for the metadata files.

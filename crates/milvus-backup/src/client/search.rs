@@ -6,6 +6,7 @@ use async_recursion::async_recursion as boxed;
 use eyrie_api::milvus as pb;
 use eyrie_milvus::logical::CollectionName;
 use eyrie_milvus::salvage::schema::type_name;
+use eyrie_milvus::undo::quote;
 use eyrie_object_storage::bucket::Secret;
 use serde::Serialize;
 
@@ -13,6 +14,9 @@ use crate::client::milvus::Version;
 use crate::commands::restore::{TTL, count, count_loaded};
 use crate::config::{MilvusSettings, Tls};
 use crate::{Error, ErrorKind, Milvus, Result};
+
+/// The property of a collection whose searches must name one value of its partition key.
+const ISOLATION: &str = "partitionkey.isolation";
 
 /// What Milvus answered for a collection.
 #[derive(Debug, Clone, Serialize)]
@@ -73,7 +77,7 @@ pub async fn load_and_search(milvus: &Milvus, name: &CollectionName) -> Result<S
         });
     }
     let (db_name, collection_name) = (name.database.clone(), name.name.clone());
-    let load = pb::LoadCollectionRequest { db_name, collection_name, replica_number: 1 };
+    let load = pb::LoadCollectionRequest { db_name, collection_name, replica_number: 1, ..Default::default() };
     if milvus.load_collection(load.clone()).await.is_err() {
         // it was loaded with more replicas, or only in part
         release(milvus, name).await?;
@@ -119,16 +123,48 @@ pub async fn count_matching(milvus: &Milvus, name: &CollectionName, expr: String
 /// Searches each field with dense vectors of a loaded collection. Returns the lowest number of results, if there is
 /// such a field.
 pub(crate) async fn search_vectors(milvus: &Milvus, name: &CollectionName) -> Result<Option<usize>> {
-    let fields = milvus.collection(name).await?.schema.unwrap_or_default().fields;
+    let described = milvus.collection(name).await?;
+    let fields = described.schema.unwrap_or_default().fields;
+    let is_isolated = described.properties.iter().any(|pair| pair.key == ISOLATION);
+    let filter = match fields.iter().find(|field| field.is_partition_key && is_isolated) {
+        Some(key) => select_any_tenant(milvus, name, key).await?,
+        None => String::new(),
+    };
+
     let mut found = Vec::new();
     for index in milvus.indexes(&name.database, &name.name).await? {
-        if let Some(field) = fields.iter().find(|field| field.name == index.field_name)
-            && let Some(request) = search_request(name, field, &index)
-        {
-            found.push(milvus.search(request).await?.results.map_or(0, |results| results.scores.len()));
-        }
+        let Some(field) = fields.iter().find(|field| field.name == index.field_name) else { continue };
+        let Some(request) = search_request(name, field, &index) else { continue };
+        let results = match milvus.search(pb::SearchRequest { dsl: filter.clone(), ..request }).await {
+            // A collection may be loaded without some of its fields.
+            Err(failure) if failure.what.contains(&format!("field \"{}\" not loaded", field.name)) => continue,
+            answer => answer?.results.map_or(0, |results| results.scores.len()),
+        };
+        // No row needs to have a nullable vector, and an index of hashes finds only similar vectors.
+        let may_find_none = field.nullable || index.params.iter().any(|pair| pair.value == "MINHASH_LSH");
+        found.extend((results > 0 || !may_find_none).then_some(results));
     }
     Ok(found.into_iter().min())
+}
+
+/// A filter for one value of the partition key: one with rows, if there are any.
+async fn select_any_tenant(milvus: &Milvus, name: &CollectionName, key: &pb::FieldSchema) -> Result<String> {
+    let request = pb::QueryRequest {
+        db_name: name.database.clone(),
+        collection_name: name.name.clone(),
+        output_fields: vec![key.name.clone()],
+        query_params: vec![pb::KeyValuePair { key: "limit".into(), value: "1".into() }],
+        ..pb::QueryRequest::default()
+    };
+    let mut columns = milvus.query(request).await?.fields_data.into_iter();
+    let values =
+        columns.find(|column| column.field_name == key.name).and_then(|column| column.scalars).unwrap_or_default();
+
+    let tenant = match type_name(key.data_type).as_str() {
+        "Int64" => values.long_data.and_then(|mut numbers| numbers.data.pop()).unwrap_or_default().to_string(),
+        _ => quote(&values.string_data.and_then(|mut texts| texts.data.pop()).unwrap_or_default()),
+    };
+    Ok(format!("{} == {tenant}", key.name))
 }
 
 /// Releases a collection.
@@ -163,6 +199,7 @@ fn search_request(
         db_name: name.database.clone(),
         collection_name: name.name.clone(),
         placeholder_group: Some(pb::PlaceholderGroup { placeholders }),
+        dsl: String::new(),
         dsl_type: 1,
         search_params: params.chain(index.params.iter().filter(|one| one.key == "metric_type").cloned()).collect(),
         nq: 1,

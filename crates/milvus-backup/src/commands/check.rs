@@ -21,6 +21,8 @@ const WORDS: &str = "This object shows that a backup can be written here.";
 pub struct CheckReport {
     /// Address and version of Milvus.
     pub milvus: String,
+    /// The release that Milvus reports.
+    pub version: String,
     /// Milvus's object storage.
     pub storage: String,
     /// Whether Milvus's storage is empty.
@@ -65,6 +67,7 @@ pub async fn check(settings: &Settings) -> Result<CheckReport> {
     let server_side = alone && settings.backup.config.endpoint == settings.storage.config.endpoint;
     Ok(CheckReport {
         milvus: format!("{} ({})", milvus.place(), milvus.version_text()),
+        version: milvus.version_text().to_owned(),
         storage: storage.to_string(),
         storage_is_empty,
         objects_below,

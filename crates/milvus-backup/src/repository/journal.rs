@@ -15,8 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use eyrie_basics::UnixMillis;
-use eyrie_basics::hex;
+use eyrie_basics::{UnixMillis, hex};
 use eyrie_milvus::logical::CollectionName;
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
@@ -65,6 +64,15 @@ pub(crate) struct Head {
     /// The ID of the collection that this one replaces, from just before the renaming until it is dropped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) replaced_id: Option<i64>,
+    /// The lowest new timestamp of rows that go into an existing collection.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) rows_from: Option<u64>,
+    /// The TTL that this collection had then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) ttl_secs: Option<u64>,
+    /// Whether Milvus has rejected a property, an index or the load of the complete collection.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_rejected_steps: bool,
 }
 
 /// Journal entry of an import of one or more segments.
@@ -340,6 +348,9 @@ impl Head {
             wrong: None,
             is_bounded: false,
             replaced_id: None,
+            rows_from: None,
+            ttl_secs: None,
+            has_rejected_steps: false,
         }
     }
 

@@ -11,8 +11,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use eyrie_basics::UnixMillis;
-use eyrie_basics::hex;
+use eyrie_basics::{UnixMillis, hex};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::{Bucket, Created};
 use eyrie_object_storage::ids;
@@ -32,7 +31,7 @@ pub(crate) struct LockRecord {
 }
 
 /// Why the lock was not acquired.
-pub(crate) enum Unclaimed {
+pub enum Unclaimed {
     /// Another process holds it.
     Taken(Error),
     /// The storage failed.
@@ -55,7 +54,7 @@ impl From<Unclaimed> for Error {
 }
 
 /// An acquired lock; renewed until dropped.
-pub(crate) struct LockGuard {
+pub struct LockGuard {
     task: tokio::task::JoinHandle<()>,
     bucket: Bucket,
     key: String,
@@ -70,11 +69,7 @@ impl LockGuard {
     ///
     /// # Errors
     /// The lock is held, or the storage failed.
-    pub(crate) async fn take(
-        bucket: &Bucket,
-        key: &str,
-        taken: impl Fn(&str) -> Error,
-    ) -> Result<LockGuard, Unclaimed> {
+    pub async fn take(bucket: &Bucket, key: &str, taken: impl Fn(&str) -> Error) -> Result<LockGuard, Unclaimed> {
         bucket.try_conditions().await?;
         let now = UnixMillis::now().unsigned();
         let working = LockRecord { writer: ids::writer_id().as_str().to_owned(), began_ms: now, beat_ms: now };
@@ -130,7 +125,7 @@ impl LockGuard {
     ///
     /// # Errors
     /// The storage failed; a stale lock remains.
-    pub(crate) async fn give_back(self) -> storage::Result<()> {
+    pub async fn give_back(self) -> storage::Result<()> {
         self.task.abort();
         if self.took_over {
             let all: Vec<_> = self.bucket.list(&after_prefix(&self.key)).try_collect().await?;

@@ -4,7 +4,7 @@ pub(crate) mod checksums;
 pub(crate) mod exported;
 pub(crate) mod external;
 pub(crate) mod journal;
-pub(crate) mod lock;
+pub mod lock;
 pub mod object_roots;
 pub(crate) mod sealing;
 pub mod store;

@@ -128,6 +128,15 @@ impl Store {
         &self.bucket
     }
 
+    /// The bytes of a backup's metadata files.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub async fn measure_metadata(&self, name: &BackupName) -> Result<u64> {
+        let files: Vec<_> = self.folder(name)?.list("meta/").try_collect().await?;
+        Ok(files.iter().map(|file| file.stat.len).sum())
+    }
+
     /// The storage settings.
     pub fn settings(&self) -> &StorageSettings {
         &self.settings

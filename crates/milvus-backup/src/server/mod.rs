@@ -291,7 +291,7 @@ fn answer(headers: &HeaderMap, id: &str, data: Result<Value>) -> Response {
                 ErrorKind::Denied => (StatusCode::UNAUTHORIZED, 2),
                 ErrorKind::Unsupported => (StatusCode::NOT_IMPLEMENTED, 1),
                 ErrorKind::Unavailable | ErrorKind::Store => (StatusCode::BAD_GATEWAY, 3),
-                ErrorKind::Refused | ErrorKind::RateLimited | ErrorKind::Damaged => {
+                ErrorKind::Refused | ErrorKind::RateLimited | ErrorKind::Damaged | ErrorKind::Unfinished => {
                     (StatusCode::INTERNAL_SERVER_ERROR, 3)
                 }
             };

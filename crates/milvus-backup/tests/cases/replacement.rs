@@ -8,14 +8,16 @@ use super::newer::world_of_version;
 use crate::environment::World;
 use crate::fake_milvus::Held;
 
-/// A backup `one` of `birds` with 9 live rows. Milvus has 20 other rows under that name, with the alias `current`.
+/// A backup `one` of `birds` with 9 live rows. Milvus has 20 other rows under that name, with the alias `current`, and a grant.
 async fn world_to_replace() -> World {
-    let world = world_of_version("v2.6.3").await;
+    let world = world_of_version("v2.6.20").await;
     world.fake_milvus.add("birds", &[(10, 1)]).await;
     world.fake_milvus.index_and_load("birds");
     world.created_as("one", Format::Binlog).await;
     world.fake_milvus.add("birds", &[(20, 0)]).await;
     world.fake_milvus.set_alias("current", "birds");
+    world.fake_milvus.set_role("shop", &["Query"]);
+    world.fake_milvus.move_grants("*", "birds");
     world
 }
 
@@ -43,6 +45,18 @@ async fn failed_import_or_wrong_count_leaves_the_existing_collection() {
 }
 
 #[tokio::test]
+async fn a_collection_without_its_index_replaces_nothing() {
+    let world = world_to_replace().await;
+    for (refuses, rows) in [(true, 20), (true, 20), (false, 9)] {
+        world.fake_milvus.refuse_indexes(refuses);
+
+        let restored = world.restore("one", &replacing()).await.unwrap();
+
+        assert_eq!((restored.failed.is_empty(), world.fake_milvus.rows()["birds"]), (!refuses, rows));
+    }
+}
+
+#[tokio::test]
 async fn replacement_is_killed_at_every_call_to_milvus() {
     let mut calls = usize::MAX;
     for held in [Held::Before, Held::After] {
@@ -65,6 +79,7 @@ async fn replacement_is_killed_at_every_call_to_milvus() {
             assert!(restored.failed.is_empty(), "{held:?} {number}: {:?}", restored.failed);
             assert_eq!(world.fake_milvus.rows(), [("birds".to_owned(), 9)].into(), "{held:?} {number}");
             assert_eq!(world.fake_milvus.resolve("current"), world.fake_milvus.resolve("birds"));
+            assert_eq!(world.fake_milvus.granted_objects(), ["birds"], "{held:?} {number}");
             assert_nothing_is_left(&world).await;
         }
     }

@@ -15,11 +15,10 @@ async fn partition_that_is_created_while_binlogs_are_staged_is_left_alone() {
     world.fake_milvus.add("birds", &[(4, 0)]).await;
     let mut backup = world.create("one").await.unwrap().info.collection_backups.remove(0);
     backup.partition_backups[0].partition_name = "winter".into();
+    let source = ArchivedCollection { backup, ..ArchivedCollection::default() };
     let job = StagedCollection {
-        source: ArchivedCollection { backup, ..ArchivedCollection::default() },
-        target: CollectionName::new("", "birds"),
         partition: Some("winter".into()),
-        replace: false,
+        ..StagedCollection::new(source, CollectionName::new("", "birds"))
     };
     let dir = tempfile::tempdir().unwrap();
     let bucket = BucketConfig::new(BucketUrl::File(dir.path().into()));

@@ -36,6 +36,7 @@ impl FakeMilvus {
         if self.resolve(new_name).is_some() {
             return refusal("duplicated new collection name with other collection name or alias");
         }
+        self.move_grants(name, new_name);
         let collections = &mut self.state.lock().unwrap().collections;
         let Some(collection) = collections.remove(name) else { return refusal("collection not found") };
         collections.insert(new_name.to_owned(), collection);

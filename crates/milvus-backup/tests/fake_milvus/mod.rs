@@ -28,6 +28,9 @@ use self::binlogs::{log_of_deletes, logs_of};
 use self::exports::Exports;
 pub(crate) use self::rest::Asked;
 
+/// What its clock says.
+pub(crate) const NOW: u64 = 1 << 40;
+
 type Answer<T> = Result<Response<T>, Status>;
 
 /// A handle; clones refer to the same instance.
@@ -96,6 +99,7 @@ struct State {
     /// Number of rows that queries do not find.
     hidden_rows: i64,
     requires_vector_folders: bool,
+    refuses_indexes: bool,
     rbac: pb::RbacMeta,
     english_tokens: BTreeMap<String, Vec<u32>>,
 }

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use eyrie_api::milvus as pb;
+use eyrie_milvus::salvage::PrimaryKey;
 
 use super::aliases::refusal;
 use super::{FakeMilvus, field, ok};
@@ -36,6 +37,21 @@ impl FakeMilvus {
             std::iter::once(index.field_name).chain(params).collect()
         };
         self.find(name).unwrap().indexes.into_iter().map(describe).collect()
+    }
+
+    /// Changes the schema of a collection, without a change of its segments.
+    pub(crate) fn alter_fields(&self, name: &str, alter: impl FnOnce(&mut Vec<pb::FieldSchema>)) {
+        alter(&mut self.state.lock().unwrap().collections.get_mut(name).unwrap().schema.fields);
+    }
+
+    /// Sets whether it refuses every new index.
+    pub(crate) fn refuse_indexes(&self, refuses: bool) {
+        self.state.lock().unwrap().refuses_indexes = refuses;
+    }
+
+    /// Gives the first index of a collection more parameters.
+    pub(crate) fn alter_index_now(&self, name: &str, params: Vec<pb::KeyValuePair>) {
+        self.state.lock().unwrap().collections.get_mut(name).unwrap().indexes[0].params.extend(params);
     }
 
     /// Sets a property of a collection.
@@ -72,14 +88,36 @@ impl FakeMilvus {
         if request.index_name.contains('/') {
             return refusal("index name can only contain numbers, letters and underscores");
         }
+        if self.state.lock().unwrap().refuses_indexes
+            || request.extra_params.iter().any(|pair| pair.key == "mmap.enabled")
+        {
+            return refusal("invalid parameter");
+        }
         let index = index(&request.field_name, &request.index_name, request.extra_params);
         self.state.lock().unwrap().collections.get_mut(&request.collection_name).unwrap().indexes.push(index);
         ok()
     }
 
-    pub(super) fn count_now(&self, name: &str) -> pb::QueryResults {
+    /// Adds a row, as an application would.
+    pub(crate) fn insert_now(&self, name: &str, key: i64, time: u64) {
+        self.state.lock().unwrap().collections.get_mut(name).unwrap().came.push((PrimaryKey::Number(key), time));
+    }
+
+    /// Answers a count, or a query for keys with all keys.
+    pub(super) fn query_now(&self, request: &pb::QueryRequest) -> pb::QueryResults {
+        if request.expr.is_empty() {
+            return self.count_now(&request.collection_name);
+        }
+        let data =
+            self.came(&request.collection_name).iter().map(|(key, _)| key.to_string().parse().unwrap()).collect();
+        let scalars = Some(pb::ScalarField { long_data: Some(pb::LongArray { data }), string_data: None });
+        let column = pb::FieldData { field_name: request.output_fields[0].clone(), scalars, ..Default::default() };
+        pb::QueryResults { status: Some(ok()), fields_data: vec![column] }
+    }
+
+    fn count_now(&self, name: &str) -> pb::QueryResults {
         let rows = self.find(name).unwrap().came.len() as i64 - self.state.lock().unwrap().hidden_rows;
-        let scalars = Some(pb::ScalarField { long_data: Some(pb::LongArray { data: vec![rows] }) });
+        let scalars = Some(pb::ScalarField { long_data: Some(pb::LongArray { data: vec![rows] }), string_data: None });
         pb::QueryResults { status: Some(ok()), fields_data: vec![pb::FieldData { scalars, ..Default::default() }] }
     }
 }

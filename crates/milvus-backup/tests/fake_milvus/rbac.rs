@@ -44,11 +44,25 @@ impl FakeMilvus {
         ok()
     }
 
-    pub(super) fn grant_now(&self, grant: pb::GrantEntity, has_login: bool) -> pb::Status {
+    /// The names of the objects of all grants.
+    pub(crate) fn granted_objects(&self) -> Vec<String> {
+        self.state.lock().unwrap().rbac.grants.iter().map(|grant| grant.object_name.clone()).collect()
+    }
+
+    /// Moves grants to another name, as a renaming does since 2.6.12.
+    pub(crate) fn move_grants(&self, from: &str, to: &str) {
+        let grants = &mut self.state.lock().unwrap().rbac.grants;
+        grants.iter_mut().filter(|grant| grant.object_name == from).for_each(|grant| grant.object_name = to.into());
+    }
+
+    pub(super) fn operate_now(&self, request: pb::OperatePrivilegeRequest, has_login: bool) -> pb::Status {
         if !has_login {
             return refusal("fail to get authorization from the md");
         }
-        self.state.lock().unwrap().rbac.grants.push(grant);
+        let grant = request.entity.unwrap_or_default();
+        let grants = &mut self.state.lock().unwrap().rbac.grants;
+        grants.retain(|other| (&other.object_name, privilege_of(other)) != (&grant.object_name, privilege_of(&grant)));
+        grants.extend((request.r#type == 0).then_some(grant));
         ok()
     }
 }

@@ -120,7 +120,7 @@ impl MilvusService for FakeMilvus {
 
     async fn query(&self, request: Request<pb::QueryRequest>) -> Answer<pb::QueryResults> {
         self.meet().await?;
-        Ok(Response::new(self.count_now(&request.get_ref().collection_name)))
+        Ok(Response::new(self.query_now(request.get_ref())))
     }
 
     async fn show_partitions(&self, request: Request<pb::ShowPartitionsRequest>) -> Answer<pb::ShowPartitionsResponse> {
@@ -163,7 +163,8 @@ impl MilvusService for FakeMilvus {
         let request = request.into_inner();
         let schema = <pb::CollectionSchema as prost::Message>::decode(&*request.schema).unwrap();
         let partitions = vec![("_default".to_owned(), self.id())];
-        let collection = Collection { id: self.id(), schema, partitions, ..Collection::default() };
+        let collection =
+            Collection { id: self.id(), schema, partitions, properties: request.properties, ..Collection::default() };
         self.state.lock().unwrap().collections.insert(request.collection_name, collection);
         self.meet_again().await;
         Ok(Response::new(ok()))
@@ -222,7 +223,32 @@ impl MilvusService for FakeMilvus {
     async fn operate_privilege(&self, request: Request<pb::OperatePrivilegeRequest>) -> Answer<pb::Status> {
         self.meet().await?;
         let has_login = request.metadata().contains_key("authorization");
-        Ok(Response::new(self.grant_now(request.into_inner().entity.unwrap_or_default(), has_login)))
+        Ok(Response::new(self.operate_now(request.into_inner(), has_login)))
+    }
+
+    async fn select_role(&self, _: Request<pb::SelectRoleRequest>) -> Answer<pb::SelectRoleResponse> {
+        self.meet().await?;
+        let roles = self.state.lock().unwrap().rbac.roles.clone();
+        let results = roles.into_iter().map(|role| pb::RoleResult { role: Some(role), users: Vec::new() }).collect();
+        Ok(Response::new(pb::SelectRoleResponse { status: Some(ok()), results }))
+    }
+
+    async fn select_grant(&self, _: Request<pb::SelectGrantRequest>) -> Answer<pb::SelectGrantResponse> {
+        self.meet().await?;
+        let entities = self.state.lock().unwrap().rbac.grants.clone();
+        Ok(Response::new(pb::SelectGrantResponse { status: Some(ok()), entities }))
+    }
+
+    async fn alloc_timestamp(&self, _: Request<pb::AllocTimestampRequest>) -> Answer<pb::AllocTimestampResponse> {
+        self.meet().await?;
+        Ok(Response::new(pb::AllocTimestampResponse { status: Some(ok()), timestamp: super::NOW }))
+    }
+
+    async fn alter_index(&self, request: Request<pb::AlterIndexRequest>) -> Answer<pb::Status> {
+        self.meet().await?;
+        let request = request.into_inner();
+        self.alter_index_now(&request.collection_name, request.extra_params);
+        Ok(Response::new(ok()))
     }
 
     async fn get_collection_statistics(

@@ -63,8 +63,10 @@ pub enum BroadcastKind {
     Truncate,
     /// Changes the name, the fields or the properties of a collection.
     AlterCollection,
-    /// Loads or releases a collection or its partitions.
+    /// Loads a collection, or changes which of its partitions are loaded, and how.
     Load,
+    /// Releases a collection.
+    Release,
     /// Creates, changes or drops an index.
     Index,
     /// Changes users, roles or grants.
@@ -98,7 +100,8 @@ impl Broadcast {
             8 => (Kind::DropPartition(PartitionId(read_id(PARTITION_OF_HEADER))), Some(1)),
             12 => (Kind::AlterCollection, Some(1)),
             13 => (Kind::AlterCollection, Some(2)),
-            14 | 15 => (Kind::Load, Some(2)),
+            14 => (Kind::Load, Some(2)),
+            15 => (Kind::Release, Some(2)),
             16..=20 | 32 | 33 => (Kind::Naming, None),
             21..=31 => (Kind::Access, None),
             34 => (Kind::Index, Some(2)),

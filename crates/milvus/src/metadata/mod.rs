@@ -7,6 +7,7 @@ pub mod consistency;
 pub mod damage;
 pub mod description;
 pub mod downgrade;
+pub mod grants;
 pub mod history;
 pub mod instance;
 pub mod key;

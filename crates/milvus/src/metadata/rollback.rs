@@ -52,7 +52,7 @@ impl Rollback {
             | Kind::DropPartition(_)
             | Kind::Truncate
             | Kind::Unknown(_) => Scope::Collection(change.collection?),
-            Kind::AlterCollection | Kind::Load => Scope::Definition(change.collection?),
+            Kind::AlterCollection | Kind::Load | Kind::Release => Scope::Definition(change.collection?),
             Kind::Access => Scope::Access,
             Kind::CreatePartition | Kind::Index | Kind::Naming | Kind::Job | Kind::Upkeep => return None,
         };

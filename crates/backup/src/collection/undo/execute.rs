@@ -19,13 +19,13 @@ use super::journal::{Intent, Line};
 use super::ledger::{KeyIndex, hash_write};
 use super::other_undos::refuse_unfinished;
 use super::prepare::{KeySource, PreparedUndo, Session, WAITING, advise, offer_copy};
+use super::shared_journals::SharedJournals;
 use super::{UndoReport, text};
 use crate::findings::Remedy;
 use crate::limits::{
     MILVUS_CLOCK_LEAD_MAX_MS, UNDO_BATCH_LEN, UNDO_BATCH_ROWS, UNDO_BATCH_ROWS_WITH_MODEL, UNDO_LAG_MAX, UNDO_POLL,
     UNDO_RATE_PAUSE, UNDO_RATE_WAIT_MAX, UNDO_REQUEST_AGE_MAX_MS, UNDO_ROUNDS_MAX, UNDO_SILENCE_MAX, UNDO_WAIT_MAX,
 };
-use crate::repository::rows::millis_of;
 use crate::wording::plural;
 use crate::{Error, ErrorKind, Result};
 
@@ -68,6 +68,9 @@ enum Trace {
 struct Writer<'a> {
     session: Session,
     reporter: &'a Reporter,
+    shared: &'a SharedJournals,
+    /// Whether the archive has refused the running journal.
+    is_journal_local: bool,
     /// The requests that the row log does not have yet, and when they were acknowledged.
     pending: VecDeque<(Trace, Instant)>,
     /// When the last request was acknowledged, by this machine's clock.
@@ -87,6 +90,11 @@ impl PreparedUndo {
     #[boxed(?Send)]
     pub async fn run(self, reporter: &Reporter) -> Result<UndoReport> {
         self.check_keys()?;
+        let shared = SharedJournals::new(&self.session.archive, &self.session.log.reading.catalog)?;
+        shared.run_alone(self.session.collection.id, self.write(&shared, reporter)).await
+    }
+
+    async fn write(self, shared: &SharedJournals, reporter: &Reporter) -> Result<UndoReport> {
         let began = Instant::now();
         let mut session = self.session;
         let request = session.request.clone();
@@ -97,6 +105,8 @@ impl PreparedUndo {
         let archive = session.archive.clone();
         let point = session.log.point;
         let mut writer = Writer {
+            shared,
+            is_journal_local: false,
             session,
             reporter,
             pending: VecDeque::new(),
@@ -107,8 +117,17 @@ impl PreparedUndo {
             repaired: BTreeSet::new(),
         };
         let converged = archive.holding(&[point], reporter, writer.converge()).await;
-        let finished = converged.and_then(|()| writer.finish(began));
-        finished.map_err(|error| request.renderer.complete(describe_interruption(error, offer_copy(&request, &name))))
+        let Writer { mut session, repaired, .. } = writer;
+        let finished =
+            converged.and_then(|()| session.finish(repaired.len() as u64, began.elapsed().as_millis() as u64));
+        let report = finished
+            .map_err(|error| request.renderer.complete(describe_interruption(error, offer_copy(&request, &name))))?;
+
+        if let Err(error) = session.journal.share_finished(shared).await {
+            reporter.warn(describe_local_journal(&error));
+        }
+        session.check_embeddings(&report).map_err(|error| request.renderer.complete(error))?;
+        Ok(report)
     }
 }
 
@@ -124,7 +143,7 @@ impl Session {
             map.append(std::iter::empty())?;
         }
         refuse_unfinished(&self.journal, &self.request)?;
-        self.journal.begin()
+        self.journal.begin(self.ledger.rules.requests.as_ref())
     }
 }
 
@@ -304,6 +323,12 @@ impl Writer<'_> {
     async fn call(&mut self, group: Group, intent: Intent, write: RowWrite) -> Result<Option<Written>> {
         let Session { milvus, collection, journal, ledger, keys, .. } = &mut self.session;
         journal.append(&[Line::Sending(intent)])?;
+        if !self.is_journal_local
+            && let Err(error) = journal.share_running(self.shared).await
+        {
+            self.is_journal_local = true;
+            self.reporter.warn(describe_local_journal(&error));
+        }
 
         let partition = collection.partitions.get(&group.partition).map(String::as_str);
         let written = match rows::write(milvus, &collection.name, partition, write).await {
@@ -444,28 +469,13 @@ impl Writer<'_> {
         );
         Error::new(ErrorKind::Unverified, cause).advise("pause the application's writes to these keys")
     }
+}
 
-    fn finish(mut self, began: Instant) -> Result<UndoReport> {
-        let Session { ledger, journal, request, collection, keys, key_map, .. } = &mut self.session;
-        let own: BTreeSet<HybridTs> = ledger.rules.own.union(&ledger.copies.times).copied().collect();
-        let written_ms = own.first().zip(own.last()).map(|(first, last)| (millis_of(*first), millis_of(*last)));
-        journal.finish(&own, written_ms)?;
-
-        let mut rows = BTreeMap::new();
-        for fate in (0..ledger.keys.len()).filter_map(|index| ledger.fate_of(index)) {
-            *rows.entry(fate).or_insert(0) += 1;
-        }
-        let needs_new_keys = *keys == KeySource::Milvus && rows.contains_key(&Fate::Remove);
-        Ok(UndoReport {
-            collection: collection.name.to_string(),
-            rows,
-            repaired: self.repaired.len() as u64,
-            key_map: key_map.take().map(|map| map.path).filter(|_| !ledger.copies.new_keys.is_empty()),
-            written_ms,
-            reversal: written_ms.map(|period| request.renderer.write_reversal(period, needs_new_keys)),
-            took_ms: began.elapsed().as_millis() as u64,
-        })
-    }
+fn describe_local_journal(error: &Error) -> String {
+    format!(
+        "the archive lacks the journal of this undo, so run further undos of this collection on this machine: {}",
+        error.what()
+    )
 }
 
 fn fail(error: logical::Error) -> Error {

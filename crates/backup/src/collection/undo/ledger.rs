@@ -34,6 +34,8 @@ pub(super) struct Ledger {
     /// The digests of the requests that may be among those, by time and by whether they delete.
     candidates: BTreeMap<(HybridTs, bool), u64>,
     pub(super) copies: Copies,
+    /// The keys that requests of the period delete or overwrite without being taken back.
+    pub(super) keys_left_out: u64,
     /// For each request after the period, whether it only deletes.
     later_requests: BTreeMap<HybridTs, bool>,
 }
@@ -54,6 +56,7 @@ impl Ledger {
             unanswered: Vec::new(),
             candidates: BTreeMap::new(),
             copies: Copies::default(),
+            keys_left_out: 0,
             later_requests: BTreeMap::new(),
         }
     }
@@ -81,10 +84,11 @@ impl Ledger {
         self.histories[index].list_steps(&self.rules)
     }
 
-    /// Whether the application has sent a delete after the period.
+    /// Whether the application has sent a delete after the period that no undo has taken back.
     pub(super) fn has_later_deletes(&self) -> bool {
         let is_of_undo = |time| self.rules.own.contains(time) || self.rules.earlier_undos.contains_key(time);
-        self.later_requests.iter().any(|(time, is_delete)| *is_delete && !is_of_undo(time))
+        let is_undone = |time| self.rules.undo_ends.iter().any(|end| self.rules.earlier_undos[end].contains(time));
+        self.later_requests.iter().any(|(time, is_delete)| *is_delete && !is_of_undo(time) && !is_undone(time))
     }
 
     /// Takes an insert or a delete of the row log.
@@ -142,9 +146,33 @@ impl Ledger {
         claimed
     }
 
-    /// The rows of the undo's own requests are never written again.
-    fn store(&mut self, row: &[u8], time: HybridTs) -> Result<StoredRow> {
-        if self.rules.own.contains(&time) { Ok(StoredRow { digest: hash(row), offset: 0 }) } else { self.rows.add(row) }
+    /// Keeps a row. Those of the undo's own requests are never written again, but their embeddings are compared.
+    pub(super) fn store(&mut self, row: &[u8], time: HybridTs) -> Result<StoredRow> {
+        let (written, computed) = self.layout.split_row(row);
+        if computed.is_empty() && self.rules.own.contains(&time) {
+            return Ok(StoredRow { digest: hash(row), offset: 0 });
+        }
+
+        let stored = self.rows.add(written)?;
+        if !computed.is_empty() {
+            self.rules.computed.insert(stored.offset, self.rows.add(computed)?);
+        }
+        Ok(stored)
+    }
+
+    /// The number of restored rows to which the model has given other vectors than they had.
+    pub(super) fn count_changed_embeddings(&mut self) -> Result<u64> {
+        let mut count = 0;
+        for index in (0..self.keys.len()).filter(|_| self.layout.has_computed_fields()) {
+            if self.fate_of(index) == Some(Fate::Restore)
+                && let Some(rows) = self.histories[index].find_restored(&self.rules)
+            {
+                let [earlier, written] =
+                    <[_; 2]>::from(rows).map(|row| self.rows.read(self.rules.computed[&row.offset]));
+                count += u64::from(!self.layout.are_similar(&earlier?, &written?));
+            }
+        }
+        Ok(count)
     }
 }
 

@@ -62,7 +62,7 @@ impl LogFile {
     }
 
     pub(in crate::collection) fn has(&self, field: i64) -> bool {
-        self.footer.as_ref().map_or(self.group == field, |footer| footer.position_of_any(field).is_some())
+        self.footer.as_ref().map_or(self.group == field, |footer| footer.position_of(field).is_some())
     }
 
     /// All values of a field without nulls.
@@ -81,7 +81,7 @@ impl LogFile {
     /// Decodes the chunks of a field that `is_wanted` accepts by their rows. Returns the number of rows of the log.
     fn read_field(&self, field: i64, is_wanted: &dyn Fn(&Chunk) -> bool, take: &mut TakeRows<'_>) -> Result<u64> {
         let Some(footer) = &self.footer else { return self.read_events(take) };
-        let chunks = footer.position_of_any(field).map(|column| footer.chunks(column)).unwrap_or_default();
+        let chunks = footer.position_of(field).map(|column| footer.chunks(column)).unwrap_or_default();
         for chunk in chunks.iter().filter(|chunk| is_wanted(chunk)) {
             decode_chunk(footer, chunk, self.read(chunk.bytes.clone())?, take)?;
         }

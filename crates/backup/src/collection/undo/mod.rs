@@ -7,12 +7,15 @@
 //! prepare   ─▶ plan, unless `imports` or `other_undos` refuse
 //! execute   write ─▶ read the row log ─▶ compare ─▶ write what differs, until nothing does
 //! journal   which requests are the undo's own; `copies` and `key_map` have the keys that Milvus has generated
+//!           `shared_journals` keeps them in the archive, for undos on other machines
+//! requests  the sizes of requests, by which `unusual` tells a mistake from everyday writes
 //! ```
 //! [`prepare`] changes nothing. [`PreparedUndo::run`] can be interrupted at any point; the same request completes the
 //! rest. Neither future is `Send`. docs/design/undo.md has the reasons.
 
 mod copies;
 mod execute;
+mod finish;
 mod imports;
 mod journal;
 mod key_map;
@@ -20,10 +23,13 @@ mod ledger;
 pub(super) mod log_files;
 mod other_undos;
 mod prepare;
+mod requests;
 pub(super) mod row_log;
 mod row_store;
 mod segments;
+mod shared_journals;
 mod text;
+mod unusual;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -34,7 +40,8 @@ use serde::Serialize;
 
 pub use self::journal::list_written_seconds;
 pub use self::prepare::{PreparedUndo, prepare};
-pub use self::text::{describe_fate, parse_end, parse_start};
+pub use self::text::describe_fate;
+pub use self::unusual::UnusualRequests;
 use crate::render::Renderer;
 
 /// A request to undo a period in the Milvus at `milvus.address`.
@@ -46,6 +53,8 @@ pub struct UndoRequest {
     pub from_ms: UnixMillis,
     /// Its last millisecond.
     pub to_ms: UnixMillis,
+    /// Requests that write fewer rows to a shard stay.
+    pub min_rows: u64,
     /// Also removes the rows that the period has added.
     pub removes_inserts: bool,
     /// The period must be that of a finished undo, and all of its own writes are taken back.
@@ -75,6 +84,8 @@ pub struct UndoPlan {
     pub inserted: u64,
     /// The same keys, by what happens to them.
     pub rows: BTreeMap<Fate, u64>,
+    /// Further keys, which the period has deleted or written without a change.
+    pub unchanged: u64,
     /// The keys that still need a write.
     pub to_write: u64,
     /// Whether it continues an interrupted undo.

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use eyrie_archive::UnixMillis;
 use eyrie_milvus::ids::HybridTs;
+use eyrie_milvus::undo::{Rules, Undone};
 
 use super::UndoRequest;
 use super::journal::{Journal, Recorded};
@@ -16,9 +18,26 @@ pub(super) fn span((from_ms, to_ms): (UnixMillis, UnixMillis)) -> RangeInclusive
     HybridTs::from_unix_ms(from_ms.unsigned())..=last_of(to_ms)
 }
 
-/// For each request of these undos, the period that it has taken back.
-pub(super) fn map_requests(undos: &[Recorded]) -> BTreeMap<HybridTs, RangeInclusive<HybridTs>> {
-    undos.iter().flat_map(|undo| undo.times.iter().map(|time| (*time, span(undo.period)))).collect()
+/// For each request of these undos, the requests that its undo has taken back.
+pub(super) fn map_requests(undos: &[Recorded]) -> BTreeMap<HybridTs, Undone> {
+    let mut requests = BTreeMap::new();
+    for undo in undos {
+        let undone = Undone { period: span(undo.period), requests: undo.selected.clone().map(Arc::new) };
+        requests.extend(undo.times.iter().map(|time| (*time, undone.clone())));
+    }
+    requests
+}
+
+/// The last time of each undo. One with the first version of the journal has taken back only what it has overwritten.
+pub(super) fn list_ends(undos: &[Recorded]) -> Vec<HybridTs> {
+    undos.iter().filter(|undo| undo.id.is_some()).filter_map(|undo| undo.times.last().copied()).collect()
+}
+
+/// Whether an undo has taken back the same requests, and was not taken back itself.
+pub(super) fn is_recorded(rules: &Rules) -> bool {
+    let undone = Undone { period: rules.period.clone(), requests: rules.requests.clone().map(Arc::new) };
+    let undos = || rules.undo_ends.iter().map(|end| (end, &rules.earlier_undos[end]));
+    undos().any(|(end, one)| *one == undone && !undos().any(|(_, other)| other.contains(end)))
 }
 
 /// An interrupted undo may have overtaken writes of the application, and only that undo repairs them.
@@ -30,12 +49,31 @@ pub(super) fn refuse_unfinished(journal: &Journal, request: &UndoRequest) -> Res
     let other = journal.list_unfinished()?.into_iter().find(|(undo, _)| may_follow_start(undo));
 
     // two interrupted undos must not wait for each other
-    let (Some((undo, path)), false) = (other, journal.is_resumed()) else { return Ok(()) };
+    let (Some((undo, places)), false) = (other, journal.is_resumed()) else { return Ok(()) };
     Err(Error::new(ErrorKind::Request, "another undo of this collection is running, or was interrupted").advise(format!(
         "finish it first: run its command again, with {}. You can take it back afterwards. If it cannot finish, delete \
-         {}; its writes then count as the application's",
+         {places}; its writes then count as the application's",
         write_flags(undo.period),
-        path.display()
+
+    )))
+}
+
+/// A period with the writes of an undo, but without the start of its mistake, would bring the mistake back. The same
+/// command has such a period when it is repeated with relative times.
+pub(super) fn refuse_redo(finished: &[Recorded], request: &UndoRequest) -> Result<()> {
+    let period = span((request.from_ms, request.to_ms));
+    let is_cut =
+        |undo: &&Recorded| undo.period.0 < request.from_ms && undo.times.range(period.clone()).next().is_some();
+    let Some(undo) = finished.iter().filter(is_cut).min_by_key(|undo| undo.period) else { return Ok(()) };
+
+    let cause = format!(
+        "this period has the writes of the finished undo with {}, so it could bring that mistake back",
+        write_flags(undo.period)
+    );
+    Err(Error::new(ErrorKind::Request, cause).advise(format!(
+        "for the same mistake, nothing is left to do. For a further one, choose a period without those writes, or \
+         add --min-rows. To take that undo back, use {} --of-undo",
+        write_flags(find_written(undo))
     )))
 }
 
@@ -103,6 +141,7 @@ mod tests {
             collection: "birds".into(),
             from_ms: UnixMillis(from_ms),
             to_ms: UnixMillis(to_ms),
+            min_rows: 0,
             removes_inserts: true,
             is_reversal: false,
             key_map: None,
@@ -113,10 +152,11 @@ mod tests {
     #[test]
     fn an_interrupted_undo_stops_those_that_would_meet_its_writes() {
         let state = tempfile::tempdir().unwrap();
-        let read =
-            |from, to| Journal::read(state.path(), CollectionId(7), (UnixMillis(from), UnixMillis(to))).unwrap().0;
+        let read = |from, to| {
+            Journal::read(state.path(), CollectionId(7), (UnixMillis(from), UnixMillis(to)), BTreeMap::new()).unwrap().0
+        };
         let mut interrupted = read(10, 20);
-        interrupted.begin().unwrap();
+        interrupted.begin(None).unwrap();
         interrupted.append(&[Line::Found(HybridTs::from_unix_ms(30).0)]).unwrap();
 
         let check = |from, to| refuse_unfinished(&read(from, to), &make_request(from, to));
@@ -125,11 +165,19 @@ mod tests {
     }
 
     #[test]
+    fn a_period_has_the_writes_of_an_undo_only_together_with_its_mistake() {
+        let times = [HybridTs::from_unix_ms(30)].into();
+        let undos = [Recorded { period: (UnixMillis(10), UnixMillis(20)), times, ..Recorded::default() }];
+        let is_accepted = |(from, to)| refuse_redo(&undos, &make_request(from, to)).is_ok();
+        assert_eq!([(15, 35), (10, 35), (15, 29), (31, 35)].map(is_accepted), [false, true, true, true]);
+    }
+
+    #[test]
     fn a_period_whose_rows_have_new_keys_is_neither_widened_nor_undone_after_its_reversal() {
         let undos = [(10, 20, 30), (30, 30, 40)].map(|(from, to, written)| Recorded {
             period: (UnixMillis(from), UnixMillis(to)),
             times: [HybridTs::from_unix_ms(written)].into(),
-            unanswered: Vec::new(),
+            ..Recorded::default()
         });
         let check = |count, from, to| refuse_moved_rows(&undos[..count], &make_request(from, to));
 

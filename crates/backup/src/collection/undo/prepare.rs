@@ -11,7 +11,7 @@ use eyrie_milvus::logical::CollectionName;
 use eyrie_milvus::salvage::PrimaryKey;
 use eyrie_milvus::salvage::schema::type_name;
 use eyrie_milvus::undo::{Effect, Fate, RowLayout, Rules};
-use eyrie_milvus::wal::LogPositions;
+use eyrie_milvus::wal::{Body, LogPositions};
 use eyrie_milvus_backup::client::rows::{self, LiveCollection};
 use eyrie_milvus_backup::{Milvus, Version};
 use eyrie_object_storage::progress::Reporter;
@@ -25,11 +25,12 @@ use super::super::unflushed::clock_of;
 use super::journal::{Journal, Recorded};
 use super::key_map::KeyMap;
 use super::ledger::{Ledger, unreadable};
-use super::other_undos::{map_requests, refuse_moved_rows, refuse_unfinished, span};
+use super::other_undos::{is_recorded, list_ends, map_requests, refuse_moved_rows, refuse_unfinished, span};
+use super::requests::select_requests;
 use super::row_log::RowLogReader;
 use super::row_store::RowStore;
 use super::segments::read_earlier_rows;
-use super::{UndoPlan, UndoRequest, text};
+use super::{UndoPlan, UndoRequest, shared_journals, text};
 use crate::config::Config;
 use crate::findings::Remedy;
 use crate::limits::MILVUS_CLOCK_LEAD_MAX_MS;
@@ -43,6 +44,8 @@ use crate::{Error, ErrorKind, Result};
 const ACCEPTS_KEYS_SINCE: Version = Version(2, 6, 3);
 /// The property with which Milvus accepts inserted keys although it generates them.
 const ACCEPTS_KEYS: &str = "allow_insert_auto_id";
+/// The property with which Milvus accepts vectors for a field that a model fills.
+pub(super) const ACCEPTS_EMBEDDINGS: &str = "collection.function.allowInsertNonBM25FunctionOutputs";
 const TTL_SECS: &str = "collection.ttl.seconds";
 /// A period may end this far in the future: `--to` includes its whole second.
 const FUTURE_MAX_MS: u64 = 2000;
@@ -116,7 +119,10 @@ impl PreparedUndo {
     /// Whether running it changes anything.
     pub fn has_work(&self) -> bool {
         let has_unmapped_keys = self.session.key_map.is_some() && !self.session.ledger.copies.unmapped.is_empty();
-        self.plan.to_write > 0 || self.plan.is_resumed || has_unmapped_keys
+        self.plan.to_write > 0
+            || self.plan.is_resumed
+            || has_unmapped_keys
+            || self.session.has_idle_requests(&self.plan)
     }
 
     /// Checks that the request allows the plan.
@@ -145,6 +151,7 @@ pub async fn prepare(
     request: UndoRequest,
     reporter: &Reporter,
 ) -> Result<PreparedUndo> {
+    let request = UndoRequest { renderer: request.renderer.with_period(request.from_ms, request.to_ms), ..request };
     let start = Start::connect(config, archive, &request, reporter).await;
     let start = start.map_err(|error| request.renderer.complete(error))?;
     let name = start.collection.name.clone();
@@ -230,7 +237,8 @@ impl<'a> Start<'a> {
 
         reporter.step("reading the row log");
         let period = (request.from_ms, request.to_ms);
-        let (journal, recorded) = Journal::read(&state_folder(config.state.as_deref()), id, period)?;
+        let shared = shared_journals::read_all(archive, &format!("{id}-")).await?;
+        let (journal, recorded) = Journal::read(&state_folder(config.state.as_deref()), id, period, shared)?;
         let mut ledger = self.read_period(&request, &mut log, (&journal, recorded)).await?;
         log.follow(&mut |_, message| ledger.add(message)).await?;
 
@@ -291,17 +299,10 @@ impl<'a> Start<'a> {
         log: &mut RowLogReader,
         (journal, recorded): (&Journal, Recorded),
     ) -> Result<Ledger> {
-        let requests = journal.find_reversed()?;
-        if request.is_reversal && requests.is_none() {
-            let cause = format!("{} has no journal of an undo with this period", journal.folder().display());
-            return Err(Error::new(ErrorKind::Request, cause).advise(
-                "run this where that undo ran, as the same user; or, to take back all writes of the period, also the \
-                 application's, use --inserts instead of --of-undo",
-            ));
-        }
-
+        let requests = select_requests(request, log, journal, &recorded).await?;
         let schema = &self.collection.schema;
-        let layout = RowLayout::of(schema).map_err(|error| Error::new(ErrorKind::NotRestorable, error.to_string()))?;
+        let layout = RowLayout::with_embeddings(schema, has_property(&self.collection, ACCEPTS_EMBEDDINGS))
+            .map_err(|error| Error::new(ErrorKind::NotRestorable, error.to_string()))?;
         let finished = journal.list_finished()?;
         refuse_unfinished(journal, request)?;
         if find_key_source(&self.collection, &layout) == KeySource::Milvus {
@@ -315,6 +316,8 @@ impl<'a> Start<'a> {
             requests,
             own: recorded.times,
             earlier_undos: map_requests(&finished),
+            undo_ends: list_ends(&finished),
+            computed: BTreeMap::new(),
             removes_inserts: request.removes_inserts,
             partitions: self.collection.partitions.keys().copied().collect(),
             has_partition_key: schema.fields.iter().any(|field| field.is_partition_key),
@@ -323,10 +326,15 @@ impl<'a> Start<'a> {
         };
 
         let mut touched = BTreeSet::new();
+        let mut keys_left_out = 0;
         log.scan(request.from_ms, request.to_ms, &mut |shard, message| {
             if rules.selects(message.time) {
                 let keys = layout.read_keys(message).map_err(|error| unreadable(message, &error))?;
                 touched.extend(keys.into_iter().map(|key| (key, shard as u16)));
+            } else if let (Body::Delete(rows), true) = (&message.body, rules.period.contains(&message.time))
+                && !rules.earlier_undos.contains_key(&message.time)
+            {
+                keys_left_out += rows.count;
             }
             Ok(())
         })
@@ -336,11 +344,17 @@ impl<'a> Start<'a> {
 
         let mut ledger = Ledger::new(layout, rules, touched, RowStore::create(&self.archive.scratch)?);
         ledger.unanswered = recorded.unanswered;
+        ledger.keys_left_out = keys_left_out;
         Ok(ledger)
     }
 }
 
 impl Session {
+    /// Whether it takes back requests that need no write. That must be recorded, or they would count as later writes.
+    pub(super) fn has_idle_requests(&self, plan: &UndoPlan) -> bool {
+        (plan.unchanged > 0 || self.request.is_reversal && plan.rows.is_empty()) && !is_recorded(&self.ledger.rules)
+    }
+
     /// Finds the rows that are back already, under new keys: in the file, or by their values in the row log.
     async fn find_earlier_copies(&mut self) -> Result<()> {
         let ledger = &mut self.ledger;
@@ -402,6 +416,7 @@ impl Session {
             deleted: count(Effect::Deleted),
             overwritten: count(Effect::Overwritten),
             inserted: count(Effect::Inserted),
+            unchanged: self.ledger.keys.len() as u64 - rows.values().sum::<u64>(),
             rows,
             to_write,
             is_resumed: self.journal.is_resumed(),
@@ -443,11 +458,15 @@ async fn read_keys_before(reader: &mut Reader<'_>, from_ms: UnixMillis) -> Resul
 }
 
 fn find_key_source(collection: &LiveCollection, layout: &RowLayout) -> KeySource {
-    match collection.properties.get(ACCEPTS_KEYS).map(|value| value.to_ascii_lowercase()).as_deref() {
-        _ if !layout.key_field().auto_id => KeySource::Client,
-        Some("true" | "t" | "1") => KeySource::ClientInInserts,
-        _ => KeySource::Milvus,
+    match (layout.key_field().auto_id, has_property(collection, ACCEPTS_KEYS)) {
+        (false, _) => KeySource::Client,
+        (true, true) => KeySource::ClientInInserts,
+        (true, false) => KeySource::Milvus,
     }
+}
+
+fn has_property(collection: &LiveCollection, key: &str) -> bool {
+    collection.properties.get(key).is_some_and(|value| ["true", "t", "1"].contains(&&*value.to_ascii_lowercase()))
 }
 
 pub(super) fn find_ttl_ms(collection: &LiveCollection) -> Option<u64> {

@@ -32,6 +32,8 @@ pub(in crate::collection) struct RowLogReader {
     pub(super) reading: Reading,
     pub(super) point: (TimelineId, Revision),
     shards: Vec<Shard>,
+    /// Whether the messages before their checkpoints are wanted, as far as the log has them.
+    includes_flushed: bool,
     /// How far [`RowLogReader::follow`] has read.
     cursor: Cursor,
     /// The state of the log when it last did.
@@ -62,6 +64,7 @@ impl RowLogReader {
             reading,
             point,
             shards,
+            includes_flushed: false,
             cursor: Cursor::default(),
             mark: RowMark::default(),
             is_streaming: false,
@@ -130,6 +133,16 @@ impl RowLogReader {
     /// Whether it has all messages up to a time of Milvus.
     pub(super) fn is_complete_at(&self, time: HybridTs) -> bool {
         self.mark.complete_ms >= millis_of(time) || self.mark.complete_ts >= Some(time.0)
+    }
+
+    /// Lets [`RowLogReader::scan`] also read the messages before the checkpoints.
+    pub(super) fn include_flushed(&mut self) {
+        self.includes_flushed = true;
+    }
+
+    /// The bytes of the files of a period.
+    pub(super) fn measure(&self, (from_ms, to_ms): (UnixMillis, UnixMillis)) -> Result<u64> {
+        Ok(self.select(from_ms, to_ms)?.0.iter().map(|file| file.stored.len).sum())
     }
 
     /// Reads at least the messages of a period.
@@ -238,7 +251,7 @@ impl RowLogReader {
 
         let transactions = cursor.channels.entry(physical.to_owned()).or_default();
         let Some(request) = transactions.push(&decoded, message.clone()) else { return Ok(()) };
-        if request.time < shard.checkpoint || millis_of(request.time) < from_ms {
+        if request.time < shard.checkpoint && !self.includes_flushed || millis_of(request.time) < from_ms {
             return Ok(());
         }
 

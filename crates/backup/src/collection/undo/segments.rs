@@ -172,7 +172,7 @@ impl SegmentReader<'_> {
             let positions: Vec<u64> = window.iter().map(|(position, _)| *position).collect();
             for ((position, index), row) in window.iter().zip(assemble(&self.ledger.layout, &logs, count, &positions)?)
             {
-                let row = Some(self.ledger.rows.add(&row)?);
+                let row = Some(self.ledger.store(&row, time_at(*position))?);
                 self.ledger.histories[*index].add(Change { time: time_at(*position), partition, row });
             }
         }

@@ -1,41 +1,18 @@
-//! Plans and reports of an undo as text, and the times that users type.
+//! Plans and reports of an undo as text.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-use eyrie_archive::{PointInTime, UnixMillis};
 use eyrie_milvus::undo::{Effect, Fate};
 use eyrie_text::printable;
 
 use super::prepare::{KeySource, Session, find_ttl_ms};
 use super::{UndoPlan, UndoReport};
 use crate::render::write_list;
-use crate::repository::point_in_time::parse_at;
 use crate::wording::{duration, plural};
 
 /// Milvus's number of the function that computes term vectors. All others call a model.
 const BM25: i32 = 1;
-
-/// Parses the first time of a period.
-///
-/// # Errors
-/// Describes the expected format.
-pub fn parse_start(text: &str) -> Result<UnixMillis, String> {
-    match parse_at(text) {
-        Ok(PointInTime::Time(at_ms)) if text.contains(':') => Ok(at_ms),
-        // the same command must mean the same period when it continues
-        Ok(PointInTime::Time(at_ms)) => Err(format!("an undo needs a fixed time; at the moment, this is {at_ms}")),
-        _ => Err("use a time such as 10:42:07, 10:42:07.250 or 2026-11-22T10:42:07Z".into()),
-    }
-}
-
-/// Parses the last time of a period. Without a fraction, it includes its whole second.
-///
-/// # Errors
-/// As [`parse_start`].
-pub fn parse_end(text: &str) -> Result<UnixMillis, String> {
-    parse_start(text).map(|at_ms| if text.contains('.') { at_ms } else { UnixMillis(at_ms.0 + 999) })
-}
 
 /// What a plan says of the rows with this fate, after their number.
 pub fn describe_fate(fate: Fate, rows: u64) -> &'static str {
@@ -73,16 +50,14 @@ pub(super) fn explain(plan: &mut UndoPlan, session: &Session) {
         plan.warnings
             .push(format!("the collection's TTL of {} begins again for the rows that come back", duration(ttl_ms)));
     }
-    for name in list_models(session).filter(|_| restores) {
+    for name in list_models(session).filter(|_| restores && ledger.layout.has_computed_fields()) {
         plan.warnings.push(format!("Milvus calls the model of the function {} again for each row", printable(name)));
     }
 
     if session.request.key_map.is_some() && session.keys != KeySource::Milvus {
         plan.notes.push("the rows keep their keys, so --new-keys is not needed".into());
     }
-    if ledger.rules.requests.is_some() {
-        plan.notes.push("this is the period of an earlier undo; only its own writes are taken back".into());
-    }
+    plan.notes.extend(describe_selection(plan, session));
     if restores && plan.deleted > 0 && ledger.has_later_deletes() {
         let text = "the collection has later deletes. One by a filter has not reached the rows that were missing: run it \
                     again after the undo";
@@ -98,13 +73,13 @@ pub(super) fn explain(plan: &mut UndoPlan, session: &Session) {
         .rules
         .earlier_undos
         .values()
-        .any(|one| one != period && one.contains(period.start()) && one.contains(period.end()))
+        .any(|one| one.period != *period && one.contains(period.start()) && one.contains(period.end()))
     {
         let text = "a wider period was undone before. If that was too wide, and is not taken back yet, first run the \
                     command at the end of its report";
         plan.notes.push(text.into());
     }
-    if plan.rows.is_empty() {
+    if ledger.keys.is_empty() && !session.request.is_reversal {
         let text = "check the period and the database above. A time without an offset is local, and a collection of \
                     another database is DATABASE.NAME";
         plan.notes.push(text.into());
@@ -118,6 +93,35 @@ pub(super) fn explain(plan: &mut UndoPlan, session: &Session) {
         let rows = plural(planned - plan.to_write, "row");
         plan.notes.push(format!("nothing is left to do for {rows}: an earlier undo has done it{how}"));
     }
+}
+
+/// Says which requests are taken back, and what follows for other undos.
+fn describe_selection(plan: &UndoPlan, session: &Session) -> Vec<String> {
+    let rules = &session.ledger.rules;
+    let mut notes = Vec::new();
+    match &rules.requests {
+        Some(requests) if requests.iter().any(|time| rules.earlier_undos.contains_key(time)) => {
+            notes.push("this is the period of an earlier undo; only its own writes are taken back".into());
+        }
+        Some(_) if session.ledger.keys_left_out > 0 => notes.push(format!(
+            "smaller requests of this period stay, which delete or overwrite {}. Milvus splits a request by shard, and a \
+             delete by a filter also by segment: if the mistake had more rows than this plan, lower --min-rows",
+            plural(session.ledger.keys_left_out, "row")
+        )),
+        _ => {}
+    }
+
+    if plan.unchanged > 0 && plan.rows.is_empty() {
+        let text = "these requests are taken back without a write. If an earlier run of the same script has changed the rows, \
+                    undo its period next";
+        notes.push(text.into());
+    }
+    if !plan.rows.is_empty() && plan.rows.keys().all(|fate| matches!(fate, Fate::WrittenLater | Fate::DeletedLater)) {
+        notes.push(
+            "no row comes back. If the later writes were a mistake too, undo them first, and then this period".into(),
+        );
+    }
+    notes
 }
 
 /// An upsert replaces rows only in its own partition.
@@ -186,6 +190,13 @@ impl fmt::Display for UndoPlan {
             parts.push(format!("{}{subject} {effect}", group_digits(rows)));
         }
         match parts.split_last() {
+            None if self.unchanged > 0 => {
+                writeln!(
+                    f,
+                    "The requests of that period name {}, and have changed nothing.",
+                    plural(self.unchanged, "key")
+                )?;
+            }
             None => writeln!(f, "No row was deleted, overwritten or inserted in that period.")?,
             Some((only, [])) => writeln!(f, "{only} in that period.")?,
             Some((last, others)) => writeln!(f, "{} and {last} in that period.", others.join(", "))?,
@@ -238,22 +249,4 @@ fn write_counts(
 
 fn group_digits(number: u64) -> String {
     if number < 1000 { number.to_string() } else { format!("{},{:03}", group_digits(number / 1000), number % 1000) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_end_includes_its_second_unless_it_has_a_fraction() {
-        let start = parse_start("2026-11-22T10:42:09Z").unwrap();
-        assert_eq!(parse_end("2026-11-22T10:42:09Z").unwrap().since(start), 999);
-        assert_eq!(parse_end(&start.to_rfc3339_millis()), Ok(start));
-    }
-
-    #[test]
-    fn a_time_that_moves_is_refused() {
-        assert!(parse_start("15m ago").unwrap_err().contains("fixed time"));
-        assert!(["latest", "4711", ""].iter().all(|text| parse_start(text).is_err()));
-    }
 }

@@ -1,8 +1,10 @@
 //! The commands that undo the drops and truncates of a history.
 
-use std::collections::VecDeque;
+use super::begin_command;
 
-use eyrie_archive::TimelineId;
+use std::collections::{BTreeMap, VecDeque};
+
+use eyrie_archive::{Revision, TimelineId};
 use eyrie_backup::history::HistoryEntry;
 use eyrie_milvus::history::{Action, MilvusEvent, Subject};
 use eyrie_text::shell_word;
@@ -18,13 +20,16 @@ pub(super) struct Drops {
     /// Whether the source has several Milvus.
     pub(super) names_roots: bool,
     pub(super) has_row_log: bool,
+    /// The first revision that the archive has of each timeline.
+    pub(super) oldest: BTreeMap<TimelineId, Revision>,
     pub(super) newest: VecDeque<HistoryEntry>,
 }
 
 impl Drops {
     /// Keeps an entry if it is a drop or a truncate.
     pub(super) fn add(&mut self, entry: HistoryEntry) {
-        if entry.what.in_milvus().is_some_and(MilvusEvent::is_removal) {
+        let is_loss = |event: &MilvusEvent| event.is_removal() && !event.is_of_leftover();
+        if entry.what.in_milvus().is_some_and(is_loss) && self.has_state_before(&entry) {
             self.newest.push_front(entry);
             self.newest.truncate(DROPS_SHOWN_MAX);
         }
@@ -32,7 +37,10 @@ impl Drops {
 
     /// The command that undoes an entry, if it is a drop or a truncate whose first step Milvus has recorded.
     pub(super) fn write_exact_command(&self, entry: &HistoryEntry) -> Option<String> {
-        let event = entry.what.in_milvus().filter(|event| event.is_removal() && event.is_task)?;
+        let event = entry
+            .what
+            .in_milvus()
+            .filter(|event| event.is_removal() && event.is_task && self.has_state_before(entry))?;
         Some(self.write_command(entry, event, &entry.before_revision?.to_string()))
     }
 
@@ -60,9 +68,9 @@ impl Drops {
         }
 
         eprintln!(
-            "\nTo start a Milvus on the state before the last {change}:\n  eyrie backup open {} --at {before}{} \
+            "\nTo start a Milvus on the state before the last {change}:\n  {} --at {before}{} \
              --listen-etcd 127.0.0.1:0 --listen-s3 127.0.0.1:0",
-            self.flags,
+            begin_command("open", &self.flags),
             self.write_timeline(last)
         );
     }
@@ -74,7 +82,7 @@ impl Drops {
             Some(database) => shell_word(format!("{database}.{collection}")),
         };
 
-        let mut command = format!("eyrie backup restore {} --collection {name}", self.flags);
+        let mut command = format!("{} --collection {name}", begin_command("restore", &self.flags));
         if event.kind == Subject::Partition {
             command += &format!(" --partition {}", shell_word(&event.name));
         }
@@ -86,6 +94,11 @@ impl Drops {
             command += " --replace";
         }
         command
+    }
+
+    /// A change may have begun before the first snapshot.
+    fn has_state_before(&self, entry: &HistoryEntry) -> bool {
+        entry.before_revision >= self.oldest.get(&entry.at.timeline).copied()
     }
 
     fn write_timeline(&self, entry: &HistoryEntry) -> String {

@@ -3,8 +3,9 @@
 use std::collections::VecDeque;
 
 use eyrie_backup::history::{HistoryEntry, WriteRun};
-use eyrie_backup::repository::point_in_time::local_time;
+use eyrie_backup::repository::typed_time::local_time;
 use eyrie_backup::wording::plural;
+use eyrie_milvus::history::MilvusEvent;
 use eyrie_text::printable;
 
 /// A history of so many lines fits on a screen.
@@ -25,10 +26,11 @@ pub(super) struct Highlights {
 impl Highlights {
     /// Holds back the line of an entry.
     pub(super) fn add(&mut self, entry: &HistoryEntry, line: String) {
-        if matches!(
+        let is_unusual = matches!(
             entry.what.names(),
             ["gap" | "restore", _] | ["database" | "collection" | "partition", "dropped" | "truncated"]
-        ) {
+        );
+        if is_unusual && !entry.what.in_milvus().is_some_and(MilvusEvent::is_of_leftover) {
             self.unusual_count += 1;
             self.unusual.push_back(line.clone());
             self.unusual.drain(..self.unusual.len().saturating_sub(UNUSUAL_MAX));

@@ -9,10 +9,12 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
 use eyrie_archive::{PointInTime, TimelineId, UnixMillis};
-use eyrie_backup::collection::undo::list_written_seconds;
+use eyrie_backup::collection::undo::{UnusualRequests, list_written_seconds};
 use eyrie_backup::history::{self, HistoryEntry, HistoryQuery, KeySelection, KindFilter, WriteRun, WriteRuns};
 use eyrie_backup::limits::FOLLOW_EVERY;
-use eyrie_backup::repository::point_in_time::{local_time, parse_at_or_label};
+use eyrie_backup::repository::Archive;
+use eyrie_backup::repository::point_in_time::{parse_at_or_label, parse_until};
+use eyrie_backup::repository::typed_time::{local_time, localize_times};
 use eyrie_backup::wording::plural;
 use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_object_storage as storage;
@@ -42,7 +44,7 @@ pub(super) struct History {
     #[arg(long, visible_alias = "from", value_name = "MOMENT", value_parser = parse_at_or_label)]
     since: Option<PointInTime>,
     /// Last point in time [default: latest]
-    #[arg(long, visible_alias = "to", value_name = "MOMENT", value_parser = parse_at_or_label)]
+    #[arg(long, visible_alias = "to", value_name = "MOMENT", value_parser = parse_until)]
     until: Option<PointInTime>,
     /// Only this timeline (see list)
     #[arg(long, value_name = "N")]
@@ -114,8 +116,12 @@ impl History {
                 names_roots,
                 has_row_log: catalog.timelines().any(|line| !line.rows.is_empty()),
                 newest: Default::default(),
+                oldest: catalog
+                    .timelines()
+                    .filter_map(|line| Some((line.id, line.fulls.values().map(|full| full.taken.revision).min()?)))
+                    .collect(),
             },
-            undo_seconds: list_written_seconds(&config),
+            undo_seconds: list_written_seconds(&config, &archive).await,
             runs: (!self.follow).then(WriteRuns::default),
             highlights: (!self.follow && self.kind.is_empty() && query.keys.is_none()).then(Highlights::default),
         };
@@ -136,7 +142,7 @@ impl History {
             }
         }
         if !self.follow {
-            self.conclude(&printer);
+            self.conclude(&archive, &printer).await;
             return Ok(());
         }
         loop {
@@ -170,52 +176,63 @@ impl History {
         }
     }
 
-    fn offer_undo(&self, run: &WriteRun, writes: &str, current: TimelineId) {
-        if run.timeline != current {
-            return;
-        }
+    async fn offer_undo(&self, archive: &Archive, run: &WriteRun) {
+        let UnusualRequests { from_ms, to_ms, rows, min_rows, may_include_others, doubtful_rows } =
+            UnusualRequests::find(archive, run).await;
         let database = run.database.iter().filter(|database| *database != "default");
         let name = database.chain([&run.collection]).map(String::as_str).collect::<Vec<_>>().join(".");
-        let from = UnixMillis(run.before_ms.0 + 1).to_rfc3339_millis();
-        let to = run.until_ms.to_rfc3339_millis();
-        let flags = format!(
-            "{} --collection {} --from {from} --to {to}",
-            self.settings.flags(&self.identity),
-            shell_word(&name)
-        );
+        let write_time = |at_ms: UnixMillis| localize_times(&at_ms.to_rfc3339_millis());
+        let [from, to] = [from_ms, to_ms].map(write_time);
+        let mut command = begin_command("undo", &self.settings.flags(&self.identity));
+        command += &format!(" --collection {} --from {from} --to {to}", shell_word(&name));
+        command.extend(min_rows.map(|rows| format!(" --min-rows {rows}")));
+
+        let scope = if may_include_others {
+            "That may include other deletes and overwrites of this period"
+        } else {
+            "Smaller requests around that run stay"
+        };
         eprintln!(
-            "\nTo undo the largest run of {writes} ({} in `{}`), and keep later writes:\n  eyrie backup undo {}\n\
-             That includes all other deletes and overwrites of this period. It shows its plan first.",
-            plural(run.rows, "row"),
+            "\nTo undo the largest run of {} ({} in `{}`), and keep later writes:\n  {command}\n{scope}. It shows its plan first.",
+            if run.is_upsert { "upserts" } else { "deletes" },
+            plural(rows, "row"),
             eyrie_text::printable(&name),
-            flags.trim_start()
         );
+        if doubtful_rows > 0 {
+            let [from, to] = [UnixMillis(run.before_ms.0 + 1), run.until_ms].map(write_time);
+            eprintln!(
+                "Milvus splits requests, so up to {} more may belong to that run. For all requests of these seconds, the period \
+                 is {from} to {to}, without --min-rows.",
+                plural(doubtful_rows, "row")
+            );
+        }
     }
 
-    fn conclude(&self, printer: &Printer) {
+    async fn conclude(&self, archive: &Archive, printer: &Printer) {
         if printer.count == 0 {
             eprintln!("No change matches. The history begins at the oldest full snapshot; see `eyrie backup list`.");
             if self.collection.is_some() {
                 eprintln!("--collection takes the name that a collection had at the time, not an alias.");
             }
         }
+        printer.drops.print_commands(self.until.is_none() && !self.may_hide_drops(printer));
+
         if let Some(runs) = &printer.runs {
             // every application upserts, so those are offered only to a user who looks for something
             let upserts = runs.largest_upsert().filter(|_| self.collection.is_some() || !self.kind.is_empty());
-            let runs = [(runs.largest_delete(), "deletes"), (upserts, "upserts")];
-            for (run, writes) in runs.into_iter().filter_map(|(run, writes)| Some((run?, writes))) {
-                self.offer_undo(&run, writes, printer.current);
+            for run in runs.largest_delete().iter().chain(&upserts).filter(|run| run.timeline == printer.current) {
+                self.offer_undo(archive, run).await;
             }
         }
-        if let Some(WriteRun { timeline, before_ms, collection, rows, .. }) =
+        if let Some(WriteRun { timeline, before_ms, collection, .. }) =
             printer.runs.as_ref().and_then(WriteRuns::largest_delete)
         {
             eprintln!(
-                "\nTo start a Milvus on the state before the largest run of deletes ({} in `{}`):\n  eyrie backup open {} \
-                 --at {before_ms} --timeline {timeline} --listen-etcd 127.0.0.1:0 --listen-s3 127.0.0.1:0",
-                plural(rows, "row"),
+                "\nTo start a Milvus on the state before the largest run of deletes in `{}`:\n  {} --at {} \
+                 --timeline {timeline} --listen-etcd 127.0.0.1:0 --listen-s3 127.0.0.1:0",
                 eyrie_text::printable(collection),
-                self.settings.flags(&self.identity)
+                begin_command("open", &self.settings.flags(&self.identity)),
+                localize_times(&before_ms.to_string()),
             );
             eprintln!("That state also lacks the other writes of the same second, even those just before the deletes.");
             if self.min_rows > 0 {
@@ -224,7 +241,6 @@ impl History {
                 );
             }
         }
-        printer.drops.print_commands(self.until.is_none() && !self.may_hide_drops(printer));
     }
 
     /// Whether the filter hides the drops of collections, of a Milvus that also has truncates.
@@ -233,6 +249,11 @@ impl History {
         let last = printer.drops.newest.front().and_then(|entry| entry.what.in_milvus());
         last.is_some_and(|event| event.is_task) && !shows_drops
     }
+}
+
+/// A command of the backup with the user's flags for the archive, of which there may be none.
+fn begin_command(verb: &str, flags: &str) -> String {
+    format!("eyrie backup {verb} {flags}").trim_end().to_owned()
 }
 
 impl Printer {
@@ -254,8 +275,9 @@ impl Printer {
         let is_of_undo = entry.before_ms.is_some()
             && collection.is_some_and(|id| self.undo_seconds.contains(&(id.0, at.at_ms.0 / 1000)));
         let mark = if is_of_undo { " (during an undo)" } else { "" };
-        let line =
-            format!("{}  {root}{}{mark}  revision {}{timeline}\n", local_time(at.at_ms), entry.text, at.revision);
+        let is_own_text = matches!(entry.what, history::EntryContent::Interruption { .. });
+        let text = if is_own_text { localize_times(&entry.text) } else { entry.text.clone() };
+        let line = format!("{}  {root}{text}{mark}  revision {}{timeline}\n", local_time(at.at_ms), at.revision);
         match &mut self.highlights {
             Some(highlights) => highlights.add(&entry, line),
             None => out(&line),

@@ -159,7 +159,7 @@ impl Init {
         let outcome = verify::verify(site.as_ref(), files, plan.starts)?;
         store_record()?;
         let is_protected = report::conclude(prepared, &outcome, &self.rehearse(prepared));
-        report::describe_agent(prepared, self.from.is_some());
+        report::describe_agent(prepared);
         Ok(if is_protected { DONE } else { FAILED })
     }
 

@@ -110,17 +110,15 @@ pub(super) fn conclude(prepared: &Prepared, outcome: &Outcome, rehearsal: &Rehea
 }
 
 /// Prints where the agent is, and what can be done with it.
-pub(super) fn describe_agent(prepared: &Prepared, is_on_host: bool) {
+pub(super) fn describe_agent(prepared: &Prepared) {
     let Prepared { site, files, .. } = prepared;
     let config = site.layout().config.to_string_lossy();
     line(&format!("\n{}", site.describe().join("\n")));
     line(&format!("To check it: {}", site.eyrie().command_line(&["backup", "check", "--config", &config])));
-    if is_on_host && files.secrets.contains_key(IDENTITY) {
-        let key = site.layout().secrets.join(IDENTITY);
-        let console = ["console", "--config", &config, "--identity", &key.to_string_lossy()];
-        line(&format!("For a console with events and buttons: {}", site.eyrie().command_line(&console)));
-    } else if files.secrets.contains_key(IDENTITY) {
-        line("For events and buttons in the console, set `console.identity` to the value of `agent.drill-identity`.");
+    if files.secrets.contains_key(IDENTITY) {
+        line(
+            "The agent's console shows events and buttons once you sign in; the agent's log names its address and token.",
+        );
     }
     if parse_config(&files.config)["agent"]["notify"].is_null() {
         line("To be told of alarms, run this again with --notify URL, or scrape its /metrics (docs/agent.md).");

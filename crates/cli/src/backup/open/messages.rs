@@ -3,7 +3,6 @@
 use std::os::unix::ffi::OsStrExt;
 
 use eyrie_backup::open::{Access, Addresses, CheckedObjects, Opened};
-use eyrie_backup::repository::point_in_time::local_time;
 use eyrie_text::{byte_size, printable, shell_word};
 use serde_json::{Value, json};
 
@@ -20,7 +19,7 @@ pub(super) fn opened(flags: &Open, opened: &Opened, at: &Addresses, access: &Acc
         (format!("http://{}", at.etcd), format!("http{}://{}", at.certificate.as_ref().map_or("", |_| "s"), at.s3));
     // one that the user gave may be valid elsewhere, too
     let secret_key = Some(state.secret_key.as_str()).filter(|random| *random == access.secret_key);
-    let (revision, timeline, time) = (state.revision, state.timeline, local_time(state.at_ms));
+    let (revision, timeline, time) = (state.revision, state.timeline, state.at_ms.to_readable());
     let mut text = format!("Revision {revision} of timeline {timeline} ({time}) is open.\n\n  etcd      {etcd}\n");
     if let Some(root_path) = &state.root_path {
         text += &format!("  S3        {s3}, bucket {}, root path `{root_path}`\n", access.bucket);
@@ -29,7 +28,8 @@ pub(super) fn opened(flags: &Open, opened: &Opened, at: &Addresses, access: &Acc
         text += &format!("  objects   {objects} ({size}), read from the archive on demand\n");
     }
     if let Some(until_ms) = state.rows_until_ms {
-        text += &format!("  rows      up to {}; Milvus replays those that it had not flushed\n", local_time(until_ms));
+        text +=
+            &format!("  rows      up to {}; Milvus replays those that it had not flushed\n", until_ms.to_readable());
     }
     let start = if state.lacks_objects {
         format!("{LACKS_OBJECTS}\nFor the others, run Milvus")

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use eyrie_api::milvus as pb;
 use eyrie_api::milvus_log::FieldIndex;
 use eyrie_milvus::catalog::DEFAULT_DATABASE;
+use eyrie_milvus::grants::{Grant, StoredGrants};
 use eyrie_milvus::ids::{CollectionId, DatabaseId, PartitionId};
 use eyrie_milvus::logical::CollectionName;
 use eyrie_milvus::logical::meta::{
@@ -16,6 +17,7 @@ use eyrie_milvus::{Key, Roots, Value, proto};
 use prost::Message;
 
 use crate::client::schema;
+use crate::commands::restore::LoadSettings;
 use crate::{Error, ErrorKind, Result};
 
 /// The state of a collection, partition or alias that is neither being created nor dropped.
@@ -32,6 +34,7 @@ pub struct StoredMetadata<'k> {
     /// The live collections.
     names: BTreeMap<CollectionId, (DatabaseId, String)>,
     keys: BTreeMap<CollectionId, Vec<(Key, &'k [u8])>>,
+    grants: StoredGrants,
 }
 
 /// A collection at one revision. Its binlogs have no paths and sizes yet.
@@ -41,8 +44,10 @@ pub struct ArchivedCollection {
     pub backup: CollectionBackup,
     /// Its database.
     pub database: DatabaseBackup,
-    /// The number of replicas with which it was loaded.
-    pub replicas: i32,
+    /// How it was loaded.
+    pub load: LoadSettings,
+    /// The grants on it.
+    pub grants: BTreeSet<Grant>,
     /// The partition of each segment that is left out because its rows are in other segments.
     pub compacted: Vec<PartitionId>,
 }
@@ -54,6 +59,22 @@ struct StoredSchema {
     schema: Option<pb::CollectionSchema>,
 }
 
+/// The value of the key of a loaded collection.
+#[derive(Message)]
+struct StoredLoad {
+    #[prost(int32, tag = "3")]
+    replicas: i32,
+    #[prost(int64, repeated, tag = "8")]
+    fields: Vec<i64>,
+}
+
+/// The value of a replica's key.
+#[derive(Message)]
+struct StoredReplica {
+    #[prost(string, tag = "4")]
+    resource_group: String,
+}
+
 /// The decoded keys of one collection.
 #[derive(Default)]
 struct Parts {
@@ -63,7 +84,9 @@ struct Parts {
     indexes: Vec<FieldIndex>,
     aliases: BTreeSet<String>,
     /// `None` if it is not loaded.
-    replicas: Option<i32>,
+    load: Option<StoredLoad>,
+    /// The resource group of each replica.
+    resource_groups: Vec<String>,
     loaded_partitions: BTreeSet<i64>,
     segments: StoredSegments,
 }
@@ -106,6 +129,9 @@ impl<'k> StoredMetadata<'k> {
         let is_external = !parts.schema.external_source.is_empty();
         let schema = user_schema(std::mem::take(&mut parts.schema));
         let index_infos = parts.take_indexes(&schema);
+        let stored = parts.load.as_ref();
+        let load = stored.map(|load| LoadSettings::new(&schema, load.replicas, &parts.resource_groups, &load.fields));
+        let grants = self.grants.list(&CollectionName::new(&database.db_name, &name));
         let selected = parts.segments.select();
 
         let mut backup = CollectionBackup {
@@ -117,7 +143,7 @@ impl<'k> StoredMetadata<'k> {
             consistency_level: parts.info.consistency_level,
             has_index: !index_infos.is_empty(),
             index_infos,
-            load_state: load_state(parts.replicas.is_some()),
+            load_state: load_state(load.is_some()),
             partition_backups: parts.partition_backups(id),
             properties: pairs(&parts.info.properties),
             created_timestamp: parts.info.create_time,
@@ -136,13 +162,19 @@ impl<'k> StoredMetadata<'k> {
             }
         }
 
-        let replicas = parts.replicas.unwrap_or(1).max(1);
-        let collection = ArchivedCollection { backup, database, replicas, compacted: selected.compacted };
+        let collection = ArchivedCollection {
+            backup,
+            database,
+            load: load.unwrap_or_default(),
+            grants,
+            compacted: selected.compacted,
+        };
         collection.check_importable(is_external).map(|()| collection)
     }
 
     /// Records the names in a key, and returns the collection that needs it.
     fn take_owner(&mut self, key: &Key, value: &[u8]) -> Option<CollectionId> {
+        self.grants.add(key, value);
         match key {
             Key::Database(id) => {
                 self.databases.insert(*id, proto::DatabaseInfo::decode(value).ok()?);
@@ -162,6 +194,7 @@ impl<'k> StoredMetadata<'k> {
             | Key::Function(id, _)
             | Key::FieldIndex(id, _)
             | Key::CollectionLoad(id)
+            | Key::Replica(id, _)
             | Key::PartitionLoad(id, _) => Some(*id),
             _ => None,
         }
@@ -210,7 +243,10 @@ impl Parts {
             (Key::Alias(_, name), Value::Alias(alias)) if alias.state == CREATED => {
                 self.aliases.insert(name.clone());
             }
-            (_, Value::CollectionLoad(load)) => self.replicas = Some(load.replica_number),
+            (Key::CollectionLoad(_), _) => self.load = Some(Message::decode(value)?),
+            (Key::Replica(..), _) => {
+                self.resource_groups.extend(StoredReplica::decode(value).map(|one| one.resource_group))
+            }
             (Key::PartitionLoad(_, id), _) => {
                 self.loaded_partitions.insert(id.0);
             }
@@ -242,7 +278,7 @@ impl Parts {
             partition_id: *id,
             partition_name: name.clone(),
             collection_id: collection.0,
-            load_state: load_state(self.replicas.is_some() && is_loaded(id)),
+            load_state: load_state(self.load.is_some() && is_loaded(id)),
             ..PartitionBackup::default()
         });
         partitions.collect()
@@ -304,6 +340,12 @@ fn user_schema(mut stored: pb::CollectionSchema) -> CollectionSchema {
     stored.fields.sort_by_key(|field| field.field_id);
     stored.fields.dedup_by_key(|field| field.field_id);
     stored.functions.sort_by_key(|function| function.id);
+    // Milvus keeps the key of a dropped function, but its field is no output any more, or that of a newer function.
+    let mut outputs: BTreeSet<_> =
+        stored.fields.iter().filter(|field| field.is_function_output).map(|field| &field.name).collect();
+    stored.functions.reverse();
+    stored.functions.retain(|function| function.output_field_names.iter().all(|name| outputs.remove(name)));
+    stored.functions.reverse();
     stored.struct_array_fields.sort_by_key(|array| array.field_id);
     for field in stored.struct_array_fields.iter_mut().flat_map(|array| &mut array.fields) {
         if let Some((_, plain)) = field.name.strip_suffix(']').and_then(|name| name.split_once('[')) {

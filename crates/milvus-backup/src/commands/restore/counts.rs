@@ -6,6 +6,7 @@ use eyrie_api::milvus as pb;
 use eyrie_milvus::logical::CollectionName;
 
 use super::Run;
+use super::load::list_loaded_partitions;
 use super::plan::{Action, Item};
 use crate::client::milvus::{Milvus, Version};
 use crate::repository::journal::Journal;
@@ -45,7 +46,9 @@ impl Run<'_> {
         if self.options.meta_only || item.as_exported.is_some() {
             return Ok(());
         }
-        let Some(found) = count_loaded(self.milvus, &item.target).await? else { return Ok(()) };
+        let partitions = list_loaded_partitions(&item.collection);
+        let imported = if partitions.is_empty() { imported } else { rows_in(item, journal, &partitions) };
+        let Some(found) = count_loaded_in(self.milvus, &item.target, &partitions).await? else { return Ok(()) };
         self.compare_loaded_rows(item, imported, found)?;
         // Rows may have expired, but that is not proven: a collection that this one replaces must stay.
         if found != imported {
@@ -69,6 +72,13 @@ impl Run<'_> {
         let next = "do not use this collection: restore again with --drop_exist_collection";
         Err(Error::new(ErrorKind::Damaged, what).advise(next))
     }
+}
+
+/// The imported rows of some partitions. The journal has those of each import under its first segment.
+pub(super) fn rows_in(item: &Item, journal: &Journal, partitions: &[String]) -> u64 {
+    let imports = journal.segments();
+    let segments = item.segments().filter(|(partition, _)| partitions.iter().any(|name| name == partition));
+    segments.filter_map(|(_, segment)| imports.get(&segment.segment_id)?.rows).sum()
 }
 
 /// Whether rows of the collection expire.

@@ -1,11 +1,14 @@
 //! Imports binlogs that are not part of a backup, at paths known to the caller.
 
 use eyrie_api::milvus as pb;
+use eyrie_milvus::logical::meta::FieldSchema;
 use eyrie_object_storage::progress::Reporter;
 
 use super::counts::count;
 use super::import::{Import, segment_path};
+use super::left_to_do::LeftToDo;
 use super::{Item, Options, Origin, Run};
+use crate::client::schema;
 use crate::clients::Clients;
 use crate::config::Settings;
 use crate::repository::journal::Journal;
@@ -57,12 +60,12 @@ impl<'r> Filling<'r> {
         }
     }
 
-    /// Creates the collection and, if missing, its database and partitions.
+    /// Creates the collection and, if missing, its database and partitions. Returns the fields of the collection.
     ///
     ///
     /// # Errors
     /// Milvus rejected the request, or created a different schema.
-    pub(crate) async fn create(&self) -> Result<()> {
+    pub(crate) async fn create(&self) -> Result<Vec<FieldSchema>> {
         let database = &self.item.target.database;
         if !self.databases().await?.contains(database) {
             let request = pb::CreateDatabaseRequest { db_name: database.clone(), ..Default::default() };
@@ -70,7 +73,13 @@ impl<'r> Filling<'r> {
         }
         let none = || Error::new(ErrorKind::Request, "no schema was given").advise("specify it with --schema");
         self.run.create(self.item, self.item.collection.schema.as_ref().ok_or_else(none)?).await?;
-        self.run.partitions(self.item).await
+        self.run.partitions(self.item).await?;
+
+        let mut left = LeftToDo::default();
+        self.run.complete_properties(self.item, &mut left).await?;
+        left.0.iter().for_each(|step| self.run.reporter.warn(format!("left to do: {step}")));
+        let created = self.run.milvus.collection(&self.item.target).await?.schema;
+        Ok(schema::schema(created.unwrap_or_default()).list_stored_fields())
     }
 
     /// Imports one folder of insert logs, given as Milvus addresses it; returns the number of imported rows.

@@ -5,8 +5,12 @@ use eyrie_milvus::logical::meta::IndexInfo;
 use eyrie_milvus::logical::{CollectionName, is_vector_type};
 
 use super::Run;
+use super::left_to_do::LeftToDo;
 use super::plan::{Action, Item};
 use crate::Result;
+
+/// The properties that an index can get later. With them, Milvus refuses to create an AUTOINDEX.
+const ALTERABLE: [&str; 3] = ["mmap.enabled", "indexoffsetcache.enabled", "warmup"];
 
 impl Run<'_> {
     /// Drops all indexes of a collection.
@@ -25,27 +29,66 @@ impl Run<'_> {
     }
 
     /// Creates the indexes of the backup, except those that an earlier run has created.
-    pub(super) async fn create_indexes(&self, item: &Item) -> Result<()> {
+    pub(super) async fn create_indexes(&self, item: &Item, left: &mut LeftToDo) -> Result<()> {
         let target = &item.target;
         self.reporter.step(format!("{target}: creating indexes"));
         let existing = match item.action {
-            Action::GoOn => self.milvus.indexes(&target.database, &target.name).await?,
+            Action::GoOn | Action::Keep => self.milvus.indexes(&target.database, &target.name).await?,
             _ => Vec::new(),
         };
 
-        let is_missing = |index: &&IndexInfo| !existing.iter().any(|known| known.index_name == index.index_name);
-        for index in item.collection.index_infos.iter().filter(is_missing) {
-            let request = pb::CreateIndexRequest {
-                db_name: target.database.clone(),
-                collection_name: target.name.clone(),
-                field_name: index.field_name.clone(),
-                index_name: name_to_request(&index.index_name).to_owned(),
-                extra_params: self.index_params(item, index),
-            };
-            let created = self.milvus.create_index(request).await;
-            created.map_err(|failure| failure.context(format!("index {} of {target}", index.index_name)))?;
+        for index in &item.collection.index_infos {
+            let known = existing.iter().find(|known| known.index_name == index.index_name);
+            let step = format!("create the index {} on {} with {:?}", index.index_name, index.field_name, index.params);
+            left.record(&step, self.create_index(item, index, known).await)?;
         }
         Ok(())
+    }
+
+    async fn create_index(
+        &self,
+        item: &Item,
+        index: &IndexInfo,
+        existing: Option<&pb::IndexDescription>,
+    ) -> Result<()> {
+        let CollectionName { database: db_name, name: collection_name } = item.target.clone();
+        let params = self.index_params(item, index);
+        let (mut properties, others): (Vec<_>, Vec<_>) =
+            params.iter().cloned().partition(|pair| ALTERABLE.contains(&&*pair.key));
+        let request = |extra_params| pb::CreateIndexRequest {
+            db_name: db_name.clone(),
+            collection_name: collection_name.clone(),
+            field_name: index.field_name.clone(),
+            index_name: name_to_request(&index.index_name).to_owned(),
+            extra_params,
+        };
+
+        match existing {
+            Some(existing) => properties.retain(|pair| !existing.params.contains(pair)),
+            None => match self.milvus.create_index(request(params)).await {
+                Err(failure) if failure.kind.is_rejection() && !properties.is_empty() => {
+                    self.milvus.create_index(request(others)).await?;
+                }
+                created => return created.map(drop),
+            },
+        }
+        if properties.is_empty() {
+            return Ok(());
+        }
+
+        let index_name = index.index_name.clone();
+        let request = pb::AlterIndexRequest {
+            db_name,
+            collection_name,
+            index_name,
+            extra_params: properties,
+            delete_keys: Vec::new(),
+        };
+        self.milvus
+            .alter_index(request)
+            .await
+            .map(drop)
+            .map_err(|failure| failure.context("the index lacks its properties"))
     }
 
     fn index_params(&self, item: &Item, index: &IndexInfo) -> Vec<pb::KeyValuePair> {

@@ -14,7 +14,9 @@
 mod aliases;
 mod changes;
 mod collection;
+mod conversion;
 mod counts;
+mod creation;
 mod deletes;
 mod export;
 mod import;
@@ -23,6 +25,9 @@ mod import_source;
 mod indexes;
 mod integrity;
 mod known;
+mod left_to_do;
+mod load;
+mod new_times;
 pub mod plan;
 mod replace;
 mod rest;
@@ -50,13 +55,13 @@ pub(crate) use self::counts::{TTL, count, count_loaded};
 pub(crate) use self::deletes::L0Deletes;
 pub(crate) use self::import_source::ImportSource;
 use self::integrity::Folders;
+pub use self::load::LoadSettings;
 pub use self::plan::{Action, Item, Options};
 pub(crate) use self::rest::imported_rows;
 pub(crate) use self::rows::{in_words, sum};
 use crate::client::milvus::{Milvus, Version};
-use crate::client::rbac;
 use crate::client::rest::Rest;
-use crate::client::schema;
+use crate::client::{rbac, schema};
 use crate::clients::Clients;
 use crate::config::Settings;
 use crate::limits::RESTORE_LOGS_READ;
@@ -214,7 +219,7 @@ pub async fn restore(
     let (run, items) = (&run, &items);
     let all = futures::stream::iter(0..items.len()).map(|n| async move {
         let item: &Item = &items[n];
-        (item.target.clone(), run.collection(item).await)
+        (item.target.clone(), run.collection(item).await.and_then(|(rows, left)| left.check(rows)))
     });
     let all: Vec<_> = all.buffered(settings.concurrency.restore_collections).collect().await;
     let mut restored = Restored::default();
@@ -222,7 +227,8 @@ pub async fn restore(
         match result {
             Ok(rows) => restored.done.push((target, rows)),
             Err(failure) => {
-                reporter.warn(format!("{target} was NOT restored: {failure}"));
+                let state = if failure.kind == ErrorKind::Unfinished { "is not ready" } else { "was NOT restored" };
+                reporter.warn(format!("{target} {state}: {failure}"));
                 restored.failed.push((target, failure));
             }
         }

@@ -10,8 +10,10 @@ use eyrie_api::milvus as pb;
 use eyrie_milvus::logical::CollectionName;
 use eyrie_milvus::restore_names::{HASH_LEN, REPLACED, RESTORING, TIME_FORMAT};
 
+use super::load::adopt_load;
 use super::staged::{hash, name_beside};
 use super::{Action, Begun, Item, Run, collection_ids, find_progress};
+use crate::client::grants;
 use crate::client::search::release;
 use crate::repository::journal::Journal;
 use crate::{Error, ErrorKind, Result};
@@ -58,6 +60,9 @@ impl Run<'_> {
         let temporary = name_beside(&item.target, RESTORING, &suffix[..HASH_LEN]);
         let mut beside = Item { target: temporary.clone(), replaces: Some(item.target.clone()), ..item.clone() };
         beside.collection.aliases.clear();
+        if self.find_id(&item.target).await?.is_some() {
+            adopt_load(self.milvus, &item.target, &mut beside.collection).await?;
+        }
 
         let is_known = journal.segments().values().all(|import| import.task.is_some() || import.rows.is_some());
         let progress = match self.find_id(&temporary).await? {
@@ -66,7 +71,11 @@ impl Run<'_> {
         };
         let has_same_steps = journal.head().is_some_and(|head| head.wanted == self.options.wanted());
         beside.action = match progress {
-            Begun::Whole => return self.unstage(&beside).await.map(|()| temporary),
+            Begun::Whole => {
+                beside.action = Action::Keep;
+                self.repeat_rejected_steps(&beside, journal).await?.check_replacement(&temporary)?;
+                return self.unstage(&beside).await.map(|()| temporary);
+            }
             Begun::Part if has_same_steps => Action::GoOn,
             Begun::Part | Begun::Nothing => {
                 self.drop_if_exists(&temporary).await?;
@@ -75,7 +84,7 @@ impl Run<'_> {
         };
 
         match self.create_and_import(&beside, journal).await {
-            Ok(_) => Ok(temporary),
+            Ok((_, left)) => left.check_replacement(&temporary).map(|()| temporary),
             Err(failure) => Err(self.abandon(&beside, journal, failure).await),
         }
     }
@@ -104,6 +113,7 @@ impl Run<'_> {
             return self.milvus.rename_collection(temporary, &target.name).await.map_err(explain);
         }
 
+        grants::prepare_swap(self.milvus, target, temporary).await.map_err(explain)?;
         let aside = name_beside(target, REPLACED, &chrono::Utc::now().format(TIME_FORMAT).to_string());
         self.milvus.rename_collection(target, &aside.name).await.map_err(explain)?;
         let Err(failure) = self.milvus.rename_collection(temporary, &target.name).await else { return Ok(()) };
@@ -115,9 +125,10 @@ impl Run<'_> {
         }
     }
 
-    /// Moves the aliases of the replaced collection, and drops it if the number of new rows was computed exactly.
+    /// Moves aliases and grants of the replaced collection, and drops it if the number of new rows was computed exactly.
     async fn retire(&self, replaced: &CollectionName, target: &CollectionName, journal: &Journal) -> Result<()> {
         self.take_aliases(replaced, target).await?;
+        grants::finish_swap(self.milvus, replaced, target).await?;
         if journal.head().is_some_and(|head| head.is_bounded) {
             self.reporter.warn(format!(
                 "the rows of {target} could not be counted exactly, so the collection that it replaces is kept as \

@@ -72,26 +72,14 @@ impl Run<'_> {
             return self.bound_rows(item, segment, u64::MAX, "Milvus has encrypted its binlogs").await;
         }
 
-        let _turn = self.reading.acquire().await;
-        let mut own = Deletes::default();
-        self.read_delta_logs(item, segment, &mut own).await?;
-        let deletes: Vec<&Deletes> = l0.of(segment).chain([&own]).collect();
-        let live = match self.find_live_rows(item, segment, &deletes).await? {
+        let (live, own) = self.read_live_rows(item, segment, l0, 0).await?;
+        let live = match live {
             Ok(live) => live,
             Err(why) => {
-                let delete_count = deletes.iter().map(|deletes| deletes.count()).sum();
+                let delete_count = l0.of(segment).chain([&own]).map(Deletes::count).sum();
                 return self.bound_rows(item, segment, delete_count, &why).await;
             }
         };
-        if segment.num_of_rows > 0 && segment.num_of_rows.unsigned_abs() != live.all() {
-            let what = format!(
-                "the binlogs of segment {} have {} rows, but the backup's metadata says {}",
-                segment.segment_id,
-                live.all(),
-                segment.num_of_rows
-            );
-            return Err(Error::new(ErrorKind::Damaged, what).advise(VERIFY_BACKUP));
-        }
 
         // Milvus 2.3 skips every row whose key was ever deleted, and takes a time limit only in milliseconds.
         let version = self.milvus.version();
@@ -105,6 +93,35 @@ impl Run<'_> {
         } else {
             RowSelection::Original(live.alive)
         })
+    }
+
+    /// The live rows of a segment, and its own deletes.
+    pub(super) async fn read_live_rows(
+        &self,
+        item: &Item,
+        segment: &SegmentBackup,
+        l0: &L0Deletes,
+        expired_before: u64,
+    ) -> Result<(Readable<LiveRows>, Deletes)> {
+        let _turn = self.reading.acquire().await;
+        let mut own = Deletes::default();
+        self.read_delta_logs(item, segment, &mut own).await?;
+        let deletes: Vec<&Deletes> = l0.of(segment).chain([&own]).collect();
+        let live = self.find_live_rows(item, segment, &deletes, expired_before).await?;
+
+        if let Ok(live) = &live
+            && segment.num_of_rows > 0
+            && segment.num_of_rows.unsigned_abs() != live.all()
+        {
+            let what = format!(
+                "the binlogs of segment {} have {} rows, but the backup's metadata says {}",
+                segment.segment_id,
+                live.all(),
+                segment.num_of_rows
+            );
+            return Err(Error::new(ErrorKind::Damaged, what).advise(VERIFY_BACKUP));
+        }
+        Ok((live, own))
     }
 
     /// The error for a log that cannot be decoded.
@@ -130,6 +147,7 @@ impl Run<'_> {
         item: &Item,
         segment: &SegmentBackup,
         deletes: &[&Deletes],
+        expired_before: u64,
     ) -> Result<Readable<LiveRows>> {
         let key = item.collection.schema.iter().flat_map(|schema| &schema.fields).find(|field| field.is_primary_key);
         let Some(key) = key.map(|field| field.field_id) else {
@@ -142,7 +160,7 @@ impl Run<'_> {
             return Ok(Err(format!("there are {keys} binlogs of primary keys, but {times} of timestamps")));
         }
 
-        let mut live = LiveRows::default();
+        let mut live = LiveRows { expired_before, ..LiveRows::default() };
         for (key_log, time_log) in key_logs.iter().zip(&time_logs) {
             let keys = self.read_log(key_log).await?;
             let times = if time_log == key_log { keys.clone() } else { self.read_log(time_log).await? };
@@ -156,7 +174,7 @@ impl Run<'_> {
     }
 
     /// The logs with the values of a scalar field. A backup does not say which column group has it, but its files do.
-    async fn find_logs(&self, item: &Item, segment: &SegmentBackup, field: i64) -> Result<Vec<String>> {
+    pub(super) async fn find_logs(&self, item: &Item, segment: &SegmentBackup, field: i64) -> Result<Vec<String>> {
         if segment.storage_version < layout::COLUMN_GROUPS {
             return Ok(layout::field_logs(segment, item.grouping, FieldId(field)));
         }

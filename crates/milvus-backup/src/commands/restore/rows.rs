@@ -10,6 +10,7 @@ use eyrie_milvus::logical::meta::SegmentBackup;
 use futures::{StreamExt, TryStreamExt};
 
 use super::Run;
+use super::conversion::Conversion;
 use super::deletes::L0Deletes;
 use super::import::{Import, REST_IMPORTS, named};
 use super::plan::Item;
@@ -29,14 +30,16 @@ impl Run<'_> {
     /// Imports all segments with rows; returns the number of imported rows.
     pub(super) async fn import_all(&self, item: &Item, journal: &Journal) -> Result<u64> {
         let l0 = &self.read_l0_deletes(item).await?;
-        let batches = futures::stream::iter(self.batches(item, journal));
-        let imported = batches.map(|batch| async move { self.import_batch(item, journal, &batch, l0).await });
+        let conversion = &self.plan_conversion(item, journal).await?;
+        let batches = futures::stream::iter(self.batches(item, journal, conversion));
+        let imported =
+            batches.map(|batch| async move { self.import_batch(item, journal, &batch, l0, conversion).await });
         let imported: Vec<u64> = imported.buffer_unordered(IMPORTS_WAITING).try_collect().await?;
         Ok(imported.into_iter().sum())
     }
 
     /// Groups segments into imports; those that an earlier run has started keep their grouping.
-    fn batches<'i>(&self, item: &'i Item, journal: &Journal) -> Vec<Batch<'i>> {
+    fn batches<'i>(&self, item: &'i Item, journal: &Journal, conversion: &Conversion) -> Vec<Batch<'i>> {
         let mut left: BTreeMap<i64, (&'i str, &'i SegmentBackup)> =
             item.segments().map(|(partition, segment)| (segment.segment_id, (partition, segment))).collect();
         let mut batches = Vec::new();
@@ -51,8 +54,10 @@ impl Run<'_> {
         // An import has a single partition, storage version and time limit.
         let mut alike: BTreeMap<_, Vec<&'i SegmentBackup>> = BTreeMap::new();
         for (partition, segment) in left.into_values() {
-            let until = item.until(segment);
-            alike.entry((partition, segment.storage_version, until)).or_default().push(segment);
+            alike
+                .entry((partition, conversion.storage_version_of(segment), find_limit(item, segment, conversion)))
+                .or_default()
+                .push(segment);
         }
         let at_once = if self.milvus.version() < REST_IMPORTS { 1 } else { self.settings.segments_per_import };
         for ((partition, ..), segments) in alike {
@@ -62,7 +67,14 @@ impl Run<'_> {
         batches
     }
 
-    async fn import_batch(&self, item: &Item, journal: &Journal, batch: &Batch<'_>, l0: &L0Deletes) -> Result<u64> {
+    async fn import_batch(
+        &self,
+        item: &Item,
+        journal: &Journal,
+        batch: &Batch<'_>,
+        l0: &L0Deletes,
+        conversion: &Conversion,
+    ) -> Result<u64> {
         let ids: Vec<i64> = batch.segments.iter().map(|segment| segment.segment_id).collect();
         let bytes = batch.segments.iter().map(|segment| u64::try_from(segment.size).unwrap_or_default()).sum();
         if let Some(rows) = batch.earlier.as_ref().and_then(|handed| handed.rows) {
@@ -72,6 +84,12 @@ impl Run<'_> {
 
         // The deletes of a selection can be large, so each is staged before more are read.
         let segments = futures::stream::iter(&batch.segments).map(|segment| async move {
+            if conversion.is_needed_for(segment) {
+                let live = self.select_for_conversion(item, segment, l0, conversion).await?;
+                let is_needed = batch.earlier.is_none() && live.alive > 0;
+                let paths = if is_needed { Some(self.convert(item, segment, &live, conversion).await?) } else { None };
+                return Ok((live.alive..=live.alive, paths));
+            }
             let selection = self.select_rows(item, segment, l0).await?;
             let is_needed = batch.earlier.is_none() && !selection.is_empty();
             let paths = if is_needed { Some(self.stage(item, segment, &selection).await?) } else { None };
@@ -94,8 +112,8 @@ impl Run<'_> {
                     partition: batch.partition,
                     files: files.into_iter().flatten().collect(),
                     segments: ids.clone(),
-                    storage_version: first.map(|segment| segment.storage_version).unwrap_or_default(),
-                    until: first.and_then(|segment| item.until(segment)),
+                    storage_version: first.map(|segment| conversion.storage_version_of(segment)).unwrap_or_default(),
+                    until: first.and_then(|segment| find_limit(item, segment, conversion)),
                 };
                 let _turn = self.imports.acquire().await;
                 self.run_import(item, journal, &import).await?
@@ -114,6 +132,11 @@ impl Run<'_> {
         self.reporter.done(ids.len() as u64, bytes);
         Ok(rows)
     }
+}
+
+/// The time limit that Milvus must apply. A conversion has done that already.
+fn find_limit(item: &Item, segment: &SegmentBackup, conversion: &Conversion) -> Option<u64> {
+    item.until(segment).filter(|_| !conversion.is_needed_for(segment))
 }
 
 /// Formats an expected row count for messages.

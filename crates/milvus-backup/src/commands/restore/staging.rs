@@ -44,10 +44,7 @@ impl Run<'_> {
     /// Deletes the temporary files in Milvus's storage.
     pub(super) async fn unstage(&self, item: &Item) -> Result<()> {
         let temporary = self.temporary(item);
-        let has_deletes = item.collection.segments().any(|segment| !segment.deltalogs.is_empty());
-        let lacks_terms = item.collection.segments().any(|segment| !missing_term_fields(item, segment).is_empty());
-        let may_have_files = !self.in_place || has_deletes || lacks_terms || !item.ends.is_empty();
-        if !may_have_files || temporary.is_empty() || self.settings.keep_temp_files {
+        if temporary.is_empty() || self.settings.keep_temp_files {
             return Ok(());
         }
 
@@ -60,10 +57,14 @@ impl Run<'_> {
 
     /// Reads a binlog, decrypted if necessary.
     pub(super) async fn read_log(&self, key: &str) -> Result<Bytes> {
+        self.read_log_up_to(key, LOG_LEN_MAX).await
+    }
+
+    pub(super) async fn read_log_up_to(&self, key: &str, len_max: u64) -> Result<Bytes> {
         let folder = self.folder_of(key)?;
         match &self.keys {
-            Some(keys) => sealing::read(&folder, &sealing::named(key), LOG_LEN_MAX, keys).await,
-            None => Ok(folder.read_max(key, LOG_LEN_MAX).await?),
+            Some(keys) => sealing::read(&folder, &sealing::named(key), len_max, keys).await,
+            None => Ok(folder.read_max(key, len_max).await?),
         }
     }
 
@@ -193,7 +194,7 @@ impl Run<'_> {
     }
 
     /// Milvus's path of a folder among the temporary files.
-    fn temporary_path(&self, item: &Item, folder: &str) -> String {
+    pub(super) fn temporary_path(&self, item: &Item, folder: &str) -> String {
         self.settings.storage.for_milvus(&format!("{}/{folder}", self.temporary(item)))
     }
 

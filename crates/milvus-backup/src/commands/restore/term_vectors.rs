@@ -31,28 +31,36 @@ impl Run<'_> {
         segment: &SegmentBackup,
         field: &TermField,
     ) -> Result<()> {
-        let logs_of = |id| layout::field_logs(segment, item.grouping, FieldId(id));
-        let selector_logs = field.selector_id.map(logs_of).unwrap_or_default();
         let folder = layout::insert_folder(segment, item.grouping);
-
-        for (position, log) in logs_of(field.text_id).iter().enumerate() {
+        for (position, log) in layout::field_logs(segment, item.grouping, FieldId(field.text_id)).iter().enumerate() {
             let _turn = self.reading.acquire().await;
-            let (descriptor, texts) = self.read_texts(log).await?;
-            let selectors = match selector_logs.get(position) {
-                Some(log) => self.read_texts(log).await?.1,
-                None => Vec::new(),
-            };
-
-            let analyzed = self.analyze(field, &texts, &selectors).await;
-            let vectors = analyzed.map_err(|failure| failure.context(format!("computing the field {}", field.name)))?;
-
-            let descriptor = Descriptor { field: field.id, data_type: SPARSE_VECTOR, ..descriptor };
-            let bytes = binlog::log(&descriptor, EventKind::Insert, Physical::Text, &Values::Texts(vectors))?;
+            let bytes = self.compute_term_vectors(item, segment, field, position).await?;
             // Milvus pairs the binlogs of the fields in the order of their names.
             let name = log.rsplit('/').next().unwrap_or_default();
             self.storage.put(&format!("{}/{folder}{}/{name}", self.temporary(item), field.id), bytes).await?;
         }
         Ok(())
+    }
+
+    /// The binlog of such a field for the binlog of texts at this position.
+    pub(super) async fn compute_term_vectors(
+        &self,
+        item: &Item,
+        segment: &SegmentBackup,
+        field: &TermField,
+        position: usize,
+    ) -> Result<Vec<u8>> {
+        let find_log = |id| layout::field_logs(segment, item.grouping, FieldId(id)).into_iter().nth(position);
+        let (descriptor, texts) = self.read_texts(&find_log(field.text_id).unwrap_or_default()).await?;
+        let selectors = match field.selector_id.and_then(find_log) {
+            Some(log) => self.read_texts(&log).await?.1,
+            None => Vec::new(),
+        };
+
+        let analyzed = self.analyze(field, &texts, &selectors).await;
+        let vectors = analyzed.map_err(|failure| failure.context(format!("computing the field {}", field.name)))?;
+        let descriptor = Descriptor { field: field.id, data_type: SPARSE_VECTOR, ..descriptor };
+        Ok(binlog::log(&descriptor, EventKind::Insert, Physical::Text, &Values::Texts(vectors))?)
     }
 
     /// The text of each row of a binlog; an empty one for a null.

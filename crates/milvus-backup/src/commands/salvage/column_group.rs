@@ -36,7 +36,10 @@ impl<'b> GroupFile<'b> {
     pub(super) fn find(&self, field: i64) -> Read<(usize, Physical)> {
         let mut columns = self.parquet.columns.iter().enumerate();
         let found = columns.find(|(_, column)| column.field == Some(field));
-        let found = found.and_then(|(position, column)| Some((position, column.physical?)));
+        // A list of vectors is read as their bytes.
+        let found = found.and_then(|(position, column)| {
+            Some((position, column.physical.or(column.item_len.and(Some(Physical::Text)))?))
+        });
         found.ok_or_else(|| Unread::damage(&self.key, format!("it has no readable column of field {field}")))
     }
 

@@ -7,6 +7,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::{Error, ErrorKind, Result};
+use crate::commands::restore::TTL;
 
 /// Reads a schema for the collection with this id. Accepts the edited output of `salvage schema`, the output of
 /// `milvus-backup get` for an old backup, and the collection or schema object within that.
@@ -51,5 +52,9 @@ fn of_collection(one: CollectionBackup) -> Option<Schema> {
     let mut schema = of_backup(&one.schema?, partitions.collect());
     schema.collection = Some(one.collection_id);
     schema.shards = one.shards_num.max(1);
+
+    // With a time to live, Milvus would discard the older rows at once.
+    let properties = one.properties.into_iter().filter(|pair| pair.key != TTL);
+    schema.properties = properties.map(|pair| (pair.key, pair.value)).collect();
     Some(schema)
 }

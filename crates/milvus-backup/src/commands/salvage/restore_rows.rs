@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use async_recursion::async_recursion as boxed;
 use eyrie_milvus::ids::SegmentPath;
-use eyrie_milvus::logical::meta::{CollectionBackup, PartitionBackup};
+use eyrie_milvus::logical::meta::{CollectionBackup, FieldSchema, KeyValue, PartitionBackup};
 use eyrie_milvus::logical::{CollectionName, Grouping};
 use eyrie_milvus::salvage::schema::Schema;
 use eyrie_milvus::salvage::{KeyChecksum, Rows};
@@ -216,7 +216,7 @@ pub async fn restore_collection(
     }
     reporter.step(format!("{}: creating the collection", wanted.name));
     let all = async {
-        filling.create().await?;
+        let fields = map_fields(&wanted.schema, filling.create().await?, &plan)?;
         reporter.found(plan.steps.len() as u64, 0);
         let import_context = ImportContext {
             clients,
@@ -226,6 +226,7 @@ pub async fn restore_collection(
             some: &some,
             found: &plan.found,
             schema: &wanted.schema,
+            fields: &fields,
             task,
             reporter,
         };
@@ -237,6 +238,23 @@ pub async fn restore_collection(
     };
     all.await.map_err(|failure| incomplete(failure, &wanted.name))?;
     Ok(RecoveryReport { rows: sum.keys, imports: plan.steps.len() as u64 })
+}
+
+/// The fields of the new collection, by their IDs in the bucket. Only rows of column groups can get other IDs.
+fn map_fields(schema: &Schema, created: Vec<FieldSchema>, plan: &SalvagePlan) -> Result<BTreeMap<i64, FieldSchema>> {
+    let mut fields = BTreeMap::new();
+    for field in created {
+        let stored = schema.fields.iter().find(|one| one.name == field.name || one.dynamic && field.is_dynamic);
+        let id = stored.map_or(field.field_id, |stored| stored.id);
+        let has_own_logs =
+            |segment: &FoundSegment| !segment.logs.is_grouped() && segment.logs.inserts.contains_key(&id);
+        if id != field.field_id && plan.found.segments.iter().any(has_own_logs) {
+            let what = format!("Milvus has given the field {} another ID than its binlogs have", field.name);
+            return Err(Error::new(ErrorKind::Refused, what).advise("correct the schema's file"));
+        }
+        fields.insert(id, field);
+    }
+    Ok(fields)
 }
 
 /// Adds to an error that the collection may exist and be incomplete.
@@ -260,6 +278,7 @@ fn item(wanted: &Wanted, plan: &SalvagePlan) -> Item {
         collection_name: wanted.name.name.clone(),
         schema: Some(schema.for_milvus(&wanted.name.name)),
         shards_num: schema.shards,
+        properties: schema.properties.clone().into_iter().map(|(key, value)| KeyValue { key, value }).collect(),
         // Bounded, Milvus's default.
         consistency_level: 2,
         partition_backups: partitions.collect(),
@@ -288,6 +307,7 @@ struct ImportContext<'r> {
     some: &'r BTreeMap<SegmentPath, Rows>,
     found: &'r FoundCollection,
     schema: &'r Schema,
+    fields: &'r BTreeMap<i64, FieldSchema>,
     task: String,
     reporter: &'r Reporter,
 }
@@ -351,9 +371,17 @@ impl ImportContext<'_> {
             return Err(Error::new(ErrorKind::Damaged, what).advise("run the same command again"));
         }
         let source = self.source.bucket();
-        Rewrite { source, segment, rows, schema: self.schema, target: &self.clients.storage, folder: &self.task }
-            .run()
-            .await
+        Rewrite {
+            source,
+            segment,
+            rows,
+            schema: self.schema,
+            fields: self.fields,
+            target: &self.clients.storage,
+            folder: &self.task,
+        }
+        .run()
+        .await
     }
 }
 

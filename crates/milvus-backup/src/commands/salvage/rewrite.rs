@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
-use eyrie_milvus::binlog::{self, Column, Descriptor, EventKind, Physical, Values};
+use eyrie_milvus::binlog::{self, Column, Descriptor, Values};
+use eyrie_milvus::logical::meta::FieldSchema;
 use eyrie_milvus::salvage::Rows;
 use eyrie_milvus::salvage::schema::{Schema, TIME_FIELD};
 use eyrie_object_storage::bucket::Bucket;
@@ -26,6 +27,8 @@ pub(super) struct Rewrite<'r> {
     /// The selected rows; `None` for all.
     pub(super) rows: Option<&'r Rows>,
     pub(super) schema: &'r Schema,
+    /// The fields of the new collection, by their IDs in the source.
+    pub(super) fields: &'r BTreeMap<i64, FieldSchema>,
     /// Milvus's storage, and the folder in it for the new binlogs.
     pub(super) target: &'r Bucket,
     pub(super) folder: &'r str,
@@ -97,29 +100,29 @@ impl Rewrite<'_> {
 
         let mut written = Vec::new();
         let path = self.segment.path;
-        for (field, file) in fields {
-            let descriptor = Descriptor {
-                collection: path.collection.0,
-                partition: path.partition.0,
-                segment: path.segment.0,
-                field: *field,
-                from: from.cast_unsigned(),
-                to: to.cast_unsigned(),
-                data_type: self.schema.data_type(*field),
+        let at = Descriptor {
+            collection: path.collection.0,
+            partition: path.partition.0,
+            segment: path.segment.0,
+            field: 0,
+            from: from.cast_unsigned(),
+            to: to.cast_unsigned(),
+            data_type: 0,
+        };
+        for (id, field) in self.fields {
+            let column = match fields.get(id) {
+                Some(file) => file.read(*id, rows.clone()).await?.only(&keep),
+                None => field.fill_older_rows(times.len()).map_err(|cause| Unread::damage(&field.name, cause))?,
             };
-            let column = file.read(*field, rows.clone()).await?.only(&keep);
-            let log = self.encode(&descriptor, file.find(*field)?.1, column).map_err(Unread::Store)?;
-            written.push(self.put(*field, offset.cast_signed() + 1, log).await?);
+            let log = self.encode(&at, *id, column).map_err(Unread::Store)?;
+            written.push(self.put(field.field_id, offset.cast_signed() + 1, log).await?);
         }
         Ok(written)
     }
 
-    fn encode(&self, at: &Descriptor, physical: Physical, column: Column) -> Result<Vec<u8>> {
-        self.schema.check_rows(at.field, &column).map_err(|problem| wrong_schema(self.segment, &problem))?;
-        Ok(match self.schema.is_nullable(at.field) {
-            true => binlog::nullable_log(at, physical, &column.values, &column.valid)?,
-            false => binlog::log(at, EventKind::Insert, physical, &column.without_nulls()?)?,
-        })
+    fn encode(&self, at: &Descriptor, id: i64, column: Column) -> Result<Vec<u8>> {
+        self.schema.check_rows(id, &column).map_err(|problem| wrong_schema(self.segment, &problem))?;
+        Ok(self.fields[&id].encode_log(at, column)?)
     }
 
     fn is_selected(&self, row: u64) -> bool {

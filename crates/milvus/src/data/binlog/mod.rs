@@ -10,6 +10,7 @@
 
 mod chunk_reader;
 mod ends;
+mod field_reader;
 mod lists;
 mod parquet;
 mod values;
@@ -20,7 +21,9 @@ use crate::Error;
 pub use self::parquet::{Annotation, Chunk, ColumnType, Parquet};
 pub use chunk_reader::ChunkReader;
 pub use ends::Ends;
+pub use field_reader::FieldReader;
 pub use values::{Column, Physical, Values};
+pub(crate) use write::list_log;
 pub use write::{log, nullable_log, only};
 
 /// The first four bytes.

@@ -48,6 +48,8 @@ pub struct ColumnType {
     pub field: Option<i64>,
     /// The physical type, if it is supported.
     pub physical: Option<Physical>,
+    /// For a list of vectors: the bytes of one vector.
+    pub item_len: Option<usize>,
     /// What else is known of the values.
     pub annotation: Annotation,
     /// Whether rows may be null.
@@ -133,7 +135,10 @@ impl Parquet {
         if !groups.all(|group| group.num_columns() == columns.len() && group.columns().iter().all(is_in_file)) {
             return Err(BAD_FOOTER);
         }
-        let columns = columns.iter().map(|column| ColumnType::of(column)).collect();
+        let schema = metadata.file_metadata().schema_descr();
+        let columns = columns.iter().enumerate();
+        let columns =
+            columns.map(|(position, column)| ColumnType::of(column, schema.get_column_root(position))).collect();
         Ok(Some(Parquet { rows, columns, metadata }))
     }
 
@@ -145,15 +150,6 @@ impl Parquet {
     /// The position of a field among the columns of a column group.
     pub fn position_of(&self, field: i64) -> Option<usize> {
         self.columns.iter().position(|column| column.field == Some(field))
-    }
-
-    /// The same for a field that may be a list, whose ID is that of the list and not of its items.
-    pub fn position_of_any(&self, field: i64) -> Option<usize> {
-        let schema = self.metadata.file_metadata().schema_descr();
-        (0..schema.num_columns()).find(|column| {
-            let info = schema.get_column_root(*column).get_basic_info();
-            info.has_id() && i64::from(info.id()) == field
-        })
     }
 
     /// Decodes a field of a complete column group.
@@ -217,7 +213,6 @@ impl Parquet {
     /// # Errors
     /// As [`Parquet::read_column`].
     pub fn read_chunk(&self, chunk: &Chunk, bytes: Bytes) -> Result<Column, Error> {
-        self.columns[chunk.column].physical.ok_or(UNSUPPORTED)?;
         self.open_chunk(chunk, bytes)?.read(usize::MAX)
     }
 
@@ -247,7 +242,8 @@ impl Parquet {
 }
 
 impl ColumnType {
-    fn of(column: &ColumnDescriptor) -> ColumnType {
+    /// The name and the ID of a list are those of its `root`, and not those of its items.
+    fn of(column: &ColumnDescriptor, root: &parquet::schema::types::Type) -> ColumnType {
         let physical = match column.physical_type() {
             _ if column.path().parts().len() > 1 || column.max_rep_level() > 0 => None,
             Type::BOOLEAN => Some(Physical::Bool),
@@ -268,14 +264,17 @@ impl ColumnType {
             _ => Annotation::Plain,
         };
 
-        let info = column.self_type().get_basic_info();
+        let is_list = column.max_rep_level() == 1 && column.physical_type() == Type::FIXED_LEN_BYTE_ARRAY;
+        let item_len = usize::try_from(column.type_length()).ok().filter(|len| is_list && *len > 0);
+        let info = root.get_basic_info();
         let field = info.has_id().then(|| i64::from(info.id()));
         ColumnType {
-            name: column.name().to_owned(),
+            name: root.name().to_owned(),
+            item_len,
             field,
             physical,
             annotation,
-            is_optional: column.max_def_level() > 0,
+            is_optional: !is_list && column.max_def_level() > 0,
         }
     }
 }

@@ -101,6 +101,16 @@ impl Values {
         })
     }
 
+    /// Whether the values can be those of a column of this type. Milvus stores a nullable vector as a byte string.
+    pub(crate) fn fit(&self, physical: Physical) -> bool {
+        match (self, physical.none(), physical) {
+            (Values::Texts(vectors), _, Physical::Fixed(width)) => vectors.iter().all(|vector| vector.len() == width),
+            (Values::Fixed(width, _), Values::Fixed(wanted, _), _) => *width == wanted,
+            (Values::Numbers(_), Values::Numbers(_), _) | (Values::Texts(_), Values::Texts(_), _) => true,
+            _ => false,
+        }
+    }
+
     /// Whether there are no values.
     pub fn is_empty(&self) -> bool {
         self.len() == 0

@@ -7,12 +7,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parquet::basic::{ConvertedType, Repetition, Type as PhysicalType};
-use parquet::column::writer::ColumnWriter;
-use parquet::data_type::ByteArray;
+use parquet::column::writer::{ColumnWriter, get_typed_column_writer_mut};
+use parquet::data_type::{ByteArray, FixedLenByteArray, FixedLenByteArrayType};
 use parquet::errors::{ParquetError, Result as ParquetResult};
 use parquet::file::metadata::KeyValue;
 use parquet::file::properties::{EnabledStatistics, WriterProperties};
 use parquet::file::writer::SerializedFileWriter;
+use parquet::schema::parser::parse_message_type;
 use parquet::schema::types::{Type, TypePtr};
 
 use super::parquet::call_library;
@@ -23,6 +24,8 @@ use crate::Error;
 
 const TOO_LONG: Error = Error::binlog("the data is too large for a binlog");
 const OTHER_TYPE: Error = Error::binlog("the type of the values differs from the column type");
+/// The definition level of an item that exists, in a list that cannot be null.
+const LIST_ITEM_LEVEL: i16 = 2;
 /// Parquet's converted types of Milvus's data types: Int8, Int16, String and VarChar. Milvus refuses such a column
 /// without it.
 const CONVERTED_TYPES: [(i32, ConvertedType); 4] =
@@ -80,6 +83,34 @@ pub fn nullable_log(at: &Descriptor, physical: Physical, values: &Values, valid:
     wrap(at, EventKind::Insert, true, &encode(schema, None, values, Some(valid))?)
 }
 
+/// Creates an insert log in which each row is a list of vectors with `width` bytes each.
+pub(crate) fn list_log(at: &Descriptor, width: usize, rows: &[Vec<u8>]) -> Result<Vec<u8>, Error> {
+    if !rows.iter().all(|row| row.len().is_multiple_of(width)) {
+        return Err(OTHER_TYPE);
+    }
+    let mut definitions = Vec::new();
+    let mut repetitions = Vec::new();
+    for row in rows {
+        for position in 0..(row.len() / width).max(1) {
+            definitions.push(if row.is_empty() { 0 } else { LIST_ITEM_LEVEL });
+            repetitions.push(i16::from(position > 0));
+        }
+    }
+
+    let item = format!("optional fixed_len_byte_array({width}) item;");
+    let schema = format!("message schema {{ required group val (LIST) {{ repeated group list {{ {item} }} }} }}");
+    let schema = call_library(OTHER_TYPE, || parse_message_type(&schema))?;
+    let payload = encode_with(Arc::new(schema), None, |writer| {
+        let vectors = split_vectors(&rows.concat(), width);
+        get_typed_column_writer_mut::<FixedLenByteArrayType>(writer).write_batch(
+            &vectors,
+            Some(&definitions),
+            Some(&repetitions),
+        )
+    })?;
+    wrap(at, EventKind::Insert, false, &payload)
+}
+
 /// Puts a Parquet file into a log, as its only event.
 fn wrap(at: &Descriptor, kind: EventKind, is_nullable: bool, payload: &[u8]) -> Result<Vec<u8>, Error> {
     let nullable = if is_nullable { r#""nullable":true,"# } else { "" };
@@ -129,18 +160,26 @@ fn encode(
     values: &Values,
     valid: Option<&[bool]>,
 ) -> Result<Vec<u8>, Error> {
+    let levels: Option<Vec<i16>> = valid.map(|valid| valid.iter().copied().map(i16::from).collect());
+    encode_with(schema, metadata, |writer| write_values(writer, values, levels.as_deref()))
+}
+
+fn encode_with(
+    schema: TypePtr,
+    metadata: Option<Vec<KeyValue>>,
+    write: impl FnOnce(&mut ColumnWriter<'_>) -> ParquetResult<usize>,
+) -> Result<Vec<u8>, Error> {
     let properties = WriterProperties::builder()
         .set_dictionary_enabled(false)
         .set_statistics_enabled(EnabledStatistics::None)
         .set_offset_index_disabled(true)
         .set_key_value_metadata(metadata);
-    let levels: Option<Vec<i16>> = valid.map(|valid| valid.iter().copied().map(i16::from).collect());
 
     call_library(OTHER_TYPE, || {
         let mut file = SerializedFileWriter::new(Vec::new(), schema, Arc::new(properties.build()))?;
         let mut row_group = file.next_row_group()?;
         if let Some(mut column) = row_group.next_column()? {
-            write_values(column.untyped(), values, levels.as_deref())?;
+            write(column.untyped())?;
             column.close()?;
         }
         row_group.close()?;
@@ -175,12 +214,15 @@ fn write_values(writer: &mut ColumnWriter<'_>, values: &Values, levels: Option<&
         (ColumnWriter::FixedLenByteArrayColumnWriter(writer), Values::Fixed(width, bytes))
             if writer.get_descriptor().type_length() as usize == *width =>
         {
-            let bytes = Bytes::copy_from_slice(bytes);
-            let vectors = bytes.chunks_exact(*width).map(|vector| ByteArray::from(bytes.slice_ref(vector)).into());
-            writer.write_batch(&vectors.collect::<Vec<_>>(), levels, None)
+            writer.write_batch(&split_vectors(bytes, *width), levels, None)
         }
         _ => Err(ParquetError::General("the values have another type".into())),
     }
+}
+
+fn split_vectors(bytes: &[u8], width: usize) -> Vec<FixedLenByteArray> {
+    let bytes = Bytes::copy_from_slice(bytes);
+    bytes.chunks_exact(width).map(|vector| ByteArray::from(bytes.slice_ref(vector)).into()).collect()
 }
 
 fn put_header(out: &mut Vec<u8>, time: &[u8], kind: i8, len: usize) -> Result<(), Error> {

@@ -5,8 +5,9 @@
 //! were written again after a delete.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
-use super::meta::SegmentBackup;
+use super::meta::{CollectionBackup, SegmentBackup};
 use crate::Error;
 use crate::data::binlog::{self, Descriptor, EventKind, Physical, Values};
 use crate::data::salvage::{PrimaryKey, Rows, format_delete, read_deletes};
@@ -34,6 +35,17 @@ pub struct LiveRows {
     pub logs: Vec<u64>,
     /// The deletes that have removed a row.
     pub applied: Deletes,
+    /// Rows with an earlier timestamp are not live.
+    pub expired_before: u64,
+}
+
+/// The least and the most rows that a collection has after its deletes, as far as its metadata tells.
+pub fn bound_live_rows(collection: &CollectionBackup) -> RangeInclusive<u64> {
+    let rows = collection.rows().unsigned_abs();
+    let logs = collection.segments().flat_map(|segment| &segment.deltalogs).flat_map(|field| &field.binlogs);
+    // Some backups do not count the entries of a log.
+    let deletes = logs.map(|log| if log.entries_num > 0 { log.entries_num.unsigned_abs() } else { rows });
+    deletes.fold(rows, u64::saturating_sub)..=rows
 }
 
 /// Counts the live rows of a collection, and those whose primary key an earlier live row has too.
@@ -155,7 +167,7 @@ impl LiveRows {
         for (position, (key, at)) in (self.all()..).zip(keys.into_iter().zip(times)) {
             let written_at = at.cast_unsigned();
             match deletes.iter().filter_map(|deletes| deletes.newest.get(&key)).max() {
-                _ if until.is_some_and(|until| written_at > until) => {}
+                _ if written_at < self.expired_before || until.is_some_and(|until| written_at > until) => {}
                 Some(deleted_at) if *deleted_at > written_at => self.applied.add(key, *deleted_at),
                 deleted_at => {
                     visit_live(&key);

@@ -21,6 +21,7 @@ pub mod manifest;
 pub mod meta;
 pub mod meta_files;
 pub mod names;
+mod stored_fields;
 pub mod stored_segments;
 mod validate;
 
@@ -28,7 +29,7 @@ pub use bundle::Bundle;
 pub(crate) use completeness::hidden_dynamic_field;
 pub use completeness::{IncompleteSegment, check_segment, incomplete_segments, is_vector_type};
 pub use layout::{BackupName, Grouping};
-pub use live_rows::{Deletes, LiveRows, RowCount};
+pub use live_rows::{Deletes, LiveRows, RowCount, bound_live_rows};
 pub use manifest::Manifest;
 pub use meta_files::{MetaFiles, assemble, read_full};
 pub use names::{CollectionName, Filter, Rename, Renames};

@@ -8,6 +8,7 @@
 mod check;
 mod functions;
 mod observed;
+mod structs;
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -18,8 +19,8 @@ use serde::{Deserialize, Serialize};
 
 pub use self::functions::Function;
 pub use self::observed::{ObservedField, ObservedSchema};
-use crate::data::logical::hidden_dynamic_field;
 use crate::data::logical::meta::{CollectionSchema, FieldSchema, KeyValue};
+use crate::data::wal::columns::ARRAY_OF_VECTORS;
 use crate::limits::TEXT_LEN_MAX;
 
 /// The ID of the first user field; lower IDs are system fields.
@@ -29,9 +30,9 @@ pub const ROW_ID_FIELD: i64 = 0;
 /// The system field with timestamps.
 pub const TIME_FIELD: i64 = 1;
 /// Milvus's name of the dynamic field.
-const DYNAMIC_NAME: &str = "$meta";
+pub(crate) const DYNAMIC_NAME: &str = "$meta";
 /// Data types with Milvus's numbers and names.
-const TYPES: [(i32, &str); 17] = [
+const TYPES: [(i32, &str); 20] = [
     (1, "Bool"),
     (2, "Int8"),
     (3, "Int16"),
@@ -43,16 +44,19 @@ const TYPES: [(i32, &str); 17] = [
     (21, "VarChar"),
     (22, "Array"),
     (23, "JSON"),
+    (24, "Geometry"),
+    (26, "Timestamptz"),
     (100, "BinaryVector"),
     (101, "FloatVector"),
     (102, "Float16Vector"),
     (103, "BFloat16Vector"),
     (104, "SparseFloatVector"),
     (105, "Int8Vector"),
+    (106, "ArrayOfVector"),
 ];
 pub(crate) const INT64: i32 = 5;
 pub(crate) const VARCHAR: i32 = 21;
-const ARRAY: i32 = 22;
+pub(crate) const ARRAY: i32 = 22;
 const JSON: i32 = 23;
 const SPARSE: i32 = 104;
 
@@ -68,7 +72,7 @@ fn type_number(name: &str) -> Option<i32> {
 
 /// Whether a column of a column group has the name of a field. Some releases name columns by their ID.
 pub fn is_field_name(name: &str) -> bool {
-    name == DYNAMIC_NAME || check::is_name(name)
+    name == DYNAMIC_NAME || check::is_name(name) || structs::split_name(name).is_some()
 }
 
 /// The schema file that the user edits.
@@ -95,6 +99,9 @@ pub struct Schema {
     /// The functions that fill fields, such as BM25 for full-text search.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub functions: Vec<Function>,
+    /// The properties of the collection, such as `timezone`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub properties: BTreeMap<String, String>,
 }
 
 fn one() -> i32 {
@@ -117,7 +124,7 @@ pub struct Partition {
 pub struct Field {
     /// The field ID, which is part of log paths.
     pub id: i64,
-    /// The new name.
+    /// The new name; `array[member]` for a member of an array of structs.
     pub name: String,
     /// Milvus's name of the data type.
     #[serde(rename = "type")]
@@ -186,8 +193,9 @@ impl Schema {
                 dynamic,
                 nullable: field.is_nullable,
                 dim: field.dim(),
+                element_type: field.guess_element_type().map(type_name),
                 max_length: text.then_some(TEXT_LEN_MAX),
-                max_capacity: (field.data_type == ARRAY).then_some(4096),
+                max_capacity: matches!(field.data_type, ARRAY | ARRAY_OF_VECTORS).then_some(4096),
                 ..Field::default()
             }
         });
@@ -236,11 +244,6 @@ impl Schema {
         self.fields.iter().find(|field| field.id == id).and_then(|field| type_number(&field.kind)).unwrap_or(INT64)
     }
 
-    /// Whether rows may have no value in a field.
-    pub fn is_nullable(&self, id: i64) -> bool {
-        self.fields.iter().any(|field| field.id == id && field.nullable)
-    }
-
     /// The new name of a partition.
     pub fn partition(&self, id: i64) -> Option<&str> {
         self.partitions.iter().find(|partition| partition.id == id).map(|partition| partition.name.as_str())
@@ -273,11 +276,13 @@ impl Schema {
             .collect(),
             ..FieldSchema::default()
         });
+        let (fields, struct_array_fields) = structs::group_members(fields);
         CollectionSchema {
             name: name.to_owned(),
             description: self.description.clone(),
             auto_id: self.fields.iter().any(|field| field.auto_id),
-            fields: fields.collect(),
+            fields,
+            struct_array_fields,
             enable_dynamic_field: self.fields.iter().any(|field| field.dynamic),
             functions: self.functions.iter().map(Function::for_milvus).collect(),
             ..CollectionSchema::default()
@@ -335,7 +340,11 @@ fn field_lines(page: &mut String, seen: &ObservedSchema, field: &Field) {
     }
     if let Some(most) = field.max_capacity {
         let _ = writeln!(page, "    max_capacity: {most}   # GUESS: the most that there is");
-        *page += "    element_type: FILL_IN # not in the bucket: Bool, Int8 … Int64, Float, Double or VarChar (with max_length)\n";
+        let (element, note) = match field.element_type.as_deref() {
+            Some(element) => (element, "GUESS: it may be another type of vector"),
+            None => ("FILL_IN", "not in the bucket: Bool, Int8 … Int64, Float, Double or VarChar (with max_length)"),
+        };
+        let _ = writeln!(page, "    element_type: {element} # {note}");
     }
 }
 
@@ -344,7 +353,8 @@ pub fn of_backup(schema: &CollectionSchema, partitions: Vec<Partition>) -> Schem
     let number = |field: &FieldSchema, key: &str| {
         field.type_params.iter().find(|pair| pair.key == key).and_then(|pair| pair.value.parse().ok())
     };
-    let fields = schema.fields.iter().map(|field| Field {
+    let stored = schema.list_stored_fields();
+    let fields = stored.iter().filter(|field| field.field_id >= FIELD_FIRST).map(|field| Field {
         id: field.field_id,
         name: field.name.clone(),
         kind: type_name(field.data_type),
@@ -363,9 +373,6 @@ pub fn of_backup(schema: &CollectionSchema, partitions: Vec<Partition>) -> Schem
         default_value_base64: STANDARD.encode(field.encoded_default().unwrap_or_default()),
     });
     let mut fields: Vec<Field> = fields.collect();
-    if let Some(id) = hidden_dynamic_field(schema) {
-        fields.push(Field { id, name: DYNAMIC_NAME.into(), kind: type_name(JSON), dynamic: true, ..Field::default() });
-    }
     fields.sort_by_key(|field| field.id);
 
     let by_key = fields.iter().any(|field| field.partition_key);
@@ -377,6 +384,7 @@ pub fn of_backup(schema: &CollectionSchema, partitions: Vec<Partition>) -> Schem
         partitions,
         fields,
         functions: schema.functions.iter().map(Function::of_backup).collect(),
+        properties: BTreeMap::new(),
     }
 }
 

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use serde::Serialize;
 
@@ -34,6 +35,15 @@ pub struct Change {
     pub row: Option<StoredRow>,
 }
 
+/// The requests that an earlier undo has taken back.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Undone {
+    /// Their period.
+    pub period: RangeInclusive<HybridTs>,
+    /// Their times, unless they are all requests of the period.
+    pub requests: Option<Arc<BTreeSet<HybridTs>>>,
+}
+
 /// What is undone, and what is known of the collection.
 #[derive(Clone, Debug)]
 pub struct Rules {
@@ -43,8 +53,12 @@ pub struct Rules {
     pub requests: Option<BTreeSet<HybridTs>>,
     /// The times of the undo's own requests.
     pub own: BTreeSet<HybridTs>,
-    /// Those of finished undos, each with the period that it has taken back.
-    pub earlier_undos: BTreeMap<HybridTs, RangeInclusive<HybridTs>>,
+    /// Those of finished undos, each with the requests that it has taken back.
+    pub earlier_undos: BTreeMap<HybridTs, Undone>,
+    /// The last of those times for each undo. By then, it has also taken back the requests that had changed nothing.
+    pub undo_ends: Vec<HybridTs>,
+    /// Where the vectors are that a model has computed for a row, by the offset of the row.
+    pub computed: BTreeMap<u64, StoredRow>,
     /// Whether new rows are removed.
     pub removes_inserts: bool,
     /// The partitions that exist now.
@@ -104,6 +118,13 @@ pub struct Step {
 /// The known writes of one key, in any order.
 #[derive(Clone, Debug, Default)]
 pub struct KeyHistory(ChangeList);
+
+impl Undone {
+    /// Whether the request with this time is one of them.
+    pub fn contains(&self, time: &HybridTs) -> bool {
+        self.period.contains(time) && self.requests.as_ref().is_none_or(|requests| requests.contains(time))
+    }
+}
 
 impl Rules {
     /// Whether the request with this time is to be undone.
@@ -170,6 +191,8 @@ impl KeyHistory {
         let is_old = |row: &Change| before.iter().any(|other| is_same_row(rules, row, other));
         let hides_old = |row: &Change| !is_old(row) && before.iter().any(|other| other.partition == row.partition);
         let effect = match (before.iter().all(is_kept), after.iter().all(is_old)) {
+            // the same row was inserted again
+            (true, true) if after.len() > before.len() => Effect::Overwritten,
             (true, true) => return None,
             // a query by key returns only the newest row
             (true, false) if after.iter().any(hides_old) => Effect::Overwritten,
@@ -178,7 +201,7 @@ impl KeyHistory {
             (false, false) => Effect::Overwritten,
         };
 
-        let fate = if self.has_later_write(rules, &period) {
+        let fate = if self.list_later_writes(rules, *period.start()).next().is_some() {
             // another undo may have taken back a delete after that write
             let is_gone = self.list_rows(&|time| !rules.own.contains(&time)).is_empty();
             if is_gone { Fate::DeletedLater } else { Fate::WrittenLater }
@@ -209,18 +232,26 @@ impl KeyHistory {
 
         let targets: BTreeSet<PartitionId> = wanted.iter().chain(&actual).map(|row| rules.target_of(row)).collect();
         let step_in = |partition| {
-            let select = |rows: &[Change]| -> Vec<StoredRow> {
-                rows.iter().filter(|row| rules.target_of(row) == partition).filter_map(|row| row.row).collect()
+            let select = |rows: &[Change]| -> Vec<Change> {
+                rows.iter().filter(|row| rules.target_of(row) == partition).copied().collect()
             };
             let wanted = select(&wanted);
             let actual = select(&actual);
-            let equal = wanted.iter().zip(&actual).take_while(|(one, other)| one.digest == other.digest).count();
+            let equal = wanted.iter().zip(&actual).take_while(|(one, other)| is_same_row(rules, one, other)).count();
             let has_row = !actual.is_empty();
             let may_stay = equal == actual.len();
-            let row = wanted.get(if may_stay { equal } else { 0 }).copied();
+            let row = wanted.get(if may_stay { equal } else { 0 }).and_then(|change| change.row);
             (!may_stay || row.is_some()).then_some(Step { partition, row, has_row, is_appended: has_row && may_stay })
         };
         targets.into_iter().filter_map(step_in).collect()
+    }
+
+    /// The newest row before the period, and the row that the undo has written in its place.
+    pub fn find_restored(&self, rules: &Rules) -> Option<(StoredRow, StoredRow)> {
+        let period = self.find_period(rules)?;
+        let earlier = self.list_rows(&|time| time < *period.start()).pop()?.row?;
+        let written = self.list_rows(&|_| true).pop().filter(|row| rules.own.contains(&row.time))?.row?;
+        (earlier.digest == written.digest).then_some((earlier, written))
     }
 
     /// The time of its last known write.
@@ -228,32 +259,53 @@ impl KeyHistory {
         self.0.iter().map(|change| change.time).max().unwrap_or_default()
     }
 
-    /// The times of its first and last write that are undone.
+    /// The times of its first and last write that are undone. A write between them that stays ends the way back.
     fn find_period(&self, rules: &Rules) -> Option<RangeInclusive<HybridTs>> {
         let times = || self.0.iter().map(|change| change.time).filter(|time| rules.selects(*time));
-        Some(times().min()?..=times().max()?)
+        let last = times().max()?;
+        let first = times().min()?;
+        if rules.requests.is_none() {
+            return Some(first..=last);
+        }
+        let staying = self.list_later_writes(rules, first).filter(|time| *time < last).max();
+        Some(times().filter(|time| Some(*time) > staying).min()?..=last)
     }
 
-    /// Whether a write that must stay follows one of the period: that of the application, or of an undo that went further
+    /// The times of the writes after `start` that must stay: those of the application, or of an undo that went further
     /// back. A delete in a partition in which the key has never been does not count.
-    fn has_later_write(&self, rules: &Rules, period: &RangeInclusive<HybridTs>) -> bool {
-        let is_later = |time| time > *period.start() && !rules.selects(time) && !rules.own.contains(&time);
-        let goes_further_back = |undone: &RangeInclusive<HybridTs>| {
-            self.0.iter().any(|change| change.time < *period.start() && undone.contains(&change.time))
-        };
-        let counts = |change: &Change| {
+    fn list_later_writes(&self, rules: &Rules, start: HybridTs) -> impl Iterator<Item = HybridTs> {
+        let is_later = move |time| time > start && !rules.selects(time) && !rules.own.contains(&time);
+        let goes_further_back =
+            move |undone: &Undone| self.0.iter().any(|change| change.time < start && undone.contains(&change.time));
+        let counts = move |change: &Change| {
             is_later(change.time)
                 && rules.earlier_undos.get(&change.time).is_none_or(goes_further_back)
                 && self.0.iter().any(|row| row.row.is_some() && change.reaches(&row))
         };
-        self.0.iter().filter(counts).any(|change| !self.is_taken_back(rules, change.time))
+        self.0.iter().filter(counts).map(|change| change.time).filter(|time| !self.is_taken_back(rules, *time))
     }
 
     /// Whether an undo has taken back the write with this time, and was not taken back itself.
     fn is_taken_back(&self, rules: &Rules, time: HybridTs) -> bool {
-        let later = self.0.iter().map(|change| change.time).filter(|other| *other > time);
-        let undos = later.filter(|other| rules.earlier_undos.get(other).is_some_and(|period| period.contains(&time)));
-        undos.max().is_some_and(|undo| !self.is_taken_back(rules, undo))
+        let covers =
+            |undo: &HybridTs| *undo > time && rules.earlier_undos.get(undo).is_some_and(|one| one.contains(&time));
+        let with_write = self.0.iter().map(|change| change.time).filter(covers);
+        let ends = rules.undo_ends.iter().copied().filter(covers);
+        let without_write = ends.filter(|end| self.is_unchanged_by(rules, &rules.earlier_undos[end]));
+        with_write.chain(without_write).max().is_some_and(|undo| !self.is_taken_back(rules, undo))
+    }
+
+    /// Whether these requests have left the key as it was, as the second run of a script does.
+    fn is_unchanged_by(&self, rules: &Rules, undone: &Undone) -> bool {
+        let times = || self.0.iter().map(|change| change.time).filter(|time| undone.contains(time));
+        let Some((first, last)) = times().min().zip(times().max()) else { return true };
+
+        let before = self.list_rows(&|time| time < first);
+        let after = self.list_rows(&|time| time <= last);
+        // rows from before the period are not all known
+        first >= *rules.period.start()
+            && before.len() == after.len()
+            && before.iter().zip(&after).all(|(one, other)| is_same_row(rules, one, other))
     }
 
     /// The rows that exist if only the writes with these times count, oldest first.
@@ -267,7 +319,12 @@ impl KeyHistory {
 }
 
 fn is_same_row(rules: &Rules, one: &Change, other: &Change) -> bool {
-    rules.target_of(one) == rules.target_of(other) && one.row.map(|row| row.digest) == other.row.map(|row| row.digest)
+    let find_computed = |change: &Change| Some(rules.computed.get(&change.row?.offset)?.digest);
+    // A model need not return the same bits twice, so writing a row again would never end.
+    let is_own = |change: &Change| rules.own.contains(&change.time);
+    rules.target_of(one) == rules.target_of(other)
+        && one.row.map(|row| row.digest) == other.row.map(|row| row.digest)
+        && (find_computed(one) == find_computed(other) || is_own(one) || is_own(other))
 }
 
 #[cfg(test)]

@@ -3,26 +3,28 @@
 //! ```text
 //! row = for each field that a client writes, except the key: length 4 | value        a null has the length 2^32 - 1
 //! ```
-//! Values are those of binlogs. Equal rows have equal bytes.
+//! The vectors that a model has computed may follow in the same form. Values are those of binlogs. Equal rows have equal bytes.
 
-use crate::data::binlog::{self, Physical, Values};
+use crate::data::binlog;
 use crate::data::logical::hidden_dynamic_field;
 use crate::data::logical::meta::{CollectionSchema, FieldSchema};
 use crate::data::salvage::PrimaryKey;
-use crate::data::wal::columns::{ARRAY_OF_VECTORS, Column, GEOMETRY, JSON, decode_deleted_keys};
+use crate::data::salvage::schema::type_name;
+use crate::data::wal::columns::{Column, GEOMETRY, JSON, decode_deleted_keys};
 use crate::data::wal::{Body, LogMessage};
-use crate::metadata::wire::{Content, fields, read_bytes};
 use crate::{Error, ErrorKind};
 
 const NULL_LEN: u32 = u32::MAX;
-/// The field of a `VectorField` whose floats are in a message of their own.
-pub(super) const FLOAT_VECTORS: u32 = 2;
+/// Vectors of one model for the same text differ by less than this share of their length.
+const MODEL_NOISE_MAX: f64 = 0.05;
 
 /// The fields of a collection that a client writes. Milvus computes the outputs of functions again.
 #[derive(Clone, Debug)]
 pub struct RowLayout {
     pub(super) key: Field,
     pub(super) fields: Vec<Field>,
+    /// The number of first fields that a request has.
+    pub(super) written_count: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -37,11 +39,8 @@ pub(super) struct Field {
 
 impl Field {
     fn of(schema: &FieldSchema, parent: Option<String>) -> Result<Self, Error> {
-        // dynamic fields may have been turned on later
-        let column =
-            Column::of_field(&FieldSchema { nullable: schema.nullable || schema.is_dynamic, ..schema.clone() })?;
+        let column = Column::of_field(schema)?;
         let default = match column.read_default() {
-            _ if schema.is_dynamic => Some(b"{}".to_vec()),
             Ok(Some(default)) => default.values.iter().next().map(|value| value.to_vec()),
             Ok(None) | Err(_) => None,
         };
@@ -72,7 +71,50 @@ impl RowLayout {
             let field = Field::of(schema, parent.cloned())?;
             if schema.is_primary_key { key = Some(field) } else { fields.push(field) }
         }
-        Ok(Self { key: key.ok_or_else(|| invalid("the collection has no primary key"))?, fields })
+        let key = key.ok_or_else(|| invalid("the collection has no primary key"))?;
+        Ok(Self { key, written_count: fields.len(), fields })
+    }
+
+    /// The same with the vectors that a model computes. `are_accepted`: Milvus takes them from a request, too.
+    ///
+    /// # Errors
+    /// As [`RowLayout::of`].
+    pub fn with_embeddings(schema: &CollectionSchema, are_accepted: bool) -> Result<Self, Error> {
+        let mut layout = Self::of(schema)?;
+        for field in schema.fields.iter().filter(|field| field.is_function_output && field.vector_len().is_some()) {
+            layout.fields.push(Field::of(field, None)?);
+        }
+        if are_accepted {
+            layout.written_count = layout.fields.len();
+        }
+        Ok(layout)
+    }
+
+    /// Whether rows end with vectors that Milvus computes again.
+    pub fn has_computed_fields(&self) -> bool {
+        self.written_count < self.fields.len()
+    }
+
+    /// Splits a row into the values that a request has, and those that Milvus computes.
+    pub fn split_row<'r>(&self, row: &'r [u8]) -> (&'r [u8], &'r [u8]) {
+        let mut rest = row;
+        if self.has_computed_fields() && (0..self.written_count).all(|_| take_value(&mut rest).is_ok()) {
+            row.split_at(row.len() - rest.len())
+        } else {
+            (row, &[])
+        }
+    }
+
+    /// Whether the computed values of two rows can be results of the same model.
+    pub fn are_similar(&self, mut one: &[u8], mut other: &[u8]) -> bool {
+        self.fields[self.written_count..].iter().all(|field| {
+            let read = |rest: &mut &[u8]| read_numbers(field, take_value(rest).ok().flatten().unwrap_or_default());
+            let (one, other) = (read(&mut one), read(&mut other));
+
+            let distance: f64 = one.iter().zip(&other).map(|(one, other)| (one - other).powi(2)).sum();
+            let length: f64 = one.iter().map(|number| number.powi(2)).sum();
+            one.len() == other.len() && distance.sqrt() <= MODEL_NOISE_MAX * length.sqrt()
+        })
     }
 
     /// The field of the primary key.
@@ -124,10 +166,7 @@ impl RowLayout {
         let (Body::Insert(inserted), false) = (message.body, positions.is_empty()) else { return Ok(Vec::new()) };
         let mut rows = vec![Vec::new(); positions.len()];
         for (index, field) in self.fields.iter().enumerate() {
-            let mut column = field.column.read(message, inserted.count as usize)?;
-            if let (ARRAY_OF_VECTORS, Values::Texts(arrays)) = (field.schema.data_type, &mut column.values) {
-                arrays.iter_mut().for_each(|array| *array = unwrap_vectors(array));
-            }
+            let column = field.column.read(message, inserted.count as usize)?;
             self.append_field(index, (&column, 0), positions, &mut rows)?;
         }
         Ok(rows)
@@ -146,7 +185,7 @@ impl RowLayout {
         rows: &mut [Vec<u8>],
     ) -> Result<(), Error> {
         let field = &self.fields[index];
-        if !has_type(&column.values, field.column.physical()) {
+        if !column.values.fit(field.column.physical()) {
             return Err(invalid(format!(
                 "the stored values of {} have another type than the field",
                 field.schema.name
@@ -201,20 +240,11 @@ fn append_value(row: &mut Vec<u8>, value: Option<&[u8]>) {
     row.extend_from_slice(value.unwrap_or_default());
 }
 
-fn has_type(values: &Values, physical: Physical) -> bool {
-    match (values, physical.none()) {
-        (Values::Fixed(width, _), Values::Fixed(wanted, _)) => *width == wanted,
-        (Values::Numbers(_), Values::Numbers(_)) | (Values::Texts(_), Values::Texts(_)) => true,
-        _ => false,
+/// A model's vectors have floats or bytes.
+fn read_numbers(field: &Field, vector: &[u8]) -> Vec<f64> {
+    if type_name(field.schema.data_type) == "FloatVector" {
+        vector.as_chunks().0.iter().map(|bytes| f64::from(f32::from_le_bytes(*bytes))).collect()
+    } else {
+        vector.iter().map(|byte| f64::from(byte.cast_signed())).collect()
     }
-}
-
-/// The bytes of the vectors in an encoded `VectorField`.
-fn unwrap_vectors(encoded: &[u8]) -> Vec<u8> {
-    let parts = fields(encoded).flatten().map(|field| match field.content {
-        Content::Bytes(floats) if field.number == FLOAT_VECTORS => read_bytes(floats, 1).collect::<Vec<_>>().concat(),
-        Content::Bytes(bytes) => bytes.to_vec(),
-        Content::Number(_) | Content::Fixed => Vec::new(),
-    });
-    parts.flatten().collect()
 }

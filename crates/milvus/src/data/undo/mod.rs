@@ -11,9 +11,10 @@ mod key_range;
 mod layout;
 mod request;
 
-pub use self::history::{Change, Effect, Fate, KeyHistory, Rules, Step, StoredRow};
+pub use self::history::{Change, Effect, Fate, KeyHistory, Rules, Step, StoredRow, Undone};
 pub use self::key_range::read_key_range;
 pub use self::layout::RowLayout;
+pub use self::request::{quote, select_keys};
 pub use super::wal::columns::decode_keys;
 use crate::ids::CollectionId;
 use crate::metadata::wire::read_number;

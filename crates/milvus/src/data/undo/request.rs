@@ -4,12 +4,12 @@
 
 use chrono::{DateTime, SecondsFormat};
 
-use super::layout::{FLOAT_VECTORS, Field, RowLayout, invalid, take_value};
+use super::layout::{Field, RowLayout, invalid, take_value};
 use crate::Error;
 use crate::data::binlog::Physical;
 use crate::data::salvage::PrimaryKey;
 use crate::data::salvage::schema::type_name;
-use crate::data::wal::columns::{ARRAY_OF_VECTORS, GEOMETRY, TIMESTAMPTZ};
+use crate::data::wal::columns::{ARRAY_OF_VECTORS, FLOAT_VECTORS, GEOMETRY, TIMESTAMPTZ};
 use crate::metadata::wire::{put_bytes, put_number, put_varint};
 
 const TYPE_OF_COLUMN: u32 = 1;
@@ -42,7 +42,9 @@ impl RowLayout {
         }
 
         let mut rests: Vec<&[u8]> = rows.iter().map(Vec::as_slice).collect();
-        for group in self.fields.chunk_by(|one, next| one.parent.is_some() && one.parent == next.parent) {
+        for group in
+            self.fields[..self.written_count].chunk_by(|one, next| one.parent.is_some() && one.parent == next.parent)
+        {
             let mut members = Vec::new();
             for field in group {
                 members.push(field.encode(&rests.iter_mut().map(take_value).collect::<Result<Vec<_>, _>>()?)?);
@@ -57,12 +59,17 @@ impl RowLayout {
 
     /// The expression that selects these keys.
     pub fn select_keys(&self, keys: &[&PrimaryKey]) -> String {
-        let literals = keys.iter().map(|key| match key {
-            PrimaryKey::Number(number) => number.to_string(),
-            PrimaryKey::Text(_) => quote(&key.to_string()),
-        });
-        format!("{} in [{}]", self.key.schema.name, literals.collect::<Vec<_>>().join(","))
+        select_keys(&self.key.schema.name, keys.iter().copied())
     }
+}
+
+/// The expression that selects these values of a primary key.
+pub fn select_keys<'k>(field: &str, keys: impl IntoIterator<Item = &'k PrimaryKey>) -> String {
+    let literals = keys.into_iter().map(|key| match key {
+        PrimaryKey::Number(number) => number.to_string(),
+        PrimaryKey::Text(_) => quote(&key.to_string()),
+    });
+    format!("{field} in [{}]", literals.collect::<Vec<_>>().join(","))
 }
 
 impl Field {
@@ -152,7 +159,8 @@ impl Field {
     }
 }
 
-fn quote(text: &str) -> String {
+/// A text as a literal in an expression of Milvus.
+pub fn quote(text: &str) -> String {
     let escape = |character: char| match character {
         '\\' | '"' | '\n' | '\r' => character.escape_default().to_string(),
         // Milvus 2.6.3 cuts a Han character to 16 bits, and would select another key

@@ -8,11 +8,10 @@ use prost::Message;
 use super::LogMessage;
 use crate::data::binlog::{self, Descriptor, EventKind, Physical, Values};
 use crate::data::logical::bm25::{self, TermField};
-use crate::data::logical::hidden_dynamic_field;
 use crate::data::logical::meta::{CollectionSchema, FieldSchema};
 use crate::data::salvage::schema::{ROW_ID_FIELD, TIME_FIELD, type_name};
 use crate::data::salvage::{PrimaryKey, format_delete};
-use crate::metadata::wire::{read_bytes, read_number, read_packed};
+use crate::metadata::wire::{Content, fields, read_bytes, read_number, read_packed};
 use crate::{Error, ErrorKind};
 
 const TIMES: u32 = 10;
@@ -28,20 +27,19 @@ const VALID_OF_COLUMN: u32 = 7;
 const VALUES: u32 = 1;
 
 /// Milvus's numbers of data types.
-const INT64: i32 = 5;
 const STRING: i32 = 20;
 pub(crate) const JSON: i32 = 23;
 pub(crate) const GEOMETRY: i32 = 24;
 pub(crate) const TIMESTAMPTZ: i32 = 26;
 pub(crate) const ARRAY_OF_VECTORS: i32 = 106;
+/// The field of a `VectorField` whose floats are in a message of their own.
+pub(crate) const FLOAT_VECTORS: u32 = 2;
 const PATH_OF_TEXTS: &[u32] = &[SCALARS, 6, VALUES];
 
 /// The values of one field that are not in a log yet.
 #[derive(Clone, Debug)]
 pub(crate) struct Column {
-    field: i64,
-    name: String,
-    data_type: i32,
+    schema: FieldSchema,
     physical: Physical,
     source: Source,
     /// Without the nulls.
@@ -93,37 +91,31 @@ enum Source {
 impl Column {
     /// The empty columns of a collection's rows, with those that Milvus leaves out of the schema that it returns.
     pub(super) fn of_inserts(schema: &CollectionSchema) -> Result<Vec<Self>, Error> {
-        if let Some(array) = schema.struct_array_fields.first() {
-            return Err(invalid(format!("the field {} is an array of structs, which cannot be converted", array.name)));
-        }
-
-        let system = |field, name: &str, source| Self::new(field, name, INT64, Physical::Int64, source);
-        let mut columns =
-            vec![system(ROW_ID_FIELD, "RowID", Source::RowIds), system(TIME_FIELD, "Timestamp", Source::Times)];
         let term_fields = TermField::all_of(schema)?;
-        for field in &schema.fields {
-            let mut column = Self::of_field(field)?;
-            if let Some(terms) = term_fields.iter().find(|terms| terms.id == field.field_id) {
-                column.source = if terms.is_standard() { Source::Terms(terms.text_id) } else { Source::Deferred };
-            }
-            columns.push(column);
-        }
-
-        if let Some(field_id) = hidden_dynamic_field(schema) {
-            let field = FieldSchema { field_id, name: "$meta".into(), data_type: JSON, ..FieldSchema::default() };
-            columns.push(Self::of_field(&field)?);
+        let mut columns = Vec::new();
+        for field in schema.list_stored_fields() {
+            let column = Self::of_field(&field)?;
+            let source = match term_fields.iter().find(|terms| terms.id == field.field_id) {
+                Some(terms) if terms.is_standard() => Source::Terms(terms.text_id),
+                Some(_) => Source::Deferred,
+                None if field.field_id == ROW_ID_FIELD => Source::RowIds,
+                None if field.field_id == TIME_FIELD => Source::Times,
+                None => column.source,
+            };
+            columns.push(Self { source, ..column });
         }
         Ok(columns)
     }
 
     /// The empty column of a delta log.
     pub(super) fn of_deletes() -> Self {
-        Self::new(0, "deletes", STRING, Physical::Text, Source::Deletes)
+        let schema = FieldSchema { name: "deletes".into(), data_type: STRING, ..FieldSchema::default() };
+        Self::new(schema, Physical::Text, Source::Deletes)
     }
 
     /// The ID of its field; 0 for deletes.
     pub(super) fn field(&self) -> i64 {
-        self.field
+        self.schema.field_id
     }
 
     /// Whether it gets logs.
@@ -148,11 +140,20 @@ impl Column {
 
     /// The values that a message with this number of rows has for the field.
     pub(crate) fn read(&self, message: &LogMessage<'_>, rows: usize) -> Result<binlog::Column, Error> {
-        let (values, valid) = self.decode(message, rows)?;
+        let (mut values, valid) = self.decode(message, rows)?;
+        if let (ARRAY_OF_VECTORS, Values::Texts(arrays)) = (self.schema.data_type, &mut values) {
+            arrays.iter_mut().for_each(|array| *array = unwrap_vectors(array));
+        }
+
         let count = values.len();
         let is_whole = !matches!(&values, Values::Fixed(width, bytes) if !bytes.len().is_multiple_of(*width));
+        // A null vector has no placeholder.
+        let is_compact = valid.len() == rows && count == valid.iter().filter(|is_valid| **is_valid).count();
+        if is_whole && is_compact && self.valid.is_some() {
+            return Ok(binlog::Column { values, valid });
+        }
         if count != rows || !is_whole || !valid.is_empty() && valid.len() != rows {
-            return Err(invalid(format!("a message with {rows} rows has {count} values of {}", self.name)));
+            return Err(invalid(format!("a message with {rows} rows has {count} values of {}", self.schema.name)));
         }
         Ok(self.without_placeholders(values, valid))
     }
@@ -165,7 +166,8 @@ impl Column {
 
     /// The number of values that an encoded insert has for the field.
     pub(crate) fn count_values(&self, payload: &[u8]) -> usize {
-        find_column(payload, self.field).map_or(0, |column| decode_column(self.physical, column, self.path()).len())
+        find_column(payload, self.schema.field_id)
+            .map_or(0, |column| decode_column(self.physical, column, self.path()).len())
     }
 
     /// The type of its values.
@@ -178,7 +180,7 @@ impl Column {
         if let Source::Column(path) = self.source { path } else { &[] }
     }
 
-    /// A message has a placeholder for each null.
+    /// A message has a placeholder for each null scalar.
     fn without_placeholders(&self, values: Values, valid: Vec<bool>) -> binlog::Column {
         if self.valid.is_none() || valid.is_empty() {
             return binlog::Column { valid: vec![true; values.len()], values };
@@ -189,52 +191,32 @@ impl Column {
     /// Removes the values, and returns them as a log. `at` needs no field and no type.
     pub(super) fn take_log(&mut self, at: Descriptor) -> Result<Vec<u8>, Error> {
         let values = std::mem::replace(&mut self.values, self.physical.none());
-        let at = Descriptor { field: self.field, data_type: self.data_type, ..at };
-        match (self.source, self.valid.as_mut().map(std::mem::take)) {
-            (Source::Deletes, _) => {
-                binlog::log(&Descriptor { field: -1, ..at }, EventKind::Delete, self.physical, &values)
-            }
-            (_, Some(valid)) => binlog::nullable_log(&at, self.physical, &values, &valid),
-            (_, None) => binlog::log(&at, EventKind::Insert, self.physical, &values),
+        if let Source::Deletes = self.source {
+            return binlog::log(
+                &Descriptor { field: -1, data_type: STRING, ..at },
+                EventKind::Delete,
+                self.physical,
+                &values,
+            );
         }
+
+        let valid = self.valid.as_mut().map_or_else(|| vec![true; values.len()], std::mem::take);
+        self.schema.encode_log(&at, binlog::Column { values, valid })
     }
 
-    fn new(field: i64, name: &str, data_type: i32, physical: Physical, source: Source) -> Self {
-        let name = name.to_owned();
-        Self { field, name, data_type, physical, source, values: physical.none(), valid: None, default: Vec::new() }
+    fn new(schema: FieldSchema, physical: Physical, source: Source) -> Self {
+        Self { schema, physical, source, values: physical.none(), valid: None, default: Vec::new() }
     }
 
     /// The empty column of a field.
     pub(crate) fn of_field(field: &FieldSchema) -> Result<Self, Error> {
-        let FieldSchema { field_id, name, data_type, .. } = field;
-        let vector = |bits: usize| {
-            let dimension = field.type_params.iter().find(|pair| pair.key == "dim");
-            let width = dimension.and_then(|pair| pair.value.parse::<usize>().ok()?.checked_mul(bits));
-            let width = width.map(|bits| bits / 8).filter(|width| *width > 0);
-            width.map(Physical::Fixed).ok_or_else(|| invalid(format!("the field {name} has no dimension")))
-        };
-        let (physical, path): (Physical, &'static [u32]) = match type_name(*data_type).as_str() {
-            "Bool" => (Physical::Bool, &[SCALARS, 1, VALUES]),
-            "Int8" | "Int16" | "Int32" => (Physical::Int32, &[SCALARS, 2, VALUES]),
-            "Int64" => (Physical::Int64, &[SCALARS, 3, VALUES]),
-            "Float" => (Physical::Float, &[SCALARS, 4, VALUES]),
-            "Double" => (Physical::Double, &[SCALARS, 5, VALUES]),
-            "String" | "VarChar" => (Physical::Text, PATH_OF_TEXTS),
-            "Array" => (Physical::Text, &[SCALARS, 8, VALUES]),
-            "JSON" => (Physical::Text, &[SCALARS, 9, VALUES]),
-            "FloatVector" => (vector(32)?, &[VECTORS, 2, VALUES]),
-            "BinaryVector" => (vector(1)?, &[VECTORS, 3]),
-            "Float16Vector" => (vector(16)?, &[VECTORS, 4]),
-            "BFloat16Vector" => (vector(16)?, &[VECTORS, 5]),
-            "SparseFloatVector" => (Physical::Text, &[VECTORS, 6, VALUES]),
-            "Int8Vector" => (vector(8)?, &[VECTORS, 7]),
-            _ if *data_type == GEOMETRY => (Physical::Text, &[SCALARS, 10, VALUES]),
-            _ if *data_type == ARRAY_OF_VECTORS => (Physical::Text, &[VECTORS, 8, 2]),
-            _ if *data_type == TIMESTAMPTZ => (Physical::Int64, &[SCALARS, 11, VALUES]),
-            other => return Err(invalid(format!("the field {name} is of {other}, which cannot be converted"))),
-        };
-
-        let column = Self::new(*field_id, name, *data_type, physical, Source::Column(path));
+        let (physical, path) = locate_values(field)?;
+        let column = Self::new(field.clone(), physical, Source::Column(path));
+        if field.is_dynamic {
+            // dynamic fields may have been turned on later
+            let default = ValueField { bytes: Some(b"{}".to_vec()), ..ValueField::default() }.encode_to_vec();
+            return Ok(Self { valid: Some(Vec::new()), default, ..column });
+        }
         Ok(Self { valid: field.nullable.then(Vec::new), default: field.encoded_default()?, ..column })
     }
 
@@ -246,9 +228,11 @@ impl Column {
             Source::Times => Values::Numbers(decode_times(message).map(u64::cast_signed).collect()),
             Source::Deletes => decode_deletes(message)?,
             Source::Terms(text_field) => compute_terms(find_column(payload, text_field).unwrap_or_default())?,
-            Source::Deferred => return Err(invalid(format!("only Milvus can compute the BM25 field {}", self.name))),
+            Source::Deferred => {
+                return Err(invalid(format!("only Milvus can compute the BM25 field {}", self.schema.name)));
+            }
             Source::Column(path) => {
-                let Some(column) = find_column(payload, self.field) else {
+                let Some(column) = find_column(payload, self.schema.field_id) else {
                     return self.fill_added_field(payload, rows);
                 };
                 let valid = read_packed(column, VALID_OF_COLUMN).map(|flag| flag != 0).collect();
@@ -261,7 +245,7 @@ impl Column {
     /// The values of rows that were inserted before the field was added: its default, or else nulls.
     fn fill_added_field(&self, payload: &[u8], rows: usize) -> Result<(Values, Vec<bool>), Error> {
         let mut ids = read_bytes(payload, COLUMNS_OF_INSERT).map(|column| read_number(column, FIELD_OF_COLUMN));
-        let is_newer = ids.all(|id| id.cast_signed() < self.field);
+        let is_newer = ids.all(|id| id.cast_signed() < self.schema.field_id);
         // The number of rows is not trusted for an allocation.
         let has_rows = read_packed(payload, ROW_IDS_OF_INSERT).count() == rows;
         if self.valid.is_none() || !is_newer || !has_rows {
@@ -270,13 +254,21 @@ impl Column {
         self.repeat_default(rows)
     }
 
-    fn repeat_default(&self, rows: usize) -> Result<(Values, Vec<bool>), Error> {
-        let unreadable = || invalid(format!("the default value of {} cannot be converted", self.name));
+    pub(crate) fn repeat_default(&self, rows: usize) -> Result<(Values, Vec<bool>), Error> {
+        let unreadable = || invalid(format!("the default value of {} cannot be converted", self.schema.name));
         let default = ValueField::decode(&self.default[..]).map_err(|_| unreadable())?;
         let fixed = |bytes: &[u8]| Values::Fixed(bytes.len(), bytes.repeat(rows));
         let values = match self.physical {
             // Milvus stores the default of a geometry as text, and its rows in binary form.
-            _ if self.data_type == GEOMETRY && !self.default.is_empty() => return Err(unreadable()),
+            _ if self.schema.data_type == GEOMETRY && !self.default.is_empty() => {
+                Values::Texts(vec![default.text.as_deref().and_then(encode_geometry).ok_or_else(unreadable)?; rows])
+            }
+            // It describes the default of a time as text.
+            _ if self.schema.data_type == TIMESTAMPTZ && default.text.is_some() => {
+                let text = String::from_utf8(default.text.unwrap_or_default()).map_err(|_| unreadable())?;
+                let time = chrono::DateTime::parse_from_rfc3339(&text).map_err(|_| unreadable())?;
+                Values::Numbers(vec![time.timestamp_micros(); rows])
+            }
             Physical::Bool => fixed(&[u8::from(default.flag.unwrap_or_default())]),
             Physical::Int32 => fixed(&default.int.unwrap_or_default().to_le_bytes()),
             Physical::Int64 => Values::Numbers(vec![default.long.or(default.timestamp).unwrap_or_default(); rows]),
@@ -287,6 +279,56 @@ impl Column {
         };
         Ok((values, vec![!self.default.is_empty(); rows]))
     }
+}
+
+/// The type of a field's values, and the field numbers that lead to them from a column of a request.
+pub(crate) fn locate_values(field: &FieldSchema) -> Result<(Physical, &'static [u32]), Error> {
+    let name = &field.name;
+    let vector = |bits: usize| {
+        let dimension = field.type_params.iter().find(|pair| pair.key == "dim");
+        let width = dimension.and_then(|pair| pair.value.parse::<usize>().ok()?.checked_mul(bits));
+        let width = width.map(|bits| bits / 8).filter(|width| *width > 0);
+        width.map(Physical::Fixed).ok_or_else(|| invalid(format!("the field {name} has no dimension")))
+    };
+
+    Ok(match type_name(field.data_type).as_str() {
+        "Bool" => (Physical::Bool, &[SCALARS, 1, VALUES]),
+        "Int8" | "Int16" | "Int32" => (Physical::Int32, &[SCALARS, 2, VALUES]),
+        "Int64" => (Physical::Int64, &[SCALARS, 3, VALUES]),
+        "Float" => (Physical::Float, &[SCALARS, 4, VALUES]),
+        "Double" => (Physical::Double, &[SCALARS, 5, VALUES]),
+        "String" | "VarChar" => (Physical::Text, PATH_OF_TEXTS),
+        "Array" => (Physical::Text, &[SCALARS, 8, VALUES]),
+        "JSON" => (Physical::Text, &[SCALARS, 9, VALUES]),
+        "Geometry" => (Physical::Text, &[SCALARS, 10, VALUES]),
+        "Timestamptz" => (Physical::Int64, &[SCALARS, 11, VALUES]),
+        "FloatVector" => (vector(32)?, &[VECTORS, 2, VALUES]),
+        "BinaryVector" => (vector(1)?, &[VECTORS, 3]),
+        "Float16Vector" => (vector(16)?, &[VECTORS, 4]),
+        "BFloat16Vector" => (vector(16)?, &[VECTORS, 5]),
+        "SparseFloatVector" => (Physical::Text, &[VECTORS, 6, VALUES]),
+        "Int8Vector" => (vector(8)?, &[VECTORS, 7]),
+        "ArrayOfVector" => (Physical::Text, &[VECTORS, 8, 2]),
+        other => return Err(invalid(format!("the field {name} is of {other}, which cannot be converted"))),
+    })
+}
+
+/// The bytes of the vectors in an encoded `VectorField`.
+fn unwrap_vectors(encoded: &[u8]) -> Vec<u8> {
+    let parts = fields(encoded).flatten().map(|field| match field.content {
+        Content::Bytes(floats) if field.number == FLOAT_VECTORS => read_bytes(floats, 1).collect::<Vec<_>>().concat(),
+        Content::Bytes(bytes) => bytes.to_vec(),
+        Content::Number(_) | Content::Fixed => Vec::new(),
+    });
+    parts.flatten().collect()
+}
+
+fn encode_geometry(text: &[u8]) -> Option<Vec<u8>> {
+    let geometry: wkt::Wkt<f64> = str::from_utf8(text).ok()?.parse().ok()?;
+    let options = wkb::writer::WriteOptions { endianness: wkb::Endianness::LittleEndian };
+    let mut binary = Vec::new();
+    wkb::writer::write_geometry(&mut binary, &geometry, &options).ok()?;
+    Some(binary)
 }
 
 /// The time of each row. The streaming service replaces those of the proxy by that of the message.

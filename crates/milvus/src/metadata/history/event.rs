@@ -5,6 +5,7 @@ use std::fmt;
 use serde::{Serialize, Serializer};
 
 use crate::ids::CollectionId;
+use crate::restore_names::{target_of_replaced, target_of_temporary};
 
 /// Declares an enum whose variants have a name in filters, JSON and text.
 macro_rules! named {
@@ -98,6 +99,12 @@ impl MilvusEvent {
     pub fn is_removal(&self) -> bool {
         matches!(self.kind, Subject::Collection | Subject::Partition)
             && matches!(self.action, Action::Dropped | Action::Truncated)
+    }
+
+    /// Whether the event concerns a collection that a restore has put beside the one in service.
+    #[must_use]
+    pub fn is_of_leftover(&self) -> bool {
+        self.collection.as_deref().and_then(|name| target_of_replaced(name).or(target_of_temporary(name))).is_some()
     }
 
     /// Whether the event concerns a collection, given as `name`, `database.name` or ID.

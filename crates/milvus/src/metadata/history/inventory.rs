@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::item::{Item, ItemId};
 use super::segments::{RowChanges, Segments, Totals};
-use super::tasks::{OpenTask, Tasks, UNCOUNTED};
+use super::tasks::{CountDoubt, OpenTask, Tasks};
 use super::{Action, KeyChange, MilvusEvent, Subject, grouped};
 use crate::broadcast::{Broadcast, BroadcastKind};
 use crate::ids::{CollectionId, DatabaseId, PartitionId, SegmentPath};
@@ -202,9 +202,15 @@ impl Inventory {
     fn count_rows(&self, event: &mut MilvusEvent, collection: CollectionId, partition: Option<PartitionId>) {
         let is_drop = event.action == Action::Dropped;
         event.rows = Some(self.segments.totals(collection, partition).rows).filter(|rows| *rows > 0 || is_drop);
-        if is_drop && self.segments.has_unflushed(collection, partition) {
-            UNCOUNTED.clone_into(&mut event.detail);
+        if is_drop {
+            self.find_doubt(collection, partition).explain(event);
         }
+    }
+
+    fn find_doubt(&self, collection: CollectionId, partition: Option<PartitionId>) -> CountDoubt {
+        // A delete may be stored for all partitions.
+        let has_deletes = self.segments.totals(collection, None).deletes > 0;
+        CountDoubt { has_unflushed: self.segments.has_unflushed(collection, partition), has_deletes }
     }
 
     fn row_events(&self, id: CollectionId, changes: &RowChanges) -> Vec<MilvusEvent> {
@@ -266,16 +272,16 @@ impl Inventory {
         }
     }
 
-    /// The name of a task's collection with its database, and whether the task drops unflushed rows.
-    fn describe_subject(&self, change: Broadcast) -> Option<(String, bool)> {
+    /// The name of a task's collection with its database, and the doubt about the number of rows that it drops.
+    fn describe_subject(&self, change: Broadcast) -> Option<(String, CountDoubt)> {
         let id = change.collection?;
         let collection = self.collection(id)?;
-        let has_unflushed = match change.kind {
-            BroadcastKind::DropCollection => self.segments.has_unflushed(id, None),
-            BroadcastKind::DropPartition(partition) => self.segments.has_unflushed(id, Some(partition)),
-            _ => false,
+        let doubt = match change.kind {
+            BroadcastKind::DropCollection => self.find_doubt(id, None),
+            BroadcastKind::DropPartition(partition) => self.find_doubt(id, Some(partition)),
+            _ => CountDoubt::default(),
         };
-        Some((format!("{}.{}", self.database_name(collection.database()), collection.name), has_unflushed))
+        Some((format!("{}.{}", self.database_name(collection.database()), collection.name), doubt))
     }
 
     /// The event of a finished task, if that is a truncate.

@@ -1,6 +1,6 @@
 //! Joins the steps of a [`Broadcast`] into one event.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Action, MilvusEvent, Subject};
 use crate::broadcast::{Broadcast, BroadcastKind, is_finished_task};
@@ -12,6 +12,8 @@ pub(super) struct Tasks {
     open: BTreeMap<String, OpenTask>,
     /// The collections of the finished truncates that Milvus still remembers.
     truncated: BTreeMap<String, CollectionId>,
+    /// The loaded collections that Milvus loads again, which may outlast the task.
+    reloading: BTreeSet<CollectionId>,
 }
 
 /// A task between its first step and its last.
@@ -24,8 +26,27 @@ pub(super) struct OpenTask {
     pub(super) rows: i64,
     /// The names that its collection has had meanwhile, each with its database.
     names: Vec<String>,
-    /// Whether that collection had rows that no key counts.
-    has_unflushed: bool,
+    /// What the keys do not tell about the rows of that collection.
+    doubt: CountDoubt,
+}
+
+/// Why the number of rows in the keys is not that of a query.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct CountDoubt {
+    pub(super) has_unflushed: bool,
+    pub(super) has_deletes: bool,
+}
+
+impl CountDoubt {
+    /// Says so in the detail of an event.
+    pub(super) fn explain(self, event: &mut MilvusEvent) {
+        event.detail = match (self.has_unflushed, self.has_deletes && event.rows > Some(0)) {
+            (false, false) => return,
+            (true, false) => UNCOUNTED.to_owned(),
+            (false, true) => "deleted rows are counted too".to_owned(),
+            (true, true) => format!("{UNCOUNTED}, but deleted ones are"),
+        };
+    }
 }
 
 impl Tasks {
@@ -39,7 +60,8 @@ impl Tasks {
 
         let change = Broadcast::of_task(value);
         if !is_finished_task(value) {
-            let task = OpenTask { change, first_revision: None, rows: 0, names: Vec::new(), has_unflushed: false };
+            let task =
+                OpenTask { change, first_revision: None, rows: 0, names: Vec::new(), doubt: CountDoubt::default() };
             self.open.entry(id.to_owned()).or_insert(task);
             return None;
         }
@@ -56,12 +78,13 @@ impl Tasks {
         }
     }
 
-    /// Remembers what later steps will remove. `describe` gives the name of a task's collection, and whether the task
-    /// concerns unflushed rows.
-    pub(super) fn observe(&mut self, describe: impl Fn(Broadcast) -> Option<(String, bool)>) {
+    /// Remembers what later steps will remove. `describe` gives the name of a task's collection, and the doubt
+    /// about its rows.
+    pub(super) fn observe(&mut self, describe: impl Fn(Broadcast) -> Option<(String, CountDoubt)>) {
         for task in self.open.values_mut() {
-            let Some((name, has_unflushed)) = describe(task.change) else { continue };
-            task.has_unflushed |= has_unflushed;
+            let Some((name, doubt)) = describe(task.change) else { continue };
+            task.doubt.has_unflushed |= doubt.has_unflushed;
+            task.doubt.has_deletes |= doubt.has_deletes;
             if !task.names.contains(&name) {
                 task.names.push(name);
             }
@@ -70,11 +93,29 @@ impl Tasks {
 
     /// Removes the events of a revision that are mere steps, and completes those that stand for a task.
     pub(super) fn join(&mut self, events: &mut Vec<MilvusEvent>) {
+        self.join_reloads(events);
         for task in self.open.values_mut() {
             let is_of_field = |event: &MilvusEvent| event.kind == Subject::Field && task.concerns(event);
             let has_field = events.iter().any(is_of_field);
             events.retain_mut(|event| task.keep(event, has_field));
         }
+    }
+
+    /// Milvus changes the load of a collection by recording a release and a new load.
+    fn join_reloads(&mut self, events: &mut Vec<MilvusEvent>) {
+        let has_task =
+            |kind, id| self.open.values().any(|task| (task.change.kind, task.change.collection) == (kind, Some(id)));
+        self.reloading.retain(|id| !has_task(BroadcastKind::Release, *id));
+        events.retain_mut(|event| match (event.action, event.collection_id) {
+            (Action::Released, Some(id)) if has_task(BroadcastKind::Load, id) => {
+                self.reloading.insert(id);
+                event.action = Action::Altered;
+                "its load has changed".clone_into(&mut event.detail);
+                true
+            }
+            (Action::Loaded, Some(id)) => !self.reloading.remove(&id),
+            _ => true,
+        });
     }
 
     /// The collections that were truncated between this state and a later one.
@@ -111,9 +152,7 @@ impl OpenTask {
             (Kind::DropCollection, Subject::Collection, Action::Dropped)
             | (Kind::DropPartition(_), Subject::Partition, Action::Dropped) => {
                 event.rows = Some(self.rows.saturating_add(event.rows.unwrap_or(0)));
-                if self.has_unflushed {
-                    UNCOUNTED.clone_into(&mut event.detail);
-                }
+                self.doubt.explain(event);
             }
             (Kind::DropCollection, ..)
             | (Kind::Truncate, _, Action::Altered | Action::Flushed)

@@ -16,6 +16,8 @@ fn make_ledger(folder: &std::path::Path) -> Ledger {
         requests: None,
         own: BTreeSet::new(),
         earlier_undos: BTreeMap::new(),
+        undo_ends: Vec::new(),
+        computed: BTreeMap::new(),
         removes_inserts: false,
         partitions: [PARTITION].into(),
         has_partition_key: false,

@@ -11,6 +11,8 @@ use futures::{StreamExt, TryStreamExt};
 
 use super::progress::{Found, PROGRESS, Progress, TargetState, Verified};
 use super::{RunningMilvus, StagedCollection};
+use crate::client::grants;
+use crate::commands::restore::left_to_do::LeftToDo;
 use crate::commands::restore::{Action, Item, Options, Origin, Run, TEMPORARY};
 use crate::repository::journal::{self, Journal};
 use crate::repository::lock::LockGuard;
@@ -46,6 +48,8 @@ pub struct StagedOutcome {
     pub aliases: Vec<String>,
     /// The new name of the replaced collection.
     pub replaced: Option<CollectionName>,
+    /// The steps that Milvus has rejected, each with its reason.
+    pub left_to_do: Vec<String>,
 }
 
 impl<'r> StagedRestore<'r> {
@@ -94,29 +98,49 @@ impl<'r> StagedRestore<'r> {
     /// Milvus failed, or has other rows than the binlogs. Call [`StagedRestore::abandon`] then.
     #[boxed(?Send)]
     pub async fn complete(&mut self) -> Result<StagedOutcome> {
-        let verified = match self.progress.verified {
-            Some(verified) if self.state == TargetState::Renamed => verified,
+        let (verified, mut left) = match self.progress.verified {
+            Some(verified) if self.state == TargetState::Renamed => {
+                (verified, LeftToDo(self.progress.left_to_do.clone()))
+            }
             _ => self.import_and_verify().await?,
         };
         let Verified { rows, is_loaded, search_results, .. } = verified;
-        let mut outcome = StagedOutcome { rows, is_loaded, search_results, aliases: Vec::new(), replaced: None };
+        let mut outcome = StagedOutcome {
+            rows,
+            is_loaded,
+            search_results,
+            aliases: Vec::new(),
+            replaced: None,
+            left_to_do: Vec::new(),
+        };
         if self.adds_partition() {
-            return Ok(outcome);
+            return Ok(StagedOutcome { left_to_do: left.0, ..outcome });
         }
 
         if self.state != TargetState::Renamed {
             self.progress.verified = Some(verified);
+            self.progress.left_to_do.clone_from(&left.0);
+            if self.progress.replaced.is_none() {
+                self.progress.grants.clone_from(&self.job.source.grants);
+            }
             self.progress.write(&self.folder).await?;
-            self.take_target_name().await?;
+            self.take_target_name(&verified, &left).await?;
             self.state = TargetState::Renamed;
         }
+
+        let (milvus, target) = (&self.milvus.clients.milvus, &self.job.target);
+        left.0.extend(grants::give(milvus, target, &self.progress.grants).await?);
         outcome.replaced = self.find_replaced().await?;
         outcome.aliases = self.move_aliases(&verified, outcome.replaced.as_ref()).await?;
         if let Some(replaced) = &outcome.replaced {
+            left.record(
+                &format!("move the grants on {replaced} to it"),
+                grants::finish_swap(milvus, replaced, target).await,
+            )?;
             self.release_replaced(replaced).await?;
         }
-        self.check_target_name(&verified).await?;
-        Ok(outcome)
+        left.record("check that it can be searched", self.check_target_name(&verified).await)?;
+        Ok(StagedOutcome { left_to_do: left.0, ..outcome })
     }
 
     /// Deletes all files of this restore, and releases the lock.
@@ -147,7 +171,7 @@ impl<'r> StagedRestore<'r> {
             );
         }
         if self.state == TargetState::Renamed {
-            return format!("{target} has all its rows, but its aliases may not lead to it yet");
+            return format!("{target} has all its rows, but may not have its aliases and grants yet");
         }
         let existing = match &self.progress.replaced {
             Some(replaced) => format!("The existing collection is intact, and named {target} or {}", replaced.name),
@@ -206,13 +230,15 @@ impl<'r> StagedRestore<'r> {
             content: self.job.content_hash(),
             partition_id: found.partition_id,
             verified: None,
+            left_to_do: Vec::new(),
+            grants: Default::default(),
             // an interrupted run may have moved it aside, with its aliases
             replaced: self.progress.replaced.take().filter(|_| self.state == TargetState::Free),
         };
         self.progress.write(&self.folder).await
     }
 
-    async fn import_and_verify(&mut self) -> Result<Verified> {
+    async fn import_and_verify(&mut self) -> Result<(Verified, LeftToDo)> {
         if self.adds_partition() {
             self.create_partition().await?;
         }
@@ -220,7 +246,7 @@ impl<'r> StagedRestore<'r> {
         self.reporter
             .found(item.segments().count() as u64, item.segments().map(|(_, one)| one.size.unsigned_abs()).sum());
         let journals = BTreeMap::from([(item.target.clone(), self.read_journal().await?)]);
-        Run { journals, ..self.run() }.collection(item).await?;
+        let (_, mut left) = Run { journals, ..self.run() }.collection(item).await?;
         self.item.action = Action::Keep;
 
         let journal = self.read_journal().await?;
@@ -230,7 +256,9 @@ impl<'r> StagedRestore<'r> {
                 None => self.verify_collection(&self.item, &journal).await,
             }
         });
-        deleted.and(verified)
+        deleted?;
+        let verified = left.record("load it, and check that it can be searched", verified)?;
+        Ok((verified.unwrap_or_else(|| super::verify::imported(&journal)), left))
     }
 
     async fn create_partition(&mut self) -> Result<()> {

@@ -24,8 +24,8 @@ use std::path::Path;
 use async_recursion::async_recursion as boxed;
 use eyrie_api::milvus as pb;
 use eyrie_basics::hex;
-use eyrie_milvus::logical::meta::BackupInfo;
-use eyrie_milvus::logical::{BackupName, CollectionName};
+use eyrie_milvus::logical::meta::{BackupInfo, IndexInfo};
+use eyrie_milvus::logical::{BackupName, CollectionName, is_vector_type};
 use eyrie_milvus::restore_names::{HASH_LEN, RESTORING, target_of_temporary};
 use eyrie_object_storage::bucket::BucketConfig;
 use sha2::Digest;
@@ -34,8 +34,9 @@ pub use self::import::{StagedOutcome, StagedRestore};
 pub use self::progress::TargetState;
 use self::progress::{Found, Progress};
 use super::counts::{count, is_loaded};
+use super::load::adopt_load;
 use super::{Action, Item, Options, collection_ids, databases, known, plan};
-use crate::client::schema;
+use crate::client::{grants, schema};
 use crate::commands::archived::ArchivedCollection;
 use crate::config::{MilvusSettings, Settings};
 use crate::limits::NAME_STEM_LEN_MAX;
@@ -55,7 +56,7 @@ pub struct RunningMilvus {
 /// A collection to restore, and where.
 #[derive(Debug, Clone)]
 pub struct StagedCollection {
-    /// Its metadata, with the sizes of its binlogs, and the aliases that it is to get.
+    /// Its metadata, with the sizes of its binlogs, and the aliases and grants that it is to get.
     pub source: ArchivedCollection,
     /// Its name afterwards.
     pub target: CollectionName,
@@ -63,6 +64,8 @@ pub struct StagedCollection {
     pub partition: Option<String>,
     /// Whether an existing collection may be replaced.
     pub replace: bool,
+    /// Indexes that it gets although its source had none on their fields.
+    pub further_indexes: Vec<IndexInfo>,
 }
 
 impl RunningMilvus {
@@ -84,6 +87,11 @@ impl RunningMilvus {
     /// Host and port.
     pub fn place(&self) -> &str {
         self.clients.milvus.place()
+    }
+
+    /// Whether this release deletes the grants on a name at a drop, and again when it forgets the dropped collection.
+    pub fn deletes_grants_twice(&self) -> bool {
+        self.clients.milvus.version() >= grants::MOVES_GRANTS
     }
 
     /// The IDs of the collections of a database, by name; none if it does not exist.
@@ -165,6 +173,49 @@ impl RunningMilvus {
         Ok((state, warnings))
     }
 
+    /// Adapts a replacement to the live collection: it is loaded if that is, and keeps the present grants. Returns the fields
+    /// that get the index of the live collection, because they had none.
+    ///
+    /// # Errors
+    /// Milvus failed, or does not show its grants to this user.
+    #[boxed]
+    pub async fn adapt_replacement(&self, job: &mut StagedCollection) -> Result<Vec<String>> {
+        let (milvus, target) = (&self.clients.milvus, job.target.clone());
+        let explain = |failure: Error| {
+            let next =
+                "give `milvus.user` the privileges SelectOwnership and ManageOwnership, or restore under another name";
+            failure.context(format!("cannot read the grants on {target}, which its replacement needs")).advise(next)
+        };
+        // An application may have created the collection again, after a drop has deleted the grants.
+        let has_lost_grants = milvus.version() >= grants::MOVES_GRANTS
+            && grants::list(milvus, &target).await.map_err(explain)?.is_empty()
+            && self.collection_ids(&target.database).await?.values().all(|id| *id != job.source.backup.collection_id);
+        if !has_lost_grants {
+            job.source.grants.clear();
+        }
+
+        let backup = &mut job.source.backup;
+        if !adopt_load(milvus, &target, backup).await? {
+            return Ok(Vec::new());
+        }
+
+        let fields = backup.schema.clone().unwrap_or_default().list_stored_fields();
+        for index in milvus.indexes(&target.database, &target.name).await? {
+            let is_vector =
+                fields.iter().any(|field| field.name == index.field_name && is_vector_type(field.data_type));
+            if is_vector && backup.index_infos.iter().all(|own| own.field_name != index.field_name) {
+                let params = index.params.into_iter().map(|pair| (pair.key, pair.value)).collect();
+                job.further_indexes.push(IndexInfo {
+                    field_name: index.field_name,
+                    index_name: index.index_name,
+                    params,
+                    ..IndexInfo::default()
+                });
+            }
+        }
+        Ok(job.further_indexes.iter().map(|index| index.field_name.clone()).collect())
+    }
+
     /// Creates the database of the target, unless it exists.
     ///
     /// # Errors
@@ -187,6 +238,11 @@ impl RunningMilvus {
 }
 
 impl StagedCollection {
+    /// A whole collection that replaces none.
+    pub fn new(source: ArchivedCollection, target: CollectionName) -> Self {
+        Self { source, target, partition: None, replace: false, further_indexes: Vec::new() }
+    }
+
     /// The name of the collection until it is verified.
     pub fn temporary(&self) -> CollectionName {
         name_beside(&self.target, RESTORING, &self.target_hash()[..HASH_LEN])
@@ -224,6 +280,7 @@ impl StagedCollection {
     fn item(&self, target: CollectionName) -> Result<Item> {
         let mut item = plan::items(&self.info(), &Options::default())?.remove(0);
         item.collection.aliases.clear();
+        item.collection.index_infos.extend(self.further_indexes.iter().cloned());
         Ok(Item { target, ..item })
     }
 }

@@ -1,5 +1,8 @@
 //! What a staged restore has reached, and what follows from that for the target name.
 
+use std::collections::BTreeSet;
+
+use eyrie_milvus::grants::Grant;
 use eyrie_object_storage::bucket::Bucket;
 use serde::{Deserialize, Serialize};
 
@@ -44,6 +47,10 @@ pub(super) struct Progress {
     pub(super) partition_id: Option<i64>,
     pub(super) verified: Option<Verified>,
     pub(super) replaced: Option<Replaced>,
+    /// What Milvus has rejected of the verified collection.
+    pub(super) left_to_do: Vec<String>,
+    /// The grants that it gets with its name. After the renaming, Milvus no longer shows which they are.
+    pub(super) grants: BTreeSet<Grant>,
 }
 
 /// A complete collection.
@@ -99,7 +106,7 @@ mod tests {
 
     fn job(partition: Option<&str>) -> StagedCollection {
         let (target, partition) = (CollectionName::new("", "birds"), partition.map(str::to_owned));
-        StagedCollection { source: ArchivedCollection::default(), target, partition, replace: false }
+        StagedCollection { partition, ..StagedCollection::new(ArchivedCollection::default(), target) }
     }
 
     #[test]

@@ -9,7 +9,9 @@ use eyrie_milvus::restore_names::{REPLACED, TIME_FORMAT};
 use super::import::{StagedRestore, taken_meanwhile};
 use super::name_beside;
 use super::progress::{Replaced, Verified};
+use crate::client::grants;
 use crate::client::search::release;
+use crate::commands::restore::left_to_do::LeftToDo;
 use crate::{ErrorKind, Result};
 
 /// The property that marks a replaced collection with its earlier name.
@@ -17,7 +19,7 @@ const EARLIER_NAME: &str = "eyrie.replaced";
 
 impl StagedRestore<'_> {
     /// Renames the temporary collection, and before that the existing one.
-    pub(super) async fn take_target_name(&mut self) -> Result<()> {
+    pub(super) async fn take_target_name(&mut self, verified: &Verified, left: &LeftToDo) -> Result<()> {
         let (milvus, job) = (&self.milvus.clients.milvus, self.job);
         let (target, temporary) = (&job.target, job.temporary());
         self.reporter.step(format!("{target}: giving the verified collection its name"));
@@ -27,6 +29,11 @@ impl StagedRestore<'_> {
         if !job.replace {
             return Err(taken_meanwhile(target));
         }
+
+        if !verified.is_loaded {
+            left.check_replacement(&temporary)?;
+        }
+        grants::prepare_swap(milvus, target, &temporary).await?;
 
         let aside = name_beside(target, REPLACED, &chrono::Utc::now().format(TIME_FORMAT).to_string());
         self.progress.replaced = Some(Replaced { collection_id, name: aside.name.clone() });

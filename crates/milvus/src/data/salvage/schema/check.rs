@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use super::structs::split_name;
 use super::{
     ARRAY, DYNAMIC_NAME, FIELD_FIRST, Field, INT64, JSON, ObservedField, ObservedSchema, Partition, SPARSE, Schema,
     VARCHAR, type_name, type_number,
 };
+use crate::data::wal::columns::ARRAY_OF_VECTORS;
 use crate::limits::TEXT_LEN_MAX;
 
 /// Maximum length of a field or partition name.
@@ -30,9 +32,12 @@ impl Schema {
 
     fn fields_problems(&self, seen: &ObservedSchema, wrong: &mut Vec<String>) {
         let mut names = BTreeSet::new();
+        let mut arrays = BTreeSet::new();
         for (place, field) in self.fields.iter().enumerate() {
             let Field { id, name, .. } = field;
-            let expected = FIELD_FIRST + place as i64;
+            let array = split_name(name).map(|(array, _)| array);
+            arrays.extend(array);
+            let expected = FIELD_FIRST + (place + arrays.len()) as i64;
             if *id != expected {
                 wrong.push(format!(
                     "field {name} has id {id}, but the next id is {expected}: Milvus numbers the fields of a new collection from {FIELD_FIRST} without gaps, and finds binlogs by these numbers"
@@ -41,7 +46,7 @@ impl Schema {
             if !names.insert(name) {
                 wrong.push(format!("two fields have the name {name}"));
             }
-            if !(is_name(name) || field.dynamic && name == DYNAMIC_NAME) {
+            if !(is_name(name) || array.is_some() || field.dynamic && name == DYNAMIC_NAME) {
                 wrong.push(format!(
                     "`{name}` is not a valid field name: use letters, digits and _, no digit at the start"
                 ));
@@ -49,7 +54,9 @@ impl Schema {
             match (type_number(&field.kind), seen.fields.get(id)) {
                 (None, _) => wrong.push(format!("field {name}: `{}` is not a Milvus type", field.kind)),
                 // it was added after the last flush
-                (_, None) if field.nullable && seen.fields.keys().all(|older| older < id) => {}
+                (_, None)
+                    if (field.nullable || field.dynamic && *id == expected)
+                        && seen.fields.keys().all(|older| older < id) => {}
                 (_, None) => wrong.push(format!("field {name}: the bucket has no logs of a field {id}")),
                 (Some(number), Some(logs)) if !logs.possible_types().contains(&number) => {
                     let said = &field.kind;
@@ -155,7 +162,13 @@ impl Field {
     fn problems(&self, number: i32, logs: &ObservedField, wrong: &mut Vec<String>) {
         let name = &self.name;
         let vector = number >= 100 && number != SPARSE;
-        match (self.dim, logs.dim()) {
+        let element = self.element_type.as_deref().and_then(type_number);
+        let stored_dim =
+            if number == ARRAY_OF_VECTORS { element.and_then(|element| logs.dim_as(element)) } else { logs.dim() };
+        if number == ARRAY_OF_VECTORS && stored_dim.is_none() {
+            wrong.push(format!("field {name} is an array of vectors and needs element_type, for example FloatVector"));
+        }
+        match (self.dim, stored_dim) {
             (None, _) if vector => wrong.push(format!("field {name} is a vector and needs dim")),
             (Some(said), Some(found)) if said != found => {
                 wrong.push(format!("field {name} has dim {said} in the schema, but {found} in the binlogs"));
@@ -163,12 +176,11 @@ impl Field {
             (Some(_), _) if !vector => wrong.push(format!("field {name} has a dim, but its type has none")),
             _ => {}
         }
-        let texts = number == VARCHAR || self.element_type.as_deref().and_then(type_number) == Some(VARCHAR);
+        let texts = number == VARCHAR || element == Some(VARCHAR);
         if texts && !self.max_length.is_some_and(|len| (1..=TEXT_LEN_MAX).contains(&len)) {
             wrong.push(format!("field {name} needs a max_length of 1 to {TEXT_LEN_MAX}"));
         }
         if number == ARRAY {
-            let element = self.element_type.as_deref().and_then(type_number);
             if !element.is_some_and(|element| element <= VARCHAR && element != 20) {
                 wrong.push(format!("field {name} is an array and needs element_type, for example Int64 or VarChar"));
             }

@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::de::IgnoredAny;
 
+use super::structs::split_name;
 use super::{ARRAY, DYNAMIC_NAME, INT64, JSON, SPARSE, Schema, VARCHAR, type_name, type_number};
 use crate::data::binlog::{Annotation, Column, ColumnType, Physical, Values};
+use crate::data::wal::columns::{ARRAY_OF_VECTORS, GEOMETRY, TIMESTAMPTZ};
 
 const BINARY_VECTOR: i32 = 100;
 const FLOAT_VECTOR: i32 = 101;
@@ -35,17 +37,22 @@ impl ObservedField {
 
     /// A field in a column group, which has only Parquet's type. `None` if that is not supported.
     pub fn of_column(column: &ColumnType) -> Option<ObservedField> {
+        if let Some(width) = column.item_len {
+            return Some(ObservedField::certain(ARRAY_OF_VECTORS, Some(Physical::Fixed(width))));
+        }
+
         let (data_type, is_type_guessed) = match (column.physical?, column.annotation) {
             (Physical::Bool, _) => (1, false),
             (Physical::Int32, Annotation::Int8) => (2, false),
             (Physical::Int32, Annotation::Int16) => (3, false),
             (Physical::Int32, _) => (4, false),
-            (Physical::Int64, _) => (INT64, false),
+            (Physical::Int64, _) => (INT64, true),
             (Physical::Float, _) => (10, false),
             (Physical::Double, _) => (11, false),
             (Physical::Text, Annotation::Text) => (VARCHAR, false),
+            (Physical::Text, _) if split_name(&column.name).is_some() => (ARRAY, false),
             (Physical::Text, _) => (JSON, column.name != DYNAMIC_NAME),
-            (Physical::Fixed(width), _) => (if width % 4 == 0 { FLOAT_VECTOR } else { BINARY_VECTOR }, true),
+            (Physical::Fixed(width), _) => (guess_vector_type(width), true),
         };
         Some(ObservedField { data_type, physical: column.physical, is_type_guessed, is_nullable: column.is_optional })
     }
@@ -53,7 +60,11 @@ impl ObservedField {
     /// The data types that the field may have.
     pub fn possible_types(&self) -> Vec<i32> {
         match self.physical {
-            Some(Physical::Text) if self.is_type_guessed => vec![JSON, ARRAY, SPARSE],
+            Some(Physical::Int64) if self.is_type_guessed => vec![INT64, TIMESTAMPTZ],
+            Some(Physical::Text) if self.is_type_guessed => {
+                let vectors = ELEMENT_BITS.iter().map(|(data_type, _)| *data_type).filter(|_| self.is_nullable);
+                [JSON, ARRAY, SPARSE, GEOMETRY].into_iter().chain(vectors).collect()
+            }
             Some(Physical::Fixed(width)) if self.is_type_guessed => {
                 let fitting = ELEMENT_BITS.iter().filter(|(_, bits)| (width as u64 * 8).is_multiple_of(*bits));
                 fitting.map(|(data_type, _)| *data_type).collect()
@@ -71,8 +82,19 @@ impl ObservedField {
 
     /// The dimension, if this is a vector.
     pub fn dim(&self) -> Option<u64> {
+        self.dim_as(self.guess_element_type().unwrap_or(self.data_type))
+    }
+
+    /// The most likely type of the vectors, if this is an array of them.
+    pub(super) fn guess_element_type(&self) -> Option<i32> {
+        let (ARRAY_OF_VECTORS, Some(Physical::Fixed(width))) = (self.data_type, self.physical) else { return None };
+        Some(guess_vector_type(width))
+    }
+
+    /// The dimension that its vectors have if they are of this type.
+    pub(super) fn dim_as(&self, vector_type: i32) -> Option<u64> {
         let Some(Physical::Fixed(width)) = self.physical else { return None };
-        let (_, bits) = ELEMENT_BITS.iter().find(|(data_type, _)| *data_type == self.data_type)?;
+        let (_, bits) = ELEMENT_BITS.iter().find(|(data_type, _)| *data_type == vector_type)?;
         Some(width as u64 * 8 / bits)
     }
 }
@@ -115,7 +137,7 @@ impl Schema {
     pub fn check_rows(&self, id: i64, column: &Column) -> Result<(), String> {
         let Some(field) = self.fields.iter().find(|field| field.id == id) else { return Ok(()) };
         let name = &field.name;
-        if !field.nullable && column.valid.contains(&false) {
+        if !field.nullable && !field.dynamic && column.valid.contains(&false) {
             return Err(format!("field {name} has nulls, and needs `nullable: true`"));
         }
 
@@ -125,7 +147,13 @@ impl Schema {
             JSON => is_json(value),
             ARRAY => array_elements(value).is_some_and(|types| element_type.is_some_and(|own| types.contains(&own))),
             SPARSE => value.len().is_multiple_of(SPARSE_ELEMENT_LEN) && !is_json(value),
-            _ => true,
+            GEOMETRY => is_geometry(value),
+            other => {
+                let bits = ELEMENT_BITS.iter().find(|(data_type, _)| *data_type == other);
+                bits.is_none_or(|(_, bits)| {
+                    field.dim.map(|dim| dim.saturating_mul(*bits)) == Some(value.len() as u64 * 8)
+                })
+            }
         };
         let Some(other) = values.iter().find(|value| !value.is_empty() && !fits(value)) else { return Ok(()) };
 
@@ -134,12 +162,31 @@ impl Schema {
             Some(types) => {
                 format!("an Array of {}", types.iter().copied().map(type_name).collect::<Vec<_>>().join(" or "))
             }
+            None if is_geometry(other) => type_name(GEOMETRY),
+            None if field.nullable && values.iter().all(|value| value.len() == other.len()) => {
+                format!(
+                    "a vector of {} bytes, such as a FloatVector with dim {}, or a {}",
+                    other.len(),
+                    other.len() / 4,
+                    type_name(SPARSE)
+                )
+            }
             None => type_name(SPARSE),
         };
         let declared =
             field.element_type.as_ref().map_or(field.kind.clone(), |element| format!("{} of {element}", field.kind));
         Err(format!("field {name} is {declared} in the schema, but has a value that looks like {likely}"))
     }
+}
+
+fn guess_vector_type(width: usize) -> i32 {
+    if width.is_multiple_of(4) { FLOAT_VECTOR } else { BINARY_VECTOR }
+}
+
+/// Well-known binary begins with its byte order, and one of seven types. Further coordinates add thousands to the type.
+fn is_geometry(value: &[u8]) -> bool {
+    let [1, low, high, 0, 0, ..] = *value else { return false };
+    (1..=7).contains(&(u16::from_le_bytes([low, high]) % 1000))
 }
 
 fn is_json(value: &[u8]) -> bool {

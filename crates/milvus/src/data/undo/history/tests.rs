@@ -13,12 +13,18 @@ fn rules() -> Rules {
         requests: None,
         own: BTreeSet::new(),
         earlier_undos: BTreeMap::new(),
+        undo_ends: Vec::new(),
+        computed: BTreeMap::new(),
         removes_inserts: false,
         partitions: [PartitionId(1), PartitionId(2)].into(),
         has_partition_key: false,
         expired_before: HybridTs(0),
         expired_at_start: HybridTs(0),
     }
+}
+
+fn undone(from: u64, to: u64) -> Undone {
+    Undone { period: HybridTs(from)..=HybridTs(to), requests: None }
 }
 
 fn row(value: u64) -> Option<StoredRow> {
@@ -54,6 +60,13 @@ fn a_deleted_or_overwritten_row_gets_its_last_values_before_the_period() {
     let overwritten = history(&[(20, 1, 7), (100, 1, 8), (199, 1, 9)]);
     assert_eq!(overwritten.judge(&rules()), Some((Effect::Overwritten, Fate::Restore)));
     assert_eq!(steps(&overwritten, &rules()), [(1, 7)]);
+}
+
+#[test]
+fn a_write_that_stays_between_two_undone_deletes_comes_back() {
+    let rules = Rules { requests: Some([110, 130].map(HybridTs).into()), ..rules() };
+    assert_eq!(steps(&history(&[(10, 1, 7), (110, ALL, 0), (120, 1, 8), (130, ALL, 0)]), &rules), [(1, 8)]);
+    assert_eq!(steps(&history(&[(10, 1, 7), (110, ALL, 0), (120, ALL, 0), (130, ALL, 0)]), &rules), []);
 }
 
 #[test]
@@ -132,13 +145,13 @@ fn several_rows_of_one_key_come_back_in_their_order() {
 
 #[test]
 fn a_period_can_be_widened_after_an_undo() {
-    let rules = Rules { earlier_undos: [(HybridTs(300), HybridTs(140)..=HybridTs(199))].into(), ..rules() };
+    let rules = Rules { earlier_undos: [(HybridTs(300), undone(140, 199))].into(), ..rules() };
     assert_eq!(steps(&history(&[(10, 1, 7), (110, 1, 8), (150, 1, 9), (300, 1, 8)]), &rules), [(1, 7)]);
 }
 
 #[test]
 fn a_later_write_that_was_undone_does_not_count_until_that_undo_is_taken_back() {
-    let undos = [(300, 240, 260), (400, 300, 300)].map(|(at, from, to)| (HybridTs(at), HybridTs(from)..=HybridTs(to)));
+    let undos = [(300, 240, 260), (400, 300, 300)].map(|(at, from, to)| (HybridTs(at), undone(from, to)));
     let rules = Rules { earlier_undos: undos.into(), ..rules() };
     let judge = |later: &[_]| history(&[&[(10, 1, 6), (150, 1, 7)], later].concat()).judge(&rules).unwrap().1;
 
@@ -147,6 +160,51 @@ fn a_later_write_that_was_undone_does_not_count_until_that_undo_is_taken_back() 
     assert_eq!(judge(&[(220, 1, 8), (250, ALL, 0), (300, 1, 8)]), Fate::WrittenLater);
     // the undo has left this key alone
     assert_eq!(judge(&[(250, ALL, 0)]), Fate::DeletedLater);
+}
+
+#[test]
+fn the_second_run_of_a_script_is_taken_back_without_a_write() {
+    let undos = [(HybridTs(300), undone(240, 260)), (HybridTs(400), undone(300, 300))];
+    let judge = |count: usize, value, second_value| {
+        let earlier_undos: BTreeMap<_, _> = undos[..count].iter().cloned().collect();
+        let rules = Rules { undo_ends: earlier_undos.keys().copied().collect(), earlier_undos, ..rules() };
+        history(&[(10, 1, 6), (150, 1, value), (250, 1, second_value)]).judge(&rules).unwrap().1
+    };
+
+    assert_eq!([0, 1, 2].map(|count| judge(count, 0, 0)), [Fate::DeletedLater, Fate::Restore, Fate::DeletedLater]);
+    assert_eq!([0, 1].map(|count| judge(count, 7, 7)), [Fate::WrittenLater, Fate::Restore]);
+    assert_eq!(judge(1, 7, 8), Fate::WrittenLater, "that undo has left a real change alone");
+}
+
+#[test]
+fn a_request_that_an_undo_has_left_out_still_counts() {
+    let large_only = Undone { requests: Some(Arc::new([HybridTs(255)].into())), ..undone(240, 260) };
+    let rules =
+        Rules { earlier_undos: [(HybridTs(300), large_only)].into(), undo_ends: vec![HybridTs(300)], ..rules() };
+
+    assert_eq!(steps(&history(&[(10, 1, 6), (150, 1, 0), (250, 1, 0)]), &rules), []);
+    assert_eq!(steps(&history(&[(10, 1, 6), (150, 1, 0), (255, 1, 0)]), &rules), [(1, 6)]);
+}
+
+#[test]
+fn a_row_that_was_inserted_a_second_time_is_there_once_afterwards() {
+    let mut history = history(&[(10, 1, 6)]);
+    history.add(Change { time: HybridTs(150), partition: PartitionId(1), row: row(6) });
+
+    assert!(matches!(history.list_steps(&rules())[..], [Step { row: Some(_), is_appended: false, .. }]));
+}
+
+#[test]
+fn a_wrong_embedding_is_written_again_once() {
+    let mut rules = Rules { own: [HybridTs(300)].into(), ..rules() };
+    let mut history = KeyHistory::default();
+    let step_counts = [10, 150, 300].map(|time| {
+        rules.computed.insert(time, row(time).unwrap());
+        write(&mut history, time, 1, row(6).map(|row| StoredRow { offset: time, ..row }));
+        history.list_steps(&rules).len()
+    });
+
+    assert_eq!(step_counts, [0, 1, 0]);
 }
 
 #[test]
@@ -160,7 +218,7 @@ fn a_key_that_one_request_has_inserted_twice_comes_back_twice() {
 
 #[test]
 fn the_result_of_an_undo_that_went_further_back_stays() {
-    let rules = Rules { earlier_undos: [(HybridTs(300), HybridTs(40)..=HybridTs(199))].into(), ..rules() };
+    let rules = Rules { earlier_undos: [(HybridTs(300), undone(40, 199))].into(), ..rules() };
 
     assert_eq!(steps(&history(&[(10, 1, 6), (50, 1, 7), (150, ALL, 0), (300, 1, 6)]), &rules), []);
 }

@@ -1,0 +1,36 @@
+//! The output under the name `milvus-backup`, where scripts expect that of Zilliz's program. Eyrie's own explanations then
+//! go to the standard error.
+
+use eyrie_milvus_backup::store::{Listed, State};
+
+use super::Context;
+use crate::output::out;
+
+impl Context {
+    /// Prints the result of a command: Eyrie's own text, or the one that scripts expect.
+    pub(super) fn print_result(&self, own: &str, for_scripts: &str) {
+        if self.serves_scripts {
+            eprint!("{own}");
+            out(for_scripts);
+        } else {
+            out(own);
+        }
+    }
+
+    /// The last line after a successful `create` or `restore`.
+    pub(super) fn write_duration(&self) -> String {
+        format!("duration:{:.2} s\n", self.began.elapsed().as_secs_f64())
+    }
+}
+
+/// Prints a name on each line. A script that keeps the newest backups must not count an incomplete one among them.
+pub(super) fn print_names(listed: &[Listed]) {
+    let mut page = ">> Backups:\n".to_owned();
+    for one in listed {
+        match one.state {
+            State::Whole => page += &format!("{}\n", one.name),
+            _ => eprint!("Not listed: {}", super::list::page(std::slice::from_ref(one))),
+        }
+    }
+    out(&page);
+}

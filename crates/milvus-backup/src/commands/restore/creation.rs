@@ -1,0 +1,109 @@
+//! Creates a collection with its fields and properties, in whichever way Milvus accepts each of them.
+
+use eyrie_api::milvus as pb;
+use eyrie_milvus::broadcast::TRUNCATING;
+use eyrie_milvus::logical::CollectionName;
+use eyrie_milvus::logical::meta::CollectionSchema;
+use prost::Message;
+
+use super::import::REST_IMPORTS;
+use super::left_to_do::LeftToDo;
+use super::{Item, Run};
+use crate::client::milvus::Version;
+use crate::client::schema;
+use crate::{ErrorKind, Result};
+
+/// The property with which Milvus does not call the models of functions to test them, and its first release.
+const SKIP_MODEL_TEST: &str = "disable_func_runtime_check";
+const SKIPS_MODEL_TEST: Version = Version(2, 6, 8);
+/// Milvus sets the properties of its encryption itself, and lets nobody alter them.
+const ENCRYPTION_PREFIX: &str = "cipher.";
+
+impl Run<'_> {
+    /// Creates the collection; returns its ID. [`Run::complete_properties`] must follow.
+    pub(super) async fn create(&self, item: &Item, schema: &CollectionSchema) -> Result<i64> {
+        let target = &item.target;
+        self.reporter.step(format!("{target}: creating the collection"));
+        let mut made = schema::schema_back(schema, &target.name)?;
+        let later = schema::fields_added_later(&mut made);
+        made.properties.retain(|pair| pair.key != TRUNCATING);
+
+        let properties = list_properties(item);
+        match self.request_creation(item, &made, properties.clone()).await {
+            Err(failure) if failure.kind == ErrorKind::Refused && !properties.is_empty() => {
+                made.properties.clear();
+                self.request_creation(item, &made, Vec::new()).await?;
+            }
+            created => created?,
+        }
+
+        for field in later {
+            let CollectionName { database: db_name, name: collection_name } = target.clone();
+            let schema = field.encode_to_vec();
+            let request = pb::AddCollectionFieldRequest { db_name, collection_name, collection_id: 0, schema };
+            self.milvus.add_collection_field(request).await?;
+        }
+        self.same_schema(target, schema).await
+    }
+
+    /// Sets the properties that the new collection lacks, and removes the one that only its creation has needed.
+    pub(super) async fn complete_properties(&self, item: &Item, left: &mut LeftToDo) -> Result<()> {
+        let CollectionName { database: db_name, name: collection_name } = item.target.clone();
+        let request = pb::AlterCollectionRequest { db_name, collection_name, ..Default::default() };
+        let mut existing = self.milvus.collection(&item.target).await?.properties;
+        let wanted = list_properties(item);
+
+        let skips_test = |pairs: &[pb::KeyValuePair]| pairs.iter().any(|pair| pair.key == SKIP_MODEL_TEST);
+        if skips_test(&existing) && !skips_test(&wanted) {
+            let removal = pb::AlterCollectionRequest { delete_keys: vec![SKIP_MODEL_TEST.into()], ..request.clone() };
+            left.record(&format!("drop the property {SKIP_MODEL_TEST}"), self.milvus.alter_collection(removal).await)?;
+        }
+
+        for pair in wanted {
+            if existing.contains(&pair) || pair.key.starts_with(ENCRYPTION_PREFIX) {
+                continue;
+            }
+            // Old releases replace all properties.
+            let mut properties = if self.milvus.version() < REST_IMPORTS { existing.clone() } else { Vec::new() };
+            properties.push(pair.clone());
+            let altered =
+                self.milvus.alter_collection(pb::AlterCollectionRequest { properties, ..request.clone() }).await;
+            if left.record(&format!("set the property {} to {}", pair.key, pair.value), altered)?.is_some() {
+                existing.push(pair);
+            }
+        }
+        Ok(())
+    }
+
+    async fn request_creation(
+        &self,
+        item: &Item,
+        schema: &pb::CollectionSchema,
+        mut properties: Vec<pb::KeyValuePair>,
+    ) -> Result<()> {
+        // Imported rows have the outputs of functions already, so no model has to be reachable.
+        if !schema.functions.is_empty() && self.milvus.version() >= SKIPS_MODEL_TEST {
+            properties.retain(|pair| pair.key != SKIP_MODEL_TEST);
+            properties.push(pb::KeyValuePair { key: SKIP_MODEL_TEST.into(), value: "true".into() });
+        }
+
+        let by_key = schema.fields.iter().any(|field| field.is_partition_key);
+        let request = pb::CreateCollectionRequest {
+            db_name: item.target.database.clone(),
+            collection_name: item.target.name.clone(),
+            schema: schema.encode_to_vec(),
+            shards_num: item.collection.shards_num,
+            consistency_level: item.collection.consistency_level,
+            properties,
+            num_partitions: if by_key { item.collection.partition_backups.len() as i64 } else { 0 },
+        };
+        self.milvus.create_collection(request).await.map(drop)
+    }
+}
+
+/// Only the end of a truncate would remove its mark.
+fn list_properties(item: &Item) -> Vec<pb::KeyValuePair> {
+    let mut properties = schema::pairs_back(&item.collection.properties);
+    properties.retain(|pair| pair.key != TRUNCATING);
+    properties
+}

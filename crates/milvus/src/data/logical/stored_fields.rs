@@ -1,0 +1,168 @@
+//! The fields that a segment stores, and their binlogs in the form that every Milvus imports: one field in each file.
+
+use super::hidden_dynamic_field;
+use super::meta::{CollectionSchema, FieldSchema};
+use crate::Error;
+use crate::data::binlog::{self, Column, Descriptor, EventKind, Physical, Values};
+use crate::data::salvage::schema::{ARRAY, DYNAMIC_NAME, INT64, ROW_ID_FIELD, TIME_FIELD};
+use crate::data::wal::columns::{self, ARRAY_OF_VECTORS, GEOMETRY, JSON, TIMESTAMPTZ, locate_values};
+
+const OTHER_TYPE: Error = Error::binlog("the stored values have another type than their field");
+
+impl CollectionSchema {
+    /// All fields with values in a segment, also those that Milvus hides. A member of an array of structs is named
+    /// `array[member]`.
+    pub fn list_stored_fields(&self) -> Vec<FieldSchema> {
+        let hidden = |field_id, name: &str, data_type| FieldSchema {
+            field_id,
+            name: name.into(),
+            data_type,
+            ..Default::default()
+        };
+        let mut fields = vec![hidden(ROW_ID_FIELD, "RowID", INT64), hidden(TIME_FIELD, "Timestamp", INT64)];
+        fields.extend(self.fields.iter().cloned());
+        fields.extend(
+            hidden_dynamic_field(self).map(|id| FieldSchema { is_dynamic: true, ..hidden(id, DYNAMIC_NAME, JSON) }),
+        );
+
+        for array in &self.struct_array_fields {
+            for member in &array.fields {
+                fields.push(FieldSchema { name: format!("{}[{}]", array.name, member.name), ..member.clone() });
+            }
+        }
+        fields
+    }
+}
+
+impl FieldSchema {
+    /// Encodes rows of this field as a binlog. `at` needs no field and no type.
+    ///
+    /// # Errors
+    /// The values have another type.
+    pub fn encode_log(&self, at: &Descriptor, column: Column) -> Result<Vec<u8>, Error> {
+        let at = Descriptor { field: self.field_id, data_type: self.data_type, ..*at };
+        if self.data_type == ARRAY_OF_VECTORS {
+            return self.encode_lists(&at, column);
+        }
+
+        let physical = locate_values(self)?.0;
+        let Column { values, valid } = self.replace_empty_geometries(column);
+        let values = match (values, physical) {
+            (values, _) if !values.fit(physical) => return Err(OTHER_TYPE),
+            (Values::Texts(vectors), Physical::Fixed(width)) => Values::Fixed(width, vectors.concat()),
+            (values, _) => values,
+        };
+
+        if self.nullable || values.len() < valid.len() {
+            binlog::nullable_log(&at, physical, &values, &valid)
+        } else {
+            binlog::log(&at, EventKind::Insert, physical, &values)
+        }
+    }
+
+    /// The values of rows that are older than this field. Milvus's import replaces a null by the default.
+    ///
+    /// # Errors
+    /// The field cannot have been added.
+    pub fn fill_older_rows(&self, rows: usize) -> Result<Column, Error> {
+        if self.is_dynamic {
+            return Ok(Column { values: Values::Texts(vec![b"{}".to_vec(); rows]), valid: vec![true; rows] });
+        }
+        if !self.nullable {
+            return Err(Error::binlog("a field that every row must have is missing"));
+        }
+        if self.has_default_time() {
+            let (values, valid) = columns::Column::of_field(self)?.repeat_default(rows)?;
+            return Ok(Column { values, valid });
+        }
+        Ok(Column { values: locate_values(self)?.0.none(), valid: vec![false; rows] })
+    }
+
+    /// Whether Milvus's import refuses or misreads a segment that was written before this field was added.
+    pub fn is_required_by_import(&self, has_column_groups: bool) -> bool {
+        let is_refused =
+            if has_column_groups { super::is_vector_type(self.data_type) } else { self.data_type == GEOMETRY };
+        self.nullable && (is_refused || self.has_default_time())
+    }
+
+    /// The bytes of one value, if this is a dense vector.
+    pub fn vector_len(&self) -> Option<usize> {
+        if let Ok((Physical::Fixed(width), _)) = locate_values(self) { Some(width) } else { None }
+    }
+
+    /// Milvus's import takes such a default for the year 1970.
+    fn has_default_time(&self) -> bool {
+        self.data_type == TIMESTAMPTZ && matches!(self.default_value(), Ok(Some(_)))
+    }
+
+    fn encode_lists(&self, at: &Descriptor, column: Column) -> Result<Vec<u8>, Error> {
+        let element = FieldSchema { data_type: self.element_type, ..self.clone() };
+        let (Some(width), Values::Texts(rows)) = (element.vector_len(), column.without_nulls()?) else {
+            return Err(OTHER_TYPE);
+        };
+        // Under the field's own type, Milvus demands Arrow's metadata in the file. Its import goes by the schema.
+        binlog::list_log(&Descriptor { data_type: ARRAY, ..*at }, width, &rows)
+    }
+
+    /// Milvus 2.6.3 flushes a null geometry as an empty one.
+    fn replace_empty_geometries(&self, mut column: Column) -> Column {
+        if let (GEOMETRY, Values::Texts(geometries)) = (self.data_type, &mut column.values) {
+            let present = column.valid.iter_mut().filter(|is_valid| **is_valid);
+            present.zip(&*geometries).for_each(|(is_valid, geometry)| *is_valid = !geometry.is_empty());
+            geometries.retain(|geometry| !geometry.is_empty());
+        }
+        column
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::binlog::FieldReader;
+    use crate::logical::meta::KeyValue;
+
+    const FLOAT_VECTOR: i32 = 101;
+    const AT: Descriptor =
+        Descriptor { collection: 1, partition: 2, segment: 3, field: 0, from: 4, to: 5, data_type: 0 };
+
+    fn make_field(data_type: i32) -> FieldSchema {
+        let type_params = vec![KeyValue { key: "dim".into(), value: "1".into() }];
+        FieldSchema { field_id: 101, data_type, element_type: FLOAT_VECTOR, type_params, ..FieldSchema::default() }
+    }
+
+    fn reopen(field: &FieldSchema, column: Column) -> FieldReader {
+        FieldReader::open(&field.encode_log(&AT, column).unwrap().into(), field.field_id).unwrap().unwrap()
+    }
+
+    #[test]
+    fn lists_of_vectors_keep_their_lengths_even_if_empty() {
+        let rows = vec![vec![1; 8], Vec::new(), vec![2; 4]];
+        let column = Column { values: Values::Texts(rows.clone()), valid: vec![true; 3] };
+
+        let mut reader = reopen(&make_field(ARRAY_OF_VECTORS), column);
+
+        assert_eq!(reader.read(2).unwrap().values, Values::Texts(rows[..2].to_vec()));
+        assert_eq!(reader.read(1).unwrap().values, Values::Texts(rows[2..].to_vec()));
+        assert!(reader.read(1).is_err());
+    }
+
+    #[test]
+    fn older_rows_get_the_default_of_a_time_that_milvus_describes_as_text() {
+        let default_value = Some(serde_json::json!({"Data": {"StringData": "1970-01-02T01:00:00+01:00"}}));
+        let field = FieldSchema { nullable: true, default_value, ..make_field(TIMESTAMPTZ) };
+
+        assert!(field.is_required_by_import(true));
+        assert_eq!(field.fill_older_rows(2).unwrap().values, Values::Numbers(vec![86_400_000_000; 2]));
+    }
+
+    #[test]
+    fn a_nullable_vector_is_taken_from_byte_strings_of_its_size_only() {
+        let field = FieldSchema { nullable: true, ..make_field(FLOAT_VECTOR) };
+        let column = |len| Column { values: Values::Texts(vec![vec![7; len]]), valid: vec![false, true] };
+
+        let read = reopen(&field, column(4)).read(2).unwrap();
+
+        assert_eq!((read.values, read.valid), (Values::Fixed(4, vec![7; 4]), vec![false, true]));
+        assert!(field.encode_log(&AT, column(8)).is_err());
+    }
+}
