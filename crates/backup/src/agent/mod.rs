@@ -17,6 +17,7 @@ mod connections;
 mod control;
 mod descriptions;
 mod flushes;
+mod grant_keeper;
 mod http;
 mod job_history;
 mod jobs;
@@ -174,15 +175,23 @@ impl Agent {
             reporter: reporter.clone(),
         };
         let reporter = notifying(reporter, notices.clone());
-        let status = agent.status.clone();
-        let supervisor =
-            Supervisor { config: config.clone(), options, reporter: reporter.clone(), agent, notices, stopped };
+        let AgentHandle { status, monitor, .. } = agent.clone();
+        let supervisor = Supervisor {
+            config: config.clone(),
+            options,
+            reporter: reporter.clone(),
+            agent,
+            notices: notices.clone(),
+            stopped,
+        };
         let outcome = tokio::select! {
             outcome = supervisor.run(history) => outcome,
             never = watch.run() => match never {},
             never = milvus_watch::watch(&config, &status, &reporter) => match never {},
             never = lock_keeper::keep_locks(&config, &reporter) => match never {},
+            never = grant_keeper::keep_grants(&config, &monitor, &notices, &reporter) => match never {},
         };
+        drop(notices);
 
         server.abort();
         let _ = tokio::time::timeout(LAST_NOTICES_LIMIT, delivered).await;
