@@ -1,7 +1,11 @@
 //! `check`: the verdict on the newest point in time and its age, as an exit code for monitoring.
 
-use eyrie_archive::{Period, UnixMillis};
+use eyrie_archive::{Catalog, Period, UnixMillis};
 use eyrie_backup::agent::alarms::{CheckLimits, MOVED_ADVICE, Problem, UNNAMED_ADVICE, find_problems};
+use eyrie_backup::config::Config;
+use eyrie_backup::live::names::CollectionNames;
+use eyrie_backup::repository::Archive;
+use eyrie_object_storage::crypto::Identities;
 use serde_json::json;
 
 use super::settings::Settings;
@@ -66,6 +70,9 @@ impl Check {
                  were written around that time. A restore with --at {until} has all writes up to it, and no later ones.\n"
             );
         }
+        let headline = if problems.is_empty() { "OK".to_owned() } else { format!("FAILED: {}", problems.join("; ")) };
+        let page = format!("{headline}\n{text}");
+        let names = read_names(&config, &reading.catalog, &page).await.unwrap_or_default();
         match self.output {
             Output::Json => {
                 let mut value = protection::machine(&verdict, now);
@@ -74,11 +81,19 @@ impl Check {
                 if let Some((until, cause)) = queue_loss {
                     value["queue_loss"] = json!({"after_ms": until, "cause": cause});
                 }
+                names.fill_in_json(&mut value);
                 out(&format!("{value}\n"));
             }
-            Output::Text if problems.is_empty() => out(&format!("OK\n{text}")),
-            Output::Text => out(&format!("FAILED: {}\n{text}", problems.join("; "))),
+            Output::Text => out(&names.fill_in(&page)),
         }
         if problems.is_empty() { DONE } else { FAILED }
     }
+}
+
+/// The names for the IDs in a text. They are as secret as the archive, so only a user who can read the agent's key gets them.
+async fn read_names(config: &Config, catalog: &Catalog, text: &str) -> Option<CollectionNames> {
+    let key = config.console.identity.as_ref().or(config.agent.drill_identity.as_ref());
+    let key = key.filter(|_| CollectionNames::are_wanted_in(text))?;
+    let archive = Archive::open(config, &Identities::load([key]).ok()?).ok()?;
+    Some(CollectionNames::read(config, &archive, catalog).await)
 }
