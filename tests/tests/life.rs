@@ -56,14 +56,27 @@ struct Host {
 
 #[test]
 fn the_first_advice_after_any_mistake_or_disaster_loses_nothing_that_was_left() -> Result<()> {
-    let count = if std::env::var_os("EYRIE_LONG").is_some() { 40 } else { 2 };
+    run_seeds("life", if std::env::var_os("EYRIE_LONG").is_some() { 40 } else { 2 })
+}
+
+#[test]
+fn collections_with_drawn_and_altered_schemas_come_back_after_their_drop() -> Result<()> {
+    run_seeds("drops", if std::env::var_os("EYRIE_LONG").is_some() { 10 } else { 1 })
+}
+
+#[test]
+fn a_rollback_deletes_the_topics_only_once_it_is_planned() -> Result<()> {
+    run_script("rollback", 1)
+}
+
+fn run_seeds(scenario: &str, count: u64) -> Result<()> {
     let count = std::env::var("EYRIE_SEEDS").map_or(Ok(count), |count| count.parse())?;
     let first = std::env::var("EYRIE_SEED").map_or(Ok(1), |seed| seed.parse())?;
 
     let next = AtomicU64::new(first);
     let run_lane = || {
         let seeds = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
-        seeds.take_while(|seed| *seed < first + count).filter(|seed| !passes(*seed)).collect::<Vec<_>>()
+        seeds.take_while(|seed| *seed < first + count).filter(|seed| !passes(scenario, *seed)).collect::<Vec<_>>()
     };
     let failed: Vec<u64> = std::thread::scope(|scope| {
         let lanes: Vec<_> = (0..LANES).map(|_| scope.spawn(run_lane)).collect();
@@ -73,13 +86,8 @@ fn the_first_advice_after_any_mistake_or_disaster_loses_nothing_that_was_left() 
     Ok(())
 }
 
-#[test]
-fn a_rollback_deletes_the_topics_only_once_it_is_planned() -> Result<()> {
-    run_script("rollback", 1)
-}
-
-fn passes(seed: u64) -> bool {
-    let result = run_script("life", seed);
+fn passes(scenario: &str, seed: u64) -> bool {
+    let result = run_script(scenario, seed);
     match &result {
         Ok(()) => println!("seed {seed} passed"),
         Err(error) => println!("seed {seed} FAILED: {error:?}"),

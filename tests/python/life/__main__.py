@@ -1,4 +1,4 @@
-"""usage: python -m life life|rollback SEED"""
+"""usage: python -m life life|drops|rollback SEED"""
 
 import logging
 import os
@@ -10,7 +10,7 @@ from random import Random
 
 import milvus_journal
 
-from . import calls, disasters, embedder, fields
+from . import calls, disasters, drops, embedder, fields
 from .advice import Operator
 from .application import Application
 from .comparison import compare, take_catalog
@@ -35,6 +35,8 @@ def live(host: Host, seed: int) -> None:
     app, operator = start(deployment, seed, first_parts)
     app.create_collection()
     deck = calls.Deck(app)
+    # All drops within an hour count as one loss, so `check` would name the point before the intended ones.
+    app.may_drop_collections = past != "drop-all"
 
     # The backup begins beside a Milvus that is in use.
     deck.play(0.3 * rng.random())
@@ -52,6 +54,7 @@ def live(host: Host, seed: int) -> None:
         operator.expect_no_findings()
 
     live_through(app, operator, past, parts)
+    app.may_drop_collections = True
     deck.play(0.7)
     disasters.lose_and_recover(app, operator, parts, [])
 
@@ -78,6 +81,12 @@ def live_through(app: Application, operator: Operator, past: str, doomed: list[P
             disasters.lose_and_recover(app, operator, [Part.STORE], doomed)
         case "drop-all":
             disasters.drop_all_and_recover(app, operator, doomed)
+
+
+def drop_collections(host: Host, seed: int) -> None:
+    app, operator = start(Deployment(host, seed, os.environ.get("EYRIE_QUEUE")), seed, [])
+    host.ask("ensure_agent")
+    drops.drop_and_restore_all(app, operator)
 
 
 def roll_back(host: Host, seed: int) -> None:
@@ -123,7 +132,7 @@ def main() -> None:
         calls.check_methods()
         fields.check_types()
         embedder.start()
-        {"life": live, "rollback": roll_back}[scenario](host, int(seed))
+        {"life": live, "drops": drop_collections, "rollback": roll_back}[scenario](host, int(seed))
         host.ask("pass")
     except Exception:
         log(traceback.format_exc())

@@ -48,6 +48,9 @@ class Application:
         self.collections: list[Collection] = []
         self.passwords: dict[str, str] = {}
         self.name_count = 0
+        # False if every collection is dropped and restored before Milvus restarts.
+        self.may_restart = True
+        self.may_drop_collections = True
 
     def restart_milvus(self, *, outlives_store: bool = False) -> None:
         while self.clients:
@@ -168,6 +171,12 @@ class Application:
         self.write(collection, "insert", self.choose(collection.partitions), collection.draw_new_rows(self.rng, count))
 
     def write(self, collection: Collection, method: str, partition: str, rows: list[Values]) -> None:
+        # The client sends an invalid request if a sparse vector is null in all its rows.
+        for field in collection.fields:
+            is_nullable_sparse = field.type_name == "SPARSE_FLOAT_VECTOR" and field.options.get("nullable")
+            if is_nullable_sparse and all(values.get(field.name) is None for values in rows):
+                rows[0][field.name] = field.type.draw(self.rng)
+
         encoded = [collection.encode(collection.omit_computed(values)) for values in rows]
         keys = self.call(collection, method, encoded, partition_name=partition)["ids"]
         for values, key in zip(rows, keys, strict=True):

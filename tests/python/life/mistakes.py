@@ -11,10 +11,9 @@ from pathlib import Path
 from . import known_faults
 from .advice import Operator, ask_history, find_command
 from .application import Application, NotNow
-from .comparison import Catalog, Grant, compare, list_grants, take_catalog
+from .comparison import compare, take_catalog
 from .fields import ALWAYS, Release
-from .host import log, now_ms, run
-from .known_faults import OF_RESTORE, OF_UNDO, Faults
+from .host import now_ms, run
 from .model import Collection
 
 # The history adds up the writes of each second, and an undo takes back whole seconds.
@@ -22,7 +21,7 @@ PAUSE_SECS = 1.5
 
 
 def drop_collection(app: Application, operator: Operator) -> None:
-    collection = choose_victim(app, OF_RESTORE)
+    collection = choose_victim(app)
     catalog = take_catalog(app)
     since = mark_time()
     app.insert(collection, 10)
@@ -30,14 +29,13 @@ def drop_collection(app: Application, operator: Operator) -> None:
     app.call(collection, "drop_collection")
 
     operator.follow(ask_history(f"--since {since} --collection {collection} --kind collection.dropped"))
-    allow_known_faults(app, catalog, collection)
     compare(app, catalog, [collection])
     if app.release >= known_faults.SWEEPS_GRANTS_BY_NAME_SINCE:
         app.rename(collection, collection.database)
 
 
 def drop_partition(app: Application, operator: Operator) -> None:
-    collection = choose_victim(app, OF_RESTORE, lambda one: not one.has_partition_key)
+    collection = choose_victim(app, lambda one: not one.has_partition_key)
     if not collection.partitions[1:]:
         app.create_partition(collection)
         app.call(collection, "flush")
@@ -54,7 +52,7 @@ def drop_partition(app: Application, operator: Operator) -> None:
 
 
 def truncate(app: Application, operator: Operator) -> None:
-    collection = choose_victim(app, OF_RESTORE)
+    collection = choose_victim(app)
     catalog = take_catalog(app)
     since = mark_time()
     app.insert(collection, 10)
@@ -63,21 +61,20 @@ def truncate(app: Application, operator: Operator) -> None:
     report = operator.follow(ask_history(f"--since {since} --collection {collection} --kind collection.truncated"))
     for replaced in set(re.findall(rf"{collection.name}_replaced_\w+", report)):
         app.connect(collection.database).drop_collection(replaced)
-    allow_known_faults(app, catalog, collection)
     compare(app, catalog, [collection])
 
 
 def delete_rows(app: Application, operator: Operator) -> None:
-    write_and_undo(app, operator, choose_victim(app, OF_UNDO), app.delete)
+    write_and_undo(app, operator, choose_victim(app), app.delete)
 
 
 def overwrite_rows(app: Application, operator: Operator) -> None:
     # With generated keys, an upsert overwrites nothing: it deletes one row, and adds another.
-    write_and_undo(app, operator, choose_victim(app, OF_UNDO, lambda one: not one.has_generated_keys), app.upsert)
+    write_and_undo(app, operator, choose_victim(app, lambda one: not one.has_generated_keys), app.upsert)
 
 
 def delete_files(app: Application, operator: Operator) -> None:
-    collection = choose_victim(app, {})
+    collection = choose_victim(app)
     app.call(collection, "flush")
     catalog = take_catalog(app)
     collection_id = app.call(collection, "describe_collection")["collection_id"]
@@ -120,27 +117,11 @@ def protect(app: Application, operator: Operator) -> None:
     operator.wait_until_protected(since_ms)
 
 
-def choose_victim(app: Application, faults: Faults, fits: Callable[[Collection], bool] = lambda _: True) -> Collection:
-    def is_victim(collection: Collection) -> bool:
-        return fits(collection) and known_faults.avoids(faults, collection)
-
+def choose_victim(app: Application, fits: Callable[[Collection], bool] = lambda _: True) -> Collection:
     try:
-        return app.choose_collection(lambda one: one.rows and is_victim(one))
+        return app.choose_collection(lambda one: one.rows and fits(one))
     except NotNow:
-        return app.create_collection(is_victim)
-
-
-def allow_known_faults(app: Application, catalog: Catalog, collection: Collection) -> None:
-    """Changes what is expected of a collection that `restore --collection` has created."""
-    for key, grant in list(catalog.items()):
-        is_of_collection = isinstance(grant, Grant) and f"{grant.db_name}.{grant.object_name}" == str(collection)
-        if is_of_collection and grant not in list_grants(app, grant.role_name):
-            log(f"KNOWN FAULT: {known_faults.LOST_GRANTS} ({grant})")
-            del catalog[key]
-
-    if known_faults.LEFT_PROPERTY.items() <= app.call(collection, "describe_collection")["properties"].items():
-        log(f"KNOWN FAULT: restore --collection leaves the property {known_faults.LEFT_PROPERTY}")
-        catalog[f"{collection} properties"] |= known_faults.LEFT_PROPERTY
+        return app.create_collection(fits)
 
 
 def mark_time() -> str:

@@ -5,7 +5,7 @@ from pymilvus import MilvusClient
 from . import access, collections, rows
 from .deck import CALLS, Deck
 
-__all__ = ["Deck", "access", "check_methods", "collections", "rows"]
+__all__ = ["CALLS", "Deck", "access", "check_methods", "collections", "rows"]
 
 LEFT_OUT = {
     "transfer_replica": "it needs a second query node",

@@ -6,7 +6,7 @@ from .. import embedder
 from ..application import PROPERTIES, Application, NotNow
 from ..comparison import list_grants
 from ..fields import COMPOUNDS, SCALARS, VECTORS, draw_field
-from ..known_faults import STORES_ALTERED_PROPERTIES_SINCE
+from ..known_faults import REVIVES_DROPPED_FUNCTIONS_SINCE, STORES_ALTERED_PROPERTIES_SINCE
 from .deck import call
 
 DATABASE_PROPERTY = "database.max.collections"
@@ -52,7 +52,7 @@ def create_collection(app: Application) -> object:
 
 @call(weight=0.7)
 def drop_collection(app: Application) -> object:
-    if len(app.collections) < 3:
+    if len(app.collections) < 3 or not app.may_drop_collections:
         raise NotNow
     collection = app.choose_collection()
     app.drop_aliases(collection)
@@ -132,7 +132,10 @@ def alter_collection_function(app: Application) -> object:
 def drop_collection_function(app: Application) -> object:
     collection = app.choose_collection(lambda one: one.has_embedding_function)
     app.call(collection, "drop_collection_function", "embed")
-    collection.has_embedding_function = False
+    if app.may_restart and app.release >= REVIVES_DROPPED_FUNCTIONS_SINCE:
+        app.call(collection, "add_collection_function", embedder.describe_function())
+    else:
+        collection.has_embedding_function = False
     return collection
 
 
