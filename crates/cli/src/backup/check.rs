@@ -84,7 +84,14 @@ impl Check {
                 names.fill_in_json(&mut value);
                 out(&format!("{value}\n"));
             }
-            Output::Text => out(&names.fill_in(&page)),
+            Output::Text => {
+                let page = names.fill_in(&page);
+                out(&if CollectionNames::are_wanted_in(&page) {
+                    page
+                } else {
+                    page.replace(protection::ENCRYPTED_NAMES, "")
+                });
+            }
         }
         if problems.is_empty() { DONE } else { FAILED }
     }

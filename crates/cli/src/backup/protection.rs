@@ -7,6 +7,9 @@ use eyrie_backup::wording::duration;
 use eyrie_object_storage::bucket::Bucket;
 use serde_json::{Value, json};
 
+/// Follows a list that has IDs in the place of names.
+pub(super) const ENCRYPTED_NAMES: &str = "; the names of these collections are encrypted, but `restore --dry-run --identity KEY --data-dir UNUSED` prints them";
+
 /// Words advice so that its commands work as they are printed.
 pub(super) struct Advisor {
     /// The flags that name the archive and the source.
@@ -148,8 +151,7 @@ fn unflushed(protection: &Protection) -> String {
     if protection.is_unflushed_uncertain {
         text += "; `restore --dry-run` of this revision names the unflushed collections";
     } else if protection.unflushed.iter().any(|one| one.collection.name.is_none()) {
-        text += "; the names of these collections are encrypted, but `restore --dry-run --identity KEY --data-dir UNUSED` \
-                 prints them";
+        text += ENCRYPTED_NAMES;
     }
     text
 }
