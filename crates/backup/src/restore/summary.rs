@@ -27,6 +27,8 @@ pub struct CollectionRows {
     pub rows: u64,
     /// Each removes one row or none.
     pub deletes: u64,
+    /// Whether Milvus reads further writes from a queue that stays as it is.
+    pub has_uncounted_writes: bool,
 }
 
 /// The line that says what is restored.
@@ -153,6 +155,7 @@ pub(super) fn list_collections(plan: &RestorePlan) -> Vec<CollectionRows> {
             aliases: collection.aliases.clone(),
             rows: collection.rows.unsigned_abs().saturating_add(replayed.map_or(0, |rows| rows.inserts)),
             deletes: collection.deletes.unsigned_abs().saturating_add(replayed.map_or(0, |rows| rows.deletes)),
+            has_uncounted_writes: plan.rows.is_none() && plan.changes.iter().any(|change| change.queue_kept),
         }
     };
 
@@ -193,10 +196,13 @@ fn write_collections(f: &mut Formatter<'_>, all: &[CollectionRows]) -> fmt::Resu
         let unit = if one.rows == 1 { "row" } else { "rows" };
         writeln!(f, "  {:name_width$}  {:>rows_width$} {unit}", title(one), count(one))?;
     }
-    match others.len() {
-        0 => Ok(()),
-        more => writeln!(f, "  and {}", plural(more as u64, "smaller collection")),
+    if !others.is_empty() {
+        writeln!(f, "  and {}", plural(others.len() as u64, "smaller collection"))?;
     }
+    if all.iter().any(|one| one.has_uncounted_writes) {
+        writeln!(f, "  Only flushed rows are counted. Milvus reads the later writes from its queue.")?;
+    }
+    Ok(())
 }
 
 fn describe_objects(objects: &ObjectsPlan) -> String {
