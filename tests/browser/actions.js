@@ -152,7 +152,7 @@ async function undo() {
 
   await page.getByRole("textbox", { name: "From" }).fill("<img src=x>");
   await press("Plan again");
-  await sees("use a time such as", "dialog");
+  await sees("use a local time such as", "dialog");
   await press("Back");
 
   await event.getByRole("button", { name: "Undo rows deleted in default.birds" }).click();
