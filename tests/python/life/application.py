@@ -202,6 +202,12 @@ class Application:
         with ThreadPoolExecutor(16) as pool:
             list(pool.map(lambda pair: pair[0].flush(pair[1]), self.list_collections()))
 
+    def wait_for_compactions(self, jobs: list[int]) -> None:
+        def check_completed() -> None:
+            assert all(self.root.get_compaction_state(job) == "Completed" for job in jobs), "a compaction still runs"
+
+        retry(check_completed)
+
     def is_loaded(self, collection: Collection) -> bool:
         """Whether all its partitions are."""
         states = (self.call(collection, "get_load_state", partition)["state"] for partition in collection.partitions)

@@ -6,7 +6,7 @@ from .advice import Operator
 from .application import Application, NotNow
 from .calls import CALLS
 from .comparison import compare, take_catalog
-from .host import log, retry
+from .host import log
 from .known_faults import RELOADS_PARTITIONS_SINCE
 from .mistakes import protect
 from .model import Collection
@@ -89,9 +89,5 @@ def compact_collections(app: Application) -> None:
         app.insert(collection, 10)
     app.flush_collections()
     jobs = [app.call(collection, "compact") for collection in app.collections]
-
-    def check_completed() -> None:
-        assert all(app.root.get_compaction_state(job) == "Completed" for job in jobs), "a compaction is still running"
-
-    retry(check_completed)
+    app.wait_for_compactions(jobs)
     log(f"compactions: {jobs}")

@@ -7,6 +7,10 @@ from .fields import Release
 STORES_ALTERED_PROPERTIES_SINCE = (2, 4)
 # 2.3.5 can ignore a delete by a filter in a partition that it has just loaded again.
 RELOADS_PARTITIONS_SINCE = (2, 4)
+# If 2.3.5 flushes deletes while it merges segments, its keys keep only those of one segment.
+MERGES_BESIDE_DELETES_SINCE = (2, 4)
+# 2.3.5 looks for the collection of this client's import in the default database.
+IMPORTS_INTO_DATABASES_SINCE = (2, 4)
 # Minutes after a drop, 2.6.20 deletes the grants of whichever collection has the name then. The agent gives them
 # back, but a disaster may kill it just then. So a life renames the collection.
 SWEEPS_GRANTS_BY_NAME_SINCE = (2, 6)

@@ -2,9 +2,10 @@
 
 from pymilvus import BulkInsertState, connections, utility
 
-from ..application import Application
+from ..application import Application, NotNow
 from ..deployment import ADDRESS
 from ..host import TIMEOUT_SECS, retry
+from ..known_faults import IMPORTS_INTO_DATABASES_SINCE, MERGES_BESIDE_DELETES_SINCE
 from ..model import Row
 from .deck import call
 
@@ -54,6 +55,9 @@ def delete(app: Application) -> object:
 @call(weight=0.5)
 def do_bulk_insert(app: Application) -> object:
     collection = app.choose_collection(lambda one: not one.has_generated_keys)
+    if app.release < IMPORTS_INTO_DATABASES_SINCE and collection.database != "default":
+        raise NotNow
+
     partition = app.choose(collection.partitions)
     rows = collection.draw_new_rows(app.rng, 100)
     name = app.make_name("import")
@@ -99,7 +103,7 @@ def flush_all(app: Application) -> object:
 
 @call(weight=3)
 def compact(app: Application) -> object:
-    """The next steps run beside it."""
+    """The next steps run beside it, if the release can bear that."""
     collection = app.choose_collection()
     kinds: list[dict[str, bool]] = [{}]
     if app.release >= (2, 6, 3):
@@ -108,7 +112,11 @@ def compact(app: Application) -> object:
         kinds.append({"is_clustering": True})
 
     kind = app.choose(kinds)
-    app.call(collection, "compact", **kind)
+    if app.release >= MERGES_BESIDE_DELETES_SINCE:
+        app.call(collection, "compact", **kind)
+    else:
+        app.call(collection, "flush")
+        app.wait_for_compactions([app.call(collection, "compact")])
     return f"{collection} {kind}"
 
 
