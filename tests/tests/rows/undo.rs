@@ -199,10 +199,9 @@ fn continue_with_new_keys_after_a_kill(scene: &Scene) -> Result<()> {
     machine.run_expecting(&undo, "Nothing was changed")?;
 
     let reversal = report.lines().find(|line| line.contains("--of-undo")).context("a command")?;
-    let (is_done, refusal) = machine
-        .try_run(&format!("sed '/^state/s/eyrie$/other/' eyrie.yaml > other.yaml; {reversal} --config other.yaml"))?;
-    ensure!(!is_done && refusal.contains("has no journal"), "{refusal}");
-    machine.run(&format!("{reversal} --yes"))?;
+    // With another state directory, the journal comes from the archive.
+    machine.run("sed '/^state/s/eyrie$/other/' eyrie.yaml > other.yaml")?;
+    machine.run(&format!("{reversal} --config other.yaml --yes"))?;
     assert_eq!(scene.read("generated")?["count"], 100);
     machine.run(&undo)?;
     assert_eq!(scene.read("generated")?["count"], 9000);
