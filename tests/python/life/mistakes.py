@@ -81,11 +81,11 @@ def delete_files(app: Application, operator: Operator) -> None:
 
     # Only files that the backup has had time to copy are deleted. Milvus may have compacted them meanwhile.
     for _ in range(5):
-        objects = app.deployment.objects
-        files = [
-            *objects.glob(f"insert_log/{collection_id}/*/*/*/*"),
-            *objects.glob(f"delta_log/{collection_id}/*/*/*"),
-        ]
+        # A compaction writes its files many seconds before Milvus records the segment.
+        files = []
+        for segment in app.call(collection, "list_persistent_segments"):
+            files += app.deployment.objects.glob(f"insert_log/{collection_id}/*/{segment.segment_id}/*/*")
+            files += app.deployment.objects.glob(f"delta_log/{collection_id}/*/{segment.segment_id}/*")
         time.sleep(2 * PAUSE_SECS)
         protect(app, operator)
         run(shlex.join(["rm", "-rf", *map(str, files)]))
