@@ -46,7 +46,7 @@ pub use self::{
     index::{Entry, Index, Line, ReferencedRange},
     installations::{Archived, Installation, Installations},
     load::{Load, Step},
-    loss::{LossCause, LostData, SourceLoss},
+    loss::{EarlierDrops, LossCause, LostData, SourceLoss},
     record::{Link, Record, RecordBody},
     resolve::{EndBound, PointInTime, RecoveryPoint, RestoreRequest, Scope},
     retention::{ExpirePlan, Period, Policy, References},

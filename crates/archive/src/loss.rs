@@ -8,7 +8,7 @@ use serde::Serialize;
 use crate::{
     catalog::{Catalog, Timeline},
     ids::{Revision, TimelineId, UnixMillis},
-    limits::{LOSS_AT_ONCE_MS, LOSS_KEYS_FACTOR, LOSS_KEYS_MIN, LOSS_SPAN_MS},
+    limits::{LOSS_AT_ONCE_MS, LOSS_KEYS_FACTOR, LOSS_KEYS_MIN, LOSS_PAUSE_FACTOR, LOSS_PAUSE_MS, LOSS_SPAN_MS},
     record::{CollectionPeak, Decrease, MilvusSummary},
     resolve::PointInTime,
     spans::point,
@@ -27,6 +27,18 @@ pub struct SourceLoss {
     pub what: LostData,
     /// How.
     pub cause: LossCause,
+    /// Recent drops that a pause separates from the loss.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub earlier_drops: Option<EarlierDrops>,
+}
+
+/// Drops that may have been intended. The point before the loss lacks their collections, but has newer rows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub struct EarlierDrops {
+    /// The revision before them.
+    pub revision: Revision,
+    /// Its number of collections.
+    pub collections: u64,
 }
 
 /// How the source has lost its data.
@@ -105,7 +117,10 @@ impl fmt::Display for SourceLoss {
             LostData::Keys { had } => {
                 write!(f, "few or no keys, but timeline {} had {had}, up to {before}", self.timeline)
             }
-        }
+        }?;
+
+        let Some(EarlierDrops { revision, collections }) = self.earlier_drops else { return Ok(()) };
+        write!(f, "; revision {revision}, before earlier drops, has {collections}, with older rows")
     }
 }
 
@@ -144,7 +159,8 @@ impl Catalog {
     /// The point before the last deletions of keys of collections that were in use.
     fn deleted_keys(&self, now: &MilvusSummary) -> Option<SourceLoss> {
         let line = self.timelines().rev().find(|line| most_collections(line) > 0)?;
-        let time = |peak: &CollectionPeak| point(line, peak.revision.next()).at_ms.unwrap_or_default();
+        let time =
+            |peak: &CollectionPeak| peak.ended_at_ms.or(point(line, peak.revision.next()).at_ms).unwrap_or_default();
         let last_ms = time(line.peaks.last()?);
         let is_same_loss = |peak: &&CollectionPeak| {
             let is_recent = last_ms.since(time(peak)) <= LOSS_SPAN_MS;
@@ -185,7 +201,19 @@ impl Catalog {
         let rank =
             |point: &&Candidate| (point.collections, self.lack(point.line, point.revision).is_none(), point.revision);
         let best = candidates.iter().filter(is_same_loss).max_by_key(rank)?;
-        Some(loss(best.line, best.revision, best.collections))
+        let whole_loss = loss(best.line, best.revision, best.collections);
+
+        let is_usable = |peak: &&CollectionPeak| {
+            candidates.iter().any(|point| (point.line.id, point.revision) == (best.line.id, peak.revision))
+                && self.lack(best.line, peak.revision).is_none()
+        };
+        match find_peak_after_pause(best).filter(is_usable) {
+            Some(peak) if whole_loss.cause == LossCause::Dropped => {
+                let earlier_drops = Some(EarlierDrops { revision: best.revision, collections: best.collections });
+                Some(SourceLoss { earlier_drops, ..loss(best.line, peak.revision, peak.collections) })
+            }
+            _ => Some(whole_loss),
+        }
     }
 
     /// Whether drops explain why less than half of the collections of a revision are left.
@@ -287,7 +315,24 @@ impl Catalog {
 }
 
 fn loss_after(line: &Timeline, revision: Revision, what: LostData, cause: LossCause) -> SourceLoss {
-    SourceLoss { timeline: line.id, revision, at_ms: point(line, revision).at_ms, what, cause }
+    SourceLoss { timeline: line.id, revision, at_ms: point(line, revision).at_ms, what, cause, earlier_drops: None }
+}
+
+/// The end of the last long pause between the drops that follow `first`, while most of its collections were left.
+fn find_peak_after_pause<'a>(first: &Candidate<'a>) -> Option<&'a CollectionPeak> {
+    let line = first.line;
+    let last_drop_ms = line.peaks.last()?.ended_at_ms?;
+
+    line.peaks.array_windows().rev().find_map(|[earlier, peak]| {
+        // a drop that was caught up after an outage may be as old as that outage
+        let outage = line.outages.iter().find(|outage| (outage.after..outage.until).contains(&peak.revision));
+        let pause_end_ms = outage.map(|outage| outage.from_ms).or(peak.ended_at_ms)?;
+        let pause_ms = pause_end_ms.since(earlier.ended_at_ms?);
+
+        let is_long = pause_ms >= LOSS_PAUSE_MS.max(last_drop_ms.since(pause_end_ms).saturating_mul(LOSS_PAUSE_FACTOR));
+        let has_most = peak.collections.saturating_mul(2) > first.collections;
+        (earlier.revision >= first.revision && is_long && has_most).then_some(peak)
+    })
 }
 
 /// The greatest number of collections that a timeline is known to have had.

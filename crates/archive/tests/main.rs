@@ -3,6 +3,7 @@
 mod catalog;
 mod codec;
 mod common;
+mod losses;
 mod moments;
 mod plans;
 mod random_history;

@@ -35,8 +35,6 @@ def live(host: Host, seed: int) -> None:
     app, operator = start(deployment, seed, first_parts)
     app.create_collection()
     deck = calls.Deck(app)
-    # All drops within an hour count as one loss, so `check` would name the point before the intended ones.
-    app.may_drop_collections = past != "drop-all"
 
     # The backup begins beside a Milvus that is in use.
     deck.play(0.3 * rng.random())
@@ -54,7 +52,6 @@ def live(host: Host, seed: int) -> None:
         operator.expect_no_findings()
 
     live_through(app, operator, past, parts)
-    app.may_drop_collections = True
     deck.play(0.7)
     disasters.lose_and_recover(app, operator, parts, [])
 

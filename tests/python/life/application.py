@@ -50,7 +50,6 @@ class Application:
         self.name_count = 0
         # False if every collection is dropped and restored before Milvus restarts.
         self.may_restart = True
-        self.may_drop_collections = True
 
     def restart_milvus(self, *, outlives_store: bool = False) -> None:
         while self.clients:

@@ -28,6 +28,8 @@ from .mistakes import protect
 JOURNAL = Path("journal")
 # How long Milvus is written to after its store has died, at least. Its clock stands still after three seconds.
 WITHOUT_STORE_SECS = 5
+# Only a pause tells the drop of all collections from the intended drops before it.
+DROP_PAUSE_SECS = 60
 # The journal's collection with one shard, whose writes are archived in their order.
 COUNTED = "texts"
 
@@ -76,6 +78,7 @@ def drop_all_and_recover(app: Application, operator: Operator, doomed_next: list
     for collection in app.collections:
         app.drop_aliases(collection)
         collection.aliases.clear()
+    time.sleep(DROP_PAUSE_SECS)
     protect(app, operator)
     catalog = take_catalog(app)
     collections = app.list_collections()

@@ -78,6 +78,9 @@ pub struct CollectionPeak {
     /// Why it decreased; absent in the records of earlier releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<Decrease>,
+    /// When the decrease was received; absent in the records of earlier releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended_at_ms: Option<UnixMillis>,
 }
 
 /// Why a collection has left the source's keys.

@@ -38,6 +38,9 @@ pub(super) fn kept_points<'a>(catalog: &'a Catalog, policy: &Policy) -> Vec<Kept
         && let Some(line) = catalog.timeline(loss.timeline)
     {
         points.extend(point_at(catalog, line, loss.revision, KeepReason::BeforeLoss));
+        points.extend(
+            loss.earlier_drops.and_then(|drops| point_at(catalog, line, drops.revision, KeepReason::BeforeLoss)),
+        );
         let last = catalog.last_point_before_loss();
         points.extend(last.and_then(|(line, revision)| point_at(catalog, line, revision, KeepReason::BeforeLoss)));
 

@@ -52,7 +52,7 @@ def create_collection(app: Application) -> object:
 
 @call(weight=0.7)
 def drop_collection(app: Application) -> object:
-    if len(app.collections) < 3 or not app.may_drop_collections:
+    if len(app.collections) < 3:
         raise NotNow
     collection = app.choose_collection()
     app.drop_aliases(collection)

@@ -77,6 +77,7 @@ fn with_loss() -> Facts {
         at_ms: None,
         what,
         cause: eyrie_archive::LossCause::Unknown,
+        earlier_drops: None,
     };
     with_protection(|known| known.loss = Some(loss))
 }

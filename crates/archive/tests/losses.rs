@@ -1,0 +1,60 @@
+//! Which point in time precedes a series of drops.
+
+use eyrie_archive::record::{CollectionPeak, Decrease, MilvusSummary, TailCut};
+use eyrie_archive::{EarlierDrops, RecordBody, Revision, SourceLoss, TimelineId, UnixMillis};
+
+use crate::common::{Archive, segment};
+
+/// Drops all collections, one after each pause. The revisions before the drops are 15, 25, and so on.
+fn drop_after(pauses_secs: &[i64]) -> SourceLoss {
+    let mut archive = Archive::open();
+    archive.full(10);
+
+    let mut last = 10;
+    for (left, pause_secs) in (0..pauses_secs.len() as u64).rev().zip(pauses_secs) {
+        let times = (archive.now, UnixMillis(archive.now.0 + pause_secs * 1000));
+        let peak = CollectionPeak {
+            revision: Revision(last + 5),
+            collections: left + 1,
+            cause: Some(Decrease::Dropped),
+            ended_at_ms: Some(times.1),
+        };
+
+        archive.now = times.1;
+        archive.write(RecordBody::TailCut(TailCut {
+            segment: segment(TimelineId(1), last + 1, last + 10, times, "a"),
+            mirrored_to: Some(Revision(last + 10)),
+            up_to_date_ms: None,
+            milvus: Some(MilvusSummary {
+                collections: left,
+                ids: Vec::new(),
+                unflushed: Vec::new(),
+                queue_window: None,
+            }),
+            peaks: vec![peak],
+            rows: None,
+        }));
+        last += 10;
+    }
+
+    // a merge forgets the times of the revisions within
+    archive.merge(11, last);
+    archive.catalog.source_loss().unwrap()
+}
+
+#[test]
+fn an_earlier_drop_does_not_cost_the_rows_that_were_written_since() {
+    let loss = drop_after(&[1, 1800, 1, 1, 1]);
+
+    assert_eq!(loss.revision, Revision(25));
+    assert_eq!(loss.earlier_drops, Some(EarlierDrops { revision: Revision(15), collections: 5 }));
+    assert!(loss.to_string().ends_with("has 4; revision 15, before earlier drops, has 5, with older rows"), "{loss}");
+}
+
+#[test]
+fn drops_are_one_loss_if_they_are_slow_or_pause_briefly_or_pause_near_their_end() {
+    for pauses_secs in [&[300; 5][..], &[300; 3], &[300; 2], &[1, 20, 0, 0], &[1, 1, 1, 1800, 1]] {
+        let loss = drop_after(pauses_secs);
+        assert_eq!((loss.revision, loss.earlier_drops), (Revision(15), None), "{pauses_secs:?}");
+    }
+}
