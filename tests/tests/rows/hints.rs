@@ -77,6 +77,23 @@ fn a_log_that_is_cut_off_is_found_whatever_size_is_stated() -> Result<()> {
 }
 
 #[test]
+fn a_log_of_zeros_with_the_stated_size_is_missing_until_it_is_put_back() -> Result<()> {
+    let scene = Scene::unpack(RECORDING, false)?;
+    scene.put_revisions_around("before", "before_changes")?;
+    scene.machine.run("cp -r milvus/objects/stats_log intact")?;
+    scene.machine.run("find milvus/objects/stats_log -type f -exec shred --exact --iterations=0 --zero {} +")?;
+
+    for command in ["take", "take", "heal --dry-run", "restore --data-dir new --metadata-only"] {
+        let (is_fine, said) = scene.machine.try_run(&format!("eyrie backup {command} --config eyrie.yaml"))?;
+        ensure!(!is_fine && said.contains("stats_log"), "{command}: {said}");
+    }
+
+    scene.machine.run("cp -rT intact milvus/objects/stats_log")?;
+    expect_complete(&scene)?;
+    scene.machine.run(&format!("diff -r intact/{INDEXED_ID} objects/stats_log/{INDEXED_ID}")).map(drop)
+}
+
+#[test]
 fn an_index_that_is_cut_off_is_not_restored() -> Result<()> {
     for is_cut in [false, true] {
         let scene = Scene::unpack(RECORDING, false)?;

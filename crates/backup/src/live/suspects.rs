@@ -46,11 +46,12 @@ impl<'a> DamageFinder<'a> {
         let mut files = instance.find_damage(present, &|path| self.archived?.size(path));
         let Some(archived) = self.archived else { return files };
 
-        // The backup also reads the files whose size the keys do not state.
-        for object in
-            instance.needed().filter(|object| object.size.is_none() && archived.suspects.may_be_cut(&object.path))
-        {
-            let found = present.get(&object.path).filter(|len| *len > 0);
+        // The backup also finds damage that the size does not show.
+        for object in instance.needed().filter(|object| archived.suspects.may_be_cut(&object.path)) {
+            // an archived file of the stated size was intact, so only a record of other files has made it suspect
+            let is_doubted =
+                |len| object.size.is_none_or(|size| size == len && archived.in_use(&object.path).is_none());
+            let found = present.get(&object.path).filter(|len| *len > 0 && is_doubted(*len));
             files.extend(found.map(|len| instance.damaged_file(object, Fault::WrongSize, Some(len))));
         }
         files

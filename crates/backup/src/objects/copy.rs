@@ -10,13 +10,13 @@ use eyrie_archive::index::Blocks;
 use eyrie_archive::names::{self, Encoding, Nonce, PackId, Packed, Version};
 use eyrie_archive::record::Stored;
 use eyrie_archive::{Entry, LivedMillis, ReferencedRange, Sha256, SourcePath};
-use eyrie_milvus::file_ends::{FileEnd, parse_log_path};
+use eyrie_milvus::file_ends::{END_LEN, FileEnd, is_zeroed, parse_log_path};
 use eyrie_milvus::rebuild::is_derived;
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::{BlockHasher, Bucket, ByteRange, CopyCheck, Created, Hash, Reading, crc32c_append};
 use eyrie_object_storage::crypto::{Compress, Recipients, seal};
 use eyrie_object_storage::ids;
-use futures::TryStreamExt;
+use futures::{StreamExt, TryStreamExt};
 
 use super::tracker::{Content, Miss, Wanted, What};
 use crate::limits::{CHECKSUMMED_LEN_MIN, DOCUMENT_BYTES_MAX, PACKED_LEN_MAX, SMALL_OBJECT_LEN_MAX};
@@ -106,9 +106,12 @@ impl Copier {
         let archived = before.as_ref().and_then(|before| before.sha256);
         let version = before.as_ref().map(|before| before.next);
 
-        let reading = self.open(path).await?;
+        let mut reading = self.open(path).await?;
         if wanted.requires_len && len.is_some_and(|len| len != reading.len) {
             return Err(CopyFault::Missed(Miss::OtherSize(reading.len)));
+        }
+        if *len == Some(reading.len) {
+            reading = self.refuse_zeroed(path, reading).await?;
         }
 
         // Unless the keys confirm the size of a file, its own format must. A required size may come from a listing.
@@ -150,6 +153,23 @@ impl Copier {
             reading
         };
         Ok(CopyResult { copied: vec![self.stream(path, reading, version).await?], document, unstored: None, is_cut })
+    }
+
+    /// An archived file of the stated size is trusted, so a log of zeros must not become one.
+    async fn refuse_zeroed(&self, path: &str, mut reading: Reading) -> Result<Reading, CopyFault> {
+        let mut parts = Vec::new();
+        let mut head: Vec<u8> = Vec::new();
+        while (head.len() as u64) < reading.len.min(END_LEN as u64)
+            && let Some(part) = reading.bytes.try_next().await.map_err(|error| self.classify(path, error))?
+        {
+            head.extend(part.iter().take(END_LEN));
+            parts.push(Ok(part));
+        }
+
+        if is_zeroed(path, &head) {
+            return Err(CopyFault::Missed(Miss::Cut(reading.len)));
+        }
+        Ok(Reading { bytes: futures::stream::iter(parts).chain(reading.bytes).boxed(), ..reading })
     }
 
     /// Copies an object again whose file in the archive is damaged. Accepts only the recorded content.

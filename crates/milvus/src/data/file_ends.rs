@@ -55,11 +55,7 @@ impl FileEnd {
         }
 
         match kind {
-            Some(LogKind::Insert | LogKind::Delta | LogKind::Stats)
-                if head.iter().take(END_LEN).all(|byte| *byte == 0) =>
-            {
-                Self::Cut
-            }
+            _ if is_zeroed(path, head) => Self::Cut,
             Some(LogKind::Stats) => examine_json(len, head, tail),
             Some(LogKind::Bm25) if head.starts_with(&BM25_VERSION) => match len.checked_sub(BM25_HEADER_LEN) {
                 Some(terms_len) if terms_len.is_multiple_of(BM25_TERM_LEN) => Self::Unknown,
@@ -68,6 +64,13 @@ impl FileEnd {
             _ => Self::Unknown,
         }
     }
+}
+
+/// Whether a log begins with zeros in place of its content. A power failure leaves such a file with its full size.
+#[must_use]
+pub fn is_zeroed(path: &str, head: &[u8]) -> bool {
+    head.iter().take(END_LEN).all(|byte| *byte == 0)
+        && matches!(parse_log_path(path), Some(ObjectName::Log(LogKind::Insert | LogKind::Delta | LogKind::Stats, ..)))
 }
 
 /// The bytes to read at the beginning of a file of `len` bytes.
