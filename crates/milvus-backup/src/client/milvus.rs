@@ -276,6 +276,12 @@ impl Milvus {
         self.describe_collection(pb::DescribeCollectionRequest { db_name, collection_name, collection_id: 0 }).await
     }
 
+    /// The names and IDs of a collection's partitions.
+    pub(crate) async fn list_partitions(&self, name: &CollectionName) -> Result<pb::ShowPartitionsResponse> {
+        let (db_name, collection_name) = (name.database.clone(), name.name.clone());
+        self.show_partitions(pb::ShowPartitionsRequest { db_name, collection_name, collection_id: 0 }).await
+    }
+
     /// A timestamp above those of all earlier writes.
     pub(crate) async fn read_clock(&self) -> Result<HybridTs> {
         Ok(HybridTs(self.alloc_timestamp(pb::AllocTimestampRequest {}).await?.timestamp))

@@ -58,10 +58,7 @@ pub async fn describe(milvus: &Milvus, name: &CollectionName) -> Result<LiveColl
     let described = milvus.collection(name).await?;
     let schema = schema::schema(described.schema.unwrap_or_default());
     let name = CollectionName::new(&name.database, &schema.name);
-    let db_name = name.database.clone();
-    let collection_name = name.name.clone();
-    let listed =
-        milvus.show_partitions(pb::ShowPartitionsRequest { db_name, collection_name, collection_id: 0 }).await?;
+    let listed = milvus.list_partitions(&name).await?;
 
     let properties = schema.properties.iter().cloned().chain(schema::pairs(described.properties));
     Ok(LiveCollection {

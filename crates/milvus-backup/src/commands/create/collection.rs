@@ -140,12 +140,7 @@ impl Run<'_> {
     }
 
     async fn partitions(&self, name: &CollectionName) -> Result<Vec<PartitionBackup>> {
-        let request = pb::ShowPartitionsRequest {
-            db_name: name.database.clone(),
-            collection_name: name.name.clone(),
-            collection_id: 0,
-        };
-        let shown = self.milvus.show_partitions(request).await?;
+        let shown = self.milvus.list_partitions(name).await?;
         let mut partitions = Vec::new();
         for (partition_name, partition_id) in shown.partition_names.into_iter().zip(shown.partition_ids) {
             let load_state = self.load_state(name, std::slice::from_ref(&partition_name)).await?;

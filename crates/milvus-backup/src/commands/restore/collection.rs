@@ -171,12 +171,7 @@ impl Run<'_> {
 
     pub(super) async fn partitions(&self, item: &Item) -> Result<()> {
         let target = &item.target;
-        let request = pb::ShowPartitionsRequest {
-            db_name: target.database.clone(),
-            collection_name: target.name.clone(),
-            collection_id: 0,
-        };
-        let there = self.milvus.show_partitions(request).await?.partition_names;
+        let there = self.milvus.list_partitions(target).await?.partition_names;
         for partition in &item.collection.partition_backups {
             if !there.contains(&partition.partition_name) {
                 let request = pb::CreatePartitionRequest {

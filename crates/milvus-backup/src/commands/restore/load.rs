@@ -67,9 +67,7 @@ pub(super) async fn adopt_load(
     if !is_loaded(milvus, live, &[]).await? {
         return Ok(false);
     }
-    let CollectionName { database: db_name, name: collection_name } = live.clone();
-    let request = pb::ShowPartitionsRequest { db_name, collection_name, collection_id: 0 };
-    let existing = milvus.show_partitions(request).await?.partition_names;
+    let existing = milvus.list_partitions(live).await?.partition_names;
 
     "Loaded".clone_into(&mut replacement.load_state);
     for partition in &mut replacement.partition_backups {

@@ -109,9 +109,7 @@ impl RunningMilvus {
     /// Milvus failed.
     #[boxed]
     pub async fn partition_id(&self, collection: &CollectionName, partition: &str) -> Result<Option<i64>> {
-        let CollectionName { database: db_name, name: collection_name } = collection.clone();
-        let request = pb::ShowPartitionsRequest { db_name, collection_name, collection_id: 0 };
-        let shown = self.clients.milvus.show_partitions(request).await?;
+        let shown = self.clients.milvus.list_partitions(collection).await?;
         let mut partitions = shown.partition_names.into_iter().zip(shown.partition_ids);
         Ok(partitions.find_map(|(name, id)| (name == partition).then_some(id)))
     }
