@@ -19,7 +19,7 @@ use eyrie_tests::peers;
 use eyrie_tests::place::{Place, wait_until};
 use eyrie_tests::store::{Setup, Store, bounded};
 use eyrie_tests::verdict::Verdict;
-use serde_yaml_ng::Value;
+use yaml_serde::Value;
 
 /// How long a service may take until it serves.
 const START_LIMIT: Duration = Duration::from_secs(60);
@@ -172,7 +172,7 @@ fn documents(file: &str) -> Result<Vec<Value>> {
 }
 
 fn read(text: &str) -> Result<Vec<Value>> {
-    let documents = serde_yaml_ng::Deserializer::from_str(text);
+    let documents = yaml_serde::Deserializer::from_str(text);
     documents.map(|one| Ok(<Value as serde::Deserialize>::deserialize(one)?)).collect()
 }
 

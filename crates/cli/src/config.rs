@@ -9,7 +9,7 @@ use eyrie_object_storage::bucket::{Secret, SecretSource};
 use eyrie_platform::init::Secrets;
 use eyrie_platform::init::config::fill_in;
 use eyrie_platform::settings::read_settings;
-use serde_yaml_ng::Value;
+use yaml_serde::Value;
 
 /// The variable that names the configuration.
 const VARIABLE: &str = "EYRIE_CONFIG";
@@ -50,7 +50,7 @@ pub(crate) fn read(path: &Path) -> Result<Config> {
 /// Parses the text of a file.
 pub(crate) fn parse(text: &str) -> Result<Config> {
     // the strict parser words all errors, and limits the cost of the next one
-    let value = eyrie_text::yaml::node(text).ok().and_then(|_| serde_yaml_ng::from_str::<Value>(text).ok());
+    let value = eyrie_text::yaml::node(text).ok().and_then(|_| yaml_serde::from_str::<Value>(text).ok());
     let Some(mut value) = value else { return Config::parse(text) };
     let section = value.get_mut("milvus").and_then(Value::as_mapping_mut);
     let Some(reference) = section.and_then(|section| section.remove("config")) else { return Config::parse(text) };
@@ -65,7 +65,7 @@ pub(crate) fn parse(text: &str) -> Result<Config> {
     })?;
     let secrets = fill_in(&mut value, &settings, Path::new(MILVUS_SECRETS));
 
-    let text = serde_yaml_ng::to_string(&value).map_err(|error| invalid(error.to_string()))?;
+    let text = yaml_serde::to_string(&value).map_err(|error| invalid(error.to_string()))?;
     let mut config = Config::parse(&text)?;
     give_secrets(&mut config, Path::new(MILVUS_SECRETS), &secrets);
     if let Some(section) = &mut config.milvus {

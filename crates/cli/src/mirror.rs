@@ -173,12 +173,12 @@ pub(crate) fn config(url: &str, file: Option<&Path>, endpoint: Option<&String>) 
 /// Parses settings that have no `url`. Errors do not quote values, which may be secrets.
 fn with_url(text: &str, url: &BucketUrl) -> Result<BucketConfig, String> {
     eyrie_text::yaml::node(text)?;
-    let mut fields: serde_yaml_ng::Mapping =
-        serde_yaml_ng::from_str(text).map_err(|_| "expected settings of the form `key: value`")?;
+    let mut fields: yaml_serde::Mapping =
+        yaml_serde::from_str(text).map_err(|_| "expected settings of the form `key: value`")?;
     fields.insert("url".into(), url.to_string().into());
 
     // The lines of this text are not those of the file.
-    let complete = serde_yaml_ng::to_string(&fields).map_err(|error| error.to_string())?;
+    let complete = yaml_serde::to_string(&fields).map_err(|error| error.to_string())?;
     eyrie_text::yaml::parse_data(&complete).map_err(|why| why.split(" at line ").next().unwrap_or_default().to_owned())
 }
 

@@ -18,7 +18,7 @@ fn addresses_are_parsed_and_formatted() {
     ] {
         let config: QueueConfig = address.parse().unwrap();
         assert_eq!(config.to_string(), address);
-        assert_eq!(yaml::parse(&serde_yaml_ng::to_string(&config).unwrap()), Ok(config));
+        assert_eq!(yaml::parse(&yaml_serde::to_string(&config).unwrap()), Ok(config));
     }
 
     for address in [
@@ -41,7 +41,7 @@ fn addresses_are_parsed_and_formatted() {
 fn password_is_a_reference_to_a_secret() {
     let text = "sasl: {mechanism: SCRAM-SHA-512, username: u, password: !env P}\ntls: {}\ntype: kafka\nbrokers: [a:1]";
     let config: QueueConfig = yaml::parse(text).unwrap();
-    assert_eq!(yaml::parse(&serde_yaml_ng::to_string(&config).unwrap()), Ok(config.clone()));
+    assert_eq!(yaml::parse(&yaml_serde::to_string(&config).unwrap()), Ok(config.clone()));
 
     let QueueConfig::Kafka(kafka) = config else { panic!("not Kafka") };
     let sasl = kafka.sasl.unwrap();

@@ -70,7 +70,7 @@ async fn types_that_the_files_do_not_tell_are_marked_and_checked() {
     let page = Schema::page(&seen);
     assert!(page.contains("GUESS: it may also be Float16Vector, BFloat16Vector, Int8Vector, BinaryVector"), "{page}");
     assert!(page.contains("GUESS: it may also be Array, SparseFloatVector"), "{page}");
-    assert_eq!(serde_yaml_ng::from_str::<Schema>(&page).unwrap(), Schema::guess(&seen));
+    assert_eq!(yaml_serde::from_str::<Schema>(&page).unwrap(), Schema::guess(&seen));
 
     let mut wanted = world.wanted().await;
     wanted.schema.fields[1].kind = "Float16Vector".into();

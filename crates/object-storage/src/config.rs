@@ -239,20 +239,20 @@ mod tests {
     #[test]
     fn yaml_reads_with_defaults_and_refuses_what_it_does_not_know() {
         let text = "url: s3://b/p\nendpoint: http://127.0.0.1:9000\naccess-key: !file /a\nsecret-key: !env B\n";
-        let config: BucketConfig = serde_yaml_ng::from_str(text).unwrap();
+        let config: BucketConfig = yaml_serde::from_str(text).unwrap();
         assert_eq!(config.parallel, limits::PARALLEL);
         assert_eq!(config.secret_key, Some(SecretSource::Env("B".into())));
-        assert!(serde_yaml_ng::from_str::<BucketConfig>("url: s3://b\nsecret-key: hunter2\n").is_err());
-        assert!(serde_yaml_ng::from_str::<BucketConfig>("url: s3://b\nbuket: x\n").is_err());
-        let back = serde_yaml_ng::to_string(&config).unwrap();
-        assert_eq!(serde_yaml_ng::from_str::<BucketConfig>(&back).unwrap(), config);
+        assert!(yaml_serde::from_str::<BucketConfig>("url: s3://b\nsecret-key: hunter2\n").is_err());
+        assert!(yaml_serde::from_str::<BucketConfig>("url: s3://b\nbuket: x\n").is_err());
+        let back = yaml_serde::to_string(&config).unwrap();
+        assert_eq!(yaml_serde::from_str::<BucketConfig>(&back).unwrap(), config);
     }
 
     #[test]
     fn the_documents_example_reads_and_shows_the_defaults() {
         let page = include_str!("../../../docs/buckets.md");
         let example = page.split("```yaml\n").nth(1).unwrap().split("```").next().unwrap();
-        let config: BucketConfig = serde_yaml_ng::from_str(example).unwrap();
+        let config: BucketConfig = yaml_serde::from_str(example).unwrap();
         let plain = BucketConfig::new(config.url.clone());
         assert_eq!(
             (config.retry, config.parallel, config.timeout_secs),

@@ -158,9 +158,9 @@ mod tests {
         assert!(SecretSource::File(file.path().into()).resolve().unwrap_err().cause.contains("empty"));
         let unset = SecretSource::Env("EYRIE_NO_SUCH_SECRET".into()).resolve().unwrap_err().cause;
         assert!(unset.contains("EYRIE_NO_SUCH_SECRET"), "{unset}");
-        let yaml: SecretSource = serde_yaml_ng::from_str("!env X").unwrap();
+        let yaml: SecretSource = yaml_serde::from_str("!env X").unwrap();
         assert_eq!(yaml, SecretSource::Env("X".into()));
-        let why = serde_yaml_ng::from_str::<SecretSource>("hunter2").unwrap_err().to_string();
+        let why = yaml_serde::from_str::<SecretSource>("hunter2").unwrap_err().to_string();
         assert!(why.contains("!file") && !why.contains("hunter2"), "{why}");
     }
 }

@@ -2,7 +2,7 @@
 
 use std::net::Ipv6Addr;
 
-use serde_yaml_ng::Number;
+use yaml_serde::Number;
 
 use crate::flaws::is_curly;
 

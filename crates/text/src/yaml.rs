@@ -10,7 +10,7 @@ mod node;
 
 pub use node::{Kind, Node};
 use serde::de::{DeserializeOwned, IgnoredAny};
-use serde_yaml_ng::Deserializer;
+use yaml_serde::Deserializer;
 
 use crate::flaws;
 
@@ -53,7 +53,7 @@ fn check_cost(text: &str) -> Result<(), String> {
 }
 
 /// The parser's error, or a more precise cause if one is found.
-fn explained(text: &str, error: &serde_yaml_ng::Error) -> String {
+fn explained(text: &str, error: &yaml_serde::Error) -> String {
     let message = with_plain_type(&without_value(&error.to_string()));
     if message.contains("more than one document") {
         return "there is more than one document in the file; keep only one of the parts separated by `---`".into();
@@ -64,7 +64,7 @@ fn explained(text: &str, error: &serde_yaml_ng::Error) -> String {
     if let Some(flaw) = flaws::quoted(text) {
         return flaw.to_string();
     }
-    if serde_yaml_ng::from_str::<IgnoredAny>(text).is_ok() {
+    if yaml_serde::from_str::<IgnoredAny>(text).is_ok() {
         // The file has no settings, probably because the path is wrong. The parser's error would contain the text,
         // which may be a secret.
         let no_settings = matches!(node::read(text), Ok(Node::Scalar { kind, .. }) if kind != Kind::Null);

@@ -202,20 +202,20 @@ fn archive(session: &Session, file: &Path) -> Result<Value> {
 
 /// The values of `config show`, by key.
 fn shown(page: &str) -> Result<Value> {
-    fn walk(path: &str, value: &serde_yaml_ng::Value, all: &mut Map<String, Value>) {
+    fn walk(path: &str, value: &yaml_serde::Value, all: &mut Map<String, Value>) {
         match value {
-            serde_yaml_ng::Value::Mapping(map) => map.iter().for_each(|(key, value)| {
+            yaml_serde::Value::Mapping(map) => map.iter().for_each(|(key, value)| {
                 let key = key.as_str().unwrap_or_default();
                 walk(&if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") }, value, all);
             }),
             // a list of one is as good as its only value
-            serde_yaml_ng::Value::Sequence(items) => items.iter().for_each(|item| walk(path, item, all)),
+            yaml_serde::Value::Sequence(items) => items.iter().for_each(|item| walk(path, item, all)),
             other => {
                 all.insert(path.into(), json!(other));
             }
         }
     }
     let mut all = Map::new();
-    walk("", &serde_yaml_ng::from_str(page)?, &mut all);
+    walk("", &yaml_serde::from_str(page)?, &mut all);
     Ok(all.into())
 }

@@ -9,7 +9,7 @@ use eyrie_tests::certificates::{Authority, Says};
 use eyrie_tests::peers;
 use eyrie_tests::place::Place;
 use serde_json::json;
-use serde_yaml_ng::Value;
+use yaml_serde::Value;
 
 use super::{Surroundings, documents, pod, read, said, valid, variables};
 
@@ -158,7 +158,7 @@ fn objects_and_pods_are_labeled_with_the_version() -> Result<()> {
         for name in ["my-eyrie", "my-eyrie-backup"] {
             let set = stateful_set(&objects, name)?;
             ensure!(set["template"]["metadata"]["labels"][LABEL] == version, "the pods of {name}");
-            let immutable = serde_yaml_ng::to_string(&[&set["selector"], &set["volumeClaimTemplates"]])?;
+            let immutable = yaml_serde::to_string(&[&set["selector"], &set["volumeClaimTemplates"]])?;
             ensure!(!immutable.contains(version), "{immutable}");
         }
     }

@@ -358,7 +358,7 @@ mod tests {
         assert_eq!(config.source.endpoints.len(), 3);
         assert_eq!(config.tail, TailSection::default());
         assert!(config.milvus.is_some() && config.source.password.is_some());
-        let again = Config::parse(&serde_yaml_ng::to_string(&config).unwrap()).unwrap();
+        let again = Config::parse(&yaml_serde::to_string(&config).unwrap()).unwrap();
         assert_eq!(again, config);
     }
 

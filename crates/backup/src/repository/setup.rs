@@ -143,7 +143,7 @@ impl Archive {
 
 /// Writes a configuration as the text of its file.
 pub(crate) fn write_config(config: &Config) -> Result<String> {
-    serde_yaml_ng::to_string(config).map_err(|cause| Error::new(ErrorKind::Internal, cause.to_string()))
+    yaml_serde::to_string(config).map_err(|cause| Error::new(ErrorKind::Internal, cause.to_string()))
 }
 
 /// References to files and variables stay. Receivers of notices and commands are left out, since they can contain secrets.

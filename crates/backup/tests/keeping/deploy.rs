@@ -7,7 +7,7 @@ use eyrie_backup::agent::Status;
 use eyrie_backup::config::Config;
 use eyrie_basics::UnixMillis;
 use serde::Deserialize;
-use serde_yaml_ng::Value;
+use yaml_serde::Value;
 
 fn place(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(file)
@@ -19,7 +19,7 @@ fn text(file: &str) -> String {
 
 fn documents(file: &str) -> Vec<Value> {
     let text = text(file);
-    let documents = serde_yaml_ng::Deserializer::from_str(&text);
+    let documents = yaml_serde::Deserializer::from_str(&text);
     documents.map(|one| Value::deserialize(one).unwrap_or_else(|error| panic!("{file}: {error}"))).collect()
 }
 

@@ -113,7 +113,7 @@ fn page(given: &BTreeMap<&'static str, String>, hide: bool, output: Output) -> S
             format!("{}\n", Value::Object(root))
         }
         Output::Text if root.is_empty() => "configVersion: v2\n".into(),
-        Output::Text => format!("configVersion: v2\n{}", serde_yaml_ng::to_string(&root).unwrap_or_default()),
+        Output::Text => format!("configVersion: v2\n{}", yaml_serde::to_string(&root).unwrap_or_default()),
     }
 }
 

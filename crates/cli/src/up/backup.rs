@@ -11,8 +11,8 @@ use eyrie_console::Console;
 use eyrie_object_storage::bucket::BucketUrl;
 use eyrie_object_storage::progress;
 use eyrie_server::log;
-use serde_yaml_ng::Value;
 use tokio::sync::oneshot;
+use yaml_serde::Value;
 
 use super::{Options, bucket, choose_address};
 use crate::progress::log::print as print_log;
@@ -54,7 +54,7 @@ impl Settings {
         let (mut old, mut earlier) = (Value::Null, None);
         if file.exists() {
             earlier = Some(crate::config::read(&file)?);
-            old = serde_yaml_ng::from_str(&eyrie_text::read(&file)?)?;
+            old = yaml_serde::from_str(&eyrie_text::read(&file)?)?;
         }
         let (mut new, within) = (old.clone(), |name: &str| Value::from(data.join(name).to_string_lossy()));
         new["source"]["endpoints"] = vec![format!("127.0.0.1:{}", options.port)].into();
@@ -81,7 +81,7 @@ impl Settings {
             new["milvus"]["root-path"] = root.as_str().into();
         }
 
-        let text = format!("{HEADER}{}", serde_yaml_ng::to_string(&new)?);
+        let text = format!("{HEADER}{}", yaml_serde::to_string(&new)?);
         let mut config = crate::config::parse(&text)?;
         let address = config.console.address().ip();
         config.console.listen = options.console_port.map(|port| (address, port).into()).or(config.console.listen);

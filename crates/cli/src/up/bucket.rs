@@ -8,8 +8,8 @@ use std::mem::discriminant;
 use std::path::{Path, PathBuf};
 
 use eyrie_object_storage::bucket::{BucketConfig, BucketUrl, SecretSource};
-use serde_yaml_ng::value::{Tag, TaggedValue};
-use serde_yaml_ng::{Mapping, Value};
+use yaml_serde::value::{Tag, TaggedValue};
+use yaml_serde::{Mapping, Value};
 
 /// The folder of these files in the data directory.
 pub(super) const FOLDER: &str = "bucket-settings";

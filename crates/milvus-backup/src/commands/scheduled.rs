@@ -281,7 +281,7 @@ mod tests {
     #[test]
     fn only_names_of_the_schedule_are_its_own() {
         let text = "{config: backup.yaml, prefix: nightly, keep: 2d}";
-        let section: LogicalSection = serde_yaml_ng::from_str(text).unwrap();
+        let section: LogicalSection = yaml_serde::from_str(text).unwrap();
         section.check().unwrap();
         let own = |name: &str| section.is_own(&BackupName::parse(name).unwrap());
         let name = section.name_at(UnixMillis(1_795_305_600_000)).unwrap();

@@ -100,7 +100,7 @@ impl Foreign {
     }
 
     fn config(&self, folder: &str) -> BucketConfig {
-        serde_yaml_ng::from_str(&self.server.settings(folder)).unwrap()
+        yaml_serde::from_str(&self.server.settings(folder)).unwrap()
     }
 
     fn with_key(&self, key: &str) -> BucketConfig {

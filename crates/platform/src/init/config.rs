@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use serde_yaml_ng::value::{Tag, TaggedValue};
-use serde_yaml_ng::{Mapping, Value};
+use yaml_serde::value::{Tag, TaggedValue};
+use yaml_serde::{Mapping, Value};
 
 use super::milvus::SERVER_CERTIFICATES;
 use super::{AgentFiles, Layout, Milvus, Secrets, parse_config, to_yaml};

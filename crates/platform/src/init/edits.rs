@@ -1,6 +1,6 @@
 //! Carries the user's changes of `eyrie.yaml`, and of the agent's Compose file, over into new ones.
 
-use serde_yaml_ng::{Mapping, Value};
+use yaml_serde::{Mapping, Value};
 
 use super::config::HEADER;
 use super::{AgentFiles, Record, parse_config, to_yaml};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use eyrie_text::printable;
 use serde::{Deserialize, Serialize};
-use serde_yaml_ng::Value;
+use yaml_serde::Value;
 
 use super::{Record, config, parse_config};
 use crate::settings::MilvusSettings;

@@ -162,11 +162,11 @@ pub trait Site {
 }
 
 /// The content of an `eyrie.yaml`; null if it cannot be read within the limits of all files.
-pub fn parse_config(text: &str) -> serde_yaml_ng::Value {
+pub fn parse_config(text: &str) -> yaml_serde::Value {
     let checked = eyrie_text::yaml::parse_data::<serde::de::IgnoredAny>(text).ok();
-    checked.and_then(|_| serde_yaml_ng::from_str(text).ok()).unwrap_or_default()
+    checked.and_then(|_| yaml_serde::from_str(text).ok()).unwrap_or_default()
 }
 
 fn to_yaml(value: &impl serde::Serialize) -> String {
-    serde_yaml_ng::to_string(value).expect("values with text as keys can be written")
+    yaml_serde::to_string(value).expect("values with text as keys can be written")
 }

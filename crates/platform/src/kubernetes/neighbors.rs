@@ -98,11 +98,11 @@ fn archives_of(objects: &impl Objects, agent: &Workload) -> Vec<Place> {
     all.filter_map(|section| place_of(&section["archive"], objects.namespace())).collect()
 }
 
-fn config_of(objects: &impl Objects, agent: &Workload) -> Option<serde_yaml_ng::Value> {
+fn config_of(objects: &impl Objects, agent: &Workload) -> Option<yaml_serde::Value> {
     Some(crate::init::parse_config(&agent.mounted_files(objects, &["eyrie.yaml"]).ok()?.remove("eyrie.yaml")?))
 }
 
-fn place_of(bucket: &serde_yaml_ng::Value, namespace: &str) -> Option<Place> {
+fn place_of(bucket: &yaml_serde::Value, namespace: &str) -> Option<Place> {
     let url =
         bucket.as_str().or(bucket["url"].as_str()).filter(|url| url.contains("://") && !url.starts_with("file"))?;
     let server = bucket["endpoint"].as_str().map(|endpoint| server_of(endpoint, namespace));

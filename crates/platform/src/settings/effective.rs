@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use serde_yaml_ng::{Mapping, Value};
+use yaml_serde::{Mapping, Value};
 
 /// Stands for a secret in a file that is read again.
 const WITHHELD: &str = "withheld";
@@ -46,7 +46,7 @@ impl EffectiveSettings {
     pub fn to_yaml(&self) -> String {
         let mut tree = Mapping::new();
         self.values.iter().for_each(|(name, value)| insert(&mut tree, name, value));
-        serde_yaml_ng::to_string(&tree).expect("values with text as keys can be written")
+        yaml_serde::to_string(&tree).expect("values with text as keys can be written")
     }
 
     /// The same with a mark for each secret, so that reading the file gives these settings again.

@@ -19,7 +19,7 @@ pub(super) fn read_values(text: &str) -> Result<Vec<(String, String)>, String> {
     eyrie_text::yaml::parse_data::<IgnoredAny>(text)?;
 
     let mut values = Vec::new();
-    match Reader(text).deserialize(serde_yaml_ng::Deserializer::from_str(text)).map_err(|error| error.to_string())? {
+    match Reader(text).deserialize(yaml_serde::Deserializer::from_str(text)).map_err(|error| error.to_string())? {
         Item::Map(entries) => flatten("", entries, &mut values)?,
         Item::Scalar(text) if text.is_empty() => {}
         _ => return Err("no line has the form `key: value`".to_owned()),

@@ -104,7 +104,7 @@ impl Token {
 }
 
 /// Whether a text stays small when its aliases are replaced by their values.
-pub(super) fn has_small_expansion(text: &str) -> Result<bool, serde_yaml_ng::Error> {
+pub(super) fn has_small_expansion(text: &str) -> Result<bool, yaml_serde::Error> {
     if !text.contains('&') || !text.contains('*') {
         return Ok(true);
     }
@@ -114,8 +114,7 @@ pub(super) fn has_small_expansion(text: &str) -> Result<bool, serde_yaml_ng::Err
     let number_bytes = words.map(str::len).max().unwrap_or(0) / DIGITS_PER_VALUE;
     let bytes_left = Cell::new(Some(text.len() * EXPANSION_FACTOR + EXPANSION_BYTES));
 
-    let result =
-        Meter { bytes_left: &bytes_left, number_bytes }.deserialize(serde_yaml_ng::Deserializer::from_str(text));
+    let result = Meter { bytes_left: &bytes_left, number_bytes }.deserialize(yaml_serde::Deserializer::from_str(text));
     if bytes_left.get().is_none() { Ok(false) } else { result.map(|()| true) }
 }
 
@@ -192,7 +191,7 @@ impl<'de> Visitor<'de> for Meter<'_> {
 mod tests {
     use std::time::{Duration, Instant};
 
-    use serde_yaml_ng::Value;
+    use yaml_serde::Value;
 
     use crate::yaml::{node, parse, parse_data};
 

@@ -174,7 +174,7 @@ of_text!(Integer, self, text => {
     }
 });
 
-of_text!(Decimal, self, text => match text.trim().parse::<serde_yaml_ng::Number>().ok().and_then(|number| number.as_f64()) {
+of_text!(Decimal, self, text => match text.trim().parse::<yaml_serde::Number>().ok().and_then(|number| number.as_f64()) {
     Some(number) => self.0.visit_f64(number),
     None => Err(wrong(text, &self.0)),
 });

@@ -51,10 +51,10 @@ impl Node {
     }
 }
 
-pub(super) fn read(text: &str) -> Result<Node, serde_yaml_ng::Error> {
-    match serde_yaml_ng::from_str::<Shape>(text)? {
+pub(super) fn read(text: &str) -> Result<Node, yaml_serde::Error> {
+    match yaml_serde::from_str::<Shape>(text)? {
         Shape::Scalar(Kind::Null) => Ok(Node::Scalar { text: String::new(), kind: Kind::Null }),
-        shape => Source(&shape).deserialize(serde_yaml_ng::Deserializer::from_str(text)),
+        shape => Source(&shape).deserialize(yaml_serde::Deserializer::from_str(text)),
     }
 }
 

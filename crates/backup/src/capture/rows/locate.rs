@@ -8,7 +8,7 @@ use eyrie_milvus::QueueKind;
 use eyrie_object_storage::bucket::{Secret, SecretSource};
 use eyrie_platform::init::config::fill_in;
 use eyrie_platform::settings::{FILES, Layers, Mode, Queue};
-use serde_yaml_ng::Mapping;
+use yaml_serde::Mapping;
 
 use crate::config::{Config, MilvusSection};
 use crate::repository::Archive;
@@ -99,7 +99,7 @@ fn resolve_queue(mut layers: Layers, kind: QueueKind) -> Result<QueueConfig, Str
     let mut sections = Mapping::new().into();
     let secrets = fill_in(&mut sections, &settings, Path::new(""));
     let mut queue: QueueConfig =
-        serde_yaml_ng::from_value(sections["milvus"]["queue"].clone()).map_err(|error| error.to_string())?;
+        yaml_serde::from_value(sections["milvus"]["queue"].clone()).map_err(|error| error.to_string())?;
     if let Some(source) = queue.secret_mut()
         && let Some((_, secret)) = secrets.iter().find(|(name, _)| *source == SecretSource::File(name.into()))
     {

@@ -79,7 +79,7 @@ pub(super) fn for_agent(mut bucket: BucketConfig, folder: &Path, is_of_user: boo
         *path = folder.join(CA_FILE);
     }
 
-    let as_yaml = |bucket: &BucketConfig| serde_yaml_ng::to_value(bucket).map_err(|error| wrong(error.to_string()));
+    let as_yaml = |bucket: &BucketConfig| yaml_serde::to_value(bucket).map_err(|error| wrong(error.to_string()));
     let (mut section, defaults) = (as_yaml(&bucket)?, as_yaml(&BucketConfig::new(bucket.url.clone()))?);
     if let Some(settings) = section.as_mapping_mut() {
         settings.retain(|key, value| *key == "url" || defaults.get(key) != Some(&*value));
@@ -89,7 +89,7 @@ pub(super) fn for_agent(mut bucket: BucketConfig, folder: &Path, is_of_user: boo
 
 /// Whether this text of an `eyrie.yaml` names the same address on the same server.
 pub(super) fn is_in(archive: &Archive, config: &str) -> bool {
-    let wanted = serde_yaml_ng::to_string(&archive.section).ok().and_then(|text| eyrie_text::yaml::parse(&text).ok());
+    let wanted = yaml_serde::to_string(&archive.section).ok().and_then(|text| eyrie_text::yaml::parse(&text).ok());
     let place = |bucket: BucketConfig| (bucket.url, bucket.endpoint);
     archive_of(config).is_some_and(|installed| Some(place(installed)) == wanted.map(place))
 }
@@ -106,7 +106,7 @@ pub(super) fn another_is_installed(config: &str) -> Error {
 }
 
 fn archive_of(config: &str) -> Option<BucketConfig> {
-    eyrie_text::yaml::parse(&serde_yaml_ng::to_string(parse_config(config).get("archive")?).ok()?).ok()
+    eyrie_text::yaml::parse(&yaml_serde::to_string(parse_config(config).get("archive")?).ok()?).ok()
 }
 
 #[cfg(test)]

@@ -105,7 +105,7 @@ impl KeyFlags {
 
 /// The recipients in the text of an `eyrie.yaml`.
 pub(super) fn configured(config: &str) -> Vec<String> {
-    serde_yaml_ng::from_value::<Configured>(parse_config(config)).unwrap_or_default().recipients
+    yaml_serde::from_value::<Configured>(parse_config(config)).unwrap_or_default().recipients
 }
 
 /// `fixed` are the recipients that are already in use, if any.

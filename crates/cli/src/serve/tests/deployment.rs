@@ -5,20 +5,20 @@ use crate::serve::settings;
 
 /// The configuration in `deploy/`, by member: names and values of variables.
 fn deployed() -> Vec<(&'static str, Vec<(String, String)>)> {
-    use serde_yaml_ng::Value;
+    use yaml_serde::Value;
     let text = |value: &Value| match value {
         Value::String(text) => text.clone(),
         other => panic!("a variable must be text, quoted where it looks like something else: {other:?}"),
     };
     let mut all = Vec::new();
-    let mut compose: Value = serde_yaml_ng::from_str(include_str!("../../../../../deploy/store/compose.yaml")).unwrap();
+    let mut compose: Value = yaml_serde::from_str(include_str!("../../../../../deploy/store/compose.yaml")).unwrap();
     compose.apply_merge().unwrap();
     for (_, service) in compose["services"].as_mapping().unwrap() {
         let variables = service["environment"].as_mapping().unwrap();
         all.push(("compose.yaml", variables.iter().map(|(name, value)| (text(name), text(value))).collect()));
     }
     let set = include_str!("../../../../../deploy/store/statefulset.yaml").split("\n---\n").last().unwrap();
-    let set: Value = serde_yaml_ng::from_str(set).unwrap();
+    let set: Value = yaml_serde::from_str(set).unwrap();
     let container = &set["spec"]["template"]["spec"]["containers"][0];
     for ordinal in 0..set["spec"]["replicas"].as_u64().unwrap() {
         let name = format!("eyrie-{ordinal}");
