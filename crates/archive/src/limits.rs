@@ -129,7 +129,7 @@ pub const LOSS_KEYS_MIN: u64 = 100;
 pub const LOSS_SPAN_MS: u64 = 3600 * 1000;
 /// A pause of this length can separate a loss from earlier drops.
 pub const LOSS_PAUSE_MS: u64 = 30_000;
-/// The pause must also be this many times as long as all drops after it took, so that a slow script is one loss.
+/// The pause must also be this many times as long as the drops after it took to halve the collections, so that a slow script is one loss.
 pub const LOSS_PAUSE_FACTOR: u64 = 3;
 /// A restore goes back by default only over deletions of keys that took at most this long.
 pub const LOSS_AT_ONCE_MS: u64 = 5000;

@@ -321,17 +321,20 @@ fn loss_after(line: &Timeline, revision: Revision, what: LostData, cause: LossCa
 /// The end of the last long pause between the drops that follow `first`, while most of its collections were left.
 fn find_peak_after_pause<'a>(first: &Candidate<'a>) -> Option<&'a CollectionPeak> {
     let line = first.line;
-    let last_drop_ms = line.peaks.last()?.ended_at_ms?;
+    let has_most = |peak: &&CollectionPeak| {
+        peak.revision > first.revision && peak.collections.saturating_mul(2) > first.collections
+    };
 
-    line.peaks.array_windows().rev().find_map(|[earlier, peak]| {
+    line.peaks.iter().rev().filter(has_most).find_map(|peak| {
         // a drop that was caught up after an outage may be as old as that outage
         let outage = line.outages.iter().find(|outage| (outage.after..outage.until).contains(&peak.revision));
         let pause_end_ms = outage.map(|outage| outage.from_ms).or(peak.ended_at_ms)?;
-        let pause_ms = pause_end_ms.since(earlier.ended_at_ms?);
+        let pause_ms = pause_end_ms.since(peak.quiet_since_ms?);
 
-        let is_long = pause_ms >= LOSS_PAUSE_MS.max(last_drop_ms.since(pause_end_ms).saturating_mul(LOSS_PAUSE_FACTOR));
-        let has_most = peak.collections.saturating_mul(2) > first.collections;
-        (earlier.revision >= first.revision && is_long && has_most).then_some(peak)
+        // the drops after this one must not change a point that was named already
+        let halving = line.peaks.iter().rfind(|later| later.collections.saturating_mul(2) >= peak.collections)?;
+        let drops_ms = halving.ended_at_ms?.since(pause_end_ms);
+        (pause_ms >= LOSS_PAUSE_MS.max(drops_ms.saturating_mul(LOSS_PAUSE_FACTOR))).then_some(peak)
     })
 }
 

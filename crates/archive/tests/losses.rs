@@ -7,17 +7,23 @@ use crate::common::{Archive, segment};
 
 /// Drops all collections, one after each pause. The revisions before the drops are 15, 25, and so on.
 fn drop_after(pauses_secs: &[i64]) -> SourceLoss {
+    drop_leaving((0..pauses_secs.len() as u64).rev(), pauses_secs)
+}
+
+/// The same with the number of collections that each drop leaves.
+fn drop_leaving(counts: impl IntoIterator<Item = u64>, pauses_secs: &[i64]) -> SourceLoss {
     let mut archive = Archive::open();
     archive.full(10);
 
     let mut last = 10;
-    for (left, pause_secs) in (0..pauses_secs.len() as u64).rev().zip(pauses_secs) {
+    for (left, pause_secs) in counts.into_iter().zip(pauses_secs) {
         let times = (archive.now, UnixMillis(archive.now.0 + pause_secs * 1000));
         let peak = CollectionPeak {
             revision: Revision(last + 5),
             collections: left + 1,
             cause: Some(Decrease::Dropped),
             ended_at_ms: Some(times.1),
+            quiet_since_ms: None,
         };
 
         archive.now = times.1;
@@ -49,6 +55,17 @@ fn an_earlier_drop_does_not_cost_the_rows_that_were_written_since() {
     assert_eq!(loss.revision, Revision(25));
     assert_eq!(loss.earlier_drops, Some(EarlierDrops { revision: Revision(15), collections: 5 }));
     assert!(loss.to_string().ends_with("has 4; revision 15, before earlier drops, has 5, with older rows"), "{loss}");
+}
+
+#[test]
+fn a_much_later_drop_does_not_move_the_point() {
+    assert_eq!(drop_after(&[1, 60, 1, 1, 1, 1, 600]).revision, Revision(25));
+}
+
+#[test]
+fn collections_that_are_created_between_the_drops_are_no_pause() {
+    let loss = drop_leaving([4, 3, 2, 3, 2, 1, 0], &[1, 1800, 1, 1, 1, 1, 1]);
+    assert_eq!(loss.revision, Revision(15));
 }
 
 #[test]

@@ -81,6 +81,9 @@ pub struct CollectionPeak {
     /// When the decrease was received; absent in the records of earlier releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_at_ms: Option<UnixMillis>,
+    /// When the decrease before it was received. The peak of that one may be gone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quiet_since_ms: Option<UnixMillis>,
 }
 
 /// Why a collection has left the source's keys.
@@ -174,7 +177,8 @@ pub struct Acknowledged {
 
 impl CollectionPeak {
     /// Appends this peak, and removes the earlier ones that have no more collections.
-    pub fn add_to(self, peaks: &mut Vec<Self>) {
+    pub fn add_to(mut self, peaks: &mut Vec<Self>) {
+        self.quiet_since_ms = self.quiet_since_ms.or(peaks.last().and_then(|last| last.ended_at_ms));
         peaks.retain(|earlier| earlier.collections > self.collections);
         peaks.push(self);
     }

@@ -92,7 +92,13 @@ impl Collections {
         if self.census.count_in_service() < collections {
             let cause = Some(if deleted.is_empty() { Decrease::Dropped } else { Decrease::Deleted });
             let ended_at_ms = Some(changes.received_at);
-            self.peaks.push(CollectionPeak { revision: self.revision.before(), collections, cause, ended_at_ms });
+            self.peaks.push(CollectionPeak {
+                revision: self.revision.before(),
+                collections,
+                cause,
+                ended_at_ms,
+                quiet_since_ms: None,
+            });
         }
         if self.finder.count() > instances { self.finder.roots() } else { Vec::new() }
     }
