@@ -18,11 +18,10 @@ use eyrie_object_storage::crypto::Identities;
 use super::HealRequest;
 use crate::config::Config;
 use crate::limits::PROOF_POINTS_MAX;
-use crate::live::{ArchivedFiles, Checked, DamagedCollection, DamagedFile};
-use crate::repository::Archive;
+use crate::live::{ArchivedFiles, Checked, DamagedCollection, DamagedFile, Fault};
 use crate::repository::archive_reader::KeySpace;
 use crate::repository::cut_files::is_cut_in_archive;
-use crate::repository::download;
+use crate::repository::{Archive, download};
 use crate::restore::is_damage;
 use crate::source::Source;
 use crate::{ErrorKind, Result};
@@ -75,7 +74,7 @@ impl<'a> CopyFinder<'a> {
             let Some(Ok(entry)) = found.get(&file.path) else { continue };
             if archived.catalog.is_damaged(&entry.stored.path) {
                 found.insert(file.path.clone(), Err(NoCopy::Damaged));
-            } else if may_be_cut(archived, file, entry)
+            } else if (file.fault == Fault::OtherContent || may_be_cut(archived, file, entry))
                 && is_cut_in_archive(&archived.bucket, self.identities, entry).await?
             {
                 found.insert(file.path.clone(), Err(NoCopy::OtherSize));
@@ -185,7 +184,7 @@ impl fmt::Display for NoCopy {
         f.write_str(match self {
             Self::NoArchive => "no archive was named, or there is none at its address",
             Self::NotArchived => "it was never archived",
-            Self::OtherSize => "the archive's copy has a wrong size",
+            Self::OtherSize => "the archive's copy is incomplete, or has a wrong size",
             Self::Damaged => "the archive's copy is damaged",
             Self::Unproven => "the archive has the name, but no revision shows that it is the same content",
         })

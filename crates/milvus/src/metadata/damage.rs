@@ -231,8 +231,10 @@ impl fmt::Display for DamagedFile {
         write!(f, "{} ({}): ", self.path, describe_class(self.class))?;
         match (self.fault, self.found_bytes, self.expected_bytes) {
             (Fault::Missing, ..) => f.write_str("missing"),
-            (Fault::WrongSize, Some(found), Some(expected)) => write!(f, "{found} bytes instead of {expected}"),
-            (Fault::WrongSize, Some(found @ 1..), None) => write!(f, "cut off after {found} bytes"),
+            (Fault::WrongSize, Some(found), Some(expected)) if found != expected => {
+                write!(f, "{found} bytes instead of {expected}")
+            }
+            (Fault::WrongSize, Some(found @ 1..), _) => write!(f, "its {found} bytes are cut off, or zeros"),
             (Fault::WrongSize, ..) => f.write_str("empty"),
             (Fault::OtherContent, ..) => f.write_str("differs from the archived content"),
         }

@@ -16,7 +16,6 @@ use super::copies::ArchivedObjects;
 use super::documents::{self, DocumentSource};
 use super::milvus::{self, MilvusInstance};
 use super::objects::{self, ExistingObject, Listing, ObjectTarget};
-use crate::Result;
 use crate::capture::rows::has_checkpoints;
 use crate::findings::{ArchivedShare, Remedy};
 use crate::objects::misplaced;
@@ -24,7 +23,7 @@ use crate::restore::live_keys::Pairs;
 use crate::restore::object_findings::ObjectFindings;
 use crate::restore::request::{ObjectsTarget, Request};
 use crate::source::{Source, SourceConfig};
-use crate::{Error, ErrorKind};
+use crate::{Error, ErrorKind, Result};
 
 /// Time in which the running store must respond. It may be lost, and the restore is complete without it.
 const STORE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -279,6 +278,6 @@ fn fault(object: &ObjectRef, usable: &Listing, cut: &PagedSet<SourcePath>) -> Op
     }
     match usable.objects.read(object.path.as_str(), |existing| existing.len) {
         None => Some("missing".into()),
-        Some(len) => cut.contains(object.path.as_str()).then(|| format!("cut off after {len} bytes")),
+        Some(len) => cut.contains(object.path.as_str()).then(|| format!("its {len} bytes are cut off, or zeros")),
     }
 }
