@@ -6,6 +6,7 @@ use eyrie_tests::small_milvus::{FLUSHED, Message};
 use super::small_queue::SmallQueue;
 
 const GROWING: u64 = 2;
+const START_POSITION: u32 = 9;
 const IS_IMPORTING: u32 = 17;
 const TWICE: &str = "has stored rows of the collection birds twice";
 const SKIPPED: &str = "has skipped a flush of the collection birds";
@@ -87,6 +88,26 @@ fn a_checkpoint_beyond_an_insert_without_a_binlog_fails_until_a_flush_stores_it(
     for (at, has_fault) in [(status["newest"]["revision"].to_string(), true), ("latest".to_owned(), false)] {
         let plan = queue.milvus.backup_ok(&format!("restore --dry-run --at {at} {}", queue.targets("new")))?;
         ensure!(plan.contains(SKIPPED) == has_fault, "{plan}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_segment_that_begins_after_its_first_insert_fails_only_if_it_lacks_rows() -> Result<()> {
+    for (state, rows, is_skipped) in [(GROWING, 4, true), (FLUSHED, 4, true), (FLUSHED, 8, false)] {
+        let mut queue = SmallQueue::start("")?;
+        queue.put_segment(GROWING, &[])?;
+        queue.take_ok()?;
+
+        queue.insert(4)?;
+        queue.insert(4)?;
+        let start = Message::default().number(4, queue.last_time());
+        let fields = Message::default().number(5, rows).number(6, state).bytes(START_POSITION, start.0);
+        queue.put_segment_with(fields, &[(queue.last_time(), queue.last_time())])?;
+        queue.save_checkpoint()?;
+
+        let checked = take_and_check(&mut queue)?;
+        ensure!(checked.contains(SKIPPED) == is_skipped, "{rows} rows in state {state}: {checked}");
     }
     Ok(())
 }

@@ -186,6 +186,11 @@ impl Census {
         })
     }
 
+    /// Whether the first of a field's binlogs begins after this time.
+    pub fn begins_after(binlogs: &[u8], time: HybridTs) -> bool {
+        list_dated_binlogs(binlogs).next().is_some_and(|log| log.timestamp_from > time.0)
+    }
+
     /// Whether this put gives a segment a binlog with the rows of this time.
     pub fn stores_rows_of(key: &[u8], value: &[u8], segment: SegmentId, time: HybridTs) -> bool {
         let is_of_segment = matches!(classify(key), Some((_, CensusKey::FirstBinlogs(_, id))) if id == segment);

@@ -1,8 +1,11 @@
 //! Compares Milvus's flushes with the inserts that the follower has read.
 
+use eyrie_api::mvccpb::KeyValue;
 use eyrie_archive::record::{Collection, SegmentFault, SegmentFaultKind, UnseenRows};
-use eyrie_archive::{RecordBody, UnixMillis};
-use eyrie_milvus::Key;
+use eyrie_archive::{RecordBody, Revision, UnixMillis};
+use eyrie_milvus::census::Census;
+use eyrie_milvus::ids::{FieldId, HybridTs, SegmentPath};
+use eyrie_milvus::{Key, LogKind};
 
 use super::{Failure, Follower};
 use crate::wording::plural;
@@ -50,15 +53,8 @@ impl Follower {
         }
 
         for (path, checkpoint) in log.inserts.list_passed(&positions.keys) {
-            let (key, mut value) = (Key::Segment(path).print(&self.roots), None);
-            let read = self.backup.source.pairs_now(key.as_bytes(), |pair| {
-                if pair.key == key.as_bytes() {
-                    value = Some(pair.value);
-                }
-            });
-            if read.await.is_err() {
-                return Ok(());
-            }
+            let Ok(pair) = self.read_pair(&Key::Segment(path)).await else { return Ok(()) };
+            let value = pair.map(|pair| pair.value);
 
             if let Some(time) = self.log.as_mut().and_then(|log| log.inserts.settle(path, checkpoint, value.as_deref()))
             {
@@ -66,7 +62,7 @@ impl Follower {
                     kind: SegmentFaultKind::Skipped,
                     collection: Collection { id: path.collection.0, name: None },
                     segment: path.segment.0,
-                    before: self.flushes_checked_at,
+                    before: self.find_revision_before_skip(path, time).await,
                     skipped_ts: Some(time.0),
                     binlog: None,
                     mended_at: None,
@@ -76,5 +72,24 @@ impl Follower {
         }
         self.flushes_checked_at = Some(revision);
         Ok(())
+    }
+
+    /// A revision from which the skipped insert is replayed. A flush of later rows hides it, even before the checkpoint moves.
+    async fn find_revision_before_skip(&mut self, path: SegmentPath, skipped: HybridTs) -> Option<Revision> {
+        let checked = self.flushes_checked_at?;
+        let binlogs = self.read_pair(&Key::Logs(LogKind::Insert, path, FieldId(0))).await.ok()?;
+        let hiding = binlogs.filter(|pair| Census::begins_after(&pair.value, skipped));
+        Some(hiding.map_or(checked, |pair| checked.min(Revision(pair.create_revision).before())))
+    }
+
+    async fn read_pair(&mut self, key: &Key) -> crate::Result<Option<KeyValue>> {
+        let (key, mut found) = (key.print(&self.roots), None);
+        let keep = |pair: KeyValue| {
+            if pair.key == key.as_bytes() {
+                found = Some(pair);
+            }
+        };
+        self.backup.source.pairs_now(key.as_bytes(), keep).await?;
+        Ok(found)
     }
 }

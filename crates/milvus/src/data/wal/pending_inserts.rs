@@ -1,7 +1,8 @@
 //! Notices a checkpoint that has passed inserts which no binlog has.
 //!
 //! Milvus saves a segment's binlogs, with the position at which they end, before it moves the channel's checkpoint. So
-//! a segment that is read after a checkpoint reaches at least to its last insert before that checkpoint.
+//! a segment that is read after a checkpoint reaches at least to its last insert before that checkpoint, and begins no
+//! later than its first one.
 
 use std::collections::BTreeMap;
 
@@ -10,6 +11,7 @@ use prost::Message;
 use super::{Body, LogPositions, Request};
 use crate::ids::{HybridTs, SegmentPath};
 use crate::metadata::census::is_open;
+use crate::metadata::value::SegmentState;
 use crate::proto;
 
 /// Of each segment, the newest insert is remembered, and an earlier one in so many milliseconds.
@@ -26,6 +28,18 @@ struct PendingSegment {
     physical: String,
     /// Oldest first, and never empty.
     times: Vec<HybridTs>,
+    /// The rows of all inserts that were added.
+    rows: u64,
+}
+
+impl PendingSegment {
+    /// The oldest insert, if the stored segment begins after it. A position is only a hint, so rows must be missing too.
+    fn find_skipped_beginning(&self, info: &proto::SegmentInfo) -> Option<HybridTs> {
+        let start = HybridTs(info.start_position.as_ref()?.timestamp);
+        let has_served_rows = info.state != SegmentState::DROPPED || info.compacted;
+        let lacks_rows = info.num_of_rows.cast_unsigned() < self.rows;
+        self.times.first().copied().filter(|oldest| has_served_rows && lacks_rows && *oldest < start)
+    }
 }
 
 impl PendingInserts {
@@ -33,9 +47,12 @@ impl PendingInserts {
     pub fn add(&mut self, physical: &str, request: &Request<Body>) {
         for body in request.messages.iter().filter(|_| request.is_whole) {
             let Body::Insert(rows) = body else { continue };
-            let new = || PendingSegment { physical: physical.to_owned(), times: Vec::new() };
+            let new = || PendingSegment { physical: physical.to_owned(), times: Vec::new(), rows: 0 };
             if rows.count > 0 {
-                let times = &mut self.segments.entry(rows.path).or_insert_with(new).times;
+                let segment = self.segments.entry(rows.path).or_insert_with(new);
+                segment.rows = segment.rows.saturating_add(rows.count);
+
+                let times = &mut segment.times;
                 if let [.., kept, newest] = times[..]
                     && newest.unix_ms() < kept.unix_ms() + SAMPLED_EVERY_MS
                 {
@@ -70,7 +87,11 @@ impl PendingInserts {
     /// its key, and must be read after the checkpoint.
     pub fn settle(&mut self, path: SegmentPath, checkpoint: HybridTs, value: Option<&[u8]>) -> Option<HybridTs> {
         let mut segment = self.segments.remove(&path)?;
-        let info = proto::SegmentInfo::decode(value?).ok().filter(is_open)?;
+        let info = proto::SegmentInfo::decode(value?).ok()?;
+        let skipped_first = segment.find_skipped_beginning(&info);
+        if skipped_first.is_some() || !is_open(&info) {
+            return skipped_first;
+        }
 
         let stored_until = HybridTs(info.dml_position.map_or(0, |position| position.timestamp));
         let passed = segment.times.partition_point(|time| *time < checkpoint);
