@@ -240,7 +240,9 @@ fn write_settings(dir: &Path, endpoint: &str, storage: Storage, ports: u16) -> R
     };
 
     let (dir, program, libraries) = (dir.display(), program.display(), libraries.display());
-    Ok(format!("env -u MALLOC_CONF LD_LIBRARY_PATH='{libraries}' MILVUSCONF='{dir}/configs' '{program}' run"))
+    // as the report of a restore asks of 2.3.5
+    let pursuit = if peers::milvus_home().is_none() { "MQ_ENABLEPURSUITMODE=false" } else { "" };
+    Ok(format!("env -u MALLOC_CONF {pursuit} LD_LIBRARY_PATH='{libraries}' MILVUSCONF='{dir}/configs' '{program}' run"))
 }
 
 fn run_standalone(dir: &Path, run: &str, ports: u16) -> String {

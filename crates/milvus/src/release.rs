@@ -22,6 +22,8 @@ pub enum ReleaseFault {
     IgnoresPulsarNamespace,
     /// A loaded segment ignores deletes that are older than one that it has.
     IgnoresOlderDeletes,
+    /// At its start, it merges readers of one topic that have passed on nothing yet, and skips what lies between them.
+    MergesNewReaders,
 }
 
 /// Major, minor and patch version.
@@ -79,7 +81,8 @@ impl ReleaseFault {
         self.versions().iter().any(|range| range.start <= (major, minor, u32::MAX) && (major, minor, 0) < range.end)
     }
 
-    fn may_affect_version(self, version: &str) -> bool {
+    /// Whether the release with this version has it. An unknown one counts.
+    pub fn may_affect_version(self, version: &str) -> bool {
         let Ok(line) = version.parse::<Release>() else { return true };
 
         // A build such as 2.6.14-dev may precede the fix, so it has no patch version.
@@ -98,6 +101,8 @@ impl ReleaseFault {
             Self::IgnoresPulsarNamespace => &[(2, 6, 0)..(2, 6, 9)],
             // 8b35ff5ad7. Releases before 2.5.8 were not examined.
             Self::IgnoresOlderDeletes => &[(0, 0, 0)..(2, 5, 8), (2, 5, 18)..(2, 6, 0), (2, 6, 2)..(2, 6, 16)],
+            // 48fff9c24f. Late releases of 2.3 were not examined.
+            Self::MergesNewReaders => &[(2, 3, 0)..(2, 4, 6)],
         }
     }
 }

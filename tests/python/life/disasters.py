@@ -69,7 +69,9 @@ def lose_and_recover(app: Application, operator: Operator, parts: list[Part], do
 
     is_queue_lost = Part.MACHINE in parts or Part.QUEUE in parts
     kept_ms = max(find_last_archived_write(began_ms), protected_ms) if is_queue_lost else now_ms()
-    operator.recover(choose_first_command(parts))
+    report = operator.recover(choose_first_command(parts))
+    if "with these settings" in report:
+        assert ("mq.enablePursuitMode: false" in report) == (app.release < (2, 4, 6))
     check_recovered(app, operator, catalog, kept_ms, doomed_next)
 
 

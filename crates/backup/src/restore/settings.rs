@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use eyrie_archive::Sha256;
 use eyrie_disk::atomic;
 use eyrie_message_queue::QueueConfig;
-use eyrie_milvus::Description;
+use eyrie_milvus::{Description, Release, ReleaseFault};
 use eyrie_object_storage::bucket::{BucketConfig, BucketUrl, SecretSource};
 use eyrie_platform::settings::EffectiveSettings;
 use serde::Serialize;
@@ -21,7 +21,7 @@ use crate::{Error, Result};
 const MILVUS_FILE: &str = "user.yaml";
 const BACKUP_FILE: &str = "eyrie.yaml";
 /// The settings that decide whether Milvus finds its data, and who may read it.
-const ESSENTIAL: [&str; 18] = [
+const ESSENTIAL: [&str; 19] = [
     "etcd.rootPath",
     "etcd.data.dir",
     "msgChannel.chanNamePrefix.cluster",
@@ -32,6 +32,7 @@ const ESSENTIAL: [&str; 18] = [
     "minio.rootPath",
     "localStorage.path",
     "mq.type",
+    PURSUIT_MODE,
     "rocksmq.path",
     "kafka.brokerList",
     "pulsar.address",
@@ -44,6 +45,8 @@ const ESSENTIAL: [&str; 18] = [
 
 /// The values of `mq.type` that are also the beginning of a queue's own settings.
 const QUEUES: [&str; 4] = ["rocksmq", "kafka", "pulsar", "woodpecker"];
+/// While a reader of the queue is in this mode, it passes on nothing until it has caught up.
+const PURSUIT_MODE: &str = "mq.enablePursuitMode";
 /// Milvus's default `minio.rootPath`.
 const OBJECTS_ROOT: &str = "files";
 
@@ -93,6 +96,10 @@ impl RestoredSettings {
 
         let stated = config.as_ref().and_then(|config| config.milvus.as_ref()?.version.clone());
         let version = stated.filter(|_| milvus.versions.is_empty()).unwrap_or_else(|| milvus.version());
+        let mut known = version.split(", ").filter(|one| one.parse::<Release>().is_ok());
+        if known.any(|one| ReleaseFault::MergesNewReaders.may_affect_version(one)) {
+            settings.set(PURSUIT_MODE, "false");
+        }
         let secrets: Vec<String> = settings.secrets.iter().cloned().collect();
         let (text, mut config) = (write_milvus(&settings, &version), config.map(|config| places.adapt_backup(config)));
         let key_file = places.request.invocation.key_file.as_deref();
