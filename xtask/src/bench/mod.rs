@@ -6,6 +6,7 @@
 mod broker;
 mod cases;
 mod collection;
+mod failover;
 mod floor;
 mod h2lite;
 mod histogram;
@@ -60,6 +61,7 @@ cargo xtask bench [options]
   collection --help
                   instead: one collection from the archive into a real Milvus, beside its own import
   undo --help     instead: the undo of a delete in a real Milvus, beside the restore of its collection
+  failover --help instead: the time without writes after the kill of a leader
   mirror --help   instead: a folder to an S3 server, beside rclone
   logical --help  instead: logical backups of a real Milvus, beside a plain parallel copy
   open --help     instead: a Milvus on an opened point in time, beside a restore
@@ -96,6 +98,7 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
             "--markdown" => return page::main(rest),
             "undo" => return undo::main(rest),
             "collection" => return collection::main(rest),
+            "failover" => return failover::main(rest),
             "mirror" => return mirror::main(rest),
             "open" => return open::main(rest),
             "rows" => return rows::main(rest),
