@@ -5,11 +5,12 @@
 pub struct Rng(u64);
 
 impl Rng {
-    /// The seed of `EYRIE_SEED`, or of the clock; printed, so that it is in the report of a failure.
+    /// The seed of `EYRIE_SEED`, or else 1, and in the long form that of the clock; printed, so that it is in the report of a failure.
     pub fn from_env() -> Rng {
         let clock =
             || std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).map_or(1, |d| d.as_nanos() as u64);
-        let seed = std::env::var("EYRIE_SEED").ok().and_then(|s| s.parse().ok()).unwrap_or_else(clock);
+        let choose = || if std::env::var_os("EYRIE_LONG").is_some() { clock() } else { 1 };
+        let seed = std::env::var("EYRIE_SEED").ok().and_then(|s| s.parse().ok()).unwrap_or_else(choose);
         println!("EYRIE_SEED={seed}");
         Rng::new(seed)
     }
