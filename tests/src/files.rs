@@ -1,9 +1,10 @@
-//! Reads folders and pages of the documentation.
+//! Reads folders, fixtures, and pages of the documentation.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 
-use anyhow::Result;
+use anyhow::{Context, Result, ensure};
 
 /// The commands in the blocks of a page, each on one line.
 pub fn commands(page: &str) -> Vec<String> {
@@ -33,4 +34,29 @@ pub fn paths_below(folder: &Path) -> Result<Vec<PathBuf>> {
         }
     }
     Ok(all)
+}
+
+/// Unpacks a `.tar.zst` into a folder, as files of the present user.
+pub fn unpack(file: &Path, folder: &Path) -> Result<()> {
+    let packed = std::fs::File::open(file).with_context(|| format!("open {}", file.display()))?;
+    std::fs::create_dir_all(folder)?;
+
+    // With `--ignore-zeros`, tar reads all of its input.
+    let mut tar = Command::new("tar");
+    let mut tar =
+        tar.args(["-x", "--ignore-zeros", "--no-same-owner", "-C"]).arg(folder).stdin(Stdio::piped()).spawn()?;
+    let decoded = zstd::stream::copy_decode(packed, tar.stdin.take().context("the input of tar")?);
+    ensure!(tar.wait()?.success(), "tar cannot unpack {}", file.display());
+    Ok(decoded?)
+}
+
+/// Packs parts of a folder as a new `.tar.zst` in the folder that `EYRIE_WRITE` names.
+pub fn write_fixture(name: &str, folder: &Path, parts: &[&str]) -> Result<()> {
+    let target = PathBuf::from(std::env::var_os("EYRIE_WRITE").context("set EYRIE_WRITE to a folder")?);
+    std::fs::create_dir_all(&target)?;
+    let file = std::fs::File::create_new(target.join(name)).context("a fixture is never replaced")?;
+
+    let status = Command::new("tar").args(["-c", "--zstd"]).args(parts).current_dir(folder).stdout(file).status()?;
+    ensure!(status.success(), "tar cannot pack {}", folder.display());
+    Ok(())
 }

@@ -59,7 +59,6 @@ pub mod minio;
 pub mod moto;
 pub mod net;
 pub mod open_calls;
-pub mod peers;
 pub mod place;
 pub mod recorded_milvus;
 pub mod runbook;
@@ -71,3 +70,5 @@ pub mod verdict;
 pub mod watching;
 
 pub use eyrie_test_support::{distance, object_servers, ports};
+
+pub use eyrie_test_support::peers;

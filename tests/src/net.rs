@@ -74,6 +74,7 @@ impl Net {
     /// # Errors
     /// When this host allows none.
     pub fn new(count: usize, seed: u64) -> Result<Net> {
+        eyrie_test_support::tiers::Tier::All.require("network faults")?;
         let mut places = Vec::new();
         let mut ends = Vec::new();
         for at in 0..count {

@@ -9,6 +9,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
+/// `ip link set lo up` in Python, for a machine without iproute2. The request is `SIOCSIFFLAGS`.
+const RAISE_LOOPBACK: &str =
+    "import fcntl, socket, struct; fcntl.ioctl(socket.socket(), 0x8914, struct.pack('16sH22x', b'lo', 1))";
+
 /// A network to run in. Cheap to clone; the namespace ends with the last clone.
 #[derive(Clone, Default)]
 pub enum Place {
@@ -34,11 +38,10 @@ impl Place {
         // The marker on stdout says that the loopback is up; the holder then sleeps until it is killed.
         // Outgoing connections get ports above all that tests listen on, so that they can't take one of those.
         let script = "echo 40000 64999 > /proc/sys/net/ipv4/ip_local_port_range
-                      ip link set lo up && echo up && exec sleep 86400";
-        unshare.args(["sh", "-c", script]);
+                      { ip link set lo up 2> /dev/null || python3 -c \"$0\"; } && echo up && exec sleep 86400";
+        unshare.args(["sh", "-c", script, RAISE_LOOPBACK]);
         unshare.stdin(Stdio::null()).stdout(Stdio::piped());
-        let mut holder =
-            unshare.spawn().context("start `unshare` (Debian packages util-linux and iproute2 are needed)")?;
+        let mut holder = unshare.spawn().context("start `unshare` (Debian package util-linux is needed)")?;
         let mut said = String::new();
         let out = holder.stdout.take().context("stdout of unshare")?;
         std::io::BufRead::read_line(&mut std::io::BufReader::new(out), &mut said)?;

@@ -139,6 +139,7 @@ impl SmallMilvus {
     /// Starts such a command under `strace`. Each system call `call` on the file or folder `path` gets the `fault`,
     /// such as `error=EIO` or [`PAUSE`].
     pub fn backup_traced(&self, line: &str, call: &str, path: &str, fault: &str) -> Result<Traced> {
+        eyrie_test_support::tiers::Tier::All.require("strace")?;
         let words: Vec<&str> = line.split_whitespace().chain(["--config", "eyrie.yaml"]).collect();
         let eyrie = self.eyrie.command(&words)?;
         let logs = tempfile::tempdir()?;

@@ -48,7 +48,7 @@ fn a_killed_etcd_is_adopted_on_request_and_there_is_a_way_back() -> Result<()> {
 }
 
 #[test]
-fn an_adoption_continues_after_a_kill_at_any_call() -> Result<()> {
+fn heavy_an_adoption_continues_after_a_kill_at_any_call() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let mut etcd = killed_etcd(dir.path())?;
     let original = etcd.data.clone();

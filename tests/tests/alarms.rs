@@ -103,7 +103,7 @@ fn missing_snapshot_is_an_alarm_whose_command_names_it() -> Result<()> {
 }
 
 #[test]
-fn lost_objects_are_an_alarm_without_a_verification() -> Result<()> {
+fn heavy_lost_objects_are_an_alarm_without_a_verification() -> Result<()> {
     let world = World::start()?;
     fs::rename(world.milvus.path("archive/objects"), world.milvus.path("away"))?;
     let is_unhealthy = || get(world.agent_port, "/healthz").is_ok_and(|(code, _)| code == 503);

@@ -143,7 +143,7 @@ fn an_empty_member_joins_a_restored_majority() -> Result<()> {
 }
 
 #[test]
-fn a_cluster_of_the_earlier_release_is_upgraded_and_then_heals() -> Result<()> {
+fn heavy_a_cluster_of_the_earlier_release_is_upgraded_and_then_heals() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let earlier = Cluster::start(&Program::earlier()?, dir.path(), 3, &[])?;
     let program = Program::under_test()?;

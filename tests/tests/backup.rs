@@ -14,7 +14,7 @@ use eyrie_tests::verdict::Verdict;
 use serde_json::Value;
 
 #[test]
-fn upstream_is_followed_and_listed() -> Verdict {
+fn heavy_upstream_is_followed_and_listed() -> Verdict {
     Ok(Program::maintained_upstreams()?.iter().try_for_each(followed)?)
 }
 
@@ -68,7 +68,7 @@ fn followed(source: &Program) -> Result<()> {
 }
 
 #[test]
-fn a_store_that_was_restored_begins_a_new_timeline() -> Verdict {
+fn heavy_a_store_that_was_restored_begins_a_new_timeline() -> Verdict {
     Ok(Program::maintained_upstreams()?.iter().try_for_each(restored)?)
 }
 
@@ -160,7 +160,7 @@ fn milvus(source: &Program) -> Result<()> {
 
 /// What docs/design/encryption.md says: the standard tools open what is stored, and nobody else's envelope is taken for ours.
 #[test]
-fn the_age_tool_decrypts_stored_files_and_forged_ones_are_rejected() -> Verdict {
+fn heavy_the_age_tool_decrypts_stored_files_and_forged_ones_are_rejected() -> Verdict {
     Ok(envelopes(&Program::upstream()?)?)
 }
 
@@ -217,7 +217,7 @@ fn shell(line: &str) -> Result<Vec<u8>> {
     let out = Command::new("bash").args(["-o", "pipefail", "-c", line]).output()?;
     ensure!(
         out.status.success(),
-        "`{line}`: {}\n{}\nage and zstd are Debian packages: scripts/test installs them",
+        "`{line}`: {}\n{}\nage and zstd are Debian packages: `scripts/test --all` installs them",
         out.status,
         String::from_utf8_lossy(&out.stderr)
     );

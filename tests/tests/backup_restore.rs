@@ -18,7 +18,7 @@ use serde_json::Value;
 const PATIENCE: Duration = Duration::from_secs(90);
 
 #[test]
-fn any_revision_of_upstream_is_restored() -> Verdict {
+fn heavy_any_revision_of_upstream_is_restored() -> Verdict {
     Ok(Program::maintained_upstreams()?.iter().try_for_each(revisions)?)
 }
 

@@ -17,7 +17,7 @@ fn python() -> Verdict {
 }
 
 #[test]
-fn rust() -> Verdict {
+fn heavy_rust() -> Verdict {
     Ok(is_content(Command::new(peers::rust_client()?))?)
 }
 

@@ -41,7 +41,7 @@ fn the_python_client() -> Verdict {
 }
 
 #[test]
-fn the_rust_client() -> Verdict {
+fn heavy_the_rust_client() -> Verdict {
     Ok(survives(Command::new(peers::rust_client()?))?)
 }
 

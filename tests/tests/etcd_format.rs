@@ -76,7 +76,7 @@ fn a_backup_is_restored_for_each_member_of_an_etcd_cluster() -> Result<()> {
 }
 
 #[test]
-fn no_server_starts_empty_on_an_interrupted_restore() -> Result<()> {
+fn heavy_no_server_starts_empty_on_an_interrupted_restore() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let source = Setup::new(&Program::under_test()?, dir.path())?.start()?;
     source.etcdctl_ok(&["put", "a", "1"])?;

@@ -115,7 +115,7 @@ fn a_name_that_was_written_twice_gets_the_content_that_the_live_keys_mean() -> R
 }
 
 #[test]
-fn a_segment_is_given_up_only_while_milvus_is_stopped_and_that_can_be_undone() -> Result<()> {
+fn heavy_a_segment_is_given_up_only_while_milvus_is_stopped_and_that_can_be_undone() -> Result<()> {
     let milvus = birds()?;
     let content = remove(&milvus, &log_name(3, 1000))?;
     ensure!(milvus.backup("take")?.code != 0, "the archive lacks a file");
@@ -160,7 +160,7 @@ fn a_segment_is_given_up_only_while_milvus_is_stopped_and_that_can_be_undone() -
 }
 
 #[test]
-fn a_compaction_and_its_garbage_collection_during_the_listing_are_no_damage() -> Result<()> {
+fn heavy_a_compaction_and_its_garbage_collection_during_the_listing_are_no_damage() -> Result<()> {
     let milvus = birds()?;
     let checking = milvus.backup_traced("heal --dry-run", "getdents64", "bucket/insert_log/1/2/3", PAUSE)?;
     checking.await_call()?;
@@ -216,7 +216,7 @@ fn a_check_that_was_not_possible_is_never_fine() -> Result<()> {
 }
 
 #[test]
-fn a_healed_file_belongs_to_the_owner_of_milvus_s_folder() -> Result<()> {
+fn heavy_a_healed_file_belongs_to_the_owner_of_milvus_s_folder() -> Result<()> {
     let milvus = archived_birds()?;
     std::fs::remove_dir_all(milvus.path("bucket/insert_log/1/2/3"))?;
     chown(milvus.path("bucket"), Some(4711), None).context("this test needs root, to give a folder to another user")?;

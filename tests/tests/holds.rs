@@ -51,7 +51,7 @@ fn a_running_agent_records_holds_and_forgets() -> Result<()> {
 }
 
 #[test]
-fn a_running_restore_holds_its_point() -> Result<()> {
+fn heavy_a_running_restore_holds_its_point() -> Result<()> {
     let (milvus, revisions) = with_snapshots(SHORT_RETENTION)?;
     let line = format!("restore --at {} --data-dir new --to-bucket ./restored", revisions[0]);
     let running = milvus.backup_traced(&line, "openat", "archive/objects/insert_log/1/2/1/100", PAUSE)?;

@@ -48,7 +48,7 @@ fn the_rotated_key_reads_everything_and_the_old_one_nothing_new() -> Result<()> 
 }
 
 #[test]
-fn age_opens_a_file_in_two_steps_after_two_rotations() -> Result<()> {
+fn heavy_age_opens_a_file_in_two_steps_after_two_rotations() -> Result<()> {
     let (milvus, old, new) = with_backup()?;
     let third = keygen(&milvus, "third")?;
     milvus.backup_ok(&format!("keys rotate --from {old} --to {new} --identity old"))?;

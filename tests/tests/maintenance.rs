@@ -93,7 +93,7 @@ fn only_old_orphans_with_the_names_of_a_backup_are_deleted() -> Result<()> {
 }
 
 #[test]
-fn a_paused_expire_deletes_no_file_of_its_successor() -> Result<()> {
+fn heavy_a_paused_expire_deletes_no_file_of_its_successor() -> Result<()> {
     let milvus = SmallMilvus::start()?;
     milvus.configure(SHORT_RETENTION)?;
     back_up_segment(&milvus, 1)?;

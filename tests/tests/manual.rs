@@ -60,7 +60,7 @@ fn etcd_is_migrated_by_a_snapshot_and_by_adoption() -> Result<()> {
 }
 
 #[test]
-fn store_and_backup_of_the_earlier_release_are_upgraded() -> Result<()> {
+fn heavy_store_and_backup_of_the_earlier_release_are_upgraded() -> Result<()> {
     let mut machine = Machine::new("/var/lib/objects", "/var/lib/archive")?;
     let page = Runbook::read_page("upgrade.md")?;
     machine.replace_eyrie(peers::earlier_eyrie()?)?;

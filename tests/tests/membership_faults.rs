@@ -113,7 +113,7 @@ fn members_with_empty_disks_form_no_cluster_with_a_late_member_that_has_data() -
 }
 
 #[test]
-fn data_of_the_earlier_release_forms_no_cluster_with_a_later_founding() -> Verdict {
+fn heavy_data_of_the_earlier_release_forms_no_cluster_with_a_later_founding() -> Verdict {
     let dir = tempfile::tempdir()?;
     let mut cluster = Cluster::start(&Program::earlier()?, dir.path(), 3, &[])?;
     cluster.etcdctl_ok(0, &["put", "first founding", ""])?;

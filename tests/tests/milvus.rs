@@ -42,23 +42,23 @@ fn works_survives_a_crash_of_the_store_and_is_restored_from_its_snapshot() -> Ve
 }
 
 #[test]
-fn moves_from_upstream_to_eyrie_and_back() -> Verdict {
+fn heavy_moves_from_upstream_to_eyrie_and_back() -> Verdict {
     Ok(moves(&Program::upstream()?, &Program::under_test()?)?)
 }
 
 #[test]
-fn survives_ten_orderly_restarts_of_its_store() -> Verdict {
+fn heavy_survives_ten_orderly_restarts_of_its_store() -> Verdict {
     Ok(restarts_under(1)?)
 }
 
 #[test]
-fn survives_ten_orderly_restarts_rolling_over_three_members() -> Verdict {
+fn heavy_survives_ten_orderly_restarts_rolling_over_three_members() -> Verdict {
     Ok(restarts_under(3)?)
 }
 
 /// Leaders hand over and are killed in turn, while Milvus inserts and other clients write and hold leases.
 #[test]
-fn keeps_its_sessions_through_changes_of_leader_under_load() -> Verdict {
+fn heavy_keeps_its_sessions_through_changes_of_leader_under_load() -> Verdict {
     let dir = tempfile::tempdir()?;
     let place = Place::apart()?;
     let mut setups = Cluster::setups(&Program::under_test()?, dir.path(), 3, &FLAGS)?;

@@ -91,7 +91,7 @@ fn surface() -> Result<Surface> {
 
 fn open(file: &Path) -> Result<()> {
     let (root, place) = (tempfile::tempdir()?, Place::apart()?);
-    tar(&["-I", "zstd", "-xf", text(file), "-C", text(root.path())])?;
+    eyrie_tests::files::unpack(file, root.path())?;
     let dir = root.path().join("released");
     let known: Known = serde_json::from_slice(&std::fs::read(dir.join("known.json"))?)?;
     for name in ["eyrie.yaml", "backup.yaml"] {

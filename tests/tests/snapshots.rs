@@ -16,13 +16,13 @@ const SAMPLE: u64 = 30;
 const BUMP: i64 = 1_000_000;
 
 #[test]
-fn eyries_snapshot_serves_upstream_equal() -> Verdict {
+fn heavy_eyries_snapshot_serves_upstream_equal() -> Verdict {
     let eyrie = Program::under_test()?;
     Ok(Program::maintained_upstreams()?.iter().try_for_each(|etcd| moved(&eyrie, etcd))?)
 }
 
 #[test]
-fn upstreams_snapshot_serves_eyrie_equal() -> Verdict {
+fn heavy_upstreams_snapshot_serves_eyrie_equal() -> Verdict {
     let eyrie = Program::under_test()?;
     Ok(Program::maintained_upstreams()?.iter().try_for_each(|etcd| moved(etcd, &eyrie))?)
 }

@@ -70,7 +70,7 @@ fn the_copy_of_a_shard_is_adopted_after_milvus_has_lost_the_object() -> Result<(
 }
 
 #[test]
-fn a_killed_shard_continues_and_take_does_the_work_of_a_missing_one() -> Result<()> {
+fn heavy_a_killed_shard_continues_and_take_does_the_work_of_a_missing_one() -> Result<()> {
     let milvus = flushed_milvus()?;
     configure(&milvus, 2, "")?;
     let killed = paused_at(&milvus, "take --shard 1/1", 3)?;
@@ -148,7 +148,7 @@ fn damaged_packs_and_receipts_and_other_recipients_are_not_adopted() -> Result<(
 }
 
 #[test]
-fn shards_continue_an_interrupted_backup_and_an_agent_adopts_what_expire_has_spared() -> Result<()> {
+fn heavy_shards_continue_an_interrupted_backup_and_an_agent_adopts_what_expire_has_spared() -> Result<()> {
     let milvus = SmallMilvus::start()?;
     milvus.flush(1)?;
     configure(&milvus, 2, &format!("{}\nretention: {{ min-age: 1s }}", agent_settings()?.1))?;

@@ -16,7 +16,7 @@ use rustix::process::Signal;
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[test]
-fn up_prints_every_address_that_it_serves() -> Result<()> {
+fn heavy_up_prints_every_address_that_it_serves() -> Result<()> {
     let machine = Machine::new()?;
     let up = machine.up("--port 0", &[])?;
 

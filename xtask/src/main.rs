@@ -30,7 +30,7 @@ fn main() -> ExitCode {
     let done = match task {
         "verify" => verify::main(rest),
         "dependencies" => dependencies::check().and_then(|()| layers::check()),
-        "peers" => shell::run("cargo", &["run", "--locked", "-p", "eyrie-tests", "--bin", "fetch-peers"], &[]),
+        "peers" => eyrie_test_support::peers::fetch_for_tier(),
         "bench" => bench::main(rest),
         "judge" => judge::main(rest),
         "dist" => dist::main(rest),

@@ -3,9 +3,6 @@
 use std::path::PathBuf;
 
 use anyhow::{Result, bail};
-use eyrie_test_support::folders::NEWEST_ETCD;
-
-use crate::shell;
 
 /// Paths of the upstream binaries.
 pub(crate) struct Peers {
@@ -18,20 +15,20 @@ pub(crate) struct Peers {
 }
 
 impl Peers {
-    /// Finds the binaries in `ETCD_PEERS_DIR`, or those of the newest release under the build folder.
+    /// Finds the binaries in `ETCD_PEERS_DIR`, or fetches those of the newest release.
     ///
     /// # Errors
-    /// If one is missing. The message explains how to download it.
+    /// If one is missing.
     pub(crate) fn find() -> Result<Self> {
         let dir = match std::env::var_os("ETCD_PEERS_DIR") {
             Some(dir) => PathBuf::from(dir),
-            None => shell::target_dir().join(format!("peers/etcd-{NEWEST_ETCD}")),
+            None => eyrie_test_support::peers::etcd()?,
         };
         let peers = Self { etcd: dir.join("etcd"), etcdctl: dir.join("etcdctl"), etcdutl: dir.join("etcdutl") };
         for binary in [&peers.etcd, &peers.etcdctl, &peers.etcdutl] {
             if !binary.is_file() {
                 bail!(
-                    "upstream's binary {} is missing.\n  Next: `cargo xtask peers` fetches it there; or set \
+                    "upstream's binary {} is missing.\n  Next: set \
                      ETCD_PEERS_DIR to a folder that has etcd, etcdctl and etcdutl.",
                     binary.display()
                 );

@@ -1,8 +1,11 @@
 //! Runs all checks that a change must pass, fastest first, without modifying files.
 
 use std::fs;
+use std::path::Path;
 
 use anyhow::{Result, bail, ensure};
+use eyrie_test_support::peers;
+use eyrie_test_support::tiers::Tier;
 
 use crate::{dependencies, layers, lengths, shell};
 
@@ -25,7 +28,9 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     layers::check()?;
     lengths::check()?;
     check_test_modules()?;
-    check_licenses_and_sources(with_advisories)?;
+    if Tier::current() == Tier::All {
+        check_licenses_and_sources(with_advisories)?;
+    }
     shell::run(
         "cargo",
         &["clippy", "--workspace", "--all-targets", "--all-features", "--locked", "--", "-D", "warnings"],
@@ -41,15 +46,7 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
 
 /// Runs `cargo deny` with `deny.toml`. The database of advisories is downloaded each time, so it is optional.
 fn check_licenses_and_sources(with_advisories: bool) -> Result<()> {
-    let fetched = shell::target_dir().join("peers/cargo-deny-0.19.0/cargo-deny");
-    let program = match std::env::var("EYRIE_CARGO_DENY") {
-        Ok(program) => program,
-        Err(_) if fetched.exists() => fetched.display().to_string(),
-        Err(_) => {
-            bail!("cargo-deny is missing: `cargo xtask peers` fetches it; or set EYRIE_CARGO_DENY to the program")
-        }
-    };
-
+    let program = peers::cargo_deny()?.display().to_string();
     let mut args = vec!["--locked", "check", "licenses", "bans", "sources"];
     args.extend(with_advisories.then_some("advisories"));
     shell::run(&program, &args, &[])
@@ -59,14 +56,21 @@ fn check_licenses_and_sources(with_advisories: bool) -> Result<()> {
 fn check_test_modules() -> Result<()> {
     for package in fs::read_dir(shell::root())?.chain(fs::read_dir(shell::root().join("crates"))?) {
         let dir = package?.path().join("tests");
-        let Ok(main) = fs::read_to_string(dir.join("main.rs")) else { continue };
-        for entry in fs::read_dir(&dir)? {
-            let path = entry?.path();
-            let is_module = path.extension().is_some_and(|extension| extension == "rs") || path.join("mod.rs").exists();
-            let line = format!("mod {};", path.file_stem().unwrap_or_default().display());
-            let is_named = path.ends_with("main.rs") || main.lines().any(|other| other == line);
-            ensure!(!is_module || is_named, "{} is not compiled: add `{line}` to main.rs beside it", path.display());
-        }
+        check_modules_beside(&dir, "main.rs")?;
+        check_modules_beside(&dir.join("heavy"), "mod.rs")?;
+    }
+    Ok(())
+}
+
+fn check_modules_beside(dir: &Path, parent: &str) -> Result<()> {
+    let Ok(text) = fs::read_to_string(dir.join(parent)) else { return Ok(()) };
+    for entry in fs::read_dir(dir)? {
+        let path = entry?.path();
+        let is_module = path.extension().is_some_and(|extension| extension == "rs") || path.join("mod.rs").exists();
+        let line = format!("mod {};", path.file_stem().unwrap_or_default().display());
+        let is_named =
+            path.ends_with(parent) || text.lines().any(|other| other.trim_start_matches("pub(crate) ") == line);
+        ensure!(!is_module || is_named, "{} is not compiled: add `{line}` to {parent} beside it", path.display());
     }
     Ok(())
 }

@@ -39,7 +39,7 @@ inside eyrie backup drill --config /usr/share/doc/eyrie/examples/eyrie.yaml \
 "#;
 
 #[test]
-fn packages_are_reproducible_and_work_by_themselves() {
+fn heavy_packages_are_reproducible_and_work_by_themselves() {
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("dist-{}", std::process::id()));
     std::fs::create_dir_all(&dir).unwrap();
     // its mounts and processes end with its namespaces

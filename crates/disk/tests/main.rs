@@ -3,11 +3,11 @@
 mod bbolt;
 mod crash;
 mod datadir;
-mod full_disk;
 mod interop;
-mod interop_export;
-mod interop_migrate;
-mod interop_restore;
+mod peer_full_disk;
+mod peer_interop_export;
+mod peer_interop_migrate;
+mod peer_interop_restore;
 mod releases;
 mod tables;
 mod transfer;

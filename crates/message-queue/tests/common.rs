@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
 use bytes::Bytes;
@@ -128,10 +128,7 @@ pub(crate) struct Peer {
 impl Peer {
     /// Returns it with its first line.
     pub(crate) fn start(script: &str, library: &str, arguments: &[&str]) -> (Self, String) {
-        let beside = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/peers");
-        let libraries = std::env::var_os("EYRIE_PEERS").map_or_else(beside, PathBuf::from).join("milvus/dist/bin");
-        assert!(libraries.exists(), "no {}: run `cargo run -p eyrie-tests --bin fetch-peers`", libraries.display());
-
+        let libraries = eyrie_test_support::peers::milvus().unwrap().join("dist/bin");
         let mut command = python(script);
         command.arg(libraries.join(library)).args(arguments).env("LD_LIBRARY_PATH", &libraries);
         let mut child = command.spawn().unwrap();

@@ -14,11 +14,10 @@ use crate::backends::remote::Remote;
 use crate::backends::s3::{EarlierState, S3};
 use crate::bucket::retry::RetryConfig;
 use crate::bucket::{Bucket, BucketUrl};
-use crate::limits;
 use crate::secret::SecretSource;
 use crate::store_error::{Action, StoreError};
 use crate::write_settings::{ObjectLock, ServerSideEncryption, WriteSettings};
-use crate::{ErrorKind, Result};
+use crate::{ErrorKind, Result, limits};
 
 /// Configuration of a bucket. Only the address is required; the rest has defaults or comes from the environment.
 ///

@@ -1,7 +1,5 @@
 //! Compares the JSON gateway with etcd's: each runs in front of a new etcd, gets the same requests, and must return the
 //! same status, headers and body.
-//!
-//! The etcd binary is expected in `$EYRIE_PEERS/etcd` or `target/peers/etcd`.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -355,13 +353,5 @@ impl Drop for Upstream {
 }
 
 fn binary() -> PathBuf {
-    let peers = std::env::var_os("EYRIE_PEERS").map(PathBuf::from);
-    let peers = peers.unwrap_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../target/peers"));
-    let binary = peers.join("etcd/etcd");
-    assert!(
-        binary.exists(),
-        "no upstream etcd at {}: run `cargo run -p eyrie-tests --bin fetch-peers`",
-        binary.display()
-    );
-    binary
+    eyrie_test_support::peers::old_etcd().unwrap().join("etcd")
 }

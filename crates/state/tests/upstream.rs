@@ -1,7 +1,4 @@
 //! Compares HashKV with a real etcd after the same requests.
-//!
-//! Needs the etcd binaries, so it is ignored by default:
-//! `EYRIE_PEER_ETCD=<folder with etcd and etcdctl> cargo test -p eyrie-state upstream:: -- --ignored`
 
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "a test that starts a foreign process")]
 
@@ -31,8 +28,8 @@ impl Drop for Upstream {
 
 impl Upstream {
     fn start() -> Self {
-        let bin = std::env::var_os("EYRIE_PEER_ETCD").expect("EYRIE_PEER_ETCD names the folder of etcd and etcdctl");
-        let bin = PathBuf::from(bin);
+        let bin = std::env::var_os("EYRIE_PEER_ETCD")
+            .map_or_else(|| eyrie_test_support::peers::old_etcd().unwrap(), PathBuf::from);
         let port = || ports::free().unwrap();
         let (client, peer) = (port(), port());
         let dir = std::env::temp_dir().join(format!("eyrie-upstream-{client}"));
@@ -145,8 +142,7 @@ impl Both {
 }
 
 #[test]
-#[ignore = "needs upstream's binaries; see the header"]
-fn the_digest_equals_upstreams() {
+fn peer_the_digest_equals_upstreams() {
     let mut both = Both { upstream: Upstream::start(), state: State::open(MemTables::default()).unwrap() };
     let mut seed = 7u32;
     let mut roll = |sides: u32| {

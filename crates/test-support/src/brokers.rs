@@ -5,7 +5,8 @@ use std::io::{Error, Result};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::folders::target_dir;
+use crate::folders::peers_dir;
+use crate::tiers::Tier;
 
 const KAFKA_VERSION: &str = "4.1.2";
 const PULSAR_VERSION: &str = "3.0.7";
@@ -72,7 +73,9 @@ impl Product {
             Self::Kafka => format!("kafka-{KAFKA_VERSION}"),
             Self::Pulsar => format!("pulsar-{PULSAR_VERSION}"),
         };
-        let home = target_dir()?.join("peers").join(name);
+        Tier::All.require(&name)?;
+
+        let home = peers_dir()?.join(name);
         let jars = home.join("jars");
         fs::create_dir_all(&home)?;
         let lock = File::create(home.join("lock"))?;

@@ -3,12 +3,19 @@
 use std::io::{Error, Result};
 use std::path::{Path, PathBuf};
 
-/// The release of etcd that tests and benchmarks compare with.
-pub const NEWEST_ETCD: &str = "3.7.4";
+/// The folder of the peers: `EYRIE_PEERS`, or `target/peers`.
+pub fn peers_dir() -> Result<PathBuf> {
+    let dir = match std::env::var_os("EYRIE_PEERS") {
+        Some(dir) => dir.into(),
+        None => target_dir()?.join("peers"),
+    };
+    std::fs::create_dir_all(&dir)?;
+    Ok(dir)
+}
 
-/// The folder with the programs of that release.
-pub fn newest_etcd_dir() -> Result<PathBuf> {
-    Ok(target_dir()?.join(format!("peers/etcd-{NEWEST_ETCD}")))
+/// The folder `tests` of the source tree.
+pub(crate) fn tests_dir() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests")
 }
 
 /// `target/<profile>`, where cargo put this very test.

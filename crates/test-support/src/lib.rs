@@ -4,4 +4,6 @@ pub mod brokers;
 pub mod distance;
 pub mod folders;
 pub mod object_servers;
+pub mod peers;
 pub mod ports;
+pub mod tiers;

@@ -1,4 +1,4 @@
-//! Object stores that others wrote, on 127.0.0.1, each with one empty bucket. `fetch-peers` brings their programs.
+//! Object stores that others wrote, on 127.0.0.1, each with one empty bucket.
 
 use std::fs::{self, File};
 use std::io::{Error, Result};
@@ -7,8 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::folders::target_dir;
-use crate::ports;
+use crate::{peers, ports};
 
 /// The name of the bucket.
 pub const BUCKET: &str = "nests";
@@ -56,11 +55,6 @@ pub struct ObjectServer {
 }
 
 impl Product {
-    /// The link to its program.
-    pub fn link(self) -> Result<PathBuf> {
-        Ok(target_dir()?.join(format!("peers/object-servers/{self:?}")))
-    }
-
     fn arguments(self, port: u16) -> Result<String> {
         Ok(match self {
             Self::Minio => format!("server data --certs-dir certs --address 127.0.0.1:{port}"),
@@ -89,9 +83,7 @@ impl Product {
 impl ObjectServer {
     /// Starts a server with its files in the new folder `dir`, and creates [`BUCKET`].
     pub fn start(product: Product, dir: &Path) -> Result<Self> {
-        let advice =
-            |_| Error::other(format!("{product:?} is missing: run `cargo run -p eyrie-tests --bin fetch-peers`"));
-        let program = product.link()?.canonicalize().map_err(advice)?;
+        let program = peers::object_server(product).map_err(|error| Error::other(format!("{error:#}")))?;
         fs::create_dir_all(dir.join("data"))?;
         fs::write(dir.join("access-key"), ACCESS_KEY)?;
         fs::write(dir.join("secret-key"), SECRET_KEY)?;

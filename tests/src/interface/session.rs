@@ -264,8 +264,7 @@ impl Drop for Running {
 /// Unpacks what the first release stored: a data directory, an archive and a logical backup, with their settings.
 pub(crate) fn unpack(dir: &Path) -> Result<()> {
     let file = source_dir().join("released/1/files.tar.zst");
-    let status = Command::new("tar").args(["-I", "zstd", "-xf"]).arg(file).arg("-C").arg(dir).status()?;
-    ensure!(status.success(), "the files of the first release cannot be unpacked");
+    eyrie_tests::files::unpack(&file, dir)?;
     let known: Value = serde_json::from_slice(&std::fs::read(dir.join("released/known.json"))?)?;
     for name in ["released/eyrie.yaml", "released/backup.yaml"] {
         let text = std::fs::read_to_string(dir.join(name))?;

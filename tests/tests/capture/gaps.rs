@@ -28,7 +28,7 @@ fn a_restore_does_not_fill_a_missing_object_with_the_content_of_an_earlier_timel
 }
 
 #[test]
-fn a_compaction_while_a_run_resumes_leaves_the_untracked_revisions_incomplete() -> Result<()> {
+fn heavy_a_compaction_while_a_run_resumes_leaves_the_untracked_revisions_incomplete() -> Result<()> {
     let milvus = backed_up()?;
     let untracked = interrupt_copy(&milvus, 2)?;
     milvus.store.etcdctl_ok(&["del", "--prefix", "by-dev/meta/datacoord-meta/binlog/1/2/2/"])?;
@@ -57,7 +57,7 @@ fn a_compaction_while_a_run_resumes_leaves_the_untracked_revisions_incomplete() 
 }
 
 #[test]
-fn every_object_is_compared_if_the_bucket_cannot_be_listed_after_a_gap() -> Result<()> {
+fn heavy_every_object_is_compared_if_the_bucket_cannot_be_listed_after_a_gap() -> Result<()> {
     let milvus = backed_up()?;
     milvus.write_object(&log_name(1, 1000), "written again during the gap")?;
     milvus.compact()?;
@@ -91,7 +91,7 @@ fn late_statistics_complete_earlier_revisions_only_if_their_key_was_not_written_
 }
 
 #[test]
-fn the_same_holds_for_revisions_that_were_archived_but_not_tracked() -> Result<()> {
+fn heavy_the_same_holds_for_revisions_that_were_archived_but_not_tracked() -> Result<()> {
     for is_written in [false, true] {
         let (milvus, lacking) = without_statistics()?;
         let tail = milvus.backup_traced("tail", "openat", "bucket/insert_log/1/2/3/100", PAUSE)?;

@@ -27,7 +27,7 @@ struct Deployment {
 }
 
 #[test]
-fn every_kind_of_file_is_named_and_healed_and_without_a_copy_the_other_segments_load() -> Result<()> {
+fn heavy_every_kind_of_file_is_named_and_healed_and_without_a_copy_the_other_segments_load() -> Result<()> {
     let mut deployment = Deployment::start(&["DATACOORD_ENABLECOMPACTION=false"])?;
     let ids = deployment.script("prepare")?;
     deployment.machine.start_backup()?;

@@ -13,7 +13,7 @@ use eyrie_tests::verdict::Verdict;
 use super::{TIMEOUT, eyrie, eyrie_ok};
 
 #[test]
-fn file_that_cannot_be_examined_keeps_its_copy() -> Verdict {
+fn heavy_file_that_cannot_be_examined_keeps_its_copy() -> Verdict {
     let dir = tempfile::tempdir()?;
     let dir = dir.path();
     fs::create_dir_all(dir.join("src/a"))?;

@@ -33,7 +33,7 @@ fn released_archives_work_before_and_after_their_migration() -> Result<()> {
 }
 
 #[test]
-fn the_earlier_release_uses_format_1_and_refuses_format_2_by_name() -> Result<()> {
+fn heavy_the_earlier_release_uses_format_1_and_refuses_format_2_by_name() -> Result<()> {
     let milvus = SmallMilvus::start()?;
     milvus.flush(1)?;
     create_in_format_1(&milvus, "")?;
@@ -85,7 +85,7 @@ fn a_running_agent_migrates_its_archive_and_its_replica() -> Result<()> {
 }
 
 #[test]
-fn a_running_earlier_release_is_not_migrated() -> Result<()> {
+fn heavy_a_running_earlier_release_is_not_migrated() -> Result<()> {
     let milvus = SmallMilvus::start()?;
     milvus.flush(1)?;
     let mut tail = earlier_command(&milvus, "tail")?.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
@@ -107,7 +107,7 @@ fn the_fixture_of_format_2_is_restored_and_continued() -> Result<()> {
         write_fixture(&fixture)?;
     }
     let milvus = SmallMilvus::start()?;
-    tar(&["-I", "zstd", "-xf", text(&fixture), "-C", text(&milvus.path(""))])?;
+    eyrie_tests::files::unpack(&fixture, &milvus.path(""))?;
     let recipient = fs::read_to_string(milvus.path("recipient"))?;
     milvus.configure(&format!("recipients: [{recipient}]"))?;
     let segments: Vec<u64> = (1..=FIXTURE_SEGMENTS + 1).collect();
@@ -174,7 +174,7 @@ fn run_earlier(milvus: &SmallMilvus, line: &str) -> Result<(i32, String)> {
 
 fn use_and_migrate(file: &Path) -> Result<()> {
     let (root, place) = (tempfile::tempdir()?, Place::apart()?);
-    tar(&["-I", "zstd", "-xf", text(file), "-C", text(root.path())])?;
+    eyrie_tests::files::unpack(file, root.path())?;
     let dir = root.path().join("released");
     let known: Known = serde_json::from_slice(&fs::read(dir.join("known.json"))?)?;
     let config = dir.join("eyrie.yaml");

@@ -31,7 +31,7 @@ fn lost_segment_that_a_large_write_has_begun_is_noticed() -> Result<()> {
 }
 
 #[test]
-fn log_of_the_earlier_release_is_never_called_complete() -> Result<()> {
+fn heavy_log_of_the_earlier_release_is_never_called_complete() -> Result<()> {
     let (mut image, model) = store_with_two_segments(&Program::earlier()?)?;
     let last = image.names(Part::Log).pop().context("a segment")?;
     image.0.remove(&last);
@@ -43,7 +43,7 @@ fn log_of_the_earlier_release_is_never_called_complete() -> Result<()> {
 }
 
 #[test]
-fn earlier_release_replays_a_log_with_an_ended_segment() -> Result<()> {
+fn heavy_earlier_release_replays_a_log_with_an_ended_segment() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let setup = Setup::new(&Program::under_test()?, dir.path())?.flags(&LARGE_REQUESTS);
     let model = write_two_segments(&setup)?;

@@ -27,7 +27,7 @@ type Restored = (u64, usize, bool);
 
 #[test]
 #[ignore = "it needs EYRIE_MILVUS_HOME, and writes to the folder that EYRIE_RECORDINGS names"]
-fn record() -> Result<()> {
+fn record_with_milvus_home() -> Result<()> {
     let folder = std::env::var("EYRIE_RECORDINGS").context("set EYRIE_RECORDINGS to a folder")?;
     let file = format!("{folder}/changes-local.tar.zst");
     record_one("milvus_changes_recording.py", &file, Storage::Folder, &["MQ_TYPE=woodpecker"])

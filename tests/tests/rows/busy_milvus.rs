@@ -71,20 +71,20 @@ struct Deployment {
 
 #[test]
 #[ignore = "it needs EYRIE_MILVUS_HOME"]
-fn every_second_is_restored_on_rocksmq() -> Result<()> {
+fn every_second_is_restored_on_rocksmq_with_milvus_home() -> Result<()> {
     ensure!(!is_cluster(), "a cluster cannot use rocksmq");
     write_lose_and_restore(Queue::RocksMq)
 }
 
 #[test]
 #[ignore = "it needs EYRIE_MILVUS_HOME"]
-fn every_second_is_restored_on_woodpecker_in_the_bucket() -> Result<()> {
+fn every_second_is_restored_on_woodpecker_in_the_bucket_with_milvus_home() -> Result<()> {
     write_lose_and_restore(Queue::Woodpecker)
 }
 
 #[test]
 #[ignore = "it needs EYRIE_MILVUS_HOME"]
-fn every_second_is_restored_on_woodpecker_with_local_storage() -> Result<()> {
+fn every_second_is_restored_on_woodpecker_with_local_storage_with_milvus_home() -> Result<()> {
     write_lose_and_restore(Queue::LocalWoodpecker)
 }
 

@@ -1,9 +1,8 @@
 //! An encrypted archive with a row log in format 1, which every later release must read.
 
 use std::path::PathBuf;
-use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use eyrie_tests::binaries::source_dir;
 
 use super::small_queue::SmallQueue;
@@ -11,7 +10,7 @@ use super::small_queue::SmallQueue;
 #[test]
 fn format_1_is_verified_and_restored() -> Result<()> {
     let queue = SmallQueue::start("")?;
-    ensure!(tar(&queue, "-xf").status()?.success());
+    eyrie_tests::files::unpack(&fixture(), &queue.milvus.path(""))?;
 
     queue.milvus.backup_ok("verify --read-data")?;
     let history = queue.milvus.backup_ok("history --kind rows --identity identity")?;
@@ -22,9 +21,8 @@ fn format_1_is_verified_and_restored() -> Result<()> {
 }
 
 #[test]
-#[ignore = "writes the fixture, once for each version of the format"]
+#[ignore = "writes the fixture of a new version of the format to the folder EYRIE_WRITE"]
 fn write_the_fixture() -> Result<()> {
-    ensure!(!fixture().exists(), "a fixture is never replaced");
     let mut queue = SmallQueue::start("")?;
     queue.encrypt()?;
     queue.take_ok()?;
@@ -34,14 +32,7 @@ fn write_the_fixture() -> Result<()> {
     queue.take_ok()?;
 
     std::fs::write(queue.milvus.path("writes"), [insert, delete].join("\n"))?;
-    let packed = tar(&queue, "-cf").args(["archive", "identity", "writes"]).status()?;
-    packed.success().then_some(()).context("tar has failed")
-}
-
-fn tar(queue: &SmallQueue, action: &str) -> Command {
-    let mut tar = Command::new("tar");
-    tar.args(["--zstd", action]).arg(fixture()).current_dir(queue.milvus.path(""));
-    tar
+    eyrie_tests::files::write_fixture("rows.tar.zst", &queue.milvus.path(""), &["archive", "identity", "writes"])
 }
 
 fn fixture() -> PathBuf {

@@ -8,7 +8,7 @@ use eyrie_tests::peers;
 use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine, Runbook};
 
 #[test]
-fn the_buttons_of_the_console_bring_back_the_rows_of_a_real_milvus_and_plans_name_surprises() -> Result<()> {
+fn heavy_the_buttons_of_the_console_bring_back_the_rows_of_a_real_milvus_and_plans_name_surprises() -> Result<()> {
     let mut machine = Machine::new("/var/lib/milvus/objects", "/var/lib/archive")?;
     let queue = queue_setting(&machine.path("milvus"));
     machine.add_milvus_settings(&format!("address: '127.0.0.1:19530', queue: {{{queue}}}"))?;

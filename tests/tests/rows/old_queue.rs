@@ -73,7 +73,7 @@ fn rows_of_a_collection_that_the_archive_lacks_are_named() -> Result<()> {
 }
 
 #[test]
-fn writes_since_an_earlier_restore_are_not_given_up_silently() -> Result<()> {
+fn heavy_writes_since_an_earlier_restore_are_not_given_up_silently() -> Result<()> {
     for is_collection_new in [false, true] {
         let mut queue = SmallQueue::start("")?;
         queue.insert(3)?;

@@ -50,17 +50,17 @@ struct Deployment {
 }
 
 #[test]
-fn rocksmq_returns_every_acknowledged_row_after_kills_of_agent_milvus_and_store() -> Result<()> {
+fn heavy_rocksmq_returns_every_acknowledged_row_after_kills_of_agent_milvus_and_store() -> Result<()> {
     write_lose_and_restore(Queue::RocksMq, true)
 }
 
 #[test]
-fn kafka_returns_every_acknowledged_row() -> Result<()> {
+fn heavy_kafka_returns_every_acknowledged_row() -> Result<()> {
     write_lose_and_restore(Queue::Broker(Product::Kafka), false)
 }
 
 #[test]
-fn pulsar_returns_every_acknowledged_row() -> Result<()> {
+fn heavy_pulsar_returns_every_acknowledged_row() -> Result<()> {
     write_lose_and_restore(Queue::Broker(Product::Pulsar), false)
 }
 

@@ -93,7 +93,7 @@ fn keeping_woodpecker_for_a_bucket_without_its_files_is_warned_of() -> Result<()
 }
 
 #[test]
-fn an_archive_of_an_earlier_release_that_did_not_know_one_key_is_complete() -> Result<()> {
+fn heavy_an_archive_of_an_earlier_release_that_did_not_know_one_key_is_complete() -> Result<()> {
     let scene = Scene::unpack("2.6.3-rocksmq", false)?;
     scene.put_revisions("before")?;
     scene.put_revisions("from")?;
@@ -110,7 +110,7 @@ fn an_archive_of_an_earlier_release_that_did_not_know_one_key_is_complete() -> R
 
 #[test]
 #[ignore = "it needs EYRIE_MILVUS_HOME, and writes to the folder that EYRIE_RECORDINGS names"]
-fn record() -> Result<()> {
+fn record_with_milvus_home() -> Result<()> {
     let folder = std::env::var("EYRIE_RECORDINGS").context("set EYRIE_RECORDINGS to a folder")?;
     record_one(RECORDING_SCRIPT, &format!("{folder}/rocksmq.tar.zst"), Storage::At(minio::PORT, "a-bucket"), &[])?;
     if !has_woodpecker() {
@@ -186,7 +186,7 @@ fn only_a_release_that_can_skip_a_flush_gets_that_warning() -> Result<()> {
 }
 
 #[test]
-fn rocksmq_becomes_a_woodpecker_that_its_own_module_reads_at_the_printed_settings() -> Result<()> {
+fn heavy_rocksmq_becomes_a_woodpecker_that_its_own_module_reads_at_the_printed_settings() -> Result<()> {
     let mut scene = Scene::unpack("2.6.3-rocksmq", true)?;
     scene.put_revisions("before")?;
     scene.put_revisions("from")?;
@@ -221,7 +221,7 @@ impl Scene {
         let bucket = if is_local { "/var/lib/milvus/objects" } else { "s3://a-bucket" };
         let mut machine = Machine::new(bucket, "/var/lib/archive")?;
         let recording = source_dir().join("recorded").join(format!("{name}.tar.zst"));
-        machine.run(&format!("zstd -dc '{}' | tar -x -C milvus", recording.display()))?;
+        eyrie_tests::files::unpack(&recording, &machine.path("milvus"))?;
         if has_queue {
             name_queue(&machine.path("eyrie.yaml"), &machine.path("milvus"), is_local)?;
         }

@@ -1,7 +1,6 @@
 //! An archive and its replica that release 0.2.0 wrote, and that every later release must continue.
 
 use std::fs;
-use std::process::Command;
 
 use anyhow::{Result, ensure};
 use eyrie_tests::binaries::source_dir;
@@ -17,7 +16,7 @@ const PACKED: std::ops::Range<u64> = 10..70;
 #[test]
 fn an_archive_of_0_2_0_is_restored_and_continued() -> Result<()> {
     let mut queue = SmallQueue::start("")?;
-    tar(&queue, "-xf", &[])?;
+    eyrie_tests::files::unpack(&source_dir().join(FIXTURE), &queue.milvus.path(""))?;
     configure(&queue)?;
     let mut segments: Vec<u64> = PACKED.chain([PACKED.end]).collect();
 
@@ -50,9 +49,8 @@ fn an_archive_of_0_2_0_is_restored_and_continued() -> Result<()> {
 }
 
 #[test]
-#[ignore = "writes the fixture; EYRIE_BIN must be the program of commit 66f72205"]
+#[ignore = "writes to the folder EYRIE_WRITE; the fixture is from the program of commit 66f72205"]
 fn write_the_archive_of_0_2_0() -> Result<()> {
-    ensure!(!source_dir().join(FIXTURE).exists(), "a fixture is never replaced");
     let mut queue = SmallQueue::start("")?;
     fs::write(queue.milvus.path("recipient"), keygen(&queue.milvus)?)?;
     configure(&queue)?;
@@ -69,7 +67,11 @@ fn write_the_archive_of_0_2_0() -> Result<()> {
     queue.take_ok()?;
     queue.milvus.backup_ok("copy")?;
     fs::write(queue.milvus.path("writes"), writes.join("\n"))?;
-    tar(&queue, "-cf", &["archive", "replica", "bucket", "key", "recipient", "writes"])
+    eyrie_tests::files::write_fixture(
+        "archive.tar.zst",
+        &queue.milvus.path(""),
+        &["archive", "replica", "bucket", "key", "recipient", "writes"],
+    )
 }
 
 fn configure(queue: &SmallQueue) -> Result<()> {
@@ -80,11 +82,4 @@ fn configure(queue: &SmallQueue) -> Result<()> {
 fn more(queue: &SmallQueue) -> Result<String> {
     let (recipient, replica) = (fs::read_to_string(queue.milvus.path("recipient"))?, queue.milvus.path("replica"));
     Ok(format!("recipients: [{recipient}]\nreplicas: [{{name: far, archive: {}}}]", replica.display()))
-}
-
-fn tar(queue: &SmallQueue, action: &str, names: &[&str]) -> Result<()> {
-    let mut tar = Command::new("tar");
-    tar.args(["--zstd", action]).arg(source_dir().join(FIXTURE)).args(names).current_dir(queue.milvus.path(""));
-    ensure!(tar.status()?.success(), "tar has failed");
-    Ok(())
 }

@@ -28,7 +28,7 @@ struct Deployment {
 }
 
 #[test]
-fn check_notices_what_a_real_milvus_stores_wrongly_at_its_start_and_its_advice_mends_it() -> Result<()> {
+fn heavy_check_notices_what_a_real_milvus_stores_wrongly_at_its_start_and_its_advice_mends_it() -> Result<()> {
     let mut deployment = Deployment::start()?;
     deployment.insert_and_kill()?;
     deployment.restore("eyrie backup recover --at latest")?;

@@ -9,7 +9,7 @@ use eyrie_tests::files::paths_below;
 use eyrie_tests::object_servers::Product;
 
 use super::small_queue::SmallQueue;
-use crate::foreign_stores::start_server;
+use crate::heavy::foreign_stores::start_server;
 
 const ROUND_TRIPS_MAX: u64 = 40;
 /// So long that a busy machine sends concurrent requests before the first of them is answered.
@@ -18,7 +18,7 @@ const ROUND_TRIP: Duration = Duration::from_millis(300);
 const RECORDS: usize = 1000;
 
 #[test]
-fn open_and_restore_begin_after_a_bounded_number_of_round_trips() -> Result<()> {
+fn heavy_open_and_restore_begin_after_a_bounded_number_of_round_trips() -> Result<()> {
     let mut queue = SmallQueue::start("")?;
     let more = format!("recipients: [{}]\ntail: {{segment-age-ms: 50}}", crate::replicas::keygen(&queue.milvus)?);
     queue.configure("rdb_data", &more)?;

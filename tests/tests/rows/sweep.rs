@@ -36,7 +36,7 @@ struct Loss {
 
 /// A single test, because the checkpoints take a minute.
 #[test]
-fn a_damaged_file_costs_only_what_no_other_file_has() -> Result<()> {
+fn heavy_a_damaged_file_costs_only_what_no_other_file_has() -> Result<()> {
     let scene = Scene::prepare()?;
     let rename = |from, to| fs::rename(scene.queue.milvus.path(from), scene.queue.milvus.path(to));
     let beside_replica = scene.sweep("archive", "", |_, _, _| Loss::default())?;

@@ -171,7 +171,7 @@ impl Scene {
     fn archived_at(stage: u8) -> Result<Self> {
         let mut machine = Machine::new("/var/lib/milvus/data", "/var/lib/archive")?;
         let recording = source_dir().join("recorded/2.6.20-switch.tar.zst");
-        machine.run(&format!("mkdir stages; zstd -dc '{}' | tar -x -C stages", recording.display()))?;
+        eyrie_tests::files::unpack(&recording, &machine.path("stages"))?;
 
         let settings = json!({
             "localStorage": {"path": machine.path("milvus/data")},

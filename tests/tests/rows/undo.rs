@@ -49,7 +49,7 @@ fn a_real_milvus_has_the_rows_of_a_model_after_undos_beside_writes_and_kills() -
 }
 
 #[test]
-fn an_operator_undoes_mistakes_in_a_real_milvus_or_learns_why_not() -> Result<()> {
+fn heavy_an_operator_undoes_mistakes_in_a_real_milvus_or_learns_why_not() -> Result<()> {
     let mut scene = Scene::start()?;
     scene.write(json!([
         ["create", "birds", false],

@@ -28,27 +28,27 @@ struct Scene {
 }
 
 #[test]
-fn the_log_of_v0_1_6_in_a_bucket_is_archived_and_rebuilt() -> Result<()> {
+fn heavy_the_log_of_v0_1_6_in_a_bucket_is_archived_and_rebuilt() -> Result<()> {
     write_lose_and_restore("v0.1.6", false)
 }
 
 #[test]
-fn the_log_of_v0_1_6_on_a_volume_is_archived_and_rebuilt() -> Result<()> {
+fn heavy_the_log_of_v0_1_6_on_a_volume_is_archived_and_rebuilt() -> Result<()> {
     write_lose_and_restore("v0.1.6", true)
 }
 
 #[test]
-fn the_log_of_v0_1_29_in_a_bucket_is_archived_and_rebuilt() -> Result<()> {
+fn heavy_the_log_of_v0_1_29_in_a_bucket_is_archived_and_rebuilt() -> Result<()> {
     write_lose_and_restore("v0.1.29", false)
 }
 
 #[test]
-fn the_log_of_v0_1_29_on_a_volume_is_archived_and_rebuilt() -> Result<()> {
+fn heavy_the_log_of_v0_1_29_on_a_volume_is_archived_and_rebuilt() -> Result<()> {
     write_lose_and_restore("v0.1.29", true)
 }
 
 #[test]
-fn a_log_on_a_volume_is_moved_aside_only_when_its_writer_has_ended() -> Result<()> {
+fn heavy_a_log_on_a_volume_is_moved_aside_only_when_its_writer_has_ended() -> Result<()> {
     let (mut scene, mut peer) = Scene::start("v0.1.6", true)?;
     let written = scene.append_inserts(&mut peer, 4)?;
     scene.machine.run("eyrie backup take --config eyrie.yaml")?;
@@ -64,7 +64,7 @@ fn a_log_on_a_volume_is_moved_aside_only_when_its_writer_has_ended() -> Result<(
 }
 
 #[test]
-fn a_replica_has_the_log_and_members_that_are_restored_one_by_one_get_the_same_keys() -> Result<()> {
+fn heavy_a_replica_has_the_log_and_members_that_are_restored_one_by_one_get_the_same_keys() -> Result<()> {
     let (mut scene, mut peer) = Scene::start("v0.1.6", false)?;
     let written = scene.append_inserts(&mut peer, 4)?;
     scene.machine.run("eyrie backup take --config eyrie.yaml; eyrie backup copy --config eyrie.yaml --to ./replica")?;
@@ -83,7 +83,7 @@ fn a_replica_has_the_log_and_members_that_are_restored_one_by_one_get_the_same_k
 }
 
 #[test]
-fn a_restore_of_objects_notices_that_the_log_was_lost_with_the_bucket() -> Result<()> {
+fn heavy_a_restore_of_objects_notices_that_the_log_was_lost_with_the_bucket() -> Result<()> {
     const OBJECTS: &str = "eyrie backup restore --config eyrie.yaml --objects-only --into-existing";
     let (mut scene, mut peer) = Scene::start("v0.1.6", false)?;
     let written = scene.append_inserts(&mut peer, 4)?;
@@ -102,7 +102,7 @@ fn a_restore_of_objects_notices_that_the_log_was_lost_with_the_bucket() -> Resul
 }
 
 #[test]
-fn a_woodpecker_service_is_not_taken_for_protected() -> Result<()> {
+fn heavy_a_woodpecker_service_is_not_taken_for_protected() -> Result<()> {
     let (scene, _peer) = Scene::start("v0.1.29", false)?;
     let quorum = Message::default().number(2, 3).bytes(5, "woodpecker-0:18080").bytes(5, "woodpecker-1:18080");
     scene

@@ -57,7 +57,7 @@ impl World {
 }
 
 #[test]
-fn a_drop_in_a_real_milvus_is_found_in_the_browser_and_the_shown_commands_undo_it() -> Result<()> {
+fn heavy_a_drop_in_a_real_milvus_is_found_in_the_browser_and_the_shown_commands_undo_it() -> Result<()> {
     let world = World::new("")?;
     let up = up_after_a_gap(&world)?;
     let milvus = Milvus::start(&world.path("milvus"), &world.place, "127.0.0.1:2379")?;
@@ -254,7 +254,7 @@ fn other_addresses_have_tls_and_two_roles() -> Result<()> {
 }
 
 #[test]
-fn the_scripts_are_formatted_and_have_the_types_of_the_api() -> Result<()> {
+fn heavy_the_scripts_are_formatted_and_have_the_types_of_the_api() -> Result<()> {
     let script = "prettier --print-width 120 --check \"$1/web\" \"$2\"; cp -r \"$1/web/.\" .
         openapi-typescript \"$1/openapi.yaml\" --output openapi.d.ts
         tsc --noEmit --strict --checkJs --noUnusedLocals --target es2023 --module preserve types.d.ts *.js pages/*.js";

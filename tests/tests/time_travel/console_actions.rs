@@ -82,7 +82,7 @@ pub(super) fn browse(world: &World, steps: &[&str]) -> Result<()> {
 }
 
 #[test]
-fn buttons_in_a_browser_run_their_actions() -> Result<()> {
+fn heavy_buttons_in_a_browser_run_their_actions() -> Result<()> {
     let served = Served::start("")?;
     let (lost, content) = served.lose_file()?;
     browse(&served.world, &["heal", "drill", "charts"])?;

@@ -47,7 +47,7 @@ fn assert_same_lines(found: &str, expected: &str) {
 }
 
 #[test]
-fn calls_have_the_results_of_another_server_with_a_restore() -> Result<()> {
+fn heavy_calls_have_the_results_of_another_server_with_a_restore() -> Result<()> {
     let (mut world, _) = recorded_with_large_objects()?;
     let other = world.s3(&["a-bucket"])?;
     world.run(&format!("take --recipient {}", world.keygen()?))?;
@@ -106,7 +106,7 @@ fn an_opened_point_is_held_until_the_end() -> Result<()> {
 }
 
 #[test]
-fn kills_lose_no_write_and_the_promotion_continues() -> Result<()> {
+fn heavy_kills_lose_no_write_and_the_promotion_continues() -> Result<()> {
     let mut world = recorded()?;
     let new = world.s3(&["a-bucket"])?;
     world.run("take")?;
@@ -150,7 +150,7 @@ fn kills_lose_no_write_and_the_promotion_continues() -> Result<()> {
 }
 
 #[test]
-fn a_damaged_object_is_not_served() -> Result<()> {
+fn heavy_a_damaged_object_is_not_served() -> Result<()> {
     let (world, large) = recorded_with_large_objects()?;
     let small = files(&world.path("objects"))?.pop_last().context("an object")?.0;
     world.run("take")?;
@@ -212,10 +212,10 @@ fn what_could_lose_data_is_refused() -> Result<()> {
 }
 
 #[test]
-fn a_directory_of_format_1_continues() -> Result<()> {
+fn heavy_a_directory_of_format_1_continues() -> Result<()> {
     let world = World::new("")?;
     let fixture = source_dir().join("released/opened-1.tar.zst");
-    output(Command::new("tar").arg("-xf").arg(fixture).current_dir(world.path("")), 0)?;
+    eyrie_tests::files::unpack(&fixture, &world.path(""))?;
     let _opened = world.open("--keep past")?;
     assert_same_lines(&ask(&world, "dump", S3)?, &std::fs::read_to_string(world.path("objects.txt"))?);
     assert_eq!(world.run("eyrie ctl get written --print-value-only")?, "while it was open\n");

@@ -13,7 +13,7 @@ use super::world::{World, has_all, output};
 const ENCRYPTED_IN_S3: &str = "--archive s3://backups/milvus --identity key";
 
 #[test]
-fn a_dropped_collection_is_found_opened_and_moved_back() -> Result<()> {
+fn heavy_a_dropped_collection_is_found_opened_and_moved_back() -> Result<()> {
     let mut world = World::new("milvus: {bucket: 's3://live'}")?;
     let s3 = world.s3(&["live", "backups", "promoted"])?;
     let live =

@@ -14,7 +14,7 @@ use super::birds::{self, Birds, session, start_session};
 use super::world::{PATIENCE, World, has_all, output};
 
 #[test]
-fn a_dropped_collection_is_restored_by_one_command_and_exported() -> Result<()> {
+fn heavy_a_dropped_collection_is_restored_by_one_command_and_exported() -> Result<()> {
     let world = World::new(birds::SETTINGS)?;
     let mut birds = Birds::create(&world)?;
     let tail_command = format!("tail --recipient {}", world.keygen()?);
@@ -78,7 +78,7 @@ fn take_back_by_button(world: &World, birds: &mut Birds, tail_command: &str) -> 
 }
 
 #[test]
-fn partitions_replacements_and_databases_are_restored_on_s3() -> Result<()> {
+fn heavy_partitions_replacements_and_databases_are_restored_on_s3() -> Result<()> {
     let mut world = World::new("milvus: {bucket: 's3://live', address: '127.0.0.1:19530'}")?;
     let s3 = world.s3(&["live"])?;
     let storage = Storage::At(s3.port, "live");

@@ -457,7 +457,7 @@ pub(super) const RULES: &[Rule] = &[
     },
     Rule {
         package: "eyrie-test-support",
-        may_use: &[],
+        may_use: &["anyhow"],
         tools: &[],
         reason: "the tests of almost every crate wait for its build",
     },
@@ -480,6 +480,7 @@ pub(super) const RULES: &[Rule] = &[
             "tokio",
             "tokio-stream",
             "tonic",
+            "zstd",
         ],
         tools: &[],
         reason: "black-box tests see processes, sockets and files, and no internal type",

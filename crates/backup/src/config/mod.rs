@@ -10,8 +10,7 @@ mod schedule;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use eyrie_archive::Catalog;
-use eyrie_archive::Policy;
+use eyrie_archive::{Catalog, Policy};
 use eyrie_milvus_backup::scheduled::LogicalSection;
 use eyrie_object_storage::bucket::{BucketConfig, SecretSource};
 use serde::de::{SeqAccess, Visitor};

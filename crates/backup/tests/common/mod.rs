@@ -129,8 +129,7 @@ impl Drop for Etcd {
 }
 
 fn spawn(args: &[String]) -> Child {
-    let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/peers/etcd/etcd");
-    assert!(program.is_file(), "upstream etcd is missing: run `cargo run -p eyrie-tests --bin fetch-peers` once");
+    let program = eyrie_test_support::peers::old_etcd().unwrap().join("etcd");
     let mut command = Command::new(program);
     command.arg("--unsafe-no-fsync").args(args).stdin(Stdio::null()).stdout(Stdio::null());
     command.spawn().unwrap()

@@ -93,7 +93,7 @@ fn the_configurations_are_read() {
 }
 
 #[test]
-fn systemd_accepts_the_unit() {
+fn heavy_systemd_accepts_the_unit() {
     let folder = tempfile::tempdir().unwrap();
     let unit = folder.path().join("eyrie-agent.service");
     // the program is not installed here

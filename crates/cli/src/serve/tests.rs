@@ -488,11 +488,10 @@ fn the_table_is_sound() {
     }
 }
 
-/// The table has every flag in etcd's help, if etcd is available.
+/// The table has every flag in etcd's help.
 #[test]
-fn no_flag_of_upstream_is_missing() {
-    let binary = eyrie_test_support::folders::newest_etcd_dir().unwrap().join("etcd");
-    assert!(binary.exists(), "no {}: run `cargo xtask peers`", binary.display());
+fn peer_no_flag_of_upstream_is_missing() {
+    let binary = eyrie_test_support::peers::etcd().unwrap().join("etcd");
     let help = std::process::Command::new(binary).arg("--help").output().unwrap();
     let help = [help.stdout, help.stderr].concat();
     let help = String::from_utf8_lossy(&help);

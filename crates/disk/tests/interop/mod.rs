@@ -12,11 +12,9 @@ use eyrie_state::record::position_key;
 use eyrie_state::{Bucket, LogIndex, Position, TableFault, Term};
 use eyrie_test_support::ports;
 
-/// The path of one of etcd's programs. Panics with instructions if it is missing.
+/// The path of one of etcd's programs.
 pub fn peer(name: &str) -> PathBuf {
-    let path = eyrie_test_support::folders::newest_etcd_dir().unwrap().join(name);
-    assert!(path.is_file(), "no {}: run `cargo xtask peers`", path.display());
-    path
+    eyrie_test_support::peers::etcd().unwrap().join(name)
 }
 
 /// Runs one of etcd's programs to completion.

@@ -194,7 +194,7 @@ async fn collections_get_what_is_wanted_otherwise() {
 /// Interrupted at every call to Milvus, the repeated backup is complete, and no snapshot remains that would keep files
 /// forever.
 #[tokio::test]
-async fn exports_are_killed_at_every_call_to_milvus() {
+async fn heavy_exports_are_killed_at_every_call_to_milvus() {
     let mut calls = usize::MAX;
     for held in [Held::Before, Held::After] {
         for number in 1..calls {

@@ -6,9 +6,9 @@ pub(crate) mod cloud_tests;
 pub(crate) mod conformance;
 pub mod faults;
 #[cfg(test)]
-mod foreign_tests;
+mod heavy_foreign_tests;
 #[cfg(test)]
-pub(crate) mod s3_tests;
+pub(crate) mod peer_s3_tests;
 pub(crate) mod self_signed;
 #[cfg(test)]
 pub(crate) mod server_tests;

@@ -21,11 +21,8 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// Starts a program from the peers folder with the arguments for a port and waits until it listens.
-    pub(crate) async fn start(program: &str, args: impl FnOnce(u16) -> Vec<String>) -> Server {
-        let program = peers().join(program);
-        let missing = "run `cargo run -p eyrie-tests --bin fetch-peers`";
-        assert!(program.exists(), "no server at {}: {missing}", program.display());
+    /// Starts a program with the arguments for a port and waits until it listens.
+    pub(crate) async fn start(program: PathBuf, args: impl FnOnce(u16) -> Vec<String>) -> Server {
         let port = ports::free().unwrap();
         let dir = tempfile::tempdir().unwrap();
         let log = std::fs::File::create(dir.path().join("log")).unwrap();
@@ -56,12 +53,6 @@ impl Drop for Server {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
-}
-
-/// Folder of the object servers.
-fn peers() -> PathBuf {
-    let beside = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/peers");
-    std::env::var_os("EYRIE_PEERS").map_or_else(beside, PathBuf::from)
 }
 
 /// Mirrors a folder to an empty bucket and back: all objects arrive, and none is copied twice.

@@ -99,9 +99,11 @@ mod tests {
         assert!(begun.elapsed() >= idle_min / 2, "no connection is evicted at once");
         first.evicted().await;
         drop(second);
-        let begun = Instant::now();
-        let _fourth = pending.enter().await;
-        assert!(begun.elapsed() < idle_min / 2, "a released slot is free");
+        let _fourth = tokio::select! {
+            biased;
+            entered = pending.enter() => entered,
+            () = std::future::ready(()) => panic!("a released slot is free"),
+        };
         drop(third);
         drop(first);
         assert_eq!(pending.connections.lock().pending.len(), 1);

@@ -43,7 +43,7 @@ fn settings(dir: &Path, method: &str, private: &str, public: &str) -> JwtSetting
 }
 
 #[test]
-fn every_kind_of_key_signs_and_verifies() {
+fn peer_every_kind_of_key_signs_and_verifies() {
     let dir = keys();
     for (method, private, public) in [
         ("RS256", "rsa.pem", ""),
@@ -81,7 +81,7 @@ fn every_kind_of_key_signs_and_verifies() {
 }
 
 #[test]
-fn what_was_not_signed_for_this_store_is_no_token() {
+fn peer_what_was_not_signed_for_this_store_is_no_token() {
     let dir = keys();
     let jwt = Jwt::open(&settings(dir.path(), "RS256", "rsa.pem", "")).expect("keys");
     let other = Jwt::open(&settings(dir.path(), "RS256", "other.pem", "")).expect("keys");
@@ -108,7 +108,7 @@ fn what_was_not_signed_for_this_store_is_no_token() {
 }
 
 #[test]
-fn tokens_of_other_issuers_are_valid_between_their_times() {
+fn peer_tokens_of_other_issuers_are_valid_between_their_times() {
     let dir = keys();
     let jwt = Jwt::open(&settings(dir.path(), "RS256", "", "rsa.pub")).expect("keys");
     let key = EncodingKey::from_rsa_pem(&std::fs::read(dir.path().join("rsa.pem")).expect("the key")).expect("the key");
@@ -127,7 +127,7 @@ fn tokens_of_other_issuers_are_valid_between_their_times() {
 }
 
 #[test]
-fn wrong_settings_say_what_to_give() {
+fn peer_wrong_settings_say_what_to_give() {
     let dir = keys();
     let wrong = |method: &str, private: &str, public: &str| {
         Jwt::open(&settings(dir.path(), method, private, public)).expect_err("wrong settings")

@@ -22,7 +22,6 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_api::milvus as pb;
 use eyrie_basics::hex;
 use eyrie_milvus::logical::meta::{BackupInfo, IndexInfo};
 use eyrie_milvus::logical::{BackupName, CollectionName, is_vector_type};

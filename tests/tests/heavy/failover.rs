@@ -1,7 +1,7 @@
 //! How long a cluster is without a leader when one dies, what a handover costs, and how soon a lost member is whole again.
 //! Leases, locks and elections are held throughout: none may end early or have two holders.
 //!
-//! `EYRIE_LONG=1`: 100 kills, 100 handovers, 1 GiB. The figures are printed.
+//! `EYRIE_LONG=1`: 100 kills, 100 handovers, 1 GiB. The figures are printed; `cargo xtask bench failover` judges the speed.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -18,6 +18,7 @@ use eyrie_tests::verdict::Verdict;
 /// Upstream's defaults.
 const PACE: [&str; 4] = ["--heartbeat-interval", "100", "--election-timeout", "1000"];
 const ELECTION: Duration = Duration::from_secs(1);
+const WAIT_MAX: Duration = Duration::from_secs(60);
 /// The shortest TTL that this election timeout allows.
 const LEASE_TTL_SECS: i64 = 2;
 /// Leaders killed in the short and in the long form.
@@ -124,7 +125,7 @@ impl Writers {
 }
 
 #[test]
-fn writes_continue_soon_after_a_leader_is_killed() -> Verdict {
+fn writes_continue_after_a_leader_is_killed() -> Verdict {
     Ok(kill_leaders()?)
 }
 
@@ -154,10 +155,6 @@ fn kill_leaders() -> Result<()> {
         at(99),
         at(100)
     );
-    // Of few kills one may draw the longest timeout of all.
-    let percentile = if gaps.len() < 20 { at(75) } else { at(99) };
-    ensure!(percentile <= ELECTION * 2, "writes went on after {percentile:?}: {gaps:?}");
-    ensure!(at(100) <= ELECTION * 5, "one took {:?}: {gaps:?}", at(100));
     Ok(())
 }
 
@@ -178,7 +175,8 @@ fn move_leaders() -> Result<()> {
         let begun = Instant::now();
         three.etcdctl_ok(leader, &["move-leader", &format!("{:x}", ids[heir])])?;
         took.push(begun.elapsed());
-        std::thread::sleep(Duration::from_millis(150));
+        let before = writers.count();
+        ensure!(wait_until(WAIT_MAX, || writers.count() > before + 20), "writes have stopped after a handover");
     }
     let (count, retried, failed) = writers.end()?;
     three.agree(&[0, 1, 2])?;
@@ -189,7 +187,6 @@ fn move_leaders() -> Result<()> {
         took.len()
     );
     ensure!(failed == 0, "{failed} writes failed even when they were said twice");
-    ensure!(count as u64 > 20 * MOVES[form()], "hardly anything was written: {count}");
     Ok(())
 }
 

@@ -12,7 +12,7 @@ struct Moto(Server);
 
 impl Moto {
     async fn start() -> Self {
-        let server = Server::start("moto/bin/python", |port| {
+        let server = Server::start(eyrie_test_support::peers::moto().unwrap().join("bin/python"), |port| {
             ["-m", "moto.server", "-H", "127.0.0.1", "-p", &port.to_string()].map(str::to_owned).into()
         });
         let moto = Self(server.await);

@@ -9,10 +9,9 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result};
-use eyrie_test_support::folders::profile_dir;
 
-use super::run;
-use crate::binaries::source_dir;
+use super::install::run;
+use crate::folders::{profile_dir, tests_dir};
 
 /// The release whose members must work in one cluster with the present ones.
 pub(super) const COMMIT: &str = "cab8cf4baee64a97f13bff39b39e0c0ce2b8d828";
@@ -54,7 +53,7 @@ pub fn unpack_source(source: &Path) -> Result<()> {
     fs::create_dir(source)?;
     let archive = source.join("source.tar");
     let mut git = Command::new("git");
-    git.arg("-C").arg(source_dir().join("..")).args(["archive", "--output"]).arg(&archive).arg(COMMIT);
+    git.arg("-C").arg(tests_dir().join("..")).args(["archive", "--output"]).arg(&archive).arg(COMMIT);
     run(&mut git).context(
         "the earlier release is built from this repository's history: run `git fetch --unshallow`, or set \
          EYRIE_EARLIER to its program",

@@ -7,7 +7,6 @@ use anyhow::{Result, ensure};
 use eyrie_tests::files::files;
 use eyrie_tests::load::Rng;
 use eyrie_tests::object_servers::{BUCKET, ObjectServer, Product};
-use eyrie_tests::peers;
 use eyrie_tests::small_milvus::{SmallMilvus, log_name};
 use regex::Regex;
 
@@ -93,7 +92,6 @@ fn every_reading_command_uses_the_archive_as_it_was_before_an_attack() -> Result
 
 /// Starts a server with its files in the installation's folder.
 pub(crate) fn start_server(milvus: &SmallMilvus, product: Product) -> Result<ObjectServer> {
-    peers::object_server(product)?;
     Ok(ObjectServer::start(product, &milvus.path("server"))?)
 }
 
