@@ -69,6 +69,9 @@ jobs:
           # Woodpecker came with 2.6, and a cluster cannot use rocksmq.
           TESTS: ${{ matrix.line == '2.5' && 'every_second_is_restored_on_rocksmq' || matrix.cluster == '1' && 'on_woodpecker_in_the_bucket' || 'busy_milvus' }}
         run: sudo --preserve-env env "PATH=$PATH" EYRIE_LONG=1 ./scripts/test "$TESTS" --run-ignored only
+      - name: Record this release
+        if: ${{ !cancelled() && matrix.suite == 'tests' && matrix.line == '2.6' && matrix.cluster == '0' }}
+        run: sudo --preserve-env env "PATH=$PATH" ./scripts/test --long record_with_milvus_home
       - name: Live through thirty new seeds
         if: matrix.suite == 'life'
         run: |

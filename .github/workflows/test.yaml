@@ -34,5 +34,5 @@ jobs:
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           rustup toolchain install stable --component clippy,rustfmt
-      - run: ./scripts/test
+      - run: ./scripts/test --all
       - run: cargo xtask verify --no-tests --advisories
