@@ -346,7 +346,7 @@ fn a_lost_record_does_not_bring_back_a_policy_that_keeps_less() -> Result<()> {
         milvus.configure(policy)?;
         milvus.backup_ok("take")?;
     }
-    let has_policy = |path: &PathBuf| fs::read_to_string(path).is_ok_and(|record| record.contains("300d"));
+    let has_policy = |path: &PathBuf| fs::read_to_string(path).is_ok_and(|record| record.contains(r#""300d""#));
     fs::remove_file(paths_below(&milvus.path("archive/catalog"))?.into_iter().find(has_policy).context("its record")?)?;
 
     milvus.configure("")?;

@@ -3,6 +3,7 @@
 //! Lease ids become `L1`, `L2`, … in order of appearance, in hex, in decimal and inside base64. Keys, revisions, versions, counts
 //! and hashes of the history are never touched: they must be equal.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
@@ -57,6 +58,13 @@ static LEASE: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"\b(?:[0-9a-f]{15,16}|\d{17,19})\b").expect("a valid rule"));
 static BASE64: LazyLock<Regex> = LazyLock::new(|| Regex::new(r#""([A-Za-z0-9+/]{16,}={0,2})""#).expect("a valid rule"));
 
+/// Go's protobuf puts a space after each comma of its JSON, or after none. A hash of the program's file decides that.
+fn compact_json(line: &str) -> Cow<'_, str> {
+    static STRING_OR_COMMA: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(r#"("(?:[^"\\]|\\.)*")|(,) "#).expect("a valid rule"));
+    if line.starts_with("{\"") { STRING_OR_COMMA.replace_all(line, "${1}${2}") } else { line.into() }
+}
+
 /// Words that one run needs to speak like another.
 #[derive(Default)]
 pub(super) struct Words {
@@ -85,7 +93,7 @@ impl Words {
 
     /// The text with everything replaced that may differ.
     pub(super) fn normal(&mut self, text: &str) -> String {
-        let mut text = text.to_owned();
+        let mut text: String = text.split_inclusive('\n').map(compact_json).collect();
         for (from, to) in &self.places {
             text = text.replace(from, to);
         }

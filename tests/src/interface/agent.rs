@@ -72,8 +72,8 @@ pub(crate) fn observe() -> Result<Observations> {
 
     // the archive cannot be written for a while
     let (changes, away) = (session.dir().join("archive/tail"), session.dir().join("archive/away"));
-    session.prepare("ctl put since 1")?;
-    until(&session, "a change is archived", &|| changes.is_dir())?;
+    // a single change may be in the snapshot that replaces the damaged one
+    until(&session, "a change is archived", &|| session.prepare("ctl put since 1").is_ok() && changes.is_dir())?;
     std::fs::rename(&changes, &away)?;
     std::fs::write(&changes, "a file where a folder must be")?;
     session.prepare("ctl put since 2")?;
