@@ -145,7 +145,12 @@ fn the_tables_stop_before_the_end_and_continue_later() {
     }
     assert!(tables.durable_applied().0.0 <= durable + 1);
     // Free space by enlarging the file system.
-    let status = Command::new("mount").args(["-o", "remount,size=80m"]).arg(disk.path()).status().unwrap();
+    // A user namespace refuses the present options, which name the owner by its outer ID.
+    let status = Command::new("mount")
+        .args(["--options-mode=ignore", "-o", "remount,size=80m"])
+        .arg(disk.path())
+        .status()
+        .unwrap();
     assert!(status.success());
     wait_until("the tables go on by themselves", || tables.durable_applied().0.0 == index);
     assert!(!tables.space().short);
