@@ -3,6 +3,7 @@
 //! begins.
 
 use std::io::{BufRead, BufReader};
+use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -133,6 +134,15 @@ impl Drop for Tail {
     fn drop(&mut self) {
         self.kill();
     }
+}
+
+/// Runs independent cases that mostly wait, each on its own thread. Returns the error of the first one that failed.
+pub fn run_concurrently<T: Send, const N: usize>(cases: [T; N], run: impl Fn(T) -> Result<()> + Sync) -> Result<()> {
+    let run = &run;
+    std::thread::scope(|scope| {
+        let threads = cases.map(|case| scope.spawn(move || run(case)));
+        threads.into_iter().try_for_each(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic)))
+    })
 }
 
 /// The value of a series of a page of the agent's metrics: of the first one that has these labels, whatever others it has.

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, ensure};
-use eyrie_tests::backup::Tail;
+use eyrie_tests::backup::{Tail, run_concurrently};
 use eyrie_tests::files;
 use eyrie_tests::place::wait_until;
 use eyrie_tests::small_milvus::{DROPPED, FLUSHED, GROWING, Message, SmallMilvus, collection, log_name};
@@ -180,7 +180,7 @@ fn a_running_backup_copies_a_missing_object_when_it_arrives() -> Result<()> {
 #[test]
 fn an_object_that_is_cut_off_counts_as_missing_until_it_has_its_end() -> Result<()> {
     const CONTENT: &str = r#"[{"a":10}]"#;
-    for stated_size in [Some(10), Some(4000), None] {
+    run_concurrently([Some(10), Some(4000), None], |stated_size| {
         let milvus = backed_up()?;
         milvus.flush(2)?;
         put_statistics(&milvus, stated_size)?;
@@ -193,9 +193,8 @@ fn an_object_that_is_cut_off_counts_as_missing_until_it_has_its_end() -> Result<
 
         milvus.write_object(STATISTICS, CONTENT)?;
         milvus.backup_ok("take")?;
-        assert_restores_bucket(&milvus, "")?;
-    }
-    Ok(())
+        assert_restores_bucket(&milvus, "")
+    })
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_tests::backup::run_concurrently;
 use eyrie_tests::files::paths_below;
 use eyrie_tests::place::wait_until;
 use eyrie_tests::small_milvus::{FLUSHED, SmallMilvus};
@@ -296,7 +297,7 @@ fn a_replica_without_its_last_record_warns_that_its_point_may_be_old() -> Result
 
 #[test]
 fn a_rebuilt_index_does_not_vouch_for_a_name_that_its_timeline_uses_again() -> Result<()> {
-    for (is_running, has_gap) in [(false, false), (true, false), (false, true)] {
+    run_concurrently([(false, false), (true, false), (false, true)], |(is_running, has_gap)| {
         let mut milvus = SmallMilvus::start()?;
         milvus.flush(1)?;
         milvus.backup_ok("take")?;
@@ -326,7 +327,7 @@ fn a_rebuilt_index_does_not_vouch_for_a_name_that_its_timeline_uses_again() -> R
         } else {
             let revision = milvus.store.revision()?.to_string();
             let mut tail = tail.map_or_else(|| milvus.eyrie.tail(&["tail", "--config", &config]), Ok)?;
-            ensure!(wait_until(Duration::from_secs(30), || milvus
+            ensure!(wait_until(Duration::from_secs(90), || milvus
                 .backup("list")
                 .is_ok_and(|list| list.text.contains(&revision))));
             tail.kill();
@@ -334,8 +335,8 @@ fn a_rebuilt_index_does_not_vouch_for_a_name_that_its_timeline_uses_again() -> R
 
         let (list, take) = (milvus.backup("list")?, milvus.backup("take")?);
         ensure!(take.code != 0 && take.text.contains("missing"), "running: {is_running}: {}{}", list.text, take.text);
-    }
-    Ok(())
+        Ok(())
+    })
 }
 
 #[test]

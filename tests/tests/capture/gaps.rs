@@ -5,6 +5,7 @@ use std::net::{TcpListener, TcpStream};
 use std::thread;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_tests::backup::run_concurrently;
 use eyrie_tests::small_milvus::{PAUSE, SmallMilvus, log_name};
 use serde_json::Value;
 
@@ -71,7 +72,8 @@ fn heavy_every_object_is_compared_if_the_bucket_cannot_be_listed_after_a_gap() -
 
 #[test]
 fn late_statistics_complete_earlier_revisions_only_if_their_key_was_not_written_during_the_gap() -> Result<()> {
-    for (is_written, is_missing_after_gap) in [(false, false), (false, true), (true, false), (true, true)] {
+    let cases = [(false, false), (false, true), (true, false), (true, true)];
+    run_concurrently(cases, |(is_written, is_missing_after_gap)| {
         let (milvus, lacking) = without_statistics()?;
         if is_written {
             put_statistics(&milvus, None)?;
@@ -85,9 +87,8 @@ fn late_statistics_complete_earlier_revisions_only_if_their_key_was_not_written_
         milvus.backup_ok("take")?;
         let case = format!("written: {is_written}, missing after the gap: {is_missing_after_gap}");
         ensure!(is_complete(&milvus, lacking)? != is_written, "{case}\n{}", milvus.backup_ok("list")?);
-        assert_restores_bucket(&milvus, "")?;
-    }
-    Ok(())
+        assert_restores_bucket(&milvus, "")
+    })
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use eyrie_tests::backup::run_concurrently;
 use eyrie_tests::load::Rng;
 use eyrie_tests::small_milvus::Message;
 use prost::Message as _;
@@ -61,7 +62,7 @@ fn any_sizes_counts_and_unknown_fields_leave_the_backup_complete() -> Result<()>
 
 #[test]
 fn a_log_that_is_cut_off_is_found_whatever_size_is_stated() -> Result<()> {
-    for folder in ["delta_log", "insert_log", "stats_log"] {
+    run_concurrently(["delta_log", "insert_log", "stats_log"], |folder| {
         let scene = Scene::unpack(RECORDING, false)?;
         scene.put_revisions_around("before", "before_changes")?;
         scene.machine.run(&format!("find milvus/objects/{folder} -type f -exec truncate -s -9 {{}} +"))?;
@@ -72,8 +73,8 @@ fn a_log_that_is_cut_off_is_found_whatever_size_is_stated() -> Result<()> {
             let (is_fine, said) = scene.machine.try_run(&format!("eyrie backup {command} --config eyrie.yaml"))?;
             ensure!(!is_fine && said.contains(folder), "{command}: {said}");
         }
-    }
-    Ok(())
+        Ok(())
+    })
 }
 
 #[test]

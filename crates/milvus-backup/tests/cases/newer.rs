@@ -7,7 +7,7 @@ use eyrie_milvus_backup::restore::{self, Changes, Single, Without};
 use eyrie_milvus_backup::store::State;
 use eyrie_milvus_backup::{ErrorKind, verify};
 use eyrie_object_storage::progress::Reporter;
-use futures::TryStreamExt;
+use futures::{StreamExt, TryStreamExt, future, stream};
 
 use super::killed::until;
 use crate::environment::{World, suffix, world};
@@ -229,38 +229,36 @@ async fn heavy_exports_are_killed_at_every_call_to_milvus() {
 /// run.
 #[tokio::test]
 async fn exported_collections_are_taken_back_once() {
-    let (mut gone_on, mut refused, mut calls) = (0, 0, usize::MAX);
-    for held in [Held::Before, Held::After] {
-        for number in 1..calls {
-            let world = world_of_version("v3.0.1").await;
-            world.fake_milvus.add("birds", &[(4, 1)]).await;
-            world.create("one").await.unwrap();
-            if let Some(done) = until(&world, number, held, world.restore("one", &suffix("_r"))).await {
-                assert!(done.unwrap().failed.is_empty());
-                if held == Held::Before {
-                    calls = number;
-                    break;
-                }
-                continue;
-            }
-            match world.restore("one", &suffix("_r")).await {
-                Ok(restored) => {
-                    assert!(restored.failed.is_empty(), "{held:?} {number}: {:?}", restored.failed);
-                    gone_on += 1;
-                }
-                Err(failure) => {
-                    let says = failure.what.contains("possibly left by an interrupted restore");
-                    assert!(
-                        says && failure.next_step().contains("--drop_exist_collection"),
-                        "{held:?} {number}: {failure}"
-                    );
-                    let replace = restore::Options { drop_exist_collection: true, ..suffix("_r") };
-                    assert!(world.restore("one", &replace).await.unwrap().failed.is_empty());
-                    refused += 1;
-                }
-            }
-            assert_eq!(world.fake_milvus.rows()["birds_r"], 4, "{held:?} {number}");
+    // The cases mostly wait between polls, so several run at once.
+    let before = stream::iter(1..).map(|number| interrupt_and_restore(number, Held::Before)).buffered(8);
+    let mut resumed: Vec<_> = before.take_while(|resumed| future::ready(resumed.is_some())).collect().await;
+    let after = (1..=resumed.len()).map(|number| interrupt_and_restore(number, Held::After));
+    resumed.extend(future::join_all(after).await);
+
+    let [gone_on, refused] = [true, false].map(|wanted| resumed.iter().filter(|one| **one == Some(wanted)).count());
+    assert!(gone_on > 5 && (1..=2).contains(&refused), "{gone_on} went on, {refused} refused");
+}
+
+/// Returns whether a restore that was interrupted at this call has resumed; `None` if it was not interrupted.
+async fn interrupt_and_restore(number: usize, held: Held) -> Option<bool> {
+    let world = world_of_version("v3.0.1").await;
+    world.fake_milvus.add("birds", &[(4, 1)]).await;
+    world.create("one").await.unwrap();
+    if let Some(done) = until(&world, number, held, world.restore("one", &suffix("_r"))).await {
+        assert!(done.unwrap().failed.is_empty());
+        return None;
+    }
+
+    let repeated = world.restore("one", &suffix("_r")).await;
+    match &repeated {
+        Ok(restored) => assert!(restored.failed.is_empty(), "{held:?} {number}: {:?}", restored.failed),
+        Err(failure) => {
+            let says = failure.what.contains("possibly left by an interrupted restore");
+            assert!(says && failure.next_step().contains("--drop_exist_collection"), "{held:?} {number}: {failure}");
+            let replace = restore::Options { drop_exist_collection: true, ..suffix("_r") };
+            assert!(world.restore("one", &replace).await.unwrap().failed.is_empty());
         }
     }
-    assert!(gone_on > 5 && (1..=2).contains(&refused), "{gone_on} went on, {refused} refused");
+    assert_eq!(world.fake_milvus.rows()["birds_r"], 4, "{held:?} {number}");
+    Some(repeated.is_ok())
 }
