@@ -40,7 +40,7 @@ async fn every_revision_is_what_it_was() {
             expected.push((revision, format!("key-{}", n % 7), None));
         }
         if n % 50 == 0 {
-            tokio::time::sleep(Duration::from_millis(250)).await;
+            wait_for(&archive, revision).await;
         }
     }
     let last = expected.last().unwrap().0;
@@ -72,6 +72,8 @@ async fn short_pieces_become_one_and_the_chain_continues() {
         tokio::spawn(
             async move { run.run(Until::Stopped, &OpenOptions::default(), async { drop(stopped.await) }).await },
         );
+    // revisions before the first snapshot cannot be restored
+    wait_for(&archive, 1).await;
     let mut expected = Vec::new();
     // more than fits into one merged segment, so that an interval ends early
     for n in 0..30 {
@@ -159,7 +161,7 @@ async fn a_damaged_index_stops_neither_the_next_run_nor_the_running_one() {
         if read_index(&archive, &catalog).await.is_ok_and(|index| index.len() == objects) {
             break;
         }
-        assert!(tries < 300, "nobody mends the index");
+        assert!(tries < 600, "nobody mends the index");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     stop.send(()).unwrap();

@@ -9,6 +9,7 @@ use std::path::Path;
 
 use eyrie_archive::{PointInTime, Revision, UnixMillis};
 use eyrie_backup::capture::tail::run::Until;
+use eyrie_backup::progress::Event;
 use eyrie_backup::repository::RequestedPoint;
 use eyrie_backup::repository::archive_reader;
 use eyrie_backup::repository::catalog::OpenOptions;
@@ -20,7 +21,7 @@ use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use futures::{StreamExt, TryStreamExt};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use crate::common;
 use crate::common::{Etcd, backup, take, wait_for};
@@ -51,7 +52,7 @@ async fn every_revision_is_restored_with_all_that_etcd_knows_of_its_keys() {
             last = etcd.delete(format!("key-{}", n % 11)).await;
         }
         if n % 30 == 0 {
-            tokio::time::sleep(std::time::Duration::from_millis(250)).await;
+            wait_for(&archive, last).await;
         }
     }
     wait_for(&archive, last).await;
@@ -85,17 +86,23 @@ async fn a_time_is_the_newest_revision_that_was_received_by_then() {
     }
     let mut slow = backup.clone();
     slow.config.tail.segment_age_ms = 60_000;
+    let (report, mut received) = watch::channel(0);
+    slow.reporter = Reporter::new(move |event| {
+        if let Event::Received { revision } = event {
+            report.send_replace(revision.0);
+        }
+    });
     let (stop, stopped) = oneshot::channel::<()>();
     let tail =
         tokio::spawn(
             async move { slow.run(Until::Stopped, &OpenOptions::default(), async { drop(stopped.await) }).await },
         );
-    tokio::time::sleep(std::time::Duration::from_millis(500)).await;
     for n in 0..20 {
-        etcd.put("a", n.to_string()).await;
+        let revision = etcd.put("a", n.to_string()).await;
+        let is_received = received.wait_for(|newest| *newest >= revision);
+        tokio::time::timeout(std::time::Duration::from_secs(60), is_received).await.unwrap().unwrap();
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
-    tokio::time::sleep(std::time::Duration::from_millis(500)).await;
     stop.send(()).unwrap();
     tail.await.unwrap().unwrap();
     let catalog = common::must_be_whole(&archive).await;

@@ -480,7 +480,7 @@ async fn tasks_are_remembered_and_can_be_cancelled() {
     let (status, foreign) = ask(http.delete(format!("{at}/cancel?id={lost}"))).await;
     assert!(status == 404 && foreign["msg"].as_str().unwrap().contains("another server"), "{foreign}");
     ends.abort();
-    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(20);
+    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
     let mut seen = get(&at, &lost).await.1;
     while seen["data"]["state_code"] == 1 && std::time::Instant::now() < deadline {
         seen = get(&at, &lost).await.1;
@@ -495,8 +495,14 @@ async fn tasks_are_remembered_and_can_be_cancelled() {
         (&cancelled["data"]["state_code"], &cancelled["data"]["errorMessage"]),
         (&3.into(), &"the task was cancelled".into())
     );
-    tokio::time::sleep(std::time::Duration::from_millis(50)).await;
     world.fake_milvus.flushes_again();
-    let (status, made) = ask(http.post(format!("{at}/create")).body(r#"{"backup_name":"one"}"#)).await;
+    // The cancelled task has the lock until its thread has ended.
+    let (status, made) = loop {
+        let (status, made) = ask(http.post(format!("{at}/create")).body(r#"{"backup_name":"one"}"#)).await;
+        if status != 409 || std::time::Instant::now() >= deadline {
+            break (status, made);
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+    };
     assert_eq!(status, 200, "{made}");
 }

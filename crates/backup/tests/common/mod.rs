@@ -78,11 +78,11 @@ impl Etcd {
     }
 
     /// Waits for a leader, since etcd accepts connections before it has one.
-    async fn ready(&mut self) {
+    pub(crate) async fn ready(&mut self) {
         for tries in 0.. {
             match self.kv.put(PutRequest { key: "ready".into(), ..PutRequest::default() }).await {
                 Ok(_) => return,
-                Err(error) => assert!(tries < 300, "etcd does not start: {error}"),
+                Err(error) => assert!(tries < 600, "etcd does not start: {error}"),
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
@@ -297,7 +297,7 @@ pub(crate) async fn the_first_of_two_writers_stops(archive: &Bucket) {
     wait_for(archive, 1).await;
     take(&two).await.unwrap();
     etcd.put("a", "x").await;
-    let ended = tokio::time::timeout(Duration::from_secs(20), first).await.unwrap().unwrap();
+    let ended = tokio::time::timeout(Duration::from_secs(60), first).await.unwrap().unwrap();
     let me = Archive::of(archive).read_catalog().await.unwrap().catalog.writer().clone();
     match ended {
         Err(error) if error.kind == ErrorKind::TakenOver => assert!(error.cause.contains(me.as_str()), "{me}: {error}"),

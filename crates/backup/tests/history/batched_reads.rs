@@ -1,9 +1,9 @@
 //! Batched reads of a busy etcd: every revision is received once, complete, in order, and as written.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use eyrie_api::pb::lease_client::LeaseClient;
 use eyrie_api::pb::request_op::Request;
@@ -211,10 +211,11 @@ impl Crowd {
         Self { ledger, stop, rest, tasks }
     }
 
-    /// Reduces the load from some thousand changes a second to a few.
-    async fn rest(&self, time: Duration) {
+    /// Reduces the load from some thousand changes a second to a few, for a second and until the condition holds.
+    async fn rest_until(&self, what: &str, is_reached: impl Fn() -> bool) {
         self.rest.store(true, Ordering::Relaxed);
-        tokio::time::sleep(time).await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        until(what, is_reached).await;
         self.rest.store(false, Ordering::Relaxed);
     }
 
@@ -234,11 +235,18 @@ type ReadResult = (Vec<RevisionChanges>, u64, Option<Error>);
 struct Listener {
     task: JoinHandle<ReadResult>,
     heard_to: Arc<AtomicI64>,
+    batches: Arc<AtomicU64>,
 }
 
 impl Listener {
     fn heard_to(&self) -> i64 {
         self.heard_to.load(Ordering::Relaxed)
+    }
+
+    /// Waits until it has made so many batched reads, or has ended.
+    async fn wait_for_batches(&self, count: u64, who: &str) {
+        let is_reached = || self.batches.load(Ordering::Relaxed) >= count || self.task.is_finished();
+        until(&format!("{who}: {count} batches"), is_reached).await;
     }
 
     async fn told(self, who: &str) -> ReadResult {
@@ -249,10 +257,12 @@ impl Listener {
 /// Receives events up to revision `to`, or until the stream fails.
 fn listen(mut follow: ChangeStream, to: tokio::sync::watch::Receiver<i64>) -> Listener {
     let heard_to = Arc::new(AtomicI64::new(0));
-    let told = heard_to.clone();
+    let batches = Arc::new(AtomicU64::new(0));
+    let (told, counted) = (heard_to.clone(), batches.clone());
     let task = tokio::spawn(async move {
         let mut heard: Vec<RevisionChanges> = Vec::new();
         loop {
+            counted.store(follow.batches(), Ordering::Relaxed);
             let goal = *to.borrow();
             if goal > 0 && heard.last().is_some_and(|revised| revised.revision.0 >= goal) {
                 return (heard, follow.batches(), None);
@@ -267,7 +277,24 @@ fn listen(mut follow: ChangeStream, to: tokio::sync::watch::Receiver<i64>) -> Li
             }
         }
     });
-    Listener { task, heard_to }
+    Listener { task, heard_to, batches }
+}
+
+async fn until(what: &str, is_reached: impl Fn() -> bool) {
+    let began = Instant::now();
+    while !is_reached() {
+        assert!(began.elapsed() < Duration::from_secs(120), "{what}: not in time");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// The seconds that the writers need for a thousand revisions, rounded up.
+async fn measure_slowdown(etcd: &Etcd) -> u64 {
+    let crowd = Crowd::start(etcd, 0).await;
+    let began = Instant::now();
+    until("a thousand revisions", || crowd.ledger.len() >= 1000).await;
+    crowd.stop().await;
+    began.elapsed().as_secs() + 1
 }
 
 async fn source(endpoint: &str) -> Source {
@@ -327,14 +354,17 @@ async fn relay(endpoint: &str) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whoever_reads_how_receives_the_same() {
     let mut etcd = Etcd::start().await;
+    // batched reads need a rate of writes, so their settings follow the rate of this machine
+    let slowdown = measure_slowdown(&etcd).await;
+    let short = BatchSettings { busy_rate: 250 / slowdown, ..batches(50 * slowdown, 40) };
+    let long = BatchSettings { busy_rate: 150 / slowdown, ..batches(700 * slowdown, 1000) };
     let anchor = now(&mut etcd).await;
     let broken = relay(&etcd.endpoint).await;
     let ways = [
         ("listening", &etcd.endpoint, None, 0),
-        ("short lanes", &etcd.endpoint, Some(batches(50, 40)), 10),
-        // also on a slow machine, the load is high for several of these long intervals
-        ("whole lanes", &etcd.endpoint, Some(BatchSettings { busy_rate: 150, ..batches(700, 1000) }), 2),
-        ("a line that breaks", &broken, Some(batches(50, 40)), 3),
+        ("short lanes", &etcd.endpoint, Some(short.clone()), 10),
+        ("whole lanes", &etcd.endpoint, Some(long), 2),
+        ("a line that breaks", &broken, Some(short), 3),
     ];
     let (tell, goal) = tokio::sync::watch::channel(0);
     let mut listeners = Vec::new();
@@ -345,13 +375,13 @@ async fn whoever_reads_how_receives_the_same() {
     let crowd = Crowd::start(&etcd, 1).await;
     for _ in 0..2 {
         tokio::time::sleep(Duration::from_secs(4)).await;
-        // low load: the stream returns to a live watch, and catches up quickly
-        let busy_to = marked(&mut etcd, &crowd.ledger).await.revision.0;
-        crowd.rest(Duration::from_millis(4500)).await;
-        for (who, _, listener) in &listeners {
-            let to = listener.heard_to();
-            assert!(to >= busy_to, "{who}: at {to}, and {busy_to} was 4.5 s ago");
+        for (who, at_least, listener) in &listeners {
+            listener.wait_for_batches(*at_least, who).await;
         }
+        // low load: the stream returns to a live watch, and catches up
+        let busy_to = marked(&mut etcd, &crowd.ledger).await.revision.0;
+        let have_caught_up = || listeners.iter().all(|(_, _, listener)| listener.heard_to() >= busy_to);
+        crowd.rest_until("all streams catch up", have_caught_up).await;
     }
     tokio::time::sleep(Duration::from_secs(2)).await;
     let ledger = crowd.stop().await;
@@ -401,6 +431,7 @@ async fn members_that_die_while_they_are_read_cost_no_revision() {
         }
         for round in 0..2 {
             tokio::time::sleep(Duration::from_millis(1100 + 170 * round)).await;
+            listener.wait_for_batches(2 * (round + 1), "a listener").await;
             let at = round as usize % members;
             cluster[at].kill();
             tokio::time::sleep(Duration::from_millis(300)).await;
@@ -411,6 +442,7 @@ async fn members_that_die_while_they_are_read_cost_no_revision() {
         for writer in writers {
             writer.await.unwrap();
         }
+        cluster[0].ready().await;
         let last = now(&mut cluster[0]).await.revision.0;
         tell.send(last).unwrap();
         let (heard, count, end) = listener.told("a listener").await;
@@ -436,15 +468,17 @@ async fn members_that_die_while_they_are_read_cost_no_revision() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_compacted_is_never_handed_out_in_part() {
     let rounds = if std::env::var_os("EYRIE_LONG").is_some() { 40 } else { 2 };
+    let busy = BatchSettings { busy_rate: 20, ..batches(100, 40) };
     let mut breaks = 0;
     for round in 0..rounds {
         let mut etcd = Etcd::start().await;
         let anchor = now(&mut etcd).await;
         let (tell, goal) = tokio::sync::watch::channel(0);
-        let follow = source(&etcd.endpoint).await.follow(anchor.clone(), Some(batches(100, 40)));
+        let follow = source(&etcd.endpoint).await.follow(anchor.clone(), Some(busy.clone()));
         let listener = listen(follow, goal.clone());
         let crowd = Crowd::start(&etcd, round).await;
         tokio::time::sleep(Duration::from_millis(1500)).await;
+        listener.wait_for_batches(1, "a listener").await;
         // closer and closer to the latest revision, and finally at it
         for behind in [3000, 900, 300, 100, 30, 0, 0, 0] {
             let to = marked(&mut etcd, &crowd.ledger).await.revision.0;
@@ -474,7 +508,7 @@ async fn what_is_compacted_is_never_handed_out_in_part() {
         // a stream that starts after the compaction must not use batched reads, since this store does not retain its
         // history
         let (tell, goal) = tokio::sync::watch::channel(0);
-        let follow = source(&etcd.endpoint).await.follow(to.clone(), Some(batches(100, 40)));
+        let follow = source(&etcd.endpoint).await.follow(to.clone(), Some(busy.clone()));
         let listener = listen(follow, goal.clone());
         let crowd = Crowd::start(&etcd, round + 100).await;
         tokio::time::sleep(Duration::from_millis(1000)).await;

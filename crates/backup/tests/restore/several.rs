@@ -225,7 +225,7 @@ async fn a_new_milvus_is_not_misplaced_and_wrong_settings_show_with_its_first_ob
     });
     install(&mut etcd, "by-dev", &bucket, "file/").await;
     let mut cause = String::new();
-    for _ in 0..200 {
+    for _ in 0..600 {
         tokio::time::sleep(std::time::Duration::from_millis(100)).await;
         let catalog = catalog(&archive).await;
         let holes = catalog.current().holes.values().map(|hole| hole.found.cause.clone());
