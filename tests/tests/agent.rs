@@ -53,11 +53,11 @@ fn kept() -> Result<()> {
         let ran = format!(r#"eyrie_backup_job_runs_total{{job="{job}",result="ok"}}"#);
         agent.until(job, |page| value(page, &ran) >= Some(1.0))?;
     }
+    agent.until("a small lag", |page| value(page, "eyrie_backup_lag_seconds").is_some_and(|lag| lag < 5.0))?;
+    agent.until("the drill is shown", |page| value(page, "eyrie_backup_drill_ok") == Some(1.0))?;
     let page = agent.get("/metrics")?.1;
-    ensure!(value(&page, "eyrie_backup_lag_seconds").is_some_and(|lag| lag < 5.0), "{page}");
     ensure!(value(&page, r#"eyrie_backup_job_runs_total{job="verify",result="failed"}"#) == Some(0.0), "{page}");
-    ensure!(value(&page, "eyrie_backup_drill_ok") == Some(1.0), "{page}");
-    ensure!(agent.get("/healthz")?.0 == 200 && agent.get("/readyz")?.0 == 200);
+    until("it is healthy and ready", || Ok(agent.get("/healthz")?.0 == 200 && agent.get("/readyz")?.0 == 200))?;
 
     second_is_refused(&config, &schedule, &store)?;
 
@@ -212,7 +212,7 @@ fn away() -> Result<()> {
     let last = store.revision()?;
     agent.until("it caught up", |page| value(page, archived) >= Some(last as f64))?;
     until("it is well", || Ok(agent.get("/healthz")?.0 == 200))?;
-    ensure!(agent.status()?["trouble"].is_null());
+    until("no problem is shown", || Ok(agent.status()?["trouble"].is_null()))?;
     agent.stop()?;
     let list: Value = serde_json::from_str(&config.eyrie(&["backup", "list", "--output", "json"])?)?;
     let stretches = list["timelines"][0]["stretches"].as_array().context("stretches")?;
@@ -322,7 +322,7 @@ impl Agent {
     /// The answer of one of its pages: status and body.
     fn get(&self, page: &str) -> Result<(u16, String)> {
         let mut stream = TcpStream::connect(("127.0.0.1", self.port))?;
-        stream.set_read_timeout(Some(Duration::from_secs(10)))?;
+        stream.set_read_timeout(Some(PATIENCE))?;
         write!(stream, "GET {page} HTTP/1.1\r\nhost: agent\r\nconnection: close\r\n\r\n")?;
         let mut answer = String::new();
         stream.read_to_string(&mut answer)?;

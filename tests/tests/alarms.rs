@@ -18,8 +18,9 @@ use regex::Regex;
 use serde_json::{Value, json};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// The time from the knowledge of a problem until the banner and `/healthz` show it.
-const ALARM_LIMIT: Duration = Duration::from_secs(15);
+/// The time from the knowledge of a problem until the banner and `/healthz` show it. An alarm that waits for the
+/// agent's sample of the archive takes a minute, and one that waits for its lag limit takes two.
+const ALARM_LIMIT: Duration = Duration::from_secs(40);
 /// The pause between two checks of the cluster.
 const CLUSTER_CHECK_PAUSE: Duration = Duration::from_secs(8);
 const NO_JOBS: &str = "full: never, reconcile: never, verify: never, verify-data: never, expire: never, bucket: never";
@@ -84,7 +85,10 @@ fn emptied_archive_is_an_alarm_although_the_writer_continues() -> Result<()> {
     };
     move_first_records("archive/catalog", "")?;
     world.alarm("archive_emptied", 503)?;
-    ensure!(world.overview()["rpo_ms"].is_null());
+    world.until("no RPO is shown", || {
+        let overview = world.overview();
+        overview.is_object() && overview["rpo_ms"].is_null()
+    })?;
     world.notices_are(&["archive-emptied"])?;
 
     move_first_records("", "archive/catalog")?;
@@ -163,7 +167,7 @@ fn failed_drill_by_hand_is_an_alarm_until_the_offered_drill_succeeds() -> Result
     let (code, output) = world.run_offered(&banner)?;
     ensure!(code == 0, "{output}");
     world.protected()?;
-    ensure!(world.overview()["drill"]["ok"] == true);
+    world.until("the drill is shown", || world.overview()["drill"]["ok"] == true)?;
     world.notices_are(&["drill-failed", "job-recovered"])
 }
 

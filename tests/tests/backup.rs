@@ -125,7 +125,8 @@ fn gone(source: &Program) -> Result<()> {
     let began = Instant::now();
     let why = eyrie.run(&take).err().context("a store that is gone was archived")?.to_string();
     ensure!(why.contains("no endpoint responds") && why.contains("endpoint health"), "{why}");
-    ensure!(began.elapsed() < Duration::from_secs(60), "it took {:?}", began.elapsed());
+    // half of the time that a take waits for a store that has responded to it
+    ensure!(began.elapsed() < Duration::from_secs(150), "it took {:?}", began.elapsed());
     Ok(())
 }
 

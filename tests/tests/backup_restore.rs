@@ -198,7 +198,8 @@ fn killed() -> Result<()> {
     let list = list.join(",");
     let args = ["--data-dir", text(&folder), "--initial-cluster", &list, "--scratch", text(dir.path())];
     let mut deaths = 0;
-    for pause in (5..).step_by(9) {
+    // the steps grow, so that a slow restore needs few more rounds
+    for pause in std::iter::successors(Some(5_u64), |pause| Some(pause + (pause / 16).max(9))) {
         let mut restore = archive.command("restore", &args)?;
         let mut restore = restore.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
         std::thread::sleep(Duration::from_millis(pause));

@@ -109,6 +109,7 @@ fn another_milvus_is_not_flushed_and_is_an_alarm_until_that_ends() -> Result<()>
 
     world.api.state().is_another_milvus = false;
     world.until("the end of the alarm", || world.log().contains("alarm flush_failed ended"))?;
+    world.until("the flush", || value(&world.page("metrics"), "eyrie_backup_flushes_total") >= Some(1.0))?;
     ensure!(world.api.state().flushed == ["birds"]);
     ensure!(value(&world.page("metrics"), "eyrie_backup_flushes_total") == Some(1.0));
     Ok(())

@@ -132,6 +132,8 @@ fn locks_are_extended_and_an_archive_returns_from_behind_delete_markers() -> Res
         wait_until(Duration::from_secs(90), || minio.request("GET", "near/locks/extended.json", &[]).is_ok());
     ensure!(is_extended, "{}", fs::read_to_string(milvus.path("agent.log"))?);
     configure_as("root", "compliance", 3)?;
+    // longer than `min-age`
+    std::thread::sleep(Duration::from_millis(1200));
     let expired = milvus.backup_ok("expire")?;
     ensure!(expired.contains("Extended the locks of") && snapshots(&minio, "near")? == 1, "{expired}");
     drop(running);

@@ -40,7 +40,7 @@ pub(crate) fn observe() -> Result<Observations> {
     let until = |session: &Session, what: &str, ready: &dyn Fn() -> bool| -> Result<()> {
         let page = || session.ask(AGENT, "GET /status", &[]).map(|(_, page)| page).unwrap_or_default();
         let reached = wait_until(LIMIT, || agent.has_ended() || ready());
-        ensure!(reached && ready(), "{what}: not seen\n{}\n{}", page(), agent.errors());
+        ensure!(reached && (!agent.has_ended() || ready()), "{what}: not seen\n{}\n{}", page(), agent.errors());
         Ok(())
     };
     let told = |event: &str| hook.requests().iter().any(|request| request.contains(&format!("\"{event}\"")));

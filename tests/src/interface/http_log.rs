@@ -24,9 +24,7 @@ impl HttpLog {
             let Ok(listener) = listener.map_err(|error| listening.send(Err(error))) else { return };
             let _ = listening.send(Ok(()));
             for stream in listener.incoming().flatten() {
-                if let Ok(request) = answer(stream) {
-                    log.lock().expect("no panic while it is held").push(request);
-                }
+                let _ = answer(stream, &log);
             }
         });
         result.recv().context("the server's thread ended")??;
@@ -44,7 +42,8 @@ impl HttpLog {
     }
 }
 
-fn answer(mut stream: TcpStream) -> std::io::Result<String> {
+/// Logs the request before the response, so that it is there when its client has ended.
+fn answer(mut stream: TcpStream, log: &Mutex<Vec<String>>) -> std::io::Result<()> {
     stream.set_read_timeout(Some(Duration::from_secs(5)))?;
     let mut request = Vec::new();
     let mut bytes = [0; 4096];
@@ -60,9 +59,9 @@ fn answer(mut stream: TcpStream) -> std::io::Result<String> {
         (_, true) => "<ListBucketResult><IsTruncated>false</IsTruncated></ListBucketResult>",
         _ => "{}",
     };
+    log.lock().expect("no panic while it is held").push(request);
     let length = response.len();
-    write!(stream, "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{response}")?;
-    Ok(request)
+    write!(stream, "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{response}")
 }
 
 /// Whether the head and as many bytes as it announces are there.

@@ -32,7 +32,8 @@ fn the_alarm_lasts_through_failed_checks_and_restarts_until_the_agent_may_heal()
     agent.wait_for("eyrie_backup_healthy", 0.0)?;
 
     std::fs::rename(milvus.path("bucket"), milvus.path("unmounted"))?;
-    agent.wait_for("eyrie_backup_job_runs_total{task=\"bucket\",result=\"failed\"}", 1.0)?;
+    let failed_checks = "eyrie_backup_job_runs_total{task=\"bucket\",result=\"failed\"}";
+    agent.wait("no check fails", || value(&agent.metrics(), failed_checks) >= Some(1.0))?;
     agent.wait_for(ALARM, 1.0)?;
     drop(agent);
     let agent = Agent::start(&milvus, false)?;

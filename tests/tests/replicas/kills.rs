@@ -26,14 +26,13 @@ fn killed_at_random_instants_the_replica_verifies_and_restores_what_it_lists() -
     while kills.in_round < goal {
         let mut site = Site::start()?;
         let enough = goal.min(kills.in_round + KILLS_PER_ARCHIVE);
-        while kills.in_round < enough {
+        while kills.in_round < enough || kills.with_uncommitted_pack == 0 {
             site.kill_during_a_round(&mut rng, &mut kills)?;
             site.check_replica(&mut rng)?;
-            ensure!(kills.all < 20 + 4 * goal, "the kills miss the rounds: {kills:?}");
+            ensure!(kills.all < 60 + 4 * goal, "the kills miss the rounds or the packs: {kills:?}");
         }
     }
     println!("{kills:?}");
-    ensure!(kills.with_uncommitted_pack > 0, "no kill came between a pack and its record: {kills:?}");
     Ok(())
 }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::binaries::source_dir;
 use eyrie_tests::broker::{BrokerSetup, CHANNEL_VARIABLES, Product, RunningBroker};
+use eyrie_tests::load::Rng;
 use eyrie_tests::milvus::{Milvus, Storage, queue_setting};
 use eyrie_tests::peers;
 use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine, Process};
@@ -115,9 +116,10 @@ fn write_lose_and_restore(queue: Queue, has_kills: bool) -> Result<()> {
     } else {
         std::thread::sleep(writing);
     }
+    deployment.machine.poll("the large delete is archived", || deployment.time_before_large_delete().map(|_| true))?;
     let ended_ms = deployment.lose_everything(writer)?;
 
-    let mut times = random_times(began_ms, ended_ms - LOSS_MAX_MS, times)?;
+    let mut times = random_times(began_ms, ended_ms - LOSS_MAX_MS, times);
     times.push(deployment.time_before_large_delete()?);
     for at_ms in times {
         let found = deployment.drill(at_ms)?;
@@ -141,6 +143,8 @@ fn write_lose_and_restore(queue: Queue, has_kills: bool) -> Result<()> {
 
     // the backup has continued
     let writer = deployment.start_writer()?;
+    deployment.wait_for_operations(20)?;
+    deployment.wait_until_protected()?;
     std::thread::sleep(writing / 3);
     let ended_ms = deployment.lose_everything(writer)?;
     ensure!(deployment.restore_and_compare(ended_ms)?.operations > restored.operations + 10);
@@ -206,6 +210,14 @@ impl Deployment {
         let writer = self.machine.start("writer.log", &self.command_line(ADDRESS, "write")?)?;
         self.machine.poll("the first writes", || Ok(lines()? > before + 6))?;
         Ok(writer)
+    }
+
+    /// Waits until Milvus has acknowledged so many further operations.
+    fn wait_for_operations(&self, count: usize) -> Result<()> {
+        let journal = self.machine.path("journal");
+        let acknowledged = || std::fs::read_to_string(&journal).map(|text| text.matches("acked_ms").count());
+        let goal = acknowledged()? + count;
+        self.machine.poll("the operations are acknowledged", || Ok(acknowledged()? >= goal))
     }
 
     fn kill_each_in_turn(&mut self, pause: Duration) -> Result<()> {
@@ -318,10 +330,10 @@ impl Deployment {
 }
 
 /// Whole seconds, one from each of `count` equal parts of a period.
-fn random_times(from_ms: u64, to_ms: u64, count: u64) -> Result<Vec<u64>> {
+fn random_times(from_ms: u64, to_ms: u64, count: u64) -> Vec<u64> {
     let (from_secs, part_secs) = (from_ms / 1000 + 1, ((to_ms - from_ms) / 1000 / count).max(1));
-    let seed = now_ms()?;
-    Ok((0..count).map(|part| (from_secs + part * part_secs + (seed >> part) % part_secs) * 1000).collect())
+    let mut rng = Rng::from_env();
+    (0..count).map(|part| (from_secs + part * part_secs + rng.below(part_secs)) * 1000).collect()
 }
 
 fn is_long() -> bool {

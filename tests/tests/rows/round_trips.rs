@@ -7,8 +7,10 @@ use anyhow::{Result, ensure};
 use eyrie_tests::distance::Relay;
 use eyrie_tests::files::paths_below;
 use eyrie_tests::object_servers::Product;
+use eyrie_tests::place::wait_until;
+use serde_json::Value;
 
-use super::small_queue::SmallQueue;
+use super::small_queue::{SmallQueue, now_ms};
 use crate::heavy::foreign_stores::start_server;
 
 const ROUND_TRIPS_MAX: u64 = 40;
@@ -56,9 +58,10 @@ fn write_for_long(queue: &mut SmallQueue) -> Result<Vec<String>> {
     let config = queue.milvus.path("eyrie.yaml").display().to_string();
     let mut tail = queue.milvus.eyrie.tail(&["tail", "--config", &config])?;
 
-    let mut writes = Vec::new();
+    let (mut writes, mut last_write_ms) = (Vec::new(), 0);
     while paths_below(&queue.milvus.path("archive/catalog"))?.len() < RECORDS {
         writes.push(queue.insert(1)?);
+        last_write_ms = now_ms()?;
         queue.tick()?;
         if writes.len() % 200 == 0 {
             queue.milvus.flush(writes.len() as u64)?;
@@ -72,6 +75,12 @@ fn write_for_long(queue: &mut SmallQueue) -> Result<Vec<String>> {
         queue.tick()?;
         std::thread::sleep(Duration::from_millis(100));
     }
+    let has_all_rows = || {
+        let check =
+            queue.milvus.backup("check -w json").ok().and_then(|check| serde_json::from_str(&check.stdout).ok());
+        check.is_some_and(|check: Value| check["row_log"]["until_ms"].as_u64() >= Some(last_write_ms))
+    };
+    ensure!(wait_until(Duration::from_secs(60), has_all_rows), "the row log lacks the last writes");
     tail.stop()?;
     Ok(writes)
 }

@@ -18,8 +18,8 @@ use super::mistakes::press;
 const SEEDS_AT_ONCE: usize = 3;
 /// Seeds after which Milvus is restarted, compared and replaced.
 const SEEDS_PER_MILVUS: usize = 15;
-/// After this time without writes, the backup records only one mark in as long a time.
-const IDLE_AGE: Duration = Duration::from_secs(27);
+/// After this time without writes, the backup records only one mark in as long a time. The largest valid setting.
+const IDLE_AGE: Duration = Duration::from_secs(40);
 /// Milvus 2.3.5 loses deletes during a compaction (docs/support.md), so the seeds start and await each one.
 const MANUAL_COMPACTION: [&str; 2] =
     ["DATACOORD_COMPACTION_ENABLEAUTOCOMPACTION=false", "DATACOORD_COMPACTION_CHECK_INTERVAL=1"];
@@ -262,6 +262,9 @@ impl Scene {
         let mut machine = Machine::new("/var/lib/milvus/objects", "/var/lib/archive")?;
         let queue = queue_setting(&machine.path("milvus"));
         machine.add_milvus_settings(&format!("address: '127.0.0.1:19530', queue: {{{queue}}}"))?;
+        // the idle age is at most a quarter of the lag limit
+        machine.run(&format!("echo 'tail: {{idle-age-ms: {}}}' >> eyrie.yaml", IDLE_AGE.as_millis()))?;
+        machine.run(&format!("echo 'agent: {{healthy-lag-secs: {}}}' >> eyrie.yaml", 4 * IDLE_AGE.as_secs()))?;
         machine.start_store(&format!("eyrie serve --data-dir {DATA_DIR}"))?;
         let milvus = start_milvus(&machine)?;
 
