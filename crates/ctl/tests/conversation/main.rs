@@ -62,15 +62,16 @@ fn encrypted_endpoints_need_trust() {
     let own = |flags: &[&str]| -> Vec<String> { flags.iter().map(|flag| (*flag).to_owned()).collect() };
     let unchecked = [only(&["--cert=", "--key"]), own(&["--insecure-skip-tls-verify"])].concat();
     let mut failures = Vec::new();
-    for flags in [
-        all.clone(),
-        unchecked,
-        only(&["--cert=", "--key"]),
-        only(&["--cert="]),
-        own(&["--cacert=/no/such/file.pem"]),
-        own(&["--insecure-transport=false"]),
+    // A client that cannot connect waits for its timeout.
+    for (flags, timeout) in [
+        (all.clone(), "30s"),
+        (unchecked, "30s"),
+        (only(&["--cert=", "--key"]), "1s"),
+        (only(&["--cert="]), "1s"),
+        (own(&["--cacert=/no/such/file.pem"]), "1s"),
+        (own(&["--insecure-transport=false"]), "1s"),
     ] {
-        let words = flags.into_iter().chain(own(&["--command-timeout=1s", "member", "list"]));
+        let words = flags.into_iter().chain(own(&["--command-timeout", timeout, "member", "list"]));
         let step = Step { words: words.collect(), ..Step::default() };
         let expected = server.told(&step, server.run(&upstream_ctl, &step));
         let said = server.told(&step, server.run(&our_ctl, &step));

@@ -8,12 +8,25 @@ pub(crate) fn text(text: &str, loose: bool) -> String {
     lines[..log_lines].sort();
     let mut text = lines.join("\n");
     if loose {
-        text = text.replace("µs", "ms");
+        text = text.replace("µs", "ms").replace("N.Ns", "N.Nms");
         while text.contains("  ") || text.contains("--") {
             text = text.replace("  ", " ").replace("--", "-");
         }
     }
     text
+}
+
+/// Reverses the list of members in a normalized output, if it has one.
+pub(crate) fn with_members_reversed(text: &str) -> String {
+    let reversed = |list: &str, separator: &str| list.rsplit(separator).collect::<Vec<_>>().join(separator);
+    for (begin, separator, end) in [("ETCD_INITIAL_CLUSTER=\"", ",", "\""), ("\"members\":[{", "},{", "}]")] {
+        if let Some((before, rest)) = text.split_once(begin)
+            && let Some((list, after)) = rest.split_once(end)
+        {
+            return format!("{before}{begin}{}{end}{after}", reversed(list, separator));
+        }
+    }
+    if text.starts_with("ID, ") { reversed(text, "\n") } else { text.to_owned() }
 }
 
 fn line(text: &str, loose: bool) -> String {

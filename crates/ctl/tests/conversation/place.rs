@@ -1,22 +1,26 @@
 //! Test environment: an upstream etcd in a temporary directory, and the two clients.
 
-use std::io::Write;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use eyrie_test_support::ports;
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::normal;
-use crate::script::Step;
+use crate::script::{Step, Until};
 
 /// Timeout for the first response of a server.
 const START_MAX: Duration = Duration::from_secs(30);
 /// Advertised peer URL of both servers. It is never dialed; ids are derived from it, so both servers have the same ids.
 const PEER_URL: &str = "http://127.0.0.1:65530";
 /// Timeout of a step.
-const STEP_SECS_MAX: u64 = 30;
+const STEP_SECS_MAX: u64 = 60;
+/// Time for unexpected output, between the expected output and the interrupt.
+const QUIET: Duration = Duration::from_millis(200);
 
 /// The output of a client.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -67,7 +71,7 @@ pub(crate) struct Server {
 struct Known {
     member: String,
     lease: String,
-    added: String,
+    added: Option<u64>,
 }
 
 impl Server {
@@ -130,36 +134,69 @@ impl Server {
     pub(crate) fn run(&self, ctl: &Path, step: &Step) -> Outcome {
         let known = self.known.lock().expect("ids").clone();
         let dir = self.dir.path().display().to_string();
+        let added = format!("{:x}", known.added.unwrap_or_default());
         let names = [
             ("{E}", self.endpoint.as_str()),
             ("{PEER}", PEER_URL),
             ("{M}", &known.member),
             ("{LEASE}", &known.lease),
-            ("{ADDED}", &known.added),
+            ("{ADDED}", &added),
             ("{DIR}", &dir),
         ];
         let mut step = step.clone();
         if !step.raw {
             step.words.splice(0..0, ["--endpoints".to_owned(), self.endpoint.clone()]);
         }
-        let outcome = call(ctl, &step, &names, self.dir.path());
+        let dir = self.dir.path();
+        let outcome = match &step.until {
+            None => call(ctl, &step, &names, dir),
+            Some(Until::Printed(text)) => {
+                Client::start(ctl, &step, &names, dir).interrupt_when(|stdout| stdout.contains(text.as_str()))
+            }
+            Some(Until::Watching) => {
+                let before = self.watch_streams_opened();
+                Client::start(ctl, &step, &names, dir).interrupt_when(|_| self.watch_streams_opened() > before)
+            }
+        };
         let mut known = self.known.lock().expect("ids");
         if let Some(lease) = outcome.stdout.strip_prefix("lease ").filter(|text| text.contains("granted")) {
             known.lease = lease[..16].to_owned();
         }
         if let Some(member) = outcome.stdout.strip_prefix("Member ").filter(|text| text.contains("added")) {
-            known.added = member[..16].trim().to_owned();
+            known.added = u64::from_str_radix(member[..16].trim(), 16).ok();
+        }
+        if let Some((_, member)) = outcome.stdout.split_once(r#""member":{"ID":"#) {
+            known.added = member.split(',').next().and_then(|id| id.parse().ok());
         }
         outcome
     }
 
     /// The output, with the server's ids, ports and paths replaced.
     pub(crate) fn told(&self, step: &Step, outcome: Outcome) -> Outcome {
+        let known = self.known.lock().expect("ids").clone();
         let clean = |text: &str| {
-            let text = text.replace(&self.endpoint, "ENDPOINT").replace(&self.dir.path().display().to_string(), "DIR");
+            let mut text =
+                text.replace(&self.endpoint, "ENDPOINT").replace(&self.dir.path().display().to_string(), "DIR");
+            if let Some(id) = known.added {
+                text = text.replace(&format!("Member {id:16x}"), "Member ID").replace(&format!("{id:x}"), "ID");
+            }
             normal::text(&text, step.loose)
         };
-        Outcome { stdout: clean(&outcome.stdout), stderr: clean(&outcome.stderr), end: outcome.end }
+        let mut stdout = clean(&outcome.stdout);
+        // etcd lists members by ID, and derives the ID of an added member from the time.
+        if known.added.is_some_and(|id| id < u64::from_str_radix(&known.member, 16).expect("a member ID")) {
+            stdout = normal::with_members_reversed(&stdout);
+        }
+        Outcome { stdout, stderr: clean(&outcome.stderr), end: outcome.end }
+    }
+
+    fn watch_streams_opened(&self) -> u64 {
+        let mut stream = TcpStream::connect(&self.endpoint).expect("connect to etcd");
+        stream.write_all(b"GET /metrics HTTP/1.0\r\nHost: localhost\r\n\r\n").expect("request the metrics");
+        let mut page = String::new();
+        stream.read_to_string(&mut page).expect("read the metrics");
+        let line = page.lines().find(|line| line.starts_with(r#"grpc_server_started_total{grpc_method="Watch""#));
+        line.and_then(|line| line.rsplit(' ').next()?.parse().ok()).expect("a count of watch streams")
     }
 }
 
@@ -183,31 +220,61 @@ pub(crate) fn credentials() -> Vec<String> {
 
 /// Runs a client once.
 pub(crate) fn call(ctl: &Path, step: &Step, names: &[(&str, &str)], dir: &Path) -> Outcome {
-    let fill = |text: &str| names.iter().fold(text.to_owned(), |text, (name, value)| text.replace(name, value));
-    let mut command = Command::new("timeout");
-    command.args([
-        "--signal=INT",
-        "--preserve-status",
-        "--kill-after=5",
-        &step.timeout_secs.unwrap_or(STEP_SECS_MAX).to_string(),
-    ]);
-    command.arg(ctl).args(step.words.iter().map(|word| fill(word))).current_dir(dir);
-    command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
-    command.envs(step.env.iter().map(|(name, value)| (name, fill(value))));
-    let mut child = command
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("the program `timeout` of coreutils");
-    // A client that does not read its input closes the pipe, which is not an error.
-    let _ = child.stdin.take().expect("a pipe").write_all(step.stdin.as_bytes());
-    let output = child.wait_with_output().expect("wait for the client");
-    let end = match output.status.code() {
-        Some(code) => format!("exit {code}"),
-        None => output.status.to_string(),
-    };
-    Outcome { stdout: shown(&output.stdout), stderr: shown(&output.stderr), end }
+    Client::start(ctl, step, names, dir).wait()
+}
+
+/// A running client, as a child of `timeout`.
+struct Client {
+    child: Child,
+    stdout: tempfile::NamedTempFile,
+}
+
+impl Client {
+    fn start(ctl: &Path, step: &Step, names: &[(&str, &str)], dir: &Path) -> Client {
+        let fill = |text: &str| names.iter().fold(text.to_owned(), |text, (name, value)| text.replace(name, value));
+        let mut command = Command::new("timeout");
+        command.args(["--signal=INT", "--preserve-status", "--kill-after=5", &STEP_SECS_MAX.to_string()]);
+        command.arg(ctl).args(step.words.iter().map(|word| fill(word))).current_dir(dir);
+        command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
+        command.envs(step.env.iter().map(|(name, value)| (name, fill(value))));
+        let stdout = tempfile::NamedTempFile::new().expect("a file for the output");
+        let mut child = command
+            .stdin(Stdio::piped())
+            .stdout(stdout.reopen().expect("open the output"))
+            .stderr(Stdio::piped())
+            .spawn()
+            .expect("the program `timeout` of coreutils");
+        // A client that does not read its input closes the pipe, which is not an error.
+        let _ = child.stdin.take().expect("a pipe").write_all(step.stdin.as_bytes());
+        Client { child, stdout }
+    }
+
+    /// Interrupts the client once `is_done` accepts its standard output, unless it ends before.
+    fn interrupt_when(mut self, is_done: impl Fn(&str) -> bool) -> Outcome {
+        while self.child.try_wait().expect("the client's status").is_none() {
+            if is_done(&read(self.stdout.path())) {
+                std::thread::sleep(QUIET);
+                // `timeout` takes this signal for the end of its time.
+                kill_process(Pid::from_child(&self.child), Signal::ALARM).expect("signal the client");
+                break;
+            }
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        self.wait()
+    }
+
+    fn wait(self) -> Outcome {
+        let output = self.child.wait_with_output().expect("wait for the client");
+        let end = match output.status.code() {
+            Some(code) => format!("exit {code}"),
+            None => output.status.to_string(),
+        };
+        Outcome { stdout: read(self.stdout.path()), stderr: shown(&output.stderr), end }
+    }
+}
+
+fn read(path: &Path) -> String {
+    shown(&std::fs::read(path).expect("read the output"))
 }
 
 /// Converts bytes to text; invalid UTF-8 is shown as hexadecimal values.

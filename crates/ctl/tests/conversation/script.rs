@@ -11,12 +11,21 @@ pub(crate) struct Step {
     pub(crate) env: Vec<(String, String)>,
     /// Standard input.
     pub(crate) stdin: String,
-    /// Seconds after which the client is interrupted.
-    pub(crate) timeout_secs: Option<u64>,
+    /// When the client is interrupted.
+    pub(crate) until: Option<Until>,
     /// Whether numbers may differ.
     pub(crate) loose: bool,
     /// Whether to omit `--endpoints`.
     pub(crate) raw: bool,
+}
+
+/// What a client must have done before it is interrupted.
+#[derive(Clone, Debug)]
+pub(crate) enum Until {
+    /// It has printed this text.
+    Printed(String),
+    /// It has opened a watch stream.
+    Watching,
 }
 
 impl Step {
@@ -49,8 +58,10 @@ fn step(line: usize, text: &str) -> Step {
     for word in split(text) {
         if !step.words.is_empty() {
             step.words.push(word);
-        } else if let Some(secs) = word.strip_prefix("timeout=") {
-            step.timeout_secs = Some(secs.parse().expect("seconds"));
+        } else if let Some(text) = word.strip_prefix("until=") {
+            step.until = Some(Until::Printed(text.replace("\\n", "\n")));
+        } else if word == "until-watching" {
+            step.until = Some(Until::Watching);
         } else if word == "loose" {
             step.loose = true;
         } else if word == "raw" {
