@@ -12,6 +12,11 @@ use eyrie_server::http::{BoxFuture, Context, HealthSource, grpc_service, router}
 use eyrie_server::metrics::Metrics;
 use eyrie_test_support::ports;
 
+/// Time limit for a response.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// A watch that has sent its results is cut off after this silence.
+const QUIET: Duration = Duration::from_millis(300);
+
 /// A request: method, path, body and headers.
 struct Step(&'static str, &'static str, &'static str, &'static [(&'static str, &'static str)]);
 
@@ -122,7 +127,7 @@ const SCRIPT: &[Step] = &[
     post("/v3/watch", r#"{"progress_request":{}}"#),
     post("/v3/watch", r#"{"create_request":{"key":"Zm9v"}} x"#),
     post("/v3/watch", r#"{"create_request":{"key":"Zm9v=="}}"#),
-    Step("POST", "/v3/watch", r#"{"create_request":{"key":"Zm9v"}}"#, &[("Grpc-Timeout", "300m")]),
+    Step("POST", "/v3/watch", r#"{"create_request":{"key":"Zm9v"}}"#, &[("Grpc-Timeout", "3000m")]),
     // other services
     post("/v3/cluster/member/list", "{}"),
     post("/v3/cluster/member/list", r#"{"linearizable":true}"#),
@@ -177,7 +182,10 @@ async fn the_gateway_answers_as_upstreams_does() {
     let differences = tokio::task::spawn_blocking(move || {
         let mut differences = Vec::new();
         for step in SCRIPT {
-            let (expected, found) = (ask(theirs, step), ask(ours, step));
+            let (expected, found) = std::thread::scope(|scope| {
+                let found = scope.spawn(|| ask(ours, step));
+                (ask(theirs, step), found.join().unwrap())
+            });
             if found != expected {
                 let Step(method, path, body, _) = step;
                 differences.push(format!("{method} {path} {body}\nupstream: {expected}\nhere:     {found}\n"));
@@ -246,19 +254,25 @@ fn ask(address: SocketAddr, step: &Step) -> String {
     request.push_str(&format!("Connection: close\r\n\r\n{body}"));
     let Ok(mut stream) = TcpStream::connect(address) else { return "no connection".into() };
     stream.write_all(request.as_bytes()).unwrap();
-    // Watches never end, so they are cut off after this time; all other responses end much earlier.
-    let patience = if path.starts_with("/v3/watch") { 600 } else { 5000 };
-    let end = Instant::now() + Duration::from_millis(patience);
+    let results = watch_results(step);
     let mut answer = Vec::new();
     let mut buffer = [0; 16384];
-    while let Some(left) = end.checked_duration_since(Instant::now()).filter(|left| !left.is_zero()) {
-        stream.set_read_timeout(Some(left)).unwrap();
+    loop {
+        let has_all =
+            results.is_some_and(|count| String::from_utf8_lossy(&answer).matches("\"result\"").count() >= count);
+        stream.set_read_timeout(Some(if has_all { QUIET } else { TIMEOUT })).unwrap();
         match stream.read(&mut buffer) {
             Ok(0) | Err(_) => break,
             Ok(read) => answer.extend_from_slice(&buffer[..read]),
         }
     }
     comparable(&answer)
+}
+
+/// How many results a watch without a timeout sends; `None` for other requests, which end by themselves.
+fn watch_results(Step(_, path, body, headers): &Step) -> Option<usize> {
+    let has_second = body.contains("start_revision") || body.contains("cancel_request");
+    (*path == "/v3/watch" && headers.is_empty()).then_some(1 + usize::from(has_second))
 }
 
 /// Status line, headers sorted by name without the date, body without chunk headers, and every quoted number or address

@@ -17,8 +17,10 @@ use crate::store::{Setup, Store, bounded};
 
 /// No command of a conversation takes longer, or it is killed.
 const COMMAND_LIMIT: Duration = Duration::from_secs(20);
-/// How long a background command may take to say what the script waits for.
-const HEAR_LIMIT: Duration = Duration::from_secs(10);
+/// How long a background command may take to start, and to say what the script waits for.
+const HEAR_LIMIT: Duration = Duration::from_secs(60);
+/// How long a server may still count the watchers of a client that has ended.
+const CLOSE_LIMIT: Duration = Duration::from_secs(5);
 /// A background command that has said enough and then nothing for so long has said all.
 const QUIET: Duration = Duration::from_millis(200);
 
@@ -110,23 +112,27 @@ impl<'a> Talk<'a> {
     }
 
     fn start(&mut self, name: &str, line: &str, call: &Call) -> Result<()> {
-        let watchers = self.watchers();
+        let is_http = matches!(call, Call::Http(..));
+        // A watcher that closes late would hide the new one in the count.
+        let mut watchers = 0;
+        wait_until(CLOSE_LIMIT, || {
+            watchers = self.watchers();
+            watchers <= 0 || is_http || !self.background.is_empty()
+        });
         let mut command = self.command(call);
+        if is_http {
+            // The stream must outlive the steps before its interrupt.
+            command.args(["--max-time", "600"]);
+        }
         command.stdin(Stdio::null());
         command.stdout(File::create(self.received(name, "out"))?).stderr(File::create(self.received(name, "err"))?);
         let mut child = command.spawn()?;
-        if line.contains("watch") {
-            // A watch that is not there yet would miss what comes next.
-            // One that was refused has said so, or has ended.
-            let spoke = || !read(&self.received(name, "out")).is_empty();
-            let begun =
-                |child: &mut Child| self.watchers() > watchers || spoke() || !matches!(child.try_wait(), Ok(None));
-            if !wait_until(Duration::from_secs(5), || begun(&mut child)) {
-                let _ = (child.kill(), child.wait());
-                bail!("5 s after `{line}` started, etcd_debugging_mvcc_watcher_total has not grown");
-            }
-        } else {
-            std::thread::sleep(Duration::from_millis(400));
+        // Every command prints, ends or watches: one that waits for a lock or an election watches its predecessor.
+        let spoke = || !read(&self.received(name, "out")).is_empty();
+        let begun = |child: &mut Child| spoke() || !matches!(child.try_wait(), Ok(None)) || self.watchers() > watchers;
+        if !wait_until(HEAR_LIMIT, || begun(&mut child)) {
+            let _ = (child.kill(), child.wait());
+            bail!("`{line}` prints nothing, and etcd_debugging_mvcc_watcher_total has not grown");
         }
         self.background.insert(name.into(), Background { line: line.into(), child });
         Ok(())
@@ -135,8 +141,16 @@ impl<'a> Talk<'a> {
     fn finish(&mut self, name: &str, lines: usize) -> Result<(String, String)> {
         let Background { line, mut child } = self.background.remove(name).context("no such background command")?;
         let (out, err) = (self.received(name, "out"), self.received(name, "err"));
-        let count = || read(&out).lines().count() + read(&err).lines().filter(|l| !is_log_line(l)).count();
-        wait_until(HEAR_LIMIT, || count() >= lines || matches!(child.try_wait(), Ok(Some(_))));
+        let is_http = line.starts_with("http ");
+        let count = || {
+            let stdout = read(&out);
+            let body = if is_http { stdout.split_once("\r\n\r\n").unwrap_or_default().1 } else { stdout.as_str() };
+            body.lines().count() + read(&err).lines().filter(|l| !is_log_line(l)).count()
+        };
+        if !wait_until(HEAR_LIMIT, || count() >= lines || matches!(child.try_wait(), Ok(Some(_)))) {
+            let _ = (child.kill(), child.wait());
+            bail!("`{line}` printed {} of {lines} lines:\n{}{}", count(), read(&out), read(&err));
+        }
         std::thread::sleep(QUIET);
         let ended = child.try_wait()?;
         if ended.is_none() {
@@ -157,11 +171,8 @@ impl<'a> Talk<'a> {
             (Some(_), Some(code)) => format!("exit {code}"),
             (Some(_), None) => format!("killed: {status}"),
         };
-        let call = if line.starts_with("http ") {
-            Call::Http(String::new(), String::new(), String::new())
-        } else {
-            Call::Utl(Vec::new())
-        };
+        let call =
+            if is_http { Call::Http(String::new(), String::new(), String::new()) } else { Call::Utl(Vec::new()) };
         let text = self.said(&call, &read(&out), &read(&err), &end);
         Ok((format!("! {name} {lines}"), text))
     }
@@ -249,7 +260,7 @@ impl<'a> Talk<'a> {
         Ok(text)
     }
 
-    fn watchers(&self) -> u64 {
+    fn watchers(&self) -> i64 {
         let page = self.page().unwrap_or_default();
         let of = |line: &str| line.strip_prefix("etcd_debugging_mvcc_watcher_total ")?.trim().parse().ok();
         page.lines().find_map(of).unwrap_or(0)

@@ -12,7 +12,7 @@
 //! restart                           kill -9 and start again on the same folder
 //! sleep 2.5                         seconds
 //! & w watch foo --rev=1             starts in the background, as w
-//! ! w 3                             waits until w has said 3 lines, interrupts it, shows all it said
+//! ! w 3                             waits until w has said 3 lines (HTTP: of the body), interrupts it, shows all it said
 //! ```
 //! `$EP` is the client endpoint, `$DIR` the folder of the run, `$L1` the first lease id seen, `$D1` the same in decimal.
 
