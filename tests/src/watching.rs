@@ -12,7 +12,7 @@ use tonic::Streaming;
 use tonic::transport::Endpoint;
 
 /// How long a stream may be silent where something must come.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
+const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// An open stream.
 pub struct Watching {

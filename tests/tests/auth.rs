@@ -318,7 +318,7 @@ fn an_open_stream_gets_no_new_watcher_after_its_right_is_gone() -> Verdict {
 
 fn rights_that_go() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let world = World::new(&Program::under_test()?, dir.path(), &[])?;
+    let world = World::new(&Program::under_test()?, dir.path(), &["--auth-token-ttl=600"])?;
     let ranged = world.log_in("ranged")?;
     let create = |key: &str| pb::WatchRequest {
         request_union: Some(pb::watch_request::RequestUnion::CreateRequest(pb::WatchCreateRequest {

@@ -20,6 +20,8 @@ const QUICK: [&str; 4] = ["--heartbeat-interval", "50", "--election-timeout", "5
 const MIB: u64 = 64;
 /// What one connection carries before it breaks: more than is under way at a time, less than half of all.
 const BREAKS_AFTER: u64 = 20 << 20;
+/// Writes that the leader must serve for each break; the transfer waits for them.
+const WRITES_PER_BREAK: u64 = 7;
 /// How long the new member may take.
 const WHOLE_LIMIT: Duration = Duration::from_secs(60);
 
@@ -41,7 +43,8 @@ fn goes_on() -> Result<()> {
         anyhow::Ok(())
     })?;
     let mut fresh = cluster.newcomer(dir.path(), "fresh", &QUICK)?;
-    let line = Line::to(fresh.peer_port, BREAKS_AFTER)?;
+    let writes = Arc::new(AtomicU64::new(0));
+    let line = Line::to(fresh.peer_port, BREAKS_AFTER, writes.clone())?;
     fresh.peer_url = format!("http://127.0.0.1:{}", line.port);
     cluster.etcdctl_ok(0, &["member", "add", "fresh", "--learner", "--peer-urls", &fresh.peer_url])?;
     fresh.initial_cluster = format!("{},fresh={}", cluster.members[0].setup.initial_cluster, fresh.peer_url);
@@ -55,6 +58,7 @@ fn goes_on() -> Result<()> {
             let begun = Instant::now();
             wire.put(b"meanwhile", took.len().to_string().as_bytes(), 0).await?;
             took.push(begun.elapsed());
+            writes.fetch_add(1, Ordering::Relaxed);
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         took.sort();
@@ -122,7 +126,7 @@ struct Line {
 }
 
 impl Line {
-    fn to(port: u16, breaks_after: u64) -> Result<Line> {
+    fn to(port: u16, breaks_after: u64, writes: Arc<AtomicU64>) -> Result<Line> {
         let own = ports::free()?;
         let listener = TcpListener::bind(("127.0.0.1", own))?;
         let line = Line { port: own, broke: Arc::default(), carried: Arc::default() };
@@ -133,11 +137,14 @@ impl Line {
             for near in listener.incoming().map_while(Result::ok) {
                 let Ok(far) = TcpStream::connect(("127.0.0.1", port)) else { continue };
                 let (broke, carried, forgotten) = (broke.clone(), carried.clone(), forgotten.clone());
+                let writes = writes.clone();
                 let _ = connect(near, far, move |near, far, bytes, so_far| {
                     carried.fetch_add(bytes, Ordering::Relaxed);
                     if so_far < breaks_after {
                         return false;
                     }
+                    let needed = WRITES_PER_BREAK * (broke.load(Ordering::Relaxed) + 1);
+                    wait_until(WHOLE_LIMIT, || writes.load(Ordering::Relaxed) >= needed);
                     let _ = near.shutdown(Shutdown::Both);
                     if broke.fetch_add(1, Ordering::Relaxed) % 2 == 0 {
                         let _ = far.shutdown(Shutdown::Both);

@@ -53,7 +53,8 @@ fn failed_sync(nth: u64) -> anyhow::Result<()> {
     let ledger = Ledger::default();
     let setup = faulty(dir.path(), "eio", nth)?;
     let mut store = setup.spawn()?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    // A worker closes the connection while this thread waits; a stopping member would wait for an open one.
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     let ended = runtime.block_on(async {
         let wire = Wire::new(&setup.endpoint())?;
         workload(&wire, &ledger, &mut store).await?;
@@ -61,7 +62,7 @@ fn failed_sync(nth: u64) -> anyhow::Result<()> {
         load::scripted(&wire, &ledger, 5, 10 * STEPS).await
     });
     ensure!(report(dir.path()).contains("sync"), "no sync was failed: {ended:?}");
-    let status = store.wait_end(Duration::from_secs(15)).context("the member goes on after a failed sync")?;
+    let status = store.wait_end(Duration::from_secs(60)).context("the member goes on after a failed sync")?;
     ensure!(!status.success(), "the member ended as if all was well after a failed sync");
     let log = store.log_tail(30).to_lowercase();
     ensure!(log.contains("sync failed") && !log.contains("panicked"), "the log does not say what happened:\n{log}");

@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use eyrie_tests::binaries::Program;
 use eyrie_tests::load::{self, Ledger, Rng, Wire};
+use eyrie_tests::place::wait_until;
 use eyrie_tests::store::Setup;
 use eyrie_tests::verdict::Verdict;
 
@@ -16,6 +17,9 @@ const CRASHES: [u64; 2] = [8, 500];
 /// Crashes on one data dir before a new one is begun, so that first starts are crashed too.
 const CRASHES_PER_DIR: u64 = 25;
 const WRITERS: u64 = 8;
+/// Events for each crash, on average, and how long the writers may take for them.
+const EVENTS_MIN: u64 = 20;
+const WRITE_LIMIT: Duration = Duration::from_secs(60);
 
 #[test]
 fn kill_9_under_load() -> Verdict {
@@ -51,6 +55,9 @@ fn one_data_dir(dice: &mut Rng, lives: u64, writer: &mut u64) -> anyhow::Result<
             *writer += 1;
         }
         store.wait_ready()?;
+        if life + 1 == lives {
+            wait_until(WRITE_LIMIT, || ledger.lock().newest_acknowledged() as u64 > 1 + EVENTS_MIN * lives);
+        }
         std::thread::sleep(Duration::from_millis(dice.below(1000)));
         store.kill9()?;
         for task in tasks {
@@ -64,7 +71,7 @@ fn one_data_dir(dice: &mut Rng, lives: u64, writer: &mut u64) -> anyhow::Result<
             runtime.block_on(load::check_history(&wire, &ledger, 1))?;
             let events = ledger.lock().received().len();
             println!("{lives} crashes, {events} events");
-            ensure!(events as u64 > 20 * lives, "hardly anything was written: {events} events");
+            ensure!(events as u64 > EVENTS_MIN * lives, "hardly anything was written: {events} events");
         }
         store.kill9()?;
     }

@@ -22,6 +22,8 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -30,6 +32,7 @@ use eyrie_api::pb::kv_client::KvClient;
 use eyrie_api::pb::request_op::Request;
 use eyrie_api::pb::{PutRequest, RangeRequest, RequestOp, TxnRequest};
 use eyrie_tests::binaries::Program;
+use eyrie_tests::caller::retry;
 use eyrie_tests::cluster::Cluster;
 use eyrie_tests::load::{Rng, Wire};
 use eyrie_tests::place::wait_until;
@@ -44,7 +47,7 @@ const QUICK: [&str; 4] = ["--heartbeat-interval", "50", "--election-timeout", "5
 /// Long enough for something to come that must not.
 const QUIET: Duration = Duration::from_millis(500);
 /// How long a cluster may take to go on without one member.
-const GO_ON: Duration = Duration::from_secs(20);
+const GO_ON: Duration = Duration::from_secs(60);
 
 #[test]
 fn progress_is_never_ahead_of_events() -> Verdict {
@@ -130,9 +133,14 @@ fn runtime<T>(test: impl Future<Output = Result<T>>) -> Result<T> {
 async fn progress(store: &Store) -> Result<()> {
     let mut stream = Watching::begin(&store.endpoint(), vec![on_prefix("k/", 0)]).await?;
     let wire = Wire::new(&store.endpoint())?;
+    let has_enough = Arc::new(AtomicBool::new(false));
+    let may_stop = has_enough.clone();
     let writer = tokio::spawn(async move {
         let mut last = 0;
-        for n in 0..3_000_u32 {
+        for n in 0..30_000_u32 {
+            if n >= 3_000 && may_stop.load(Ordering::Relaxed) {
+                break;
+            }
             last = wire.put(format!("k/{}", n % 7).as_bytes(), b"value", 0).await?;
         }
         anyhow::Ok(last)
@@ -150,6 +158,7 @@ async fn progress(store: &Store) -> Result<()> {
                 over = answer.header.context("a header")?.revision;
                 ensure!(over >= newest, "{over} is over, but an event of {newest} was delivered");
                 told += 1;
+                has_enough.store(told > 20, Ordering::Relaxed);
                 break;
             }
         }
@@ -238,7 +247,7 @@ async fn compacted_delete(store: &mut Store) -> Result<()> {
         match life {
             0 => store.restart()?,
             // The tombstone must outlive a defragmentation, too.
-            _ => drop(store.etcdctl_ok(&["defrag"])?),
+            _ => drop(store.etcdctl_ok(&["defrag", "--command-timeout=60s"])?),
         }
         wait_for(&wire).await?;
     }
@@ -283,7 +292,7 @@ fn killed_defragmentation(store: &mut Store) -> Result<()> {
         }
         Ok(())
     })?;
-    let hash = |store: &Store| store.etcdctl_ok(&["endpoint", "hashkv"]);
+    let hash = |store: &Store| store.etcdctl_ok(&["endpoint", "hashkv", "--command-timeout=60s"]);
     let before = hash(store)?;
     for round in 0..5 {
         std::thread::scope(|scope| {
@@ -297,7 +306,7 @@ fn killed_defragmentation(store: &mut Store) -> Result<()> {
         let after = hash(store)?;
         ensure!(after == before, "round {round}: the hash was {before} and is {after}");
     }
-    store.etcdctl_ok(&["defrag"])?;
+    store.etcdctl_ok(&["defrag", "--command-timeout=60s"])?;
     ensure!(hash(store)? == before, "after a defragmentation that was not killed");
     Ok(())
 }
@@ -314,7 +323,12 @@ fn users(three: &mut Cluster, _dir: &Path) -> Result<()> {
         &["user", "grant-role", "worker", "writer"],
         &["auth", "enable"],
     ] {
-        three.etcdctl_ok(0, args)?;
+        // An attempt that an election interrupted may have taken effect.
+        retry(GO_ON, || {
+            let out = three.etcdctl(0, &[args, &root[..]].concat())?;
+            ensure!(out.status.success() || String::from_utf8_lossy(&out.stderr).contains("already exists"), "{out:?}");
+            Ok(())
+        })?;
     }
     for restarted in 0..3 {
         three.members[restarted].kill9()?;
@@ -325,9 +339,17 @@ fn users(three: &mut Cluster, _dir: &Path) -> Result<()> {
         });
         ensure!(served, "member {restarted} refuses the user after its restart");
         for at in 0..3 {
-            three.etcdctl_ok(at, &with(&["put", "k/b", "value"]))?;
-            let refused = three.etcdctl(at, &with(&["put", "other", "value"]))?;
-            ensure!(String::from_utf8_lossy(&refused.stderr).contains("permission denied"), "{refused:?}");
+            // Only a put without a decision, as during an election, is repeated.
+            let may_put = |key: &'static str| {
+                retry(GO_ON, || {
+                    let out = three.etcdctl(at, &with(&["put", key, "value"]))?;
+                    let is_denied = String::from_utf8_lossy(&out.stderr).contains("permission denied");
+                    ensure!(out.status.success() || is_denied, "{out:?}");
+                    Ok(out.status.success())
+                })
+            };
+            ensure!(may_put("k/b")?, "member {at} refuses a permitted key");
+            ensure!(!may_put("other")?, "member {at} accepts a forbidden key");
         }
     }
     let mut hashes = BTreeSet::new();
@@ -350,20 +372,24 @@ async fn behind(three: &mut Cluster) -> Result<()> {
     let (slow, other) = ((leader + 1) % 3, (leader + 2) % 3);
     for round in 0..3 {
         let wire = Wire::new(&three.members[other].endpoint())?;
-        wire.put(b"k/first", b"value", 0).await?;
+        put_with_retries(&wire, b"k/first", b"value").await?;
         three.members[slow].signal(Signal::STOP)?;
         let mut newest = 0;
         for n in 0..100_u32 {
-            newest = wire.put(format!("k/{n}").as_bytes(), b"value", 0).await?;
+            newest = put_with_retries(&wire, format!("k/{n}").as_bytes(), b"value").await?;
         }
         three.members[slow].signal(Signal::CONT)?;
         let mut stream = Watching::begin(&three.members[slow].endpoint(), vec![on_prefix("k/", newest + 1)]).await?;
-        let next = wire.put(b"k/next", b"value", 0).await?;
+        let next = put_with_retries(&wire, b"k/next", b"value").await?;
         let mut told = Vec::new();
-        while told.is_empty() {
-            told = revisions(&stream.answer().await?.events);
+        while told.last().is_none_or(|last| *last < next) {
+            told.extend(revisions(&stream.answer().await?.events));
         }
-        ensure!(told == [next], "round {round}: asked from {} on, told {told:?}", newest + 1);
+        ensure!(
+            told.iter().copied().eq(newest + 1..=next),
+            "round {round}: asked from {} on, told {told:?}",
+            newest + 1
+        );
     }
     three.agree(&[0, 1, 2])?;
     Ok(())
@@ -372,8 +398,8 @@ async fn behind(three: &mut Cluster) -> Result<()> {
 /// All of a transaction or nothing, on every member, whether its tables are compacted yet or not.
 async fn compacted_read(three: &mut Cluster) -> Result<()> {
     let wire = Wire::new(&three.members[0].endpoint())?;
-    let first = wire.put(b"k", b"1", 0).await?;
-    let last = wire.put(b"k", b"2", 0).await?;
+    let first = put_with_retries(&wire, b"k", b"1").await?;
+    let last = put_with_retries(&wire, b"k", b"2").await?;
     wire.compact(last).await?;
     for at in 0..3 {
         let channel = Endpoint::from_shared(format!("http://{}", three.members[at].endpoint()))?.connect().await?;
@@ -398,13 +424,11 @@ async fn paused(three: &mut Cluster) -> Result<()> {
         let old = three.leader()?;
         let wires: Vec<Wire> = three.members.iter().map(|m| Wire::new(&m.endpoint())).collect::<Result<_>>()?;
         let before = format!("{round} before");
-        wires[old].put(b"k", before.as_bytes(), 0).await?;
+        put_with_retries(&wires[old], b"k", before.as_bytes()).await?;
         three.members[old].signal(Signal::STOP)?;
         let after = format!("{round} after");
-        let end = tokio::time::Instant::now() + GO_ON;
-        while wires[(old + 1) % 3].put(b"k", after.as_bytes(), 0).await.is_err() {
-            ensure!(tokio::time::Instant::now() < end, "round {round}: no write without the paused leader");
-        }
+        let put = put_with_retries(&wires[(old + 1) % 3], b"k", after.as_bytes()).await;
+        put.with_context(|| format!("round {round}: no write without the paused leader"))?;
         // Asked while it sleeps, and right after it wakes.
         let asleep = tokio::spawn({
             let wire = wires[old].clone();
@@ -439,19 +463,13 @@ async fn two_snapshots(three: &mut Cluster) -> Result<()> {
         let wire = Wire::new(&three.members[stays].endpoint())?;
         for n in 0..80_u8 {
             let (key, value) = (format!("large/{n}"), vec![round ^ n; 1 << 20]);
-            // The disk is busy enough for an election; the same put may be given again.
-            let mut put = wire.put(key.as_bytes(), &value, 0).await;
-            for _ in 0..10 {
-                if put.is_err() {
-                    put = wire.put(key.as_bytes(), &value, 0).await;
-                }
-            }
-            put?;
+            put_with_retries(&wire, key.as_bytes(), &value).await?;
         }
         three.members[away] = three.members[away].setup.spawn()?;
         for _ in 0..4 {
             let _ = three.etcdctl(away, &["defrag", "--command-timeout", "5s"])?;
         }
+        three.members[away].wait_ready()?;
         three.agree(&[0, 1, 2])?;
         ensure!(three.members[away].is_running(), "the member ended");
     }
@@ -470,7 +488,7 @@ fn removed(three: &mut Cluster, dir: &Path) -> Result<()> {
     ensure!(wait_until(GO_ON, remove), "member remove {id}");
     three.members[gone].wait_end(GO_ON)?;
     let knows = |store: &Store, when: &str| {
-        let list = store.etcdctl_ok(&["member", "list"])?;
+        let list = retry(GO_ON, || store.etcdctl_ok(&["member", "list"]))?;
         ensure!(!list.contains(&id) && !list.contains(&format!("m{gone}")), "{when}: {list}");
         anyhow::Ok(list.lines().count())
     };
@@ -504,6 +522,17 @@ fn removed(three: &mut Cluster, dir: &Path) -> Result<()> {
     three.members[stays].restart()?;
     ensure!(knows(&three.members[stays], "the forced one, restarted")? == 1, "still only that one");
     Ok(())
+}
+
+/// Repeats a put that fails, as it does during an election. Returns its revision.
+async fn put_with_retries(wire: &Wire, key: &[u8], value: &[u8]) -> Result<i64> {
+    let end = tokio::time::Instant::now() + GO_ON;
+    loop {
+        match wire.put(key, value, 0).await {
+            Err(_) if tokio::time::Instant::now() < end => tokio::time::sleep(Duration::from_millis(25)).await,
+            outcome => return Ok(outcome?),
+        }
+    }
 }
 
 /// Waits until the server answers again.

@@ -124,7 +124,7 @@ fn snapshot_with_checkpoints(leases: &[i64]) -> Vec<u8> {
 }
 
 fn renew_checkpointed_lease(cluster: &Cluster, member: usize, lease: i64) -> Result<()> {
-    let before = cluster.members[member].caller()?.remaining_ttl_secs(lease)?;
+    let before = retry(TIMEOUT, || cluster.members[member].caller()?.remaining_ttl_secs(lease))?;
     ensure!((1..CHECKPOINT_SECS + 30).contains(&before), "the checkpoint is not in effect: {before} s remain");
 
     let renewed = cluster.etcdctl_ok(member, &["lease", "keep-alive", "--once", &format!("{lease:x}")])?;
@@ -133,7 +133,7 @@ fn renew_checkpointed_lease(cluster: &Cluster, member: usize, lease: i64) -> Res
 }
 
 fn expect_renewed_ttl(cluster: &Cluster, lease: i64) -> Result<()> {
-    let remaining = cluster.members[0].caller()?.remaining_ttl_secs(lease)?;
+    let remaining = retry(TIMEOUT, || cluster.members[0].caller()?.remaining_ttl_secs(lease))?;
     ensure!(remaining > LONG_TTL_SECS - 120, "{remaining} s remain of a renewal for {LONG_TTL_SECS} s");
     Ok(())
 }

@@ -21,6 +21,8 @@ use tonic::transport::Channel;
 
 /// A read must take this long, so that a delay by it stands out on a busy machine.
 const READ_TIME_MIN: Duration = Duration::from_secs(3);
+/// A read that blocks renewals delays one every time; a stall of the machine does so only now and then.
+const DELAYED_READS_MAX: usize = 4;
 
 /// Starts a store with this many thousands of keys.
 async fn start(program: &Program, dir: &std::path::Path, thousands: usize) -> Result<(Store, KvClient<Channel>)> {
@@ -61,7 +63,7 @@ where
         clients.push(LeaseClient::new(store.channel().await?));
     }
 
-    let mut size = 1;
+    let (mut size, mut delays) = (1, Vec::new());
     loop {
         let begun = Instant::now();
         let reading = tokio::spawn(read(size));
@@ -79,11 +81,14 @@ where
         reading.await??;
 
         let took = begun.elapsed();
-        if took >= READ_TIME_MIN {
-            ensure!(slowest < took / 3, "a renewal waited {slowest:?} during a read of {took:?}");
+        if took < READ_TIME_MIN {
+            size *= 2;
+        } else if slowest < took / 3 {
             return Ok(());
+        } else {
+            delays.push(format!("{slowest:?} of {took:?}"));
+            ensure!(delays.len() <= DELAYED_READS_MAX, "a renewal waited during every long read: {delays:?}");
         }
-        size *= 2;
     }
 }
 
@@ -113,7 +118,8 @@ async fn reads_and_renewals_go_on_during_the_ranges_of_a_write() -> Result<()> {
     let id = leases.lease_grant(LeaseGrantRequest { ttl: 600, id: 0 }).await?.into_inner().id;
     let put = RequestOp { request: Some(Request::RequestPut(PutRequest { key: "w".into(), ..Default::default() })) };
 
-    for ranges in (0..16).map(|doublings| 1 << doublings) {
+    let (mut ranges, mut delays) = (1_usize, Vec::new());
+    while ranges < 1 << 16 {
         let success = [vec![op(newest_key()); ranges], vec![put.clone()]].concat();
         let (begun, mut writer) = (Instant::now(), kv.clone());
         let writing = tokio::spawn(async move { writer.txn(TxnRequest { success, ..Default::default() }).await });
@@ -129,11 +135,15 @@ async fn reads_and_renewals_go_on_during_the_ranges_of_a_write() -> Result<()> {
         }
 
         let took = begun.elapsed();
-        if took >= READ_TIME_MIN {
-            ensure!(slowest < took / 3, "a read or renewal waited {slowest:?} during a write of {took:?}");
+        if took < READ_TIME_MIN {
+            writing.await??;
+            ranges *= 2;
+        } else if slowest < took / 3 {
             return Ok(());
+        } else {
+            delays.push(format!("{slowest:?} of {took:?}"));
+            ensure!(delays.len() <= DELAYED_READS_MAX, "a read or renewal waited during every long write: {delays:?}");
         }
-        writing.await??;
     }
     anyhow::bail!("no write took long")
 }

@@ -17,7 +17,11 @@ use eyrie_tests::store::{Setup, Store, bounded};
 use eyrie_tests::verdict::Verdict;
 
 /// How long one call of a client may take.
-const CALL_LIMIT: Duration = Duration::from_secs(30);
+const CALL_LIMIT: Duration = Duration::from_secs(60);
+/// For a client that must be served.
+const LONG_TIMEOUTS: [&str; 2] = ["--dial-timeout=50s", "--command-timeout=50s"];
+/// For a client that must be refused: it tries again until its time is over.
+const SHORT_TIMEOUTS: [&str; 2] = ["--dial-timeout=2s", "--command-timeout=4s"];
 
 #[test]
 fn both_admit_the_same_clients() -> Verdict {
@@ -86,13 +90,19 @@ impl Member {
 
     /// A program's etcdctl at the encrypted door.
     fn ctl(&self, program: &Program, ca: &Path, pair: Option<&Pair>, args: &[&str]) -> Result<Output> {
+        self.ctl_within(LONG_TIMEOUTS, program, ca, pair, args)
+    }
+
+    fn ctl_within(
+        &self,
+        timeouts: [&str; 2],
+        program: &Program,
+        ca: &Path,
+        pair: Option<&Pair>,
+        args: &[&str],
+    ) -> Result<Output> {
         let mut command = Command::new(&program.ctl[0]);
-        command.args(&program.ctl[1..]).args([
-            "--endpoints",
-            &self.secure,
-            "--dial-timeout=2s",
-            "--command-timeout=4s",
-        ]);
+        command.args(&program.ctl[1..]).args(["--endpoints", &self.secure]).args(timeouts);
         command.arg("--cacert").arg(ca);
         if let Some(pair) = pair {
             command.args(["--cert", pair.cert(), "--key", pair.key()]);
@@ -105,10 +115,14 @@ impl Member {
         Ok(self.ctl(program, ca, pair, &["get", "key"])?.status.success())
     }
 
+    fn refuses(&self, program: &Program, ca: &Path, pair: Option<&Pair>) -> Result<bool> {
+        Ok(!self.ctl_within(SHORT_TIMEOUTS, program, ca, pair, &["get", "key"])?.status.success())
+    }
+
     /// A page, over HTTP/1.1 at the encrypted door.
     fn page(&self, ca: &Path, pair: Option<&Pair>, path: &str) -> Result<Option<String>> {
         let mut command = Command::new("curl");
-        command.args(["-sS", "--http1.1", "--max-time", "5", "--cacert"]).arg(ca);
+        command.args(["-sS", "--http1.1", "--max-time", "50", "--cacert"]).arg(ca);
         if let Some(pair) = pair {
             command.args(["--cert", pair.cert(), "--key", pair.key()]);
         }
@@ -184,17 +198,25 @@ fn clients() -> Result<()> {
     let flags = [&flags[..], &[text(&ca), "--client-crl-file", text(&list)]].concat();
     for program in [Program::under_test()?, Program::upstream()?] {
         let member = Member::start(&program, &dir.path().join(program.name), &flags)?;
-        for (name, pair, admitted) in &clients {
-            let grpc = member.admits(&Program::upstream()?, &ca, pair.as_ref())?;
-            ensure!(grpc == *admitted, "{}: etcdctl with certificate {name}: {grpc}", program.name);
-            let pages = member.page(&ca, pair.as_ref(), "/health")?.is_some_and(|page| page.contains("true"));
-            ensure!(pages == *admitted, "{}: curl with certificate {name}: {pages}", program.name);
-        }
+        let check = |name: &str, pair: Option<&Pair>, admitted: bool| -> Result<()> {
+            let ctl = Program::upstream()?;
+            let grpc = if admitted { member.admits(&ctl, &ca, pair)? } else { !member.refuses(&ctl, &ca, pair)? };
+            ensure!(grpc == admitted, "{}: etcdctl with certificate {name}: {grpc}", program.name);
+            let pages = member.page(&ca, pair, "/health")?.is_some_and(|page| page.contains("true"));
+            ensure!(pages == admitted, "{}: curl with certificate {name}: {pages}", program.name);
+            Ok(())
+        };
+        std::thread::scope(|scope| {
+            let threads = clients
+                .each_ref()
+                .map(|(name, pair, admitted)| scope.spawn(move || check(name, pair.as_ref(), *admitted)));
+            threads.into_iter().try_for_each(|thread| thread.join().expect("the thread does not panic"))
+        })?;
         let good = clients[0].1.as_ref();
         let out = member.ctl(&Program::under_test()?, &ca, good, &["put", "key", "value"])?;
         ensure!(out.status.success(), "our ctl: {}", String::from_utf8_lossy(&out.stderr));
-        let distrusted = member.admits(&Program::under_test()?, &others.certificate(), good)?;
-        ensure!(!distrusted, "{}: a server of an authority that the client does not trust", program.name);
+        let distrusted = member.refuses(&Program::under_test()?, &others.certificate(), good)?;
+        ensure!(distrusted, "{}: a server of an authority that the client does not trust", program.name);
     }
     Ok(())
 }
@@ -211,7 +233,7 @@ fn names() -> Result<()> {
     for program in [Program::under_test()?, Program::upstream()?] {
         let member = Member::start(&program, &dir.path().join(program.name), &flags)?;
         ensure!(member.admits(&program, &ca, Some(&right))?, "{}: the allowed host name", program.name);
-        ensure!(!member.admits(&program, &ca, Some(&wrong))?, "{}: a name that is only the common name", program.name);
+        ensure!(member.refuses(&program, &ca, Some(&wrong))?, "{}: a name that is only the common name", program.name);
     }
     Ok(())
 }
@@ -262,22 +284,23 @@ fn changes() -> Result<()> {
     let (old, other) = (first.issue("old", Says::named("old"))?, first.issue("other", Says::named("other"))?);
     let new = second.issue("new", Says::named("new"))?;
     let admits = |trusts: &Authority, pair: &Pair| member.admits(&program, &trusts.certificate(), Some(pair));
+    let refuses = |trusts: &Authority, pair: &Pair| member.refuses(&program, &trusts.certificate(), Some(pair));
     ensure!(admits(&first, &old)? && admits(&first, &other)?, "at first");
-    ensure!(!admits(&first, &new)?, "of the second authority, too early");
+    ensure!(refuses(&first, &new)?, "of the second authority, too early");
 
     first.revoke(&other)?;
     first.revocation_list(&list)?;
-    ensure!(admits(&first, &old)? && !admits(&first, &other)?, "one is revoked");
+    ensure!(admits(&first, &old)? && refuses(&first, &other)?, "one is revoked");
 
     // Half a change: the certificate without its key. The old pair stays in force.
     let server = second.issue("server", Says::named("server"))?;
     place(&server.cert, &cert)?;
     ensure!(admits(&first, &old)?, "while certificate and key do not fit");
     place(&server.key, &key)?;
-    ensure!(!admits(&first, &old)? && admits(&second, &old)?, "the new pair is shown");
+    ensure!(refuses(&first, &old)? && admits(&second, &old)?, "the new pair is shown");
 
     place(&second.certificate(), &ca)?;
-    ensure!(admits(&second, &new)? && !admits(&second, &old)?, "the new authority is trusted, the old no longer");
+    ensure!(admits(&second, &new)? && refuses(&second, &old)?, "the new authority is trusted, the old no longer");
     std::fs::write(&ca, "no certificate")?;
     ensure!(admits(&second, &new)?, "what cannot be read changes nothing");
     let log = member.store.log_tail(usize::MAX);

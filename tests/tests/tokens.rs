@@ -14,6 +14,8 @@ use serde_json::{Value, json};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 const CHEAP_PASSWORDS: &str = "--bcrypt-cost=4";
+/// Changes of users cannot be repeated, so the leader must outlast a stall. A follower waits as long for a new token.
+const CLUSTER_FLAGS: [&str; 2] = [CHEAP_PASSWORDS, "--election-timeout=4000"];
 /// The bcrypt hash of `hashed`, in base64.
 const HASH: &str = "JDJhJDA0JGFiY2RlZmdoaWprbG1ub3BxcnN0dXUzNjlMWWpKbGVnUWVHRDBDV3NqczU4ZkFTZVBLaldx";
 const INVALID_TOKEN: &str = "etcdserver: invalid auth token";
@@ -22,7 +24,7 @@ const OLD_REVISION: &str = "etcdserver: revision of auth store is old";
 #[test]
 fn a_member_that_catches_up_by_log_rejects_ended_tokens() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let mut cluster = Cluster::start(&Program::under_test()?, dir.path(), 3, &[CHEAP_PASSWORDS])?;
+    let mut cluster = Cluster::start(&Program::under_test()?, dir.path(), 3, &CLUSTER_FLAGS)?;
     let leader = cluster.leader()?;
     let absent = (leader + 1) % 3;
     let root = enable_auth(&cluster.members[leader], &["changed", "recreated", "unchanged"])?;
@@ -50,7 +52,7 @@ fn a_member_that_catches_up_by_log_rejects_ended_tokens() -> Result<()> {
 #[test]
 fn a_member_that_catches_up_by_snapshot_rejects_ended_tokens() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let mut cluster = Cluster::start(&Program::under_test()?, dir.path(), 3, &[CHEAP_PASSWORDS])?;
+    let mut cluster = Cluster::start(&Program::under_test()?, dir.path(), 3, &CLUSTER_FLAGS)?;
     let leader = cluster.leader()?;
     let (store, paused) = (&cluster.members[leader], &cluster.members[(leader + 1) % 3]);
     let root = enable_auth(store, &[])?;
@@ -166,7 +168,7 @@ fn a_new_password_ends_signed_tokens_for_all_calls() -> Result<()> {
 #[test]
 fn concurrent_changes_of_users_all_succeed() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let cluster = Cluster::start(&Program::under_test()?, dir.path(), 3, &[CHEAP_PASSWORDS])?;
+    let cluster = Cluster::start(&Program::under_test()?, dir.path(), 3, &CLUSTER_FLAGS)?;
     let root = enable_auth(&cluster.members[0], &[])?;
 
     let administrate = |number: usize| {

@@ -1,6 +1,6 @@
 //! Tests the binary as a process: program names, exit codes, signals, output.
 
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::ExitStatusExt;
@@ -251,13 +251,13 @@ fn offline_commands_wait_until_the_member_has_stopped() {
     let (code, _, error) = run(EYRIE, &[&defrag[..], &["--timeout=200ms"]].concat());
     assert!(code == 1 && error.contains("is in use by another process"), "{error}");
     let mut waiting = Command::new(EYRIE).args(defrag).stderr(Stdio::piped()).spawn().unwrap();
-    std::thread::sleep(Duration::from_millis(300));
+    let mut log = BufReader::new(waiting.stderr.take().unwrap()).lines().map_while(Result::ok);
+    assert!(log.any(|line| line.contains("waiting for another process")), "it does not log that it waits");
     assert!(waiting.try_wait().unwrap().is_none(), "it does not wait");
     member.signal("TERM");
     member.end();
-    let output = waiting.wait_with_output().unwrap();
-    let log = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success() && log.contains("waiting for another process"), "{log}");
+    let log: Vec<String> = log.collect();
+    assert!(waiting.wait().unwrap().success(), "{log:?}");
 }
 
 #[test]

@@ -98,7 +98,12 @@ fn synced_entries_survive_kill_9() {
     RedbTables::create(&dir.path().join("tables.redb")).unwrap();
     drop(Wal::create(&dir.path().join("wal"), META, &LogStart::default(), WAL).unwrap());
     let mut synced = 0;
-    for round in 0..25u64 {
+    for round in 0..50u64 {
+        // A slow machine gets more and longer rounds.
+        let extra = round.saturating_sub(24);
+        if extra > 0 && synced > 1000 {
+            break;
+        }
         let mut child = Command::new(env::current_exe().unwrap())
             .args(["--exact", "crash::synced_entries_survive_kill_9", "--nocapture"])
             .env(CHILD, dir.path())
@@ -113,7 +118,7 @@ fn synced_entries_survive_kill_9() {
                 .filter_map(|line| line.rsplit_once("synced ").and_then(|(_, n)| n.parse::<u64>().ok()))
                 .last()
         });
-        thread::sleep(Duration::from_millis(60 + round * 17 % 150));
+        thread::sleep(Duration::from_millis(60 + round * 17 % 150 + extra * 300));
         child.kill().unwrap();
         child.wait().unwrap();
         synced = reader.join().unwrap().unwrap_or(synced);

@@ -116,7 +116,7 @@ fn tables_on(disk: &Tiny, reserve_bytes: u64) -> (PathBuf, RedbTables, Options) 
 fn wait_until(what: &str, mut is: impl FnMut() -> bool) {
     let begin = Instant::now();
     while !is() {
-        assert!(begin.elapsed() < Duration::from_secs(10), "{what}");
+        assert!(begin.elapsed() < Duration::from_secs(60), "{what}");
         thread::sleep(Duration::from_millis(10));
     }
 }

@@ -1,7 +1,7 @@
 //! A server with authentication on, or a cluster of them, somebody of every kind, and keys on both sides of a permission.
 
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use eyrie_api::{authpb, pb};
@@ -31,6 +31,8 @@ pub struct World {
     at: usize,
     runtime: Runtime,
     expired: String,
+    /// When `expired` will have ended; `None` once it has.
+    expires_at: Option<Instant>,
     deleted: String,
     tokens: Vec<(Who, String)>,
     calls: u64,
@@ -41,7 +43,7 @@ pub struct World {
 impl World {
     /// Starts a server and fills it.
     pub fn new(program: &Program, dir: &Path, flags: &[&str]) -> Result<World> {
-        World::of(vec![World::quick(Setup::new(program, dir)?.flags(flags)).start()?])
+        World::of(vec![World::quick(Setup::new(program, dir)?).flags(flags).start()?])
     }
 
     /// Founds a cluster of three and fills it.
@@ -66,7 +68,17 @@ impl World {
         };
         let members = stores.into_iter().map(reached).collect::<Result<_>>()?;
         let (expired, deleted) = Default::default();
-        let mut world = World { members, at: 0, runtime, expired, deleted, tokens: Vec::new(), calls: 0, full: false };
+        let mut world = World {
+            members,
+            at: 0,
+            runtime,
+            expired,
+            expires_at: None,
+            deleted,
+            tokens: Vec::new(),
+            calls: 0,
+            full: false,
+        };
         world.fill()?;
         Ok(world)
     }
@@ -123,8 +135,8 @@ impl World {
         self.log_all_in()?;
         let gone = pb::AuthUserDeleteRequest { name: s("gone") };
         self.must("/etcdserverpb.Auth/UserDelete", gone, Some(Who::Root))?;
-        std::thread::sleep(Duration::from_secs(TOKEN_SECS + 2));
-        self.log_all_in()
+        self.expires_at = Some(Instant::now() + Duration::from_secs(TOKEN_SECS + 2));
+        Ok(())
     }
 
     /// Gets a token.
@@ -172,6 +184,11 @@ impl World {
 
     /// One cell of the matrix.
     pub fn ask(&mut self, row: &Row, who: Who, json: bool) -> Result<Outcome> {
+        // Each use renews a token, so its end cannot be polled.
+        if let Some(end) = self.expires_at.take() {
+            std::thread::sleep(end.saturating_duration_since(Instant::now()));
+            self.log_all_in()?;
+        }
         let mut outcome = self.ask_once(row, who, json)?;
         let known = matches!(who, Who::Bare | Who::Ranged | Who::Root);
         if known && outcome.denial == Some(Denial::InvalidToken) {
@@ -214,7 +231,7 @@ impl World {
             match outcome.denial {
                 Some(Denial::InvalidToken) => {
                     self.log_all_in()?;
-                    return self.new_lease(number + (1 << 32));
+                    return self.new_lease(number);
                 }
                 Some(_) => bail!("root may not: {outcome:?}"),
                 None => {}

@@ -1,7 +1,6 @@
 //! One test for each promise of `utl rescue` that random damage does not reach, or not reliably.
 
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use eyrie_api::pb::{self, kv_client::KvClient};
@@ -171,15 +170,16 @@ fn uncommitted_entry_is_left_out_unless_it_is_asked_for() -> Result<()> {
         for follower in followers {
             cluster.members[follower].kill9()?;
         }
-        let mut put = tonic::Request::new(pb::PutRequest { key: "never acknowledged".into(), ..Default::default() });
-        put.set_timeout(Duration::from_secs(1));
-        ensure!(caller.call(|channel| async { KvClient::new(channel).put(put).await }).is_err());
+        let put = pb::PutRequest { key: "never acknowledged".into(), ..Default::default() };
+        let putting =
+            std::thread::spawn(move || caller.call(|channel| async { KvClient::new(channel).put(put).await }));
         let data = |member: usize| cluster.members[member].setup.data.clone();
         let (leader_dir, follower_dirs) = (data(leader), followers.map(data));
         let has_entry =
             || Image::read(&leader_dir).is_ok_and(|mut image| image.change_at(Part::Log, b"never ack", |_| {}) > 0);
         ensure!(wait_until(TIMEOUT, has_entry), "the leader has not stored the entry");
         cluster.members[leader].kill9()?;
+        ensure!(putting.join().expect("the thread does not panic").is_err());
         let images = [Image::read(&follower_dirs[0])?, Image::read(&leader_dir)?];
 
         let run = RescueRun::of(&images, "-w json")?;
