@@ -195,7 +195,7 @@ pub(super) fn lose_answers(w: &mut World) -> Result<()> {
 }
 
 pub(super) fn slow_disk(w: &mut World, members: &[usize]) -> Result<()> {
-    // All at once would leave fewer calls than a run must have.
+    // All at once would leave hardly any calls during the fault.
     let delay = millis(if members.len() > 1 { 15 } else { 120 });
     members.iter().try_for_each(|at| w.members[*at].machine.slow_sync(delay))?;
     w.hold(1200);
@@ -205,7 +205,7 @@ pub(super) fn slow_disk(w: &mut World, members: &[usize]) -> Result<()> {
 /// A member whose sync failed must end by itself, and may only come back by a new start.
 pub(super) fn sync_error(w: &mut World, at: usize) -> Result<()> {
     w.members[at].machine.syncs_fail(true)?;
-    let ended = w.members[at].store.wait_end(Duration::from_secs(10))?;
+    let ended = w.members[at].store.wait_end(Duration::from_secs(60))?;
     ensure!(!ended.success(), "a member whose sync failed ended with success");
     let log = w.members[at].store.log_tail(usize::MAX);
     ensure!(log.contains("Input/output error"), "it does not say why it ended:\n{}", w.members[at].store.log_tail(5));

@@ -29,8 +29,6 @@ pub struct Kind {
     pub small_disks: bool,
     /// The members' heartbeat interval and election timeout, as flags.
     pub timing: [&'static str; 4],
-    /// The fault limits the rate of calls, so `inject` itself waits for enough of them.
-    pub limits_rate: bool,
 }
 
 /// An election soon, so that runs are short.
@@ -47,10 +45,9 @@ const THREE: Kind = Kind {
     holds_back: false,
     small_disks: false,
     timing: QUICK_TIMING,
-    limits_rate: false,
 };
 /// Three that are set up for a slow network.
-const DISTANT: Kind = Kind { timing: DISTANT_TIMING, limits_rate: true, ..THREE };
+const DISTANT: Kind = Kind { timing: DISTANT_TIMING, ..THREE };
 const FIVE: Kind = Kind { members: 5, ..THREE };
 /// Three on machines that can fail.
 const FAILING: Kind = Kind { needs_machine: true, ..THREE };
@@ -143,7 +140,7 @@ pub const KINDS: &[Kind] = &[
     Kind { name: "slow_network", inject: slow_network, ..DISTANT },
     Kind { name: "kill_leader_in_a_slow_network", inject: kill_leader_in_a_slow_network, ..DISTANT },
     // Values of a mebibyte.
-    Kind { name: "kill_leader_with_large_values", inject: kill_leader_with_large_values, limits_rate: true, ..THREE },
+    Kind { name: "kill_leader_with_large_values", inject: kill_leader_with_large_values, ..THREE },
     Kind { name: "large_values_in_a_slow_network", inject: large_values_in_a_slow_network, ..DISTANT },
     // The network to the clients.
     Kind { name: "lose_answers", inject: lose_answers, ..THREE },

@@ -4,15 +4,14 @@
 //! ```text
 //! start a cluster ─▶ load ─▶ inject a fault (one row of the table) ─▶ heal ─▶ load ─▶ all members take part ─▶ check the history
 //! ```
-//! A run fails on any violated guarantee and on a member that does not come back; it does not count when fewer calls were answered
-//! than [`CALLS_PER_SECOND_MIN`]: an idle cluster cannot fail the checks.
+//! A run fails on any violated guarantee and on a member that does not come back. The load before and after the fault is a
+//! number of answered calls: an idle cluster cannot fail the checks.
 
 mod injection;
 mod kinds;
 mod world;
 
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::{Context, Result};
 pub use kinds::{KINDS, Kind};
@@ -20,11 +19,6 @@ pub use world::{Member, World};
 
 use crate::binaries::Program;
 use crate::history::{Checked, History};
-
-/// Answered calls per second over the whole run, fault and all: with fewer, a run proves too little and is made again.
-pub const CALLS_PER_SECOND_MIN: f64 = 500.0;
-/// Load before the fault, and after it, at the first try; each next one has twice as much.
-const BEFORE_AND_AFTER: Duration = Duration::from_millis(500);
 
 /// Members have their files in memory where there is such a place: slow, full and failing disks are faults of the table, and the
 /// host's own are none. What a kill or a power cut leaves is the same there.
@@ -39,16 +33,16 @@ pub struct Ran {
     pub rate: f64,
 }
 
-/// One run of one kind of fault; `tries` before it were too idle to prove anything.
+/// One run of one kind of fault, with so many answered `calls` before it, and as many after it.
 ///
 /// # Errors
 /// The first violated guarantee, with the members' last log lines and the folder with all files.
-pub fn run(kind: &Kind, program: &Program, seed: u64, tries: u32) -> Result<Ran> {
+pub fn run(kind: &Kind, program: &Program, seed: u64, calls: u32) -> Result<Ran> {
     let memory = Path::new(MEMORY);
     let home = if memory.is_dir() { memory.to_owned() } else { std::env::temp_dir() };
     let dir = tempfile::Builder::new().prefix(&format!("eyrie-fault-{}-", kind.name)).tempdir_in(home)?;
     let mut world = World::start(kind, program, dir.path(), seed).context("start the cluster")?;
-    let inject = inject(kind, &mut world, BEFORE_AND_AFTER * 2u32.pow(tries));
+    let inject = inject(kind, &mut world, calls.into());
     let logs = world.logs();
     let outcome = inject.and_then(|()| check_history(world));
     let (history, checked_run) = match outcome {
@@ -64,11 +58,11 @@ pub fn run(kind: &Kind, program: &Program, seed: u64, tries: u32) -> Result<Ran>
     })
 }
 
-fn inject(kind: &Kind, world: &mut World, calm: Duration) -> Result<()> {
-    std::thread::sleep(calm);
+fn inject(kind: &Kind, world: &mut World, calls: u64) -> Result<()> {
+    world.goes_on(calls).context("before the fault")?;
     (kind.inject)(world).context("during the fault")?;
     world.settle().context("after it was healed")?;
-    std::thread::sleep(calm);
+    world.goes_on(calls).context("after the fault")?;
     Ok(())
 }
 

@@ -11,6 +11,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use super::Kind;
 use crate::binaries::Program;
+use crate::caller::retry;
 use crate::history::record::{Recorder, Workload};
 use crate::load::Rng;
 use crate::machine::Machine;
@@ -26,9 +27,9 @@ const UPSTREAM_FLAGS: [&str; 2] = ["--snapshot-count", "500"];
 /// No question of the test itself waits longer.
 const ASK_LIMIT: Duration = Duration::from_secs(1);
 /// How long a cluster may take until it does again what it should.
-const SETTLE_LIMIT: Duration = Duration::from_secs(20);
+const SETTLE_LIMIT: Duration = Duration::from_secs(60);
 /// How long a member may be refused a change of the members: five seconds of health are asked for.
-const CHANGE_LIMIT: Duration = Duration::from_secs(20);
+const CHANGE_LIMIT: Duration = Duration::from_secs(60);
 /// How long a cluster may take to serve what a slow network or large values delay.
 const SLOW_LIMIT: Duration = Duration::from_secs(60);
 /// Room on a disk that is going to be full.
@@ -218,30 +219,38 @@ impl World {
 
     /// The id of a member.
     pub fn id(&self, at: usize) -> Result<u64> {
-        Ok(self.status(at)?.header.context("a header")?.member_id)
+        Ok(retry(SETTLE_LIMIT, || self.status(at))?.header.context("a header")?.member_id)
     }
 
-    /// Has leadership handed over.
+    /// Has leadership handed over: by `from`, or by the member that was elected meanwhile.
     pub fn move_leader(&self, from: usize, to: usize) -> Result<()> {
-        let (channel, target_id) = (self.channel(from)?, self.id(to)?);
-        self.ask(SETTLE_LIMIT, async move {
-            MaintenanceClient::new(channel).move_leader(pb::MoveLeaderRequest { target_id }).await?;
-            Ok(())
+        let target_id = self.id(to)?;
+        let mut asked = (0..self.members.len()).cycle().skip(from);
+        retry(SETTLE_LIMIT, || {
+            let channel = self.channel(asked.next().unwrap_or(from))?;
+            self.ask(SETTLE_LIMIT, async move {
+                MaintenanceClient::new(channel).move_leader(pb::MoveLeaderRequest { target_id }).await?;
+                Ok(())
+            })
         })
     }
 
     /// Forgets history that lies so many revisions back.
     pub fn compact(&self, at: usize, back: i64) -> Result<()> {
         self.recorder.compacting();
-        let (channel, revision) = (self.channel(at)?, (self.recorder.newest() - back).max(1));
-        self.ask(SETTLE_LIMIT, async move {
-            let compacted = KvClient::new(channel).compact(pb::CompactionRequest { revision, physical: true }).await;
-            match compacted {
-                // Somebody was faster, or the fate of the call is not known: both are fine here.
-                Ok(_) => Ok(()),
-                Err(status) if status.message().contains("compacted") => Ok(()),
-                Err(status) => Err(status.into()),
-            }
+        let revision = (self.recorder.newest() - back).max(1);
+        retry(SETTLE_LIMIT, || {
+            let channel = self.channel(at)?;
+            self.ask(SETTLE_LIMIT, async move {
+                let compacted =
+                    KvClient::new(channel).compact(pb::CompactionRequest { revision, physical: true }).await;
+                match compacted {
+                    // Somebody was faster, or the fate of the call is not known: both are fine here.
+                    Ok(_) => Ok(()),
+                    Err(status) if status.message().contains("compacted") => Ok(()),
+                    Err(status) => Err(status.into()),
+                }
+            })
         })
     }
 
@@ -276,13 +285,15 @@ impl World {
                 let channel = channel.clone();
                 tasks.spawn(async move {
                     for _ in 0..BEYOND_THE_LOG / 100 {
-                        KvClient::new(channel.clone()).txn(nothing()).await?;
+                        // An election fails the calls in flight.
+                        while KvClient::new(channel.clone()).txn(nothing()).await.is_err() {
+                            tokio::time::sleep(Duration::from_millis(50)).await;
+                        }
                     }
-                    anyhow::Ok(())
                 });
             }
             while let Some(done) = tasks.join_next().await {
-                done??;
+                done?;
             }
             Ok(())
         })

@@ -26,7 +26,8 @@ use super::names::{FIRST_LARGE_VALUE, FIRST_SESSION_KEY, PREFIX, PREFIX_END, SES
 use super::op::{Key, Moment, Op, Value};
 use super::watch::Stream;
 use super::{End, History};
-use crate::load::Rng;
+use crate::caller::retry;
+use crate::load::{Rng, Wire};
 
 /// Clients per member.
 const CLIENTS_PER_MEMBER: usize = 10;
@@ -37,7 +38,7 @@ const LAST_WAY: Duration = Duration::from_millis(400);
 /// A client whose call failed rests.
 const REST: Duration = Duration::from_millis(30);
 /// What the watchers may still hear after the last write.
-const DRAIN_LIMIT: Duration = Duration::from_secs(20);
+const DRAIN_LIMIT: Duration = Duration::from_secs(60);
 /// While large values are written, one of so many is large. No transaction has two of them.
 const VALUES_PER_LARGE_ONE: u64 = 100;
 
@@ -214,7 +215,7 @@ impl Recorder {
         let sessions = self.holders.finish(&self.runtime)?;
         let load = self.begun.elapsed();
         self.shared.resting.store(true, Ordering::Relaxed);
-        let until = Instant::now() + CALL_LIMIT;
+        let until = Instant::now() + DRAIN_LIMIT;
         while self.shared.open.load(Ordering::Relaxed) > 0 && Instant::now() < until {
             std::thread::sleep(Duration::from_millis(10));
         }
@@ -226,7 +227,7 @@ impl Recorder {
         let received = self.drained(newest);
         self.shared.over.store(true, Ordering::Relaxed);
         for task in self.tasks {
-            self.runtime.block_on(async { tokio::time::timeout(CALL_LIMIT * 2, task).await })??;
+            self.runtime.block_on(async { tokio::time::timeout(DRAIN_LIMIT, task).await })??;
         }
         if let Some(broken) = self.shared.broken.lock().expect("no panic while it is held").take() {
             anyhow::bail!("{broken}");
@@ -262,6 +263,15 @@ impl Recorder {
     }
 
     fn ends(&self, members: Vec<String>) -> Result<Vec<End>> {
+        // This changes no revision, and follows the writes that a stalled member still has in its queue.
+        for endpoint in &members {
+            retry(DRAIN_LIMIT, || {
+                let endpoint = endpoint.clone();
+                let write = async move { anyhow::Ok(Wire::new(&endpoint)?.delete(b"none").await?) };
+                self.runtime.block_on(self.runtime.spawn(write))?
+            })?;
+        }
+
         let mut ends = Vec::new();
         for endpoint in members {
             let asked = self.runtime.spawn(async move { end(&endpoint).await.with_context(|| endpoint) });

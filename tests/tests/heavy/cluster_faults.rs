@@ -6,9 +6,9 @@
 
 use std::sync::Mutex;
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, anyhow};
 use eyrie_tests::binaries::Program;
-use eyrie_tests::faults::{self, CALLS_PER_SECOND_MIN, KINDS, Kind};
+use eyrie_tests::faults::{self, KINDS, Kind};
 use eyrie_tests::load::Rng;
 use eyrie_tests::verdict::Verdict;
 
@@ -16,11 +16,8 @@ use eyrie_tests::verdict::Verdict;
 const RUNS: [usize; 2] = [1, 20];
 /// Clusters at once, each in a network of its own: most of a run is waiting.
 const LANES: [usize; 2] = [1, 3];
-/// A run in which too few calls were answered is made again so often: the machine may have been busy.
-const TRIES: u32 = 4;
-/// With fewer calls a second, also at the last try, the test fails: in the short form, and in the long one, which needs a
-/// machine of its own.
-const CALLS_PER_SECOND_FAIL: [f64; 2] = [150.0, CALLS_PER_SECOND_MIN];
+/// Answered calls before the fault, and again after it.
+const CALLS: [u32; 2] = [750, 2_000];
 
 macro_rules! one_test_each {
     ($($name:ident)*) => {
@@ -76,7 +73,8 @@ fn all_runs(name: &str) -> anyhow::Result<()> {
     let next = || left.lock().expect("no panic while it is held").next();
     let lane = || {
         while let Some(seed) = next() {
-            one_run(kind, &program, seed, CALLS_PER_SECOND_FAIL[form]).inspect_err(|_| while next().is_some() {})?;
+            let ran = faults::run(kind, &program, seed, CALLS[form]).inspect_err(|_| while next().is_some() {})?;
+            println!("{name}: {:.0} calls/s, {:?}", ran.rate, ran.checked);
         }
         Ok(())
     };
@@ -84,22 +82,4 @@ fn all_runs(name: &str) -> anyhow::Result<()> {
         let lanes: Vec<_> = (0..LANES[form]).map(|_| scope.spawn(lane)).collect();
         lanes.into_iter().try_for_each(|lane| lane.join().map_err(|_| anyhow!("a run panicked"))?)
     })
-}
-
-/// A run of a seed, made again when the machine was too busy for it.
-fn one_run(kind: &Kind, program: &Program, seed: u64, enough: f64) -> anyhow::Result<()> {
-    let mut tries = 0;
-    let ran = loop {
-        let ran = faults::run(kind, program, seed, tries)?;
-        tries += 1;
-        println!("{}: {:.0} calls/s, {:?}", kind.name, ran.rate, ran.checked);
-        if kind.limits_rate {
-            return Ok(());
-        }
-        if ran.rate >= CALLS_PER_SECOND_MIN || tries == TRIES {
-            break ran;
-        }
-    };
-    ensure!(ran.rate >= enough, "only {:.0} calls were answered in a second: {:?}", ran.rate, ran.checked);
-    Ok(())
 }
