@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::backup::{milvus_backup, milvus_backup_command};
@@ -125,7 +125,7 @@ fn by_schedule(world: &World, before: &Value) -> Result<()> {
     let nightly = || taken(|one| one["state"] == "complete");
     // Two were there, one after the other, and the older one is gone.
     let mut seen = std::collections::BTreeSet::new();
-    let kept = eyrie_tests::place::wait_until(Duration::from_secs(60), || {
+    let kept = eyrie_tests::place::wait_until(PATIENCE, || {
         let now = nightly().unwrap_or_default();
         seen.extend(now.iter().cloned());
         agent.try_wait().is_ok_and(|ended| ended.is_some()) || (seen.len() >= 2 && now.len() == 1)
@@ -133,6 +133,7 @@ fn by_schedule(world: &World, before: &Value) -> Result<()> {
     let alive = agent.try_wait()?.is_none();
     agent.kill()?;
     agent.wait()?;
+    age_temporary_files(&root.join("backup"))?;
     let said = std::fs::read_to_string(&log)?;
     ensure!(kept && alive, "{seen:?} were seen; the agent said\n{said}");
     let name = nightly()?.pop().with_context(|| format!("no backup of the agent is left\n{said}"))?;
@@ -205,13 +206,13 @@ fn moves() -> Result<()> {
     let mut child = milvus_backup_command(&world.place, root, &world.config, &["move", "--to-config", to])?;
     let mut child = child.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
     let began = std::time::Instant::now();
-    while !walk(&kill).iter().any(|path| path.ends_with("meta/backup_meta.json")) {
+    while !walk(&kill).iter().any(|path| is_running_import(path)) {
         ensure!(began.elapsed() < PATIENCE && child.try_wait()?.is_none(), "it ended too early, or never began");
         std::thread::sleep(Duration::from_millis(20));
     }
-    std::thread::sleep(Duration::from_millis(500));
     child.kill()?;
     child.wait()?;
+    age_temporary_files(&kill)?;
     let (code, out, err) = world.run(&["move", "--to-config", to, "-w", "json"])?;
     let out = match code {
         0 => out,
@@ -229,7 +230,7 @@ fn moves() -> Result<()> {
     same(&digest("", &ALL)?, &before)?;
     all_turns(&other, "default.again")?;
     ensure!(world.digest("", &ALL)? == before, "the source is not what it was");
-    ensure!(walk(&kill).is_empty(), "the backup in between is left");
+    ensure!(walk(&kill).is_empty(), "the backup in between is left: {:?}", walk(&kill));
     let again = world.refused(&["move", "--to-config", to])?;
     ensure!(again.contains("already") && again.contains("nothing was changed"), "{again}");
     Ok(())
@@ -266,7 +267,7 @@ fn encrypted() -> Result<()> {
     let began = std::time::Instant::now();
     let outcome = loop {
         let answer = curl(&["--cacert", ca, "https://127.0.0.1:8443/api/v1/list"])?;
-        if answer.status.success() || began.elapsed() > Duration::from_secs(30) {
+        if answer.status.success() || began.elapsed() > PATIENCE {
             break answer;
         }
         std::thread::sleep(Duration::from_millis(100));
@@ -465,6 +466,23 @@ fn same(found: &Value, wanted: &Value) -> Result<()> {
 fn last_json(said: &str) -> Result<Value> {
     let line = said.lines().last().context("no answer")?;
     serde_json::from_str(line).with_context(|| line.to_owned())
+}
+
+/// Whether this file is the journal entry of an import that Milvus has accepted.
+fn is_running_import(path: &Path) -> bool {
+    let is_entry =
+        path.to_string_lossy().contains("/eyrie/restores/") && path.extension().is_some_and(|end| end == "json");
+    is_entry && std::fs::read_to_string(path).is_ok_and(|entry| entry.contains("\"task\""))
+}
+
+/// A kill during a write leaves a temporary file, which later commands remove only when it is old.
+fn age_temporary_files(dir: &Path) -> Result<()> {
+    for path in walk(dir) {
+        if path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(".eyrie-tmp-")) {
+            std::fs::File::open(&path)?.set_modified(UNIX_EPOCH)?;
+        }
+    }
+    Ok(())
 }
 
 /// All files below a folder.
