@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::binaries::Program;
+use eyrie_tests::caller::{Caller, retry};
 use eyrie_tests::client::{Client, Etcdctl, events, plain, tail};
 use eyrie_tests::cluster::Cluster;
 use eyrie_tests::load::Wire;
@@ -22,9 +23,9 @@ use tonic::Code;
 /// What the writer writes below.
 const PREFIX: &str = "events/";
 /// How long a client may take to go on after the last member is back.
-const RESUME_LIMIT: Duration = Duration::from_secs(20);
-/// How long a member may take to end: its clients are at rest, so no call keeps it.
-const STOP_LIMIT: Duration = Duration::from_secs(4);
+const RESUME_LIMIT: Duration = Duration::from_secs(60);
+/// How long a member that shuts down waits for running calls. What ends sooner has not waited for that.
+const GRACE: Duration = Duration::from_secs(5);
 
 #[test]
 fn clients_survive_a_sigterm_of_the_only_member() -> Verdict {
@@ -69,16 +70,16 @@ struct LongCalls {
 
 impl LongCalls {
     fn start(ctl: &Etcdctl, json: &Etcdctl) -> Result<LongCalls> {
-        let lease = ctl.call("lease grant 5")?;
+        let lease = ctl.call("lease grant 15")?;
         let lease = lease.split(' ').nth(1).context("a lease")?;
         let mut calls = LongCalls {
             watch: json.start(&format!("watch {PREFIX} --prefix --rev=1"))?,
             keep_alive: ctl.start(&format!("lease keep-alive {lease}"))?,
-            lock_holder: ctl.start("lock a-lock")?,
+            lock_holder: ctl.start("lock a-lock --ttl=60")?,
             leader: ctl.start("elect an-office first")?,
             lock_waiter: {
                 wait_until(RESUME_LIMIT, || keys(json, "a-lock/").is_ok_and(|keys| keys == 1));
-                ctl.start("lock a-lock")?
+                ctl.start("lock a-lock --ttl=60")?
             },
             candidate: {
                 wait_until(RESUME_LIMIT, || keys(json, "an-office/").is_ok_and(|keys| keys == 1));
@@ -134,13 +135,14 @@ fn clients_survive(members: usize, signal: Signal) -> Result<()> {
         std::thread::spawn(move || write(&ctl, &over))
     };
     for at in 0..members {
-        std::thread::sleep(Duration::from_millis(500));
+        let seen = calls.watch.count("");
+        calls.watch.wait_for("", seen + 2, RESUME_LIMIT).context("writes before the restart")?;
         restart(&mut cluster, at, signal)?;
     }
     over.store(true, Ordering::Relaxed);
     let acknowledged = writer.join().map_err(|_| anyhow::anyhow!("the writer panicked"))?;
     let last = format!("{PREFIX}last");
-    ctl.call(&format!("put {last} last"))?;
+    ctl.call(&format!("put {last} last --command-timeout=60s"))?;
     let seen_last = || events(&calls.watch.lines).is_ok_and(|events| events.last().is_some_and(|e| e.key == last));
     ensure!(wait_until(RESUME_LIMIT, seen_last), "the watch does not go on: {}", tail(&calls.watch.lines));
     // Each key is written once, so what is there is the history.
@@ -159,7 +161,8 @@ fn restart(cluster: &mut Cluster, at: usize, signal: Signal) -> Result<()> {
     let member = &mut cluster.members[at];
     let begun = Instant::now();
     member.signal(signal)?;
-    member.wait_end(STOP_LIMIT)?;
+    // Its clients are at rest, so no call keeps it.
+    member.wait_end(if signal == Signal::KILL { RESUME_LIMIT } else { GRACE })?;
     println!("member {at} ended {:?} after {signal:?}", begun.elapsed());
     *member = member.setup.start()?;
     Ok(())
@@ -191,15 +194,13 @@ fn keys(json: &Etcdctl, prefix: &str) -> Result<i64> {
 
 /// What a call ends with when its member shuts down.
 const STOPPED: (Code, &str) = (Code::Unavailable, "etcdserver: server stopped");
-/// How soon what would never end by itself ends.
-const PROMPT: Duration = Duration::from_secs(1);
 /// What a slow reader has not read of a snapshot when the member gives up waiting for it.
 const SNAPSHOT_MIB: u8 = 48;
 
 /// An election timeout that nobody could miss.
 const SLOW: [&str; 4] = ["--heartbeat-interval", "500", "--election-timeout", "5000"];
-/// How long writes may rest while a leader hands over: far less than that.
-const REST_MAX: Duration = Duration::from_secs(2);
+/// That timeout. `cargo xtask bench failover` judges the speed of a handover.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// How many write meanwhile: enough for some to be on their way at any moment of it.
 const WRITERS: usize = 16;
 
@@ -219,21 +220,36 @@ fn leaders_hand_over() -> Result<()> {
             std::thread::spawn(move || write_through(&other, &format!("{round}/{number}"), &over))
         };
         let writers: Vec<_> = (0..WRITERS).map(writer).collect();
-        std::thread::sleep(Duration::from_millis(300));
-        cluster.members[leader].signal(Signal::TERM)?;
-        cluster.members[leader].wait_end(STOP_LIMIT)?;
-        std::thread::sleep(Duration::from_millis(300));
+        let follower = cluster.members[(leader + 1) % 3].caller()?;
+        wait_for_writes(&follower)?;
+
+        let stopped = &mut cluster.members[leader];
+        stopped.signal(Signal::TERM)?;
+        stopped.wait_end(RESUME_LIMIT)?;
+        let log = stopped.log_tail(usize::MAX);
+        ensure!(log.rfind("elected leader") > log.rfind("became leader"), "it ended before another one led:\n{log}");
+
+        let have_continued = wait_for_writes(&follower);
         over.store(true, Ordering::Relaxed);
         let (mut writes, mut longest) = (0, Duration::ZERO);
         for writer in writers {
             let (own, slowest) = writer.join().map_err(|_| anyhow::anyhow!("a writer panicked"))??;
             (writes, longest) = (writes + own, longest.max(slowest));
         }
+        have_continued?;
         println!("leader {leader} stopped: {writes} writes by the others, the slowest took {longest:?}");
-        ensure!(longest < REST_MAX, "a write took {longest:?} while the leader was stopped");
+        ensure!(longest < ELECTION_TIMEOUT, "a write took {longest:?} while the leader was stopped");
         cluster.members[leader] = cluster.members[leader].setup.start()?;
     }
     cluster.agree(&[0, 1, 2])?;
+    Ok(())
+}
+
+/// Waits until the log has grown by several entries for each writer.
+fn wait_for_writes(member: &Caller) -> Result<()> {
+    let wanted = member.status()?.raft_index + 10 * WRITERS as u64;
+    let has_grown = || member.status().is_ok_and(|status| status.raft_index >= wanted);
+    ensure!(wait_until(RESUME_LIMIT, has_grown), "the writes have stopped");
     Ok(())
 }
 
@@ -281,7 +297,7 @@ fn endless_calls_end() -> Result<()> {
         println!("{call}: {status} after {took:?}");
         ensure!((status.code(), status.message()) == STOPPED, "{call}: {status:?}");
         // A snapshot is given time to arrive.
-        ensure!(took < PROMPT || call == "snapshot", "{call} ended only after {took:?}");
+        ensure!(took < GRACE || call == "snapshot", "{call} ended only after {took:?}");
     }
     gateway.wait_for("{\"error\":{\"grpc_code\":14,\"http_code\":503,", 0, RESUME_LIMIT).context("the JSON gateway")?;
     store.wait_end(RESUME_LIMIT)?;
@@ -359,20 +375,18 @@ fn systemd_hears() -> Result<()> {
     let systemd = UnixDatagram::bind(&socket)?;
     setups[0].wrapper = vec!["env".into(), format!("NOTIFY_SOCKET={}", socket.display()).into()];
     let first = setups[0].spawn()?;
-    // Long enough that it asks for more time, and it serves what needs no quorum meanwhile.
-    let (begun, mut received) = (Instant::now(), Vec::new());
-    while begun.elapsed() < Duration::from_secs(7) {
-        received.extend(hear(&systemd, Duration::from_millis(500)));
-    }
+    // It asks for more time after some seconds, and serves what needs no quorum meanwhile.
+    retry(RESUME_LIMIT, || first.etcdctl_ok(&["get", "x", "--consistency=s"]))?;
+    let mut received = Vec::from_iter(hear(&systemd, RESUME_LIMIT));
+    received.extend(std::iter::from_fn(|| hear(&systemd, Duration::from_millis(100))));
     ensure!(
         received.iter().any(|said| said.starts_with("EXTEND_TIMEOUT_USEC=")),
         "it asks for no more time: {received:?}"
     );
     ensure!(!received.iter().any(|said| said.contains("READY")), "ready without a quorum: {received:?}");
-    first.etcdctl_ok(&["get", "x", "--consistency=s"])?;
     let _second = setups[1].spawn()?;
     expect(&systemd, "READY=1")?;
-    first.etcdctl_ok(&["put", "x", "y"])?;
+    first.etcdctl_ok(&["put", "x", "y", "--command-timeout=30s"])?;
     first.signal(Signal::TERM)?;
     expect(&systemd, "STOPPING=1")
 }

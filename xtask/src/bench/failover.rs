@@ -1,18 +1,23 @@
-//! `cargo xtask bench failover`: how long a cluster takes no write after its leader is killed.
+//! `cargo xtask bench failover`: how long a cluster takes no write after its leader is killed or stopped, and how soon
+//! a lost member is rebuilt.
 
+use std::os::unix::process::CommandExt;
 use std::path::Path;
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 
-use super::sides::Side;
+use super::ports::free_address;
+use super::sides::{Member, Side, end_with_us};
 use super::{load, wire};
 use crate::peers::Peers;
 use crate::shell;
 
 const USAGE: &str = "\
 cargo xtask bench failover [--kills N]   (20)
-The leader of a new cluster of three is killed, on each side in turn. A client repeats a put through another member.";
+The leader of a new cluster of three is killed, on each side in turn. A client repeats a put through another member.
+Then, for Eyrie alone, a leader is stopped, and a member with 1 GiB is replaced.";
 
 /// The default of both sides.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
@@ -21,6 +26,9 @@ const ATTEMPT: Duration = Duration::from_millis(100);
 const GAP_MAX: Duration = Duration::from_secs(60);
 /// Percentiles, and their targets in election timeouts.
 const TARGETS: [(usize, u32); 3] = [(50, 2), (99, 2), (100, 5)];
+const HANDOVER_TARGET: Duration = Duration::from_millis(400);
+const REBUILD_TARGET: Duration = Duration::from_secs(60);
+const REBUILD_MAX: Duration = Duration::from_secs(600);
 
 pub(super) fn main(args: &[String]) -> Result<()> {
     let kills: usize = match args {
@@ -35,7 +43,8 @@ pub(super) fn main(args: &[String]) -> Result<()> {
         _ => bail!("{USAGE}"),
     };
     let peers = Peers::find()?;
-    let sides = [Side::upstream(&peers), Side::eyrie(&peers, super::eyrie_binary()?)];
+    let binary = super::eyrie_binary()?;
+    let sides = [Side::upstream(&peers), Side::eyrie(&peers, binary.clone())];
     let parent = shell::target_dir().join("bench");
     std::fs::create_dir_all(&parent)?;
 
@@ -56,6 +65,17 @@ pub(super) fn main(args: &[String]) -> Result<()> {
         let verdict = if eyrie <= target { "met" } else { "MISSED" };
         println!("| {percentile} | {upstream:.2?} | {eyrie:.2?} | {ratio:.2} × | ≤ {target:?} | {verdict} |");
     }
+
+    let handover = measure_handover(&sides[1], tempfile::tempdir_in(&parent)?.path())?;
+    let rebuild = measure_rebuild(&sides[1], &binary, tempfile::tempdir_in(&parent)?.path())?;
+    println!("\n| | eyrie | target | |\n|---|---|---|---|");
+    for (what, took, target) in [
+        ("slowest put while the leader stops", handover, HANDOVER_TARGET),
+        ("rebuild of 1 GiB under writes", rebuild, REBUILD_TARGET),
+    ] {
+        let verdict = if took <= target { "met" } else { "MISSED" };
+        println!("| {what} | {took:.2?} | ≤ {target:?} | {verdict} |");
+    }
     Ok(())
 }
 
@@ -72,4 +92,74 @@ fn measure_gap(side: &Side, dir: &Path) -> Result<Duration> {
         std::thread::sleep(ATTEMPT / 10);
     }
     Ok(killed.elapsed())
+}
+
+/// The slowest put through a follower while the leader shuts down.
+fn measure_handover(side: &Side, dir: &Path) -> Result<Duration> {
+    let mut members = side.start_three(dir)?;
+    let leader = members.remove(0);
+    let stopping = std::thread::spawn(move || leader.stop());
+
+    let mut slowest = Duration::ZERO;
+    while !stopping.is_finished() {
+        slowest = slowest.max(time_put(&members[0], "key", b"value")?);
+    }
+    stopping.join().expect("stopping does not panic")?;
+    Ok(slowest.max(time_put(&members[0], "key", b"value")?))
+}
+
+/// The time from the start of an empty member to its first linearizable read.
+fn measure_rebuild(side: &Side, binary: &Path, dir: &Path) -> Result<Duration> {
+    let mut members = side.start_three(dir)?;
+    for number in 0..4096 {
+        time_put(&members[0], &format!("lost/{number}"), &vec![number as u8; 256 << 10])?;
+    }
+    let status = members.remove(2).ctl(&["endpoint", "status"])?;
+    change_members(&members[0], &["member", "remove", status.split(", ").nth(1).context("a member ID")?])?;
+    let (address, peer_url) = (free_address()?, format!("http://{}", free_address()?));
+    let added = change_members(&members[0], &["member", "add", "fresh", "--peer-urls", &peer_url])?;
+
+    let mut command = Command::new(binary);
+    let settings = added.lines().filter_map(|line| line.split_once('='));
+    command.arg0("etcd").envs(settings.map(|(name, value)| (name, value.trim_matches('"'))));
+    command.arg("--data-dir").arg(dir.join("fresh")).arg("--quota-backend-bytes=8589934592");
+    command.args(["listen", "advertise"].map(|kind| format!("--{kind}-client-urls=http://{address}")));
+    command.args(["--listen-peer-urls", &peer_url, "--log-level=error"]).stdin(Stdio::null());
+    end_with_us(&mut command);
+
+    let mut range = Vec::new();
+    wire::range(&mut range, b"key", false);
+    let started = Instant::now();
+    let wait = || -> Result<Duration> {
+        while let Err(error) = load::ask(address, wire::RANGE, &range, ATTEMPT) {
+            ensure!(started.elapsed() < REBUILD_MAX, "the new member does not serve: {error:#}");
+            time_put(&members[0], "key", b"value")?;
+            std::thread::sleep(ATTEMPT / 10);
+        }
+        Ok(started.elapsed())
+    };
+    let mut fresh = command.spawn()?;
+    let took = wait();
+    fresh.kill()?;
+    fresh.wait()?;
+    took
+}
+
+/// A change is refused until the members have been connected for some seconds.
+fn change_members(member: &Member, args: &[&str]) -> Result<String> {
+    let begun = Instant::now();
+    loop {
+        match member.ctl(args) {
+            Err(_) if begun.elapsed() < GAP_MAX => std::thread::sleep(ATTEMPT),
+            outcome => return outcome,
+        }
+    }
+}
+
+fn time_put(member: &Member, key: &str, value: &[u8]) -> Result<Duration> {
+    let mut put = Vec::new();
+    wire::put(&mut put, key.as_bytes(), value);
+    let begun = Instant::now();
+    load::ask(member.address, wire::PUT, &put, GAP_MAX)?;
+    Ok(begun.elapsed())
 }
