@@ -8,12 +8,18 @@ use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 
 use crate::binaries::Program;
+use crate::caller::retry;
 use crate::machine::Machine;
 use crate::place::wait_until;
 use crate::store::{Setup, Store, bounded};
 
 /// How long a cluster may take to come to one mind.
-const AGREE_LIMIT: Duration = Duration::from_secs(30);
+const AGREE_LIMIT: Duration = Duration::from_secs(60);
+/// Longer than the store's own time limits. Later flags override these.
+const PATIENT: [&str; 2] = ["--dial-timeout=30s", "--command-timeout=30s"];
+/// Parts of the errors that a call gets when an election interrupts it.
+const ELECTION_ERRORS: [&str; 4] =
+    ["etcdserver: leader changed", "etcdserver: no leader", "due to previous leader failure", "due to connection lost"];
 
 /// A running cluster. Its members are killed when dropped.
 pub struct Cluster {
@@ -99,21 +105,24 @@ impl Cluster {
         self.members[member].etcdctl(args)
     }
 
-    /// As [`Cluster::etcdctl`], for a call that must succeed: its stdout.
+    /// As [`Cluster::etcdctl`], for a call that must succeed: its stdout. A put, a get or a grant is repeated if an
+    /// election interrupts it.
     pub fn etcdctl_ok(&self, member: usize, args: &[&str]) -> Result<String> {
-        self.members[member].etcdctl_ok(args)
+        call_across_elections(args, |args| self.members[member].etcdctl_ok(args))
     }
 
     /// Runs an `etcdctl` as old as Milvus's client with all these members as endpoints: its stdout.
     pub fn etcdctl_all(&self, members: &[usize], args: &[&str]) -> Result<String> {
         let endpoints = members.iter().map(|at| self.members[*at].endpoint()).collect::<Vec<_>>().join(",");
         let ctl = Program::old_upstream()?.ctl;
-        let mut command = Command::new(&ctl[0]);
-        command.args(&ctl[1..]).args(["--endpoints", &endpoints]).args(args);
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let out = bounded(&mut command, Duration::from_secs(60))?;
-        ensure!(out.status.success(), "etcdctl {args:?}: {}", String::from_utf8_lossy(&out.stderr));
-        Ok(String::from_utf8_lossy(&out.stdout).into_owned())
+        call_across_elections(args, |args| {
+            let mut command = Command::new(&ctl[0]);
+            command.args(&ctl[1..]).args(["--endpoints", &endpoints]).args(args);
+            command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+            let out = bounded(&mut command, Duration::from_secs(60))?;
+            ensure!(out.status.success(), "etcdctl {args:?}: {}", String::from_utf8_lossy(&out.stderr));
+            Ok(String::from_utf8_lossy(&out.stdout).into_owned())
+        })
     }
 
     /// `Status` of one member.
@@ -125,7 +134,7 @@ impl Cluster {
 
     /// The id of one member.
     pub fn id(&self, member: usize) -> Result<u64> {
-        self.status(member)?["header"]["member_id"].as_u64().context("a member id")
+        retry(AGREE_LIMIT, || self.status(member))?["header"]["member_id"].as_u64().context("a member id")
     }
 
     /// The place of the member that leads, as seen by those that run.
@@ -174,7 +183,7 @@ impl Cluster {
         let end = Instant::now() + AGREE_LIMIT;
         loop {
             // Hashes are computed at low priority, which takes long on a busy machine.
-            let text = self.etcdctl_all(members, &["endpoint", "hashkv", "-w", "json", "--command-timeout=30s"])?;
+            let text = self.etcdctl_all(members, &["endpoint", "hashkv", "-w", "json", PATIENT[0], PATIENT[1]])?;
             let all: Value = serde_json::from_str(&text).with_context(|| text.clone())?;
             let hashes: Vec<_> = all.as_array().context("a list")?.iter().collect();
             let of = |one: &Value| (one["HashKV"]["hash"].as_u64(), one["HashKV"]["header"]["revision"].as_i64());
@@ -189,4 +198,16 @@ impl Cluster {
             std::thread::sleep(Duration::from_millis(100));
         }
     }
+}
+
+/// Makes a call of `etcdctl`. One that may be made twice is repeated after an election, and after no other failure.
+fn call_across_elections(args: &[&str], call: impl Fn(&[&str]) -> Result<String>) -> Result<String> {
+    if !matches!(args, ["put" | "get", ..] | ["lease", "grant", ..]) {
+        return call(args);
+    }
+    let args = [&PATIENT[..], args].concat();
+    retry(AGREE_LIMIT, || match call(&args) {
+        Err(error) if ELECTION_ERRORS.iter().any(|text| error.to_string().contains(text)) => Err(error),
+        outcome => Ok(outcome),
+    })?
 }

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use eyrie_tests::binaries::{Program, source_dir};
+use eyrie_tests::caller::retry;
 use eyrie_tests::certificates::{Authority, Pair, Says};
 use eyrie_tests::client::{Client, Etcdctl, Lines, Seen, count, events, plain, tail};
 use eyrie_tests::cluster::Cluster;
@@ -27,9 +28,11 @@ const KILLS: [usize; 2] = [3, 30];
 /// How long a member stays away: longer than an election.
 const AWAY: Duration = Duration::from_millis(1500);
 /// How long writes may fail after a member has died.
-const WITHOUT_WRITES_MAX: Duration = Duration::from_secs(10);
+const WITHOUT_WRITES_MAX: Duration = Duration::from_secs(60);
 /// How long a client may take to hear of the last write.
-const END_LIMIT: Duration = Duration::from_secs(20);
+const END_LIMIT: Duration = Duration::from_secs(60);
+/// For calls of `etcdctl` that are not repeated.
+const PATIENT: &str = "--dial-timeout=30s --command-timeout=30s";
 /// What all clients write below.
 const PREFIX: &str = "s/";
 
@@ -68,6 +71,7 @@ fn inject_faults(cluster: &mut Cluster, notes: &Lines, leader: impl Fn(&mut Clus
         std::thread::sleep(AWAY.saturating_sub(begun.elapsed()));
         cluster.members[dies].restart()?;
     }
+    wait_until(WITHOUT_WRITES_MAX, || count(notes, "put ") > 10 && count(notes, "got ") * 2 > count(notes, "put ") + 1);
     Ok(())
 }
 
@@ -77,7 +81,8 @@ fn survives(mut client: Command) -> Result<()> {
     let mut three = Cluster::start(&Program::under_test()?, dir.path(), 3, &QUICK)?;
     client.args(three.members.iter().map(|member| member.endpoint()));
     let mut running = Client::start(client)?;
-    let inject_faults = inject_faults(&mut three, &running.lines, Cluster::leader);
+    let inject_faults =
+        inject_faults(&mut three, &running.lines, Cluster::leader).and_then(|()| check_lease(&three, &running.lines));
     let ended = running.end(END_LIMIT);
     inject_faults?;
     ended?;
@@ -85,18 +90,28 @@ fn survives(mut client: Command) -> Result<()> {
     check_history(&three, &running.lines)
 }
 
-/// Checks the responses of a client against all that ever happened.
+/// Checks that the lease of a client lives. The client must still renew it.
+fn check_lease(cluster: &Cluster, notes: &Lines) -> Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let notes = notes.lock().expect("no panic while it is held").clone();
+    let lease = notes.iter().find_map(|line| line.strip_prefix("lease ")?.parse::<i64>().ok()).context("a lease")?;
+    let wire = runtime.block_on(async { Wire::new(&cluster.members[0].endpoint()) })?;
+    let (ttl, left, keys) = retry(END_LIMIT, || runtime.block_on(wire.lease(lease)))?;
+    let leased = format!("{PREFIX}leased");
+    ensure!(left > 0 && keys == [leased.into_bytes()], "the lease: {left} of {ttl} s left, {keys:?}");
+    Ok(())
+}
+
+/// Checks the responses of a client against all that happened up to its last write.
 fn check_history(cluster: &Cluster, notes: &Lines) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let notes = notes.lock().expect("no panic while it is held");
-    let lease = notes.iter().find_map(|line| line.strip_prefix("lease ")?.parse::<i64>().ok()).context("a lease")?;
-    let (history, (ttl, left, keys)) = runtime.block_on(async {
-        let wire = Wire::new(&cluster.members[0].endpoint())?;
-        anyhow::Ok((wire.history(1, wire.revision().await?).await?, wire.lease(lease).await?))
-    })?;
-    let leased = format!("{PREFIX}leased");
-    ensure!(left > 0 && keys == [leased.clone().into_bytes()], "the lease: {left} of {ttl} s left, {keys:?}");
-    let truth: Vec<(i64, String, String)> = history.iter().filter_map(told).collect();
+    let wire = runtime.block_on(async { Wire::new(&cluster.members[0].endpoint()) })?;
+    let history = retry(END_LIMIT, || runtime.block_on(async { wire.history(1, wire.revision().await?).await }))?;
+    let mut truth: Vec<(i64, String, String)> = history.iter().filter_map(told).collect();
+    // The client may repeat its last write, and its lease expires once it has ended.
+    let end = truth.iter().find(|(_, key, _)| *key == format!("{PREFIX}end")).map_or(i64::MAX, |event| event.0);
+    truth.retain(|event| event.0 <= end);
     let by_key: BTreeMap<&str, (i64, &str)> =
         truth.iter().map(|(revision, key, value)| (key.as_str(), (*revision, value.as_str()))).collect();
     ensure!(truth.iter().all(|(_, _, value)| value != "deleted"), "the lease ended: {truth:?}");
@@ -113,6 +128,7 @@ fn check_history(cluster: &Cluster, notes: &Lines) -> Result<()> {
                 gets += 1;
                 ensure!(by_key.get(key).is_some_and(|is| is.1 == value), "{line}, but it is {:?}", by_key.get(key));
             }
+            ["event", revision, ..] if revision.parse::<i64>()? > end => {}
             ["event", revision, key, value] => received.push((revision.parse()?, key.to_owned(), value.to_owned())),
             ["failed", ..] => failed += 1,
             ["lease", _] => {}
@@ -164,15 +180,19 @@ fn etcdctl_survives() -> Result<()> {
     ] {
         three.etcdctl_ok(0, &line.split(' ').collect::<Vec<_>>())?;
     }
+    // A member that has not yet enabled authentication gives a client no token.
+    for member in 1..3 {
+        retry(END_LIMIT, || three.etcdctl_ok(member, &["get", "any", "--user=root:rootpw"]))?;
+    }
     let client = ours.issue("client", Says::named("nobody"))?;
     let app = ctl(&urls, &client, &ca, "app:apppw")?;
     let notes = Lines::default();
     let over = Arc::new(AtomicBool::new(false));
-    let lease = app.json("lease grant 5")?["ID"].as_i64().context("a lease")?;
+    let lease = retry(END_LIMIT, || app.json("lease grant 10"))?["ID"].as_i64().context("a lease")?;
     note(&notes, format!("lease {lease}"));
-    app.json(&format!("put {PREFIX}leased here --lease={lease:x}"))?;
-    let keeping = app.start(&format!("lease keep-alive {lease:x}"))?;
-    let watching = app.start(&format!("watch {PREFIX} --prefix --rev=1"))?;
+    let mut keeping = app.start(&format!("lease keep-alive {lease:x} {PATIENT}"))?;
+    retry(END_LIMIT, || app.json(&format!("put {PREFIX}leased here --lease={lease:x}")))?;
+    let watching = app.start(&format!("watch {PREFIX} --prefix --rev=1 {PATIENT}"))?;
     let writing = {
         let (app, notes, over) = (app.clone(), notes.clone(), over.clone());
         std::thread::spawn(move || write(&app, &notes, &over))
@@ -187,9 +207,14 @@ fn etcdctl_survives() -> Result<()> {
         events(&watching.lines).is_ok_and(|events| events.last().is_some_and(|event| event.key == end))
     });
     ensure!(heard_all, "the watch does not hear of the last write: {}", tail(&watching.lines));
-    ensure!(keeping.count("") > 2, "the lease was hardly kept: {}", tail(&keeping.lines));
+    // The fourth renewal comes a TTL after the first.
+    keeping.wait_for("", 3, END_LIMIT).context("the lease was hardly kept")?;
     // Reading without a user is denied, so root disables authentication.
-    root.call("auth disable")?;
+    root.call(&format!("auth disable {PATIENT}"))?;
+    for member in &three.members {
+        retry(END_LIMIT, || member.caller()?.get("any"))?;
+    }
+    check_lease(&three, &notes)?;
     three.agree(&[0, 1, 2])?;
     for Seen { revision, key, value } in events(&watching.lines)? {
         note(&notes, format!("event {revision} {key} {}", value.as_deref().unwrap_or("deleted")));

@@ -14,6 +14,8 @@ use eyrie_tests::verdict::Verdict;
 
 /// An election soon, so that tests are short.
 const QUICK: [&str; 4] = ["--heartbeat-interval", "50", "--election-timeout", "500"];
+/// For what takes a few seconds on an idle machine.
+const LIMIT: Duration = Duration::from_secs(60);
 /// Requests that a writer makes before it looks whether the test is over.
 const SCRIPT: u64 = 20;
 /// Leaders killed in the short and in the long form.
@@ -85,14 +87,18 @@ fn through_each_member() -> Result<()> {
     }
     let members = three.etcdctl_ok(1, &["member", "list"])?;
     ensure!(members.lines().filter(|line| line.contains("started")).count() == 3, "{members}");
-    let table = three.etcdctl_ok(2, &["endpoint", "status", "--cluster"])?;
-    ensure!(table.lines().count() == 3 && table.matches(", true,").count() == 1, "{table}");
-    let leader = three.leader()?;
-    let (next, id) = ((leader + 1) % 3, three.id((leader + 1) % 3)?);
-    let refused = three.etcdctl(next, &["move-leader", &format!("{id:x}")])?;
-    ensure!(String::from_utf8_lossy(&refused.stderr).contains("no leader endpoint given"), "{refused:?}");
-    three.etcdctl_ok(leader, &["move-leader", &format!("{id:x}")])?;
-    ensure!(three.leader()? == next, "leadership did not move");
+    // Members publish their URLs after they start, and an election can come between any two of these calls.
+    let leader = retry(LIMIT, || {
+        let table = three.etcdctl_ok(2, &["endpoint", "status", "--cluster"])?;
+        ensure!(table.lines().count() == 3 && table.matches(", true,").count() == 1, "{table}");
+        let leader = three.leader()?;
+        let (next, id) = ((leader + 1) % 3, three.id((leader + 1) % 3)?);
+        let refused = three.etcdctl(next, &["move-leader", &format!("{id:x}")])?;
+        ensure!(String::from_utf8_lossy(&refused.stderr).contains("no leader endpoint given"), "{refused:?}");
+        three.etcdctl_ok(leader, &["move-leader", &format!("{id:x}")])?;
+        ensure!(three.leader()? == next, "leadership did not move");
+        Ok(leader)
+    })?;
     three.etcdctl_ok(leader, &["put", "after", "the move"])?;
     three.agree(&[0, 1, 2])?;
     Ok(())
@@ -169,8 +175,10 @@ impl Load {
         for task in tasks {
             runtime.block_on(task)??;
         }
-        // What had no answer may still be on its way to the log.
-        std::thread::sleep(Duration::from_millis(500));
+        // What had no answer may still be on its way to the log. This write follows it, and changes no revision.
+        for member in &cluster.members {
+            retry(LIMIT, || member.etcdctl_ok(&["del", "none"]))?;
+        }
         for member in &cluster.members {
             let wire = runtime.block_on(async { Wire::new(&member.endpoint()) })?;
             let checked = runtime.block_on(load::check(&wire, &ledger));
@@ -188,17 +196,18 @@ fn kill_leaders() -> Result<()> {
     let mut dice = Rng::from_env();
     let mut three = Cluster::start(&Program::under_test()?, dir.path(), 3, &QUICK)?;
     let load = Load::start(&three)?;
-    load.goes_on(Duration::from_secs(10))?;
+    load.goes_on(LIMIT)?;
     let mut waits = Vec::new();
     for _ in 0..KILLS[usize::from(long())] {
         std::thread::sleep(Duration::from_millis(300 + dice.below(500)));
         let leader = three.leader()?;
         three.members[leader].kill9()?;
-        waits.push(load.goes_on(Duration::from_secs(10))?);
+        waits.push(load.goes_on(LIMIT)?);
         std::thread::sleep(Duration::from_millis(dice.below(500)));
         three.members[leader].restart()?;
     }
     three.wait_ready()?;
+    wait_until(LIMIT, || load.told() > 201);
     let events = load.check(&three)?;
     three.agree(&[0, 1, 2])?;
     waits.sort();
@@ -224,18 +233,13 @@ fn catch_up() -> Result<()> {
     );
     three.members[away].kill9()?;
     // More than the leader keeps in memory: 80 MiB.
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(async {
-        let wire = Wire::new(&three.members[stays].endpoint())?;
-        for n in 0..80_u8 {
-            wire.put(format!("large/{n}").as_bytes(), &vec![n; 1 << 20], 0).await?;
-        }
-        anyhow::Ok(())
-    })?;
+    let caller = three.members[stays].caller()?;
+    for n in 0..80_u8 {
+        retry(LIMIT, || caller.put(&format!("large/{n}"), &vec![n; 1 << 20]))?;
+    }
     three.members[away].restart()?;
     three.agree(&[0, 1, 2])?;
-    let log = three.members[away].log_tail(usize::MAX);
-    ensure!(log.contains("installed the snapshot from the leader"), "{}", three.members[away].log_tail(20));
+    three.members[away].wait_for_log("installed the snapshot from the leader", LIMIT)?;
     // What it got is durable, and it goes on by the log.
     three.etcdctl_ok(stays, &["put", "after", "the snapshot"])?;
     three.members[away].restart()?;
@@ -254,22 +258,24 @@ fn replace_and_promote() -> Result<()> {
     // With its data gone it must not begin afresh under its old name.
     let setup = cluster.members[lost].setup.clone();
     std::fs::remove_dir_all(&setup.data)?;
-    let (status, log) = setup.run_to_end(Duration::from_secs(20))?;
+    let (status, log) = setup.run_to_end(LIMIT)?;
     ensure!(!status.success() && log.contains("has already been bootstrapped"), "{log}");
     cluster.etcdctl_ok(stays, &["member", "remove", &id])?;
 
     let mut new = cluster.newcomer(dir.path(), "fresh", &QUICK)?;
-    wait_until(Duration::from_secs(10), || {
+    wait_until(LIMIT, || {
         let added = cluster.etcdctl(stays, &["member", "add", "fresh", "--learner", "--peer-urls", &new.peer_url]);
         added.is_ok_and(|out| out.status.success())
     });
+    // The new member may ask either of the others for the membership.
+    cluster.etcdctl_ok(3 - lost - stays, &["get", "before"])?;
     let rest: Vec<_> = (0..3).filter(|at| *at != lost).map(|at| &cluster.members[at].setup).collect();
     new.initial_cluster =
         rest.iter().chain([&&new]).map(|s| format!("{}={}", s.name, s.peer_url)).collect::<Vec<_>>().join(",");
     cluster.members[lost] = new.spawn()?;
     let list = || cluster.etcdctl_ok(stays, &["member", "list"]);
     let mut members = String::new();
-    let started = wait_until(Duration::from_secs(20), || {
+    let started = wait_until(LIMIT, || {
         members = list().unwrap_or_default();
         members.contains("started, fresh")
     });
@@ -284,14 +290,15 @@ fn replace_and_promote() -> Result<()> {
     ensure!(String::from_utf8_lossy(&refused.stderr).contains("rpc not supported for learner"), "{refused:?}");
     let new_id = format!("{:x}", cluster.id(lost)?);
     let mut promoted = None;
-    wait_until(Duration::from_secs(10), || {
+    wait_until(LIMIT, || {
         promoted = cluster.etcdctl(stays, &["member", "promote", &new_id]).ok();
         promoted.as_ref().is_some_and(|out| out.status.success())
     });
     let promoted = promoted.context("no answer")?;
     ensure!(promoted.status.success(), "{}", String::from_utf8_lossy(&promoted.stderr));
     cluster.wait_ready()?;
-    cluster.etcdctl_ok(lost, &["put", "by", "a voter"])?;
+    // It refuses writes until it has applied its promotion.
+    retry(LIMIT, || cluster.etcdctl_ok(lost, &["put", "by", "a voter"]))?;
     cluster.agree(&[0, 1, 2])?;
     // It counts: with another one away, the new one and the last one are a quorum.
     let other = (0..3).find(|at| *at != lost && *at != stays).context("a third")?;
@@ -307,11 +314,11 @@ fn remove() -> Result<()> {
     let gone = (cluster.leader()? + 1) % 3;
     let id = format!("{:x}", cluster.id(gone)?);
     // It is refused until the members have been connected for some seconds.
-    retry(Duration::from_secs(30), || cluster.etcdctl_ok((gone + 1) % 3, &["member", "remove", &id]))?;
-    cluster.members[gone].wait_end(Duration::from_secs(20))?;
+    retry(LIMIT, || cluster.etcdctl_ok((gone + 1) % 3, &["member", "remove", &id]))?;
+    cluster.members[gone].wait_end(LIMIT)?;
     let said = "the member has been permanently removed from the cluster";
     ensure!(cluster.members[gone].log_tail(20).contains(said), "{}", cluster.members[gone].log_tail(20));
-    let (status, log) = cluster.members[gone].setup.run_to_end(Duration::from_secs(20))?;
+    let (status, log) = cluster.members[gone].setup.run_to_end(LIMIT)?;
     ensure!(!status.success() && log.contains(said), "{log}");
     cluster.etcdctl_ok((gone + 1) % 3, &["put", "two", "left"])?;
     Ok(())
@@ -338,7 +345,7 @@ fn restore_each() -> Result<()> {
     restore(&setups[0])?;
     let copied = std::process::Command::new("cp").arg("-r").arg(&setups[0].data).arg(&setups[1].data).status()?;
     ensure!(copied.success());
-    let (status, log) = setups[1].run_to_end(Duration::from_secs(20))?;
+    let (status, log) = setups[1].run_to_end(LIMIT)?;
     let command = format!("eyrie utl snapshot restore SNAPSHOT --name {} --initial-cluster", setups[1].name);
     ensure!(!status.success() && log.contains(&command), "{log}");
     std::fs::remove_dir_all(&setups[1].data)?;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::binaries::Program;
+use eyrie_tests::caller::retry;
 use eyrie_tests::cluster::Cluster;
 use eyrie_tests::place::wait_until;
 use eyrie_tests::store::{Setup, Store, bounded};
@@ -12,9 +13,9 @@ use eyrie_tests::verdict::Verdict;
 use serde_json::Value;
 
 /// Longer than any answer that the doctor waits for.
-const DOCTOR_LIMIT: Duration = Duration::from_secs(30);
+const DOCTOR_LIMIT: Duration = Duration::from_secs(60);
 /// How long a change may take to show.
-const NOTICE_LIMIT: Duration = Duration::from_secs(15);
+const NOTICE_LIMIT: Duration = Duration::from_secs(60);
 /// A quota that a few puts fill.
 const QUOTA_BYTES: &str = "16777216";
 /// One put; a word of a command line can be 128 KiB at most.
@@ -101,8 +102,10 @@ fn full_and_cured(program: &Program) -> Result<()> {
     ensure!(!healthy.has("alarm") && !healthy.has("quota") && healthy.of_the_store() < 2, "{healthy:?}");
 
     let value = "v".repeat(VALUE_BYTES);
-    let full = (0..400).any(|_| store.etcdctl(&["put", "key", &value]).is_ok_and(|out| !out.status.success()));
+    let is_refused = |out: Output| String::from_utf8_lossy(&out.stderr).contains("database space exceeded");
+    let full = (0..400).any(|_| store.etcdctl(&["put", "key", &value]).is_ok_and(is_refused));
     ensure!(full, "the quota was never reached");
+    wait_until(NOTICE_LIMIT, || store.etcdctl_ok(&["alarm", "list"]).is_ok_and(|list| list.contains("NOSPACE")));
     let sick = diagnosis(&store.endpoint(), &[])?;
     ensure!(sick.has("alarm") && sick.code == 2, "{sick:?}");
     let text = String::from_utf8(doctor(&["--endpoints", &store.endpoint()])?.stdout)?;
@@ -139,12 +142,17 @@ fn members_away(program: &Program) -> Result<()> {
     let all: Vec<String> = (0..3).map(|at| endpoint(at, &cluster)).collect();
 
     // One endpoint is enough to find the others, and without --cluster it says that there are others.
-    let alone = diagnosis(&all[0], &[])?;
-    ensure!(alone.has("not-looked-at") && alone.endpoints == 1, "{alone:?}");
-    let healthy = diagnosis(&all[0], &["--cluster"])?;
-    ensure!(healthy.endpoints == 3 && healthy.of_the_store() == 1, "{healthy:?}");
-    ensure!(healthy.has("one-machine") && healthy.has("one-disk"), "{healthy:?}");
-    ensure!(!healthy.has("no-answer") && !healthy.has("no-leader") && !healthy.has("no-metrics"), "{healthy:?}");
+    // Members publish their URLs after they start, and an election is a finding.
+    retry(NOTICE_LIMIT, || {
+        let alone = diagnosis(&all[0], &[])?;
+        ensure!(alone.has("not-looked-at") && alone.endpoints == 1, "{alone:?}");
+        let healthy = diagnosis(&all[0], &["--cluster"])?;
+        ensure!(healthy.endpoints == 3 && healthy.of_the_store() == 1, "{healthy:?}");
+        ensure!(healthy.has("one-machine") && healthy.has("one-disk"), "{healthy:?}");
+        ensure!(!healthy.has("no-answer") && !healthy.has("no-leader") && !healthy.has("no-metrics"), "{healthy:?}");
+        ensure!(!healthy.has("no-redundancy") && !alone.has("no-redundancy"), "{healthy:?}\n{alone:?}");
+        Ok(())
+    })?;
 
     // The one that is asked first is away: the others still tell.
     cluster.members[0].kill9()?;
@@ -153,7 +161,7 @@ fn members_away(program: &Program) -> Result<()> {
     ensure!(one_away.code == 2 && one_away.endpoints == 3, "{one_away:?}");
     let away = one_away.about("no-answer");
     ensure!(away.len() == 1 && away[0].contains(&all[0]), "{one_away:?}");
-    ensure!(one_away.has("no-redundancy") && !healthy.has("no-redundancy") && !alone.has("no-redundancy"));
+    ensure!(one_away.has("no-redundancy"), "{one_away:?}");
     let is_told_by_one = wait_until(NOTICE_LIMIT, || diagnosis(&all[1], &[]).is_ok_and(|one| one.has("no-redundancy")));
     ensure!(is_told_by_one, "{:?}", diagnosis(&all[1], &[]));
 

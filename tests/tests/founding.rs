@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::binaries::Program;
+use eyrie_tests::caller::retry;
 use eyrie_tests::cluster::Cluster;
 use eyrie_tests::place::{Place, wait_until};
 use eyrie_tests::store::Setup;
@@ -57,7 +58,7 @@ fn a_replaced_member_joins_with_its_first_settings() -> Result<()> {
         std::fs::remove_dir_all(&setup.data)?;
         is_refused(&format!("member remove {id:x}"))?;
 
-        let change = |words: &[&str]| wait_until(limit, || cluster.etcdctl_ok(0, words).is_ok());
+        let change = |words: &[&str]| change_members(&cluster, words, limit);
         ensure!(change(&["member", "remove", &format!("{id:x}")]), "{}", cluster.logs());
         is_refused(&format!("member add m2 --peer-urls={}, then start it with the same settings", setup.peer_url))?;
         ensure!(change(&["member", "add", "m2", "--peer-urls", &setup.peer_url]), "{}", cluster.logs());
@@ -90,7 +91,7 @@ fn a_replaced_member_discards_a_store_that_it_created_while_no_peer_answered() -
     let (status, log) = setup.run_to_end(limit)?;
     ensure!(!status.success() && log.contains(&format!("member remove {id}")), "{log}");
 
-    let change = |words: &[&str]| wait_until(limit, || cluster.etcdctl_ok(0, words).is_ok());
+    let change = |words: &[&str]| change_members(&cluster, words, limit);
     ensure!(change(&["member", "remove", &id]), "{}", cluster.logs());
     ensure!(change(&["member", "add", "m2", "--peer-urls", &setup.peer_url]), "{}", cluster.logs());
 
@@ -101,6 +102,11 @@ fn a_replaced_member_discards_a_store_that_it_created_while_no_peer_answered() -
     let store = setup.start()?;
     ensure!(store.etcdctl_ok(&["get", "before", "--print-value-only"])?.trim() == "1", "it has no data");
     Ok(())
+}
+
+/// Whether members 0 and 1 have both applied this change: the third may ask either for the membership.
+fn change_members(cluster: &Cluster, words: &[&str], limit: Duration) -> bool {
+    wait_until(limit, || cluster.etcdctl_ok(0, words).is_ok()) && cluster.etcdctl_ok(1, &["get", "before"]).is_ok()
 }
 
 /// All numbers of a cluster: its own, and its members' by name.
@@ -134,7 +140,9 @@ fn same_ids() -> Result<()> {
                 setup.program = program.clone();
                 setup.data = place.join(&setup.name);
             }
-            answers.push(ids(&Cluster::of(&program, &setups)?)?);
+            let cluster = Cluster::of(&program, &setups)?;
+            // A member may be listed without its name until it has published it.
+            answers.push(retry(Duration::from_secs(60), || ids(&cluster))?);
         }
         ensure!(answers[0] == answers[1], "{what}: upstream {:x?}, here {:x?}", answers[0], answers[1]);
         ensure!(answers[0].1.len() == 3, "{answers:x?}");
@@ -195,7 +203,7 @@ fn by_dns() -> Result<()> {
     stray.peer_url = format!("http://node.{DOMAIN}:{}", stray.peer_port);
     stray.initial_cluster = String::new();
     stray.wrapper = setups[0].wrapper.clone();
-    let (status, log) = stray.run_to_end(Duration::from_secs(20))?;
+    let (status, log) = stray.run_to_end(Duration::from_secs(60))?;
     ensure!(!status.success() && log.contains("but not this member"), "{log}");
     Ok(())
 }

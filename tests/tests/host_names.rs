@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use eyrie_tests::binaries::Program;
+use eyrie_tests::caller::retry;
 use eyrie_tests::certificates::{Authority, Pair, Says};
 use eyrie_tests::cluster::Cluster;
 use eyrie_tests::place::wait_until;
@@ -48,8 +49,7 @@ fn a_wildcard_above_one_label_serves_members_and_clients() -> Result<()> {
     for ctl in [Program::upstream()?, program] {
         let words = [with_hosts(&hosts), ctl.ctl].concat();
         for (host, is_valid) in [("m0.store", true), ("deep.m0.store", false)] {
-            let output = put(&words, &url.replace("127.0.0.1", host), &ca, &pair)?;
-            ensure!(output.status.success() == is_valid, "{} at {host}: {output:?}", ctl.name);
+            expect_put(&words, &url.replace("127.0.0.1", host), &ca, &pair, is_valid)?;
         }
     }
     Ok(())
@@ -83,8 +83,12 @@ fn a_wildcard_serves_a_leader_whose_host_a_returning_member_does_not_know() -> R
     let mut added = secure(cluster.newcomer(dir.path(), "added", &[])?, "later")?;
     added.initial_cluster = format!("{members},{}", listed(&added));
     cluster.etcdctl_ok(0, &["member", "add", "added", "--peer-urls", &added.peer_url])?;
+    // The new member may ask either of the others for the membership. Until it runs, they have no quorum.
+    let applied = |at: usize| anyhow::Ok(cluster.members[at].caller()?.status()?.raft_applied_index);
+    let wanted = applied(0)?;
+    ensure!(wait_until(TIMEOUT, || applied(1).is_ok_and(|index| index >= wanted)), "{}", cluster.logs());
     cluster.members.push(added.start()?);
-    cluster.etcdctl_all(&[0, 1, 3], &["move-leader", &format!("{:x}", cluster.id(3)?)])?;
+    cluster.move_leader_to(3)?;
 
     cluster.members[2].restart()?;
     cluster.etcdctl_ok(2, &["put", "key", "value"])?;
@@ -112,11 +116,15 @@ fn certificates_that_are_marked_as_a_ca_are_verified_as_by_etcd() -> Result<()> 
         let (setup, url) = Setup::new(&program, data.path())?.tls_listener(&good, &ca, &[])?;
         let _store = setup.start()?;
 
-        for (pair, is_admitted) in &clients {
-            let output = put(&program.ctl, &url, &ca, pair)?;
-            ensure!(output.status.success() == *is_admitted, "{} with {}: {output:?}", program.name, pair.cert());
-        }
-        ensure!(!put(&program.ctl, &url, &other.certificate(), &good)?.status.success(), "{}", program.name);
+        // At once, since a refused client tries until its timeout.
+        let (ctl, url, ca) = (&program.ctl, &url, &ca);
+        std::thread::scope(|scope| {
+            let calls = clients
+                .each_ref()
+                .map(|(pair, is_admitted)| scope.spawn(move || expect_put(ctl, url, ca, pair, *is_admitted)));
+            expect_put(ctl, url, &other.certificate(), &good, false)?;
+            calls.into_iter().try_for_each(|call| call.join().expect("no panic"))
+        })?;
     }
     Ok(())
 }
@@ -133,9 +141,8 @@ fn a_certificate_in_the_ca_file_is_trusted_without_its_issuer() -> Result<()> {
         let (setup, url) = Setup::new(&program, data.path())?.tls_listener(&listed, &listed.cert, &[])?;
         let _store = setup.start()?;
 
-        let output = put(&program.ctl, &url, &listed.cert, &listed)?;
-        ensure!(output.status.success(), "{}: {output:?}", program.name);
-        ensure!(!put(&program.ctl, &url, &listed.cert, &unlisted)?.status.success(), "{}", program.name);
+        expect_put(&program.ctl, &url, &listed.cert, &listed, true)?;
+        expect_put(&program.ctl, &url, &listed.cert, &unlisted, false)?;
     }
     Ok(())
 }
@@ -203,10 +210,17 @@ fn with_hosts(file: &Path) -> Vec<OsString> {
     words.into_iter().map(OsString::from).chain([file.into()]).collect()
 }
 
-fn put(ctl: &[OsString], url: &str, ca: &Path, pair: &Pair) -> Result<Output> {
+fn expect_put(ctl: &[OsString], url: &str, ca: &Path, pair: &Pair, is_admitted: bool) -> Result<()> {
     let mut command = Command::new(&ctl[0]);
     command.args(&ctl[1..]).args(["--endpoints", url, "--cert", pair.cert(), "--key", pair.key(), "--cacert"]).arg(ca);
-    run(command.args(["put", "key", "value"]))
+    command.args(["put", "key", "value"]);
+
+    // An admitted client can still time out, or meet an election.
+    retry(if is_admitted { TIMEOUT } else { Duration::ZERO }, || {
+        let output = run(&mut command)?;
+        ensure!(output.status.success() == is_admitted, "{command:?}: {output:?}");
+        Ok(())
+    })
 }
 
 fn run(command: &mut Command) -> Result<Output> {

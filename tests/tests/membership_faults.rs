@@ -12,7 +12,7 @@ use eyrie_tests::store::{Setup, Store};
 use eyrie_tests::verdict::Verdict;
 
 /// For what takes a few seconds on an idle machine.
-const TIMEOUT: Duration = Duration::from_secs(40);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long something must not happen: several elections.
 const OBSERVATION: Duration = Duration::from_secs(5);
 
@@ -69,7 +69,7 @@ fn a_wiped_member_that_starts_first_stops_instead_of_voting() -> Verdict {
 
     // Nobody answers when it looks for the others.
     cluster.members[1].spawn_again()?;
-    std::thread::sleep(OBSERVATION / 2);
+    cluster.members[1].wait_for_log("does not vote yet", TIMEOUT)?;
     cluster.members[2].spawn_again()?;
 
     let status = cluster.members[1].wait_end(TIMEOUT)?;
@@ -150,7 +150,7 @@ fn an_empty_member_does_not_join_restored_ones() -> Verdict {
     let empty = setups[2].spawn()?;
 
     empty.wait_for_log("begin with different data", TIMEOUT)?;
-    assert_eq!(empty.caller()?.status()?.leader, 0);
+    assert_eq!(retry(TIMEOUT, || empty.caller()?.status())?.leader, 0);
     Ok(())
 }
 

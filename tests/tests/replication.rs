@@ -99,8 +99,8 @@ fn followers_do_not_build_the_response_to_a_transaction() -> Verdict {
     let leader = cluster.members[0].caller()?;
     let follower = cluster.members[1].caller()?;
     for part in 0..10 {
-        let success = (0..100).map(|key| put_op(&format!("k/{part}/{key}"), &[b'x'; 10_000])).collect();
-        leader.txn(pb::TxnRequest { success, ..Default::default() })?;
+        let success: Vec<_> = (0..100).map(|key| put_op(&format!("k/{part}/{key}"), &[b'x'; 10_000])).collect();
+        retry(TIMEOUT, || leader.txn(pb::TxnRequest { success: success.clone(), ..Default::default() }))?;
     }
     // Only values in the tables are copied into a response.
     cluster.etcdctl_ok(1, &["defrag", "--command-timeout=60s"])?;
@@ -131,7 +131,7 @@ fn a_leader_with_a_full_disk_hands_over_and_catches_up_later() -> Verdict {
     // More than the space that the log has allocated in advance.
     disk.fill()?;
     for _ in 0..70 {
-        retry(TIMEOUT / 2, || follower.put("key", &vec![b'x'; MIB])).context("two of three members have space")?;
+        retry(TIMEOUT, || follower.put("key", &vec![b'x'; MIB])).context("two of three members have space")?;
     }
     assert_ne!(cluster.leader()?, 0, "the member with the full disk leads");
 
@@ -192,7 +192,7 @@ fn a_value_near_a_raised_request_limit_is_replicated() -> Verdict {
 
     // Through a follower, so that it is forwarded as well as replicated.
     let follower = cluster.members[1].caller()?;
-    retry(TIMEOUT / 2, || follower.put("large", &value)).context("the large value")?;
+    retry(TIMEOUT, || follower.put("large", &value)).context("the large value")?;
 
     for member in &cluster.members {
         let caller = member.caller()?;

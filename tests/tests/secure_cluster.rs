@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use eyrie_tests::auth::rows;
 use eyrie_tests::auth::walk;
 use eyrie_tests::auth::world::World;
@@ -18,9 +18,9 @@ use eyrie_tests::verdict::Verdict;
 /// An election soon, so that tests are short.
 const QUICK: [&str; 4] = ["--heartbeat-interval", "50", "--election-timeout", "500"];
 /// How long one call of a foreign program may take.
-const CALL_LIMIT: Duration = Duration::from_secs(30);
+const CALL_LIMIT: Duration = Duration::from_secs(60);
 /// How long a member may take to say that it is kept out.
-const SAID_LIMIT: Duration = Duration::from_secs(15);
+const SAID_LIMIT: Duration = Duration::from_secs(60);
 
 #[test]
 fn members_speak_tls_and_keep_strangers_out() -> Verdict {
@@ -95,7 +95,7 @@ fn secured(dir: &Path, authority: &Authority, more: &[&str]) -> Result<Vec<Setup
 /// What the peer port answers to `curl`, if it answers.
 fn knock(url: &str, ca: &Path, pair: Option<&Pair>) -> Result<Option<String>> {
     let mut curl = Command::new("curl");
-    curl.args(["-s", "-m", "5", "--cacert", text(ca)]);
+    curl.args(["-s", "-m", "30", "--cacert", text(ca)]);
     if let Some(pair) = pair {
         curl.args(["--cert", pair.cert(), "--key", pair.key()]);
     }
@@ -162,10 +162,9 @@ fn strangers() -> Result<()> {
         std::thread::sleep(Duration::from_millis(700));
         let stale = three.etcdctl_ok(away, &["get", &key, "--consistency=s", "--print-value-only"])?;
         ensure!(stale.is_empty(), "{who} is told what members say");
-        let log = three.members[away].log_tail(usize::MAX);
-        ensure!(log.contains(words), "{who}: {log}");
+        three.members[away].wait_for_log(words, SAID_LIMIT).context(who)?;
     }
-    ensure!(three.members[stays].log_tail(usize::MAX).contains("rejected connection from a peer"));
+    three.members[stays].wait_for_log("rejected connection from a peer", SAID_LIMIT)?;
     three.members[away].kill9()?;
     three.members[away] = setups[away].start()?;
     three.agree(&[0, 1, 2])?;
@@ -181,15 +180,19 @@ fn join() -> Result<()> {
     let pair = ours.issue("of-fresh", Says::named("member"))?;
     let fresh = with(cluster.newcomer(dir.path(), "fresh", &QUICK)?, &peer_flags(&pair, &ours.certificate()));
     let mut fresh = Cluster::over_tls(vec![fresh]).remove(0);
-    let added = wait_until(Duration::from_secs(15), || {
+    let added = wait_until(CALL_LIMIT, || {
         let add = ["member", "add", "fresh", "--peer-urls", &fresh.peer_url];
         cluster.etcdctl(0, &add).is_ok_and(|out| out.status.success())
     });
     ensure!(added, "member add");
+    // The new member may ask any of the others for the membership.
+    for member in 1..3 {
+        cluster.etcdctl_ok(member, &["get", "before"])?;
+    }
     fresh.initial_cluster = format!("{},fresh={}", setups[0].initial_cluster, fresh.peer_url);
     cluster.members.push(fresh.start()?);
     cluster.agree(&[0, 1, 2, 3])?;
-    ensure!(cluster.members[3].log_tail(usize::MAX).contains("installed the snapshot from the leader"));
+    cluster.members[3].wait_for_log("installed the snapshot from the leader", SAID_LIMIT)?;
     cluster.etcdctl_ok(3, &["put", "by", "the new one"])?;
     Ok(())
 }
@@ -304,7 +307,7 @@ fn matrix() -> Result<()> {
 /// Upstream's etcdctl at a TLS listener.
 fn etcdctl(url: &str, ca: &Path, pair: &Pair, args: &[&str]) -> Result<Output> {
     let mut ctl = Command::new(&Program::upstream()?.ctl[0]);
-    ctl.args(["--endpoints", url, "--dial-timeout=3s", "--command-timeout=8s", "--cacert", text(ca)]);
+    ctl.args(["--endpoints", url, "--dial-timeout=30s", "--command-timeout=30s", "--cacert", text(ca)]);
     ctl.args(["--cert", pair.cert(), "--key", pair.key()]).args(args);
     bounded(ctl.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()), CALL_LIMIT)
 }
@@ -395,7 +398,7 @@ fn certificate_is_no_login() -> Result<()> {
         ensure!(out.status.success() == required && said.contains(words), "required: {required}: {said}");
         // The gateway answers for who brings a token; the certificate of its caller is nobody's login.
         let mut curl = Command::new("curl");
-        curl.args(["-s", "-m", "10", "--cacert", text(&ca), "--cert", root.cert(), "--key", root.key()]);
+        curl.args(["-s", "-m", "30", "--cacert", text(&ca), "--cert", root.cert(), "--key", root.key()]);
         curl.args(["-X", "POST", "-d", "{}", &format!("{secure}/v3/auth/user/list")]);
         let out = bounded(curl.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()), CALL_LIMIT)?;
         let said = String::from_utf8_lossy(&out.stdout);

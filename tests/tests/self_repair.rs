@@ -3,19 +3,19 @@
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::binaries::Program;
+use eyrie_tests::caller::retry;
 use eyrie_tests::cluster::Cluster;
-use eyrie_tests::load::Wire;
 use eyrie_tests::place::wait_until;
-use eyrie_tests::store::Setup;
+use eyrie_tests::store::{Setup, Store};
 use eyrie_tests::verdict::Verdict;
 
 const QUICK: [&str; 4] = ["--heartbeat-interval", "50", "--election-timeout", "500"];
 /// How long a rebuilding may take here, where hardly any data is.
-const REBUILT_LIMIT: Duration = Duration::from_secs(40);
+const REBUILT_LIMIT: Duration = Duration::from_secs(60);
 /// A voter counts as well after this long, and without it nobody is replaced.
 const WELL_AFTER: Duration = Duration::from_secs(6);
 
@@ -44,12 +44,11 @@ fn no_member_is_replaced_if_acknowledged_writes_could_be_lost() -> Verdict {
 fn a_damaged_member_finds_peers_that_its_initial_cluster_does_not_list() -> Verdict {
     let dir = tempfile::tempdir()?;
     let mut three = Cluster::start(&Program::under_test()?, dir.path(), 3, &[])?;
+    let started = Instant::now();
     three.move_leader_to(0)?;
-    for number in 0..20 {
-        three.etcdctl_ok(0, &["put", &format!("key/{number}"), &format!("value of key number {number}")])?;
-    }
+    write_keys(&three.members[2])?;
     let id = three.id(2)?;
-    std::thread::sleep(WELL_AFTER);
+    std::thread::sleep(WELL_AFTER.saturating_sub(started.elapsed()));
 
     let damaged = &mut three.members[2];
     damaged.kill9()?;
@@ -66,13 +65,12 @@ fn a_damaged_member_finds_peers_that_its_initial_cluster_does_not_list() -> Verd
 fn a_repair_that_a_crash_of_the_leader_interrupts_still_clears_the_alarm() -> Verdict {
     let dir = tempfile::tempdir()?;
     let (mut three, machine) = Cluster::start_with_machine(dir.path(), 1, &["--election-timeout=2000"])?;
-    three.move_leader_to(0)?;
+    let started = Instant::now();
     let id = three.id(2)?;
+    write_keys(&three.members[2])?;
+    std::thread::sleep(WELL_AFTER.saturating_sub(started.elapsed()));
+    three.move_leader_to(0)?;
     let leader = three.members[0].caller()?;
-    for number in 0..20 {
-        leader.put(&format!("key/{number}"), format!("value of key number {number}").as_bytes())?;
-    }
-    std::thread::sleep(WELL_AFTER);
 
     // Without member 2, each step of the repair waits a second for the disk of member 1.
     machine.slow_sync(Duration::from_secs(1))?;
@@ -110,9 +108,7 @@ fn a_member_with_a_damaged_file_of_marks_is_rebuilt() -> Verdict {
 fn a_damaged_member_that_an_operator_has_removed_stays_out() -> Verdict {
     let dir = tempfile::tempdir()?;
     let mut three = Cluster::start(&Program::under_test()?, dir.path(), 3, &["--strict-reconfig-check=false"])?;
-    for number in 0..20 {
-        three.etcdctl_ok(2, &["put", &format!("key/{number}"), &format!("value of key number {number}")])?;
-    }
+    write_keys(&three.members[2])?;
     let id = three.id(2)?;
     three.members[2].stop()?;
     three.etcdctl_ok(0, &["member", "remove", &format!("{id:x}")])?;
@@ -121,6 +117,16 @@ fn a_damaged_member_that_an_operator_has_removed_stays_out() -> Verdict {
     three.members[2].spawn_again()?;
     assert!(!three.members[2].wait_end(2 * REBUILT_LIMIT)?.success());
     assert_eq!(three.etcdctl_ok(0, &["member", "list"])?.lines().count(), 2);
+    Ok(())
+}
+
+/// Writes through the member that will be damaged, so that it has each key before the next one is written.
+fn write_keys(member: &Store) -> Result<()> {
+    let caller = member.caller()?;
+    for number in 0..20 {
+        let value = format!("value of key number {number}");
+        retry(REBUILT_LIMIT, || caller.put(&format!("key/{number}"), value.as_bytes()))?;
+    }
     Ok(())
 }
 
@@ -173,18 +179,18 @@ fn whole_again(three: &Cluster, through: usize, without: u64) -> Result<()> {
 fn damaged_log() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let mut three = Cluster::start(&Program::under_test()?, dir.path(), 3, &QUICK)?;
-    for number in 0..20 {
-        three.etcdctl_ok(0, &["put", &format!("key/{number}"), &format!("value of key number {number}")])?;
-    }
+    let started = Instant::now();
     let damaged = (three.leader()? + 1) % 3;
     let stays = (damaged + 1) % 3;
     let id = three.id(damaged)?;
-    std::thread::sleep(WELL_AFTER);
+    write_keys(&three.members[damaged])?;
+    std::thread::sleep(WELL_AFTER.saturating_sub(started.elapsed()));
     three.members[damaged].kill9()?;
     flip_in_log(&three.members[damaged].setup.data, b"value of key number 3")?;
     three.members[damaged] = three.members[damaged].setup.spawn()?;
     whole_again(&three, stays, id)?;
-    three.etcdctl_ok(damaged, &["put", "by", "the rebuilt"])?;
+    // It refuses writes until it has applied its promotion.
+    retry(REBUILT_LIMIT, || three.etcdctl_ok(damaged, &["put", "by", "the rebuilt"]))?;
     three.agree(&[0, 1, 2])?;
     ensure!(three.id(damaged)? != id, "it goes on under the id that had promised");
     let log = three.members[damaged].log_tail(usize::MAX);
@@ -215,14 +221,10 @@ fn damaged_tables() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let flags = [&QUICK[..], &["--experimental-corrupt-check-time=1s"]].concat();
     let mut three = Cluster::start(&Program::under_test()?, dir.path(), 3, &flags)?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(async {
-        let wire = Wire::new(&three.members[0].endpoint())?;
-        for number in 0..VALUES {
-            wire.put(format!("key/{number}").as_bytes(), &value(number), 0).await?;
-        }
-        anyhow::Ok(())
-    })?;
+    let caller = three.members[0].caller()?;
+    for number in 0..VALUES {
+        retry(REBUILT_LIMIT, || caller.put(&format!("key/{number}"), &value(number)))?;
+    }
     std::thread::sleep(WELL_AFTER);
     let damaged = three.leader()?;
     let stays = (damaged + 1) % 3;
@@ -265,8 +267,12 @@ fn another_history() -> Result<()> {
     for (at, setup) in setups.iter().enumerate() {
         setup.restore(&files[usize::from(at == odd)])?;
     }
-    let three = Cluster::of(&ours, &setups)?;
-    let id = three.id(odd)?;
+    // It starts alone, so that it cannot be replaced before it has told its ID.
+    let mut three = Cluster::of(&ours, &[])?;
+    three.members.push(setups[odd].spawn()?);
+    let id = three.id(0)?;
+    three.members.insert(0, setups[0].spawn()?);
+    three.members.push(setups[2].spawn()?);
     let found = wait_until(REBUILT_LIMIT, || {
         three.members.iter().any(|member| {
             member.log_tail(usize::MAX).contains("corruption check failed: members have different hashes")
@@ -289,24 +295,20 @@ fn not_rebuilt() -> Result<()> {
     let place = dir.path().join("alone");
     fs::create_dir_all(&place)?;
     let mut alone = Setup::new(&Program::under_test()?, &place)?.start()?;
-    for number in 0..20 {
-        alone.etcdctl_ok(&["put", &format!("key/{number}"), &format!("value of key number {number}")])?;
-    }
+    write_keys(&alone)?;
     alone.kill9()?;
     flip_in_log(&alone.setup.data, b"value of key number 3")?;
-    let (status, log) = alone.setup.run_to_end(Duration::from_secs(20))?;
+    let (status, log) = alone.setup.run_to_end(REBUILT_LIMIT)?;
     ensure!(!status.success() && log.contains("is damaged at offset"), "{log}");
     ensure!(set_aside(&alone.setup.data)?.is_empty());
     // One of three, with another one away: the last one can't agree to anything by itself.
     let mut three = Cluster::start(&Program::under_test()?, dir.path(), 3, &QUICK)?;
-    for number in 0..20 {
-        three.etcdctl_ok(0, &["put", &format!("key/{number}"), &format!("value of key number {number}")])?;
-    }
     let (damaged, away) = (1, 2);
+    write_keys(&three.members[damaged])?;
     three.members[away].kill9()?;
     three.members[damaged].kill9()?;
     flip_in_log(&three.members[damaged].setup.data, b"value of key number 3")?;
-    let (status, log) = three.members[damaged].setup.run_to_end(Duration::from_secs(60))?;
+    let (status, log) = three.members[damaged].setup.run_to_end(2 * REBUILT_LIMIT)?;
     ensure!(!status.success() && log.contains("This member was not rebuilt from the others"), "{log}");
     ensure!(set_aside(&three.members[damaged].setup.data)?.is_empty());
     Ok(())

@@ -11,7 +11,7 @@ use eyrie_tests::store::{Setup, Store};
 
 use crate::etcd_format::save;
 
-const LIMIT: Duration = Duration::from_secs(30);
+const LIMIT: Duration = Duration::from_secs(60);
 
 #[test]
 fn old_volumes_do_not_serve_beside_a_restored_store_until_the_operator_has_chosen() -> Result<()> {
@@ -162,8 +162,11 @@ fn a_leader_that_holds_back_still_lets_leases_expire() -> Result<()> {
         (format!("{:x}", cluster.members[1].caller()?.status()?.leader) == id).then_some(()).context("another leader")
     })?;
 
-    let lease = cluster.etcdctl_ok(1, &["lease", "grant", "3"])?;
-    cluster.etcdctl_ok(1, &["put", "session", "1", "--lease", lease.split_whitespace().nth(1).context("an ID")?])?;
+    // The lease can expire before it has its key.
+    retry(LIMIT, || {
+        let lease = cluster.etcdctl_ok(1, &["lease", "grant", "3"])?;
+        cluster.etcdctl_ok(1, &["put", "session", "1", "--lease", lease.split_whitespace().nth(1).context("an ID")?])
+    })?;
     retry(LIMIT, || cluster.members[1].caller()?.get("session")?.is_none().then_some(()).context("it lives"))
 }
 

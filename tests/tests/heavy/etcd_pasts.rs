@@ -21,7 +21,7 @@ use serde_json::Value;
 use crate::etcd_format::restore;
 use crate::writer::Writer;
 
-const LIMIT: Duration = Duration::from_secs(40);
+const LIMIT: Duration = Duration::from_secs(90);
 const PASSWORD: &str = "secret";
 const FLAGS: [&str; 4] =
     ["--bcrypt-cost=4", "--strict-reconfig-check=false", "--heartbeat-interval=50", "--election-timeout=500"];
@@ -179,7 +179,12 @@ impl World {
             &["user", "grant-role", "root", "root"],
             &["auth", "enable"],
         ] {
-            self.ctl(words)?;
+            // An attempt without an answer may have had its effect.
+            let is_done = |said: String| said.contains("already exists") || said.contains("user name is empty");
+            retry(LIMIT, || match self.ctl_at(0, words) {
+                Err(error) if !is_done(error.to_string()) => Err(error),
+                _ => Ok(()),
+            })?;
         }
         self.has_login = true;
         Ok(())
@@ -259,7 +264,7 @@ impl World {
     }
 
     fn check_login(&self) -> Result<()> {
-        let is_refused = !self.members[0].etcdctl(&["get", "past/0"])?.status.success();
+        let is_refused = !self.members[0].etcdctl(&["get", "past/0", "--command-timeout=30s"])?.status.success();
         ensure!(is_refused == self.has_login, "a client without a login is refused: {is_refused}");
         Ok(())
     }

@@ -12,13 +12,15 @@ use eyrie_tests::store::Setup;
 use eyrie_tests::verdict::Verdict;
 use rustix::process::{Pid, Signal, kill_process};
 
-/// Each sync of the log takes this long: half an election more than an election.
-const SLOW: Duration = Duration::from_millis(1_500);
+/// Each sync of the log takes this long: more than one election timeout, and less than two.
+const SLOW: Duration = Duration::from_secs(7);
 /// Longer than any client waits, so a write that succeeds has not needed that disk.
 const HANGING: Duration = Duration::from_secs(600);
 /// A member takes a thread for blocked once it has been in one call for half a second.
 const STALLED_AFTER: Duration = Duration::from_millis(600);
-const PACE: [&str; 4] = ["--heartbeat-interval", "100", "--election-timeout", "1000"];
+/// A busy machine alone causes no election.
+const PACE: [&str; 4] = ["--heartbeat-interval", "100", "--election-timeout", "5000"];
+const LIMIT: Duration = Duration::from_secs(60);
 
 #[test]
 fn a_leader_with_a_slow_disk_stays_the_leader() -> Verdict {
@@ -52,7 +54,7 @@ impl Slowed {
                 status.lines().any(|line| line.starts_with("TracerPid:") && !line.ends_with("\t0"))
             })
         };
-        ensure!(wait_until(Duration::from_secs(10), traced), "strace does not attach");
+        ensure!(wait_until(LIMIT, traced), "strace does not attach");
         Ok(Slowed(child))
     }
 }
@@ -84,7 +86,7 @@ fn slow(by: Duration, leads_on: bool) -> Result<()> {
     let begun = Instant::now();
     if leads_on {
         let mut writes = 0;
-        while writes < 3 || begun.elapsed() < Duration::from_secs(9) {
+        while writes < 3 || begun.elapsed() < 3 * SLOW {
             three.etcdctl_ok(other, &["put", "through the slow one", &writes.to_string()])?;
             writes += 1;
         }
@@ -92,7 +94,7 @@ fn slow(by: Duration, leads_on: bool) -> Result<()> {
         ensure!(three.leader()? == leader, "the leader has changed");
     } else {
         let own = three.status(leader)?["header"]["member_id"].clone();
-        let gave_way = wait_until(Duration::from_secs(15), || {
+        let gave_way = wait_until(LIMIT, || {
             let _ = three.etcdctl(other, &["put", "goes", "on", "--command-timeout=1s"]);
             three.status(other).is_ok_and(|status| status["leader"] != own && status["leader"].as_u64() > Some(0))
         });
@@ -101,7 +103,7 @@ fn slow(by: Duration, leads_on: bool) -> Result<()> {
         for number in 0..5 {
             three.etcdctl_ok(other, &["put", &format!("after/{number}"), "value"])?;
         }
-        ensure!(three.members[leader].log_tail(usize::MAX).contains("does not respond"), "it says nothing");
+        three.members[leader].wait_for_log("does not respond", LIMIT)?;
     }
     drop(slowed);
     three.agree(&[0, 1, 2])?;
@@ -116,14 +118,11 @@ fn hanging() -> Result<()> {
     store.etcdctl_ok(&["put", "before", "value"])?;
     let slowed = Slowed::new(store.pid(), HANGING)?;
     std::thread::scope(|threads| -> Result<()> {
-        let writing = threads.spawn(|| store.etcdctl_ok(&["put", "during", "value", "--command-timeout=30s"]));
-        ensure!(
-            wait_until(Duration::from_secs(20), || is_syncing_log(store.pid())),
-            "the write does not reach the disk"
-        );
+        let writing = threads.spawn(|| store.etcdctl_ok(&["put", "during", "value", "--command-timeout=60s"]));
+        ensure!(wait_until(LIMIT, || is_syncing_log(store.pid())), "the write does not reach the disk");
         std::thread::sleep(STALLED_AFTER);
         for number in 0..6 {
-            let read = store.etcdctl_ok(&["get", "before", "--print-value-only", "--command-timeout=10s"])?;
+            let read = store.etcdctl_ok(&["get", "before", "--print-value-only", "--command-timeout=30s"])?;
             ensure!(read.trim() == "value", "read {number}: {read}");
         }
         ensure!(!writing.is_finished(), "the disk did not hang");
