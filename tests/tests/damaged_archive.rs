@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use eyrie_tests::backup::run_concurrently;
 use eyrie_tests::files::paths_below;
 use eyrie_tests::place::wait_until;
-use eyrie_tests::small_milvus::{FLUSHED, SmallMilvus};
+use eyrie_tests::small_milvus::{FLUSHED, SmallMilvus, log_name};
 
 use crate::holds::{SHORT_RETENTION, snapshot_with};
 use crate::replicas::{keygen, restore};
@@ -59,6 +59,26 @@ fn a_file_that_is_put_back_is_no_longer_damage() -> Result<()> {
         ensure!(paths_below(&milvus.path("new-bucket/insert_log"))?.len() as u64 == OBJECTS);
         milvus.backup_ok("verify")?;
         milvus.backup_ok("check")?;
+    }
+    Ok(())
+}
+
+#[test]
+fn heavy_zeros_that_an_earlier_release_has_archived_are_not_restored() -> Result<()> {
+    for len in [500, 2 << 20] {
+        let (milvus, log) = (SmallMilvus::start()?, log_name(1, 1000));
+        milvus.flush(1)?;
+        milvus.write_object(&log, vec![0; len])?;
+        let mut take = std::process::Command::new(eyrie_tests::peers::earlier_eyrie()?);
+        let taken = take.args(["backup", "take", "--config", "eyrie.yaml"]).current_dir(milvus.path("")).output()?;
+        ensure!(taken.status.success(), "{taken:?}");
+
+        let refused = milvus.backup("restore --data-dir new --to-bucket ./new-bucket")?;
+        ensure!(refused.code == 1 && refused.text.contains("zeros in place of its content"), "{refused:?}");
+
+        milvus.write_object(&log, vec![1; len])?;
+        ensure!(milvus.backup_ok("restore --data-dir other --into-existing")?.contains("kept without verification"));
+        ensure!(fs::read(milvus.path("bucket").join(log))? == vec![1; len]);
     }
     Ok(())
 }

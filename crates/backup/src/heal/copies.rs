@@ -74,7 +74,7 @@ impl<'a> CopyFinder<'a> {
             let Some(Ok(entry)) = found.get(&file.path) else { continue };
             if archived.catalog.is_damaged(&entry.stored.path) {
                 found.insert(file.path.clone(), Err(NoCopy::Damaged));
-            } else if (file.fault == Fault::OtherContent || may_be_cut(archived, file, entry))
+            } else if may_be_cut(archived, file, entry)
                 && is_cut_in_archive(&archived.bucket, self.identities, entry).await?
             {
                 found.insert(file.path.clone(), Err(NoCopy::OtherSize));
@@ -191,9 +191,11 @@ impl fmt::Display for NoCopy {
     }
 }
 
-/// Whether the backup may have copied a file when that was short already.
+/// Whether the backup may have copied a file when that was short or zeroed already.
 fn may_be_cut(archived: &ArchivedFiles, file: &DamagedFile, entry: &Entry) -> bool {
-    Some(entry.len) < file.expected_bytes || !archived.suspects.is_trusted(entry, file.object.size)
+    file.fault == Fault::OtherContent
+        || Some(entry.len) < file.expected_bytes
+        || !archived.suspects.is_trusted(entry, file.object.size)
 }
 
 /// The newest revision with objects of each timeline, then those at which the keys were written; later timelines first.

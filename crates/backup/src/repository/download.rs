@@ -7,7 +7,8 @@ use async_recursion::async_recursion as boxed;
 use bytes::{Bytes, BytesMut};
 use eyrie_archive::names::{self, Encoding};
 use eyrie_archive::record::Stored;
-use eyrie_archive::{Entry, Sha256};
+use eyrie_archive::{Entry, Sha256, SourcePath};
+use eyrie_milvus::file_ends::{END_LEN, is_zeroed};
 use eyrie_object_storage::bucket::{Bucket, ByteRange, Reading};
 use eyrie_object_storage::crypto::{Identities, open};
 use futures::stream::{BoxStream, poll_fn};
@@ -19,6 +20,9 @@ use crate::{Error, Result};
 
 /// What is wrong with a file that the store has moved to an archive tier.
 pub(crate) const FROZEN: &str = "it is in an archive tier, such as Glacier, and cannot be read before it is thawed";
+
+/// What is wrong with a log that an earlier release has archived after a power failure.
+pub(crate) const ZEROED: &str = "Milvus's file had zeros in place of its content when it was archived";
 
 /// The bucket with the first of these files in memory, as far as they are small and intact. Many are requested at once,
 /// so that a caller who reads one after another does not wait for each.
@@ -148,7 +152,8 @@ pub async fn stored_len(archive: &Bucket, stored: &Stored) -> Result<Option<u64>
     })
 }
 
-/// The content of an object as it was at the source. The stream ends with an error if its hash is wrong.
+/// The content of an object as it was at the source. The stream ends with an error if its hash is wrong, or if it is a log
+/// of zeros.
 pub(crate) async fn object_stream(
     reading: Reading,
     entry: &Entry,
@@ -213,22 +218,41 @@ pub(crate) fn is_for_other_keys(error: &Error) -> bool {
 /// What an object's content is compared with, and what was computed so far.
 pub(crate) enum Check {
     Hash(Sha256, sha2::Sha256),
+    Object { expected: Sha256, hash: sha2::Sha256, source: SourcePath, head: Vec<u8> },
 }
 
 impl Check {
     pub(crate) fn hash(entry: &Entry) -> Self {
-        Self::Hash(entry.sha256, sha2::Sha256::new())
+        Self::Object {
+            expected: entry.sha256,
+            hash: sha2::Sha256::new(),
+            source: entry.source.clone(),
+            head: Vec::new(),
+        }
     }
 
     fn update(&mut self, chunk: &[u8]) {
-        let Self::Hash(_, hash) = self;
+        if let Self::Object { head, .. } = self {
+            head.extend(chunk.iter().take(END_LEN - head.len()));
+        }
+        let (Self::Hash(_, hash) | Self::Object { hash, .. }) = self;
         hash.update(chunk);
     }
 
-    fn passes(self) -> bool {
-        let Self::Hash(expected, hash) = self;
-        Sha256(hash.finalize().into()) == expected
+    fn finish(self, name: &str) -> Result<()> {
+        let has_zeros =
+            matches!(&self, Self::Object { source, head, .. } if !head.is_empty() && is_zeroed(source.as_str(), head));
+        let (Self::Hash(expected, hash) | Self::Object { expected, hash, .. }) = self;
+        if Sha256(hash.finalize().into()) != expected {
+            return Err(Error::damaged(name, "checksum mismatch"));
+        }
+        if has_zeros { Err(report_zeros(name)) } else { Ok(()) }
     }
+}
+
+/// The error for the archived file `name`, a log of zeros.
+pub(crate) fn report_zeros(name: &str) -> Error {
+    Error::new(crate::ErrorKind::Damaged, ZEROED).context(format!("{name} is of no use"))
 }
 
 /// Ends the content of the file `name` with an error if it fails the check.
@@ -243,8 +267,7 @@ pub(crate) fn verified(
                 check.update(&chunk);
                 Ok(Some((chunk, (content, check, name))))
             }
-            None if check.passes() => Ok(None),
-            None => Err(Error::damaged(name, "checksum mismatch")),
+            None => check.finish(&name).map(|()| None),
         }
     });
     checked.boxed()

@@ -24,7 +24,7 @@ use super::objects::{self, Listing, ObjectTarget};
 use crate::findings::{ObjectDoubt, Remedy, Warning};
 use crate::repository::Archive;
 use crate::repository::Point;
-use crate::repository::cut_files::SuspectFiles;
+use crate::repository::cut_files::{SuspectFiles, is_zeroed_in_archive};
 use crate::restore::object_findings::{ObjectFindings, Owner, Owners};
 use crate::restore::request::Request;
 use crate::restore::shards::{Receipt, VerifiedRanges};
@@ -233,7 +233,7 @@ impl Comparison<'_> {
         let archived = self.archived.index.get(path.as_str());
         let existing_len = listing.objects.read(&path, |existing| existing.len);
         let Archive { bucket, identities, .. } = self.archived.archive;
-        let is_archived_usable = match &archived {
+        let mut is_archived_usable = match &archived {
             Some(entry) => self.archived.suspects.is_usable(bucket, identities, entry, wanted.len).await?,
             None => false,
         };
@@ -246,6 +246,11 @@ impl Comparison<'_> {
             Some(len @ 1..) if !is_equal => wanted.len == Some(len) || !self.target.is_cut(&path, len).await?,
             _ => false,
         };
+
+        // somebody may have repaired a file of which the archive has only zeros
+        if let Some(entry) = archived.as_ref().filter(|_| is_archived_usable && is_existing_usable) {
+            is_archived_usable = !is_zeroed_in_archive(bucket, identities, entry).await;
+        }
         Ok(Candidate { path, wanted, archived, existing_len, is_equal, is_archived_usable, is_existing_usable })
     }
 
