@@ -159,6 +159,21 @@ fn the_tables_stop_before_the_end_and_continue_later() {
     assert_eq!(RedbTables::open(&path, options).unwrap().applied().0.0, index);
 }
 
+#[test]
+fn the_first_flush_after_room_was_made_succeeds() {
+    let disk = Tiny::new(40);
+    let (_, mut tables, _) = tables_on(&disk, 16 << 20);
+    let ballast = disk.path().join("ballast");
+    for index in 1..=3 {
+        fs::write(&ballast, vec![1; 30 << 20]).unwrap();
+        tables.stage(change(index)).unwrap();
+        assert!(tables.flush().unwrap_err().to_string().contains("no space"));
+
+        fs::remove_file(&ballast).unwrap();
+        tables.flush().unwrap();
+    }
+}
+
 /// Without a reserve, a write fails in the middle of a commit. It must wait there while reads continue.
 #[test]
 fn a_commit_that_meets_the_end_waits_for_room() {

@@ -77,6 +77,8 @@ struct Control {
     ended: bool,
     /// The disk is full: nothing is committed until space is free.
     disk_full: bool,
+    /// How often a commit has found too little room.
+    refusals: u64,
     /// Number of durable changes.
     durable: u64,
     fault: Option<TableFault>,
@@ -209,6 +211,8 @@ impl Shared {
     pub(super) fn flush(&self) -> Result<(), TableFault> {
         let target = self.mem.read().staged;
         let mut control = self.control.lock();
+        // A compaction may just have made room. Only the second refusal from now has certainly looked after this call began.
+        let own_refusal = control.refusals + 2;
         while control.durable < target {
             if let Some(fault) = &control.fault {
                 return Err(fault.clone());
@@ -216,7 +220,7 @@ impl Shared {
             if control.ended {
                 return Err(io_fault(&self.path, "the tables are closed"));
             }
-            if control.disk_full {
+            if control.disk_full && control.refusals >= own_refusal {
                 return Err(io_fault(
                     &self.path,
                     "no space left to write the tables: free some space; writes then resume automatically",
@@ -379,6 +383,7 @@ impl Writer {
         if !self.has_room(need)? {
             let mut control = shared.control.lock();
             control.disk_full = true;
+            control.refusals += 1;
             shared.to_others.notify_all();
             if !control.stop {
                 shared.to_writer.wait_for(&mut control, RETRY);
