@@ -496,13 +496,6 @@ async fn tasks_are_remembered_and_can_be_cancelled() {
         (&3.into(), &"the task was cancelled".into())
     );
     world.fake_milvus.flushes_again();
-    // The cancelled task has the lock until its thread has ended.
-    let (status, made) = loop {
-        let (status, made) = ask(http.post(format!("{at}/create")).body(r#"{"backup_name":"one"}"#)).await;
-        if status != 409 || std::time::Instant::now() >= deadline {
-            break (status, made);
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-    };
+    let (status, made) = ask(http.post(format!("{at}/create")).body(r#"{"backup_name":"one"}"#)).await;
     assert_eq!(status, 200, "{made}");
 }

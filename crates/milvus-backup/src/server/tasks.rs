@@ -136,6 +136,7 @@ impl Tasks {
                     Ok(()) = stopped => {}
                 }
             });
+            drop(runtime);
             let _ = end.send(true);
         };
         let began = std::thread::Builder::new().name("task".into()).spawn(work);
@@ -252,7 +253,7 @@ impl Tasks {
         tasks.values().find(mine).map(|task| shown(&task.record, &task.progress))
     }
 
-    /// Cancels a task.
+    /// Cancels a task, and waits until the task has stopped, so that the next request finds the backup's name free.
     pub(super) async fn cancel(&self, id: &str) -> Result<Value> {
         let mut tasks = self.tasks.lock().await;
         let Some(task) = tasks.get_mut(id) else {
@@ -275,7 +276,11 @@ impl Tasks {
             task.record.end_time = UnixMillis::now().unsigned();
             self.bucket.put(&key(id), bytes(&task.record)).await?;
         }
-        Ok(shown(&task.record, &task.progress))
+
+        let (response, mut ended) = (shown(&task.record, &task.progress), task.ended.clone());
+        drop(tasks);
+        let _ = ended.wait_for(|ended| *ended).await;
+        Ok(response)
     }
 
     /// Limits the number of remembered tasks by deleting the oldest finished ones.
