@@ -40,7 +40,7 @@ impl Minio {
         let log = File::create(&log_path)?;
         let mut command = place.command(peers::minio()?);
         command.arg("server").arg(dir.join("minio")).arg("--certs-dir").arg(dir.join("minio-certs"));
-        command.args(["--address", &format!("127.0.0.1:{port}")]);
+        command.args(["--address", &format!("127.0.0.1:{port}")]).env("HOME", dir);
         command.envs([("MINIO_ROOT_USER", CREDENTIAL), ("MINIO_ROOT_PASSWORD", CREDENTIAL)]);
         command.envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off")]);
         command.env("MINIO_KMS_SECRET_KEY", format!("{KMS_KEY}:{}=", "A".repeat(43)));

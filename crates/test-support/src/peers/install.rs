@@ -23,6 +23,12 @@ pub(super) fn run_go(dir: &Path, arguments: &[&str]) -> Result<()> {
         // Read-only modules would make `cargo clean` fail.
         go.env("GOPATH", peers_dir()?.join("go-modules")).env("GOFLAGS", "-modcacherw");
     }
+    // Go writes counters to the folder of the user's settings.
+    if std::env::var_os("XDG_CONFIG_HOME").is_none()
+        && std::env::home_dir().is_some_and(|home| !home.join(".config/go").exists())
+    {
+        go.env("XDG_CONFIG_HOME", peers_dir()?.join("go-settings"));
+    }
     run(go.current_dir(dir).env("GOTOOLCHAIN", "auto").env("CGO_ENABLED", "0").env("GOBIN", dir).args(arguments))
 }
 
