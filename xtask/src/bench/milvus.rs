@@ -41,11 +41,8 @@ pub(super) struct Milvus {
 impl Milvus {
     /// Starts it on local storage in `dir`, unless `variables` override that.
     pub(super) fn start(dir: &Path, etcd: SocketAddr, variables: &[(&str, &str)]) -> Result<Milvus> {
-        let peer = shell::target_dir().join("peers/milvus");
+        let peer = eyrie_test_support::peers::milvus()?;
         let (python, bin) = (peer.join("bin/python"), peer.join("dist/bin"));
-        if !bin.join("milvus").is_file() {
-            bail!("no Milvus at {}.\n  Next: `cargo xtask peers` fetches it.", peer.display());
-        }
         let (configs, objects, log) = (dir.join("configs"), dir.join("objects"), dir.join("milvus.log"));
         fs::create_dir_all(&configs)?;
         let ports = (0..9).map(|_| Ok(free_address()?.port())).collect::<Result<Vec<_>>>()?;

@@ -182,10 +182,7 @@ struct Server {
 
 impl Server {
     fn start(dir: &Path) -> Result<Self> {
-        let python = shell::target_dir().join("peers/moto/bin/python");
-        if !python.is_file() {
-            bail!("no S3 server at {}.\n  Next: `cargo xtask peers` fetches it.", python.display());
-        }
+        let python = eyrie_test_support::peers::moto()?.join("bin/python");
         let port = TcpListener::bind(("127.0.0.1", 0))?.local_addr()?.port();
         let log = dir.join("server.log");
         let file = fs::File::create(&log)?;
