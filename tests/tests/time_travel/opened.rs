@@ -212,12 +212,28 @@ fn what_could_lose_data_is_refused() -> Result<()> {
 }
 
 #[test]
-fn heavy_a_directory_of_format_1_continues() -> Result<()> {
+fn a_directory_of_format_1_continues() -> Result<()> {
     let world = World::new("")?;
     let fixture = source_dir().join("released/opened-1.tar.zst");
     eyrie_tests::files::unpack(&fixture, &world.path(""))?;
     let _opened = world.open("--keep past")?;
-    assert_same_lines(&ask(&world, "dump", S3)?, &std::fs::read_to_string(world.path("objects.txt"))?);
+
+    let get = |path: &str| -> Result<Vec<u8>> {
+        let mut curl = world.place.command("curl");
+        curl.args(["--silent", "--fail", "--noproxy", "*", "--aws-sigv4", "aws:amz:us-east-1:s3"]);
+        curl.args(["--user", &format!("eyrie:{SECRET}"), "-Hx-amz-content-sha256: UNSIGNED-PAYLOAD"]);
+        Ok(curl.arg(format!("{S3}/a-bucket{path}")).output()?.stdout)
+    };
+    let listing = String::from_utf8(get("?list-type=2")?)?;
+    let mut objects = String::new();
+    for (key, _) in listing.split("<Key>").skip(1).filter_map(|rest| rest.split_once('<')) {
+        let content = get(&format!("/{key}"))?;
+        std::fs::write(world.path("content"), &content)?;
+        let (hash, _) = output(Command::new("sha256sum").arg(world.path("content")), 0)?;
+        objects += &format!("get {key} [{}  {}]\n", content.len(), &hash[..64]);
+    }
+
+    assert_same_lines(&objects, &std::fs::read_to_string(world.path("objects.txt"))?);
     assert_eq!(world.run("eyrie ctl get written --print-value-only")?, "while it was open\n");
     Ok(())
 }
