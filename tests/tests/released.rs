@@ -187,9 +187,9 @@ fn write() -> Result<()> {
     let (code, said, told) = milvus_backup(&place, root.path(), &dir.join("backup.yaml"), &args, PATIENCE)?;
     ensure!(code == 0, "{code}\n{said}{told}");
     milvus.kill9()?;
-    // its sessions end with their leases
-    let has_no_lease = || store.etcdctl_ok(&["lease", "list"]).is_ok_and(|list| list.starts_with("found 0 leases"));
-    ensure!(eyrie_tests::place::wait_until(PATIENCE, has_no_lease), "Milvus's leases do not expire");
+    // its sessions end with their leases; only the one that was granted above stays
+    let has_one_lease = || store.etcdctl_ok(&["lease", "list"]).is_ok_and(|list| list.starts_with("found 1 leases"));
+    ensure!(eyrie_tests::place::wait_until(PATIENCE, has_one_lease), "Milvus's leases do not expire");
     let revision = store.revision()?;
     tail.wait("recoverable", |news| news["revision"].as_i64() >= Some(revision))?;
     tail.stop()?;
