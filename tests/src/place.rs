@@ -13,6 +13,9 @@ use anyhow::{Context, Result, bail};
 const RAISE_LOOPBACK: &str =
     "import fcntl, socket, struct; fcntl.ioctl(socket.socket(), 0x8914, struct.pack('16sH22x', b'lo', 1))";
 
+const POLL_PAUSE_MIN: Duration = Duration::from_millis(20);
+const POLL_PAUSE_MAX: Duration = Duration::from_millis(200);
+
 /// A network to run in. Cheap to clone; the namespace ends with the last clone.
 #[derive(Clone, Default)]
 pub enum Place {
@@ -105,14 +108,16 @@ impl Drop for Namespace {
 
 /// Waits until `ready` says yes; `false` when the time is over.
 pub fn wait_until(limit: Duration, mut ready: impl FnMut() -> bool) -> bool {
-    let end = Instant::now() + limit;
+    let began = Instant::now();
     loop {
+        let asked = Instant::now();
         if ready() {
             return true;
         }
-        if Instant::now() >= end {
+        if began.elapsed() >= limit {
             return false;
         }
-        std::thread::sleep(Duration::from_millis(20));
+        // Many conditions start a program. Asking without rest would take the processor from what is awaited.
+        std::thread::sleep(asked.elapsed().saturating_mul(3).clamp(POLL_PAUSE_MIN, POLL_PAUSE_MAX));
     }
 }

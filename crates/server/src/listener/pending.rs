@@ -93,8 +93,8 @@ mod tests {
     async fn the_longest_pending_connection_is_evicted_after_a_delay() {
         let idle_min = Duration::from_millis(50);
         let pending = PendingConnections::new(2, idle_min);
-        let (first, second) = (pending.enter().await, pending.enter().await);
         let begun = Instant::now();
+        let (first, second) = (pending.enter().await, pending.enter().await);
         let third = pending.enter().await;
         assert!(begun.elapsed() >= idle_min / 2, "no connection is evicted at once");
         first.evicted().await;

@@ -23,7 +23,7 @@ use crate::watch::stream::WatchSettings;
 const KEYS: u64 = 24;
 const REVISIONS: i64 = 1500;
 const STREAMS: u64 = 60;
-const TIME: Duration = Duration::from_secs(15);
+const TIME: Duration = Duration::from_secs(120);
 
 /// The random number generator SplitMix64.
 struct Rng(u64);

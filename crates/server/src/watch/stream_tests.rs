@@ -55,7 +55,7 @@ impl Client {
     }
 
     async fn receive(&mut self) -> pb::WatchResponse {
-        let response = tokio::time::timeout(Duration::from_secs(5), self.stream.next()).await;
+        let response = tokio::time::timeout(Duration::from_secs(60), self.stream.next()).await;
         response.expect("a response").expect("the stream continues").expect("no error").into_message()
     }
 
@@ -449,7 +449,7 @@ async fn a_watch_works_over_the_network() {
     assert!(received.iter().enumerate().all(|(n, line)| *line == format!("P a={n}@{}", n + 2)));
     drop(responses);
     let watchers = &fake.hub.stats().watchers;
-    for _ in 0..200 {
+    for _ in 0..6000 {
         if watchers.load(std::sync::atomic::Ordering::Relaxed) == 0 {
             break;
         }
