@@ -6,6 +6,7 @@ Each step is a JSON list:
   ["create", NAME, HAS_GENERATED_KEYS]
   ["insert" | "upsert", NAME, FIRST, END, PRICE]    the rows with these numbers, which are their keys unless those are generated
   ["delete", NAME, FIRST, END]
+  ["delete_keys", NAME, FIRST, END]                 also names the keys that have no row
   ["import", NAME, FILE, FIRST, END, PRICE]
   ["flush", NAME]
   ["pause"]                                         longer than the second of an event in the history
@@ -72,6 +73,8 @@ def count_prices(collection, *prices):
 
 
 def write(verb, collection, *arguments):
+    if verb == "delete_keys":
+        return collection.delete(f"id in {list(range(*arguments))}", timeout=TIMEOUT)
     if verb != "delete":
         return getattr(collection, verb)(make_rows(collection, *arguments), timeout=TIMEOUT)
     rows = collection.query(f"{arguments[0]} <= number < {arguments[1]}", **STRONG)

@@ -3,13 +3,18 @@
 
 use std::collections::BTreeMap;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use eyrie_milvus::ids::{CollectionId, HybridTs};
-use eyrie_milvus::wal::{Body, LogMessage, LogPositions, Replay};
+use eyrie_milvus::wal::{Body, LaterChanges, LogMessage, LogPositions, Properties, Replay};
 use eyrie_milvus::{Key, Roots};
 
 use crate::common::Fixture;
 
 const CHANNEL: &str = "dml_0";
+/// Types of `messages.proto` in Milvus 3.0.0.
+const DROP_PARTITION: &str = "8";
+const TRUNCATE: &str = "38";
 
 /// The checkpoint is at 100 ms. The growing segment 30 has its rows up to 150 ms in binlogs; partition 21 is dropped.
 fn replay_until(until_ms: u64) -> Replay {
@@ -165,10 +170,165 @@ by-dev/meta/datacoord-meta/s/10/{partition}/40 = 1:40 2:10 3:{partition} 4:"dml_
 }
 
 #[test]
+fn a_growing_or_sealed_segment_gets_the_rows_after_its_binlogs_and_a_closed_one_gets_none() {
+    let position = format!("10:{{4:{}}}", 150 << 18);
+    let cases = [
+        ("growing", format!("6:2 {position}"), [false, true]),
+        ("sealed", format!("6:3 {position}"), [false, true]),
+        ("growing, without binlogs", "6:2".to_owned(), [true, true]),
+        ("sealed, without binlogs", "6:3".to_owned(), [true, true]),
+        ("flushed", format!("6:4 {position}"), [false, false]),
+        ("flushing", format!("6:5 {position}"), [false, false]),
+        ("dropped by a compaction", format!("6:6 {position}"), [false, false]),
+    ];
+    for (state, fields, expected) in cases {
+        let replay = replay_with(&format!("by-dev/meta/datacoord-meta/s/10/20/30 = 1:30 2:10 3:20 {fields}"));
+
+        assert_eq!([150, 151].map(|at_ms| accepts(&replay, &insert(at_ms, (20, 30), 1))), expected, "{state}");
+        assert!(accepts(&replay, &delete(120, 1)), "{state}");
+    }
+}
+
+#[test]
+fn the_cut_includes_its_own_time_and_no_later_one_of_that_millisecond() {
+    let mut replay = replay_with("");
+    let cut = (160 << 18) + 5;
+    replay.end_at(HybridTs(cut));
+
+    for payload in [delete(160, 1), insert(160, (20, 30), 1)] {
+        let is_replayed = |time| replay.accepts(CHANNEL, &LogMessage { time: HybridTs(time), ..decode(&payload) });
+        assert_eq!([cut, cut + 1].map(is_replayed), [true, false]);
+    }
+}
+
+#[test]
+fn since_2_6_a_write_at_the_time_of_the_checkpoint_is_replayed_whichever_release_wrote_it() {
+    let upgraded = r#"by-dev/meta/streamingcoord-meta/pchannel/dml_0 = 1:{1:"dml_0"}"#;
+    for (keys, is_streaming) in [(upgraded, true), (upgraded, false), ("", true)] {
+        let replay = replay_with(keys);
+        let is_replayed = |payload: Vec<u8>| replay.accepts(CHANNEL, &LogMessage { is_streaming, ..decode(&payload) });
+
+        let writes = [delete(99, 1), insert(99, (20, 30), 1), delete(100, 1), insert(100, (20, 30), 1)];
+        assert_eq!(writes.map(is_replayed), [false, false, true, true], "`{keys}`, {is_streaming}");
+    }
+}
+
+#[test]
+fn collections_that_share_a_channel_are_replayed_from_their_own_checkpoints() {
+    let replay = replay_with(&format!(
+        r#"
+by-dev/meta/root-coord/database/collection-info/1/11 = 1:11 2:{{1:"fish"}} 7:"dml_0_11v0" 15:1
+by-dev/meta/datacoord-meta/channel-cp/dml_0_11v0 = 2:x0200000000000000 4:{}
+"#,
+        150 << 18
+    ));
+    let delete_fish = |at_ms: u64| encode(&format!("1:{{1:401 3:{}}} 7:11 8:-1 11:1", at_ms << 18));
+
+    let writes = [delete(120, 1), delete_fish(120), delete_fish(151)];
+    assert_eq!(writes.map(|payload| accepts(&replay, &payload)), [true, false, true]);
+    assert!(replay.may_lack(CHANNEL, HybridTs(120 << 18)));
+}
+
+#[test]
+fn a_delete_is_replayed_unless_it_names_a_partition_that_the_keys_lack() {
+    let replay = replay_with("");
+    let delete_in = |partition: i64| encode(&format!("1:{{1:401 3:{}}} 7:10 8:{partition} 11:1", 120 << 18));
+
+    assert_eq!([-1, 0, 20, 22].map(|partition| accepts(&replay, &delete_in(partition))), [true, true, true, false]);
+}
+
+#[test]
+fn only_an_insert_with_a_later_partition_or_field_is_beyond_the_keys() {
+    // The struct 101 has the members 102 and 103.
+    let replay = replay_with("by-dev/meta/root-coord/struct-array-fields/10/101 = 1:101 4:{1:102} 4:{1:103}");
+
+    for (partition, field, expected) in [(20, 100, false), (20, 103, false), (20, 104, true), (22, 100, true)] {
+        let payload = encode(&format!("1:{{1:400 3:1}} 7:10 8:{partition} 9:30 13:{{5:100}} 13:{{5:{field}}} 14:1"));
+        let message = LogMessage { is_streaming: true, ..decode(&payload) };
+        assert_eq!(replay.is_beyond_keys(&message), expected, "partition {partition}, field {field}");
+    }
+}
+
+#[test]
+fn an_applied_truncate_removes_only_the_earlier_rows_of_its_collection() {
+    let (earlier, later) = (110 << 18, 160 << 18);
+    let mut replay = replay_with(&format!(
+        r#"
+by-dev/meta/datacoord-meta/s/10/20/30 = 1:30 2:10 3:20 4:"dml_0_10v0" 6:4 9:{{4:{earlier}}}
+by-dev/meta/datacoord-meta/s/10/20/31 = 1:31 2:10 3:20 4:"dml_0_10v0" 6:4 9:{{4:{later}}}
+by-dev/meta/datacoord-meta/s/10/20/32 = 1:32 2:10 3:20 4:"dml_0_10v0" 6:2
+by-dev/meta/datacoord-meta/s/10/20/33 = 1:33 2:10 3:20 4:"dml_0_10v0" 6:2
+by-dev/meta/datacoord-meta/s/11/25/34 = 1:34 2:11 3:25 4:"dml_0_11v0" 6:4 9:{{4:{earlier}}}
+"#
+    ));
+    apply_broadcast(&mut replay, 150, TRUNCATE, "2:10");
+
+    let after = insert(151, (20, 33), 1);
+    assert!(!accepts(&replay, &insert(149, (20, 32), 1)));
+    assert!(accepts(&replay, &after));
+    replay.count(CHANNEL, &decode(&after));
+    assert_eq!(Vec::from_iter(replay.removed_segments().iter().map(|path| path.segment.0)), [30, 32]);
+}
+
+#[test]
+fn an_applied_drop_of_a_partition_leaves_the_rows_and_deletes_of_the_others() {
+    let mut replay = replay_with(
+        "
+by-dev/meta/root-coord/partitions/10/21 = 1:21 4:10
+by-dev/meta/datacoord-meta/s/10/20/30 = 1:30 2:10 3:20 6:2
+by-dev/meta/datacoord-meta/s/10/21/31 = 1:31 2:10 3:21 6:2
+by-dev/meta/datacoord-meta/s/10/-1/40 = 1:40 2:10 3:-1 6:4 20:1
+",
+    );
+    apply_broadcast(&mut replay, 150, DROP_PARTITION, "1:10 2:21");
+
+    let writes = [insert(120, (20, 30), 1), delete(120, 1), insert(120, (21, 31), 1)];
+    assert_eq!(writes.map(|payload| accepts(&replay, &payload)), [true, true, false]);
+    assert_eq!(Vec::from_iter(replay.removed_segments().iter().map(|path| path.segment.0)), [31]);
+}
+
+#[test]
 fn a_truncated_message_is_unreadable() {
     let payload = insert(160, (20, 30), 7);
     assert_eq!(decode(&payload).time, HybridTs(160 << 18));
     assert_eq!(decode(&payload[..payload.len() - 1]).body, Body::Unreadable);
+}
+
+/// From the checkpoint at 100 ms to 200 ms, for collection 10 with partition 20 and these further keys.
+fn replay_with(keys: &str) -> Replay {
+    let text = format!(
+        r#"
+by-dev/meta/root-coord/database/collection-info/1/10 = 1:10 2:{{1:"birds"}} 7:"dml_0_10v0" 15:1
+by-dev/meta/root-coord/fields/10/100 = 1:100 2:"id" 3:1 5:5
+by-dev/meta/root-coord/partitions/10/20 = 1:20 4:10
+by-dev/meta/datacoord-meta/channel-cp/dml_0_10v0 = 2:x0100000000000000 4:{}
+{keys}
+"#,
+        100 << 18
+    );
+    let (fixture, roots) = (Fixture::parse("wal", &text), Roots::new("by-dev"));
+    let mut replay = Replay::new(&roots, fixture.pairs(), LogPositions::read(&roots, fixture.pairs()).shards);
+    replay.end_at(HybridTs::last_of_unix_ms(200));
+    replay
+}
+
+fn accepts(replay: &Replay, payload: &[u8]) -> bool {
+    replay.accepts(CHANNEL, &decode(payload))
+}
+
+fn apply_broadcast(replay: &mut Replay, at_ms: u64, kind: &str, header: &str) {
+    let properties = Properties::from([
+        ("_t".to_owned(), kind.to_owned()),
+        ("_vc".to_owned(), "dml_0_10v0".to_owned()),
+        ("_h".to_owned(), STANDARD.encode(encode(header))),
+        ("_bh".to_owned(), STANDARD.encode(encode(r#"1:7 2:"dml_0_10v0""#))),
+    ]);
+    let time = HybridTs(at_ms << 18);
+    let message = LogMessage { time, body: Body::Other, payload: &[], transaction: None, is_streaming: true };
+
+    let mut changes = LaterChanges::default();
+    changes.observe(replay, CHANNEL, &message, &properties);
+    replay.apply(&changes.list()[0]);
 }
 
 fn insert(at_ms: u64, (partition, segment): (u64, u64), key: u64) -> Vec<u8> {

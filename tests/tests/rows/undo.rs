@@ -49,6 +49,17 @@ fn a_real_milvus_has_the_rows_of_a_model_after_undos_beside_writes_and_kills() -
 }
 
 #[test]
+fn an_undo_in_a_real_milvus_revives_no_row_outside_its_mistake_and_refuses_without_a_write() -> Result<()> {
+    let mut scene = Scene::start()?;
+    scene.write(json!([["create", "birds", false], ["insert", "birds", 0, 100, 1], ["flush", "birds"]]))?;
+
+    keep_flushed_deletes(&scene)
+        .and_then(|()| keep_small_requests(&scene))
+        .and_then(|()| refuse_unsafe_undos(&mut scene))
+        .with_context(|| format!("Milvus's log:\n{}", scene.milvus.session_log()))
+}
+
+#[test]
 fn heavy_an_operator_undoes_mistakes_in_a_real_milvus_or_learns_why_not() -> Result<()> {
     let mut scene = Scene::start()?;
     scene.write(json!([
@@ -66,6 +77,55 @@ fn heavy_an_operator_undoes_mistakes_in_a_real_milvus_or_learns_why_not() -> Res
         .and_then(|()| continue_with_new_keys_after_a_kill(&scene))
         .and_then(|()| refuse_without_every_later_write(&mut scene))
         .with_context(|| format!("Milvus's log:\n{}", scene.milvus.session_log()))
+}
+
+fn keep_flushed_deletes(scene: &Scene) -> Result<()> {
+    // A flush awaits the checkpoint, so the undo finds these deletes only in binlogs.
+    scene.write(json!([["delete", "birds", 0, 10], ["upsert", "birds", 10, 20, 2], ["flush", "birds"]]))?;
+    scene.machine.wait_for_backup()?;
+    let times =
+        scene.write(json!([["time"], ["upsert", "birds", 0, 5, 666], ["delete_keys", "birds", 5, 30], ["time"]]))?;
+
+    scene.machine.run(&format!("eyrie backup undo --collection birds --from {} --to {} --yes", times[0], times[1]))?;
+
+    let rows = scene.read("birds")?;
+    assert_eq!(rows["ranges"], json!([[0, 5, 666], [10, 20, 2], [20, 100, 1]]));
+    assert_eq!(rows["count"], 95);
+    Ok(())
+}
+
+fn keep_small_requests(scene: &Scene) -> Result<()> {
+    let times = scene.write(json!([["time"], ["delete", "birds", 40, 50], ["delete", "birds", 50, 59], ["time"]]))?;
+    let period = format!("--from {} --to {}", times[0], times[1]);
+
+    scene.machine.run(&format!("eyrie backup undo --collection birds {period} --min-rows 10 --yes"))?;
+
+    assert_eq!(scene.read("birds")?["ranges"], json!([[0, 5, 666], [10, 20, 2], [20, 50, 1], [59, 100, 1]]));
+    Ok(())
+}
+
+fn refuse_unsafe_undos(scene: &mut Scene) -> Result<()> {
+    let times = scene.write(json!([["time"], ["delete", "birds", 59, 100], ["time"]]))?;
+    let undo = format!("eyrie backup undo --collection birds --from {} --to {}", times[0], times[1]);
+    let refuse = |scene: &Scene, flags: &str, words: &str| -> Result<()> {
+        let (is_done, refusal) = scene.machine.try_run(&format!("echo n | {undo} {flags}"))?;
+        ensure!(!is_done && refusal.contains(words), "expected `{words}`: {refusal}");
+        Ok(())
+    };
+
+    scene.machine.run_expecting(&format!("{undo} --dry-run --yes"), "Nothing was changed")?;
+    refuse(scene, "", "not confirmed")?;
+    refuse(scene, "--of-undo --yes", "no journal")?;
+
+    scene.write(json!([["import", "birds", scene.machine.path("milvus/objects/import.json"), 60, 70, 4]]))?;
+    refuse(scene, "--yes", "an import into the collection")?;
+
+    scene.machine.backup.take().context("the agent")?.stop()?;
+    scene.machine.run("sed -i 's/queue: {[^}]*}, //' eyrie.yaml; eyrie backup take")?;
+    refuse(scene, "--yes", "`milvus.queue` was turned off")?;
+
+    assert_eq!(scene.call(json!([["count", "birds", 1]]))?["counts"], json!([30]));
+    Ok(())
 }
 
 fn follow_the_runbook(scene: &Scene) -> Result<()> {

@@ -55,3 +55,40 @@ fn a_delete_of_the_application_is_not_taken_for_the_undos_own() {
     assert_eq!(ledger.claim_unanswered(), [HybridTs(302)]);
     assert_eq!(ledger.unanswered.len(), 1);
 }
+
+#[test]
+fn the_range_of_a_segment_includes_its_lowest_and_its_highest_key() {
+    let folder = tempfile::tempdir().unwrap();
+    let Ledger { layout, rules, rows, .. } = make_ledger(folder.path());
+    let ledger = Ledger::new(layout, rules, vec![(KEY, 0), (PrimaryKey::Number(9), 1)], rows);
+
+    for (lowest, highest, shard, expected) in [
+        (1, 5, Some(0), true),
+        (5, 8, Some(0), true),
+        (5, 9, Some(1), true),
+        (9, 9, None, true),
+        (6, 8, None, false),
+        (6, 9, Some(0), false),
+    ] {
+        let range = PrimaryKey::Number(lowest)..=PrimaryKey::Number(highest);
+        assert_eq!(ledger.has_key_in(&range, shard), expected, "{lowest} to {highest} in {shard:?}");
+    }
+}
+
+#[test]
+fn a_row_whose_copy_the_application_has_deleted_counts_as_deleted_later() {
+    let folder = tempfile::tempdir().unwrap();
+    let Ledger { layout, rules, rows, .. } = make_ledger(folder.path());
+    let mut ledger = Ledger::new(layout, rules, vec![(PrimaryKey::Number(1), 0)], rows);
+    for (time, row) in [(10, Some(StoredRow { digest: hash(b"row"), offset: 0 })), (150, None)] {
+        ledger.histories[0].add(Change { time: HybridTs(time), partition: PARTITION, row });
+    }
+    assert_eq!(ledger.list_steps(0).len(), 1);
+
+    ledger.copies.add(Some(0), KEY);
+    assert!(ledger.list_steps(0).is_empty(), "it is back under a new key");
+
+    ledger.add(&LogMessage::decode(&Properties::new(), &encode_delete(300, -1))).unwrap();
+    assert_eq!(ledger.fate_of(0), Some(Fate::DeletedLater));
+    assert!(ledger.list_steps(0).is_empty());
+}

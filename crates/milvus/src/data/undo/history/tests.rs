@@ -231,6 +231,33 @@ fn a_row_is_new_if_the_earlier_one_had_expired() {
     assert_eq!(steps(&history(&[(10, 1, 6), (150, 1, 7)]), &rules), [(1, 0)]);
 }
 
+#[test]
+fn a_row_of_a_binlog_is_needed_unless_a_later_delete_before_the_period_has_reached_it() {
+    let cases = [(49, ALL, true), (50, ALL, true), (51, ALL, false), (99, 1, false), (99, 2, true), (100, ALL, true)];
+    for (time, partition, expected) in cases {
+        let is_needed = history(&[(time, partition, 0)]).may_need(&rules(), HybridTs(50), PartitionId(1));
+        assert_eq!(is_needed, expected, "a delete at {time} in partition {partition}");
+    }
+}
+
+#[test]
+fn of_the_rows_of_one_key_only_those_stay_away_that_have_expired_or_lost_their_partition() {
+    assert_eq!(steps(&history(&[(10, 3, 6), (20, 1, 7), (150, ALL, 0)]), &rules()), [(1, 7)]);
+
+    let with_ttl = Rules { expired_before: HybridTs(20), ..rules() };
+    assert_eq!(steps(&history(&[(19, 2, 6), (20, 1, 7), (150, ALL, 0)]), &with_ttl), [(1, 7)]);
+}
+
+#[test]
+fn a_new_row_that_was_written_again_after_the_period_is_not_removed() {
+    let rules = Rules { removes_inserts: true, ..rules() };
+    for later_value in [8, 9] {
+        let history = history(&[(150, 1, 8), (200, 1, later_value)]);
+        assert_eq!(history.judge(&rules), Some((Effect::Inserted, Fate::WrittenLater)));
+        assert!(history.list_steps(&rules).is_empty());
+    }
+}
+
 proptest! {
     /// The application writes between each decision and its execution.
     #[test]
