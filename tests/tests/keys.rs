@@ -197,6 +197,41 @@ fn an_archive_of_format_1_is_rotated_after_its_migration() -> Result<()> {
     restore(&milvus, "--archive ./replica --identity new", &[1])
 }
 
+#[test]
+fn no_maintenance_lets_a_later_backup_write_in_clear() -> Result<()> {
+    let (milvus, ..) = with_backup()?;
+    milvus.configure(SHORT_RETENTION)?;
+    for line in ["verify --read-data", "hold first", "release first", "expire", "drill --identity old"] {
+        milvus.backup_ok(line)?;
+        let taken = milvus.backup("take")?;
+        assert!(taken.code == 2 && taken.text.contains("written in clear"), "after `{line}`: {taken:?}");
+    }
+
+    milvus.backup_ok("copy --to ./replica")?;
+    assert_refused(&milvus, "take --archive ./replica", "written in clear")?;
+    fs::remove_dir_all(milvus.path("archive/catalog"))?;
+    milvus.backup_ok("rebuild --identity old")?;
+    assert_refused(&milvus, "take", "written in clear")
+}
+
+#[test]
+fn all_data_is_encrypted_also_after_a_repair_without_configured_recipients() -> Result<()> {
+    let (milvus, ..) = with_backup()?;
+    milvus.flush(2)?;
+    milvus.backup_ok("take")?;
+    let objects = milvus.path("archive/objects");
+    fs::remove_file(objects.join(files(&objects)?.keys().next().context("an object")?))?;
+    milvus.configure("")?;
+    milvus.backup_ok("verify --repair")?;
+
+    for (name, content) in files(&milvus.path("archive"))? {
+        let is_data = ["full/", "tail/", "objects/"].iter().any(|folder| name.starts_with(folder));
+        assert!(!is_data || content.starts_with(b"age-encryption.org/"), "{name} is not encrypted");
+        assert!(!String::from_utf8_lossy(&content).contains("\"birds\""), "{name} names a collection");
+    }
+    restore(&milvus, "--identity old", &[1, 2])
+}
+
 /// A backup of one segment for the key in the file `old`. Returns its recipient, and that of the file `new`.
 fn with_backup() -> Result<(SmallMilvus, String, String)> {
     let milvus = SmallMilvus::start()?;

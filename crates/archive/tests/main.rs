@@ -3,9 +3,11 @@
 mod catalog;
 mod codec;
 mod common;
+mod keys;
 mod losses;
 mod moments;
 mod plans;
 mod random_history;
 mod retention;
+mod retention_bounds;
 mod rows;

@@ -12,3 +12,4 @@ mod releases;
 mod tables;
 mod transfer;
 mod wal;
+mod wal_bounds;

@@ -10,10 +10,10 @@ use eyrie_disk::{Error, ErrorKind};
 use eyrie_raft::{Entry, EntryKind, HardState, LogStart, Membership};
 use proptest::prelude::*;
 
-const META: WalMeta = WalMeta { cluster: 0xc1, member: 0xa1 };
-const SMALL: WalOptions = WalOptions { segment_bytes: SEGMENT_BYTES_MIN };
+pub(crate) const META: WalMeta = WalMeta { cluster: 0xc1, member: 0xa1 };
+pub(crate) const SMALL: WalOptions = WalOptions { segment_bytes: SEGMENT_BYTES_MIN };
 
-fn start(index: u64, term: u64) -> LogStart {
+pub(crate) fn start(index: u64, term: u64) -> LogStart {
     LogStart { index, term, membership: Membership { voters: vec![0xa1], learners: vec![7] } }
 }
 
@@ -23,23 +23,23 @@ fn entry(index: u64, term: u64, len: usize) -> Entry {
     Entry { index, term, kind, data: data.into() }
 }
 
-fn entries(range: std::ops::RangeInclusive<u64>, term: u64) -> Vec<Entry> {
+pub(crate) fn entries(range: std::ops::RangeInclusive<u64>, term: u64) -> Vec<Entry> {
     range.map(|i| entry(i, term, (i % 40) as usize)).collect()
 }
 
-fn hard(term: u64, commit: u64) -> HardState {
+pub(crate) fn hard(term: u64, commit: u64) -> HardState {
     HardState { term, vote: 0xa1, commit }
 }
 
-fn create(dir: &Path) -> Wal {
+pub(crate) fn create(dir: &Path) -> Wal {
     Wal::create(dir, META, &start(0, 0), SMALL).unwrap()
 }
 
-fn open(dir: &Path) -> Result<Recovered, Error> {
+pub(crate) fn open(dir: &Path) -> Result<Recovered, Error> {
     Wal::open(dir, META, SMALL).map(|(_, r)| r)
 }
 
-fn segments(dir: &Path) -> Vec<PathBuf> {
+pub(crate) fn segments(dir: &Path) -> Vec<PathBuf> {
     let mut found: Vec<_> = fs::read_dir(dir)
         .unwrap()
         .map(|e| e.unwrap().path())
@@ -50,7 +50,7 @@ fn segments(dir: &Path) -> Vec<PathBuf> {
 }
 
 /// A copy of the log as a crash leaves it, without what closing adds.
-fn crashed(wal: &Wal, dir: &Path) -> tempfile::TempDir {
+pub(crate) fn crashed(wal: &Wal, dir: &Path) -> tempfile::TempDir {
     let _alive = wal;
     let copy = tempfile::tempdir().unwrap();
     for path in segments(dir) {

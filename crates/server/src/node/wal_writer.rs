@@ -340,3 +340,6 @@ impl Executor {
         self.blocked.take().map_or(Ok(status), |(_, error)| Err(error))
     }
 }
+
+#[cfg(test)]
+mod tests;
