@@ -30,6 +30,14 @@ def install_milvus(namespace, *values):
     run("helm", "upgrade", "--install", "r", HERE / "milvus", "-n", namespace, "--create-namespace", "--wait", *values)
 
 
+def delete_namespace(namespace):
+    """Milvus's pod would stay for its grace period of a month, and the namespace with it."""
+    kubectl(namespace, "delete", "deployments,statefulsets", "--all", "--cascade=orphan")
+    kubectl(namespace, "delete", "replicasets", "--all", "--cascade=orphan")
+    kubectl(namespace, "delete", "pods", "--all", "--grace-period=1")
+    run("kubectl", "delete", "namespace", namespace)
+
+
 def init(namespace, *flags, archive="s3://backups/milvus", **options):
     own = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")}
     command = [EYRIE, "backup", "init", "--kubernetes", f"{namespace}/r", "--archive", archive, "--identity", KEY, *flags]
@@ -70,7 +78,7 @@ def refusals():
         run(*recover(NEW, *flags), code=2, says="both use the bucket milvus-bucket")
 
     install_milvus(NEW, *on_old_minio, "--set", "minio.rootPath=copy")
-    kubectl(NEW, "delete", "pods", "-l", "component=standalone")
+    kubectl(NEW, "delete", "pods", "--grace-period=1", "-l", "component=standalone")
     # The agent's settings, which the workers use, still have the old root path.
     run(*recover(NEW, *BESIDE), code=2, says="its `milvus.root-path` is file, and Milvus uses copy")
     init(NEW, "--replace", code=1, says="eyrie backup recover")
@@ -101,14 +109,14 @@ def copy():
     init(NEW, code=2, says="another backup")
     init(NEW, "--replace", archive="s3://backups/copy", says="Milvus is protected")
     run(*recover(NEW), says="Nothing is lost")
-    run("kubectl", "delete", "namespace", NEW)
+    delete_namespace(NEW)
     assert archived_digest(OLD) == later and processes(OLD) == before
     run(*recover(OLD), says="Nothing is lost")
 
 
 def lost_namespace():
     digest = archived_digest(OLD)
-    run("kubectl", "delete", "namespace", OLD)
+    delete_namespace(OLD)
     install_milvus(OLD)
     run(*recover(OLD), code=2, says="eyrie backup init")
     init(OLD, code=1, says="eyrie backup recover")
