@@ -47,6 +47,12 @@ def prepare() -> None:
     partly.create_partition("hot").insert(make_rows(range(10, 40)))
     partly.load(["hot"])
 
+    # A query of Milvus 2.3 for all these keys returns only half of them.
+    twice = create("twice")
+    twice.insert(make_rows(range(20)))
+    twice.insert(make_rows(range(20)))
+    twice.load()
+
     create("released").insert(make_rows(range(10)))
 
 

@@ -38,6 +38,7 @@ fn drill_accepts_concurrent_writes_of_a_real_milvus_and_finds_rows_that_the_arch
     ensure!(report["ok"] == true && report["comparison"]["not_loaded"] == 1, "{report}");
     ensure!(find(&report, "busy")?["result"] == "equal", "{report}");
     ensure!(find(&report, "partly")?["equal_rows"] == 30, "{report}");
+    ensure!(find(&report, "twice")?["result"] == "equal", "{report}");
     let quiet = find(&report, "quiet")?;
     ensure!(quiet["archived_rows_min"] == 330 && quiet["archived_rows_max"] == 330, "{quiet}");
     ensure!(quiet["equal_rows"].as_u64() >= Some(100) && quiet["fields_not_compared"][0].is_null(), "{quiet}");

@@ -187,15 +187,33 @@ async fn query(target: &QueryTarget<'_>, fields: &ComparedFields, sample: &[Samp
         return Ok(MilvusAnswer { count, counted, ..MilvusAnswer::default() });
     }
 
-    // Milvus may refuse to return some field; the judgement then names all as not compared.
     let expr = fields.key.select_keys(&keys);
-    let (columns, read) = match ask(target.read_rows(&expr, "*")).await {
+    let mut answer = MilvusAnswer { count, counted, ..read_rows(target, fields, &expr).await? };
+    answer.has_repeated_keys = ask(target.count_at(&expr, answer.read.from)).await? > answer.rows.len() as u64;
+
+    // Milvus 2.3 can leave out keys if others have several rows.
+    let mut may_have_more = answer.has_repeated_keys;
+    while may_have_more {
+        keys.retain(|key| !answer.rows.contains_key(*key));
+        if keys.is_empty() {
+            break;
+        }
+        let more = read_rows(target, fields, &fields.key.select_keys(&keys)).await?;
+        may_have_more = keys.iter().any(|key| more.rows.contains_key(*key));
+        answer.rows.extend(more.rows);
+        answer.read.to = more.read.to;
+    }
+    Ok(answer)
+}
+
+/// An answer that has only the rows of one query, and its period.
+async fn read_rows(target: &QueryTarget<'_>, fields: &ComparedFields, expr: &str) -> Result<MilvusAnswer> {
+    // Milvus may refuse to return some field; the judgement then names all as not compared.
+    let (columns, read) = match ask(target.read_rows(expr, "*")).await {
         Ok(result) => result,
-        Err(_) => ask(target.read_rows(&expr, &fields.key.key_field().name)).await?,
+        Err(_) => ask(target.read_rows(expr, &fields.key.key_field().name)).await?,
     };
-    let rows = fields.read_result(&columns).map_err(obstacle)?;
-    let has_repeated_keys = ask(target.count_at(&expr, read.from)).await? > rows.len() as u64;
-    Ok(MilvusAnswer { count, counted, rows, read, has_repeated_keys })
+    Ok(MilvusAnswer { rows: fields.read_result(&columns).map_err(obstacle)?, read, ..MilvusAnswer::default() })
 }
 
 fn find_property<'b>(backup: &'b CollectionBackup, name: &str) -> Option<&'b str> {
