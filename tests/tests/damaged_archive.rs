@@ -73,12 +73,22 @@ fn heavy_zeros_that_an_earlier_release_has_archived_are_not_restored() -> Result
         let taken = take.args(["backup", "take", "--config", "eyrie.yaml"]).current_dir(milvus.path("")).output()?;
         ensure!(taken.status.success(), "{taken:?}");
 
-        let refused = milvus.backup("restore --data-dir new --to-bucket ./new-bucket")?;
-        ensure!(refused.code == 1 && refused.text.contains("zeros in place of its content"), "{refused:?}");
+        for target in ["--to-bucket ./new-bucket", "--into-existing"] {
+            let refused = milvus.backup(&format!("restore --data-dir new {target}"))?;
+            ensure!(refused.code != 0 && refused.text.contains("zeros in place of its content"), "{refused:?}");
+        }
+        for command in ["take", "take", "check"] {
+            let outcome = milvus.backup(command)?;
+            ensure!(outcome.code != 0, "{command}: {outcome:?}");
+        }
 
         milvus.write_object(&log, vec![1; len])?;
-        ensure!(milvus.backup_ok("restore --data-dir other --into-existing")?.contains("kept without verification"));
-        ensure!(fs::read(milvus.path("bucket").join(log))? == vec![1; len]);
+        milvus.backup("restore --data-dir other --into-existing")?;
+        ensure!(fs::read(milvus.path("bucket").join(&log))? == vec![1; len]);
+
+        milvus.backup_ok("take")?;
+        milvus.backup_ok("restore --data-dir new --to-bucket ./new-bucket")?;
+        ensure!(fs::read(milvus.path("new-bucket").join(&log))? == vec![1; len]);
     }
     Ok(())
 }

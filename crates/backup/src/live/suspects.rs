@@ -11,6 +11,7 @@ use super::ArchivedFiles;
 use crate::Result;
 use crate::objects::milvus::MilvusBucket;
 use crate::repository::cut_files::examine_in_bucket;
+use crate::repository::zeroed_logs::is_zeroed_log;
 
 /// Examines the files of one check. Each file of an unexpected size is read once.
 pub(super) struct DamageFinder<'a> {
@@ -49,8 +50,11 @@ impl<'a> DamageFinder<'a> {
         // The backup also finds damage that the size does not show.
         for object in instance.needed().filter(|object| archived.suspects.may_be_cut(&object.path)) {
             // an archived file of the stated size was intact, so only a record of other files has made it suspect
-            let is_doubted =
-                |len| object.size.is_none_or(|size| size == len && archived.in_use(&object.path).is_none());
+            let is_doubted = |len| {
+                object.size.is_none_or(|size| {
+                    size == len && archived.in_use(&object.path).is_none_or(|entry| is_zeroed_log(&entry))
+                })
+            };
             let found = present.get(&object.path).filter(|len| *len > 0 && is_doubted(*len));
             files.extend(found.map(|len| instance.damaged_file(object, Fault::WrongSize, Some(len))));
         }
@@ -63,8 +67,9 @@ impl<'a> DamageFinder<'a> {
             None | Some(FileEnd::Cut) => true,
             Some(end) => {
                 let Some(archived) = self.archived else { return false };
-                let had_stated_size =
-                    archived.in_use(&file.path).is_some_and(|entry| file.object.size == Some(entry.len));
+                let had_stated_size = archived
+                    .in_use(&file.path)
+                    .is_some_and(|entry| file.object.size == Some(entry.len) && !is_zeroed_log(&entry));
                 had_stated_size || end == FileEnd::Unknown && archived.size(&file.path) > Some(len)
             }
         }

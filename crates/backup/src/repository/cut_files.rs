@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use eyrie_archive::record::HoleFound;
 use eyrie_archive::{Catalog, Entry};
-use eyrie_milvus::file_ends::{END_LEN, FileEnd, head_len, is_zeroed};
+use eyrie_milvus::file_ends::{END_LEN, FileEnd, head_len};
 use eyrie_milvus::object::is_written_again;
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
@@ -16,6 +16,7 @@ use eyrie_object_storage::crypto::Identities;
 use futures::TryStreamExt;
 
 use super::download;
+use super::zeroed_logs::is_zeroed_log;
 use crate::Result;
 
 /// How the cause of a missing object begins if the bucket has a file of that name. Archives store this text.
@@ -59,6 +60,9 @@ impl SuspectFiles {
 
     /// Whether an archived content can be used without a look at it.
     pub(crate) fn is_trusted(&self, entry: &Entry, stated_len: Option<u64>) -> bool {
+        if is_zeroed_log(entry) {
+            return false;
+        }
         stated_len == Some(entry.len) || !self.is_outdated(entry, stated_len) && !self.may_be_cut(entry.source.as_str())
     }
 
@@ -92,19 +96,6 @@ pub(crate) async fn examine_in_bucket(bucket: &Bucket, path: &str, len: u64) -> 
     let head = if len == 0 { Bytes::new() } else { read(0..head_len).await? };
     let tail = if len == head_len { head.clone() } else { read(len - END_LEN as u64..len).await? };
     Ok(FileEnd::examine(path, len, &head, &tail))
-}
-
-/// Whether the file `name`, a plain copy of an archived content, is a log of zeros.
-pub(crate) async fn is_zeroed_in_bucket(bucket: &Bucket, name: &str, entry: &Entry) -> Result<bool> {
-    let head = bucket.read_stream(name, 0..entry.len.min(END_LEN as u64)).await?;
-    let head = download::joined(head.bytes).await?;
-    Ok(!head.is_empty() && is_zeroed(entry.source.as_str(), &head))
-}
-
-/// Whether an archived content is a log of zeros. Other damage is left to the copy, which tries the replicas.
-pub(crate) async fn is_zeroed_in_archive(archive: &Bucket, identities: &Identities, entry: &Entry) -> bool {
-    let checked = download::check_object(archive, identities, entry, true).await;
-    checked.is_err_and(|error| error.cause.contains(download::ZEROED))
 }
 
 /// Reads an archived content. One that is damaged in the archive counts as cut off.

@@ -21,9 +21,6 @@ use crate::{Error, Result};
 /// What is wrong with a file that the store has moved to an archive tier.
 pub(crate) const FROZEN: &str = "it is in an archive tier, such as Glacier, and cannot be read before it is thawed";
 
-/// What is wrong with a log that an earlier release has archived after a power failure.
-pub(crate) const ZEROED: &str = "Milvus's file had zeros in place of its content when it was archived";
-
 /// The bucket with the first of these files in memory, as far as they are small and intact. Many are requested at once,
 /// so that a caller who reads one after another does not wait for each.
 pub(crate) async fn prefetch(bucket: &Bucket, files: Vec<Stored>) -> Bucket {
@@ -246,13 +243,12 @@ impl Check {
         if Sha256(hash.finalize().into()) != expected {
             return Err(Error::damaged(name, "checksum mismatch"));
         }
-        if has_zeros { Err(report_zeros(name)) } else { Ok(()) }
+        if has_zeros {
+            let cause = "Milvus's file had zeros in place of its content when it was archived";
+            return Err(Error::new(crate::ErrorKind::Damaged, cause).context(format!("{name} is of no use")));
+        }
+        Ok(())
     }
-}
-
-/// The error for the archived file `name`, a log of zeros.
-pub(crate) fn report_zeros(name: &str) -> Error {
-    Error::new(crate::ErrorKind::Damaged, ZEROED).context(format!("{name} is of no use"))
 }
 
 /// Ends the content of the file `name` with an error if it fails the check.

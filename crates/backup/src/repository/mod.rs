@@ -25,6 +25,7 @@ pub mod setup;
 pub mod traces;
 pub mod typed_time;
 pub mod upload;
+pub(crate) mod zeroed_logs;
 
 use eyrie_archive::UnixMillis;
 use eyrie_object_storage::bucket::Stat;

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::holes::Absences;
 use crate::repository::cut_files::{SuspectFiles, names_existing_files};
+use crate::repository::zeroed_logs::is_zeroed_log;
 
 /// What the archive knows of objects.
 #[derive(Debug, Clone)]
@@ -56,6 +57,8 @@ pub struct Content {
     pub is_damaged: bool,
     /// Whether the source's object may have lacked its end when it was copied.
     pub may_be_cut: bool,
+    /// Whether it is a log of zeros, which no keys mean.
+    pub is_zeroed: bool,
     /// The name of its file.
     pub stored: StoredPath,
 }
@@ -70,6 +73,7 @@ impl Content {
             version: entry.version(),
             is_damaged: false,
             may_be_cut: false,
+            is_zeroed: is_zeroed_log(entry),
             stored,
         }
     }
@@ -95,6 +99,9 @@ impl Content {
     /// Whether this can be the content of keys that state such a size. Sizes are hints, so they only tell apart the
     /// contents of a name that Milvus writes again.
     pub(super) fn may_be_meant(&self, path: &str, stated_len: Option<u64>) -> bool {
+        if self.is_zeroed {
+            return false;
+        }
         stated_len == Some(self.len) || !self.may_be_cut && (stated_len.is_none() || !is_written_again(path))
     }
 }
@@ -165,7 +172,9 @@ impl Known {
                 one.meets(timeline, hole.from, hole.from) && lasts
             };
             let entry = index.at(path, timeline, hole.from);
-            let is_accepted = |entry: &Entry| len.map_or(!names_existing_files(hole), |len| len == entry.len);
+            let is_accepted = |entry: &Entry| {
+                len.map_or(!names_existing_files(hole), |len| len == entry.len) && !is_zeroed_log(entry)
+            };
             // Earlier releases have recorded files that Milvus can compute again.
             is_derived(path.as_str()) || entry.is_some_and(|entry| entry.uses.iter().any(covers) && is_accepted(&entry))
         };

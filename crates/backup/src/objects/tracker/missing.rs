@@ -64,7 +64,7 @@ impl ObjectTracker {
             && open.since <= self.began_at
             && open.trust == Trust::Full
             && !self.absences.is_open(path);
-        let is_meant = |content: &Content| is_settled || content.may_be_meant(path, open.len);
+        let is_meant = |content: &Content| is_settled && !content.is_zeroed || content.may_be_meant(path, open.len);
         if is_trusted && content.is_some_and(is_meant) {
             // the source lost it, but the archive has it and everything that it lists
             self.unchanged(path);

@@ -1,5 +1,5 @@
-//! Copies objects from the archive to a bucket. The content is verified before it becomes visible. Only a large plain
-//! file whose name is free is copied within the store, then verified, and deleted if its hash is wrong.
+//! Copies objects from the archive to a bucket. The content is verified before it becomes visible. Only a plain file
+//! whose name is free is copied within the store, then verified, and deleted if its hash is wrong.
 
 use eyrie_archive::names::{self, Encoding};
 use eyrie_archive::record::Stored;
@@ -9,10 +9,9 @@ use eyrie_object_storage::bucket::{Bucket, CopyCheck};
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::limits::COPY_ATTEMPTS;
 
-use crate::limits::RESTORED_AT_ONCE_LEN_MAX;
-use crate::repository::cut_files::is_zeroed_in_bucket;
 use crate::repository::download;
 pub(crate) use crate::repository::download::is_damage;
+use crate::repository::zeroed_logs::is_zeroed_log;
 use crate::restore::plan::MovedFile;
 use crate::{Error, ErrorKind, Result};
 
@@ -26,7 +25,8 @@ pub(crate) async fn copy(
 ) -> Result<()> {
     let is_plain =
         Encoding::of(&entry.stored.path) == Encoding::default() && names::packed_at(&entry.stored.path).is_none();
-    if is_plain && entry.len > RESTORED_AT_ONCE_LEN_MAX {
+    // only the verification of a stream refuses zeros
+    if is_plain && !is_zeroed_log(entry) {
         return copy_plain(archive, entry, to, name).await;
     }
     replace(archive, identities, entry, to, name).await
@@ -72,12 +72,8 @@ pub(super) async fn confirm(to: &Bucket, name: &str, len: u64) -> Result<()> {
     }
 }
 
-/// Copies a large object that is stored as it was at the source.
+/// Copies an object that is stored as it was at the source.
 async fn copy_plain(archive: &Bucket, entry: &Entry, to: &Bucket, name: &str) -> Result<()> {
-    if is_zeroed_in_bucket(archive, entry.stored.path.as_str(), entry).await? {
-        return Err(download::report_zeros(entry.stored.path.as_str()));
-    }
-
     let copied = to.copy_from(archive, entry.stored.path.as_str(), name, CopyCheck::Hash).await?;
     if copied.len == entry.len && copied.hash.map(Sha256) == Some(entry.sha256) {
         return Ok(());

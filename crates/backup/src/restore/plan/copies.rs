@@ -24,7 +24,8 @@ use super::objects::{self, Listing, ObjectTarget};
 use crate::findings::{ObjectDoubt, Remedy, Warning};
 use crate::repository::Archive;
 use crate::repository::Point;
-use crate::repository::cut_files::{SuspectFiles, is_zeroed_in_archive};
+use crate::repository::cut_files::SuspectFiles;
+use crate::repository::zeroed_logs::is_zeroed_log;
 use crate::restore::object_findings::{ObjectFindings, Owner, Owners};
 use crate::restore::request::Request;
 use crate::restore::shards::{Receipt, VerifiedRanges};
@@ -233,7 +234,7 @@ impl Comparison<'_> {
         let archived = self.archived.index.get(path.as_str());
         let existing_len = listing.objects.read(&path, |existing| existing.len);
         let Archive { bucket, identities, .. } = self.archived.archive;
-        let mut is_archived_usable = match &archived {
+        let is_archived_usable = match &archived {
             Some(entry) => self.archived.suspects.is_usable(bucket, identities, entry, wanted.len).await?,
             None => false,
         };
@@ -243,14 +244,11 @@ impl Comparison<'_> {
             None => false,
         };
         let is_existing_usable = match existing_len {
-            Some(len @ 1..) if !is_equal => wanted.len == Some(len) || !self.target.is_cut(&path, len).await?,
+            Some(len @ 1..) if !is_equal => {
+                is_archived_usable && wanted.len == Some(len) || !self.target.is_cut(&path, len).await?
+            }
             _ => false,
         };
-
-        // somebody may have repaired a file of which the archive has only zeros
-        if let Some(entry) = archived.as_ref().filter(|_| is_archived_usable && is_existing_usable) {
-            is_archived_usable = !is_zeroed_in_archive(bucket, identities, entry).await;
-        }
         Ok(Candidate { path, wanted, archived, existing_len, is_equal, is_archived_usable, is_existing_usable })
     }
 
@@ -273,6 +271,7 @@ impl Candidate {
         match &self.archived {
             None => "not in the archive".into(),
             Some(_) if self.is_archived_usable => "damaged in the archive".into(),
+            Some(entry) if is_zeroed_log(entry) => "archived with zeros in place of its content".into(),
             Some(entry) => format!("the {} bytes in the archive are cut off, or of another time", entry.len),
         }
     }
