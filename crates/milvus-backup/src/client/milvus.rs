@@ -200,7 +200,9 @@ impl Milvus {
                 }
                 Err(status) => {
                     let limited = status.code() == Code::ResourceExhausted && status.message().contains("rate");
-                    let passing = matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Aborted);
+                    // A connection that has broken off has no code of its own, but a cause.
+                    let passing = std::error::Error::source(&status).is_some()
+                        || matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Aborted);
                     (self.broken(name, &status), limited, passing)
                 }
             };
