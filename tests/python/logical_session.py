@@ -8,6 +8,7 @@ usage: logical_session.py HOST:PORT fill
        logical_session.py HOST:PORT aliases DATABASE.COLLECTION
        logical_session.py HOST:PORT turns DATABASE.COLLECTION
        logical_session.py HOST:PORT list
+       logical_session.py HOST:PORT imports
        logical_session.py HOST:PORT rbac make|drop|show
 
 `digest` prints one line of JSON: schema, partitions with their rows, indexes, every row and vector by key, and what searches
@@ -348,6 +349,9 @@ def main():
     elif what == "list":
         names = [f"{using}.{name}" for using in ("default", "aviary") for name in utility.list_collections(using=using)]
         print(json.dumps(sorted(names)))
+    elif what == "imports":
+        for task in utility.list_bulk_insert_tasks():
+            print(utility.get_bulk_insert_state(task.task_id).state_name)
     elif what == "rbac":
         rbac(rest[0])
     elif what == "digest":

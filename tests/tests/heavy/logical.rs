@@ -14,6 +14,7 @@ use eyrie_tests::milvus::{Milvus, Storage};
 use eyrie_tests::place::Place;
 use eyrie_tests::store::{Setup, Store, bounded};
 use eyrie_tests::verdict::Verdict;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 const PATIENCE: Duration = Duration::from_secs(240);
@@ -210,7 +211,11 @@ fn moves() -> Result<()> {
         ensure!(began.elapsed() < PATIENCE && child.try_wait()?.is_none(), "it ended too early, or never began");
         std::thread::sleep(Duration::from_millis(20));
     }
+    // Milvus 2.3.5 crashes if a client goes away while it asks for the state of an import. So its calls end first.
+    kill_process(Pid::from_child(&child), Signal::STOP)?;
+    let asked = other.python("logical_session.py", &["imports"]);
     child.kill()?;
+    asked?;
     child.wait()?;
     age_temporary_files(&kill)?;
     let (code, out, err) = world.run(&["move", "--to-config", to, "-w", "json"])?;
@@ -218,7 +223,7 @@ fn moves() -> Result<()> {
         0 => out,
         // It was killed just as it handed a segment over: it says so, and what to type.
         _ => {
-            ensure!(out.contains("it is unknown"), "exit {code}\n{out}\n{err}");
+            ensure!(out.contains("it is unknown"), "exit {code}\n{out}\n{err}\n{}", other.session_log());
             world.tool(&["move", "--to-config", to, "--drop_exist_collection", "-w", "json"])?
         }
     };
