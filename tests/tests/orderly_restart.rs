@@ -61,6 +61,7 @@ fn clients_survive_a_sigkill_of_three_members_in_turn() -> Verdict {
 struct LongCalls {
     watch: Client,
     keep_alive: Client,
+    lease: String,
     lock_holder: Client,
     lock_waiter: Client,
     leader: Client,
@@ -75,6 +76,7 @@ impl LongCalls {
         let mut calls = LongCalls {
             watch: json.start(&format!("watch {PREFIX} --prefix --rev=1"))?,
             keep_alive: ctl.start(&format!("lease keep-alive {lease}"))?,
+            lease: lease.to_owned(),
             lock_holder: ctl.start("lock a-lock --ttl=60")?,
             leader: ctl.start("elect an-office first")?,
             lock_waiter: {
@@ -100,8 +102,15 @@ impl LongCalls {
     }
 
     /// Each still does what it is for.
-    fn go_on(&mut self) -> Result<()> {
+    fn go_on(&mut self, json: &Etcdctl) -> Result<()> {
+        let mut earlier = i64::MAX;
+        let has_risen = || {
+            let left =
+                json.json(&format!("lease timetolive {}", self.lease)).ok().and_then(|said| said["ttl"].as_i64());
+            left.is_some_and(|left| left > std::mem::replace(&mut earlier, left))
+        };
         let renewed = self.keep_alive.count("lease");
+        ensure!(wait_until(RESUME_LIMIT, has_risen), "renewals do not extend the lease");
         self.keep_alive.wait_for("lease", renewed, RESUME_LIMIT).context("the lease")?;
         for (name, call) in [
             ("the lock's holder", &mut self.lock_holder),
@@ -153,7 +162,7 @@ fn clients_survive(members: usize, signal: Signal) -> Result<()> {
     let lost: Vec<&String> = acknowledged.iter().filter(|key| !there.iter().any(|(_, is)| is == *key)).collect();
     ensure!(lost.is_empty(), "acknowledged and lost: {lost:?}");
     println!("{} writes were acknowledged, {} events", acknowledged.len(), seen.len());
-    calls.go_on()
+    calls.go_on(&json)
 }
 
 /// Ends a member by this signal and starts it again.

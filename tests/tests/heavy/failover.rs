@@ -168,12 +168,16 @@ fn move_leaders() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let mut three = Cluster::start(&Program::under_test()?, dir.path(), 3, &PACE)?;
     let writers = Writers::start(&three, 3)?;
-    let mut took = Vec::new();
+    let (mut took, mut interrupted) = (Vec::new(), 0);
     for _ in 0..MOVES[form()] {
         let leader = three.leader()?;
         let heir = (leader + 1) % 3;
         let begun = Instant::now();
-        three.move_leader_to(heir)?;
+        if let Err(error) = three.members[leader].caller()?.move_leader(three.id(heir)?) {
+            // An election can come in between, but not often.
+            interrupted += 1;
+            ensure!(interrupted <= MOVES[form()] / 8, "{interrupted} handovers have failed: {error:#}");
+        }
         took.push(begun.elapsed());
         let before = writers.count();
         ensure!(wait_until(WAIT_MAX, || writers.count() > before + 20), "writes have stopped after a handover");
@@ -238,7 +242,7 @@ fn rebuild() -> Result<()> {
     let (_, _, failed) = writers.end()?;
     println!("{mib} MiB: whole again after {took:?}, while {served} writes were served, {failed} failed");
     ensure!(whole, "{took:?}\n{}", three.members[lost].log_tail(10));
-    ensure!(served > 0, "no write was served meanwhile");
+    ensure!(served > 20, "only {served} writes were served meanwhile");
     three.agree(&[0, 1, 2])?;
     Ok(())
 }
