@@ -342,6 +342,10 @@ impl ObjectTracker {
             self.open_documents.insert(path.clone());
         }
         let Some(open) = self.open.get_mut(&path) else {
+            // the catalog may call the newest revision complete already, so a run would end before the outcome
+            if self.content(&path).is_some_and(|content| content.is_zeroed) {
+                self.retrying.insert(path.clone());
+            }
             let trust = self.trust(&path);
             let open = PendingObject { collection, len, was_needed, trust, ..PendingObject::new(milvus, name, since) };
             return self.request(path, open);
