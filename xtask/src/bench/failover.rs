@@ -111,9 +111,7 @@ fn measure_handover(side: &Side, dir: &Path) -> Result<Duration> {
 /// The time from the start of an empty member to its first linearizable read.
 fn measure_rebuild(side: &Side, binary: &Path, dir: &Path) -> Result<Duration> {
     let mut members = side.start_three(dir)?;
-    for number in 0..4096 {
-        time_put(&members[0], &format!("lost/{number}"), &vec![number as u8; 256 << 10])?;
-    }
+    fill(&members[0])?;
     let status = members.remove(2).ctl(&["endpoint", "status"])?;
     change_members(&members[0], &["member", "remove", status.split(", ").nth(1).context("a member ID")?])?;
     let (address, peer_url) = (free_address()?, format!("http://{}", free_address()?));
@@ -143,6 +141,25 @@ fn measure_rebuild(side: &Side, binary: &Path, dir: &Path) -> Result<Duration> {
     fresh.kill()?;
     fresh.wait()?;
     took
+}
+
+/// Writes 1 GiB. A request of the load generator must fit one frame.
+fn fill(member: &Member) -> Result<()> {
+    let value = [1; 15 << 10];
+    let mut plan = load::LoadPlan {
+        member,
+        path: wire::PUT,
+        connections: 8,
+        in_flight: 2,
+        pace: load::Pace::Closed,
+        calls_max: (1_u64 << 30).div_ceil(value.len() as u64),
+        time_max: REBUILD_MAX,
+        stop: None,
+        message: &mut |number, put| wire::put(put, format!("lost/{number}").as_bytes(), &value),
+    };
+    let outcome = load::run(&mut plan, None)?.all_well()?;
+    ensure!(outcome.done == plan.calls_max, "only {} values were written in {REBUILD_MAX:?}", outcome.done);
+    Ok(())
 }
 
 /// A change is refused until the members have been connected for some seconds.
