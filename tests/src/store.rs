@@ -139,6 +139,9 @@ impl Setup {
     pub fn start(&self) -> Result<Store> {
         let mut store = self.spawn()?;
         store.wait_ready()?;
+        if self.program.is_upstream() && !self.initial_cluster.contains(',') {
+            store.wait_for_versions()?;
+        }
         Ok(store)
     }
 
@@ -188,6 +191,24 @@ impl Store {
             None if ready => Ok(()),
             None => bail!("{} is not healthy after {START_LIMIT:?}\n{}", self.setup.program.name, self.log_tail(20)),
         }
+    }
+
+    /// etcd sets the versions of its cluster and its storage when it already serves, sometimes four seconds later. Until then, its
+    /// status and its snapshots name 3.5.
+    fn wait_for_versions(&self) -> Result<()> {
+        let url = format!("http://{}/version", self.endpoint());
+        let mut versions = serde_json::Value::Null;
+        let are_set = wait_until(START_LIMIT, || {
+            versions = self.setup.place.get(&url).and_then(|body| body.parse().ok()).unwrap_or_default();
+            let (cluster, storage) = (&versions["etcdcluster"], &versions["storage"]);
+            cluster.as_str().is_some_and(|version| version != "not_decided")
+                && (storage.is_null() || storage == cluster)
+        });
+
+        if !are_set {
+            bail!("{} reports {versions} after {START_LIMIT:?}\n{}", self.setup.program.name, self.log_tail(20));
+        }
+        Ok(())
     }
 
     /// Whether it still runs.
