@@ -197,12 +197,14 @@ impl Store {
     /// status and its snapshots name 3.5.
     fn wait_for_versions(&self) -> Result<()> {
         let url = format!("http://{}/version", self.endpoint());
+        // etcd cannot set the storage version before it has committed a Raft term to its database.
+        let defers_commits = self.setup.flags.iter().any(|flag| flag.starts_with("--backend-batch-interval"));
         let mut versions = serde_json::Value::Null;
         let are_set = wait_until(START_LIMIT, || {
             versions = self.setup.place.get(&url).and_then(|body| body.parse().ok()).unwrap_or_default();
             let (cluster, storage) = (&versions["etcdcluster"], &versions["storage"]);
             cluster.as_str().is_some_and(|version| version != "not_decided")
-                && (storage.is_null() || storage == cluster)
+                && (defers_commits || storage.is_null() || storage == cluster)
         });
 
         if !are_set {
