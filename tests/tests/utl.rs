@@ -232,7 +232,7 @@ fn snapshot_of(program: &Program, dir: &Path, name: &str) -> Result<Vec<u8>> {
         store.etcdctl_ok(&["put", &format!("key{}", n % 20), &format!("value {n}")])?;
     }
     store.etcdctl_ok(&["del", "key3"])?;
-    store.etcdctl_ok(&["compaction", "12"])?;
+    store.etcdctl_ok(&["compaction", "12", "--physical"])?;
     let file = dir.join("saved.db");
     store.etcdctl_ok(&["snapshot", "save", file.to_str().context("a plain path")?])?;
     store.stop()?;

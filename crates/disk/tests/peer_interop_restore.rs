@@ -23,7 +23,7 @@ fn upstream_snapshot(dir: &Path) -> (std::path::PathBuf, u32, i64) {
     }
     etcd.ctl(&["del", "k3"]);
     etcd.ctl(&["del", "k10", "k13"]);
-    etcd.ctl(&["compaction", "30"]);
+    etcd.ctl(&["compaction", "30", "--physical"]);
     etcd.ctl(&["put", "k3", "again"]);
     etcd.ctl(&["user", "add", "root", "--no-password"]);
     let saved = dir.join("saved.db");

@@ -42,10 +42,10 @@ static RULES: LazyLock<Vec<(Regex, &'static str)>> = LazyLock::new(|| {
         ),
         (r"(\| +SIZE \| +SIZE \|) +\d+% \|", "${1} 0% |"),
         // a snapshot's hash covers the buckets of both programs' own bookkeeping
-        (r"(?m)^[0-9a-f]{6,8}, (\d+), (\d+), SIZE", "HASH, ${1}, ${2}, SIZE"),
+        (r"(?m)^[0-9a-f]{1,8}, (\d+), (\d+), SIZE", "HASH, ${1}, ${2}, SIZE"),
         (r#"("hash":)\d+(,"revision":\d+,"totalKey")"#, "${1}HASH${2}"),
         (r#"("Hash" : )\d+(\n"Revision" : \d+\n"Keys")"#, "${1}HASH${2}"),
-        (r"(?m)^\| +[0-9a-f]{5,8} \|( +\d+ \| +\d+ \| +SIZE \|)", "| HASH |${1}"),
+        (r"(?m)^\| +[0-9a-f]{1,8} \|( +\d+ \| +\d+ \| +SIZE \|)", "| HASH |${1}"),
         // tables are as wide as their widest cell
         (r"-{2,}", "--"),
         (r"  +", " "),
