@@ -6,10 +6,13 @@ use async_recursion::async_recursion as boxed;
 use eyrie_archive::{PointInTime, SourceLoss};
 use eyrie_object_storage::bucket::BucketUrl;
 use eyrie_platform::limits::ARCHIVED_WITHIN;
-use eyrie_platform::recover::parse_release;
 use eyrie_platform::recover::task::{Archive, Collection, Damage, Findings, Live, Loss, Point, Preview};
+use eyrie_platform::recover::{SignsOfLife, parse_release};
 
-use super::live::{ArchiveState, BucketState, LiveStore, find_wrong_rows, has_rows, read_catalog};
+use super::live::{
+    ArchiveState, BucketState, LiveStore, find_wrong_rows, has_rows, is_missing, open_bucket, read_catalog,
+};
+use super::signs_of_life::{find_follower, find_listener};
 use super::verify::{Expected, await_backup, check_collections};
 use super::worker::{Worker, to_failure};
 use crate::live::BucketVerdict;
@@ -24,12 +27,13 @@ impl Worker {
     pub(super) async fn examine(&self, point: &Point) -> Result<Findings> {
         // In this order, a store that is behind the archive has gone back.
         let state = ArchiveState::read(&self.config).await?;
-        let replaces_any_store = point.at.is_some() && self.can_stop_milvus;
+
         let store = match LiveStore::read(&self.config, &self.order.root).await {
             // A store that rejects the agent may be intact.
-            Err(error) if error.kind != ErrorKind::SourceUnavailable && !replaces_any_store => return Err(error),
+            Err(error) if error.kind != ErrorKind::SourceUnavailable && point.at.is_none() => return Err(error),
             store => store,
         };
+        let signs_of_life = self.find_signs_of_life(store.as_ref().ok(), &state, point).await?;
         let setback = find_setback(store.as_ref().ok(), &state).filter(|_| !point.is_beside);
         let mut live = match store {
             Ok(store) => Ok(self.examine_live(&store, &state, point).await?),
@@ -44,13 +48,26 @@ impl Worker {
         let preview =
             if is_needed { Some(self.preview(point, &state).await.map_err(|error| to_failure(&error))) } else { None };
         let is_bucket_used = point.is_beside && has_rows(&self.config).await?;
-        Ok(Findings { live, archive: self.describe_archive(state, setback), preview, is_bucket_used })
+        Ok(Findings { live, archive: self.describe_archive(state, setback), preview, is_bucket_used, signs_of_life })
+    }
+
+    /// A copy and a rehearsal leave the archived Milvus alone, so that Milvus may run.
+    async fn find_signs_of_life(
+        &self,
+        store: Option<&LiveStore>,
+        state: &ArchiveState,
+        point: &Point,
+    ) -> Result<SignsOfLife> {
+        if point.is_beside || point.is_rehearsal || store.is_some_and(|store| state.is_served_by(store)) {
+            return Ok(SignsOfLife::default());
+        }
+        let listener = if store.is_none() { find_listener(&self.config).await } else { None };
+        Ok(SignsOfLife { listener, follower: find_follower(&self.config, &self.reporter).await? })
     }
 
     async fn examine_live(&self, store: &LiveStore, state: &ArchiveState, point: &Point) -> Result<Live> {
         let collections = store.collections();
-        let is_known = collections.iter().any(|one| state.collection_ids.contains(&one.id));
-        let has_other_collections = !collections.is_empty() && !state.collection_ids.is_empty() && !is_known;
+        let has_other_collections = !collections.is_empty() && !state.is_served_by(store);
         let mut live = Live {
             collections: collections.iter().map(collection).collect(),
             roots: store.roots.clone(),
@@ -123,6 +140,11 @@ impl Worker {
     }
 
     async fn preview(&self, point: &Point, state: &ArchiveState) -> Result<Preview> {
+        // A bucket that cannot be asked must not look like one that lacks objects.
+        is_missing(&open_bucket(&self.config)?)
+            .await
+            .map_err(|error| error.context("cannot examine Milvus's bucket"))?;
+
         let mut recovered = self.point(point)?;
         recovered.invocation.accepts_loss = state.loss.is_none();
         if let Some(loss) = state.loss.as_ref().filter(|loss| loss.is_lost_store() && point.at.is_none()) {

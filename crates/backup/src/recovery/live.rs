@@ -28,6 +28,9 @@ use crate::restore::Shard;
 use crate::source::Source;
 use crate::{Error, ErrorKind, Result};
 
+/// Milvus's default `etcd.rootPath`.
+pub(super) const DEFAULT_ROOT: &str = "by-dev";
+
 /// The keys of the running store.
 #[derive(Debug)]
 pub(super) struct LiveStore {
@@ -182,6 +185,16 @@ impl ArchiveState {
             was_just_written: is_backup_running(&catalog),
         })
     }
+
+    /// The root path of the Milvus to recover.
+    pub(super) fn choose_root<'a>(&'a self, config: &'a Config) -> &'a str {
+        config.milvus_root().or(self.root.as_deref()).unwrap_or(DEFAULT_ROOT)
+    }
+
+    /// Whether a store has one of the archived collections, or there are none.
+    pub(super) fn is_served_by(&self, store: &LiveStore) -> bool {
+        self.collection_ids.is_empty() || store.collections().iter().any(|one| self.collection_ids.contains(&one.id))
+    }
 }
 
 /// The end of a row log whose queue has lost messages within the last day, and the cause.
@@ -321,7 +334,8 @@ pub(super) async fn has_any(milvus: &MilvusBucket, prefix: &str) -> Result<bool>
     }
 }
 
-async fn is_missing(milvus: &MilvusBucket) -> Result<bool> {
+/// Whether the server says that there is no such bucket. One that cannot be asked is an error.
+pub(super) async fn is_missing(milvus: &MilvusBucket) -> Result<bool> {
     match milvus.bucket.list(&milvus.objects_at.prefix()).try_next().await {
         Err(error) if error.is_missing_bucket() => Ok(true),
         Err(error) if !error.is_not_found() => Err(error.into()),

@@ -2,13 +2,14 @@
 //!
 //! ```text
 //! worker    executes one task; `examine` is the first
-//! plain     the decision for a Milvus without containers
+//! plain     turns the plan for a Milvus without containers into one restore
+//! signs_of_life  whether a store that cannot be read still exists
 //! live      what the store, the bucket, the queue and the archive have now
 //! point     one point in time: its preview, its objects and queue, and each member
 //! data_dir  replaces the content of a data directory, and keeps the old one
 //! replaced  keeps the content of objects that are replaced
 //! stopped   proves that what was stopped does not respond
-//! topics    deletes the topics of a broker whose writes are archived; `old_topics` decides that without containers
+//! topics    deletes the topics of a broker whose writes are archived; `old_topics` does so without containers
 //! verify    rows, searches and the backup after the start
 //! ```
 //! Whoever calls these has stopped what must not run. Each function can be repeated after an interruption.
@@ -20,6 +21,7 @@ mod old_topics;
 mod plain;
 mod point;
 mod replaced;
+mod signs_of_life;
 mod stopped;
 mod topics;
 mod verify;
@@ -28,4 +30,5 @@ mod worker;
 pub use self::live::{find_queue_loss, heal_bucket};
 pub use self::old_topics::OldTopics;
 pub use self::plain::{NeededRestore, PlainRecovery, complete_config, examine_plain, rehearse_plain};
+pub use self::signs_of_life::check_store_is_reached_or_lost;
 pub use self::worker::{MemberTargets, Worker, to_failure};

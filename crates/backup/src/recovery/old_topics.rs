@@ -31,7 +31,7 @@ impl OldTopics {
             .live
             .as_ref()
             .is_ok_and(|live| live.is_archived && !live.is_running && !live.collections.is_empty());
-        if !is_stopped || !preview.has_broker || preview.keeps_queue || point.keeps_queue || point.is_partial {
+        if !is_stopped || point.is_partial {
             return None;
         }
         let found = Self {

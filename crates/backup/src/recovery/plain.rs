@@ -1,4 +1,4 @@
-//! Decides how a Milvus is recovered that runs as plain processes, or no longer anywhere.
+//! The worker of a Milvus that runs as plain processes, or no longer anywhere. One restore does all steps that write.
 
 use std::time::Duration;
 
@@ -6,11 +6,12 @@ use async_recursion::async_recursion as boxed;
 use eyrie_archive::{SourceLoss, TimelineId, UnixMillis};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_platform::init::Locations;
-use eyrie_platform::recover::task::{Order, PROTOCOL, Point, Preview, Rehearsed, Task};
-use eyrie_platform::recover::{Diagnosis, Options, diagnose_plain};
+use eyrie_platform::recover::task::{Order, PROTOCOL, Point, Rehearsed, Task};
+use eyrie_platform::recover::{Diagnosis, Host, Options, Step};
 
-use super::live::{ArchiveState, open_bucket};
+use super::live::{ArchiveState, DEFAULT_ROOT, open_bucket};
 use super::old_topics::OldTopics;
+use super::stopped::does_milvus_respond;
 use super::worker::{Worker, invalid};
 use crate::Result;
 use crate::config::{Config, QueueConfig};
@@ -23,9 +24,6 @@ use crate::restore::{
     Changes, ClusterTarget, Invocation, MetadataTarget, ObjectMode, ObjectsTarget, OldQueue, OldQueueUse, QueueTarget,
     Request,
 };
-
-/// Milvus's default `etcd.rootPath`.
-const DEFAULT_ROOT: &str = "by-dev";
 
 /// What such a Milvus needs.
 #[derive(Debug)]
@@ -78,39 +76,44 @@ pub async fn complete_config(config: Config, archive: &Archive, timeline: Option
 /// # Errors
 /// One of them cannot be read, or the user must decide.
 #[boxed(?Send)]
-pub async fn examine_plain(config: &Config, archive: &Archive, options: &Options) -> Result<PlainRecovery> {
+pub async fn examine_plain(
+    config: &Config,
+    archive: &Archive,
+    options: &Options,
+    reporter: &Reporter,
+) -> Result<PlainRecovery> {
     let state = ArchiveState::read(config).await?;
-    let root = config.milvus_root().or(state.root.as_deref()).unwrap_or(DEFAULT_ROOT);
-    let point = Point {
-        at: options.absolute_at.clone(),
-        timeline: options.choice.timeline,
-        is_partial: options.choice.is_partial,
-        keeps_queue: options.choice.keeps_queue,
-        rocksmq: rocksmq_of(config),
-        ..Point::default()
-    };
-    let findings =
-        create_worker(config, archive, root, (&options.flags, options.timeout), &point).examine(&point).await?;
+    let root = state.choose_root(config);
+    let host = Host::new(root, rocksmq_of(config), options);
+    let asked = host.requested_point();
+    let worker = create_worker(config, archive, root, (&options.flags, options.timeout), &asked);
+    let findings = Worker { reporter: reporter.clone(), ..worker }.examine(&asked).await?;
 
-    let (diagnosis, warnings) = diagnose_plain(&findings, root, options)?;
-    Ok(match diagnosis {
-        Diagnosis::Intact => PlainRecovery::Intact(findings.live.map_or(0, |live| live.collections.len())),
-        Diagnosis::Objects(lines) => PlainRecovery::Heal(lines),
-        Diagnosis::Restore(reason, preview) => PlainRecovery::Restore(Box::new(NeededRestore {
-            reason: reason.to_string(),
-            does_store_respond: findings.live.is_ok(),
-            old_topics: OldTopics::find(config, &findings, &point, &preview).await,
-            point: choose_point(&point, &preview, state.loss.as_ref())?,
-            queue_use: match (point.keeps_queue, preview.can_replace_queue) {
-                (true, _) => OldQueueUse::Keep,
-                (false, true) => OldQueueUse::MoveAside,
-                (false, false) => OldQueueUse::Automatic,
-            },
-            is_in_bucket: preview.is_in_bucket,
-            is_partial: point.is_partial,
-            warnings: warnings.into_iter().map(Warning::Reported).collect(),
-        })),
-    })
+    let (reason, preview, journal) = match host.plan(&findings, does_milvus_respond(config).await)? {
+        (Diagnosis::Restore(reason, preview), Some(journal)) => (reason, preview, journal),
+        (Diagnosis::Objects(lines), _) => return Ok(PlainRecovery::Heal(lines)),
+        (Diagnosis::Intact, _) => {
+            return Ok(PlainRecovery::Intact(findings.live.map_or(0, |live| live.collections.len())));
+        }
+        (Diagnosis::Restore(..), None) => return Err(invalid("the restore has no plan")),
+    };
+    let point = journal.require_point()?;
+    let clears_queue = journal.steps.iter().any(|step| matches!(step, Step::ClearQueue(_)));
+
+    Ok(PlainRecovery::Restore(Box::new(NeededRestore {
+        reason,
+        does_store_respond: findings.live.is_ok() || findings.signs_of_life.listener.is_some(),
+        old_topics: if clears_queue { OldTopics::find(config, &findings, &point, &preview).await } else { None },
+        point: choose_point(&asked, &point, state.loss.as_ref())?,
+        queue_use: match (point.keeps_queue, preview.can_replace_queue) {
+            (true, _) => OldQueueUse::Keep,
+            (false, true) => OldQueueUse::MoveAside,
+            (false, false) => OldQueueUse::Automatic,
+        },
+        is_in_bucket: point.is_in_bucket,
+        is_partial: point.is_partial,
+        warnings: journal.warnings.into_iter().chain(journal.undone).map(Warning::Reported).collect(),
+    })))
 }
 
 /// Plans a restore of the newest point in time, and changes nothing.
@@ -160,14 +163,14 @@ impl NeededRestore {
     }
 }
 
-/// The previewed point. After a lost store, the restore goes back by itself, and says so.
-fn choose_point(asked: &Point, preview: &Preview, loss: Option<&SourceLoss>) -> Result<RequestedPoint> {
+/// The planned point. After a lost store, the restore goes back by itself, and says so.
+fn choose_point(asked: &Point, planned: &Point, loss: Option<&SourceLoss>) -> Result<RequestedPoint> {
     if asked.at.is_none() && asked.timeline.is_none() && loss.is_some_and(SourceLoss::is_lost_store) {
         return Ok(RequestedPoint::default());
     }
-    let at = preview.fixed_at.as_deref().or(asked.at.as_deref()).map(parse_at_or_label);
+    let at = planned.at.as_deref().map(parse_at_or_label);
     let when = at.transpose().map_err(invalid)?.map_or(When::Default, When::Named);
-    Ok(RequestedPoint { when, timeline: Some(TimelineId(preview.timeline)) })
+    Ok(RequestedPoint { when, timeline: planned.timeline.map(TimelineId) })
 }
 
 fn create_worker(
@@ -189,7 +192,7 @@ fn create_worker(
         task: Task::Examine(point.clone()),
     };
     let identities = archive.identities.clone();
-    Worker { config: config.clone(), identities, order, reporter: Reporter::none(), can_stop_milvus: false }
+    Worker { config: config.clone(), identities, order, reporter: Reporter::none() }
 }
 
 fn rocksmq_of(config: &Config) -> Option<String> {

@@ -10,13 +10,16 @@ use crate::config::Config;
 use crate::limits::RECOVERY_SILENCE_LIMIT;
 use crate::live::{ApiState, RunningMilvus};
 
+/// Whether Milvus's API responds, be it with a refusal.
+pub(super) async fn does_milvus_respond(config: &Config) -> bool {
+    let Some(section) = &config.milvus else { return false };
+    let state = timeout(RECOVERY_SILENCE_LIMIT, RunningMilvus(section).check_api()).await;
+    matches!(state, Ok(ApiState::Ready | ApiState::Denied(_)))
+}
+
 /// Fails if one of these parts responds. A connection proves nothing, since a proxy may accept it.
 pub(super) async fn prove_stopped(config: &Config, parts: &[Part]) -> Result<()> {
-    let does_milvus_respond = async {
-        let Some(section) = config.milvus.as_ref().filter(|_| parts.contains(&Part::Milvus)) else { return false };
-        let state = timeout(RECOVERY_SILENCE_LIMIT, RunningMilvus(section).check_api()).await;
-        matches!(state, Ok(ApiState::Ready | ApiState::Denied(_)))
-    };
+    let does_milvus_respond = async { parts.contains(&Part::Milvus) && does_milvus_respond(config).await };
     let does_store_respond = async {
         parts.contains(&Part::Store) && matches!(timeout(RECOVERY_SILENCE_LIMIT, connect(config)).await, Ok(Ok(_)))
     };

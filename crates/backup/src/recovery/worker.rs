@@ -37,8 +37,6 @@ pub struct Worker {
     pub order: Order,
     /// Receives the progress.
     pub reporter: Reporter,
-    /// Otherwise a store that rejects the login may hide a running Milvus.
-    pub can_stop_milvus: bool,
 }
 
 /// Computes the IDs of a member, from the list of all members, the cluster's token and the kind of store.

@@ -7,8 +7,9 @@ use eyrie_backup::capture::snapshot::MilvusBucket;
 use eyrie_backup::collection::{CollectionRequest, RestorePoint, Selection};
 use eyrie_backup::config::{Config, QueueConfig};
 use eyrie_backup::limits::BUMP_REVISION;
+use eyrie_backup::recovery::check_store_is_reached_or_lost;
 use eyrie_backup::render::Operation;
-use eyrie_backup::repository::Archive;
+use eyrie_backup::repository::{Archive, When};
 use eyrie_backup::restore::{
     Changes, ClusterTarget, InstanceSelection, Invocation, MemberTarget, MetadataTarget, ObjectMode, ObjectRoot,
     ObjectsTarget, OldQueue, OldQueueUse, QueueTarget, Release, Request, Shard,
@@ -21,6 +22,7 @@ use super::collection::{CollectionRestore, MilvusFlags, SelectionFlags};
 use super::settings::{Moment, Settings, target_bucket};
 use super::whole::renderer;
 use super::{Output, REFUSED, invalid, print_error, whole};
+use crate::progress::Progress;
 use crate::utl::cluster::{Bootstrap, parse_cluster};
 
 /// The flags that have no meaning in a restore into a running Milvus.
@@ -292,7 +294,14 @@ impl Restore {
             None if self.metadata.data_dir.is_some() => new_token(&archive).await?,
             None => String::new(),
         };
-        Ok((archive, self.request(&config, &token)?))
+        let request = self.request(&config, &token)?;
+
+        let is_for_milvus = request.metadata.is_some() && request.changes.is_some();
+        let is_in_place = config.milvus.is_some() && self.objects.to_bucket.is_none();
+        if is_for_milvus && is_in_place && request.point.when == When::Default {
+            check_store_is_reached_or_lost(&config, &Progress::new("restore", self.output).reporter()).await?;
+        }
+        Ok((archive, request))
     }
 
     /// Names all targets that are missing, if these are several. Each has a message of its own.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use eyrie_text::{plural, printable};
 
 use super::task::{Collection, Findings, Live, Loss, Preview};
-use super::{Layout, Options, QueueLayout};
+use super::{Layout, Options, QueueLayout, StoreLayout};
 use crate::{AGENT_CONFIG, Error, ErrorKind, Result};
 
 /// What a recovery must do.
@@ -40,12 +40,23 @@ impl Case<'_> {
         if let Some(old) = &self.options.choice.beside {
             return self.diagnose_copy(old);
         }
+        if self.options.choice.at.is_none() {
+            self.check_no_follower()?;
+        }
         match (&self.findings.live, &self.options.choice.at) {
             (Err(why), Some(_)) => self.restore(format!("the store does not respond ({why})")),
             (Ok(_), Some(_)) => self.restore("--at asks for a rollback".to_owned()),
             (Err(why), None) => self.diagnose_silent_store(why),
             (Ok(live), None) => self.diagnose_serving_store(live),
         }
+    }
+
+    /// Refuses while the archive grows from a store that this command does not see.
+    pub(super) fn check_no_follower(&self) -> Result<()> {
+        self.findings.signs_of_life.check_no_follower(&match &self.findings.live {
+            Ok(_) => "the store has none of the archived collections".to_owned(),
+            Err(why) => format!("the store cannot be read ({why})"),
+        })
     }
 
     /// Whatever their addresses are, a store or a bucket with data may be that of the old Milvus.
@@ -63,6 +74,14 @@ impl Case<'_> {
     }
 
     fn diagnose_silent_store(&self, why: &str) -> Result<Diagnosis> {
+        // Empty volumes prove a loss, although the last member or a proxy may still listen.
+        let has_lost_volumes =
+            |store: &StoreLayout| !store.members.is_empty() && self.members_with_data * 2 <= store.members.len();
+        if !self.layout.store.as_ref().is_ok_and(has_lost_volumes) {
+            let rollback = format!("run {}", self.options.command(&["--at", "latest"]));
+            self.findings.signs_of_life.check_no_listener(&format!("the store cannot be read ({why})"), &rollback)?;
+        }
+
         let store = self.layout.store.as_ref().map_err(|cause| {
             refusal(format!("the store does not respond ({why}), and whether it has data cannot be seen: {cause}"))
                 .advise(format!("start it. If its data is lost, run {}", self.options.command(&["--at", "latest"])))
@@ -71,7 +90,7 @@ impl Case<'_> {
             return self.restore(format!("the store does not respond ({why})"));
         }
         let count = format!("{} of {}", self.members_with_data, plural(store.members.len() as u64, "data directory"));
-        if self.members_with_data * 2 <= store.members.len() {
+        if has_lost_volumes(store) {
             return self.restore(format!("the store does not respond, and there is data in {count}"));
         }
 

@@ -196,6 +196,15 @@ impl Journal {
         }
     }
 
+    /// What is restored.
+    ///
+    /// # Errors
+    /// The journal is damaged, or only copies objects.
+    pub fn require_point(&self) -> Result<Point> {
+        let missing = || Error::new(ErrorKind::Failed, "the journal names no point in time").advise("add --start-over");
+        self.point.clone().ok_or_else(missing)
+    }
+
     /// A name for what this recovery moves aside, and for the cluster that it founds.
     pub(super) fn label(&self) -> String {
         format!("before-recover-{}", self.began_secs)

@@ -1,44 +1,64 @@
-//! The diagnosis for a Milvus that runs as plain processes, or no longer anywhere. Nothing can stop or start these.
+//! A Milvus that runs as plain processes, or no longer anywhere. It gets the same plan as any other, but the user stops and
+//! starts its parts.
 
 use super::diagnosis::{Case, Diagnosis, refusal};
-use super::report::{list_undone, list_warnings};
-use super::task::{Findings, StoreFormat};
-use super::{Layout, Options, QueueLayout, Replicas, StoreLayout};
+use super::journal::requested_point;
+use super::task::{Findings, Point, StoreFormat};
+use super::{Journal, Layout, Options, QueueLayout, Replicas, StoreLayout};
 use crate::Result;
 use crate::init::Locations;
 
-/// Decides what is lost of the Milvus at `root`. A store that does not respond counts as lost: the restore writes a new
-/// directory, and leaves the old one alone. Also returns the warnings for a restore.
-///
-/// # Errors
-/// The user must decide, or must stop Milvus first.
-pub fn diagnose_plain(findings: &Findings, root: &str, options: &Options) -> Result<(Diagnosis, Vec<String>)> {
-    let layout = Layout {
-        name: "Milvus".to_owned(),
-        root: root.to_owned(),
-        version: None,
-        topic_prefix: String::new(),
-        locations: Locations::default(),
-        address: None,
-        store: Ok(StoreLayout { members: Vec::new(), mount_paths: Vec::new(), format: StoreFormat::Etcd }),
-        is_embedded: false,
-        queue: QueueLayout::External(String::new()),
-        replicas: Replicas::new(),
-        one_worker_because: None,
-        status_command: "eyrie doctor".to_owned(),
-    };
-    let case = Case { findings, layout: &layout, options, members_with_data: 0, is_half_restored: false };
-    let diagnosis = case.diagnose()?;
+/// The machine of such a Milvus.
+#[derive(Debug)]
+pub struct Host<'a> {
+    layout: Layout,
+    options: &'a Options,
+}
 
-    match (&diagnosis, &findings.live) {
-        (Diagnosis::Restore(reason, _), Ok(live)) if live.is_running => {
-            Err(refusal(format!("a restore is needed, because {reason}, but Milvus is running"))
-                .advise("stop Milvus, wait until its sessions have ended (up to a minute), and run this again"))
+impl<'a> Host<'a> {
+    /// The machine of the Milvus at `root`. `rocksmq` is the folder of its queue, if it has one.
+    pub fn new(root: &str, rocksmq: Option<String>, options: &'a Options) -> Self {
+        let layout = Layout {
+            name: "Milvus".to_owned(),
+            root: root.to_owned(),
+            version: None,
+            topic_prefix: String::new(),
+            locations: Locations::default(),
+            address: None,
+            store: Ok(StoreLayout { members: Vec::new(), mount_paths: Vec::new(), format: StoreFormat::Etcd }),
+            is_embedded: false,
+            queue: rocksmq.map_or(QueueLayout::External(String::new()), QueueLayout::Rocksmq),
+            replicas: Replicas::new(),
+            one_worker_because: None,
+            status_command: "eyrie doctor".to_owned(),
+        };
+        Self { layout, options }
+    }
+
+    /// The point in time to examine.
+    pub fn requested_point(&self) -> Point {
+        requested_point(&self.layout, self.options)
+    }
+
+    /// Decides what is lost, and plans the steps; none if nothing is lost.
+    ///
+    /// # Errors
+    /// The user must decide, or must stop Milvus or its backup first.
+    pub fn plan(&self, findings: &Findings, does_milvus_respond: bool) -> Result<(Diagnosis, Option<Journal>)> {
+        let Self { layout, options } = self;
+        let case = Case { findings, layout, options, members_with_data: 0, is_half_restored: false };
+        let diagnosis = case.diagnose()?;
+
+        // Nothing here can stop Milvus and its agent, as a platform would for a rollback.
+        if let Diagnosis::Restore(reason, _) = &diagnosis {
+            case.check_no_follower()?;
+            if does_milvus_respond || findings.live.as_ref().is_ok_and(|live| live.is_running) {
+                return Err(refusal(format!("a restore is needed, because {reason}, but Milvus is running"))
+                    .advise("stop Milvus, wait until its sessions have ended (up to a minute), and run this again"));
+            }
         }
-        (Diagnosis::Restore(_, preview), _) => {
-            let warnings = [list_warnings(&case, preview), list_undone(&case, preview)].concat();
-            Ok((diagnosis, warnings))
-        }
-        _ => Ok((diagnosis, Vec::new())),
+
+        let journal = Journal::plan(&case, &diagnosis);
+        Ok((diagnosis, journal))
     }
 }

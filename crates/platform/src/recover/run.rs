@@ -124,7 +124,7 @@ impl Recovery<'_> {
                 }
                 Step::RestoreData => {
                     let follows_shares = journal.steps.iter().any(|step| matches!(step, Step::CopyShares { .. }));
-                    let task = Task::RestoreData { point: point_of(&journal)?, label: journal.label(), follows_shares };
+                    let task = Task::RestoreData { point: journal.require_point()?, label: journal.label(), follows_shares };
                     self.write_data(&mut journal, task)?;
                 }
                 Step::RestoreMember(name) => self.restore_member(&mut journal, name)?,
@@ -177,7 +177,7 @@ impl Recovery<'_> {
             return Ok(());
         }
         let task =
-            Task::ClearQueue { point: point_of(journal)?, topic_prefix: self.site.layout().topic_prefix.clone() };
+            Task::ClearQueue { point: journal.require_point()?, topic_prefix: self.site.layout().topic_prefix.clone() };
         match self.ask_while_stopped::<Option<String>>(journal, Access::WriteMilvus, task)? {
             Some(obstacle) => self.check_queue_empty(journal, instruction, Some(&obstacle)),
             None => Ok(()),
@@ -272,7 +272,7 @@ impl Recovery<'_> {
         };
 
         let task = Task::RestoreMember {
-            point: point_of(journal)?,
+            point: journal.require_point()?,
             label: journal.label(),
             member: store.member_in_worker(index),
             cluster: cluster_of(&store.members).map_err(|cause| unsupported_store(&cause))?,
@@ -288,7 +288,7 @@ impl Recovery<'_> {
     }
 
     fn save_snapshot(&mut self, journal: &mut Journal) -> Result<()> {
-        let task = Task::WriteSnapshot { point: point_of(journal)?, replay: journal.replay.clone() };
+        let task = Task::WriteSnapshot { point: journal.require_point()?, replay: journal.replay.clone() };
         let snapshot: Snapshot = self.ask_while_stopped(journal, Access::Archive, task)?;
         if !journal.restored.as_ref().is_some_and(|planned| snapshot.metadata.has_keys_of(planned)) {
             return Err(self.outdated("the archive has changed, so the snapshot would not fit the objects"));
@@ -378,9 +378,4 @@ impl Recovery<'_> {
             task,
         }
     }
-}
-
-fn point_of(journal: &Journal) -> Result<Point> {
-    let missing = || Error::new(ErrorKind::Failed, "the journal names no point in time").advise("add --start-over");
-    journal.point.clone().ok_or_else(missing)
 }

@@ -3,12 +3,12 @@
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::Part;
+use super::{Part, SignsOfLife};
 use crate::init::Locations;
 use crate::{Error, ErrorKind, Result};
 
 /// The version of these messages. A worker refuses any other.
-pub const PROTOCOL: u32 = 5;
+pub const PROTOCOL: u32 = 6;
 /// The command of a worker. It reads an [`Order`] from its standard input.
 pub const WORKER_COMMAND: [&str; 5] = ["eyrie", "backup", "recover-worker", "--config", crate::AGENT_CONFIG];
 /// The line that a worker logs when it has its order.
@@ -175,6 +175,8 @@ pub struct Findings {
     pub preview: Option<Result<Preview, Failure>>,
     /// Whether Milvus's bucket has rows; examined only for [`Point::is_beside`].
     pub is_bucket_used: bool,
+    /// Looked for if the store does not serve the archived collections.
+    pub signs_of_life: SignsOfLife,
 }
 
 /// What the plan of a recovery has found out about the running Milvus.

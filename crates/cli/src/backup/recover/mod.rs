@@ -205,7 +205,7 @@ impl Recover {
         eprintln!("Type yes to run this plan:");
         let mut typed = String::new();
         match std::io::stdin().read_line(&mut typed) {
-            Ok(_) if typed.trim().eq_ignore_ascii_case("yes") => Ok(()),
+            Ok(_) if ["yes", "y"].contains(&typed.trim().to_lowercase().as_str()) => Ok(()),
             _ => refuse("the plan was not confirmed"),
         }
     }

@@ -13,6 +13,7 @@ use crate::{Error, ErrorKind, Result};
 
 mod beside;
 mod own_store;
+mod proof;
 mod queue;
 mod workers;
 
@@ -72,7 +73,13 @@ impl FakeSite {
             one_worker_because: None,
             status_command: "status".into(),
         };
-        let findings = Findings { live, archive, preview: Some(Ok(preview)), is_bucket_used: false };
+        let findings = Findings {
+            live,
+            archive,
+            preview: Some(Ok(preview)),
+            is_bucket_used: false,
+            signs_of_life: SignsOfLife::default(),
+        };
         let started = ALL_PARTS.into();
         Self {
             layout,
