@@ -109,7 +109,7 @@ impl ErrorKind {
             }
             Self::Recipient => "use a public key (age1…) printed by `eyrie backup keygen` or `age-keygen`",
             Self::Identity => {
-                "give the identity file written by `eyrie backup keygen` (it has a line AGE-SECRET-KEY-1…)"
+                "give a file with the private key from `eyrie backup init` or `eyrie backup keygen` (AGE-SECRET-KEY-1…)"
             }
             Self::KeyFile => "choose another file in a writable folder",
             Self::NoMatchingKey => "give the identity file of one of its recipients",

@@ -83,6 +83,22 @@ impl SecretSource {
         self.read().map_err(|cause| Error::new(ErrorKind::Config, cause))
     }
 
+    /// Reads text with private keys. These have a checksum, so quotes and other traces of copying are no error.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Config`] if the file can't be read, or the variable is not set.
+    pub fn resolve_keys(&self) -> Result<Secret> {
+        let text = match self {
+            Self::File(path) if path.exists() => Some(
+                eyrie_text::read_lossy(path)
+                    .map_err(|why| Error::new(ErrorKind::Config, format!("the secret {self} cannot be used: {why}")))?,
+            ),
+            Self::Env(name) => std::env::var(name).ok(),
+            Self::File(_) | Self::Given(_) => None,
+        };
+        text.map_or_else(|| self.resolve(), |text| Ok(Secret::new(text.trim())))
+    }
+
     fn read(&self) -> Result<Secret, String> {
         let text = match self {
             Self::File(path) => {

@@ -5,7 +5,7 @@ use std::io::Read;
 use std::path::Path;
 
 use crate::error::{Flaw, ReadError};
-use crate::{TEXT_BYTES_MAX, flaws};
+use crate::{SECRET_BYTES_MAX, TEXT_BYTES_MAX, flaws};
 
 /// Reads a UTF-8 or UTF-16 file, with or without a byte-order mark, and converts line ends to `\n`.
 ///
@@ -21,6 +21,15 @@ pub fn read(path: &Path) -> Result<String, ReadError> {
 /// As [`read`].
 pub fn read_within(path: &Path, bytes_max: u64) -> Result<String, ReadError> {
     Ok(decode(&bytes(path, bytes_max)?)?)
+}
+
+/// Reads a file in which the caller searches for a word with a checksum. Bytes that are not text are replaced.
+///
+/// # Errors
+/// The file cannot be read, or is larger than [`SECRET_BYTES_MAX`].
+pub fn read_lossy(path: &Path) -> Result<String, ReadError> {
+    let bytes = bytes(path, SECRET_BYTES_MAX)?;
+    Ok(crate::decode::text(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned()))
 }
 
 /// Decodes the content of a file as [`read`] does.

@@ -10,6 +10,7 @@ use age::secrecy::ExposeSecret;
 use age::{DecryptError, Identity};
 use age_core::format::{FileKey, Stanza};
 
+use super::key_search::find_keys;
 use super::rings::Rings;
 use crate::bucket::SecretSource;
 use crate::{Error, ErrorKind, Result};
@@ -110,24 +111,17 @@ pub struct Identities {
 }
 
 impl Identities {
-    /// Parses the text of identity files: lines with `AGE-SECRET-KEY-1…`, comments and empty lines.
+    /// Finds the keys (`AGE-SECRET-KEY-1…`) in the text of identity files, also if it was joined, wrapped or quoted.
     ///
     /// # Errors
     /// [`ErrorKind::Identity`], without the text.
     pub fn parse(text: &str) -> Result<Self> {
-        let mut all = Vec::new();
-        for (number, line) in text.lines().enumerate() {
-            let line = line.trim();
-            if line.is_empty() || line.starts_with('#') {
-                continue;
-            }
-            let wrong = |why| invalid_identity(format!("line {} is not a valid private key ({why})", number + 1));
-            all.push(line.parse().map_err(wrong)?);
-        }
-        match all.is_empty() {
-            true => Err(invalid_identity("no private key found")),
-            false => Ok(Self { given: all, rings: None }),
-        }
+        Ok(Self { given: find_keys(text).map_err(invalid_identity)?, rings: None })
+    }
+
+    /// Generates a key that exists only in memory.
+    pub fn generate() -> Self {
+        Self { given: vec![age::x25519::Identity::generate()], rings: None }
     }
 
     /// Reads private keys from files and environment variables. `sources` may be empty.
@@ -137,7 +131,7 @@ impl Identities {
     pub fn load<'a>(sources: impl IntoIterator<Item = &'a SecretSource>) -> Result<Self> {
         let mut all = Self::default();
         for source in sources {
-            let text = source.resolve().map_err(|error| invalid_identity(error.cause))?;
+            let text = source.resolve_keys().map_err(|error| invalid_identity(error.cause))?;
             all.given.extend(Self::parse(text.reveal()).map_err(|error| error.context(source))?.given);
         }
         Ok(all)
@@ -156,6 +150,11 @@ impl Identities {
     /// The matching public keys.
     pub fn recipients(&self) -> Vec<Recipient> {
         self.given.iter().map(|identity| Recipient(identity.to_public())).collect()
+    }
+
+    /// The recipients of data that these keys decrypt.
+    pub fn to_recipients(&self) -> Recipients {
+        Recipients(self.recipients())
     }
 
     /// Tries the given keys, then those of the rings that are loaded.

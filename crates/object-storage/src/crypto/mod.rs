@@ -9,6 +9,7 @@
 //! Decryption checks the key before it returns any data. Every returned block is authentic, but only the end of the
 //! stream confirms that it is complete: after an error, discard all of it.
 
+mod key_search;
 mod keys;
 mod open;
 mod payload;

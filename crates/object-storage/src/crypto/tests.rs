@@ -222,7 +222,7 @@ fn a_key_file_is_the_owners_and_is_never_overwritten() {
     let error = Recipients::parse([secret]).unwrap_err().to_string();
     assert!(error.contains("private key") && !error.contains(secret), "{error}");
     assert!(Recipients::parse([format!("file:{}", path.display()).as_str()]).is_err());
-    assert!(Identities::parse(&format!("{secret}x")).is_err_and(|error| !error.to_string().contains(secret)));
+    assert!(Identities::parse(&secret[..70]).is_err_and(|error| !error.to_string().contains(&secret[..70])));
 }
 
 proptest! {

@@ -131,7 +131,7 @@ fn combine(given: Option<Keys>, of_agent: Option<Keys>, fixed: Vec<String>) -> R
 }
 
 fn read_file(path: &Path) -> Result<Keys> {
-    let text = eyrie_text::read(path).map_err(|error| {
+    let text = eyrie_text::read_lossy(path).map_err(|error| {
         invalid(format!("cannot read the key file {}: {error}", path.display()), "correct --identity")
     })?;
     parse(&text)
