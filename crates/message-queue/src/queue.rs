@@ -9,9 +9,9 @@ use eyrie_object_storage::bucket::Bucket;
 
 use crate::backend::Backend;
 use crate::network::Retries;
-use crate::rebuild::Rebuilder;
+use crate::rebuild::{Discard, Rebuilder, Sink, other_messages, read_after};
 use crate::rocksmq::RocksMq;
-use crate::woodpecker::Store;
+use crate::woodpecker::{self, Store};
 use crate::{Batch, Channel, Error, Message, Needs, Preparation, QueueConfig, Result, Retention};
 
 /// Milvus's queue.
@@ -148,6 +148,31 @@ impl Queue {
         Ok(Box::new(Rebuilder::new(self.clone(), sink, channels, is_empty)))
     }
 
+    /// Returns a writer that stores nothing, and gives the keys that a real one would give in an empty queue.
+    pub fn dry_writer(&self, channels: &[Channel]) -> Box<dyn QueueWriter> {
+        Box::new(Rebuilder::new(self.clone(), self.open_dry_sink(channels), channels, true).into_dry())
+    }
+
+    /// Like [`Queue::dry_writer`], but refuses other messages in these channels, as a real writer would.
+    ///
+    /// # Errors
+    /// As [`Queue::writer`].
+    pub async fn comparing_writer(&self, channels: &[Channel]) -> Result<Box<dyn QueueWriter>> {
+        // A topic whose messages have expired has nothing to compare, but no longer begins at offset 0.
+        if self.kind == QueueKind::Kafka {
+            let mut reader = self.reader();
+            for channel in channels {
+                let was_used = !self.is_empty(std::slice::from_ref(channel)).await?;
+                if was_used && read_after(&mut *reader, self.kind, channel, None, 0).await?.is_empty() {
+                    return Err(other_messages(channel));
+                }
+            }
+        }
+
+        let is_empty = self.is_empty(channels).await?;
+        Ok(Box::new(Rebuilder::new(self.clone(), self.open_dry_sink(channels), channels, is_empty).into_dry()))
+    }
+
     /// Checks that the queue exists. A broker gets a request with the login.
     ///
     /// # Errors
@@ -183,5 +208,12 @@ impl Queue {
 
     pub(crate) fn kind(&self) -> QueueKind {
         self.kind
+    }
+
+    fn open_dry_sink(&self, channels: &[Channel]) -> Box<dyn Sink> {
+        match self.kind {
+            QueueKind::Woodpecker => Box::new(woodpecker::Writer::new(None, self.needs.woodpecker_format, channels)),
+            QueueKind::RocksMq | QueueKind::Kafka | QueueKind::Pulsar => Box::new(Discard),
+        }
     }
 }

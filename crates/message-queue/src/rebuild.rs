@@ -24,6 +24,9 @@ pub(crate) trait Sink: Send {
     async fn commit(&mut self) -> Result<Rebuilt>;
 }
 
+/// The sink of a dry run, for a queue without keys.
+pub(crate) struct Discard;
+
 /// The writer of every kind of queue.
 pub(crate) struct Rebuilder {
     queue: Queue,
@@ -32,6 +35,8 @@ pub(crate) struct Rebuilder {
     channels: BTreeMap<Channel, Progress>,
     /// Set while an append runs, so that it stays set if that fails or is canceled.
     is_incomplete: bool,
+    /// Whether the sink stores nothing.
+    is_dry: bool,
 }
 
 /// What was appended to one channel.
@@ -48,7 +53,12 @@ impl Rebuilder {
     pub(crate) fn new(queue: Queue, sink: Box<dyn Sink>, channels: &[Channel], is_empty: bool) -> Self {
         let progress = || Progress { is_past_existing: is_empty, ..Progress::default() };
         let channels = channels.iter().map(|channel| (channel.clone(), progress())).collect();
-        Self { existing: queue.reader(), queue, sink, channels, is_incomplete: false }
+        Self { existing: queue.reader(), queue, sink, channels, is_incomplete: false, is_dry: false }
+    }
+
+    /// For a sink that stores nothing: it gets all messages as new ones, and none is read back.
+    pub(crate) fn into_dry(self) -> Self {
+        Self { is_dry: true, ..self }
     }
 
     fn check_complete(&self) -> Result<()> {
@@ -95,14 +105,14 @@ impl QueueWriter for Rebuilder {
         if let Some(last) = messages.last() {
             progress.last_id = Some(last.id.clone());
         }
-        self.sink.write(channel, messages, present).await?;
+        self.sink.write(channel, messages, if self.is_dry { 0 } else { present }).await?;
         self.is_incomplete = false;
         Ok(())
     }
 
     async fn finish(self: Box<Self>) -> Result<Rebuilt> {
         self.check_complete()?;
-        let Self { queue, mut sink, mut existing, channels, .. } = *self;
+        let Self { queue, mut sink, mut existing, channels, is_dry, .. } = *self;
         let kind = queue.kind();
 
         for (channel, progress) in &channels {
@@ -115,11 +125,26 @@ impl QueueWriter for Rebuilder {
         drop(existing);
 
         let rebuilt = sink.commit().await?;
+        if is_dry {
+            return Ok(rebuilt);
+        }
+
         let mut reader = queue.reader();
         for (channel, written) in channels {
             verify(&mut *reader, kind, &channel, written).await?;
         }
         Ok(rebuilt)
+    }
+}
+
+#[async_trait]
+impl Sink for Discard {
+    async fn write(&mut self, _channel: &Channel, _messages: Vec<Message>, _present: usize) -> Result<()> {
+        Ok(())
+    }
+
+    async fn commit(&mut self) -> Result<Rebuilt> {
+        Ok(Rebuilt::default())
     }
 }
 

@@ -1,6 +1,6 @@
 //! What every queue must do.
 
-use eyrie_message_queue::{ErrorKind, Message, Queue};
+use eyrie_message_queue::{ErrorKind, Message, Queue, QueueWriter};
 use eyrie_milvus::QueueKind;
 
 use crate::common::{assert_same, channel, expect, messages, read_all, write};
@@ -11,6 +11,7 @@ pub(crate) async fn run(kind: QueueKind, large_bytes: usize, mut new_queue: impl
     follower_gets_each_message_once(kind, &new_queue()).await;
     interrupted_restore_is_continued(kind, &new_queue()).await;
     other_messages_are_refused_and_kept(kind, &new_queue()).await;
+    dry_run_predicts_the_result_and_writes_nothing(kind, &new_queue()).await;
     large_message_is_kept(kind, &new_queue(), large_bytes).await;
     only_the_named_topics_of_a_broker_are_deleted(kind, &new_queue()).await;
 }
@@ -96,6 +97,28 @@ async fn other_messages_are_refused_and_kept(kind: QueueKind, queue: &Queue) {
     writer.append(&channel(7), existing.clone()).await.unwrap_err();
     writer.finish().await.unwrap_err();
     expect(kind, queue, &channel(6), &existing).await;
+}
+
+async fn dry_run_predicts_the_result_and_writes_nothing(kind: QueueKind, queue: &Queue) {
+    let channels = [channel(77)];
+    let all = messages(kind, 1, 30);
+    let feed = async |mut writer: Box<dyn QueueWriter>, messages: &[Message]| {
+        for part in messages.chunks(5) {
+            writer.append(&channels[0], part.to_vec()).await?;
+        }
+        writer.finish().await
+    };
+
+    let predicted = feed(queue.dry_writer(&channels), &all[..20]).await.unwrap();
+    assert!(queue.is_empty(&channels).await.unwrap());
+    assert_eq!(write(queue, &channels[0], &all[..20]).await.unwrap(), predicted);
+
+    feed(queue.comparing_writer(&channels).await.unwrap(), &all[..]).await.unwrap();
+    for other in [&messages(kind, 2, 30)[..], &all[..19]] {
+        let refused = feed(queue.comparing_writer(&channels).await.unwrap(), other).await;
+        assert_eq!(refused.unwrap_err().kind, ErrorKind::NotEmpty);
+    }
+    expect(kind, queue, &channels[0], &all[..20]).await;
 }
 
 async fn large_message_is_kept(kind: QueueKind, queue: &Queue, large_bytes: usize) {

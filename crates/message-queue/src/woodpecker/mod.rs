@@ -18,7 +18,7 @@ use prost::Message as _;
 use self::local_reader::LocalReader;
 use self::reader::Reader;
 pub(crate) use self::store::Store;
-use self::writer::Writer;
+pub(crate) use self::writer::Writer;
 use crate::backend::Backend;
 use crate::files::run_blocking;
 use crate::rebuild::Sink;
@@ -59,7 +59,7 @@ impl Backend for Store {
     }
 
     async fn open_sink(&self, channels: &[Channel], needs: &Needs) -> Result<Box<dyn Sink>> {
-        Ok(Box::new(Writer::new(self.clone(), needs.woodpecker_format, channels)))
+        Ok(Box::new(Writer::new(Some(self.clone()), needs.woodpecker_format, channels)))
     }
 
     /// Even an empty segment would make Milvus lose what it writes under that number.

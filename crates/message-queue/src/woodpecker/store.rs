@@ -1,9 +1,12 @@
 //! What a writer does with a log, in a bucket or on a volume.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use eyrie_milvus::wal::WoodpeckerFormat;
 use eyrie_object_storage::bucket::Bucket;
+use tokio::sync::Mutex;
 
 use super::format::{BlockIndex, FileEnd, Footer, Placement, encode_header};
 use super::local_log::LocalLog;
@@ -23,7 +26,11 @@ pub(crate) enum Store {
 pub(super) enum StoredLog {
     Objects(Log),
     Files(LocalLog),
+    Dry(DryLog),
 }
+
+/// A log that keeps no messages, but only the sizes of the blocks of its completed segments.
+pub(super) type DryLog = Arc<Mutex<BTreeMap<i64, Vec<BlockIndex>>>>;
 
 impl Store {
     pub(super) fn open(&self, id: u64) -> Result<StoredLog> {
@@ -40,6 +47,7 @@ impl StoredLog {
         match self.clone() {
             Self::Objects(log) => log.first_segment_from(first).await,
             Self::Files(log) => run_blocking(move || log.first_segment_from(first)).await,
+            Self::Dry(_) => Ok(None),
         }
     }
 
@@ -48,6 +56,10 @@ impl StoredLog {
         let log = match self.clone() {
             Self::Objects(log) => return log.read_footer(segment).await,
             Self::Files(log) => log,
+            Self::Dry(log) => {
+                let blocks = log.lock().await.get(&segment).cloned();
+                return Ok(blocks.map(|blocks| Footer { is_compacted: false, blocks }));
+            }
         };
         run_blocking(move || {
             let Some(file) = log.open(segment)?.filter(|file| file.end != FileEnd::Open) else { return Ok(None) };
@@ -61,6 +73,7 @@ impl StoredLog {
         match self.clone() {
             Self::Objects(log) => read_open_objects(&log, segment).await,
             Self::Files(log) => run_blocking(move || read_open_file(&log, segment)).await,
+            Self::Dry(_) => Ok(Some(Vec::new())),
         }
     }
 
@@ -70,6 +83,7 @@ impl StoredLog {
         match self.clone() {
             Self::Objects(log) => log.write(segment, &block_name(number), block).await,
             Self::Files(log) => run_blocking(move || log.write_at(segment, offset, &block)).await,
+            Self::Dry(_) => Ok(()),
         }
     }
 
@@ -83,6 +97,10 @@ impl StoredLog {
                 let mut end = if offset == 0 { encode_header(format, 0)? } else { Vec::new() };
                 end.extend(footer.encode(format, Placement::File)?);
                 run_blocking(move || log.write_at(segment, offset, &end)).await
+            }
+            Self::Dry(log) => {
+                log.lock().await.insert(segment, footer.blocks);
+                Ok(())
             }
         }
     }

@@ -8,7 +8,7 @@ use prost::Message as _;
 
 use super::Position;
 use super::format::{BlockIndex, Footer, encode_block};
-use super::store::{Store, StoredLog, next_number};
+use super::store::{DryLog, Store, StoredLog, next_number};
 use crate::message::write_groups;
 use crate::rebuild::{Sink, other_messages};
 use crate::{Channel, Error, Message, Rebuilt, Result, limits};
@@ -20,7 +20,8 @@ const COMPACTED: i32 = 3;
 const NONE: i64 = -1;
 
 pub(crate) struct Writer {
-    store: Store,
+    /// `None` in a dry run.
+    store: Option<Store>,
     format: WoodpeckerFormat,
     logs: BTreeMap<Channel, NewLog>,
 }
@@ -33,6 +34,7 @@ struct NewLog {
     blocks: Option<Vec<BlockIndex>>,
     /// The time of the newest message. Keys get it instead of the present, so that every restore writes the same ones.
     newest_ms: u64,
+    dry: DryLog,
 }
 
 /// The value of `logs/<channel>`.
@@ -84,7 +86,7 @@ struct Quorum {
 }
 
 impl Writer {
-    pub(crate) fn new(store: Store, format: WoodpeckerFormat, channels: &[Channel]) -> Self {
+    pub(crate) fn new(store: Option<Store>, format: WoodpeckerFormat, channels: &[Channel]) -> Self {
         let logs = channels.iter().map(|channel| (channel.clone(), NewLog::default())).collect();
         Self { store, format, logs }
     }
@@ -97,8 +99,8 @@ impl Sink for Writer {
             return Ok(());
         }
         let id = channel.log_id.ok_or_else(|| Error::config(format!("Woodpecker has no log for {}", channel.name)))?;
-        let log = self.store.open(id)?;
         let new_log = self.logs.entry(channel.clone()).or_default();
+        let log = new_log.open(self.store.as_ref(), id)?;
 
         for message in &messages[..present] {
             new_log.advance(channel, message)?;
@@ -117,7 +119,7 @@ impl Sink for Writer {
         let mut keys = Vec::new();
         for (channel, new_log) in &self.logs {
             let Some(id) = channel.log_id else { continue };
-            let log = self.store.open(id)?;
+            let log = new_log.open(self.store.as_ref(), id)?;
 
             // Milvus would write its next segments into old objects, and lose them.
             let next_segment = new_log.extent.map_or(0, |(_, last)| last.segment + 1);
@@ -137,6 +139,10 @@ impl Sink for Writer {
 }
 
 impl NewLog {
+    fn open(&self, store: Option<&Store>, id: u64) -> Result<StoredLog> {
+        store.map_or_else(|| Ok(StoredLog::Dry(self.dry.clone())), |store| store.open(id))
+    }
+
     /// Checks that the message is the next one of the log, and returns its position.
     fn advance(&mut self, channel: &Channel, message: &Message) -> Result<Position> {
         let position = Position::from_id(&message.id)?;
