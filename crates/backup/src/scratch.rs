@@ -1,7 +1,11 @@
 //! Temporary directories, which the next run removes if their process was killed.
+//!
+//! Decrypted data belongs in a file without a name. Where another program must find it, use [`Scratch::with_cleaner`].
 
-use std::fs::File;
+use std::fs::{File, TryLockError};
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
 
 use eyrie_disk::atomic;
 use eyrie_object_storage::ids;
@@ -11,6 +15,19 @@ use crate::{Error, Result};
 
 /// The extension of files with the process ID of a child that uses the directory.
 const PID: &str = "pid";
+/// How the names of these directories begin, also those of earlier releases.
+const PREFIXES: [&str; 7] =
+    ["eyrie-drill-", "eyrie-open-", "eyrie-queue-", "eyrie-recover-", "eyrie-rescue-", "eyrie-rows-", "eyrie-undo-"];
+/// Waits for the end of its input, and then does to the directory in `$1` what [`clear_leftovers`] would do.
+const CLEANER: &str = r#"
+trap '' HUP INT TERM
+read -r _
+for file in "$1"/*.pid; do
+    pid=$(cat "$file") && [ "$pid" -gt 1 ] && grep -qF -- "$1" "/proc/$pid/cmdline" "/proc/$pid/environ" &&
+        kill -s KILL -- "-$pid"
+done
+rm -rf -- "$1" || { sleep 1; rm -rf -- "$1"; }
+"#;
 
 /// A temporary directory, removed on drop.
 #[derive(Debug)]
@@ -18,25 +35,34 @@ pub(crate) struct Scratch {
     path: PathBuf,
     /// Shows that it is in use, also to processes in other containers.
     _lock: File,
+    cleaner: Option<Child>,
 }
 
 impl Scratch {
-    /// Creates a directory in `folder` whose name begins with `prefix`.
+    /// Creates a directory in `folder` whose name begins with `prefix`, which is one of [`PREFIXES`].
     pub(crate) fn make(folder: &Path, prefix: &str) -> Result<Self> {
         let make = || {
             let folder = std::path::absolute(folder)?;
-            clear_leftovers(&folder, prefix);
+            clear_leftovers(&folder);
             let path = folder.join(format!("{prefix}{}-{}", std::process::id(), ids::random_hex(4)));
             atomic::create_dir(&path)?;
             let lock = File::open(&path)?;
             // some network file systems have no locks
-            let _ = lock.try_lock();
-            Ok(Self { path, _lock: lock })
+            let _ = lock.lock();
+            Ok(Self { path, _lock: lock, cleaner: None })
         };
         make().map_err(|cause: std::io::Error| {
             Error::local("make a directory in", folder, format!("{cause}. Nothing was done"))
                 .advise("choose another directory with --scratch")
         })
+    }
+
+    /// Starts a process that removes the directory as soon as this process is killed. Without `sh`, the next run does that.
+    pub(crate) fn with_cleaner(mut self) -> Self {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", CLEANER, "sh"]).arg(&self.path).process_group(0);
+        self.cleaner = shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok();
+        self
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -52,20 +78,23 @@ impl Scratch {
 impl Drop for Scratch {
     fn drop(&mut self) {
         let _ = std::fs::remove_dir_all(&self.path);
+        if let Some(cleaner) = &mut self.cleaner {
+            // closes its input
+            let _ = cleaner.wait();
+        }
     }
 }
 
 /// Ends the children of killed processes, and removes their directories.
-fn clear_leftovers(folder: &Path, prefix: &str) {
+fn clear_leftovers(folder: &Path) {
     for entry in folder.read_dir().into_iter().flatten().flatten() {
         let (name, path) = (entry.file_name(), entry.path());
-        let Some((owner, random)) = name.to_str().and_then(|name| name.strip_prefix(prefix)?.split_once('-')) else {
+        let rest = PREFIXES.iter().find_map(|prefix| name.to_str()?.strip_prefix(*prefix));
+        let Some((owner, random)) = rest.and_then(|rest| rest.split_once('-')) else {
             continue;
         };
         let is_ours = owner.parse::<u32>().is_ok() && random.len() == 8 && u32::from_str_radix(random, 16).is_ok();
-        let is_locked =
-            || File::open(&path).is_ok_and(|dir| matches!(dir.try_lock(), Err(std::fs::TryLockError::WouldBlock)));
-        if !is_ours || Path::new("/proc").join(owner).exists() || is_locked() {
+        if !is_ours || is_in_use(&path, owner) {
             continue;
         }
         let files = path.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
@@ -73,6 +102,18 @@ fn clear_leftovers(folder: &Path, prefix: &str) {
             let _ = kill_process_group(pid, Signal::KILL).or_else(|_| kill_process(pid, Signal::KILL));
         }
         let _ = std::fs::remove_dir_all(&path);
+    }
+}
+
+/// The lock decides, since a restarted container uses the same process IDs again.
+fn is_in_use(directory: &Path, owner: &str) -> bool {
+    let Ok(lock) = File::open(directory) else { return true };
+    let may_owner_run = Path::new("/proc").join(owner).exists();
+    match lock.try_lock() {
+        // a new directory is not locked yet
+        Ok(()) => may_owner_run && directory.read_dir().is_ok_and(|mut entries| entries.next().is_none()),
+        Err(TryLockError::WouldBlock) => true,
+        Err(TryLockError::Error(_)) => may_owner_run,
     }
 }
 
@@ -84,4 +125,38 @@ fn child(file: &Path, directory: &Path) -> Option<Pid> {
         std::fs::read(format!("/proc/{pid}/{part}")).is_ok_and(|text| text.windows(place.len()).any(|one| one == place))
     };
     Pid::from_raw(pid).filter(|_| names_it("cmdline") || names_it("environ"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cleaner_ends_the_children_of_a_killed_process_and_removes_its_files() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut scratch = Scratch::make(folder.path(), "eyrie-drill-").unwrap().with_cleaner();
+        let mut store = Command::new("sleep").arg("60").env("DATA", scratch.path()).process_group(0).spawn().unwrap();
+        scratch.record_child("store", store.id()).unwrap();
+        while child(&scratch.path().join("store.pid"), scratch.path()).is_none() {
+            assert_eq!(store.try_wait().unwrap(), None);
+        }
+
+        // like a kill, this closes the cleaner's input
+        scratch.cleaner.take().unwrap().wait().unwrap();
+        assert!(!store.wait().unwrap().success());
+        assert!(!scratch.path().exists());
+    }
+
+    #[test]
+    fn leftovers_of_any_command_are_removed_although_their_process_id_exists() {
+        let folder = tempfile::tempdir().unwrap();
+        let used = Scratch::make(folder.path(), "eyrie-open-").unwrap();
+        let left = folder.path().join(format!("eyrie-rows-{}-0000abcd", std::process::id()));
+        for directory in [used.path(), left.as_path()] {
+            std::fs::create_dir_all(directory.join("data")).unwrap();
+        }
+
+        Scratch::make(folder.path(), "eyrie-drill-").unwrap();
+        assert!(used.path().exists() && !left.exists());
+    }
 }

@@ -20,14 +20,13 @@ use super::copy::Binlog;
 use super::drops::FoundDrop;
 use super::metadata::{CollectionAtPoint, Instance};
 use super::point::Reader;
-use super::temporary_log::TemporaryLog;
+use super::temporary_log::{TemporaryFile, TemporaryLog};
 use crate::findings::{ChangeOutcome, ChangeWarning, CollectionWarning, Remedy, RowWarning, Warning};
 use crate::limits::{MILVUS_CLOCK_LEAD_MAX_MS, NAMES_SHOWN_MAX};
 use crate::repository::archive_reader::KeySpace;
 use crate::repository::rows::millis_of;
 use crate::repository::{Archive, Point};
 use crate::restore::{ArchivedRows, LogFile, Requests, RowSource, decode_all, is_damage, list_left_out};
-use crate::scratch::Scratch;
 use crate::{Error, ErrorKind, Result};
 
 /// The end of the writes that are wanted.
@@ -79,7 +78,7 @@ struct Conversion<'a> {
     /// The virtual channels, by physical channel and collection.
     channels: BTreeMap<(String, CollectionId), String>,
     builder: SegmentBuilder,
-    folder: Option<Arc<Scratch>>,
+    file: Option<Arc<TemporaryFile>>,
     binlogs: BTreeMap<CollectionId, BTreeMap<String, Binlog>>,
     requests: Requests,
     /// Messages of a type that cannot be converted.
@@ -354,7 +353,7 @@ impl<'a> Conversion<'a> {
         let channels =
             shards.map(|shard| ((shard.physical.clone(), shard.collection), shard.channel.clone())).collect();
         let (binlogs, requests) = Default::default();
-        Self { archive, rows, cut, channels, builder, folder: None, binlogs, requests, unknown: 0, doubtful: 0 }
+        Self { archive, rows, cut, channels, builder, file: None, binlogs, requests, unknown: 0, doubtful: 0 }
     }
 
     /// Converts all messages. Returns the first damaged file, if there is one; the result is useless then.
@@ -413,15 +412,13 @@ impl<'a> Conversion<'a> {
     fn store(&mut self, logs: Vec<NewLog>) -> Result<()> {
         let advice = "make room for the unflushed rows there, or name another directory in TMPDIR or `source.temp-dir`";
         for NewLog { collection, path: name, bytes } in logs {
-            let folder = match self.folder.take() {
-                Some(folder) => folder,
-                None => {
-                    Arc::new(Scratch::make(&self.archive.scratch, "eyrie-rows-").map_err(|error| error.advise(advice))?)
-                }
+            let file = match self.file.take() {
+                Some(file) => file,
+                None => TemporaryFile::create(&self.archive.scratch).map_err(|error| error.advise(advice))?,
             };
-            let log = TemporaryLog::write(&folder, &name, &bytes).map_err(|error| error.advise(advice))?;
+            let log = TemporaryLog::write(&file, &bytes).map_err(|error| error.advise(advice))?;
             self.binlogs.entry(collection).or_default().insert(name, Binlog::Replayed(log));
-            self.folder = Some(folder);
+            self.file = Some(file);
         }
         Ok(())
     }

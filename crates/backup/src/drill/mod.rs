@@ -100,7 +100,7 @@ impl DrillRequest {
 pub async fn drill(archive: &Archive, request: &DrillRequest, reporter: &Reporter) -> Result<DrillReport> {
     let (began, archive) = (Instant::now(), &archive.as_it_is());
     let catalog = archive.read_catalog().await?.catalog;
-    let scratch = Scratch::make(&request.scratch, "eyrie-drill-")?;
+    let scratch = Scratch::make(&request.scratch, "eyrie-drill-")?.with_cleaner();
     let lease = Cell::new(None);
     let drill = Drill { archive, request, reporter, catalog: &catalog, scratch: &scratch, began, lease };
     let mut report = DrillReport::default();

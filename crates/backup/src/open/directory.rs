@@ -110,7 +110,7 @@ impl OpenedDirectory {
     /// # Errors
     /// It can't be created.
     pub fn temporary(folder: &Path) -> Result<Self> {
-        let scratch = Scratch::make(folder, "eyrie-open-")?;
+        let scratch = Scratch::make(folder, "eyrie-open-")?.with_cleaner();
         let kept = Self::kept(&scratch.path().join("opened"))?;
         Ok(Self { _temporary: Some(scratch), ..kept })
     }

@@ -7,6 +7,7 @@
 use std::fmt::Display;
 use std::fs::File;
 use std::io::{Seek, Write};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -222,10 +223,12 @@ impl TrailerCheck {
     }
 }
 
-/// A temporary file, removed on drop.
+/// A temporary file. It keeps its name only on a system without `/proc`, and then is removed on drop.
 struct Scratch {
     file: File,
     path: PathBuf,
+    /// Opens the file again.
+    link: PathBuf,
 }
 
 impl Scratch {
@@ -239,18 +242,21 @@ impl Scratch {
         let file = options.read(true).write(true).create_new(true).mode(0o600).open(&path);
         let file = file.map_err(|cause| failed("create", path.display(), cause))?;
         file.try_lock().map_err(|cause| failed("lock", path.display(), cause))?;
-        Ok(Self { file, path })
+
+        let link = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
+        let link = if link.exists() && std::fs::remove_file(&path).is_ok() { link } else { path.clone() };
+        Ok(Self { file, path, link })
     }
 
     fn write(&mut self, bytes: &[u8]) -> Result<()> {
         self.file.write_all(bytes).map_err(|cause| failed("write", self.path.display(), cause))
     }
 
-    /// Verifies every page and record of the file, then unlinks it.
+    /// Verifies every page and record of the file.
     fn verify(self, member: Member, len: u64, sha256: [u8; 32]) -> Result<DownloadedSnapshot> {
         let damaged = |cause: String| damaged(&member.endpoint, cause);
         // verify the hash again on what was written to disk
-        let database = SnapshotFile::open_for_restore(&self.path, false).map_err(|fault| match fault.kind {
+        let database = SnapshotFile::open_for_restore(&self.link, false).map_err(|fault| match fault.kind {
             eyrie_disk::ErrorKind::StorageVersion => unsupported(&member.endpoint, &fault),
             _ => damaged(fault.to_string()),
         })?;
@@ -363,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn leftovers_of_dead_processes_go_and_files_in_use_stay() {
+    fn leftovers_of_dead_processes_go_and_files_in_use_have_no_name() {
         let folder = tempfile::tempdir().unwrap();
         let dead = folder.path().join("eyrie-full-1-1.db");
         let other = folder.path().join("precious.db");
@@ -371,10 +377,6 @@ mod tests {
         std::fs::write(&other, b"x").unwrap();
         let live = Scratch::create(folder.path()).unwrap();
         assert!(!dead.exists());
-        let second = Scratch::create(folder.path()).unwrap();
-        assert!(live.path.exists() && other.exists());
-        let path = second.path.clone();
-        drop(second);
-        assert!(!path.exists());
+        assert!(!live.path.exists() && live.link.exists() && other.exists());
     }
 }

@@ -1,6 +1,7 @@
 //! Reads the messages that a queue has and the archive lacks, into temporary files of the row log's format.
 
 use std::path::Path;
+use std::sync::LazyLock;
 
 use eyrie_archive::record::{ChannelMark, RowFile, RowLogStart, RowMark};
 use eyrie_archive::{Revision, TimelineId, UnixMillis};
@@ -9,7 +10,7 @@ use eyrie_milvus::QueueKind;
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::wal::{Body, LogMessage, LogPositions};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
-use eyrie_object_storage::crypto::Recipients;
+use eyrie_object_storage::crypto::Identities;
 
 use super::state::{LogState, begin_channel};
 use crate::Result;
@@ -23,6 +24,9 @@ const LATER_CHANNELS_MAX: u32 = 16;
 /// How far the clock of rocksmq may be behind that of the backup.
 const CLOCK_DIFFERENCE_MAX_MS: u64 = 3600 * 1000;
 
+/// Encrypts the temporary files. It exists only in memory, so nobody can read what a killed process leaves.
+static KEY: LazyLock<Identities> = LazyLock::new(Identities::generate);
+
 /// The rest of a queue. Its files are removed on drop.
 #[derive(Debug)]
 pub(crate) struct RescuedRows {
@@ -31,6 +35,8 @@ pub(crate) struct RescuedRows {
     /// Whether they follow the row log. Otherwise they begin at Milvus's checkpoints.
     pub(crate) follows_log: bool,
     pub(crate) bucket: Bucket,
+    /// Decrypts the files.
+    pub(crate) key: &'static Identities,
     pub(crate) files: Vec<RowFile>,
     /// The time of the newest message in the queue, or an earlier one at which they must end.
     pub(crate) end: HybridTs,
@@ -170,7 +176,7 @@ impl Rescue<'_> {
                 if (is_at_end || log.pending_len() >= ROWS_PART_LEN)
                     && let Some(part) = log.cut()
                 {
-                    files.push(rows::write(&bucket, &Recipients::default(), TimelineId(1), part).await?);
+                    files.push(rows::write(&bucket, &KEY.to_recipients(), TimelineId(1), part).await?);
                 }
                 if is_at_end {
                     break;
@@ -180,6 +186,6 @@ impl Rescue<'_> {
 
         let last_read = log.mark.channels.iter().filter_map(|channel| channel.time).map(HybridTs);
         let end = last_read.fold(last_of(log.mark.newest_ms), HybridTs::max);
-        Ok(Some(RescuedRows { from: self.config.clone(), follows_log, bucket, files, end, _folder: folder }))
+        Ok(Some(RescuedRows { from: self.config.clone(), follows_log, bucket, key: &KEY, files, end, _folder: folder }))
     }
 }

@@ -9,6 +9,8 @@ mod data_dirs;
 mod objects;
 mod snapshot_file;
 
+use std::fs::File;
+
 use async_recursion::async_recursion as boxed;
 use eyrie_basics::UnixMillis;
 use eyrie_object_storage::progress::Reporter;
@@ -24,6 +26,7 @@ use super::targets::MetadataTarget;
 use super::{shards, summary};
 use crate::Result;
 use crate::findings::{Loss, Warning};
+use crate::repository::archive_reader::{create_temporary, temporary_fault};
 use crate::repository::readers::ReaderLease;
 use crate::wording::plural;
 
@@ -48,10 +51,23 @@ impl PreparedRestore {
     #[boxed(?Send)]
     pub(crate) async fn run_without_lease(self, reporter: &Reporter) -> Result<RestoreReport> {
         let renderer = self.request.invocation.renderer.clone();
-        self.execute(reporter).await.map_err(|error| renderer.complete(error))
+        self.execute(None, reporter).await.map_err(|error| renderer.complete(error))
     }
 
-    async fn execute(mut self, reporter: &Reporter) -> Result<RestoreReport> {
+    /// The same, but the metadata goes to a snapshot file without a name instead of its target, so that no kill leaves
+    /// it behind.
+    #[boxed(?Send)]
+    pub(crate) async fn run_to_unnamed(self, reporter: &Reporter) -> Result<(RestoreReport, File)> {
+        let scratch = &self.request.scratch;
+        let file = create_temporary(scratch).map_err(|cause| temporary_fault(scratch, &cause))?;
+        let written = file.try_clone().map_err(|cause| temporary_fault(scratch, &cause))?;
+
+        let renderer = self.request.invocation.renderer.clone();
+        let report = self.execute(Some(written), reporter).await.map_err(|error| renderer.complete(error))?;
+        Ok((report, file))
+    }
+
+    async fn execute(mut self, unnamed: Option<File>, reporter: &Reporter) -> Result<RestoreReport> {
         let copied = self.copy_objects(reporter).await?;
         let wanted = self.plan.objects.as_ref().map_or(0, |objects| objects.wanted);
         self.replace_findings(copied.findings);
@@ -77,7 +93,7 @@ impl PreparedRestore {
                 rows.rebuild(&archive.bucket, &archive.identities).await?;
             }
             reporter.step("writing the metadata");
-            tokio::task::spawn_blocking(move || write_metadata(&to, &Restored { keys, buckets })).await??;
+            tokio::task::spawn_blocking(move || write_metadata(&to, unnamed, &Restored { keys, buckets })).await??;
             marker = Some(guard);
         }
         if let Some(target) = target.filter(|_| request.shard.is_none()) {
@@ -172,7 +188,10 @@ struct Restored {
     buckets: SystemBuckets,
 }
 
-fn write_metadata(to: &MetadataTarget, restored: &Restored) -> Result<()> {
+fn write_metadata(to: &MetadataTarget, unnamed: Option<File>, restored: &Restored) -> Result<()> {
+    if let Some(file) = unnamed {
+        return snapshot_file::write_unnamed(restored, &file);
+    }
     match to {
         MetadataTarget::Snapshot(file) => snapshot_file::write(restored, file),
         MetadataTarget::Members(cluster) => data_dirs::write(cluster, restored),

@@ -11,6 +11,7 @@ use eyrie_state::record::POSITION_KEY_LEN;
 use eyrie_state::{Bucket, LogIndex, Position, TableFault, Term};
 
 use super::Restored;
+use crate::repository::archive_reader::nameless;
 use crate::restore::live_keys::{History, Record};
 use crate::restore::system_buckets::SystemBuckets;
 use crate::restore::targets::beside;
@@ -28,6 +29,12 @@ pub(super) fn write(restored: &Restored, target: &Path) -> Result<()> {
         let _ = std::fs::remove_file(&part);
     }
     named
+}
+
+/// Writes and verifies a temporary file that has no name.
+pub(super) fn write_unnamed(restored: &Restored, file: &File) -> Result<()> {
+    export(restored, file, restored.keys.scratch())?;
+    verify(restored, &nameless(file))
 }
 
 fn export(restored: &Restored, file: &File, path: &Path) -> Result<()> {

@@ -154,9 +154,9 @@ impl ArchivedRows {
         archive: &Bucket,
         identities: &'f Identities,
     ) -> Result<PartReader<'f>> {
-        let bucket = match (file.origin, &self.rescued) {
-            (Origin::Rescued, Some(rescued)) => &rescued.bucket,
-            _ => self.prefetched.as_ref().unwrap_or(archive),
+        let (bucket, identities) = match (file.origin, &self.rescued) {
+            (Origin::Rescued, Some(rescued)) => (&rescued.bucket, rescued.key),
+            _ => (self.prefetched.as_ref().unwrap_or(archive), identities),
         };
         PartReader::open(bucket, identities, &file.file).await
     }
