@@ -1,10 +1,12 @@
 //! An opened archive: its bucket, the keys that decrypt it, its pin, and the leases of its readers.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, Once, PoisonError};
 use std::time::Instant;
 
+use async_recursion::async_recursion as boxed;
 use eyrie_archive::{Link, PointInTime, Reading, Revision, TimelineId};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig};
 use eyrie_object_storage::crypto::Identities;
@@ -42,6 +44,8 @@ pub struct Archive {
     avoids_damage: bool,
     /// Set if the steps of a command share one reading of the catalog.
     shared: Option<SharedReading>,
+    /// Set if the leases last until the end of the command.
+    kept_leases: Option<Arc<tokio::sync::Mutex<BTreeMap<(TimelineId, Revision), ReaderLease>>>>,
 }
 
 /// The last reading of a catalog, and when it began.
@@ -82,6 +86,7 @@ impl Archive {
             copies: Arc::default(),
             avoids_damage: true,
             shared: None,
+            kept_leases: None,
         }
     }
 
@@ -205,7 +210,41 @@ impl Archive {
 
     /// Holds these points against retention. If that is not possible, the reporter is told, and the lease is empty.
     pub async fn hold(&self, points: &[(TimelineId, Revision)], reporter: &Reporter) -> ReaderLease {
-        ReaderLease::acquire(self, points, reporter).await
+        if self.kept_leases.is_none() {
+            return ReaderLease::acquire(self, points, reporter).await;
+        }
+        for point in points {
+            self.hold_chosen(*point, reporter).await;
+        }
+        ReaderLease::empty(&self.bucket)
+    }
+
+    /// The same archive for a command that plans, asks and then runs: each point is held from the moment that a plan
+    /// chooses it until [`Archive::release_holds`].
+    #[must_use]
+    pub fn keeping_holds(&self) -> Self {
+        Self { kept_leases: Some(Arc::default()), ..self.clone() }
+    }
+
+    /// Ends the holds of [`Archive::keeping_holds`], also those of its clones.
+    #[boxed]
+    pub async fn release_holds(&self) {
+        let Some(kept) = &self.kept_leases else { return };
+        let leases = std::mem::take(&mut *kept.lock().await);
+        for lease in leases.into_values() {
+            lease.release().await;
+        }
+    }
+
+    /// Holds a point if this archive is [keeping holds](Archive::keeping_holds).
+    pub(crate) async fn hold_chosen(&self, point: (TimelineId, Revision), reporter: &Reporter) {
+        let Some(kept) = &self.kept_leases else { return };
+        let mut kept = kept.lock().await;
+        // an archive that cannot be written is tried once
+        if kept.contains_key(&point) || kept.values().any(ReaderLease::is_empty) {
+            return;
+        }
+        kept.insert(point, ReaderLease::acquire(self, &[point], reporter).await);
     }
 
     /// Holds these points while `work` runs.

@@ -4,7 +4,9 @@ use std::io::IsTerminal;
 use std::path::PathBuf;
 
 use eyrie_backup::collection::undo::{PreparedUndo, UndoRequest, describe_fate, prepare};
+use eyrie_backup::config::Config;
 use eyrie_backup::render::Operation;
+use eyrie_backup::repository::Archive;
 use eyrie_backup::repository::typed_time::{localize_times, parse_end, parse_start};
 use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_basics::UnixMillis;
@@ -82,7 +84,17 @@ pub(super) struct Undo {
 
 impl Undo {
     pub(super) async fn run(self) -> i32 {
-        let prepared = match self.prepare().await {
+        let (config, archive) = match self.open() {
+            Ok(opened) => opened,
+            Err(error) => return self.report_error(&error, REFUSED),
+        };
+        let code = self.plan_and_run(&config, &archive).await;
+        archive.release_holds().await;
+        code
+    }
+
+    async fn plan_and_run(&self, config: &Config, archive: &Archive) -> i32 {
+        let prepared = match self.prepare(config, archive).await {
             Ok(prepared) => prepared,
             Err(error) => return self.report_error(&error, REFUSED),
         };
@@ -114,7 +126,7 @@ impl Undo {
         DONE
     }
 
-    async fn prepare(&self) -> Result<PreparedUndo> {
+    fn open(&self) -> Result<(Config, Archive)> {
         let (mut config, mut archive) = self.settings.archive_with(&identities(&self.identity)?)?;
         if let (Some(section), Some(address)) = (&mut config.milvus, &self.milvus_address) {
             section.address = Some(address.clone());
@@ -122,7 +134,10 @@ impl Undo {
         if let Some(scratch) = &self.scratch {
             archive.scratch.clone_from(scratch);
         }
+        Ok((config, archive.keeping_holds()))
+    }
 
+    async fn prepare(&self, config: &Config, archive: &Archive) -> Result<PreparedUndo> {
         let request = UndoRequest {
             collection: self.collection.clone(),
             from_ms: self.from,
@@ -134,7 +149,7 @@ impl Undo {
             renderer: renderer(Operation::Undo),
         };
         let progress = Progress::status(self.output);
-        let prepared = prepare(&config, &archive, request, &progress.reporter()).await;
+        let prepared = prepare(config, archive, request, &progress.reporter()).await;
         progress.finish();
         prepared
     }
