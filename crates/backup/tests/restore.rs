@@ -128,6 +128,25 @@ async fn a_time_is_the_newest_revision_that_was_received_by_then() {
 }
 
 #[tokio::test]
+async fn a_point_is_held_from_its_plan_until_the_command_releases_it() {
+    let (_etcd, bucket, _) = milvus_archive(Recipients::none()).await;
+    let dir = tempfile::tempdir().unwrap();
+    let before = contents(&bucket).await;
+    let request = whole(dir.path(), "new", &Bucket::memory());
+
+    prepare(&open_without_keys(&bucket), request.clone(), &Reporter::none()).await.unwrap();
+    assert_eq!(contents(&bucket).await, before, "a dry run holds nothing");
+
+    let archive = open_without_keys(&bucket).keeping_holds();
+    let prepared = prepare(&archive, request, &Reporter::none()).await.unwrap();
+    assert!(bucket.has_any(&format!("readers/1-{}-", prepared.plan().revision)).await.unwrap());
+    prepared.check_point().await.unwrap();
+
+    archive.release_holds().await;
+    assert_eq!(contents(&bucket).await, before);
+}
+
+#[tokio::test]
 async fn killed_at_any_call_the_same_request_does_the_rest() {
     let (_etcd, archive, segment) = milvus_archive(Recipients::none()).await;
     let dir = tempfile::tempdir().unwrap();

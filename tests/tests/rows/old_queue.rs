@@ -114,6 +114,26 @@ fn a_store_whose_password_cannot_be_read_does_not_count_as_lost() -> Result<()> 
 }
 
 #[test]
+fn a_queue_that_cannot_be_opened_does_not_count_as_lost() -> Result<()> {
+    let mut queue = SmallQueue::start("")?;
+    queue.take_ok()?;
+    queue.insert(4)?;
+    queue.lose_store()?;
+    // permissions would not stop root
+    let folder = queue.milvus.path("rdb_data");
+    std::fs::rename(&folder, queue.milvus.path("hidden"))?;
+    std::os::unix::fs::symlink(&folder, &folder)?;
+
+    for command in ["recover --yes", "restore --metadata-only", "restore --metadata-only --keep-queue"] {
+        let refused = queue.milvus.backup(&format!("{command} --data-dir new"))?;
+        let has_cause = refused.text.contains("may have writes") && refused.text.contains("symbolic links");
+        ensure!(refused.code == 2 && has_cause, "{}", refused.text);
+        ensure!(!queue.milvus.path("new").exists() && !queue.milvus.path("archive/readers").exists());
+    }
+    queue.milvus.backup_ok(&format!("restore {}", queue.targets("other"))).map(drop)
+}
+
+#[test]
 fn writes_while_only_the_counter_of_the_clock_advances_are_restored() -> Result<()> {
     let mut queue = SmallQueue::start("")?;
     queue.take_ok()?;

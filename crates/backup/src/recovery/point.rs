@@ -7,6 +7,7 @@ use async_recursion::async_recursion as boxed;
 use eyrie_archive::{PointInTime, Revision};
 use eyrie_message_queue::{Queue, QueueConfig};
 use eyrie_milvus::QueueKind;
+use eyrie_object_storage::ErrorKind::{Denied, Expired, Unavailable};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
@@ -18,6 +19,7 @@ use super::replaced;
 use super::verify::await_time;
 use crate::config::Config;
 use crate::limits::BUMP_REVISION;
+use crate::repository::archive_reader::{nameless, temporary_fault};
 use crate::repository::{Archive, RequestedPoint, When};
 use crate::restore::{
     Changes, ClusterTarget, Invocation, MetadataTarget, ObjectMode, ObjectsTarget, OldQueue, OldQueueUse,
@@ -26,7 +28,7 @@ use crate::restore::{
 use crate::scratch::Scratch;
 use crate::{Error, ErrorKind, Result};
 
-/// The temporary file with the metadata, where no member is written.
+/// The target of the metadata in a plan without a member. No file gets this name.
 const SNAPSHOT: &str = "db";
 
 /// A point in time. As long as the archive does not change, every part gets the same metadata.
@@ -144,12 +146,27 @@ impl RecoveredPoint<'_> {
     /// [`Self::plan`], since the archive gets objects after their metadata.
     ///
     /// # Errors
-    /// A temporary file has failed.
+    /// A temporary file has failed; or, without a rollback, objects cannot be read, which does not show that they are lost.
     #[boxed(?Send)]
     pub(super) async fn plan_with_bucket(&self) -> Result<Option<RestorePlan>> {
         let scratch = self.scratch()?;
-        let checked = self.prepare(&scratch, None, BucketUse::Check, self.private_queue(&scratch)).await;
-        Ok(checked.ok().map(|prepared| prepared.plan().clone()))
+        let is_unreachable = |error: &Error| matches!(error.kind, ErrorKind::Storage(Denied | Expired | Unavailable));
+        match self.prepare(&scratch, None, BucketUse::Check, self.private_queue(&scratch)).await {
+            Err(error) if self.invocation.needs_proof_of_loss && is_unreachable(&error) => Err(error),
+            checked => Ok(checked.ok().map(|prepared| prepared.plan().clone())),
+        }
+    }
+
+    /// Checks that Milvus's broker would take the messages, which the other plans give to a private queue.
+    ///
+    /// # Errors
+    /// A right is missing, or a limit is too low.
+    #[boxed(?Send)]
+    pub(super) async fn check_broker(&self) -> Result<()> {
+        let Some(broker) = self.queue().filter(|queue| queue.kind().is_broker()) else { return Ok(()) };
+        let scratch = self.scratch()?;
+        let prepared = self.prepare(&scratch, None, BucketUse::Ignore, self.private_queue(&scratch)).await?;
+        prepared.check_broker(&broker).await
     }
 
     /// Checks that Milvus's queue fits, if it is to be kept.
@@ -269,10 +286,8 @@ impl RecoveredPoint<'_> {
         let scratch = self.scratch()?;
         let prepared = self.prepare_member(&scratch, None, replay).await?;
         let plan = prepared.plan().clone();
-        drop(prepared.without_copies().run(self.reporter).await?);
-
-        let path = scratch.path().join(SNAPSHOT);
-        Ok((plan, std::fs::read(&path).map_err(|cause| Error::local("read", &path, cause))?))
+        let (_, file) = prepared.without_copies().run_to_unnamed(self.reporter).await?;
+        Ok((plan, std::fs::read(nameless(&file)).map_err(|cause| temporary_fault(scratch.path(), &cause))?))
     }
 
     /// Keeps the objects that a restore replaces, and runs it. A lease holds its point in time against retention.
@@ -281,7 +296,7 @@ impl RecoveredPoint<'_> {
         let points = [(prepared.plan().timeline, prepared.plan().revision)];
         let work = async {
             replaced::keep(&milvus, label, prepared.replaced_names()).await?;
-            prepared.run_without_lease(self.reporter).await
+            prepared.run_to_unnamed(self.reporter).await.map(|(report, _)| report)
         };
         self.open_archive()?.holding(&points, self.reporter, work).await
     }

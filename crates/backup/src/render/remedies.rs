@@ -308,7 +308,7 @@ impl Renderer {
         });
 
         if self.is_restore() {
-            if queue.kind().is_broker() {
+            if queue.kind().is_broker() && !self.typed.has("--to-queue") {
                 let named = self.typed.with(&["--to-queue", &queue.to_string()]);
                 choices.push(format!("if the restore of another member has just rebuilt it, run {named}"));
             }

@@ -37,6 +37,9 @@ pub struct Invocation {
     pub archive: Option<BucketConfig>,
     /// The configured queue, which is checked with it.
     pub queue: Option<QueueConfig>,
+    /// The user has asked neither for a rollback nor for other targets, so a queue or bucket that cannot be reached is an error.
+    /// For `restore`, the plan derives this from the request.
+    pub needs_proof_of_loss: bool,
     /// Whether the revision is raised from the newest one in the archive, instead of from the restored one.
     pub raises_above_archive: bool,
 }
@@ -60,6 +63,7 @@ impl Invocation {
             source: None,
             archive: None,
             queue,
+            needs_proof_of_loss: false,
             raises_above_archive: true,
         }
     }

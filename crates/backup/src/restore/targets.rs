@@ -102,6 +102,15 @@ impl MetadataTarget {
         }
     }
 
+    /// The folders in which the restore creates files.
+    pub(super) fn list_folders(&self) -> Vec<PathBuf> {
+        let mut folders = vec![atomic::parent_of(&self.marker_path()).to_owned()];
+        if let Self::Members(to) = self {
+            folders.extend(to.write.iter().flat_map(|member| member.wal_dir.iter().chain([&member.data_dir])).cloned());
+        }
+        folders
+    }
+
     /// Fails if the target is in use. Files of an interrupted restore are accepted here; [`MetadataTarget::has_marker`]
     /// checks whether they belong to the same request.
     pub(super) fn check_unused(&self) -> Result<()> {

@@ -13,6 +13,7 @@ mod downgrade;
 mod fallback;
 mod gap;
 mod instances;
+mod last_checks;
 mod login;
 mod metadata;
 mod milvus;

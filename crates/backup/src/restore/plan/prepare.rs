@@ -16,15 +16,15 @@ use super::planner::Planner;
 use super::point::{self, ChosenPoint};
 use super::{MovedFiles, ObjectAction, PlannedObjects, RestorePlan, login, metadata, private_keys};
 use crate::findings::{Loss, Remedy, Warning};
-use crate::render::Findings;
-use crate::repository::Archive;
+use crate::render::{Findings, Operation};
 use crate::repository::detour::Detour;
+use crate::repository::{Archive, When};
 use crate::restore::execute::is_damage;
 use crate::restore::live_keys::LiveKeys;
 use crate::restore::next_steps::StepContext;
 use crate::restore::object_findings::{ObjectFindings, Owners};
 use crate::restore::request::{ObjectMode, ObjectsTarget, Request};
-use crate::restore::rows::{PreparedRows, QueueSurvey, QueueTarget, ReplayKeys, step_back};
+use crate::restore::rows::{OldQueueUse, PreparedRows, QueueSurvey, QueueTarget, ReplayKeys, step_back};
 use crate::restore::settings::{Places, RestoredSettings};
 use crate::restore::system_buckets::SystemBuckets;
 use crate::{Error, ErrorKind, Result};
@@ -135,7 +135,8 @@ impl PreparedRestore {
     }
 }
 
-/// Reads everything that is needed and validates the request. Writes only temporary files.
+/// Reads everything that is needed and validates the request. Writes only temporary files, and a lease if the
+/// archive is [keeping holds](Archive::keeping_holds).
 ///
 /// # Errors
 /// What is missing, conflicting or wrong, and how to correct the request.
@@ -169,6 +170,11 @@ async fn prepare_with(
         to.check_unused()?;
     }
 
+    let is_in_place = request.changes.as_ref().is_some_and(|changes| changes.queue_use != OldQueueUse::Untouched);
+    if request.operation() == Operation::Restore && is_in_place && request.point.when == When::Default {
+        request.invocation.needs_proof_of_loss = true;
+    }
+
     reporter.step("reading the catalog");
     let mut reading = archive.read_catalog_for(request.point.at(), request.point.timeline).await?;
     let moved = point::move_default_before_loss(&reading.catalog, &mut request);
@@ -182,6 +188,10 @@ async fn prepare_with(
     if let Some(to) = &request.metadata {
         to.has_marker(&prepared.plan)?;
     }
+    prepared.check_folders()?;
+
+    // the plan may have gone back from the chosen revision
+    prepared.archive.hold_chosen((prepared.plan.timeline, prepared.plan.revision), reporter).await;
     Ok(prepared)
 }
 
@@ -194,6 +204,8 @@ pub(super) async fn plan_once(attempt: &Attempt<'_>, detour: &Detour, damage: &[
     let ChosenPoint { chosen, point, mut warnings } = point::choose(bucket, identities, catalog, request)
         .await
         .map_err(|error| private_keys::name_missing(error, &keys_of_newest(catalog), identities))?;
+    archive.hold_chosen((point.timeline, point::revision_of(&point)), reporter).await;
+
     warnings.extend(request.invocation.warnings.iter().cloned());
     warnings.extend((!detour.findings.is_empty()).then(|| Warning::DamageAvoided(detour.findings.clone())));
     let notes: Vec<String> =

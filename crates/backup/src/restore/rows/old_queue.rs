@@ -14,7 +14,7 @@ use super::choice::{QueueChoice, QueueContent, QueueFacts, RunSince};
 use super::{ArchivedRows, OldQueueUse, QueueTarget, RowSource};
 use crate::capture::rows::{Rescue, RescuedRows, has_checkpoints, list_used_channels};
 use crate::config::Config;
-use crate::findings::{QueueWarning, Warning};
+use crate::findings::{QueueWarning, Remedy, Warning};
 use crate::limits::LOST_STORE_LIMIT;
 use crate::objects::milvus::open_queue_bucket;
 use crate::repository::WritesEnd;
@@ -22,7 +22,7 @@ use crate::repository::rows::{last_of, millis_of};
 use crate::restore::live_keys::LiveKeys;
 use crate::restore::request::{Changes, Request};
 use crate::source::Source;
-use crate::{Error, Result};
+use crate::{Error, ErrorKind, Result};
 
 /// The queue of the archived Milvus.
 #[derive(Debug, Clone)]
@@ -81,13 +81,16 @@ impl QueueSurvey {
 }
 
 impl Surveyor<'_> {
-    /// Decides, and reads what is to be rescued. An old queue that cannot be read is a warning.
+    /// Decides, and reads what is to be rescued. An old queue that is damaged or gone is a warning.
     pub(in crate::restore) async fn survey(&self, warnings: &mut Vec<Warning>) -> Result<QueueSurvey> {
         let wish = self.changes.queue_use;
         let Some(old) = self.old_queue() else { return Ok(QueueSurvey::unexamined(wish)) };
         let positions = LogPositions::read(self.roots, self.keys.pairs());
 
-        let examined = examine(&old, &positions).await;
+        let examined = examine(&old, &positions).await.map_err(Error::from);
+        if let Err(error) = &examined {
+            self.refuse_unreachable(&old.config, error)?;
+        }
         let content = examined.as_ref().map_or(QueueContent::Nothing, |content| *content);
         let is_newest = self.source.point.writes == WritesEnd::Newest;
         let mut facts = QueueFacts {
@@ -112,11 +115,20 @@ impl Surveyor<'_> {
                 }
                 Ok(QueueContent::Nothing) => Ok(None),
                 Ok(_) => self.find_later_write(&old, &positions, end).await,
-                Err(error) => Err(error.into()),
+                Err(error) => Err(error),
             };
             match checked {
                 Ok(later_ms) => survey.later_write_ms = later_ms,
                 Err(error) => warn_of_unreadable(old.config.clone(), error, warnings),
+            }
+        }
+
+        for warning in warnings.iter() {
+            // the read of a queue that is gone fails, too
+            if let Warning::Queue(QueueWarning::Unreadable { queue, error }) = warning
+                && (error.kind == ErrorKind::SourceDenied || *queue == old.config && content != QueueContent::Nothing)
+            {
+                self.refuse_unreachable(queue, error)?;
             }
         }
 
@@ -125,6 +137,24 @@ impl Surveyor<'_> {
             facts.since = RunSince::SameCollections;
         }
         Ok(QueueSurvey { choice: facts.decide(), ..survey })
+    }
+
+    /// Only damage proves that the writes in a queue are lost.
+    fn refuse_unreachable(&self, queue: &QueueConfig, error: &Error) -> Result<()> {
+        if !self.request.invocation.needs_proof_of_loss || error.kind == ErrorKind::SourceUnusable {
+            return Ok(());
+        }
+
+        let cause = format!(
+            "the message queue {queue} cannot be read, and may have writes that the archive lacks: {}",
+            error.cause
+        );
+        let advice = if *queue == QueueConfig::Woodpecker {
+            "check that the server of Milvus's bucket runs and accepts the credentials, then run this again".to_owned()
+        } else {
+            format!("{}. If the queue is lost for good, see docs/runbooks/queue-corrupt.md", error.next_step())
+        };
+        Err(Error::new(ErrorKind::Request, cause).with_remedy(Remedy::EmptyQueue { advice }))
     }
 
     /// The time of the newest write after `end`, in a queue that does not continue the archive.

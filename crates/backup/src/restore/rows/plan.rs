@@ -10,9 +10,11 @@ use eyrie_milvus::wal::{HiddenDeletes, NewWoodpecker};
 use eyrie_milvus::{Catalog, Key, Layout, QueueKind, ReleaseFault, Roots};
 use eyrie_object_storage::bucket::Bucket;
 
+use super::choice::QueueContent;
+use super::old_queue::examine;
 use super::{
-    ArchivedRows, OldQueueUse, QueueAction, QueueSurvey, QueueTarget, ReplayKeys, ReplayedCollection, RowSource,
-    RowsPlan, Surveyor,
+    ArchivedRows, OldQueue, OldQueueUse, QueueAction, QueueSurvey, QueueTarget, ReplayKeys, ReplayedCollection,
+    RowSource, RowsPlan, Surveyor,
 };
 use crate::capture::rows::{RescuedRows, list_used_channels};
 use crate::findings::ChangeWarning;
@@ -21,7 +23,6 @@ use crate::limits::{LOG_IDS_PER_RESTORE, LOG_IDS_PER_TIMELINE};
 use crate::restore::live_keys::LiveKeys;
 use crate::restore::request::{Changes, ObjectsTarget, Request};
 use crate::restore::targets::MetadataTarget;
-use crate::scratch::Scratch;
 use crate::{Error, ErrorKind, Result};
 
 /// Plans the replay for one Milvus.
@@ -49,6 +50,16 @@ pub(in crate::restore) struct PreparedRows {
     pub(super) channels: Vec<Channel>,
     /// Whether the queue has other messages, which are moved aside first.
     pub(super) moves_aside: bool,
+}
+
+/// What the run does about the messages that the target queue has now.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum PresentMessages {
+    /// None is in the way.
+    Ignore,
+    MoveAside,
+    /// They must be the beginning of those to restore.
+    Continue,
 }
 
 impl RowPlanner<'_> {
@@ -95,17 +106,18 @@ impl RowPlanner<'_> {
         if config == QueueConfig::Woodpecker && needs_new_logs {
             warnings.extend(self.choose_unused_logs(&queue, &mut channels, used_log_id).await?);
         }
-        let moves_aside = self.check_unused(&queue, &config, &channels).await?;
+        let present = self.check_unused(&queue, &config, &channels).await?;
+        let moves_aside = present == PresentMessages::MoveAside;
         let preparations = queue.check_needs(&channels).await.map_err(refusal)?;
         needs.longer_retention = preparations.iter().any(|one| matches!(one, Preparation::SetsRetention { .. }));
         warnings.extend(preparations.into_iter().map(QueueWarning::Prepared).map(Warning::Queue));
 
         let (kind, mut added) = (config.kind(), archived.replay.new_segments());
         let last_log_id = channels.iter().filter_map(|channel| channel.log_id).max().unwrap_or(0);
-        let (keys, queue) = (ReplayKeys::new(self.roots, Some(kind), &[]), queue.with_needs(needs.clone()));
+        let (keys, queue) = (ReplayKeys::new(self.roots, Some(kind), &[]), queue.with_needs(needs));
         let mut prepared = PreparedRows { archived, config, keys, queue, channels, moves_aside };
-        if kind.has_keys() {
-            added.extend(self.rehearse(&prepared, needs).await?);
+        if kind.has_keys() || present == PresentMessages::Continue {
+            added.extend(self.rehearse(&prepared, present).await?);
         }
         added.extend(woodpecker.iter().flat_map(|new| new.list_first_keys(last_log_id)));
 
@@ -246,11 +258,10 @@ impl RowPlanner<'_> {
         Err(Error::new(ErrorKind::Request, cause).advise(next))
     }
 
-    /// Returns whether the queue's content must be moved aside.
-    async fn check_unused(&self, queue: &Queue, config: &QueueConfig, channels: &[Channel]) -> Result<bool> {
+    async fn check_unused(&self, queue: &Queue, config: &QueueConfig, channels: &[Channel]) -> Result<PresentMessages> {
         let is_deleted = self.changes.queue_use == OldQueueUse::Delete && self.survey.later_write_ms.is_none();
         if self.is_resumed() || self.changes.queue.is_private() || is_deleted {
-            return Ok(false);
+            return Ok(PresentMessages::Ignore);
         }
         let is_empty = queue.is_empty(channels).await.map_err(|error| {
             let advice = error.kind.next_step().to_owned();
@@ -262,14 +273,19 @@ impl RowPlanner<'_> {
         let is_shared = matches!(self.changes.queue, QueueTarget::Named(_)) && !config.kind().shares_files();
         if is_empty || may_move || is_shared {
             queue.check_unlocked().await.map_err(refusal)?;
-            return Ok(!is_empty && may_move);
+            return Ok(match (is_empty, may_move) {
+                (true, _) => PresentMessages::Ignore,
+                (false, true) => PresentMessages::MoveAside,
+                (false, false) => PresentMessages::Continue,
+            });
         }
-        Err(self.in_use(config, channels))
+        Err(self.in_use(config, channels, self.survey.is_intact))
     }
 
-    fn in_use(&self, config: &QueueConfig, channels: &[Channel]) -> Error {
+    /// `is_intact` says whether the queue has the messages at Milvus's checkpoints.
+    fn in_use(&self, config: &QueueConfig, channels: &[Channel], is_intact: bool) -> Error {
         // only a broker loses what it has when it is replaced
-        let may_keep = self.may_keep_queue && self.survey.is_intact && config.kind().is_broker();
+        let may_keep = self.may_keep_queue && is_intact && config.kind().is_broker();
         let mut cause =
             format!("the message queue {config} is not empty, so it cannot get the writes that Milvus had not flushed");
         if let Some(later_ms) = self.survey.later_write_ms {
@@ -283,13 +299,23 @@ impl RowPlanner<'_> {
         Error::new(ErrorKind::Request, cause).with_remedy(remedy)
     }
 
-    /// Writes the messages to a temporary Woodpecker, to get the keys of its logs.
-    async fn rehearse(&self, prepared: &PreparedRows, needs: Needs) -> Result<Vec<(Key, Vec<u8>)>> {
-        let scratch = Scratch::make(&self.request.scratch, "eyrie-queue-")?;
-        let path = std::path::absolute(scratch.path()).map_err(|cause| Error::local("use", scratch.path(), cause))?;
-        let queue = Queue::new(&QueueConfig::LocalWoodpecker { path }, None)?.with_needs(needs);
+    /// Rebuilds the queue without storing anything. Returns the keys of Woodpecker's logs.
+    async fn rehearse(&self, prepared: &PreparedRows, present: PresentMessages) -> Result<Vec<(Key, Vec<u8>)>> {
+        let PreparedRows { queue, config, channels, archived, .. } = prepared;
+        let compares = present == PresentMessages::Continue;
+        let rehearsed = async {
+            let writer = if compares { queue.comparing_writer(channels).await? } else { queue.dry_writer(channels) };
+            prepared.write_to(writer, self.source.archive, self.source.identities).await
+        };
 
-        let rebuilt = prepared.write_to(&queue, self.source.archive, self.source.identities).await?;
+        let rebuilt = match rehearsed.await {
+            Err(error) if compares && error.kind == ErrorKind::SourceUnusable => {
+                let named = OldQueue { config: config.clone(), bucket: self.bucket() };
+                let is_intact = examine(&named, &archived.positions).await == Ok(QueueContent::Intact);
+                return Err(self.in_use(config, channels, is_intact));
+            }
+            rebuilt => rebuilt?,
+        };
         Ok(rebuilt.keys.into_iter().filter_map(|(key, value)| Some((Key::Woodpecker(key), value?))).collect())
     }
 
@@ -323,6 +349,16 @@ impl PreparedRows {
             moves_aside: self.moves_aside,
             keys_until_ms: self.archived.rescued.as_ref().map(|_| self.archived.keys_until_ms),
             rescued_from: rescued.map(|rescued| rescued.from.to_string()),
+        }
+    }
+
+    /// Checks the rights and limits of a broker that is to get these messages.
+    pub(in crate::restore) async fn check_broker(&self, broker: &QueueConfig) -> Result<()> {
+        let queue = Queue::new(broker, None).map_err(refusal)?.with_needs(describe_needs(&self.archived));
+        match queue.check_needs(&self.channels).await {
+            // a rollback with Compose starts the broker later
+            Err(error) if error.kind == eyrie_message_queue::ErrorKind::Unavailable => Ok(()),
+            checked => checked.map(drop).map_err(refusal),
         }
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use eyrie_message_queue::{Message, Numbering, Queue, Rebuilt};
+use eyrie_message_queue::{Message, Numbering, Queue, QueueWriter, Rebuilt};
 use eyrie_milvus::QueueKind;
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::wal::{Body, LogMessage, Replay, Request, confirm_from, describe_tick};
@@ -32,10 +32,15 @@ impl PreparedRows {
 
     /// Rebuilds the queue, and reads it back. After an interruption, it continues.
     pub(in crate::restore) async fn rebuild(&self, archive: &Bucket, identities: &Identities) -> Result<()> {
-        self.write_to(&self.queue, archive, identities).await.map(drop)
+        self.write_to(self.queue.writer(&self.channels).await?, archive, identities).await.map(drop)
     }
 
-    pub(super) async fn write_to(&self, queue: &Queue, archive: &Bucket, identities: &Identities) -> Result<Rebuilt> {
+    pub(super) async fn write_to(
+        &self,
+        mut writer: Box<dyn QueueWriter>,
+        archive: &Bucket,
+        identities: &Identities,
+    ) -> Result<Rebuilt> {
         let rows = &self.archived;
         let mut new: BTreeMap<&str, NewChannel> = self
             .channels
@@ -43,7 +48,6 @@ impl PreparedRows {
             .map(|channel| (channel.name.as_str(), NewChannel::new(self.config.kind(), rows.is_streaming)))
             .collect();
         let mut requests = Requests::default();
-        let mut writer = queue.writer(&self.channels).await?;
 
         for file in rows.earlier_files.iter().chain(&rows.files) {
             let mut parts = rows.open(file, archive, identities).await?;
