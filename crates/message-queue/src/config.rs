@@ -62,6 +62,17 @@ impl QueueConfig {
         }
     }
 
+    /// All its folders on Milvus's volume.
+    pub fn list_folders(&self) -> Vec<PathBuf> {
+        match self {
+            Self::RocksMq { path } => {
+                vec![path.clone(), crate::rocksmq::folder::metadata_path(path.components().as_path())]
+            }
+            Self::LocalWoodpecker { path } => vec![path.clone()],
+            Self::Kafka(_) | Self::Pulsar(_) | Self::Woodpecker => Vec::new(),
+        }
+    }
+
     /// What restores have moved aside of it.
     pub fn moved_aside(&self) -> Vec<Self> {
         let at = |path| match self {

@@ -6,13 +6,13 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use eyrie_object_storage::owner::Owner;
+
 use crate::{Error, Result};
 
 /// The permissions that new folders and files take from their parent.
 const FOLDER_MODE_MASK: u32 = 0o2777;
 pub(crate) const FILE_MODE_MASK: u32 = 0o666;
-/// Marks a folder such as `/tmp`, whose permissions are not meant for what is in it.
-const STICKY: u32 = 0o1000;
 
 pub(crate) fn exists(path: &Path) -> Result<bool> {
     path.try_exists().map_err(|error| Error::io("read", path, &error))
@@ -57,10 +57,8 @@ pub(crate) fn refuse_existing(path: &Path) -> Result<()> {
 
 /// Failures are ignored: only root may give files away, and some volumes have no owners.
 pub(crate) fn inherit_access(file: &File, parent: &Path, mode_mask: u32) {
-    let Some(parent) = fs::metadata(parent).ok().filter(|parent| parent.mode() & STICKY == 0) else { return };
-    if std::os::unix::fs::fchown(file, Some(parent.uid()), Some(parent.gid())).is_err() {
-        let _ = std::os::unix::fs::fchown(file, None, Some(parent.gid()));
-    }
+    let (Some(owner), Ok(parent)) = (Owner::of(parent), fs::metadata(parent)) else { return };
+    let _ = owner.give(file);
     let _ = file.set_permissions(Permissions::from_mode(parent.mode() & mode_mask));
 }
 

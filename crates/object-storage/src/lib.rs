@@ -13,6 +13,7 @@ mod key;
 pub mod limits;
 pub mod mirror;
 mod object_store;
+pub mod owner;
 pub mod progress;
 mod secret;
 mod store_error;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::Permissions;
-use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use eyrie_archive::{Entry, Sha256};
@@ -10,18 +10,19 @@ use eyrie_basics::UnixMillis;
 use eyrie_milvus::ObjectRef;
 use eyrie_object_storage::bucket::{BucketUrl, CopyCheck};
 use eyrie_object_storage::crypto::Identities;
+use eyrie_object_storage::owner::Owner;
 use eyrie_object_storage::progress::Reporter;
 use futures::{StreamExt, TryStreamExt};
 
 use super::HealRequest;
 use super::copies::FoundCopies;
 use super::plan::PlannedCopy;
-use crate::Result;
 use crate::config::Config;
 use crate::live::{ArchivedFiles, Checked, DamagedCollection, DamagedFile, Fault};
 use crate::objects::milvus::MilvusBucket;
 use crate::objects::own_names::REPLACED;
 use crate::restore::{is_damage, replace_object};
+use crate::{Error, Result};
 
 /// Copies files from the archive.
 pub(super) struct Copier<'a> {
@@ -56,6 +57,13 @@ impl Copier<'_> {
         found: &FoundCopies,
         reporter: &Reporter,
     ) -> Result<Copied> {
+        if let Some(root) = self.local_root()
+            && !planned.is_empty()
+            && let Some(owner) = Owner::nearest(root).filter(Owner::needs_handover)
+        {
+            owner.create_folder(root).map_err(|cause| Error::local("create", root, cause))?;
+        }
+
         let new_folders = self.missing_folders(planned);
         let mut copies = Vec::new();
         for copy in planned {
@@ -76,7 +84,7 @@ impl Copier<'_> {
                 CopyOutcome::Written => {
                     copied.files += 1;
                     copied.bytes += copy.bytes;
-                    copied.unreadable.extend(self.adopt_owner(&copy.path, &new_folders).err());
+                    copied.unreadable.extend(self.grant_access(&copy.path, &new_folders).err());
                 }
                 CopyOutcome::Superseded => {}
                 CopyOutcome::Damaged => copied.damaged.push(copy.path.clone()),
@@ -129,9 +137,9 @@ impl Copier<'_> {
         folders.map(|folder| root.join(folder)).filter(|folder| !folder.exists()).collect()
     }
 
-    /// Gives a new local file and its new folders the owner of Milvus's folder, and the permissions of the folder above
-    /// them. They are created so that only this process's user can read them.
-    fn adopt_owner(&self, path: &str, new_folders: &BTreeSet<PathBuf>) -> Result<(), String> {
+    /// Gives a new local file and its new folders the permissions of the folder above them, and checks that the file has got
+    /// the owner of Milvus's folder.
+    fn grant_access(&self, path: &str, new_folders: &BTreeSet<PathBuf>) -> Result<(), String> {
         let Some(root) = self.local_root() else { return Ok(()) };
         let file = root.join(path);
         let adopt = || -> std::io::Result<()> {
@@ -145,11 +153,8 @@ impl Copier<'_> {
                 let mode = above.mode() & if entry == file { 0o666 } else { 0o777 };
                 std::fs::set_permissions(entry, Permissions::from_mode(mode))?;
             }
-            for below in Path::new(path).ancestors().filter(|below| !below.as_os_str().is_empty()) {
-                let entry = root.join(below);
-                if owner.uid() != own && std::fs::symlink_metadata(&entry)?.uid() == own {
-                    lchown(entry, Some(owner.uid()), Some(owner.gid()))?;
-                }
+            if owner.uid() != own && std::fs::symlink_metadata(&file)?.uid() == own {
+                return Err(std::io::ErrorKind::PermissionDenied.into());
             }
             Ok(())
         };

@@ -7,11 +7,11 @@
 
 use std::ffi::OsString;
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use eyrie_disk::atomic;
 use eyrie_disk::datadir::{DataDir, Kind};
+use eyrie_object_storage::owner::Owner;
 
 use crate::{Error, Result};
 
@@ -42,7 +42,10 @@ impl Staging {
     pub(super) fn begin(data_dir: &Path) -> Result<Self> {
         let staging = data_dir.join(STAGING);
         let begin = || {
-            create_like_parent(data_dir)?;
+            match Owner::nearest(data_dir).filter(Owner::needs_handover) {
+                Some(owner) => owner.create_folder(data_dir)?,
+                None => atomic::create_dir(data_dir)?,
+            }
             if staging.exists() {
                 std::fs::remove_dir_all(&staging)?;
             }
@@ -60,7 +63,9 @@ impl Staging {
     /// Puts the new store in place. Returns the folders with earlier content whose names have this label.
     pub(super) fn install(self, label: &str) -> Result<Vec<PathBuf>> {
         let install = || {
-            give_to(&self.path(), &std::fs::metadata(&self.data_dir)?)?;
+            if let Some(owner) = Owner::of(&self.data_dir).filter(Owner::needs_handover) {
+                owner.give_tree(&self.path())?;
+            }
             self.move_old_aside(label)?;
             for name in names_in(&self.path())? {
                 std::fs::rename(self.path().join(&name), self.data_dir.join(&name))?;
@@ -120,29 +125,6 @@ fn names_in(folder: &Path) -> io::Result<Vec<OsString>> {
         std::fs::read_dir(folder)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<_>>()?;
     names.sort();
     Ok(names)
-}
-
-/// Creates a private folder and its missing parents, for the owner of the nearest one that exists.
-fn create_like_parent(folder: &Path) -> io::Result<()> {
-    if folder.exists() {
-        return Ok(());
-    }
-    let parent = atomic::parent_of(folder);
-    create_like_parent(parent)?;
-    std::fs::DirBuilder::new().mode(0o700).create(folder)?;
-    give_to(folder, &std::fs::metadata(parent)?)?;
-    atomic::sync_dir(parent)
-}
-
-/// If this process is root, gives a tree to the owner of another file.
-fn give_to(path: &Path, model: &std::fs::Metadata) -> io::Result<()> {
-    if !rustix::process::geteuid().is_root() || model.uid() == 0 {
-        return Ok(());
-    }
-    if std::fs::symlink_metadata(path)?.is_dir() {
-        names_in(path)?.iter().try_for_each(|name| give_to(&path.join(name), model))?;
-    }
-    std::os::unix::fs::lchown(path, Some(model.uid()), Some(model.gid()))
 }
 
 #[cfg(test)]

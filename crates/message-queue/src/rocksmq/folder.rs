@@ -27,7 +27,7 @@ pub(super) struct NumberedFile {
 }
 
 /// The folder of the second database, in which rocksmq keeps its topics and the pages for its retention.
-pub(super) fn metadata_path(path: &Path) -> PathBuf {
+pub(crate) fn metadata_path(path: &Path) -> PathBuf {
     with_suffix(path, "_meta_kv")
 }
 

@@ -4,7 +4,7 @@
 //! ranges of them. So a key needs no sequence number, and the logs have only later messages than the tables.
 
 mod database;
-mod folder;
+pub(crate) mod folder;
 mod log_index;
 mod rocksdb;
 mod scan;

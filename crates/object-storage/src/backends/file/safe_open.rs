@@ -13,6 +13,7 @@ use super::{spelling, stat_of};
 use crate::ErrorKind;
 use crate::key::{Key, TEMPORARY_PREFIX};
 use crate::object_store::Stat;
+use crate::owner::Owner;
 use crate::store_error::StoreError;
 
 /// Error for names of links, folders and devices.
@@ -56,7 +57,7 @@ impl ParentDir {
             Err(fault) => return Err(fault),
         };
         for part in folders {
-            folder = match open_folder(&folder, part) {
+            let below = match open_folder(&folder, part) {
                 Ok(below) => {
                     spelling::must_be_exact(&folder, part)?;
                     below
@@ -64,6 +65,9 @@ impl ParentDir {
                 Err(fault) if fault.kind == ErrorKind::NotFound => make_folder(&folder, part)?,
                 Err(fault) => return Err(fault),
             };
+            // also an existing one, which a killed or concurrent writer may have created
+            inherit_owner(&below, &folder);
+            folder = below;
         }
         Ok(Self { folder, name: name.to_owned() })
     }
@@ -109,6 +113,7 @@ impl ParentDir {
         let name = format!("{TEMPORARY_PREFIX}{}-{chance:016x}", std::process::id());
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let file = fs::openat(&self.folder, name.as_str(), flags, FILE_MODE).map_err(write_fault)?;
+        inherit_owner(&file, &self.folder);
         Ok(Temporary { parent_dir: self, file: File::from(file), name, is_there: true })
     }
 
@@ -215,6 +220,15 @@ pub(super) fn open_folder(folder: &impl AsFd, part: &str) -> Result<OwnedFd, Sto
             Err(errno) => Err(errno_fault(errno)),
         },
         Err(errno) => Err(errno_fault(errno)),
+    }
+}
+
+/// What root writes into a user's folder belongs to that user. Failures are ignored: some volumes have no owners.
+fn inherit_owner(entry: &OwnedFd, folder: &OwnedFd) {
+    if let Some(owner) = Owner::of_open(folder).filter(Owner::needs_handover)
+        && Owner::of_open(entry).is_some_and(|present| present.uid == 0)
+    {
+        let _ = owner.give(entry);
     }
 }
 
