@@ -46,7 +46,12 @@ pub(crate) fn find_secrets(text: &str) -> Vec<Range<usize>> {
     for secret in REMEMBERED.read().unwrap_or_else(PoisonError::into_inner).iter() {
         secrets.extend(text.match_indices(secret.as_str()).map(|(at, _)| at..at + secret.len()));
     }
+    secrets.extend(find_by_form(text));
+    secrets
+}
 
+fn find_by_form(text: &str) -> Vec<Range<usize>> {
+    let mut secrets = Vec::new();
     // Has the same byte offsets as the text.
     let lower = text.to_ascii_lowercase();
     find_in_urls(&lower, &mut secrets);
@@ -199,6 +204,26 @@ pub fn suggests_secret(text: &str) -> bool {
     let text = text.to_ascii_lowercase().replace(['-', '_', '.', ' '], "").replace("tokenizer", "");
     let has_login = |rest: &str| rest.split(['/', '"', '\n']).next().is_some_and(|host| host.contains('@'));
     SECRET_WORDS.iter().any(|word| text.contains(word)) || text.split("://").skip(1).any(has_login)
+}
+
+/// Whether a text has something of the form of a secret, or an address with credentials or with any parameter.
+pub fn may_contain_secret(text: &str) -> bool {
+    let is_address =
+        |word: &&str| word.contains("://") || word.split_once('@').is_some_and(|(login, _)| login.contains(':'));
+    find_by_form(text).iter().any(|secret| !secret.is_empty())
+        || text.split_whitespace().filter(is_address).any(|word| strip_address(word) != word)
+}
+
+/// The address of a server without credentials, parameters and fragment. The scheme is optional.
+pub fn strip_address(address: &str) -> String {
+    let (scheme, rest) = address.split_at(address.find("://").map_or(0, |at| at + "://".len()));
+    // A parameter may contain `@`, and a password `?`.
+    let rest = match rest.split_once('?') {
+        Some((before, after)) if after.split('@').next().is_some_and(|first| first.contains('=')) => before,
+        _ => rest,
+    };
+    let server = rest.rsplit('@').next().unwrap_or(rest);
+    format!("{scheme}{}", server.split(['?', '#']).next().unwrap_or(server))
 }
 
 #[cfg(test)]

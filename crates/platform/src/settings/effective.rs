@@ -26,7 +26,8 @@ impl EffectiveSettings {
         // a path or a name has no part that could be a secret
         let has_secret_part =
             value.contains(['=', ':']) && eyrie_text::suggests_secret(value) || value.contains("PRIVATE KEY");
-        let is_secret = has_secret_name || value == WITHHELD || has_secret_part;
+        let is_secret =
+            has_secret_name || value == WITHHELD || has_secret_part || eyrie_text::may_contain_secret(value);
 
         self.values.retain(|known, _| !known.eq_ignore_ascii_case(name));
         if is_secret && !value.is_empty() {
@@ -95,6 +96,20 @@ mod tests {
         let settings = read("rocksmq: {path: /data/token-search}\ntrace: {otlp: {headers: QmVhcmVy}}", &[]);
         assert_eq!(settings.get("rocksmq.path"), Some("/data/token-search"));
         assert_eq!(Vec::from_iter(&settings.secrets), ["trace.otlp.headers"]);
+    }
+
+    #[test]
+    fn an_address_with_credentials_or_parameters_is_a_secret() {
+        for address in [
+            "https://host/v1?key=canary",
+            "https://host/api?code=canary",
+            "https://user:can/ary@host",
+            "a:2379,root:canary@b:2379",
+            "https://hooks.example.com/services/canary",
+        ] {
+            let settings = read(&format!("trace: {{url: '{address}', plain: 'http://host:1/a'}}"), &[]);
+            assert_eq!(Vec::from_iter(&settings.secrets), ["trace.url"], "{address}");
+        }
     }
 
     #[test]
