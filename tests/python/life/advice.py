@@ -88,7 +88,7 @@ class Operator:
         outputs = self.follow(command)
         if store := re.search("(?m)^ +((?:eyrie serve|etcd) --.*)$", outputs):
             self.deployment.replace_store(store[1])
-        if config := re.search(r"eyrie agent --config (\S+-settings-\S+)", outputs):
+        if config := re.search(r"eyrie agent --config (\S+(?:-settings-|/eyrie-backup)\S+)", outputs):
             shutil.copy(config[1], "eyrie.yaml")
         self.deployment.host.ask("ensure_agent")
         return outputs

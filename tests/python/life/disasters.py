@@ -169,7 +169,8 @@ def destroy(deployment: Deployment, part: Part) -> None:
         case Part.QUEUE:
             run(f"rm -rf milvus/rocksmq* {objects}/wp")
         case Part.MACHINE:
-            run(f"mv milvus/log lost-milvus.log; rm -rf {objects} milvus/* eyrie eyrie.yaml state *-settings-*")
+            run(f"mv milvus/log lost-milvus.log; rm -rf {objects} milvus/* eyrie eyrie.yaml state")
+            run("rm -rf eyrie-backup *-settings-* eyrie-store/*-settings-*")
 
 
 def find_last_archived_write(since_ms: int) -> int:

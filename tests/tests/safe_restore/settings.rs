@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use eyrie_tests::binaries::Program;
 use eyrie_tests::files::files;
 use eyrie_tests::moto::Moto;
-use eyrie_tests::runbook::{DATA_DIR, Machine, RESTORED};
+use eyrie_tests::runbook::{DATA_DIR, Machine, RESTORED, find_store_command};
 
 const MILVUS_SETTINGS: &str = "\
 common: {security: {authorizationEnabled: true, defaultRootPassword: canary}}
@@ -27,13 +27,68 @@ fn an_empty_machine_gets_its_data_and_its_settings_without_their_secrets() -> Re
     ensure!(report.contains("common.security.authorizationEnabled: true"), "{report}");
     ensure!(files(&machine.path("objects"))? == objects, "the objects differ");
 
-    let written = machine.run("cat restored-etcd-settings-*/user.yaml")?;
+    let written = machine.run("cat eyrie-store/data-settings-*/user.yaml")?;
     ensure!(
         written.contains("77") && written.contains("defaultRootPassword") && !written.contains("canary"),
         "{written}"
     );
-    machine.start_store("etcd --data-dir restored-etcd")?;
-    machine.run("eyrie backup take --config restored-etcd-settings-*/eyrie.yaml").map(drop)
+    ensure!(report.lines().count() <= 40, "{report}");
+
+    let store = find_store_command(&report)?;
+    ensure!(store.starts_with("eyrie serve") && store.contains("/eyrie-store/data "), "{report}");
+    machine.start_store(store)?;
+    machine.run("EYRIE_CONFIG= eyrie backup take").map(drop)
+}
+
+#[test]
+fn the_unit_of_a_recovered_machine_starts_the_agent_without_variables() -> Result<()> {
+    let mut machine = start()?;
+    let server = Moto::start(&machine.path(""), &machine.place, 19900)?;
+    machine.environment.extend(server.environment());
+    machine.run("eyrie backup take")?;
+    // a restore creates the bucket
+    machine.run(
+        "eyrie backup restore --objects-only --to-bucket s3://backups; eyrie mirror archive s3://backups/milvus",
+    )?;
+    machine.stop()?;
+    machine.run(&format!("rm -r {DATA_DIR} objects archive eyrie eyrie.yaml milvus.yaml"))?;
+
+    let report =
+        machine.run_expecting("eyrie backup recover --archive s3://backups/milvus --yes", "systemctl enable")?;
+    machine.start_store(find_store_command(&report)?)?;
+    let command =
+        machine.run("cp eyrie-backup/eyrie.yaml .; sed -n s/^ExecStart=//p eyrie-backup/eyrie-agent.service")?;
+    machine.backup = Some(machine.start("backup.log", &format!("env -i {command}"))?);
+    machine.wait_for_timeline(2)
+}
+
+#[test]
+fn an_embedded_etcd_gets_its_directory_and_the_plan_is_printed_once() -> Result<()> {
+    let mut machine = start_on(&Program::upstream()?)?;
+    machine.run("echo 'etcd: {use: {embed: true}}' >> milvus.yaml; eyrie backup take")?;
+    machine.stop()?;
+    machine.run(&format!("rm -r {DATA_DIR} objects eyrie eyrie.yaml milvus.yaml"))?;
+
+    let on_terminal = "echo y | TERM=dumb script -qec 'eyrie backup recover --archive ./archive' /dev/null";
+    let output = machine.run_expecting(on_terminal, RESTORED)?;
+    ensure!(machine.path("eyrie-store/data/member/snap/db").exists(), "{output}");
+    ensure!(!output.contains("Start the store") && !output.contains("FIRST"), "{output}");
+    ensure!(output.matches("Restore of ").count() == 1 && output.matches("Not restored:").count() <= 1, "{output}");
+    Ok(())
+}
+
+#[test]
+fn heavy_an_empty_machine_gets_the_owners_of_the_lost_one() -> Result<()> {
+    let mut machine = start()?;
+    machine.run(&format!("chown -R 4711 objects; chown -R 4712 {DATA_DIR}; eyrie backup take"))?;
+    machine.stop()?;
+    machine.run("rm -r eyrie-store objects eyrie eyrie.yaml milvus.yaml")?;
+
+    machine.run_expecting("eyrie backup recover --archive ./archive --yes", "Start the store as user 4712")?;
+    let others =
+        machine.run(&format!("find objects eyrie-store/*/user.yaml ! -uid 4711; find {DATA_DIR} ! -uid 4712"))?;
+    ensure!(others.is_empty(), "{others}");
+    Ok(())
 }
 
 #[test]
@@ -90,8 +145,12 @@ fn commands_say_which_configuration_they_have_found() -> Result<()> {
 
 /// A recorded Milvus with its settings, and the configuration of an encrypted archive.
 fn start() -> Result<Machine> {
+    start_on(&Program::under_test()?)
+}
+
+fn start_on(store: &Program) -> Result<Machine> {
     let mut machine = Machine::new("/var/lib/objects", "/var/lib/archive")?;
-    machine.start_store_with_milvus(&Program::under_test()?)?;
+    machine.start_store_with_milvus(store)?;
 
     std::fs::write(machine.path("milvus.yaml"), MILVUS_SETTINGS)?;
     machine.add_milvus_settings(&format!("settings: {}", machine.path("milvus.yaml").display()))?;

@@ -25,8 +25,11 @@ pub struct TailStored {
 /// keys treat both alike.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredSetup {
-    /// The hash of their text, which shows whether they have changed.
+    /// The hash of their text.
     pub sha256: Sha256,
+    /// The hash of the text without what the backup has observed of its machine, if that is another.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub settings_sha256: Option<Sha256>,
     /// Whether they are compressed.
     pub zstd: bool,
     /// Whether they are encrypted.

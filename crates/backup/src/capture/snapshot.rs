@@ -183,7 +183,7 @@ impl BackupJob {
     /// A backup without its settings is better than none.
     async fn store_setup(&self) -> Option<StoredSetup> {
         let stored = match Setup::read(&self.config).transpose()? {
-            Ok(setup) => setup.seal(&self.seal_to).await,
+            Ok(setup) => setup.seal(&self.config, &self.seal_to).await,
             Err(error) => Err(error),
         };
         let warn = |error: &Error| self.reporter.warn(format!("Milvus's settings are not archived: {}", error.what()));

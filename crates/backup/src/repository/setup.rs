@@ -1,6 +1,6 @@
 //! What an archive says about its Milvus and its backup, so that a restore needs no setting from memory.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use eyrie_archive::names::Encoding;
@@ -12,9 +12,12 @@ use eyrie_object_storage::crypto::{Compress, Recipients, open, seal};
 use eyrie_platform::settings::{EffectiveSettings, read_settings};
 use serde::{Deserialize, Serialize};
 
+use super::installation::Installation;
+use super::secrets::{AskSecret, apply_variables, list_secrets, strip_addresses};
 use super::{Archive, download};
 use crate::config::{Config, SourceSection};
 use crate::limits::{SETUP_LEN_MAX, SETUP_STORED_LEN_MAX};
+use crate::source::local::{LocalStore, StoreKind};
 use crate::{Error, ErrorKind, Result};
 
 /// The variables that stand for secrets which the configuration took from Milvus's own.
@@ -31,6 +34,9 @@ pub struct Setup {
     pub milvus: EffectiveSettings,
     /// The backup's `eyrie.yaml`.
     pub backup: String,
+    /// What the backup has observed at the time of the snapshot.
+    #[serde(default, skip_serializing_if = "Installation::is_unknown")]
+    pub installation: Installation,
 }
 
 impl Setup {
@@ -43,22 +49,63 @@ impl Setup {
         let milvus = section.settings.as_deref().map(read_settings).transpose();
         let milvus =
             milvus.map_err(|error| Error::new(ErrorKind::Config, error.cause()).context("`milvus.settings`"))?;
-        let backup = write_config(&without_secrets(config.clone()))?;
-        Ok(Some(Self { milvus: milvus.map(|settings| settings.effective).unwrap_or_default(), backup }))
+        let milvus = milvus.map(|settings| settings.effective).unwrap_or_default();
+
+        let mut config = without_secrets(config.clone());
+        strip_addresses(&mut config);
+        // a file with public keys is lost with its machine
+        if let Ok(recipients) = Recipients::parse(config.recipients.iter().map(String::as_str)) {
+            config.recipients = recipients.texts();
+        }
+        Ok(Some(Self { milvus, backup: write_config(&config)?, installation: Installation::default() }))
     }
 
     pub(crate) fn hash(&self) -> Sha256 {
         Sha256::of(&self.to_json())
     }
 
-    /// Compresses and encrypts it for a record.
-    pub(crate) async fn seal(&self, to: &Recipients) -> Result<StoredSetup> {
+    /// Adds the installation, then compresses and encrypts all for a record. The installation does not count as a change of
+    /// the settings: a store that is being lost must not cause a snapshot that no longer describes it.
+    pub(crate) async fn seal(mut self, config: &Config, to: &Recipients) -> Result<StoredSetup> {
+        let settings_sha256 = self.hash();
+        let config = config.clone();
+        let embedded_dir = self.embedded_dir();
+        self.installation =
+            tokio::task::spawn_blocking(move || Installation::observe(&config, embedded_dir.as_deref())).await?;
+        let settings_sha256 = (!self.installation.is_unknown()).then_some(settings_sha256);
+
         let sealed = seal(futures::stream::iter([Ok::<_, Error>(self.to_json())]), to, Compress::IfItPays).await?;
         let (Encoding { zstd, age }, stored) = (sealed.encoding, download::joined(sealed.bytes).await?);
         if stored.len() > SETUP_STORED_LEN_MAX {
             return Err(Error::new(ErrorKind::Config, "Milvus's settings are too large for the archive"));
         }
-        Ok(StoredSetup { sha256: self.hash(), zstd, age, content: Inline::new(&stored) })
+        Ok(StoredSetup { sha256: self.hash(), settings_sha256, zstd, age, content: Inline::new(&stored) })
+    }
+
+    /// The store's program and data directory, if the store ran on the machine of the backup.
+    pub fn local_store(&self) -> Option<LocalStore> {
+        let observed = self.installation.store.clone();
+        if !self.is_embedded() {
+            return observed;
+        }
+        let data_dir = observed.map(|store| store.data_dir).or_else(|| self.embedded_dir())?;
+        Some(LocalStore { kind: StoreKind::Embedded, data_dir })
+    }
+
+    /// Whether the store was the etcd inside Milvus. A variable of Milvus may have overridden its files.
+    pub(crate) fn is_embedded(&self) -> bool {
+        match self.installation.store.as_ref().map(|store| store.kind) {
+            Some(StoreKind::Embedded) => true,
+            Some(StoreKind::Eyrie) => false,
+            Some(StoreKind::Etcd) | None => {
+                matches!(self.milvus.get("etcd.use.embed"), Some("1" | "t" | "T" | "true" | "True" | "TRUE"))
+            }
+        }
+    }
+
+    fn embedded_dir(&self) -> Option<PathBuf> {
+        let dir = Path::new(self.milvus.get("etcd.data.dir")?);
+        (self.is_embedded() && dir.is_absolute()).then(|| dir.to_owned())
     }
 
     /// The configuration of the backup, as it was.
@@ -69,26 +116,21 @@ impl Setup {
         Config::parse(&self.backup).map_err(|error| error.context("the configuration in the archive"))
     }
 
-    /// A configuration for a restore from `archive` to where Milvus was. Whoever can write to an archive could name any file
-    /// or variable in it, so its secrets are only taken from fixed variables, or from the archive's own login.
+    /// A configuration for a restore from `archive` to where Milvus was. Its secrets come from fixed variables, from the
+    /// archive's own credentials, or from `ask`.
     ///
     /// # Errors
-    /// As [`Setup::config`], or these variables are needed and not set.
-    pub fn config_for_restore(&self, archive: &BucketConfig) -> Result<Config> {
+    /// As [`Setup::config`], or secrets are missing. The error names all of them.
+    pub fn config_for_restore(&self, archive: &BucketConfig, ask: AskSecret<'_>) -> Result<Config> {
         let stored = self.config()?;
         let source = SourceSection { endpoints: stored.source.endpoints, ..SourceSection::default() };
         let mut config = Config { source, milvus: stored.milvus, ..Config::of_archive(archive.clone()) };
         let Some(section) = &mut config.milvus else { return Ok(config) };
         (section.user, section.password, section.cert_file, section.key_file) = (None, None, None, None);
 
-        let mut needed = Vec::new();
-        let mut variable = |name: &'static str| {
-            needed.push(name);
-            SecretSource::Env(name.to_owned())
-        };
+        let variable = |name: &str| SecretSource::Env(name.to_owned());
         let bucket = &mut section.bucket;
-        let own_endpoint = archive.endpoint.clone().or_else(|| std::env::var("AWS_ENDPOINT_URL").ok());
-        let is_beside_archive = bucket.endpoint == own_endpoint && std::env::var_os(ACCESS_KEY).is_none();
+        let is_beside_archive = is_on_server_of(archive, bucket) && std::env::var_os(ACCESS_KEY).is_none();
         (bucket.access_key, bucket.secret_key, bucket.session_token) = match bucket.endpoint {
             _ if is_beside_archive => {
                 (archive.access_key.clone(), archive.secret_key.clone(), archive.session_token.clone())
@@ -100,16 +142,14 @@ impl Setup {
             *secret = variable(name);
         }
 
-        needed.retain(|name| std::env::var_os(name).is_none());
-        if needed.is_empty() {
-            return Ok(config);
+        let mut missing = Vec::new();
+        for mut slot in list_secrets(&mut config) {
+            let name = slot.variable();
+            if *slot.source == variable(&name) && std::env::var_os(&name).is_none() && !slot.fill(ask) {
+                missing.push((name, slot.title));
+            }
         }
-        let server = section.bucket.endpoint.as_ref().map(|server| format!(" on {server}")).unwrap_or_default();
-        let bucket = format!("Milvus's bucket {}{server}", section.bucket.url);
-        let next =
-            format!("set the variables {}; if that server is lost too, first start an empty one", needed.join(" and "));
-        Err(Error::new(ErrorKind::Request, format!("the archive does not have the login of {bucket} or of its queue"))
-            .advise(next))
+        if missing.is_empty() { Ok(config) } else { Err(refuse_missing(missing, self.config()?)) }
     }
 
     fn to_json(&self) -> Bytes {
@@ -139,6 +179,44 @@ impl Archive {
         let setup = serde_json::from_slice(&text).ok().filter(|_| Sha256::of(&text) == stored.sha256);
         setup.map(Some).ok_or_else(|| Error::new(ErrorKind::Damaged, "the settings in the archive are damaged"))
     }
+}
+
+/// Whether the credentials of the archive, or those in the variables of the cloud, are meant for the server of a bucket.
+fn is_on_server_of(archive: &BucketConfig, bucket: &BucketConfig) -> bool {
+    let mut own = BucketConfig { endpoint: archive.endpoint.clone(), ..BucketConfig::new(bucket.url.clone()) };
+    apply_variables(&mut own, |name| std::env::var(name).ok());
+    let normalize = |endpoint: &str| endpoint.trim_end_matches('/').replace("://localhost:", "://127.0.0.1:");
+    own.endpoint.as_deref().map(normalize) == bucket.endpoint.as_deref().map(normalize)
+}
+
+/// Names the variables and titles of the secrets that a restore needs, and those that the agent needs after it.
+fn refuse_missing(missing: Vec<(String, String)>, mut archived: Config) -> Error {
+    let (variables, titles): (Vec<String>, Vec<String>) = missing.into_iter().unzip();
+    let mut next = format!(
+        "set the variables {}, or run this on a terminal without --yes to type them. If that server is lost too, first \
+         start an empty one",
+        variables.join(" and ")
+    );
+
+    // the agent gets these from the restore
+    archived.archive = BucketConfig::default();
+    archived.agent.drill_identity = None;
+    archived.console.identity = None;
+    if let Some(section) = &mut archived.milvus {
+        section.bucket = BucketConfig::default();
+        section.queue = None;
+    }
+    let mut further = list_secrets(&mut archived);
+    further.retain(|slot| !slot.is_present() && std::env::var_os(slot.variable()).is_none());
+    if !further.is_empty() {
+        let named: Vec<String> = further.iter().map(|slot| format!("{} ({})", slot.variable(), slot.title)).collect();
+        next = format!("{next}. The agent will also need {}", named.join(", "));
+    }
+    Error::new(
+        ErrorKind::Request,
+        format!("the archive keeps no secrets, and these are missing: {}", titles.join("; ")),
+    )
+    .advise(next)
 }
 
 /// Writes a configuration as the text of its file.
@@ -226,4 +304,52 @@ pub(crate) fn replace_lost_secrets(config: &mut Config, key_file: Option<&Path>)
         SecretSource::Given(_) => false,
     };
     all.into_iter().flatten().filter(is_missing).cloned().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use eyrie_object_storage::bucket::Secret;
+
+    use super::*;
+
+    #[test]
+    fn no_secret_in_an_address_is_archived() {
+        let config = Config::parse(
+            "source: {endpoints: [a]}\n\
+             milvus: {bucket: {url: 'az://b', endpoint: 'https://blob/?sv=1&sig=canary@canary'}}\n\
+             archive: {url: 's3://a', endpoint: 'https://key:can/ary?canary@minio:9000'}\n\
+             agent: {notify: [{webhook-from: !file 'https://chat/canary'}]}",
+        );
+        let mut config = config.unwrap();
+        config.source.endpoints = vec!["root:canary@etcd:2379".into()];
+
+        let setup = Setup::read(&config).unwrap().unwrap();
+        assert!(!setup.backup.contains("canary") && setup.backup.contains("https://minio:9000"), "{}", setup.backup);
+        assert_eq!(setup.config().unwrap().source.endpoints, ["etcd:2379"]);
+    }
+
+    #[test]
+    fn missing_secrets_are_asked_for_or_named_at_once() {
+        let backup = "source: {endpoints: [a], user: root, password: !file /lost/etcd}\narchive: /archive\n\
+                      milvus:\n  bucket: {url: 's3://b', endpoint: 'http://minio:9000'}\n  \
+                      queue: {type: kafka, brokers: ['k:9092'], sasl: {username: u, password: !file /lost/kafka}}";
+        let setup = Setup { backup: backup.to_owned(), ..Setup::default() };
+
+        let refusal = setup.config_for_restore(&BucketConfig::default(), &|_| None).unwrap_err();
+        for variable in [ACCESS_KEY, SECRET_KEY, KAFKA_PASSWORD, ETCD_PASSWORD] {
+            assert!(refusal.next_step().contains(variable), "{refusal}");
+        }
+        let config = setup.config_for_restore(&BucketConfig::default(), &|_| Some(Secret::new("typed"))).unwrap();
+        assert_eq!(config.milvus.unwrap().bucket.secret_key, Some(SecretSource::Given(Secret::new("typed"))));
+    }
+
+    #[test]
+    fn settings_without_an_installation_keep_their_hash_and_show_an_embedded_store() {
+        let text =
+            r#"{"milvus":{"values":{"etcd.data.dir":"/etcd","etcd.use.embed":"true"},"secrets":[]},"backup":""}"#;
+        let setup: Setup = serde_json::from_str(text).unwrap();
+
+        assert_eq!(setup.hash(), Sha256::of(text.as_bytes()));
+        assert_eq!(setup.local_store(), Some(LocalStore { kind: StoreKind::Embedded, data_dir: "/etcd".into() }));
+    }
 }

@@ -11,11 +11,13 @@
 //!
 //! A *target* is where data goes; what is restored is a `RecoveryPoint` of the crate `archive`.
 
+mod agent;
 mod execute;
 mod invocation;
 mod live_keys;
 mod next_steps;
 mod object_findings;
+mod owners;
 mod plan;
 mod report;
 mod request;
@@ -29,6 +31,7 @@ mod users;
 
 pub use eyrie_milvus::{ObjectRoot, Release};
 
+pub use self::agent::AgentRequest;
 pub(crate) use self::execute::{copy_object, is_damage, replace_object};
 pub use self::invocation::Invocation;
 pub use self::live_keys::{Digest, Digester};
@@ -40,6 +43,7 @@ pub use self::request::{Changes, InstanceSelection, ObjectMode, ObjectsTarget, R
 pub(crate) use self::rows::{ArchivedRows, LogFile, Requests, RowSource, decode_all, list_left_out, step_back};
 pub use self::rows::{OldQueue, OldQueueUse, QueueTarget, ReplayKeys, ReplayedCollection, RowsPlan};
 pub use self::settings::RestoredSettings;
+pub(crate) use self::settings::can_create_in;
 pub use self::shards::Shard;
 pub use self::summary::CollectionRows;
 pub(crate) use self::targets::beside;

@@ -1,17 +1,24 @@
 //! The steps that follow a restore. They say to start Milvus only if its objects are known to be in the bucket.
 
 use std::fmt;
+use std::path::Path;
 
+use eyrie_disk::atomic::parent_of;
 use eyrie_disk::datadir::DataDirFormat;
+use eyrie_object_storage::owner::Owner;
+use eyrie_platform::init::AgentFolder;
 use eyrie_text::{printable, shell_word};
 
+use super::agent::PlannedAgent;
 use super::object_findings::ObjectFindings;
 use super::plan::{RestorePlan, StoreCheck};
 use super::request::Request;
 use super::rows::QueueTarget;
+use super::settings::RestoredStore;
 use super::targets::{ClusterTarget, MemberTarget, MetadataTarget};
 use crate::findings::FollowUp;
 use crate::render::{KEEP_QUEUE_CONDITION, Operation};
+use crate::repository::installation::find_user_name;
 
 /// What the restore has done.
 pub(super) struct Outcome<'a> {
@@ -86,7 +93,10 @@ impl Outcome<'_> {
         let changes = self.request.changes.as_ref().filter(|_| !self.plan.milvus.is_empty());
         let empties_queue = changes.is_some() && !self.context.keeps_queue && !self.context.queue_steps.is_empty();
         let mut steps = Vec::from_iter(empties_queue.then(|| self.queue_choice()));
-        steps.push(self.start_store(metadata));
+        // A second etcd would take the ports of the one inside Milvus, and may upgrade the directory beyond its release.
+        if !self.is_embedded() || matches!(metadata, MetadataTarget::Snapshot(_)) {
+            steps.push(self.start_store(metadata));
+        }
 
         if empties_queue {
             steps.extend(self.context.queue_steps.iter().map(NextStep::new));
@@ -157,6 +167,10 @@ impl Outcome<'_> {
         self.propose(text, FollowUp::KeepQueue(self.plan.point.into()))
     }
 
+    fn is_embedded(&self) -> bool {
+        self.plan.settings.as_ref().is_some_and(|settings| settings.store != RestoredStore::Separate)
+    }
+
     fn start_store(&self, metadata: &MetadataTarget) -> NextStep {
         let to = match metadata {
             MetadataTarget::Members(to) => to,
@@ -164,34 +178,36 @@ impl Outcome<'_> {
                 let file = shell_word(file.as_os_str().as_encoded_bytes());
                 let other =
                     format!("Without etcdutl: eyrie utl snapshot restore {file} --data-dir NEW --data-dir-format etcd");
+                let then = if self.is_embedded() { "make it Milvus's etcd.data.dir" } else { "start the store on it" };
                 return NextStep {
                     commands: vec![format!("etcdutl snapshot restore {file} --data-dir NEW")],
                     details: vec![other],
-                    ..NextStep::new("make a data directory of the snapshot, and start the store on it")
+                    ..NextStep::new(format!("make a data directory of the snapshot, and {then}"))
                 };
             }
         };
 
         let client_urls = self.client_urls().filter(|_| to.initial_members.len() == 1);
-        let mut details = vec![match client_urls {
-            Some(_) => "Add its other flags, such as those for compaction and quota.".to_owned(),
-            None => {
-                "Add its other flags, such as --listen-client-urls, --advertise-client-urls and those for TLS.".into()
-            }
-        }];
+        let mut details = Vec::new();
+        if client_urls.is_none() {
+            details.push("Add --listen-client-urls, --advertise-client-urls and the flags for TLS.".to_owned());
+        }
         if client_urls.is_some() && self.request.operation() == Operation::Restore {
             details.push(
                 "If the old store runs at this address, stop it first; for a second Milvus, choose another address."
                     .into(),
             );
         }
-        if to.format == DataDirFormat::Etcd {
-            details.push(
-                "`eyrie serve --adopt-data` takes the same flags. For the etcd inside Milvus, this is its etcd.data.dir.".into(),
-            );
+        let settings = self.plan.settings.as_ref();
+        if to.format == DataDirFormat::Etcd && settings.is_none_or(|settings| !settings.is_complete) {
+            details
+                .push("If etcd runs inside Milvus, skip this step, and make this directory its etcd.data.dir.".into());
         }
         let commands = to.write.iter().map(|one| serve_command(to, one) + client_urls.as_deref().unwrap_or_default());
-        NextStep { commands: commands.collect(), details, ..NextStep::new("start the store") }
+        let user = describe_user(settings.and_then(|settings| settings.owners.store()));
+        let adoption = if to.format == DataDirFormat::Etcd { " (for Eyrie: `eyrie serve --adopt-data`)" } else { "" };
+        let text = format!("start the store{user}, adding its flags for compaction and quota{adoption}");
+        NextStep { commands: commands.collect(), details, ..NextStep::new(text) }
     }
 
     /// The flags with which the store serves where the configuration expects it. They open no other interface than that.
@@ -249,20 +265,28 @@ impl Outcome<'_> {
 
         let pairs: Vec<String> =
             settings.essential.iter().map(|(name, value)| printable(format!("{name}: {value}"))).collect();
-        let mut details: Vec<String> = pairs.chunks(2).map(|two| format!("  {}", two.join("    "))).collect();
+        let mut details: Vec<String> = pairs.chunks(4).map(|line| format!("  {}", line.join("    "))).collect();
         details.extend(settings.misplaced_queue.iter().map(printable));
-        if let Some(file) = &settings.milvus_file {
-            details.push(format!("If its own are lost, put a link to {} beside its milvus.yaml.", file.display()));
+        if settings.store == RestoredStore::EmbeddedElsewhere {
+            details.push("FIRST change its etcd.data.dir to the restored directory. Otherwise Milvus starts without the restored metadata.".into());
         }
-        if !settings.secrets.is_empty() {
-            details.push(format!("That file lacks these secrets: {}.", printable(settings.secrets.join(", "))));
+        if let Some(file) = &settings.milvus_file {
+            let secrets = match &settings.secrets[..] {
+                [] => String::new(),
+                names => format!(", and fill in {}", printable(names.join(", "))),
+            };
+            details.push(format!(
+                "If Milvus's configuration is lost, link {} beside its milvus.yaml{secrets}.",
+                file.display()
+            ));
         }
         if !settings.is_complete {
             details.push(
                 "The archive has no other settings. If Milvus asked for a login, set common.security.authorizationEnabled.".into(),
             );
         }
-        let text = format!("start Milvus {}{rebuilt}, with these settings", printable(&settings.version));
+        let user = describe_user(settings.milvus_owner());
+        let text = format!("start Milvus {}{user}{rebuilt}, with these settings", printable(&settings.version));
         NextStep { details, ..NextStep::new(text) }
     }
 
@@ -284,8 +308,18 @@ impl Outcome<'_> {
             return NextStep::new("continue the backup with its previous command; it begins a new timeline");
         };
 
-        let mut step = NextStep::new("continue the backup, unless its agent still runs");
-        step.commands.push(format!("eyrie agent --config {}", shell_word(file.as_os_str().as_encoded_bytes())));
+        if let Some(agent) = self.plan.settings.as_ref().and_then(|settings| settings.agent.as_ref()) {
+            return start_new_agent(agent);
+        }
+
+        let folder = AgentFolder(std::path::absolute(parent_of(file)).unwrap_or_default());
+        let text = "continue the backup, unless its agent still runs";
+        let mut step = match folder.unit().exists() && folder.config().file_name() == file.file_name() {
+            true => enable_unit(text, &folder),
+            false => {
+                NextStep { commands: vec![format!("eyrie agent --config {}", quote(file))], ..NextStep::new(text) }
+            }
+        };
         let target = self.request.changes.as_ref().map(|changes| &changes.queue).filter(|_| self.plan.rows.is_some());
         match (&invocation.config_file, target) {
             (Some(_), Some(QueueTarget::Named(queue))) if invocation.queue.as_ref() != Some(queue) => {
@@ -310,11 +344,42 @@ impl Outcome<'_> {
     }
 }
 
+fn start_new_agent(agent: &PlannedAgent) -> NextStep {
+    let silence = if agent.has_receivers { "" } else { "; it sends no alarms until you add `agent.notify`" };
+    let mut step = enable_unit(&format!("continue the backup{silence}"), &agent.folder);
+    if !agent.missing_files.is_empty() {
+        let files: Vec<String> = agent.missing_files.iter().map(|file| quote(file)).collect();
+        step.details.push(format!("FIRST write these files, which the archive does not keep: {}", files.join(" ")));
+    }
+    if !std::path::absolute(AgentFolder::NAME).is_ok_and(|found| found == agent.folder.0) {
+        step.details.push(format!("For other commands: export EYRIE_CONFIG={}", quote(&agent.folder.config())));
+    }
+    step
+}
+
+/// Starts an agent now, and after each reboot.
+fn enable_unit(text: &str, folder: &AgentFolder) -> NextStep {
+    NextStep {
+        commands: vec![format!("sudo systemctl enable --now {}", quote(&folder.unit()))],
+        details: vec![format!("Without systemd: eyrie agent --config {} --standby", quote(&folder.config()))],
+        ..NextStep::new(text)
+    }
+}
+
+/// The words that follow the name of a service whose files root has given away.
+fn describe_user(owner: Option<Owner>) -> String {
+    let name = owner.map(|owner| find_user_name(owner.uid).unwrap_or_else(|| owner.uid.to_string()));
+    name.map(|name| format!(" as user {}", printable(name))).unwrap_or_default()
+}
+
+fn quote(path: &Path) -> String {
+    shell_word(path.as_os_str().as_encoded_bytes())
+}
+
 fn serve_command(to: &ClusterTarget, one: &MemberTarget) -> String {
-    let path = |dir: &std::path::Path| shell_word(dir.as_os_str().as_encoded_bytes());
     let url = |member: &eyrie_state::Member| member.peer_urls.join(",");
     let peers = to.initial_members.iter().find(|member| member.id == one.member).map(url).unwrap_or_default();
-    let wal = one.wal_dir.as_ref().map_or(String::new(), |dir| format!(" --wal-dir {}", path(dir)));
+    let wal = one.wal_dir.as_ref().map_or(String::new(), |dir| format!(" --wal-dir {}", quote(dir)));
     let server = match to.format {
         DataDirFormat::Eyrie => "eyrie serve",
         DataDirFormat::Etcd => "etcd",
@@ -322,6 +387,6 @@ fn serve_command(to: &ClusterTarget, one: &MemberTarget) -> String {
     format!(
         "{server} --name {} --data-dir {}{wal} --listen-peer-urls {peers} --initial-advertise-peer-urls {peers}",
         shell_word(&one.name),
-        path(&one.data_dir)
+        quote(&one.data_dir)
     )
 }

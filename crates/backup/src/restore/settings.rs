@@ -1,15 +1,21 @@
 //! The settings with which the restored Milvus and its backup start: those in the archive, adapted to the targets.
 
-use std::path::PathBuf;
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
 
 use eyrie_archive::Sha256;
 use eyrie_disk::atomic;
+use eyrie_disk::datadir::DataDirFormat;
 use eyrie_message_queue::QueueConfig;
 use eyrie_milvus::{Description, Release, ReleaseFault};
 use eyrie_object_storage::bucket::{BucketConfig, BucketUrl, SecretSource};
+use eyrie_object_storage::owner::{Owner, PASSABLE};
 use eyrie_platform::settings::EffectiveSettings;
 use serde::Serialize;
 
+use super::agent::PlannedAgent;
+use super::owners::Owners;
 use super::plan::RestorePlan;
 use super::request::Request;
 use super::targets::MetadataTarget;
@@ -47,6 +53,8 @@ const ESSENTIAL: [&str; 19] = [
 const QUEUES: [&str; 4] = ["rocksmq", "kafka", "pulsar", "woodpecker"];
 /// While a reader of the queue is in this mode, it passes on nothing until it has caught up.
 const PURSUIT_MODE: &str = "mq.enablePursuitMode";
+/// Whether Milvus runs an etcd inside itself.
+const EMBED: &str = "etcd.use.embed";
 /// Milvus's default `minio.rootPath`.
 const OBJECTS_ROOT: &str = "files";
 
@@ -72,7 +80,25 @@ pub struct RestoredSettings {
     #[serde(skip)]
     pub(super) misplaced_queue: Option<String>,
     #[serde(skip)]
+    pub(super) store: RestoredStore,
+    #[serde(skip)]
+    pub(super) owners: Owners,
+    /// The agent whose configuration `backup_file` is, if the restore installs one.
+    #[serde(skip)]
+    pub(super) agent: Option<PlannedAgent>,
+    #[serde(skip)]
     files: Vec<(PathBuf, String)>,
+}
+
+/// What serves the restored metadata.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum RestoredStore {
+    /// A process of its own.
+    Separate,
+    /// The etcd inside Milvus, on its former directory.
+    Embedded,
+    /// The same on another directory.
+    EmbeddedElsewhere,
 }
 
 /// Where the restore puts Milvus's data.
@@ -87,12 +113,13 @@ impl RestoredSettings {
     pub(super) fn plan(setup: Option<Setup>, places: &Places<'_>) -> Option<Self> {
         let ([milvus], Some(target)) = (&places.plan.milvus[..], &places.request.metadata) else { return None };
         let config = setup.as_ref().and_then(|setup| setup.config().ok());
-        let mut settings = setup.map(|setup| setup.milvus).unwrap_or_default();
+        let setup = setup.unwrap_or_default();
+        let mut settings = setup.milvus.clone();
         let is_complete = !settings.values.is_empty();
         places.adapt_milvus(&mut settings, milvus);
         let archived_server = config.as_ref().and_then(|config| config.milvus.as_ref()?.bucket.endpoint.clone());
         places.adapt_server(&mut settings, archived_server.as_deref());
-        adapt_embedded_store(&mut settings, target);
+        let store = adapt_embedded_store(&mut settings, &setup, target);
 
         let stated = config.as_ref().and_then(|config| config.milvus.as_ref()?.version.clone());
         let version = stated.filter(|_| milvus.versions.is_empty()).unwrap_or_else(|| milvus.version());
@@ -111,18 +138,28 @@ impl RestoredSettings {
             section.settings = Some(milvus_file.clone());
         }
         let mut files = vec![(milvus_file.clone(), text)];
-        let backup = config.and_then(|config| write_config(&config).ok());
-        files.extend(backup.map(|text| (backup_file.clone(), text)));
+        let agent = places.plan_agent(&folder, &milvus_file);
+        if agent.is_none() {
+            files.extend(config.and_then(|config| write_config(&config).ok()).map(|text| (backup_file.clone(), text)));
+        }
+
+        let mut essential = list_essential(&settings);
+        if setup.is_embedded() {
+            essential.insert(0, (EMBED.to_owned(), (store != RestoredStore::Separate).to_string()));
+        }
 
         Some(Self {
             version,
-            essential: list_essential(&settings),
+            essential,
             misplaced_queue: places.queue.and_then(|queue| describe_misplaced(queue, &settings)),
             secrets,
             is_complete,
             missing_secrets,
-            backup_file: (files.len() > 1).then_some(backup_file),
+            backup_file: agent.as_ref().map(|agent| agent.folder.config()).or((files.len() > 1).then_some(backup_file)),
             milvus_file: Some(milvus_file),
+            store,
+            owners: Owners::choose(places.request, places.plan, places.queue, &setup.installation),
+            agent,
             files,
         })
     }
@@ -134,11 +171,39 @@ impl RestoredSettings {
                 atomic::create_dir(atomic::parent_of(path)).and_then(|()| atomic::write(path, text.as_bytes()));
             written.map_err(|cause| Error::local("write", path, cause))?;
         }
-        Ok(())
+
+        if let (Some(owner), Some(file)) = (self.milvus_owner(), &self.milvus_file) {
+            // The folder stays root's, since root may run the backup's configuration in it. On a volume without owners,
+            // the data causes a warning.
+            let _ = std::fs::set_permissions(atomic::parent_of(file), Permissions::from_mode(PASSABLE));
+            let _ = owner.give_tree(file);
+        }
+        self.agent.iter().try_for_each(PlannedAgent::install)
+    }
+
+    /// The user that gets Milvus's files from root.
+    pub(super) fn milvus_owner(&self) -> Option<Owner> {
+        match self.store {
+            RestoredStore::Separate => self.owners.milvus(),
+            RestoredStore::Embedded | RestoredStore::EmbeddedElsewhere => self.owners.milvus().or(self.owners.store()),
+        }
     }
 }
 
+/// Whether this process may create entries in a folder, or create the folder.
+pub(crate) fn can_create_in(folder: &Path) -> bool {
+    let nearest = folder.ancestors().find(|above| above.exists());
+    nearest.is_some_and(|nearest| rustix::fs::access(nearest, rustix::fs::Access::WRITE_OK).is_ok())
+}
+
 impl Places<'_> {
+    /// As with `init`, the agent's folder is in the working directory, where other commands find it.
+    fn plan_agent(&self, settings_folder: &Path, milvus_file: &Path) -> Option<PlannedAgent> {
+        let request = self.request.invocation.agent.as_ref()?;
+        let working_dir = std::env::current_dir().ok().filter(|dir| can_create_in(dir));
+        request.plan(working_dir.as_deref().unwrap_or(settings_folder), milvus_file).ok()
+    }
+
     fn adapt_milvus(&self, settings: &mut EffectiveSettings, milvus: &Description) {
         settings.set("etcd.rootPath", self.root().unwrap_or(&milvus.root));
         if let Some(prefix) = milvus.channel_prefix() {
@@ -253,16 +318,27 @@ fn describe_misplaced(queue: &QueueConfig, settings: &EffectiveSettings) -> Opti
     })
 }
 
-/// The etcd inside Milvus must start on the restored directory. Any other does not read this setting.
-fn adapt_embedded_store(settings: &mut EffectiveSettings, target: &MetadataTarget) {
-    let is_embedded = settings.get("etcd.use.embed").is_some_and(|value| value.eq_ignore_ascii_case("true"));
-    match target {
-        MetadataTarget::Members(to) if is_embedded => {
-            let dir = to.write.first().and_then(|member| std::path::absolute(&member.data_dir).ok());
-            dir.into_iter().for_each(|dir| settings.set("etcd.data.dir", &dir.display().to_string()));
-        }
-        _ if is_embedded => {}
-        _ => settings.values.retain(|name, _| !name.eq_ignore_ascii_case("etcd.data.dir")),
+/// The etcd inside Milvus must start on the restored directory. It cannot serve one of Eyrie, or a cluster.
+fn adapt_embedded_store(settings: &mut EffectiveSettings, setup: &Setup, target: &MetadataTarget) -> RestoredStore {
+    let can_embed = match target {
+        MetadataTarget::Members(to) => to.format == DataDirFormat::Etcd && to.initial_members.len() == 1,
+        MetadataTarget::Snapshot(_) => true,
+    };
+    let is_embedded = setup.is_embedded() && can_embed;
+    if setup.is_embedded() || settings.get(EMBED).is_some() {
+        settings.set(EMBED, &is_embedded.to_string());
+    }
+    if !is_embedded {
+        settings.values.retain(|name, _| !name.eq_ignore_ascii_case("etcd.data.dir"));
+        return RestoredStore::Separate;
+    }
+
+    let MetadataTarget::Members(to) = target else { return RestoredStore::EmbeddedElsewhere };
+    let dir = to.write.first().and_then(|member| std::path::absolute(&member.data_dir).ok()).unwrap_or_default();
+    settings.set("etcd.data.dir", &dir.display().to_string());
+    match setup.local_store() {
+        Some(former) if former.data_dir == dir => RestoredStore::Embedded,
+        _ => RestoredStore::EmbeddedElsewhere,
     }
 }
 

@@ -112,9 +112,28 @@ impl RestoreReport {
 
             write!(f, "{}", self.not_restored)?;
             write_list(f, "Notes:", &[&self.tasks[..], &self.notes.important].concat())?;
-            writeln!(f, "\nNext:")?;
-            self.next.iter().zip(1..).try_for_each(|(step, number)| step.write_numbered(f, number))
+            self.write_steps(f)
         })
+    }
+
+    /// The same for a user who has just read `plan`, the text of the plan: only what is new.
+    pub fn summary_after(&self, plan: &str) -> impl Display {
+        fmt::from_fn(move |f| {
+            let keep_new = |mut lines: Vec<String>| {
+                lines.retain(|line| !plan.contains(line.as_str()));
+                lines
+            };
+            keep_new(self.warnings.lines()).iter().try_for_each(|warning| writeln!(f, "WARNING: {warning}.\n"))?;
+            writeln!(f, "Restored and verified: revision {} of timeline {}.", self.revision, self.timeline)?;
+            write_list(f, "Also not restored:", &keep_new(self.not_restored.lines()))?;
+            write_list(f, "Notes:", &keep_new([&self.tasks[..], &self.notes.important].concat()))?;
+            self.write_steps(f)
+        })
+    }
+
+    fn write_steps(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        writeln!(f, "\nNext:")?;
+        self.next.iter().zip(1..).try_for_each(|(step, number)| step.write_numbered(f, number))
     }
 }
 

@@ -14,6 +14,7 @@ mod compare_members;
 mod failure;
 mod historical_watches;
 mod live_records;
+pub mod local;
 mod members;
 mod pages;
 mod snapshot;

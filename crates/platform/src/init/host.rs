@@ -12,7 +12,7 @@ use eyrie_text::shell_word;
 
 use super::folder::{self, CONFIG, FOLDER, SECRETS};
 use super::milvus::MilvusFiles;
-use super::{AgentFiles, AgentState, Choices, Layout, Milvus, Record, Site, to_yaml};
+use super::{AgentFiles, AgentFolder, AgentState, Choices, Layout, Milvus, Record, Site, to_yaml};
 use crate::compose::Origin;
 use crate::limits::{AGENT_LOG_LINES, AGENT_STOP_LIMIT};
 use crate::recover::wait_until;
@@ -20,7 +20,6 @@ use crate::settings::{Mode, read_layers};
 use crate::{Error, ErrorKind, Output, Result, Tool};
 
 const LOG: &str = "agent.log";
-const UNIT: &str = "eyrie-agent.service";
 
 /// A Milvus whose configuration and files this machine can read. The agent's files are in the working directory.
 pub struct HostSite {
@@ -43,10 +42,11 @@ impl HostSite {
         let mut layers = read_layers(&config)?;
         layers.add_overrides(&overrides);
 
+        let paths = AgentFolder(folder.clone());
         let layout = Layout {
-            config: folder.join(CONFIG),
-            secrets: folder.join(SECRETS),
-            state: folder.join("state"),
+            config: paths.config(),
+            secrets: paths.secrets(),
+            state: paths.state(),
             listen: "127.0.0.1:9180",
             // with overrides, the file no longer says what Milvus uses
             milvus_config: overrides.is_empty().then(|| config.clone()),
@@ -97,20 +97,6 @@ impl HostSite {
     fn find_process(&self) -> Option<u32> {
         find_agent(&self.layout.config)
     }
-
-    fn unit(&self, user: u32) -> String {
-        let quote = |path: &Path| {
-            let escaped = path.display().to_string().replace('\\', "\\\\").replace('"', "\\\"");
-            format!("\"{}\"", escaped.replace('%', "%%").replace('$', "$$"))
-        };
-        format!(
-            "[Unit]\nDescription=Eyrie backup agent\nAfter=network-online.target\nWants=network-online.target\n\n\
-             [Service]\nUser={user}\nExecStart={} agent --config {} --standby\nRestart=on-failure\nRestartSec=30\n\
-             TimeoutStopSec=90\n\n[Install]\nWantedBy=multi-user.target\n",
-            quote(&self.program),
-            quote(&self.layout.config)
-        )
-    }
 }
 
 impl Site for HostSite {
@@ -124,7 +110,7 @@ impl Site for HostSite {
 
     fn describe(&self) -> Vec<String> {
         let process = self.find_process().map(|id| format!("is the process {id}, and ")).unwrap_or_default();
-        let unit = shell_word(self.folder.join(UNIT).as_os_str().as_bytes());
+        let unit = shell_word(AgentFolder(self.folder.clone()).unit().as_os_str().as_bytes());
         let config = shell_word(self.layout.config.as_os_str().as_bytes());
         vec![
             format!("The agent {process}has its files in {}.", self.folder.display()),
@@ -156,10 +142,7 @@ impl Site for HostSite {
 
     fn install(&self, files: &AgentFiles) -> Result<()> {
         self.stop_agent()?;
-        folder::create(&self.layout.state)?;
-        let owner = self.folder.metadata().map_err(|error| folder::failed("read", &self.folder, &error))?.uid();
-        folder::write(&self.folder.join(UNIT), &self.unit(owner))?;
-        folder::write_files(&self.folder, files)
+        AgentFolder(self.folder.clone()).install(&self.program, files)
     }
 
     fn write_record(&self, record: &Record) -> Result<()> {

@@ -17,6 +17,7 @@ mod milvus;
 mod record;
 #[cfg(test)]
 mod tests;
+mod unit;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -29,6 +30,7 @@ pub use kubernetes::KubernetesSite;
 pub use locations::{Difference, Locations};
 pub use milvus::Milvus;
 pub use record::Record;
+pub use unit::AgentFolder;
 
 use crate::compose::Origin;
 use crate::settings::Overrides;

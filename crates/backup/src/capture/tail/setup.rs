@@ -33,7 +33,8 @@ impl Run<'_> {
 
         let Ok(Some(current)) = Setup::read(&self.backup.config) else { return };
         let newest = self.writer.catalog().current().newest_full();
-        let archived = newest.and_then(|full| Some(full.taken.setup.as_ref()?.sha256));
+        let archived = newest.and_then(|full| full.taken.setup.as_ref());
+        let archived = archived.map(|stored| stored.settings_sha256.unwrap_or(stored.sha256));
         let current = Some(current.hash());
         if archived == current {
             self.setup.requested = None;

@@ -82,13 +82,19 @@ pub(super) fn ask_login(name: Option<&str>) -> Option<Login> {
         None => ask("Milvus requires a login. User [root]: ").unwrap_or_else(|| "root".to_owned()),
     };
 
+    let password = ask_hidden(&format!("Password of {name} in Milvus: "))?;
+    Some(Login { name, secret: Secret::new(&password) })
+}
+
+/// Reads a line from the terminal without showing it. `None` for an empty one.
+pub(in crate::backup) fn ask_hidden(prompt: &str) -> Option<String> {
     let set_echo = |mode: &str| Tool::new("stty").run(&["-F", "/dev/tty", mode]);
     let is_hidden = set_echo("-echo").is_ok();
-    let password = ask(&format!("Password of {name} in Milvus: "));
+    let typed = ask(prompt);
     if is_hidden && set_echo("echo").is_ok() {
         eprintln!();
     }
-    Some(Login { name, secret: Secret::new(&password?) })
+    typed
 }
 
 fn ask(prompt: &str) -> Option<String> {

@@ -24,6 +24,7 @@ use eyrie_platform::settings::Overrides;
 use eyrie_platform::{Error, ErrorKind, Result};
 
 use self::access::AccessFlags;
+pub(super) use self::access::ask_hidden;
 use self::inside::Step;
 pub(super) use self::keys::KEY_FILE;
 use self::keys::KeyFlags;

@@ -1,0 +1,64 @@
+//! Completes the flags of `recover` with the archive's description of the installation, and with the user's secrets.
+
+use std::io::IsTerminal;
+
+use eyrie_archive::TimelineId;
+use eyrie_backup::Result;
+use eyrie_backup::config::Config;
+use eyrie_backup::recovery;
+use eyrie_backup::render::Operation;
+use eyrie_backup::repository::Archive;
+use eyrie_backup::repository::setup::Setup;
+use eyrie_backup::restore::{AgentRequest, ClusterTarget, Invocation};
+use eyrie_disk::datadir::DataDirFormat;
+use eyrie_object_storage::bucket::Secret;
+use eyrie_text::printable;
+
+use super::Recover;
+use crate::backup::init::ask_hidden;
+use crate::backup::restore::{new_token, single_member};
+use crate::backup::{Output, invalid, whole};
+
+impl Recover {
+    /// The new store, and what the restore knows of this process. A machine without a configuration also gets an agent.
+    pub(super) async fn choose_installation(
+        &self,
+        config: &Config,
+        archive: &Archive,
+    ) -> Result<(ClusterTarget, Invocation)> {
+        // the plan warns of settings that cannot be read
+        let setup = recovery::read_last_setup(config, archive, self.timeline.map(TimelineId)).await.ok().flatten();
+        let store = setup.as_ref().and_then(Setup::local_store);
+        let format = match self.store.as_deref() {
+            Some("eyrie") => DataDirFormat::Eyrie,
+            Some(_) => DataDirFormat::Etcd,
+            None => recovery::choose_format(store.as_ref()),
+        };
+        let data_dir = self
+            .data_dir
+            .clone()
+            .unwrap_or_else(|| recovery::choose_data_dir(store.as_ref(), &config.source.endpoints));
+        let cluster = ClusterTarget { format, ..single_member(&data_dir, &new_token(archive).await?)? };
+
+        let mut invocation = whole::invocation(&self.settings, config, &self.identity, Operation::Recover);
+        invocation.shows_plan = !self.yes;
+        if let (Some(setup), None, None) = (&setup, &invocation.config_file, config.archive.as_of) {
+            let program =
+                std::env::current_exe().map_err(|error| invalid(format!("cannot find this program: {error}")))?;
+            let ask = |title: &str| match self.dry_run {
+                true => None,
+                false => self.ask_secret(&format!("{title} (for the agent; Enter skips it)")),
+            };
+            invocation.agent = AgentRequest::new(setup, config, invocation.key_file.as_deref(), program, &ask).ok();
+        }
+        Ok((cluster, invocation))
+    }
+
+    /// `None` for an empty response, without a terminal, and with `--yes`.
+    pub(super) fn ask_secret(&self, title: &str) -> Option<Secret> {
+        if self.yes || self.output == Output::Json || !std::io::stdin().is_terminal() {
+            return None;
+        }
+        ask_hidden(&format!("Type the {}: ", printable(title))).map(Secret::new)
+    }
+}
