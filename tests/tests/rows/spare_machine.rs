@@ -1,0 +1,84 @@
+//! A rehearsal on a spare machine, while production and its backup run. The spare machine reaches the archive and the bucket
+//! with Woodpecker's logs, but production's store listens on a loopback of its own.
+
+use anyhow::{Result, ensure};
+use eyrie_tests::backup::run_concurrently;
+use eyrie_tests::files::files;
+use eyrie_tests::runbook::{Machine, RESTORED};
+
+use super::recorded::Scene;
+
+const IN_PLACE: [&str; 4] = [
+    "recover --archive $PRODUCTION/archive --yes",
+    "recover --archive $PRODUCTION/archive --yes --at latest",
+    "restore --config $PRODUCTION/eyrie.yaml --into-existing",
+    "restore --config $PRODUCTION/eyrie.yaml --metadata-only",
+];
+
+#[test]
+fn a_store_at_a_closed_port_is_not_lost_while_the_archive_grows() -> Result<()> {
+    let (production, spare) = start()?;
+    expect_refusals(&production, &spare, IN_PLACE)?;
+
+    // the advice
+    let before = files(&production.path("milvus"))?;
+    let targets = "--data-dir copy --to-bucket /var/lib/objects --to-queue woodpecker:///var/lib/objects/wp/files/wp";
+    spare.run_expecting(&format!("eyrie backup restore --archive $PRODUCTION/archive {targets}"), RESTORED)?;
+    ensure!(files(&production.path("milvus"))? == before, "the rehearsal has changed production's files");
+    Ok(())
+}
+
+#[test]
+fn an_empty_store_at_the_same_address_proves_no_loss() -> Result<()> {
+    let (production, mut spare) = start()?;
+    spare.start_store("eyrie serve --data-dir empty")?;
+    expect_refusals(&production, &spare, IN_PLACE)
+}
+
+#[test]
+fn targets_that_include_the_bucket_or_the_queue_of_production_are_refused() -> Result<()> {
+    let (production, spare) = start()?;
+    let restore = "restore --config $PRODUCTION/eyrie.yaml --move-queue-aside --to-bucket";
+    let same_bucket = format!("{restore} $PRODUCTION/milvus/objects --into-existing");
+    let same_queue = format!("{restore} /var/lib/objects");
+    expect_refusals(&production, &spare, [same_bucket.as_str(), same_queue.as_str()])
+}
+
+/// Returns production, and the spare machine.
+fn start() -> Result<(Machine, Machine)> {
+    let scene = Scene::unpack("2.6.3-local", true)?;
+    scene.put_revisions("before")?;
+    scene.put_revisions("from")?;
+    scene.backup("take")?;
+
+    // only the running backup can archive this revision
+    let mut production = scene.machine;
+    production.run("etcdctl put later 1")?;
+    production.start_backup()?;
+
+    let mut spare = Machine::new("unused", "unused")?;
+    spare.run("rm eyrie.yaml")?;
+    let folder = production.path("").display().to_string();
+    spare.environment.push(("PRODUCTION".into(), folder.trim_end_matches('/').to_owned()));
+    spare.environment.push(("EYRIE_CONFIG".into(), String::new()));
+    Ok((production, spare))
+}
+
+fn expect_refusals<const N: usize>(production: &Machine, spare: &Machine, lines: [&str; N]) -> Result<()> {
+    let before = files(&production.path("milvus"))?;
+    run_concurrently(lines, |line| {
+        let text = spare.run(&format!("eyrie backup {line} --data-dir new || echo \"exit code $?.\""))?;
+        let expected = ["exit code 2.", "is archiving it right now", "drill", "--to-bucket"];
+        ensure!(expected.iter().all(|words| text.contains(words)), "{line}:\n{text}");
+        Ok(())
+    })?;
+
+    ensure!(files(&production.path("milvus"))? == before, "production's bucket or queue has changed");
+    ensure!(!spare.path("new").exists(), "a data directory was written");
+
+    // the archive has the same writer and the same timeline
+    production.run("etcdctl put later 2")?;
+    production.wait_for_backup()?;
+    ensure!(production.timelines()?.len() == 1);
+    Ok(())
+}
