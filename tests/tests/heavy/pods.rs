@@ -65,6 +65,18 @@ fn recover_restores_a_milvus_in_compose() -> Result<()> {
     run_beside_compose("recover_compose.py")
 }
 
+#[test]
+#[ignore = "takes many minutes"]
+fn recover_takes_nothing_unreachable_for_lost_in_pods() -> Result<()> {
+    run_in_cluster("unreachable_kubernetes.py")
+}
+
+#[test]
+#[ignore = "takes many minutes"]
+fn recover_takes_nothing_unreachable_for_lost_in_compose() -> Result<()> {
+    run_beside_compose("unreachable_compose.py")
+}
+
 /// Everything in the cluster ends with this process.
 struct Node(Child);
 
