@@ -108,8 +108,13 @@ impl Deployment {
 
         let mut deployment = Self { milvus: None, broker, machine, rows: 0 };
         deployment.start_milvus(ENDPOINT)?;
-        deployment.machine.backup = Some(deployment.machine.start("backup.log", "eyrie agent --config eyrie.yaml")?);
+        deployment.start_agent()?;
         Ok(deployment)
+    }
+
+    fn start_agent(&mut self) -> Result<()> {
+        self.machine.backup = Some(self.machine.start("backup.log", "eyrie agent --config eyrie.yaml")?);
+        Ok(())
     }
 
     fn start_milvus(&mut self, endpoint: &str) -> Result<()> {
@@ -136,7 +141,8 @@ impl Deployment {
 
     /// Runs a `recover` for a new store, starts that, and waits until the backup follows it. Returns the report.
     fn restore(&mut self, command: &str) -> Result<String> {
-        self.machine.store = None;
+        // beside a running agent, `recover` would watch the archive for a minute
+        self.machine.stop()?;
         self.machine.run(&format!("rm -rf {DATA_DIR}"))?;
         if let Some(broker) = &self.broker {
             let topics = [0, 1, 2, 3].map(|number| format!("by-dev-rootcoord-dml_{number}"));
@@ -146,6 +152,7 @@ impl Deployment {
         let timelines = self.machine.timelines()?.len();
         let report = self.machine.run(&format!("{command} --data-dir {DATA_DIR} --store eyrie --yes"))?;
         self.machine.start_store(&format!("eyrie serve --data-dir {DATA_DIR}"))?;
+        self.start_agent()?;
         self.machine.wait_for_timeline(timelines + 1)?;
         Ok(report)
     }
