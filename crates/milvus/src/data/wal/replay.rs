@@ -12,7 +12,8 @@ use serde::Serialize;
 use super::LaterChange;
 use super::delete_order::{DeleteOrder, HiddenDeletes};
 use super::positions::DROPPED_STATES;
-use super::{Body, KeySample, LogMessage, Rows, Shard};
+use super::stored_segments::count_rows;
+use super::{Body, KeySample, LogMessage, ReplayedSegment, ReplayedShard, Rows, Shard};
 use crate::broadcast::{Broadcast, BroadcastKind, is_finished_task};
 use crate::ids::{CollectionId, FieldId, HybridTs, PartitionId, SegmentPath};
 use crate::limits::{LOG_ENDS_KEPT, REPEATED_DELETES_AGE_MAX_MS};
@@ -34,6 +35,10 @@ const MEMBERS_OF_STRUCT: u32 = 4;
 const ID_OF_MEMBER: u32 = 1;
 /// Milvus saves its clock three seconds ahead; the rest is a margin.
 const CLOCK_LEAD_MS: u64 = 4_000;
+/// The shards of a channel, and the segments of a shard, that a summary names. It must fit into one key, and a channel is
+/// lost as a whole.
+const SUMMARY_SHARDS_MAX: usize = 8;
+const SUMMARY_SEGMENTS_MAX: usize = 4;
 
 /// What one revision lacks.
 #[derive(Clone, Debug, Default)]
@@ -45,6 +50,8 @@ pub struct Replay {
     stored_until: BTreeMap<SegmentPath, HybridTs>,
     /// The segments with rows in binlogs: their virtual channel, and where those rows begin.
     starts: BTreeMap<SegmentPath, (String, HybridTs)>,
+    /// The rows that binlogs have of each segment.
+    stored_rows: BTreeMap<SegmentPath, u64>,
     capacities: BTreeMap<CollectionId, u64>,
     primary_keys: BTreeMap<CollectionId, proto::FieldSchema>,
     /// The highest ID of a field in each collection. A field that is added gets the next one.
@@ -57,6 +64,8 @@ pub struct Replay {
     until: HybridTs,
 
     replayed: BTreeMap<CollectionId, Replayed>,
+    /// The same by virtual channel, without segments.
+    replayed_shards: BTreeMap<String, ReplayedShard>,
     /// The segments that get rows: their virtual channel, the number of rows, and the newest time.
     written: BTreeMap<SegmentPath, (String, u64, HybridTs)>,
     /// The formats that the streaming service has chosen for new segments.
@@ -226,7 +235,11 @@ impl Replay {
         };
 
         let replayed = self.replayed.entry(rows.path.collection).or_default();
+        let of_shard =
+            self.replayed_shards.entry(shard.channel.clone()).or_insert_with(|| ReplayedShard::new(shard.collection));
+        of_shard.newest_ts = of_shard.newest_ts.max(message.time.0);
         if matches!(message.body, Body::Delete(_)) {
+            of_shard.deletes = of_shard.deletes.saturating_add(rows.count);
             replayed.deletes = replayed.deletes.saturating_add(rows.count);
             self.delete_order.count(&shard.channel, rows.path.partition, message.time, rows.count);
             return;
@@ -237,6 +250,7 @@ impl Replay {
         }
         // A segment that gets rows after an applied truncate was begun after it.
         self.removed.remove(&rows.path);
+        of_shard.inserts = of_shard.inserts.saturating_add(rows.count);
         replayed.inserts = replayed.inserts.saturating_add(rows.count);
         let (_, count, newest) =
             self.written.entry(rows.path).or_insert_with(|| (shard.channel.clone(), 0, message.time));
@@ -246,6 +260,27 @@ impl Replay {
     /// The counted messages, by collection.
     pub fn replayed(&self) -> &BTreeMap<CollectionId, Replayed> {
         &self.replayed
+    }
+
+    /// What shows later whether Milvus has the counted messages: for each physical channel, the shards with the most inserts.
+    pub fn summarize(&self) -> BTreeMap<String, Vec<ReplayedShard>> {
+        let mut replayed = self.replayed_shards.clone();
+        for (path, (channel, rows, newest)) in self.written.iter().rev() {
+            if let Some(shard) = replayed.get_mut(channel)
+                && shard.segments.len() < SUMMARY_SEGMENTS_MAX
+            {
+                let rows = rows.saturating_add(self.stored_rows.get(path).copied().unwrap_or(0));
+                shard.segments.push(ReplayedSegment { path: *path, rows, newest_ts: newest.0 });
+            }
+        }
+
+        let channels = self.shards.iter().filter_map(|(physical, shards)| {
+            let mut shards: Vec<_> = shards.values().filter_map(|shard| replayed.remove(&shard.channel)).collect();
+            shards.sort_by_key(|shard| std::cmp::Reverse(shard.inserts));
+            shards.truncate(SUMMARY_SHARDS_MAX);
+            (!shards.is_empty()).then(|| (physical.clone(), shards))
+        });
+        channels.collect()
     }
 
     /// What would hide counted deletes.
@@ -368,6 +403,8 @@ impl Replay {
                 let logs = proto::FieldBinlog::decode(value).unwrap_or_default().binlogs;
                 if *kind == LogKind::Delta {
                     self.delete_order.add_logs(*path, &logs);
+                } else {
+                    self.stored_rows.entry(*path).or_insert_with(|| count_rows(&logs));
                 }
                 self.log_ends.extend(logs.iter().map(|log| HybridTs(log.timestamp_to)));
                 while self.log_ends.len() > LOG_ENDS_KEPT {
