@@ -10,6 +10,7 @@ mod inline;
 mod maintenance;
 mod milvus;
 mod rows;
+mod write_check;
 
 use serde::{Deserialize, Serialize};
 
@@ -28,6 +29,7 @@ pub use self::rows::{
     ChannelMark, RowFile, RowLogStart, RowMark, RowRange, RowStop, RowsCut, RowsMerged, RowsStopped, SwitchedQueue,
     UnseenRows,
 };
+pub use self::write_check::{CheckState, CheckedWrites, MissingWrites, NamedPoint, WriteCheck};
 use crate::holds::{Held, Released};
 use crate::ids::{ArchiveId, Revision, Seq, Sha256, SourcePath, StoredPath, TimelineId, UnixMillis, WriterId};
 use crate::keys::KeysChanged;
@@ -130,6 +132,8 @@ pub enum RecordBody {
     Unnamed(Unnamed),
     /// Milvus has stored the rows of a segment wrongly.
     SegmentFault(SegmentFault),
+    /// A check whether Milvus has unflushed writes has begun, or has a result.
+    WriteCheck(WriteCheck),
     /// The user has confirmed that the source is meant to be without what it has lost so far.
     Acknowledged(Acknowledged),
 }
@@ -168,6 +172,7 @@ impl RecordBody {
         "rows_stopped",
         "unnamed",
         "segment_fault",
+        "write_check",
         "acknowledged",
     ];
 }

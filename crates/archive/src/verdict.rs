@@ -11,7 +11,7 @@ use crate::{
     ids::{Revision, TimelineId, UnixMillis},
     limits::ROWS_CURRENT_MS,
     loss::SourceLoss,
-    record::{QueueWindow, SegmentFault, Unflushed},
+    record::{QueueWindow, SegmentFault, Unflushed, WriteCheck},
     rows::{RowProtection, RowVerdict},
     spans::{Cause, MissingData, RevisionRange, point},
 };
@@ -87,6 +87,12 @@ pub struct Protection {
     /// The newest point in time without them: a timeline, and a revision or else its end.
     #[serde(skip)]
     pub before_faults: Option<(TimelineId, Option<Revision>)>,
+    /// The unflushed writes that Milvus is missing, or is not yet known to have.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub write_checks: Vec<WriteCheck>,
+    /// When the current timeline began, if that was with a restore from this archive.
+    #[serde(skip)]
+    pub restored_at_ms: Option<UnixMillis>,
     /// The state of the row log; `None` if no queue is configured. While it is current, nothing is only in the queue.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub row_log: Option<RowProtection>,
@@ -227,6 +233,8 @@ impl Catalog {
             unnamed: line.unnamed.clone(),
             segment_faults: line.segment_faults.clone(),
             before_faults: self.find_point_before_faults(),
+            write_checks: line.write_checks.clone(),
+            restored_at_ms: line.parent.is_some().then_some(line.began_at_ms),
             row_log: None,
         };
         protection.add_row_log(self.row_protection(restorable.zip(metadata_until_ms)));

@@ -7,7 +7,7 @@ use super::{Catalog, Timeline};
 use crate::{
     ids::{Revision, TimelineId, UnixMillis},
     limits::{OUTAGE_AFTER_RESTART_MS, OUTAGE_MS, SUMMARIES_MAX},
-    record::{Acknowledged, MilvusSummary, SegmentFault, TailCut},
+    record::{Acknowledged, CheckState, MilvusSummary, SegmentFault, TailCut, WriteCheck},
 };
 
 /// The collections at a revision.
@@ -120,6 +120,13 @@ impl Timeline {
         self.accepted_faults.iter().chain(&self.segment_faults)
     }
 
+    pub(super) fn set_write_check(&mut self, check: &WriteCheck) {
+        self.write_checks.retain(|known| known.subject != check.subject);
+        if check.state != CheckState::Closed {
+            self.write_checks.push(check.clone());
+        }
+    }
+
     pub(super) fn add_segment_fault(&mut self, fault: &SegmentFault) {
         if fault.mended_at.is_some() {
             self.segment_faults.retain(|known| !known.is_same(fault));
@@ -132,7 +139,7 @@ impl Timeline {
 
 impl Catalog {
     /// The newest point in time before the current timeline's open faults: a timeline, and a revision or else its end.
-    /// The archive does not know what a timeline was restored from, so this passes over those that began with a fault.
+    /// The archive may not know what a timeline was restored from, so this passes over those that began with a fault.
     pub(crate) fn find_point_before_faults(&self) -> Option<(TimelineId, Option<Revision>)> {
         let current = self.current();
         if let Some(revision) = current.segment_faults.iter().map(|fault| fault.before).min()? {
@@ -150,6 +157,7 @@ impl Catalog {
         self.acknowledged = self.acknowledged.max(Some(acknowledged));
         if let Some(line) = self.timelines.get_mut(&acknowledged.timeline) {
             line.unnamed.clear();
+            line.write_checks.retain(|check| check.state == CheckState::Waiting);
             line.accepted_faults.append(&mut line.segment_faults);
         }
     }

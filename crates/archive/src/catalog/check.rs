@@ -204,6 +204,7 @@ impl Catalog {
             | RecordBody::Released(_)
             | RecordBody::Unnamed(_)
             | RecordBody::SegmentFault(_)
+            | RecordBody::WriteCheck(_)
             | RecordBody::Acknowledged(_) => Ok(()),
             RecordBody::KeysChanged(changed) => self.check_keys_changed(changed),
             RecordBody::Verified(verified) => self.check_verified(verified),

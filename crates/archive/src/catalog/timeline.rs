@@ -7,7 +7,9 @@ use serde::{Deserialize, Serialize};
 use super::{DatedSummary, Outage};
 use crate::{
     ids::{LivedMillis, Revision, Seq, SourcePath, TimelineId, UnixMillis},
-    record::{Branch, CollectionPeak, Depth, FullTaken, GapFound, HoleFound, Segment, SegmentFault, Source},
+    record::{
+        Branch, CollectionPeak, Depth, FullTaken, GapFound, HoleFound, Segment, SegmentFault, Source, WriteCheck,
+    },
     rows::RowLogs,
 };
 
@@ -58,6 +60,9 @@ pub struct Timeline {
     /// Those that Milvus has mended. Some revisions still have them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mended_faults: Vec<SegmentFault>,
+    /// The checks of unflushed writes that are neither closed nor acknowledged.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub write_checks: Vec<WriteCheck>,
     /// Periods in which the backup did not follow the source, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub outages: Vec<Outage>,

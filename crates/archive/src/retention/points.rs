@@ -48,6 +48,16 @@ pub(super) fn kept_points<'a>(catalog: &'a Catalog, policy: &Policy) -> Vec<Kept
         let earlier: Vec<_> = earlier.map(|range| Restorable { to: range.to.min(loss.revision), ..*range }).collect();
         points.extend(newest_points(catalog, &earlier, KeepReason::BeforeLoss));
     }
+    if policy.keep_before_loss {
+        // the alarms name these points as the cure
+        let named = catalog.current().write_checks.iter().filter_map(|check| check.point.as_ref());
+        for point in named {
+            let Some(line) = catalog.timeline(point.timeline) else { continue };
+            // a revision has the writes of the row log up to the time of the next one
+            let revisions = [point.revision, point.revision.next()].into_iter();
+            points.extend(revisions.filter_map(|revision| point_at(catalog, line, revision, KeepReason::BeforeLoss)));
+        }
+    }
     points.extend(catalog.holds().flat_map(|hold| held_points(catalog, hold.held)));
     points
 }

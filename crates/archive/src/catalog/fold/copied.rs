@@ -43,6 +43,11 @@ impl Catalog {
         self.replica.is_some()
     }
 
+    /// The ID that an archive shares with its replicas.
+    pub fn origin(&self) -> &ArchiveId {
+        self.replica.as_ref().map_or(self.archive(), |replica| &replica.of)
+    }
+
     /// Whether it has never had a revision.
     pub(crate) fn is_blank(&self) -> bool {
         self.current == TimelineId(1) && self.current().newest_revision().is_none()
