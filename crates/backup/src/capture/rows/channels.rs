@@ -1,6 +1,7 @@
 //! Decides which channels the follower reads, in which queue, and from where.
 
 use std::collections::BTreeMap;
+use std::time::Instant;
 
 use eyrie_archive::record::{ChannelMark, RowLogStart, RowMark};
 use eyrie_archive::{Catalog, Timeline};
@@ -14,8 +15,8 @@ use super::identity::Probe;
 use super::state::{LogState, begin_channel, check_first};
 use super::switch::describe_unknown_queue;
 use super::{Failure, Follower};
-use crate::limits::ROWS_EARLIER_TIMELINES;
-use crate::repository::rows::millis_of;
+use crate::limits::{ROWS_EARLIER_TIMELINES, ROWS_SEARCH_PAUSE_FACTOR};
+use crate::repository::rows::{last_of, millis_of};
 use crate::{Error, ErrorKind};
 
 /// Where earlier logs have ended. Each mark names its queue.
@@ -25,6 +26,8 @@ pub(super) struct EarlierLogs {
     pub(super) last: Vec<ChannelMark>,
     /// The last ones of the timelines before.
     before_restore: Vec<ChannelMark>,
+    /// When Milvus continued in each channel that has lost its end. An earlier checkpoint may name a lost message.
+    pub(super) continued_at: BTreeMap<String, HybridTs>,
 }
 
 impl EarlierLogs {
@@ -32,7 +35,17 @@ impl EarlierLogs {
         let ends =
             |line: &Timeline| line.rows.logs.last().map(|log| list_ends(&log.start, &log.mark)).unwrap_or_default();
         let before = catalog.timelines().rev().skip(1).take(ROWS_EARLIER_TIMELINES);
-        Self { last: ends(catalog.current()), before_restore: before.flat_map(ends).collect() }
+        Self {
+            last: ends(catalog.current()),
+            before_restore: before.flat_map(ends).collect(),
+            continued_at: BTreeMap::new(),
+        }
+    }
+
+    /// The mark at which the last log has ended in this channel of this queue, with the time of its message.
+    fn find_end(&self, channel: &ChannelMark) -> Option<(ChannelMark, HybridTs)> {
+        let mark = self.last.iter().find(|mark| mark.name == channel.name && mark.queue == channel.queue)?;
+        Some((mark.clone(), HybridTs(mark.time?)))
     }
 }
 
@@ -177,20 +190,58 @@ impl Follower {
             }
         }
 
-        // Retention drops older messages first, so a queue without a later message that was read is a new one.
-        let is_later =
-            |mark: &&ChannelMark| mark.time.is_some_and(|time| millis_of(HybridTs(time)) >= channel.since_ms);
-        let is_replaced = match self.earlier.last.iter().filter(is_same).find(is_later).cloned() {
-            Some(mark) => self.probe(&channel.name, kind)?.find_last_read(&mark).await?.is_none(),
-            None => false,
-        };
-
         let Probe { reader, channel: named, .. } = self.probe(&channel.name, kind)?;
         let batch = reader.read(&named, &channel.id, 1).await?;
-        Ok(!is_replaced && !batch.lacks_beginning && check_first(kind, channel, batch.messages.first()).is_ok())
+        if batch.lacks_beginning || check_first(kind, channel, batch.messages.first()).is_err() {
+            return Ok(false);
+        }
+
+        let later_end = self.earlier.find_end(channel).filter(|(_, time)| millis_of(*time) >= channel.since_ms);
+        let Some((end, end_time)) = later_end else { return Ok(true) };
+        if self.probe(&channel.name, kind)?.find_last_read(&end).await?.is_some() {
+            return Ok(true);
+        }
+
+        // Retention drops older messages first. So this is a new queue with the same IDs, or one that has lost its end.
+        let is_old = batch.messages.first().is_some_and(|first| time_of(first) <= end_time);
+        let checkpoint = (last_of(channel.since_ms), channel.id.clone());
+        if !is_old || !self.probe(&channel.name, kind)?.has_checkpoint(&checkpoint).await? {
+            return Ok(false);
+        }
+        if self.find_continuation(&channel.name, kind, &channel.id, end_time).await?.is_none() {
+            let what =
+                format!("has lost its last messages of {}, and Milvus has not written to it since", channel.name);
+            return Err(self.not_the_queue(kind, &what));
+        }
+        Ok(true)
     }
 
-    /// Begins at the oldest message. Only after an earlier log: a first one that lacks a checkpoint is on the wrong queue.
+    /// The first message that Milvus has written after a lost one. Neither an old copy nor a rebuilt queue has any.
+    async fn find_continuation(
+        &mut self,
+        name: &str,
+        kind: QueueKind,
+        from: &[u8],
+        lost: HybridTs,
+    ) -> Result<Option<Message>, Failure> {
+        let began = Instant::now();
+        let mut is_rebuilt = false;
+        let is_later = |message: &LogMessage<'_>| {
+            is_rebuilt = message.is_closing_tick();
+            message.time > lost
+        };
+        let found = self.probe(name, kind)?.search(from, is_later).await?;
+
+        let (Some(first), false) = (found, is_rebuilt) else {
+            tokio::time::sleep(began.elapsed() * ROWS_SEARCH_PAUSE_FACTOR).await;
+            return Ok(None);
+        };
+        self.earlier.continued_at.insert(name.to_owned(), time_of(&first));
+        Ok(Some(first))
+    }
+
+    /// Begins at the first message after the gap. Only after an earlier log: a first one that lacks a checkpoint is on the
+    /// wrong queue.
     async fn begin_after_gap(&mut self, channel: &ChannelMark, kind: QueueKind) -> Result<ChannelMark, Failure> {
         let ChannelMark { name, since_ms, queue, .. } = channel;
         let is_named = self.positions.as_ref().is_some_and(|positions| positions.keys.names_queues());
@@ -198,15 +249,23 @@ impl Follower {
         let Probe { reader, channel: named, .. } = self.probe(name, kind)?;
         let oldest = reader.read(&named, kind.start(), 1).await?.messages.into_iter().next();
 
-        let time_of = |message: &Message| millis_of(LogMessage::decode(&message.properties, &message.payload).time);
-        match oldest.filter(|oldest| time_of(oldest) >= *since_ms) {
+        let first = match (oldest, self.earlier.find_end(channel)) {
+            (Some(oldest), _) if millis_of(time_of(&oldest)) >= *since_ms => Some(oldest),
+            // The checkpoint was in the lost end. Only rocksmq never gives the IDs of lost messages to new ones.
+            (Some(_), Some((_, end_time))) => {
+                let from = if kind == QueueKind::RocksMq { &channel.id[..] } else { kind.start() };
+                self.find_continuation(name, kind, from, end_time.max(last_of(*since_ms))).await?
+            }
+            _ => None,
+        };
+        match first {
             // the first millisecond may have one half of an upsert
-            Some(oldest) if follows_log => Ok(ChannelMark {
+            Some(first) if follows_log => Ok(ChannelMark {
                 name: name.clone(),
-                since_ms: UnixMillis(time_of(&oldest).0 + 1),
-                id: oldest.id.to_vec(),
+                since_ms: UnixMillis(millis_of(time_of(&first)).0 + 1),
+                id: first.id.to_vec(),
                 time: None,
-                complete_ms: UnixMillis(time_of(&oldest).0 - 1),
+                complete_ms: UnixMillis(millis_of(time_of(&first)).0 - 1),
                 queue: queue.clone(),
             }),
             _ => {
@@ -221,6 +280,10 @@ impl Follower {
 pub(super) fn list_ends(start: &RowLogStart, mark: &RowMark) -> Vec<ChannelMark> {
     let name_queue = |channel: &ChannelMark| channel.queue.clone().or_else(|| Some(start.queue.clone()));
     mark.channels.iter().map(|channel| ChannelMark { queue: name_queue(channel), ..channel.clone() }).collect()
+}
+
+fn time_of(message: &Message) -> HybridTs {
+    LogMessage::decode(&message.properties, &message.payload).time
 }
 
 /// The queue in which the first collection of a new channel was created: the present one, or one that the log has read

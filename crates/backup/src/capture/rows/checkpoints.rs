@@ -39,7 +39,8 @@ impl Follower {
             };
             // this log says that it lacks the messages at such a checkpoint
             let is_in_gap = log.start.lacks_until_ms.is_some() && millis_of(newest.0) < mark.since_ms;
-            if !is_in_gap && self.checked.get(&mark.name) != Some(&newest.1) {
+            let is_in_lost_end = self.earlier.continued_at.get(&mark.name).is_some_and(|time| newest.0 < *time);
+            if !is_in_gap && !is_in_lost_end && self.checked.get(&mark.name) != Some(&newest.1) {
                 unchecked.push((mark.clone(), kind, newest.clone()));
             }
         }

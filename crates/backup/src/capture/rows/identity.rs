@@ -9,7 +9,7 @@ use eyrie_milvus::QueueKind;
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::wal::{Body, LogMessage, LogPositions};
 
-use crate::limits::ROWS_CHECKPOINT_LEAD_MAX_MS;
+use crate::limits::{ROWS_BATCH_LEN, ROWS_CHECKPOINT_LEAD_MAX_MS};
 
 /// The channels that have shards.
 pub(crate) fn list_used_channels(positions: &LogPositions, kind: QueueKind) -> Vec<Channel> {
@@ -40,10 +40,10 @@ pub(crate) async fn has_checkpoints(queue: &Queue, kind: QueueKind, positions: &
 }
 
 /// Looks up single messages of one channel.
-pub(super) struct Probe<'a> {
-    pub(super) reader: &'a mut dyn QueueReader,
-    pub(super) kind: QueueKind,
-    pub(super) channel: Channel,
+pub(in crate::capture) struct Probe<'a> {
+    pub(in crate::capture) reader: &'a mut dyn QueueReader,
+    pub(in crate::capture) kind: QueueKind,
+    pub(in crate::capture) channel: Channel,
 }
 
 impl Probe<'_> {
@@ -62,7 +62,7 @@ impl Probe<'_> {
     }
 
     /// The last message that an earlier log has read, if the queue has it.
-    pub(super) async fn find_last_read(&mut self, mark: &ChannelMark) -> Result<Option<Message>> {
+    pub(in crate::capture) async fn find_last_read(&mut self, mark: &ChannelMark) -> Result<Option<Message>> {
         let time_of = |message: &Message| LogMessage::decode(&message.properties, &message.payload).time.0;
         Ok(self.find(&mark.id).await?.filter(|message| Some(time_of(message)) == mark.time))
     }
@@ -71,6 +71,26 @@ impl Probe<'_> {
     pub(super) async fn find_oldest_after(&mut self, id: &[u8]) -> Result<Option<Message>> {
         let oldest = self.reader.read(&self.channel, self.kind.start(), 1).await?.messages.into_iter().next();
         Ok(oldest.filter(|oldest| compare_ids(self.kind, &oldest.id, id) == Some(Ordering::Greater)))
+    }
+
+    /// Reads from an ID on, and returns the first message that `is_wanted` accepts.
+    pub(in crate::capture) async fn search(
+        &mut self,
+        from: &[u8],
+        mut is_wanted: impl FnMut(&LogMessage<'_>) -> bool + Send,
+    ) -> Result<Option<Message>> {
+        let mut last_id: Option<Vec<u8>> = None;
+        loop {
+            let mut batch = self.reader.read(&self.channel, last_id.as_deref().unwrap_or(from), ROWS_BATCH_LEN).await?;
+            batch.messages.retain(|message| last_id.as_deref() != Some(&message.id[..]));
+            last_id = batch.messages.last().map(|message| message.id.to_vec());
+
+            let found =
+                batch.messages.into_iter().find(|one| is_wanted(&LogMessage::decode(&one.properties, &one.payload)));
+            if found.is_some() || batch.is_at_end || last_id.is_none() {
+                return Ok(found);
+            }
+        }
     }
 
     async fn find(&mut self, id: &[u8]) -> Result<Option<Message>> {

@@ -33,11 +33,13 @@ use eyrie_milvus::{QueueKind, Roots};
 use tokio::sync::{mpsc, watch};
 
 use self::channels::{EarlierLogs, list_ends};
+pub(super) use self::identity::Probe;
 pub(crate) use self::identity::{has_checkpoints, list_used_channels};
 pub use self::locate::apply_queue_switch;
 pub(crate) use self::locate::locate_queue;
 pub(crate) use self::rescue::{Rescue, RescuedRows};
 pub use self::retention::QueueRetention;
+pub(super) use self::state::earliest_id;
 use self::state::{LogState, Round};
 use crate::capture::snapshot::BackupJob;
 use crate::limits::{
@@ -460,6 +462,7 @@ impl Follower {
     async fn end_log(&mut self, cause: String, is_upgrade: bool) -> Result<()> {
         self.cut().await?;
         self.earlier.last = self.log.take().map(|log| list_ends(&log.start, &log.mark)).unwrap_or_default();
+        self.readers.clear();
         self.searched.clear();
         self.checked.clear();
         self.reported = None;

@@ -319,7 +319,7 @@ pub(super) fn begin_channel(kind: QueueKind, name: &str, positions: &[(HybridTs,
 }
 
 /// The earliest ID of these positions; the start of the queue if they cannot be compared.
-fn earliest_id(kind: QueueKind, positions: &[(HybridTs, Vec<u8>)]) -> &[u8] {
+pub(in crate::capture) fn earliest_id(kind: QueueKind, positions: &[(HybridTs, Vec<u8>)]) -> &[u8] {
     let mut ids = positions.iter().map(|(_, id)| id.as_slice());
     let first = ids.clone().next().unwrap_or(kind.start());
     let earliest =
