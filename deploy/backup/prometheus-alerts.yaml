@@ -92,6 +92,12 @@ groups:
         annotations:
           summary: Milvus has stored rows twice, or has skipped a flush
           description: Stop its clients. The agent's /healthz names the point in time to go back to.
+      - alert: EyrieBackupWritesLost
+        expr: eyrie_backup_alarm{alarm=~"restore_incomplete|writes_lost"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: Milvus is missing writes that the archive has
+          description: Run `eyrie backup check`. It names the writes, and the command that restores them.
       - alert: EyrieBackupSourceLostData
         expr: eyrie_backup_alarm{alarm="source_lost_data"} == 1
         labels: {severity: warning}

@@ -454,6 +454,14 @@ pub const ROWS_CREATED_MAX: usize = 1024;
 pub const DELETES_PAUSE_MAX_MS: u64 = 30_000;
 /// Interval at which the catalog is searched for files of the row log to merge.
 pub const ROWS_MERGE_EVERY: Duration = Duration::from_secs(10);
+/// After a search through a queue without a result, the next one waits so many times as long as the search took.
+pub const ROWS_SEARCH_PAUSE_FACTOR: u32 = 4;
+/// How long a source may take to show the receipt of a restore. `check` must also work without the source.
+pub const RECEIPT_READ_LIMIT: Duration = Duration::from_secs(2);
+/// The least pause between two searches for evidence that Milvus has unflushed writes. An operator waits for the result.
+pub const WRITE_CHECK_EVERY: Duration = Duration::from_secs(1);
+/// The same once the evidence seems to be gone.
+pub const WRITE_CHECK_UNKNOWN_EVERY: Duration = Duration::from_secs(30);
 
 /// Parts of an index file that are transferred at once.
 pub(crate) const INDEX_PARTS_AT_ONCE: usize = 3;

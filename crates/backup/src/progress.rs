@@ -108,6 +108,11 @@ pub enum Event {
         /// Human-readable message.
         message: String,
     },
+    /// The source is the result of a restore from this archive.
+    Restored {
+        /// Human-readable message.
+        message: String,
+    },
     /// The source has a revision that is not archived yet.
     Received {
         /// The revision.

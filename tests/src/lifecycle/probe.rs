@@ -104,7 +104,9 @@ impl World {
         let is_requested = !flags.contains("--at") || flags.contains(&flags_of(point));
         require!(is_requested, "a restore gives another point", "{summary}");
 
-        let content = snapshot_file::read(&std::fs::read(scratch.join("keys.db"))?)?;
+        let mut content = snapshot_file::read(&std::fs::read(scratch.join("keys.db"))?)?;
+        // the model does not know the receipt that an earlier restore has left in the source
+        content.keys.remove("__eyrie/restore-receipt");
         let Some(state) = self.model.find(point.revision, &content.keys).cloned() else {
             violate!(
                 "a restore gives wrong keys",

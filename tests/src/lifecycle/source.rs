@@ -98,7 +98,8 @@ impl Source {
         let all = pb::RangeRequest { key: vec![0].into(), range_end: vec![0].into(), ..Default::default() };
         let request = self.request(all)?;
         let response = self.runtime.block_on(self.kv()?.range(request))?.into_inner();
-        let keys = response.kvs.iter().map(|pair| (String::from_utf8_lossy(&pair.key).into(), pair.value.to_vec()));
+        let modeled = response.kvs.iter().filter(|pair| pair.key[..] != b"__eyrie/restore-receipt"[..]);
+        let keys = modeled.map(|pair| (String::from_utf8_lossy(&pair.key).into(), pair.value.to_vec()));
         Ok((response.header.as_ref().context("a header")?.revision, keys.collect()))
     }
 

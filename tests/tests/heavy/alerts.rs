@@ -36,6 +36,7 @@ const AGENT: [(&str, &[Course]); 31] = [
     ("EyrieBackupSourceEmptied", &[("eyrie_backup_alarm{alarm=\"source_emptied\"}", "1+0")]),
     ("EyrieBackupMilvusMoved", &[("eyrie_backup_alarm{alarm=\"milvus_moved\"}", "1+0")]),
     ("EyrieBackupRowsStoredWrongly", &[("eyrie_backup_alarm{alarm=\"rows_stored_wrongly\"}", "1+0")]),
+    ("EyrieBackupWritesLost", &[("eyrie_backup_alarm{alarm=\"writes_lost\"}", "1+0")]),
     ("EyrieBackupCollectionUnnamed", &[("eyrie_backup_alarm{alarm=\"collection_unnamed\"}", "1+0")]),
     ("EyrieBackupSourceLostData", &[("eyrie_backup_alarm{alarm=\"source_lost_data\"}", "1+0")]),
     ("EyrieBackupQueueNotArchived", &[("eyrie_backup_alarm{alarm=\"queue_not_archived\"}", "1+0")]),

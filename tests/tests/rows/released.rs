@@ -30,6 +30,7 @@ fn an_archive_of_0_2_0_is_restored_and_continued() -> Result<()> {
 
     queue.continue_on("new")?;
     queue.configure("new-queue", &more(&queue)?)?;
+    queue.take_ok()?;
     segments.push(100);
     queue.milvus.flush(100)?;
     queue.save_checkpoint()?;

@@ -213,11 +213,13 @@ fn observing(reporter: Reporter, agent: AgentHandle, ready: impl Fn() + Send + S
     })
 }
 
-/// Sends a notification when the history breaks. That is an event, not a state: the backup continues at once.
+/// Sends a notification when the history breaks, or a restore ends it. That is an event: the backup continues at once.
 fn notifying(reporter: Reporter, notices: Notifications) -> Reporter {
     Reporter::new(move |event| {
         if let Event::Failed { what: "history", message } = &event {
             notices.send("history-broke", Severity::Critical, message.clone(), None);
+        } else if let Event::Restored { message } = &event {
+            notices.send("source-restored", Severity::Info, message.clone(), None);
         }
         reporter.report(event);
     })

@@ -3,7 +3,7 @@
 #![allow(missing_docs, reason = "the variants explain their fields")]
 
 use eyrie_archive::catalog::Outage;
-use eyrie_archive::record::SegmentFault;
+use eyrie_archive::record::{SegmentFault, WriteCheck};
 use eyrie_archive::rows::RowGap;
 use eyrie_archive::{Revision, SourceLoss, SourcePath, TimelineId, UnixMillis, Verdict};
 use eyrie_message_queue::{Preparation, QueueConfig};
@@ -24,6 +24,8 @@ pub enum Warning {
     FollowsLoss { loss: SourceLoss, is_partial: bool },
     /// Milvus had stored this segment wrongly by then.
     FollowsSegmentFault(SegmentFault),
+    /// The timeline began with a restore, whose replayed writes it may not have.
+    FollowsIncompleteRestore(WriteCheck),
     /// The requested time is within an outage of the backup.
     InOutage { timeline: TimelineId, outage: Outage },
     /// `latest` is an earlier revision, because the newest one is incomplete.

@@ -15,6 +15,7 @@ use eyrie_object_storage::progress::Reporter;
 
 use super::live::{LiveStore, connect, read_catalog};
 use super::worker::invalid;
+use crate::agent::alarms::WrongRows;
 use crate::config::Config;
 use crate::flush::FlushClient;
 use crate::limits::{RECOVERY_CALL_LIMIT, RECOVERY_FLUSH_LIMIT, RECOVERY_POLL};
@@ -161,7 +162,7 @@ pub(super) async fn compare_store(config: &Config, root: &str, revision: Revisio
 }
 
 /// Waits until the current timeline can be restored at this revision or a later one; with `needs_rows`, also until its
-/// row log is current.
+/// row log is current, and the backup has compared Milvus with the receipt of its restore.
 ///
 /// # Errors
 /// Why it cannot.
@@ -177,7 +178,11 @@ pub(super) async fn await_backup(
         if protection.restorable.as_ref().is_none_or(|point| point.revision < revision) {
             return Err(format!("the archive has no complete point in time at revision {revision} or later"));
         }
-        protection.row_log_problem().filter(|_| needs_rows).map_or(Ok(()), Err)
+        if !needs_rows {
+            return Ok(());
+        }
+        let waiting = WrongRows::list(&protection).into_iter().find(WrongRows::is_waiting);
+        protection.row_log_problem().or(waiting.map(|wrong| wrong.to_string())).map_or(Ok(()), Err)
     };
     retry(Instant::now(), limit, check).await
 }

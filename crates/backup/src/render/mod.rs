@@ -10,6 +10,7 @@ mod remedies;
 mod rows;
 mod undo;
 mod warnings;
+mod write_checks;
 
 use std::fmt;
 use std::ops::{Deref, DerefMut};
@@ -20,6 +21,8 @@ use serde::{Serialize, Serializer};
 pub(crate) use self::collections::describe_missing_binlogs;
 use self::command_line::CommandLine;
 pub(crate) use self::warnings::{describe_newest, describe_unknown_metadata};
+pub(crate) use self::write_checks::warn_of_earlier_restore;
+pub use self::write_checks::{advise_on_write_check, describe_write_check};
 use crate::Error;
 use crate::findings::{FollowUp, Loss, Warning};
 

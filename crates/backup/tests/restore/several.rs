@@ -72,7 +72,7 @@ async fn restored(archive: &Bucket, dir: &Path, request: Request) -> (BTreeSet<S
     let plan = prepared.plan().clone();
     prepared.run(&Reporter::none()).await.unwrap();
     let first = |key: String| key.split('/').next().unwrap().to_owned();
-    (live_keys(&file).into_iter().map(first).collect(), plan)
+    (live_keys(&file).into_iter().filter(|key| key != "__eyrie/restore-receipt").map(first).collect(), plan)
 }
 
 fn set(roots: &[&str]) -> BTreeSet<String> {

@@ -1,6 +1,6 @@
 //! `acknowledge`: confirms that the source is meant to be without what it has lost.
 
-use eyrie_archive::record::Acknowledged;
+use eyrie_archive::record::{Acknowledged, CheckState};
 use eyrie_archive::{Protection, RecordBody};
 use eyrie_backup::Result;
 use eyrie_backup::agent::alarms::{Problem, WrongRows};
@@ -24,10 +24,12 @@ pub(super) struct Acknowledge {
 impl Acknowledge {
     pub(super) async fn run(self) -> i32 {
         match (self.record().await, self.output) {
-            (Ok(Protection { loss, unnamed, segment_faults, .. }), Output::Json) => {
-                progress::json(
-                    &json!({"event": "acknowledged", "loss": loss, "unnamed": unnamed, "segment_faults": segment_faults}),
-                );
+            (Ok(Protection { loss, unnamed, segment_faults, mut write_checks, .. }), Output::Json) => {
+                write_checks.retain(|check| check.state != CheckState::Waiting);
+                let mut event = json!({"event": "acknowledged", "loss": loss, "unnamed": unnamed});
+                event["segment_faults"] = json!(segment_faults);
+                event["write_checks"] = json!(write_checks);
+                progress::json(&event);
             }
             (Ok(protection), Output::Text) => out(&describe(protection)),
             (Err(error), _) => return ended(self.output, &error),
@@ -40,7 +42,7 @@ impl Acknowledge {
         let (_, archive) = self.settings.archive()?;
         let protection = archive.read_catalog().await?.catalog.protection();
         if let Some(newest) = &protection.newest
-            && (protection.loss.is_some() || !protection.unnamed.is_empty() || !protection.segment_faults.is_empty())
+            && (protection.loss.is_some() || !protection.unnamed.is_empty() || !list_wrong_rows(&protection).is_empty())
         {
             let seen = Acknowledged { timeline: newest.timeline, revision: newest.revision };
             requests::record(&archive, vec![RecordBody::Acknowledged(seen)]).await?;
@@ -49,8 +51,13 @@ impl Acknowledge {
     }
 }
 
+/// A check that still waits for Milvus cannot be acknowledged.
+fn list_wrong_rows(protection: &Protection) -> Vec<String> {
+    WrongRows::list(protection).iter().filter(|wrong| !wrong.is_waiting()).map(ToString::to_string).collect()
+}
+
 fn describe(protection: Protection) -> String {
-    let wrong = WrongRows::of(&protection).map(|wrong| wrong.to_string());
+    let wrong = list_wrong_rows(&protection);
     let Protection { loss, unnamed, .. } = protection;
     let unnamed = (!unnamed.is_empty()).then(|| Problem::Unnamed(unnamed).to_string());
     let losses: Vec<String> = loss.iter().map(ToString::to_string).chain(unnamed).chain(wrong).collect();

@@ -1,7 +1,8 @@
 //! `check`: the verdict on the newest point in time and its age, as an exit code for monitoring.
 
 use eyrie_archive::{Catalog, Period, UnixMillis};
-use eyrie_backup::agent::alarms::{CheckLimits, MOVED_ADVICE, Problem, UNNAMED_ADVICE, find_problems};
+use eyrie_backup::agent::alarms::{CheckLimits, MOVED_ADVICE, Problem, UNNAMED_ADVICE, WrongRows, find_problems};
+use eyrie_backup::capture::has_unfollowed_restore;
 use eyrie_backup::config::Config;
 use eyrie_backup::live::names::CollectionNames;
 use eyrie_backup::repository::Archive;
@@ -11,6 +12,9 @@ use serde_json::json;
 use super::settings::Settings;
 use super::{DONE, FAILED, Output, REFUSED, print_error, protection};
 use crate::output::out;
+
+/// The first word of the output if the backup works, and only waits for a restored Milvus.
+pub(super) const WAITING: &str = "WAITING";
 
 #[derive(clap::Args)]
 pub(super) struct Check {
@@ -47,22 +51,19 @@ impl Check {
         let limits = CheckLimits { max_age: self.max_age, max_row_age: self.max_row_age };
         let mut found = find_problems(&config, (&reading, &verdict), limits, now);
         found.extend(unusable.clone().map(Problem::FilesUnusable));
+        if found.is_empty() && has_unfollowed_restore(&config, &reading.catalog).await {
+            found.push(Problem::RestoreNotFollowed);
+        }
         let problems: Vec<String> = found.iter().map(ToString::to_string).collect();
 
         let advisor = self.settings.advisor(Some(&reading.catalog));
         // the verdict is only that of the catalog
         let mut text = if unusable.is_some() { String::new() } else { protection::text(&verdict, now, &advisor) };
-        text.extend(found.iter().filter_map(|problem| match problem {
-            Problem::Unnamed(_) => Some(format!("Next: {UNNAMED_ADVICE} {}.\n", advisor.command("acknowledge"))),
-            Problem::FilesUnusable(files) => Some(format!("Next: {}.\n", files.advise(|words| advisor.command(words)))),
-            Problem::MilvusMoved(_) => Some(format!("Next: {MOVED_ADVICE}.\n")),
-            Problem::WrongRows(wrong) => Some(format!("Next: {}.\n", wrong.advise(|words| advisor.command(words)))),
-            Problem::DrillFailed { .. } => Some(format!(
-                "Next: resolve the cause of the failed test, and repeat it: {}.\n",
-                advisor.command("drill")
-            )),
-            _ => None,
-        }));
+        let command = |words: &str| advisor.command(words);
+        text.extend(found.iter().filter_map(|problem| advise(problem, command)).map(|next| format!("Next: {next}.\n")));
+        for lost in WrongRows::list(&verdict).iter().filter(|wrong| matches!(wrong, WrongRows::Queue(_))) {
+            text += &format!("WARNING: {lost}.\n  Next: {}.\n", lost.advise(command));
+        }
         let queue_loss = eyrie_backup::recovery::find_queue_loss(&reading.catalog);
         if let Some((until, cause)) = &queue_loss {
             text += &format!(
@@ -70,7 +71,11 @@ impl Check {
                  were written around that time. A restore with --at {until} has all writes up to it, and no later ones.\n"
             );
         }
-        let headline = if problems.is_empty() { "OK".to_owned() } else { format!("FAILED: {}", problems.join("; ")) };
+        let headline = match &found[..] {
+            [] => "OK".to_owned(),
+            [Problem::WrongRows(wrong)] if wrong.is_waiting() => format!("{WAITING}: {wrong}"),
+            _ => format!("FAILED: {}", problems.join("; ")),
+        };
         let page = format!("{headline}\n{text}");
         let names = read_names(&config, &reading.catalog, &page).await.unwrap_or_default();
         match self.output {
@@ -95,6 +100,21 @@ impl Check {
         }
         if problems.is_empty() { DONE } else { FAILED }
     }
+}
+
+/// The next step, unless the verdict has it. `command` completes the words after `eyrie backup`.
+fn advise(problem: &Problem, command: impl Fn(&str) -> String) -> Option<String> {
+    Some(match problem {
+        Problem::Unnamed(_) => format!("{UNNAMED_ADVICE} {}", command("acknowledge")),
+        Problem::FilesUnusable(files) => files.advise(command),
+        Problem::MilvusMoved(_) => MOVED_ADVICE.to_owned(),
+        Problem::WrongRows(wrong) => wrong.advise(command),
+        Problem::RestoreNotFollowed => format!("start the agent; if you use none, run {}", command("take")),
+        Problem::DrillFailed { .. } => {
+            format!("resolve the cause of the failed test, and repeat it: {}", command("drill"))
+        }
+        _ => return None,
+    })
 }
 
 /// The names for the IDs in a text. They are as secret as the archive, so only a user who can read the agent's key gets them.

@@ -82,6 +82,7 @@ impl State {
                 (self.objects, self.bytes, self.open) = (count.objects, count.bytes, count.open);
                 self.show_status(progress);
             }
+            Event::Restored { message } => progress.line(message),
             Event::Protection(_) => {}
             Event::Recoverable { revision } => {
                 self.recoverable = revision.0;
@@ -151,6 +152,7 @@ fn machine(event: &Event) -> Option<Value> {
         Event::Deleting { files, of_files } => json!({"event": "deleting", "files": files, "of_files": of_files}),
         Event::Failed { what, message } => json!({"event": "failed", "what": what, "words": message}),
         Event::Recoverable { revision } => json!({"event": "recoverable", "revision": revision.0}),
+        Event::Restored { message } => json!({"event": "source_restored", "words": message}),
         Event::Progress(_)
         | Event::Protection(_)
         | Event::Received { .. }

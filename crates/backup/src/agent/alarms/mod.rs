@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 pub(super) use self::facts::{ArchiveFailure, ArchiveSummary, Damage, Facts, JobFacts, JobQueue, Phase, WaitingJob};
 pub use self::facts::{CriticalFinding, SourceReport};
-pub use self::problems::{CheckLimits, MOVED_ADVICE, Problem, UNNAMED_ADVICE, WrongRows, find_problems};
+pub use self::problems::{CheckLimits, MOVED_ADVICE, Problem, UNNAMED_ADVICE, WrongRows, WrongSegments, find_problems};
 pub use self::replicas::ReplicaStatus;
 pub(super) use self::replicas::{ReplicaFacts, ReplicaFailure};
 pub(super) use self::tracker::NoticeTracker;
@@ -116,6 +116,8 @@ pub enum AlarmKind {
     CollectionUnnamed,
     /// Milvus has stored rows twice, or not at all.
     RowsStoredWrongly,
+    /// Milvus is missing writes that its restore has replayed.
+    RestoreIncomplete,
     /// No point in time can be restored yet.
     NeverBackedUp,
     /// The newest restorable point in time is too old.
@@ -128,6 +130,10 @@ pub enum AlarmKind {
     JobsLate,
     /// The last run of a job failed.
     JobFailed,
+    /// Milvus's queue has lost unflushed writes.
+    WritesLost,
+    /// Milvus is not known to have the writes that its restore has replayed.
+    RestoreUnverified,
     /// Most collections were dropped at the source.
     SourceLostData,
     /// Damaged files affect only earlier points in time.
@@ -154,7 +160,7 @@ pub enum AlarmKind {
 
 impl AlarmKind {
     /// All kinds.
-    pub const ALL: [Self; 28] = [
+    pub const ALL: [Self; 31] = [
         Self::ArchiveEmptied,
         Self::ArchiveUnreachable,
         Self::MilvusMoved,
@@ -166,12 +172,15 @@ impl AlarmKind {
         Self::SourceEmptied,
         Self::CollectionUnnamed,
         Self::RowsStoredWrongly,
+        Self::RestoreIncomplete,
         Self::NeverBackedUp,
         Self::Behind,
         Self::DrillFailed,
         Self::ClusterCritical,
         Self::JobsLate,
         Self::JobFailed,
+        Self::WritesLost,
+        Self::RestoreUnverified,
         Self::SourceLostData,
         Self::HistoryDamaged,
         Self::MetadataOnly,
@@ -224,6 +233,10 @@ impl AlarmKind {
             }
             Self::CollectionUnnamed => ("source-lost-data", Critical, "The key is back, or its loss was acknowledged."),
             Self::RowsStoredWrongly => ("source-lost-data", Critical, "The wrong rows were undone or acknowledged."),
+            Self::RestoreIncomplete | Self::WritesLost => {
+                ("source-lost-data", Critical, "The store was replaced, or the loss was acknowledged.")
+            }
+            Self::RestoreUnverified => ("restore-unverified", Warning, "The check of the restore has ended."),
             Self::QueueNotArchived => ("queue-not-archived", Warning, "The message queue is archived again."),
             Self::FlushFailed => ("flush-failed", Warning, "No flush is failing any more."),
             Self::RowsBehind => ("rows-behind", Warning, "No rows are overdue for a flush any more."),

@@ -4,11 +4,12 @@
 use std::fmt;
 
 use eyrie_archive::catalog::Past;
-use eyrie_archive::record::{Drilled, SegmentFault, SegmentFaultKind};
+use eyrie_archive::record::{CheckState, Drilled, SegmentFault, SegmentFaultKind, WriteCheck};
 use eyrie_archive::{Completeness, Period, Protection, Reading, Revision, SourceLoss, TimelineId, UnixMillis, Verdict};
 
 use crate::agent::Followed;
 use crate::config::Config;
+use crate::render::{advise_on_write_check, describe_write_check};
 use crate::repository::probe::UnusableFiles;
 use crate::wording::{duration, plural};
 
@@ -31,8 +32,10 @@ pub enum Problem {
     SourceLostData,
     /// Milvus writes to these collections, whose keys were deleted.
     Unnamed(Vec<i64>),
-    /// Milvus has stored rows twice, or not at all.
+    /// Milvus has wrong rows, or may have.
     WrongRows(WrongRows),
+    /// The source is a restored store, of which the archive knows nothing yet.
+    RestoreNotFollowed,
     /// The last drill has failed.
     DrillFailed {
         /// The revision that it tested.
@@ -53,9 +56,20 @@ pub enum Problem {
     RowsBehind(Period),
 }
 
+/// A reason to distrust the rows that Milvus serves.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum WrongRows {
+    /// Milvus has stored rows twice, or not at all.
+    Segments(WrongSegments),
+    /// Milvus is missing the replayed writes of its restore, or is not known to have them.
+    Restore(WriteCheck),
+    /// Milvus's queue has lost unflushed writes. The backup works, so `check` only warns.
+    Queue(WriteCheck),
+}
+
 /// The segments of the current timeline that Milvus has stored wrongly.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct WrongRows {
+pub struct WrongSegments {
     first: SegmentFault,
     others: u64,
     /// Whether a flush may mend all of them.
@@ -91,7 +105,8 @@ pub fn find_problems(
     problems.extend(protection.row_log_problem().map(|_| Problem::QueueNotArchived));
     problems.extend(unaccepted_loss(protection, !config.keeps_before_loss()).map(|_| Problem::SourceLostData));
     problems.extend(unnamed(protection));
-    problems.extend(WrongRows::of(protection).map(Problem::WrongRows));
+    let wrong_rows = WrongRows::list(protection).into_iter().filter(|wrong| !matches!(wrong, WrongRows::Queue(_)));
+    problems.extend(wrong_rows.map(Problem::WrongRows));
     problems.extend(failed_drill(reading.catalog.drills().last()));
 
     // a running backup is always copying the objects of its newest revisions; the age shows if it falls behind
@@ -136,8 +151,36 @@ pub const UNNAMED_ADVICE: &str = "Do not restart Milvus: first copy the rows to 
                                   they are not needed, run";
 
 impl WrongRows {
-    /// `None` if there is none.
+    /// The first of [`Self::list`].
     pub fn of(protection: &Protection) -> Option<Self> {
+        Self::list(protection).into_iter().next()
+    }
+
+    /// All reasons.
+    pub fn list(protection: &Protection) -> Vec<Self> {
+        let checks = protection.write_checks.iter().filter_map(|check| match check.is_of_restore() {
+            true => Some(Self::Restore(check.clone())),
+            false => (check.state == CheckState::Missing).then(|| Self::Queue(check.clone())),
+        });
+        WrongSegments::of(protection).map(Self::Segments).into_iter().chain(checks).collect()
+    }
+
+    /// Whether the backup still waits for evidence.
+    pub fn is_waiting(&self) -> bool {
+        matches!(self, Self::Restore(check) if check.state == CheckState::Waiting)
+    }
+
+    /// What to do, without a full stop. `command` completes the words after `eyrie backup`.
+    pub fn advise(&self, command: impl Fn(&str) -> String) -> String {
+        match self {
+            Self::Segments(segments) => segments.advise(command),
+            Self::Restore(check) | Self::Queue(check) => advise_on_write_check(check, command),
+        }
+    }
+}
+
+impl WrongSegments {
+    fn of(protection: &Protection) -> Option<Self> {
         let (first, others) = protection.segment_faults.split_first()?;
         let name = |(timeline, revision): (TimelineId, Option<Revision>)| match revision {
             Some(revision) => format!("--timeline {timeline} --at {revision}"),
@@ -151,8 +194,7 @@ impl WrongRows {
         })
     }
 
-    /// What to do, without a full stop. `command` completes the words after `eyrie backup`.
-    pub fn advise(&self, command: impl Fn(&str) -> String) -> String {
+    fn advise(&self, command: impl Fn(&str) -> String) -> String {
         let first = match self.are_skipped {
             true => {
                 "Do not restart Milvus. Flush that collection, which can end this. If it does not, stop the clients"
@@ -172,9 +214,12 @@ impl WrongRows {
 
 impl fmt::Display for WrongRows {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.others {
-            0 => write!(f, "{}", self.first),
-            others => write!(f, "{}; it has also stored {} wrongly", self.first, plural(others, "other segment")),
+        match self {
+            Self::Restore(check) | Self::Queue(check) => f.write_str(&describe_write_check(check)),
+            Self::Segments(WrongSegments { first, others: 0, .. }) => write!(f, "{first}"),
+            Self::Segments(WrongSegments { first, others, .. }) => {
+                write!(f, "{first}; it has also stored {} wrongly", plural(*others, "other segment"))
+            }
         }
     }
 }
@@ -199,6 +244,9 @@ impl fmt::Display for Problem {
                 )
             }
             Self::WrongRows(wrong) => wrong.fmt(f),
+            Self::RestoreNotFollowed => {
+                f.write_str("the store was restored, and has not been backed up or verified since")
+            }
             Self::DrillFailed { revision, detail } => {
                 write!(f, "the last test of a restore failed (revision {revision}: {})", detail.trim_end_matches('.'))
             }

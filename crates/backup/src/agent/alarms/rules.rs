@@ -1,5 +1,6 @@
 //! Derives the alarms from the facts.
 
+use eyrie_archive::record::CheckState;
 use eyrie_archive::{LossCause, MissingData, Verdict};
 
 use super::facts::{ArchiveFailure, Damage, Facts, JobFacts, Phase, WaitingJob};
@@ -19,6 +20,8 @@ const SILENCE_MAX_MS: u64 = 10_000;
 const DIAGNOSIS_MS: u64 = 1000;
 /// Milvus flushes after ten minutes by default, and stores the checkpoint up to some minutes later.
 const UNFLUSHED_MAX_MS: u64 = 15 * 60_000;
+/// After a restore, the backup reads every object once before a point in time is complete.
+const FIRST_POINT_AFTER_RESTORE_MS: u64 = 3_600_000;
 /// A job may always wait this long.
 const JOB_WAIT_MIN_MS: u64 = 60_000;
 /// A job may wait this long for another one that makes progress, which can take hours.
@@ -54,7 +57,6 @@ impl Health {
             rules.jobs_late(),
             rules.source_lost_data(),
             rules.collection_unnamed(),
-            rules.rows_stored_wrongly(),
             rules.metadata_only(),
             rules.queue_not_archived(),
             rules.flush_failed(),
@@ -65,6 +67,7 @@ impl Health {
         alarms.extend(facts.jobs.iter().filter_map(job_failed));
         alarms.extend(facts.jobs.iter().filter_map(bucket_damaged));
         alarms.extend(rules.cluster_critical());
+        alarms.extend(rules.wrong_rows());
         alarms.extend(facts.replicas.iter().flat_map(|replica| replica.alarms(facts)));
         alarms.sort_by_key(|alarm| alarm.kind);
 
@@ -262,7 +265,11 @@ impl Rules<'_> {
                 Alarm::new(AlarmKind::Behind, format!("The backup is behind. {}", self.loss()), advice)
             }
         };
-        Some(Alarm { is_expected: facts.phase_ms < facts.lag_limit_ms, ..alarm })
+
+        let restored_at_ms = self.health.protection.as_ref().and_then(|known| known.restored_at_ms);
+        let follows_restore = alarm.kind == AlarmKind::NeverBackedUp
+            && restored_at_ms.is_some_and(|at_ms| facts.now.since(at_ms) < FIRST_POINT_AFTER_RESTORE_MS);
+        Some(Alarm { is_expected: facts.phase_ms < facts.lag_limit_ms || follows_restore, ..alarm })
     }
 
     fn drill_failed(&self) -> Option<Alarm> {
@@ -319,7 +326,8 @@ impl Rules<'_> {
         );
         let is_in_timeline = protection.newest.as_ref().is_some_and(|newest| newest.timeline == loss.timeline);
         let is_dropped = loss.cause == LossCause::Dropped || is_in_timeline && loss.cause != LossCause::KeysDeleted;
-        let kind = if is_dropped { AlarmKind::SourceLostData } else { AlarmKind::SourceEmptied };
+        let is_rolled_back = !is_in_timeline && protection.restored_at_ms.is_some();
+        let kind = if is_dropped || is_rolled_back { AlarmKind::SourceLostData } else { AlarmKind::SourceEmptied };
         let alarm = Alarm::new(kind, format!("The source has lost data: {loss}."), advice);
         Some(alarm.with_command("backup list"))
     }
@@ -330,10 +338,26 @@ impl Rules<'_> {
         Some(alarm.with_command("backup acknowledge"))
     }
 
-    fn rows_stored_wrongly(&self) -> Option<Alarm> {
-        let wrong = WrongRows::of(self.health.protection.as_ref()?)?;
-        let advice = wrong.advise(|words| format!("`eyrie backup {words}`"));
-        Some(Alarm::new(AlarmKind::RowsStoredWrongly, format!("{wrong}."), format!("{advice}.")))
+    fn wrong_rows(&self) -> Vec<Alarm> {
+        let alarms = self.health.protection.iter().flat_map(WrongRows::list).map(|wrong| {
+            let kind = match &wrong {
+                WrongRows::Segments(_) => AlarmKind::RowsStoredWrongly,
+                WrongRows::Restore(check) if check.state == CheckState::Missing => AlarmKind::RestoreIncomplete,
+                WrongRows::Restore(_) => AlarmKind::RestoreUnverified,
+                WrongRows::Queue(_) => AlarmKind::WritesLost,
+            };
+            let advice = wrong.advise(|words| format!("`eyrie backup {words}`"));
+            let mut alarm = Alarm::new(kind, format!("{wrong}."), format!("{advice}."));
+
+            // each loss of the queue gets its own notification
+            if let WrongRows::Queue(check) = &wrong
+                && let Some(point) = &check.point
+            {
+                alarm.subject = point.at.clone().into();
+            }
+            Alarm { is_expected: wrong.is_waiting(), ..alarm }
+        });
+        alarms.collect()
     }
 
     fn metadata_only(&self) -> Option<Alarm> {

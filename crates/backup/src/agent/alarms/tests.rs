@@ -1,4 +1,4 @@
-use eyrie_archive::record::{Collection, Unflushed};
+use eyrie_archive::record::{CheckState, CheckedWrites, Collection, Unflushed, WriteCheck};
 use eyrie_archive::rows::{RowGap, RowProtection};
 use eyrie_archive::{
     Completeness, KeysNeeded, LostData, MissingData, Protection, Revision, Seq, SourceLoss, TimelineId, UnixMillis,
@@ -11,6 +11,7 @@ use crate::flush::{Failure, FailureKind, Trouble};
 
 const NOW: UnixMillis = UnixMillis(1_795_305_600_000);
 const MINUTE: u64 = 60_000;
+const REPLAY: CheckedWrites = CheckedWrites::Replay { first_revision: Revision(7), is_new: true };
 
 fn healthy() -> Facts {
     let complete = Verdict {
@@ -36,6 +37,8 @@ fn healthy() -> Facts {
         unnamed: Vec::new(),
         segment_faults: Vec::new(),
         before_faults: None,
+        write_checks: Vec::new(),
+        restored_at_ms: None,
         row_log: None,
     };
     let archive = ArchiveSummary { written_at: NOW, has_milvus: true, archives_objects: true, ..Default::default() };
@@ -67,6 +70,10 @@ fn with_job(job: Job, result: JobResult, is_retried: bool) -> Facts {
 fn with_unflushed(behind_ms: u64) -> Facts {
     let collection = Collection { id: 1, name: Some("birds".into()) };
     with_protection(|known| known.unflushed = vec![Unflushed { collection, behind_ms }])
+}
+
+fn with_check(subject: CheckedWrites, state: CheckState) -> Facts {
+    with_protection(|known| known.write_checks = vec![WriteCheck { state, ..WriteCheck::begin(subject, None) }])
 }
 
 fn with_loss() -> Facts {
@@ -139,6 +146,9 @@ fn cause_of(kind: AlarmKind) -> Facts {
             let fault = r#"{"kind": "doubled", "collection": {"id": 7}, "segment": 8}"#;
             known.segment_faults = vec![serde_json::from_str(fault).unwrap()];
         }),
+        AlarmKind::RestoreIncomplete => with_check(REPLAY, CheckState::Missing),
+        AlarmKind::RestoreUnverified => with_check(REPLAY, CheckState::Unknown),
+        AlarmKind::WritesLost => with_check(CheckedWrites::EndedLog { log: NOW }, CheckState::Missing),
         AlarmKind::CollectionUnnamed => with_protection(|known| known.unnamed = vec![7]),
         AlarmKind::SourceEmptied => with_protection(|known| {
             known.loss = with_loss().protection.unwrap().loss;
@@ -207,6 +217,25 @@ fn normal_delays_raise_no_alarm() {
     for facts in [healthy(), with_dead_source(9000), with_unflushed(10 * MINUTE), behind_a_busy_job, accepted_loss] {
         assert_eq!(kinds(&facts), [], "{facts:?}");
     }
+}
+
+#[test]
+fn a_restore_with_a_receipt_pages_only_if_its_first_backup_takes_too_long() {
+    let mut facts = with_check(REPLAY, CheckState::Waiting);
+    let protection = facts.protection.as_mut().unwrap();
+    protection.restored_at_ms = Some(NOW);
+    protection.metadata_until_ms = None;
+    assert_eq!(events(&mut NoticeTracker::default(), &[(facts.clone(), 60)]), [""; 0]);
+
+    facts.now = UnixMillis(NOW.0 + 3_600_000);
+    assert_eq!(events(&mut NoticeTracker::default(), &[(facts, 60)]), ["never-backed-up"]);
+}
+
+#[test]
+fn a_rollback_to_fewer_collections_is_only_a_warning() {
+    let mut facts = cause_of(AlarmKind::SourceEmptied);
+    facts.protection.as_mut().unwrap().restored_at_ms = Some(NOW);
+    assert_eq!(kinds(&facts), [AlarmKind::SourceLostData]);
 }
 
 #[test]

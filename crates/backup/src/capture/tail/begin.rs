@@ -23,6 +23,7 @@ use super::rows::RowTasks;
 use super::run::{Run, RunSummary, Until};
 use super::setup::SetupWatch;
 use super::source_timeout::UnresponsiveSource;
+use crate::capture::receipt::RestoreReceipt;
 use crate::capture::snapshot::{BackupJob, FullSnapshot, MilvusBucket};
 use crate::limits::{MODIFIED_MARGIN, PACK_FROM_DEFAULT, RESTORED_REVISION_JUMP};
 use crate::maintenance::{expire, keys};
@@ -212,9 +213,10 @@ impl<'a> Run<'a> {
         // a restore raises the revision, so keys up to the newest archived one are those that it has brought
         let archived_to = self.writer.catalog().timelines().filter_map(Timeline::newest_revision).max();
         let restored_to = archived_to.filter(|to| revision.0 - to.0 >= RESTORED_REVISION_JUMP);
+        let receipt = RestoreReceipt::find_in(&full.downloaded)?;
         if let Some(why) = new_timeline.or_else(|| self.why_new_timeline(&full).map(str::to_owned)) {
             self.record_untracked(None).await?;
-            self.begin_timeline(self.backup.described(&full), why).await?;
+            self.begin_timeline(self.backup.described(&full), why, receipt.as_ref()).await?;
             if let Some(mirror) = &mut self.mirror {
                 mirror.abandon();
             }
@@ -222,6 +224,9 @@ impl<'a> Run<'a> {
             self.record_untracked(Some(revision)).await?;
         }
 
+        if let Some(receipt) = receipt {
+            self.take_in_receipt(receipt).await?;
+        }
         let taken = self.backup.store_full(&full, self.writer.catalog().current().id).await?;
         self.record_full(&full, taken).await?;
         let timeline = self.writer.catalog().current();

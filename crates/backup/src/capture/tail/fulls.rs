@@ -3,11 +3,12 @@
 use std::time::Instant;
 
 use eyrie_archive::RecordBody;
-use eyrie_archive::record::{FullTaken, Source, TimelineBegan};
+use eyrie_archive::record::{Branch, FullTaken, Source, TimelineBegan};
 
 use super::begin::OTHER_MILVUS;
 use super::run::Run;
 use crate::Result;
+use crate::capture::receipt::RestoreReceipt;
 use crate::capture::snapshot::FullSnapshot;
 use crate::limits::FULL_RETRY_AFTER;
 use crate::progress::Event;
@@ -28,10 +29,24 @@ impl Run<'_> {
         Ok(())
     }
 
-    pub(super) async fn begin_timeline(&mut self, source: Source, why: String) -> Result<()> {
-        self.backup.reporter.warn(format!("starting a new timeline: {why}"));
-        // the common past of both timelines is unknown, so no parent is recorded
-        self.writer.append(RecordBody::TimelineBegan(TimelineBegan { parent: None, why, source })).await?;
+    pub(super) async fn begin_timeline(
+        &mut self,
+        source: Source,
+        why: String,
+        receipt: Option<&RestoreReceipt>,
+    ) -> Result<()> {
+        let catalog = self.writer.catalog();
+        let receipt = receipt.filter(|receipt| receipt.is_new(catalog) && catalog.timeline(receipt.timeline).is_some());
+        let parent = receipt.map(|receipt| Branch { timeline: receipt.timeline, revision: receipt.revision });
+
+        let why = if parent.is_some() { "the source was restored".to_owned() } else { why };
+        let message = format!("starting a new timeline: {why}");
+        if parent.is_some() {
+            self.backup.reporter.info(message);
+        } else {
+            self.backup.reporter.warn(message);
+        }
+        self.writer.append(RecordBody::TimelineBegan(TimelineBegan { parent, why, source })).await?;
         Ok(())
     }
 

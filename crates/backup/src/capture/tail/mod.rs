@@ -20,3 +20,4 @@ pub mod run;
 mod segment_faults;
 mod setup;
 mod source_timeout;
+mod write_checks;

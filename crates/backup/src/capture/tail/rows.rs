@@ -9,6 +9,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use super::run::Run;
+use super::write_checks::CheckTasks;
 use crate::capture::rows::{Followed, Follower, Links, RecentChanges};
 use crate::change::{self, RevisionChanges};
 use crate::limits::{MERGE_RETRY_AFTER, ROWS_MERGE_EVERY};
@@ -22,6 +23,7 @@ pub(super) struct RowTasks {
     follower: Option<FollowerTask>,
     changes: RecentChanges,
     growing: GrowingSegments,
+    pub(super) checks: CheckTasks,
     merges: JoinSet<Result<RowsMerged>>,
     next_merge_at: Option<Instant>,
     /// Whether the settings were looked at for this timeline.
@@ -105,7 +107,13 @@ impl Run<'_> {
     /// Writes what a task has for the writer.
     pub(super) async fn take_in_rows(&mut self, news: RowNews) -> Result<()> {
         match news {
-            RowNews::Record(RecordBody::RowsStopped(stopped)) => self.stop_rows(stopped).await,
+            RowNews::Record(RecordBody::RowsStopped(stopped)) => {
+                if stopped.kind == RowStop::Lost && !stopped.is_upgrade {
+                    self.record_renewal().await?;
+                    self.doubt_open_log().await?;
+                }
+                self.stop_rows(stopped).await
+            }
             RowNews::Record(RecordBody::SegmentFault(fault)) => self.record_segment_fault(fault).await,
             RowNews::Record(RecordBody::RowsCut(cut)) if self.is_renewal(&cut) => {
                 self.rows.renewal = Some(cut);

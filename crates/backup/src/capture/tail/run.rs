@@ -34,6 +34,7 @@ use super::requests::Requests;
 use super::rows::RowTasks;
 use super::setup::SetupWatch;
 use super::source_timeout::UnresponsiveSource;
+use crate::capture::receipt::has_new_receipt;
 use crate::capture::snapshot::{BackupJob, FullSnapshot};
 use crate::limits::{COPY_FAILURES_MAX, FULL_RETRY_AFTER, PROGRESS_RECORD_EVERY, TAIL_WAITING_MAX, TICK};
 use crate::objects::Mirror;
@@ -132,7 +133,11 @@ impl BackupJob {
         loop {
             let ended = run.follow_until_break(until, &mut commands, stop).await?;
             match ended {
-                Ended::Reached | Ended::Stopped => return run.finish().await,
+                Ended::Reached => {
+                    run.check_writes_now().await?;
+                    return run.finish().await;
+                }
+                Ended::Stopped => return run.finish().await,
                 Ended::HistoryBroke(reason) => run.recover(reason).await?,
             }
         }
@@ -255,6 +260,7 @@ impl Run<'_> {
         self.follow_rows().await?;
         self.record_unnamed().await?;
         self.record_segment_faults().await?;
+        self.check_writes_if_due().await?;
         self.serve_requests().await?;
         self.is_source_known |= self.anchored;
         if let Some(mirror) = &mut self.mirror
@@ -391,7 +397,9 @@ impl Run<'_> {
     /// snapshot.
     async fn recover(&mut self, reason: Error) -> Result<()> {
         let detail = reason.what();
-        self.backup.reporter.report(Event::failed("history", format!("{detail}; taking a new full snapshot")));
+        if !has_new_receipt(&self.backup.source, self.writer.catalog()).await {
+            self.backup.reporter.report(Event::failed("history", format!("{detail}; taking a new full snapshot")));
+        }
         let other = reason.kind == ErrorKind::HistoryReplaced;
         self.settle().await?;
         let head = self.writer.catalog().current().tail_head;

@@ -176,6 +176,7 @@ impl<'p> Planner<'p> {
     }
 
     fn add_last_notes(&mut self, context: &StepContext, changes: &[TransformReport], objects: &ChosenObjects) {
+        self.warn_of_incomplete_restore();
         self.note_queue(context);
         self.note_clocks(changes);
         self.warn_of_shared_server(objects.plan.as_ref());
@@ -238,7 +239,11 @@ impl<'p> Planner<'p> {
             keeps_queue: self.keeps_queue(),
             replay,
         };
-        let (edits, reports) = milvus::edits(&keys, removals, found, keys_to_remove, shared)?;
+        let (mut edits, reports) = milvus::edits(&keys, removals, found, keys_to_remove, shared)?;
+        // a store without a Milvus gets exactly the archived keys
+        if !found.is_empty() {
+            edits.extend(self.plan_receipt(&keys, replay)?);
+        }
         keys.check_pairs()?;
         Ok((keys.edit(edits)?, reports))
     }

@@ -161,7 +161,8 @@ impl<'p> Planner<'p> {
                 self.warnings.push(Warning::Rows(RowWarning::FlushMayBeSkipped(line.id)));
             }
         }
-        Ok(PlannedReplay { keys: rows.as_ref().map(|rows| rows.keys.clone()), rows })
+        let keys = rows.as_ref().map(|rows| rows.keys.clone().with_summary(self.summarize_replay(rows)));
+        Ok(PlannedReplay { rows, keys })
     }
 }
 

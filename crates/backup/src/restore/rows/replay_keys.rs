@@ -6,6 +6,7 @@ use eyrie_milvus::ids::SegmentPath;
 use eyrie_milvus::{Key, QueueKind, Roots};
 use serde::{Deserialize, Serialize};
 
+use crate::capture::receipt::ReplaySummary;
 use crate::restore::live_keys::Edit;
 
 /// The changes for one Milvus. They have no rows, so a restore of further members can be given them instead of the queue.
@@ -26,6 +27,9 @@ pub struct ReplayKeys {
     pub(in crate::restore) removed: BTreeSet<SegmentPath>,
     /// The highest ID of Woodpecker's rebuilt logs.
     pub(in crate::restore) last_log_id: u64,
+    /// The replayed writes, for the receipt.
+    #[serde(default)]
+    pub(in crate::restore) summary: Option<ReplaySummary>,
 }
 
 impl ReplayKeys {
@@ -38,7 +42,12 @@ impl ReplayKeys {
             superseded: BTreeSet::new(),
             removed: BTreeSet::new(),
             last_log_id: 0,
+            summary: None,
         }
+    }
+
+    pub(in crate::restore) fn with_summary(self, summary: Option<ReplaySummary>) -> Self {
+        Self { summary, ..self }
     }
 
     /// The edits that add its keys to a Milvus that moves from `roots` to `new_roots`.

@@ -111,6 +111,10 @@ fn wait_for_point(site: &dyn Site, files: &AgentFiles) -> Result<(Value, String)
             // the archive itself must confirm what the agent says
             None => match site.eyrie().output(&["backup", "check", "--config", &config], b"")? {
                 checked if checked.code == Some(0) => return Ok((status, checked.stdout)),
+                // after a restore, the agent starts before Milvus
+                checked if checked.stdout.starts_with(crate::backup::check::WAITING) => {
+                    return Ok((status, checked.stdout));
+                }
                 checked => checked.stdout.lines().next().map_or_else(|| checked.error_summary(), str::to_owned),
             },
         };

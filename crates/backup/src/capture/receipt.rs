@@ -1,0 +1,120 @@
+//! The receipt that a restore leaves among the restored keys, and by which the backup recognizes its result.
+
+use std::collections::BTreeMap;
+
+use async_recursion::async_recursion as boxed;
+use eyrie_archive::{Catalog, Revision, Timeline, TimelineId};
+use eyrie_milvus::wal::ReplayedShard;
+use serde::{Deserialize, Serialize};
+
+use crate::Result;
+use crate::config::Config;
+use crate::limits::{RECEIPT_READ_LIMIT, RESTORED_REVISION_JUMP};
+use crate::source::{DownloadedSnapshot, Source};
+
+/// The receipt's key. It is outside of Milvus's root path.
+pub(crate) const RECEIPT_KEY: &[u8] = b"__eyrie/restore-receipt";
+
+/// What a store was restored from. It has no time and no random part, since all members must get the same keys.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RestoreReceipt {
+    /// As [`Catalog::origin`].
+    pub(crate) archive: String,
+    pub(crate) timeline: TimelineId,
+    pub(crate) revision: Revision,
+    /// The revision at which the restored store begins.
+    pub(crate) first_revision: Revision,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) replay: Option<ReplaySummary>,
+}
+
+/// The writes that a restore has put into Milvus's queue.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ReplaySummary {
+    /// The value of `--at` that gives them again.
+    pub(crate) at: String,
+    /// The last millisecond of the replay, by Milvus's clock.
+    pub(crate) end_ms: u64,
+    /// By physical channel.
+    pub(crate) channels: BTreeMap<String, Vec<ReplayedShard>>,
+}
+
+/// Whether the source is a restored store that no backup has followed yet. False if the source does not respond.
+#[boxed]
+pub async fn has_unfollowed_restore(config: &Config, catalog: &Catalog) -> bool {
+    if config.milvus.is_none() || config.source.endpoints.is_empty() {
+        return false;
+    }
+    let Ok(settings) = config.source() else { return false };
+    match tokio::time::timeout(RECEIPT_READ_LIMIT, Source::connect(&settings)).await {
+        Ok(Ok(source)) => has_new_receipt(&source, catalog).await,
+        _ => false,
+    }
+}
+
+/// Whether the source shows in time that it has a receipt that [is new](RestoreReceipt::is_new).
+pub(super) async fn has_new_receipt(source: &Source, catalog: &Catalog) -> bool {
+    let read = tokio::time::timeout(RECEIPT_READ_LIMIT, RestoreReceipt::read(source)).await;
+    matches!(read, Ok(Ok(Some(receipt))) if receipt.is_new(catalog))
+}
+
+impl RestoreReceipt {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("a receipt can always be serialized")
+    }
+
+    pub(super) async fn read(source: &Source) -> Result<Option<Self>> {
+        let mut pairs = Vec::new();
+        let revision = source.pairs_now(RECEIPT_KEY, |pair| pairs.push(pair)).await?;
+        Ok(pairs.iter().find(|pair| pair.key == RECEIPT_KEY).and_then(|pair| Self::decode(&pair.value, revision)))
+    }
+
+    pub(super) fn find_in(snapshot: &DownloadedSnapshot) -> Result<Option<Self>> {
+        let mut receipt = None;
+        if snapshot.milvus.count() > 0 {
+            snapshot.history(|changes| {
+                if let Some(event) = changes.events.iter().rfind(|event| event.key()[..] == *RECEIPT_KEY) {
+                    receipt = event.value().and_then(|value| Self::decode(value, snapshot.revision));
+                }
+            })?;
+        }
+        Ok(receipt)
+    }
+
+    /// Whether the restore has read this archive, or a replica of it.
+    pub(super) fn is_from(&self, catalog: &Catalog) -> bool {
+        self.archive == catalog.origin().to_string()
+    }
+
+    /// Whether it explains a replaced source. A restore raises the revision above all archived ones, so the first backup of
+    /// its result uses the receipt up.
+    pub(super) fn is_new(&self, catalog: &Catalog) -> bool {
+        let mut archived = catalog.timelines().filter_map(Timeline::newest_revision);
+        self.is_from(catalog) && archived.all(|revision| revision < self.first_revision)
+    }
+
+    /// `None` also for a receipt that was only copied along with other keys, which the store's revision shows.
+    fn decode(value: &[u8], store_revision: Revision) -> Option<Self> {
+        let receipt: Self = serde_json::from_slice(value).ok()?;
+        let growth = store_revision.0.saturating_sub(receipt.first_revision.0);
+        (0..RESTORED_REVISION_JUMP).contains(&growth).then_some(receipt)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const STORED: &str = concat!(
+        r#"{"archive":"a","timeline":1,"revision":7,"first_revision":1100000000,"replay":{"at":"latest","end_ms":9,"#,
+        r#""channels":{"dml_0":[{"collection":1,"inserts":4,"deletes":0,"newest_ts":8,"segments":[{"path":"#,
+        r#"{"collection":1,"partition":2,"segment":3},"rows":4,"newest_ts":8}]}]}}}"#
+    );
+
+    #[test]
+    fn a_stored_receipt_counts_only_in_the_store_that_it_was_written_for() {
+        let decode = |revision| RestoreReceipt::decode(STORED.as_bytes(), Revision(revision));
+        assert_eq!(decode(1_100_000_050).unwrap().encode(), STORED.as_bytes());
+        assert_eq!((decode(50), decode(2_200_000_000)), (None, None));
+    }
+}

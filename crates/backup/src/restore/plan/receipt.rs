@@ -1,0 +1,56 @@
+//! Adds the receipt to the restored keys.
+
+use bytes::Bytes;
+use eyrie_archive::record::CheckState;
+use eyrie_archive::{PointInTime, Revision};
+
+use super::planner::Planner;
+use super::revisions;
+use crate::Result;
+use crate::capture::receipt::{RECEIPT_KEY, ReplaySummary, RestoreReceipt};
+use crate::findings::Warning;
+use crate::point::{Point, WritesEnd, precedes_deletion};
+use crate::render::Operation;
+use crate::repository::point_in_time::format_at;
+use crate::restore::live_keys::{Edit, LiveKeys};
+use crate::restore::rows::{PreparedRows, ReplayKeys};
+
+impl Planner<'_> {
+    /// The edit that writes the receipt, together with all other edits of these keys. `None` for a store that is not meant
+    /// to replace the source.
+    pub(super) fn plan_receipt(&self, keys: &LiveKeys, replay: Option<&ReplayKeys>) -> Result<Option<Edit>> {
+        if !matches!(self.request.operation(), Operation::Restore | Operation::Recover) {
+            return Ok(None);
+        }
+        let receipt = RestoreReceipt {
+            archive: self.catalog.origin().to_string(),
+            timeline: self.point.timeline,
+            revision: self.chosen.revision,
+            // the edits take one revision
+            first_revision: Revision(revisions::final_revision(self.catalog, self.request, keys.revision + 1)?),
+            replay: replay.and_then(|replay| replay.summary.clone()),
+        };
+        let key = Bytes::from_static(RECEIPT_KEY);
+        Ok(Some(Edit { key: key.clone(), to: Some((key, receipt.encode().into())) }))
+    }
+
+    /// `None` if no write is replayed.
+    pub(super) fn summarize_replay(&self, rows: &PreparedRows) -> Option<ReplaySummary> {
+        // as a revision, `latest` may lose the writes after the next revision
+        let Point { timeline, revision, writes, .. } = self.chosen;
+        let is_latest = writes == WritesEnd::Newest && !precedes_deletion(self.catalog, timeline, revision);
+        let at = format_at(if is_latest { PointInTime::Latest } else { self.chosen.at() });
+
+        let channels = rows.archived.replay.summarize();
+        (!channels.is_empty()).then(|| ReplaySummary { at, end_ms: rows.archived.cut.unix_ms(), channels })
+    }
+
+    /// Warns if the timeline began with a restore, and neither its Milvus nor its row log has got the replayed writes.
+    pub(super) fn warn_of_incomplete_restore(&mut self) {
+        let line = self.timeline();
+        let has_messages = line.rows.files().next().is_some();
+        let checks = line.write_checks.iter().filter(|check| check.is_of_restore());
+        let doubtful = checks.filter(|check| check.state != CheckState::Waiting || !has_messages);
+        self.warnings.extend(doubtful.cloned().map(Warning::FollowsIncompleteRestore));
+    }
+}

@@ -1,0 +1,184 @@
+//! Whether Milvus has its unflushed writes: after a restore, and after a loss of its queue.
+
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use eyrie_tests::small_milvus::FLUSHED;
+
+use super::small_queue::SmallQueue;
+
+const RECEIPT: &str = "__eyrie/restore-receipt";
+const RESTORED: &str = "the source was restored from revision";
+const HISTORY_BROKE: &str = "taking a new full snapshot";
+const CURE: &str = "recover --timeline 1 --at latest";
+const WRITES_LOST: &str = "has lost writes that were not flushed";
+
+#[test]
+fn check_passes_only_once_milvus_has_opened_the_rebuilt_queue() -> Result<()> {
+    let (mut queue, _) = restore_four_rows()?;
+    let unfollowed = check(&queue, 1)?;
+    ensure!(unfollowed.contains("the store was restored"), "{unfollowed}");
+
+    queue.milvus.backup_ok("take")?;
+    queue.milvus.backup_ok("acknowledge")?;
+    let waiting = check(&queue, 1)?;
+    ensure!(waiting.starts_with("WAITING"), "{waiting}");
+
+    queue.take_ok()?;
+    check(&queue, 0).map(drop)
+}
+
+#[test]
+fn a_milvus_on_an_empty_queue_fails_check_and_the_cure_brings_its_rows_back() -> Result<()> {
+    let (mut queue, insert) = restore_four_rows()?;
+    move_to(&mut queue, "empty")?;
+    queue.take()?;
+    let checked = check(&queue, 1)?;
+    ensure!(checked.contains("4 inserts in the collection birds") && checked.contains(CURE), "{checked}");
+    let diagnosis = queue.milvus.backup("recover --dry-run")?;
+    ensure!(diagnosis.code != 0 && diagnosis.text.contains(CURE), "{}", diagnosis.text);
+
+    queue.lose_store()?;
+    queue.milvus.backup_ok(&format!("{CURE} --yes --store eyrie --data-dir cured"))?;
+    ensure!(queue.read_writes("empty")? == [insert]);
+    Ok(())
+}
+
+#[test]
+fn a_backup_that_starts_after_the_retention_of_the_queue_reads_the_segments() -> Result<()> {
+    for (binlogs, code) in [(1, 0), (0, 1)] {
+        let (mut queue, _) = restore_four_rows()?;
+        queue.put_segment(FLUSHED, &[(queue.last_time(), queue.last_time())][..binlogs])?;
+        queue.save_checkpoint()?;
+        queue.drop_earlier_messages()?;
+
+        queue.take_ok()?;
+        let checked = check(&queue, code)?;
+        ensure!(checked.contains("Milvus is missing") == (code == 1), "{checked}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_repeated_restore_has_the_same_receipt_and_that_counts_only_once() -> Result<()> {
+    let (mut queue, _) = restore_four_rows()?;
+    let receipt = queue.milvus.store.etcdctl_ok(&["get", RECEIPT])?;
+    queue.lose_store()?;
+    queue.configure("rdb_data", "")?;
+    queue.milvus.backup_ok(&format!("restore {}", queue.targets("again")))?;
+
+    queue.continue_on("again")?;
+    queue.configure("again-queue", "")?;
+    ensure!(receipt.contains("replay") && queue.milvus.store.etcdctl_ok(&["get", RECEIPT])? == receipt);
+    let first = queue.take()?.text;
+    ensure!(first.contains(RESTORED) && !first.contains(HISTORY_BROKE), "{first}");
+
+    queue.continue_on("new")?;
+    queue.configure("new-queue", "")?;
+    let second = queue.take()?.text;
+    ensure!(!second.contains(RESTORED) && second.contains(HISTORY_BROKE), "{second}");
+    Ok(())
+}
+
+#[test]
+fn a_verbatim_restore_has_no_receipt() -> Result<()> {
+    let mut queue = SmallQueue::start("")?;
+    queue.take_ok()?;
+    queue.lose_store()?;
+    queue.milvus.backup_ok("restore --verbatim --metadata-only --data-dir verbatim")?;
+    queue.milvus.start_store_on("verbatim")?;
+    ensure!(queue.milvus.store.etcdctl_ok(&["get", RECEIPT])?.is_empty());
+    Ok(())
+}
+
+#[test]
+fn the_row_log_continues_in_a_queue_that_lost_its_end_and_the_lost_writes_are_named() -> Result<()> {
+    let mut queue = SmallQueue::start("")?;
+    let kept = queue.insert(3)?;
+    queue.take_ok()?;
+    copy_queue(&queue, "on-disk")?;
+    let lost = queue.insert(5)?;
+    queue.take_ok()?;
+
+    // until Milvus writes to it, the queue may be an old copy
+    move_to(&mut queue, "on-disk")?;
+    ensure!(queue.milvus.backup("take")?.code == 1);
+    queue.tick()?;
+    let later = queue.insert(7)?;
+    queue.take_ok()?;
+    let checked = check(&queue, 0)?;
+    ensure!(checked.contains(WRITES_LOST) && checked.contains(" 5 inserts in the collection birds"), "{checked}");
+
+    let (_, cure) = checked.split_once("backup recover ").context("a cure")?;
+    let point = cure.split([' ', '`']).take(4).collect::<Vec<_>>().join(" ");
+    queue.milvus.backup_ok(&format!("restore {point} {}", queue.targets("before")))?;
+    ensure!(queue.read_writes("before-queue")? == [kept.clone(), lost]);
+    queue.milvus.backup_ok(&format!("restore {}", queue.targets("now")))?;
+    ensure!(queue.read_writes("now-queue")? == [kept, later]);
+
+    queue.milvus.backup_ok("acknowledge")?;
+    ensure!(!check(&queue, 0)?.contains(WRITES_LOST));
+    Ok(())
+}
+
+#[test]
+fn the_row_log_continues_if_the_checkpoint_was_in_the_lost_end() -> Result<()> {
+    let mut queue = SmallQueue::start("")?;
+    copy_queue(&queue, "on-disk")?;
+    queue.save_checkpoint()?;
+    queue.take_ok()?;
+
+    move_to(&mut queue, "on-disk")?;
+    queue.tick()?;
+    let later = queue.insert(7)?;
+    queue.take()?;
+    queue.milvus.backup_ok(&format!("restore {}", queue.targets("now")))?;
+    ensure!(queue.read_writes("now-queue")? == [later]);
+    Ok(())
+}
+
+#[test]
+fn the_writes_of_an_emptied_queue_are_named_although_the_checkpoint_has_passed_them() -> Result<()> {
+    let mut queue = SmallQueue::start("")?;
+    queue.insert(5)?;
+    queue.take_ok()?;
+
+    move_to(&mut queue, "empty")?;
+    queue.save_checkpoint()?;
+    queue.take_ok()?;
+    let checked = check(&queue, 0)?;
+    ensure!(checked.contains(WRITES_LOST) && checked.contains(" 5 inserts"), "{checked}");
+    Ok(())
+}
+
+/// A restored store on which Milvus has not started yet, with the payload of the replayed insert.
+fn restore_four_rows() -> Result<(SmallQueue, String)> {
+    let mut queue = SmallQueue::start("")?;
+    let insert = queue.insert(4)?;
+    queue.take_ok()?;
+    queue.lose_store()?;
+
+    queue.milvus.backup_ok(&format!("restore {}", queue.targets("new")))?;
+    queue.continue_on("new")?;
+    queue.configure("new-queue", "")?;
+    Ok((queue, insert))
+}
+
+/// Milvus and the backup use the queue in this folder.
+fn move_to(queue: &mut SmallQueue, folder: &str) -> Result<()> {
+    queue.write_to(folder)?;
+    queue.configure(folder, "")
+}
+
+fn copy_queue(queue: &SmallQueue, to: &str) -> Result<()> {
+    let folders = ["rdb_data", to].map(|name| queue.milvus.path(name));
+    ensure!(Command::new("cp").arg("-r").args(folders).status()?.success());
+    Ok(())
+}
+
+/// The output of a `check` that must end with this code.
+fn check(queue: &SmallQueue, code: i32) -> Result<String> {
+    let checked = queue.milvus.backup("check")?;
+    ensure!(checked.code == code, "{}", checked.text);
+    Ok(checked.text)
+}
