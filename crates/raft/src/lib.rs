@@ -12,6 +12,7 @@ pub mod driver;
 mod election;
 pub mod in_flight;
 pub mod log;
+mod lost_quorum;
 pub mod membership;
 pub mod message;
 pub mod node;

@@ -13,6 +13,7 @@ use raft::{RawNode, SnapshotStatus, StateRole};
 
 use crate::election::Candidacy;
 use crate::log::{Entry, EntryKind, HardState, LogStart, Membership};
+use crate::lost_quorum::Silence;
 use crate::membership::MembershipChange;
 use crate::message::{Message, SnapshotMark, conf_state, mark_of, membership_of, raft_snapshot};
 use crate::retention::{Retention, RetentionLimits};
@@ -121,6 +122,7 @@ pub struct RaftNode {
     id: u64,
     pub(crate) timing: RaftTiming,
     pub(crate) candidacy: Candidacy,
+    pub(crate) silence: Silence,
     pub(crate) retention: Retention,
     /// Since the last snapshot mark.
     pub(crate) membership_changed: bool,
@@ -193,6 +195,7 @@ impl RaftNode {
             id,
             timing,
             candidacy: Candidacy::default(),
+            silence: Silence::default(),
             retention: Retention::of_log(start.index, entries, RetentionLimits::DEFAULT),
             membership_changed: true,
             returned_state: hard_state,
@@ -205,6 +208,7 @@ impl RaftNode {
 
     /// Advances time by one tick.
     pub fn tick(&mut self) {
+        self.step_down_without_quorum();
         self.tick_election();
         self.track_catching_up();
     }
@@ -225,6 +229,8 @@ impl RaftNode {
         if message.to() != self.id || message.is_local() || self.declines(&message) {
             return Ok(());
         }
+        self.silence.note_message(&message.0);
+
         // a heartbeat commits only what this member has acknowledged
         let is_heartbeat =
             message.0.get_msg_type() == MessageType::MsgHeartbeat && message.0.term >= self.node.raft.term;

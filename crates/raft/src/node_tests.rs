@@ -100,6 +100,8 @@ struct Cluster {
     applied: Vec<Vec<Entry>>,
     /// Members that send and receive nothing.
     isolated: Vec<u64>,
+    /// A member that sends, but receives nothing.
+    unreachable: Option<u64>,
 }
 
 impl Cluster {
@@ -116,6 +118,7 @@ impl Cluster {
             in_flight: vec![],
             applied: vec![vec![]; count as usize],
             isolated: vec![],
+            unreachable: None,
         }
     }
 
@@ -140,7 +143,7 @@ impl Cluster {
             }
             for message in messages {
                 let lost = self.isolated.contains(&message.from()) || self.isolated.contains(&message.to());
-                if !lost && message.to() <= self.nodes.len() as u64 {
+                if !lost && self.unreachable != Some(message.to()) && message.to() <= self.nodes.len() as u64 {
                     let sent = Message::decode(&message.encode().unwrap()).unwrap();
                     self.node(message.to()).step(sent).unwrap();
                 }
@@ -177,6 +180,29 @@ fn three_members_elect_a_leader_and_followers_reject_proposals() {
         assert_eq!(applied.last().unwrap().data.as_ref(), b"x");
     }
     assert_eq!(three.applied[0], three.applied[1]);
+}
+
+#[test]
+fn a_leader_that_receives_nothing_is_replaced_after_one_election_timeout() {
+    for (count, down) in [(3, 0), (5, 0), (5, 1)] {
+        for phase in 0..TIMING.election_ticks {
+            let mut cluster = Cluster::new(count);
+            cluster.ticks(100);
+            let old = cluster.leader().unwrap();
+            cluster.isolated = (1..=count).rev().filter(|id| *id != old).take(down).collect();
+            cluster.ticks(1 + phase);
+
+            cluster.unreachable = Some(old);
+            cluster.node(old).propose(vec![Bytes::from_static(b"in flight")]).unwrap();
+            cluster.ticks(TIMING.election_ticks);
+            assert_eq!(cluster.leader(), Some(old), "a shorter silence changes nothing");
+
+            cluster.ticks(1);
+            let new = cluster.leader().expect("a follower has taken over");
+            assert_ne!(new, old);
+            assert!(cluster.applied[new as usize - 1].iter().any(|entry| entry.data.as_ref() == b"in flight"));
+        }
+    }
 }
 
 #[test]

@@ -24,6 +24,7 @@ struct State {
     /// The longest chain of answered requests in which each was sent after the response to the one before.
     round_trips: AtomicU64,
     is_closed: AtomicBool,
+    is_dropping: AtomicBool,
 }
 
 impl Relay {
@@ -39,6 +40,11 @@ impl Relay {
             }
         });
         Ok(relay)
+    }
+
+    /// Discards all bytes in both directions from now on. Connections stay open.
+    pub fn drop_traffic(&self) {
+        self.state.is_dropping.store(true, Ordering::Relaxed);
     }
 
     /// How many requests in a row clients have waited for since the last call. It may count too many, never too few.
@@ -65,18 +71,20 @@ fn connect(client: TcpStream, server: SocketAddr, round_trip: Duration, state: A
         asked.store(counts.round_trips.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
         Instant::now().max(established) + delay
     };
-    forward(client.try_clone()?, server.try_clone()?, on_request, || {})?;
+    forward(client.try_clone()?, server.try_clone()?, state.clone(), on_request, || {})?;
 
+    let counts = state.clone();
     let on_delivery = move || {
-        state.round_trips.fetch_max(place.load(Ordering::Relaxed), Ordering::Relaxed);
+        counts.round_trips.fetch_max(place.load(Ordering::Relaxed), Ordering::Relaxed);
     };
-    forward(server, client, move || Instant::now() + delay, on_delivery)
+    forward(server, client, state, move || Instant::now() + delay, on_delivery)
 }
 
 /// Copies one direction. `on_read` tells when a piece is due, and `on_delivery` is called before it is written.
 fn forward(
     mut from: TcpStream,
     mut to: TcpStream,
+    state: Arc<State>,
     on_read: impl Fn() -> Instant + Send + 'static,
     on_delivery: impl Fn() + Send + 'static,
 ) -> Result<()> {
@@ -88,7 +96,7 @@ fn forward(
         loop {
             let mut piece = unused.try_recv().unwrap_or_else(|_| vec![0; PIECE_LEN]);
             let Ok(len @ 1..) = from.read(&mut piece) else { return };
-            if sender.send((on_read(), piece, len)).is_err() {
+            if !state.is_dropping.load(Ordering::Relaxed) && sender.send((on_read(), piece, len)).is_err() {
                 return;
             }
         }

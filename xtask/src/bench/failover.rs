@@ -1,5 +1,5 @@
-//! `cargo xtask bench failover`: how long a cluster takes no write after its leader is killed or stopped, and how soon
-//! a lost member is rebuilt.
+//! `cargo xtask bench failover`: how long a cluster takes no write after its leader is killed, unreachable or stopped,
+//! and how soon a lost member is rebuilt.
 
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -17,6 +17,7 @@ use crate::shell;
 const USAGE: &str = "\
 cargo xtask bench failover [--kills N]   (20)
 The leader of a new cluster of three is killed, on each side in turn. A client repeats a put through another member.
+As many times, the leader's peer port drops all traffic, while a second client waits for the response to each put.
 Then, for Eyrie alone, a leader is stopped, and a member with 1 GiB is replaced.";
 
 /// The default of both sides.
@@ -66,6 +67,8 @@ pub(super) fn main(args: &[String]) -> Result<()> {
         println!("| {percentile} | {upstream:.2?} | {eyrie:.2?} | {ratio:.2} × | ≤ {target:?} | {verdict} |");
     }
 
+    compare_dropped_traffic(&sides, &parent, kills)?;
+
     let handover = measure_handover(&sides[1], tempfile::tempdir_in(&parent)?.path())?;
     let rebuild = measure_rebuild(&sides[1], &binary, tempfile::tempdir_in(&parent)?.path())?;
     println!("\n| | eyrie | target | |\n|---|---|---|---|");
@@ -81,17 +84,56 @@ pub(super) fn main(args: &[String]) -> Result<()> {
 
 fn measure_gap(side: &Side, dir: &Path) -> Result<Duration> {
     let mut members = side.start_three(dir)?;
-    let mut put = Vec::new();
-    wire::put(&mut put, b"key", b"value");
-    load::ask(members[1].address, wire::PUT, &put, GAP_MAX)?;
+    time_put(&members[1], "key", b"value")?;
 
     drop(members.remove(0));
-    let killed = Instant::now();
-    while let Err(error) = load::ask(members[0].address, wire::PUT, &put, ATTEMPT) {
-        ensure!(killed.elapsed() < GAP_MAX, "{} takes no write after the kill: {error:#}", side.name);
+    repeat_put(&members[0], ATTEMPT)
+}
+
+/// Prints the median times without writes after a leader's peer port has begun to drop all traffic.
+fn compare_dropped_traffic(sides: &[Side; 2], parent: &Path, runs: usize) -> Result<()> {
+    let mut gaps = [Vec::new(), Vec::new()];
+    for _ in 0..runs {
+        for (side, gaps) in sides.iter().zip(&mut gaps) {
+            gaps.push(measure_dropped_traffic(side, tempfile::tempdir_in(parent)?.path())?);
+        }
+    }
+
+    println!("\n| the leader's peer port drops all traffic | upstream | eyrie | target | |\n|---|---|---|---|---|");
+    for (client, name) in ["a client that repeats its put", "a client with a put in flight"].into_iter().enumerate() {
+        let [upstream, eyrie] = gaps.each_mut().map(|gaps| {
+            gaps.sort_by_key(|gap| gap[client]);
+            gaps[runs / 2][client]
+        });
+        let verdict = if eyrie <= upstream { "met" } else { "MISSED" };
+        println!("| {name}, median | {upstream:.2?} | {eyrie:.2?} | ≤ upstream | {verdict} |");
+    }
+    Ok(())
+}
+
+/// The time until a put through a follower succeeds: for a client that soon gives up an attempt, and for one that waits.
+fn measure_dropped_traffic(side: &Side, dir: &Path) -> Result<[Duration; 2]> {
+    let members = side.start_three_behind_relays(dir)?;
+    time_put(&members[1], "key", b"value")?;
+
+    members[0].relay.as_ref().context("the leader has no relay")?.drop_traffic();
+    std::thread::scope(|threads| {
+        let waiting = threads.spawn(|| repeat_put(&members[1], GAP_MAX));
+        Ok([repeat_put(&members[1], ATTEMPT)?, waiting.join().expect("a put does not panic")?])
+    })
+}
+
+/// Repeats a put until it succeeds, and returns the time of all attempts.
+fn repeat_put(member: &Member, attempt_limit: Duration) -> Result<Duration> {
+    let mut put = Vec::new();
+    wire::put(&mut put, b"key", b"value");
+
+    let begun = Instant::now();
+    while let Err(error) = load::ask(member.address, wire::PUT, &put, attempt_limit) {
+        ensure!(begun.elapsed() < GAP_MAX, "{} takes no write without its old leader: {error:#}", member.side.name);
         std::thread::sleep(ATTEMPT / 10);
     }
-    Ok(killed.elapsed())
+    Ok(begun.elapsed())
 }
 
 /// The slowest put through a follower while the leader shuts down.

@@ -61,7 +61,7 @@ cargo xtask bench [options]
   collection --help
                   instead: one collection from the archive into a real Milvus, beside its own import
   undo --help     instead: the undo of a delete in a real Milvus, beside the restore of its collection
-  failover --help instead: the kill or stop of a leader, and the rebuild of a member
+  failover --help instead: a killed, unreachable or stopped leader, and the rebuild of a member
   mirror --help   instead: a folder to an S3 server, beside rclone
   logical --help  instead: logical backups of a real Milvus, beside a plain parallel copy
   open --help     instead: a Milvus on an opened point in time, beside a restore

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use eyrie_test_support::distance::Relay;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::ports::free_address;
@@ -142,10 +143,11 @@ impl Side {
     /// # Errors
     /// If it exits or does not respond within [`START_MAX`]. The message includes the end of its log.
     pub(crate) fn start(&self, data_dir: &Path) -> Result<Member> {
-        let peer_url = format!("http://{}", free_address()?);
+        let peer = PeerPort::open_direct()?;
+        let cluster = format!("bench={}", peer.url());
         self.meet();
         let begin = Instant::now();
-        let mut member = self.spawn("bench", data_dir, &peer_url, &format!("bench={peer_url}"))?;
+        let mut member = self.spawn("bench", data_dir, peer, &cluster)?;
         member.await_answer(begin)?;
         Ok(member)
     }
@@ -155,13 +157,22 @@ impl Side {
     /// # Errors
     /// See [`Side::start`].
     pub(crate) fn start_three(&self, dir: &Path) -> Result<Vec<Member>> {
+        self.start_three_on(dir, PeerPort::open_direct)
+    }
+
+    /// As [`Side::start_three`], with a relay in front of each peer port.
+    pub(crate) fn start_three_behind_relays(&self, dir: &Path) -> Result<Vec<Member>> {
+        self.start_three_on(dir, PeerPort::open_relayed)
+    }
+
+    fn start_three_on(&self, dir: &Path, open_port: fn() -> Result<PeerPort>) -> Result<Vec<Member>> {
         std::fs::create_dir_all(dir).with_context(|| format!("create {}", dir.display()))?;
         let names = ["a", "b", "c"];
-        let urls = (0..3).map(|_| Ok(format!("http://{}", free_address()?))).collect::<Result<Vec<_>>>()?;
-        let all: Vec<String> = names.iter().zip(&urls).map(|(name, url)| format!("{name}={url}")).collect();
+        let peers = [open_port()?, open_port()?, open_port()?];
+        let all: Vec<String> = names.iter().zip(&peers).map(|(name, peer)| format!("{name}={}", peer.url())).collect();
         let mut members = Vec::new();
-        for (name, url) in names.iter().zip(&urls) {
-            members.push(self.spawn(name, &dir.join(name), url, &all.join(","))?);
+        for (name, peer) in names.iter().zip(peers) {
+            members.push(self.spawn(name, &dir.join(name), peer, &all.join(","))?);
         }
         let begin = Instant::now();
         members.iter_mut().try_for_each(|member| member.await_answer(begin))?;
@@ -175,7 +186,7 @@ impl Side {
         Ok(members)
     }
 
-    fn spawn(&self, name: &str, data_dir: &Path, peer_url: &str, cluster: &str) -> Result<Member> {
+    fn spawn(&self, name: &str, data_dir: &Path, peer: PeerPort, cluster: &str) -> Result<Member> {
         let address = free_address()?;
         let client_url = format!("http://{address}");
         let log_path = data_dir.with_extension("log");
@@ -185,15 +196,15 @@ impl Side {
         command.arg0("etcd").arg(format!("--name={name}")).arg(format!("--data-dir={}", data_dir.display()));
         command.arg(format!("--listen-client-urls={client_url}"));
         command.arg(format!("--advertise-client-urls={client_url}"));
-        command.arg(format!("--listen-peer-urls={peer_url}"));
-        command.arg(format!("--initial-advertise-peer-urls={peer_url}"));
+        command.arg(format!("--listen-peer-urls=http://{}", peer.address));
+        command.arg(format!("--initial-advertise-peer-urls={}", peer.url()));
         command.arg(format!("--initial-cluster={cluster}"));
         command.arg(format!("--quota-backend-bytes={}", self.quota_bytes)).arg("--log-level=warn");
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         end_with_us(&mut command);
         let child = command.spawn().with_context(|| format!("start {}", self.server.display()))?;
         self.members().push(child.id());
-        Ok(Member { child, address, started_after: Duration::ZERO, side: self.clone(), log_path })
+        Ok(Member { child, address, started_after: Duration::ZERO, side: self.clone(), relay: peer.relay, log_path })
     }
 
     /// Restores a snapshot into a new data dir with this side's etcdutl.
@@ -215,6 +226,28 @@ impl Side {
     }
 }
 
+/// Where a member listens for its peers.
+struct PeerPort {
+    address: SocketAddr,
+    relay: Option<Relay>,
+}
+
+impl PeerPort {
+    fn open_direct() -> Result<Self> {
+        Ok(Self { address: free_address()?, relay: None })
+    }
+
+    fn open_relayed() -> Result<Self> {
+        let address = free_address()?;
+        Ok(Self { address, relay: Some(Relay::start(address, Duration::ZERO)?) })
+    }
+
+    /// The URL that the peers connect to.
+    fn url(&self) -> String {
+        format!("http://{}", self.relay.as_ref().map_or(self.address, |relay| relay.address))
+    }
+}
+
 /// A running member.
 pub(crate) struct Member {
     child: Child,
@@ -224,6 +257,8 @@ pub(crate) struct Member {
     pub(crate) started_after: Duration,
     /// The side that started it.
     pub(crate) side: Side,
+    /// The relay in front of its peer port, if it has one.
+    pub(crate) relay: Option<Relay>,
     log_path: PathBuf,
 }
 

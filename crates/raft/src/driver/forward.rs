@@ -55,8 +55,9 @@ pub(super) struct ForwardQueue<W> {
 struct Sent<W> {
     to: u64,
     proposal: Proposal<W>,
-    /// Since when `to` is not the leader any more.
-    replaced_since: Option<Duration>,
+    sent_at: Duration,
+    /// Set while `to` is not the leader. Its response is awaited for one election timeout from this time.
+    in_doubt_since: Option<Duration>,
 }
 
 /// Proposals of followers that wait on the leader, by message.
@@ -104,7 +105,12 @@ impl<W> ForwardQueue<W> {
 
     pub(super) fn leader_changed(&mut self, leader: u64, now: Duration) {
         for sent in self.sent.values_mut() {
-            sent.replaced_since = if sent.to == leader { None } else { sent.replaced_since.or(Some(now)) };
+            sent.in_doubt_since = match leader {
+                // the same leader may return
+                0 => sent.in_doubt_since.or(Some(now)),
+                _ if leader == sent.to => None,
+                _ => Some(sent.sent_at),
+            };
         }
     }
 
@@ -133,7 +139,7 @@ impl<H: Host> Driver<H> {
             self.forward.last_number += 1;
             let number = self.forward.last_number;
             proposals.push(ForwardedProposal { number, data: proposal.data.clone(), change: proposal.change });
-            self.forward.sent.insert(number, Sent { to: leader, proposal, replaced_since: None });
+            self.forward.sent.insert(number, Sent { to: leader, proposal, sent_at: self.now, in_doubt_since: None });
         }
         self.actions.push(Action::Forward(leader, proposals));
     }
@@ -173,14 +179,33 @@ impl<H: Host> Driver<H> {
         }
     }
 
-    /// Gives up on forwarded proposals: `is_lost` gets the receiver, and since when that is not the leader any more.
+    /// Gives up on forwarded proposals: `is_lost` gets the receiver, and since when its response is in doubt.
     pub(super) fn fail_forwarded(&mut self, is_lost: impl Fn(u64, Option<Duration>) -> bool, error: ProposalError) {
-        let lost = self.forward.sent.extract_if(.., |_, sent| is_lost(sent.to, sent.replaced_since));
+        let lost = self.forward.sent.extract_if(.., |_, sent| is_lost(sent.to, sent.in_doubt_since));
         #[cfg(feature = "flaws")]
         if self.flaw == Some(super::Flaw::RepeatsForwarded) {
             self.waiting.extend(lost.map(|(_, sent)| sent.proposal));
             return;
         }
         self.actions.extend(lost.map(|(_, sent)| Action::Fail(sent.proposal.waiter, error)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_wait_for_a_replaced_leader_counts_from_the_sending() {
+        let [sent_at, lost_at, elected_at] = [1, 2, 3].map(Duration::from_secs);
+        let proposal = Proposal { data: Bytes::new(), change: None, only_in_term: None, waiter: (), since: sent_at };
+        let mut queue = ForwardQueue::new(0);
+        queue.sent.insert(1, Sent { to: 7, proposal, sent_at, in_doubt_since: None });
+
+        for (leader, now, expected) in [(0, lost_at, Some(lost_at)), (7, lost_at, None), (8, elected_at, Some(sent_at))]
+        {
+            queue.leader_changed(leader, now);
+            assert_eq!(queue.sent[&1].in_doubt_since, expected, "leader {leader}");
+        }
     }
 }

@@ -159,7 +159,7 @@ impl<H: Host> Driver<H> {
         self.forward.retry();
         let max_wait = self.settings.election_timeout;
         let replaced = |since: Option<Duration>| since.is_some_and(|since| now.saturating_sub(since) > max_wait);
-        self.fail_forwarded(|_, replaced_since| replaced(replaced_since), ProposalError::LeaderReplaced);
+        self.fail_forwarded(|_, in_doubt_since| replaced(in_doubt_since), ProposalError::LeaderReplaced);
         self.fail_overdue();
     }
 
