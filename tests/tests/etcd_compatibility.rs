@@ -5,9 +5,12 @@ use std::ffi::OsString;
 use std::process::Command;
 
 use anyhow::Result;
+use eyrie_tests::binaries::Program;
 use eyrie_tests::conversation::{self, Peer};
+use eyrie_tests::store::Setup;
 use eyrie_tests::verdict::Verdict;
 use regex::Regex;
+use serde_json::Value;
 
 /// One test for each script, so that they run side by side.
 macro_rules! conversations {
@@ -47,6 +50,35 @@ conversations! {
     pages: "pages.txt",
 }
 
+/// A script for which etcdctl 3.5 is no model.
+const HEX_FILE: &str = "hex.txt";
+
+#[test]
+fn hexadecimal_output() -> Verdict {
+    Ok(conversation::same(HEX_FILE, Peer::Newest)?)
+}
+
+/// A script cannot compare these: the ID of a new member is random, and decides the order of the list.
+#[test]
+fn a_change_of_members_prints_the_hexadecimal_ids_of_etcdctl() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let store = Setup::new(&Program::under_test()?, dir.path())?.start()?;
+    let change = |args: &[&str]| -> Result<Value> {
+        Ok(serde_json::from_slice(&store.ctl(&[args, &["--hex", "-w", "json"]].concat())?.stdout)?)
+    };
+    let list = || -> Result<Value> {
+        Ok(serde_json::from_str(&store.etcdctl_ok(&["member", "list", "--hex", "-w", "json"])?)?)
+    };
+
+    let url = format!("http://127.0.0.1:{}", eyrie_tests::ports::free()?);
+    let added = change(&["member", "add", "new", "--learner", "--peer-urls", &url])?;
+    assert_eq!(added["members"], list()?["members"]);
+
+    let id = added["member"]["ID"].as_str().expect("a hexadecimal ID");
+    assert_eq!(change(&["member", "remove", id])?, list()?);
+    Ok(())
+}
+
 #[test]
 fn no_script_is_forgotten() {
     let mut there: Vec<String> = std::fs::read_dir(conversation::conversations())
@@ -55,7 +87,7 @@ fn no_script_is_forgotten() {
         .filter(|name| !name.starts_with("differences"))
         .collect();
     there.sort();
-    let mut run = FILES.to_vec();
+    let mut run = [FILES, &[HEX_FILE]].concat();
     run.sort_unstable();
     assert_eq!(there, run);
 }

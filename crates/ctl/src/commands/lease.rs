@@ -85,7 +85,7 @@ pub(crate) async fn keep_alive(mut context: Context) -> CommandResult {
         };
     }
     keep_on(&link, id).await?;
-    line(format!("lease {id:016x} expired or revoked."));
+    line(format!("lease {} expired or revoked.", number::padded_hex(id)));
     Ok(())
 }
 

@@ -1,4 +1,9 @@
-//! Numbers and booleans as Go's `strconv` parses them, with its error texts.
+//! Numbers and booleans as Go parses and prints them, with the error texts of `strconv`.
+
+/// Formats a number as `%016x` does: a negative one has a sign, which counts for the width.
+pub(crate) fn padded_hex(number: i64) -> String {
+    if number < 0 { format!("-{:015x}", number.unsigned_abs()) } else { format!("{number:016x}") }
+}
 
 /// Parses a signed number in the given base (0: determined by a `0x`, `0o`, `0b` or `0` prefix).
 ///

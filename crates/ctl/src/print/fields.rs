@@ -13,6 +13,7 @@ use eyrie_api::mvccpb::KeyValue;
 use super::{Health, Printer};
 use crate::exit::CommandResult;
 use crate::go::duration;
+use crate::go::number::padded_hex;
 use crate::go::quote::quote;
 use crate::screen::line;
 
@@ -51,7 +52,7 @@ impl Fields {
     }
 
     fn lease(&self, name: &str, id: i64) {
-        field(name, if self.hex { format!("{id:016x}") } else { id.to_string() });
+        field(name, if self.hex { padded_hex(id) } else { id.to_string() });
     }
 }
 

@@ -22,7 +22,7 @@ use crate::screen::line;
 
 /// Printer of the `json` format.
 pub(super) struct Json {
-    /// Whether to print member ids as hexadecimal strings (`member list` only).
+    /// Whether to print member ids as hexadecimal strings (in the `member` commands only).
     pub(super) hex: bool,
 }
 
@@ -37,8 +37,34 @@ impl Printer for Json {
     }
 
     fn member_list(&self, reply: &MemberListResponse) -> CommandResult {
-        line(if self.hex { hex_members(reply) } else { reply.json() });
+        if !self.hex {
+            return self.reply(reply);
+        }
+        // Scripts for etcdctl 3.5 read this spelling.
+        let listed = |member: &Member| begin_hex_member(member).some_texts("clientURLS", &member.client_ur_ls).end();
+        line(begin_hex(reply.header).raw("members", list(&reply.members, listed)).end());
         Ok(())
+    }
+
+    fn member_add(&self, reply: &MemberAddResponse) -> CommandResult {
+        if !self.hex {
+            return self.reply(reply);
+        }
+        let added = reply.member.as_ref().map_or_else(|| "null".to_owned(), hex_member);
+        line(begin_hex(reply.header).raw("member", added).raw("members", list(&reply.members, hex_member)).end());
+        Ok(())
+    }
+
+    fn member_remove(&self, _: u64, reply: &MemberRemoveResponse) -> CommandResult {
+        self.print_change(reply, reply.header, &reply.members)
+    }
+
+    fn member_update(&self, _: u64, reply: &MemberUpdateResponse) -> CommandResult {
+        self.print_change(reply, reply.header, &reply.members)
+    }
+
+    fn member_promote(&self, _: u64, reply: &MemberPromoteResponse) -> CommandResult {
+        self.print_change(reply, reply.header, &reply.members)
     }
 
     fn health(&self, healths: &[Health]) -> CommandResult {
@@ -68,27 +94,34 @@ impl Printer for Json {
     }
 }
 
-/// The member list with hexadecimal ids. etcdctl 3.5 spells `clientURLS` differently here, so it has both.
-fn hex_members(reply: &MemberListResponse) -> String {
-    let header = reply.header.unwrap_or_default();
+impl Json {
+    /// Prints the response to a change of one member.
+    fn print_change(&self, reply: &dyn Reply, header: Option<ResponseHeader>, members: &[Member]) -> CommandResult {
+        if !self.hex {
+            return self.reply(reply);
+        }
+        line(begin_hex(header).raw("members", list(members, hex_member)).end());
+        Ok(())
+    }
+}
+
+/// Starts an object with a response header whose IDs are hexadecimal.
+fn begin_hex(header: Option<ResponseHeader>) -> Object {
+    let header = header.unwrap_or_default();
     let header = Object::new()
         .text("cluster_id", &format!("{:x}", header.cluster_id))
         .text("member_id", &format!("{:x}", header.member_id))
-        .value("raft_term", header.raft_term)
-        .end();
-    let urls = |urls: &[String]| {
-        if urls.is_empty() { "null".into() } else { list(urls, |url| crate::go::json::string(url)) }
-    };
-    let members = list(&reply.members, |member| {
-        let object = Object::new()
-            .text("ID", &format!("{:x}", member.id))
-            .text("name", &member.name)
-            .raw("peerURLs", urls(&member.peer_ur_ls))
-            .raw("clientURLs", urls(&member.client_ur_ls))
-            .raw("clientURLS", urls(&member.client_ur_ls));
-        if member.is_learner { object.value("isLearner", true).end() } else { object.end() }
-    });
-    Object::new().raw("header", header).raw("members", members).end()
+        .some("revision", header.revision)
+        .some("raft_term", header.raft_term);
+    Object::new().raw("header", header.end())
+}
+
+fn hex_member(member: &Member) -> String {
+    begin_hex_member(member).end()
+}
+
+fn begin_hex_member(member: &Member) -> Object {
+    add_member_fields(Object::new().text("ID", &format!("{:x}", member.id)), member)
 }
 
 /// Adds the fields of a response header to an object.
@@ -133,13 +166,16 @@ fn event(event: &Event) -> String {
 }
 
 fn member(member: &Member) -> String {
-    Object::new()
-        .some("ID", member.id)
+    add_member_fields(Object::new().some("ID", member.id), member).end()
+}
+
+/// Adds the fields that follow a member's ID.
+fn add_member_fields(object: Object, member: &Member) -> Object {
+    object
         .some_text("name", &member.name)
         .some_texts("peerURLs", &member.peer_ur_ls)
         .some_texts("clientURLs", &member.client_ur_ls)
         .some("isLearner", member.is_learner)
-        .end()
 }
 
 fn permission(permission: &Permission) -> String {

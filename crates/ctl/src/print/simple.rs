@@ -20,6 +20,7 @@ use super::{Columns, Health, Printer, rows};
 use crate::commands::range::prefix_end;
 use crate::exit::CommandResult;
 use crate::go::duration;
+use crate::go::number::padded_hex;
 use crate::screen::{error_line, line, out};
 
 /// Printer of the `simple` format.
@@ -136,24 +137,28 @@ impl Printer for Simple {
     }
 
     fn grant(&self, reply: &LeaseGrantResponse) -> CommandResult {
-        say(format!("lease {:016x} granted with TTL({}s)", reply.id, reply.ttl))
+        say(format!("lease {} granted with TTL({}s)", padded_hex(reply.id), reply.ttl))
     }
 
     fn revoke(&self, lease: i64, _: &LeaseRevokeResponse) -> CommandResult {
-        say(format!("lease {lease:016x} revoked"))
+        say(format!("lease {} revoked", padded_hex(lease)))
     }
 
     fn keep_alive(&self, reply: &LeaseKeepAliveResponse) -> CommandResult {
-        say(format!("lease {:016x} keepalived with TTL({})", reply.id, reply.ttl))
+        say(format!("lease {} keepalived with TTL({})", padded_hex(reply.id), reply.ttl))
     }
 
     fn time_to_live(&self, reply: &LeaseTimeToLiveResponse, keys: bool) -> CommandResult {
         if reply.granted_ttl == 0 && reply.ttl == -1 {
-            return say(format!("lease {:016x} already expired", reply.id));
+            return say(format!("lease {} already expired", padded_hex(reply.id)));
         }
-        let mut text =
-            format!("lease {:016x} granted with TTL({}s), remaining({}s)", reply.id, reply.granted_ttl, reply.ttl)
-                .into_bytes();
+        let mut text = format!(
+            "lease {} granted with TTL({}s), remaining({}s)",
+            padded_hex(reply.id),
+            reply.granted_ttl,
+            reply.ttl
+        )
+        .into_bytes();
         if keys {
             text.extend_from_slice(b", attached keys([");
             text.extend(reply.keys.join(&b' '));
@@ -165,7 +170,7 @@ impl Printer for Simple {
 
     fn leases(&self, reply: &LeaseLeasesResponse) -> CommandResult {
         line(format!("found {} leases", reply.leases.len()));
-        reply.leases.iter().for_each(|lease| line(format!("{:016x}", lease.id)));
+        reply.leases.iter().for_each(|lease| line(padded_hex(lease.id)));
         Ok(())
     }
 

@@ -52,7 +52,6 @@ pub(crate) fn without_additions(outcome: Outcome) -> Outcome {
     {
         stdout = format!("{before}{}", &rest[at..]);
     }
-    stdout = stdout.replace(r#""clientURLS":null,"isLearner":true"#, r#""clientURLS":null"#);
 
     let stderr = outcome.stderr.split('\n').filter(|line| !line.starts_with("Warning: ALL keys from"));
     Outcome { stdout, stderr: stderr.collect::<Vec<_>>().join("\n"), ..outcome }
