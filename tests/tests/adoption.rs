@@ -226,6 +226,49 @@ fn kept_files_that_cannot_be_read_are_not_taken_for_unused() -> Result<()> {
 }
 
 #[test]
+fn a_cleanup_of_the_kept_files_does_not_stop_the_next_start() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let etcd = killed_etcd(dir.path())?;
+    adopting(&etcd)?.start()?.stop()?;
+
+    for cleanup in ["truncate -s 0 member/wal/*", "rm member/wal/*", "rm -r member/snap", "rm -r member"] {
+        let mut shell = std::process::Command::new("sh");
+        ensure!(shell.args(["-c", cleanup]).current_dir(etcd.data.join("before-adoption")).status()?.success());
+        ensure!(adopting(&etcd)?.start().context(cleanup)?.etcdctl_ok(&ALL_KEYS)? == "a\n1\nb\n2\n");
+    }
+    Ok(())
+}
+
+#[test]
+fn an_etcd_with_a_wal_dir_is_adopted_and_its_later_writes_are_noticed() -> Result<()> {
+    for (wal_dir, kept_wal_dir) in
+        [("data/member/wal", "data/before-adoption/member/wal"), ("data/wal", "data/wal"), ("disk", "disk")]
+    {
+        let dir = tempfile::tempdir()?;
+        let flag = |wal_dir: &str| format!("--wal-dir={}", dir.path().join(wal_dir).display());
+        let etcd = killed_etcd(dir.path())?;
+        std::fs::rename(etcd.data.join("member/wal"), dir.path().join(wal_dir))?;
+        let eyrie = adopting(&etcd)?.flags(&[&flag(wal_dir)]);
+
+        let mut store = eyrie.start()?;
+        store.etcdctl_ok(&["put", "c", "eyrie"])?;
+        store.restart()?;
+        ensure!(store.etcdctl_ok(&ALL_KEYS)? == "a\n1\nb\n2\nc\neyrie\n", "{wal_dir}");
+        store.stop()?;
+
+        let kept = Setup { data: etcd.data.join("before-adoption"), flags: vec![], ..etcd };
+        kept.flags(&[&flag(kept_wal_dir)]).start()?.etcdctl_ok(&["put", "c", "etcd"])?;
+        let (_, log) = eyrie.run_to_end(LIMIT)?;
+        ensure!(log.contains("has two stores"), "{log}");
+
+        let command = log.split('`').nth(1).context("a command")?.replace("\\\"", "\"");
+        ensure!(std::process::Command::new("sh").args(["-c", &command]).status()?.success(), "{command}");
+        ensure!(eyrie.start()?.etcdctl_ok(&ALL_KEYS)? == "a\n1\nb\n2\nc\netcd\n", "{wal_dir}");
+    }
+    Ok(())
+}
+
+#[test]
 fn a_second_learner_that_only_the_log_has_is_adopted() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let setup = Setup::new(&Program::upstream()?, dir.path())?.flags(&[LATE_DATABASE, "--max-learners=2"]);

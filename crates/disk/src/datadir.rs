@@ -9,6 +9,7 @@ mod identity_file;
 mod peers_file;
 mod rejoin;
 mod removed;
+pub(crate) mod wal_dir;
 
 use std::{
     fs, io,
@@ -113,6 +114,14 @@ impl DataDir {
         inspect(path, None)
     }
 
+    /// Like [`DataDir::inspect`], for a member with this `--wal-dir`.
+    ///
+    /// # Errors
+    /// Also [`ErrorKind::WrongDirectory`], if the store has its log elsewhere.
+    pub fn inspect_with_log(path: &Path, wal_dir: Option<&Path>) -> Result<Kind, Error> {
+        inspect(path, wal_dir)
+    }
+
     /// Starts creating a store. The directory must be absent, empty or unfinished; remains of an unfinished one are
     /// removed.
     ///
@@ -152,15 +161,17 @@ impl DataDir {
         if kind != Kind::Empty && !unfinished(&kind) {
             return Err(refusal(path, &kind));
         }
-        let wal_dir = wal_dir.map(std::path::absolute).transpose().map_err(at("resolve", path))?;
+        wal_dir::make_room_for_guard(path, wal_dir)?;
+        let wal_dir =
+            wal_dir::resolve(path, wal_dir).map(std::path::absolute).transpose().map_err(at("resolve", path))?;
         let wal_path = wal_dir.clone().unwrap_or_else(|| path.join(WAL));
         if unfinished(&kind) {
             rejoin::finish_quarantine(path)?;
             clear_unfinished(path)?;
         }
-        if let Some(found) = first_name(&wal_path)? {
+        if has_segment(&wal_path)? {
             let what = format!(
-                "log directory {} is not empty (found {found}), but data directory {} contains no store",
+                "log directory {} contains a log, but data directory {} contains no store",
                 wal_path.display(),
                 path.display()
             );
@@ -214,10 +225,12 @@ impl DataDir {
             return Err(refusal(path, &kind));
         }
         let wal_path = choose_wal_dir(path, wal_dir, recorded.as_deref())?;
+        let is_moved = !has_segment(&choose_wal_dir(path, None, recorded.as_deref())?)?;
+        let wal_dir = if is_moved { Some(wal_path.clone()) } else { recorded };
 
         // Earlier releases created no guard. A full disk must not keep the store closed; the server reports a failure.
         let _ = etcd_guard::create(path);
-        Ok(Self { path: path.to_path_buf(), wal_path, identity, wal_dir: recorded, restore: false, _lock: lock })
+        Ok(Self { path: path.to_path_buf(), wal_path, identity, wal_dir, restore: false, _lock: lock })
     }
 
     /// The path of the directory.
@@ -300,7 +313,7 @@ fn inspect(path: &Path, wal_dir: Option<&Path>) -> Result<Kind, Error> {
         Some(_) => read_identity(path)?,
         None => None,
     };
-    let Some(page) = page else { return inspect_nameless(path) };
+    let Some(page) = page else { return inspect_nameless(path, wal_dir) };
     if !page.created {
         return Ok(if page.restore { Kind::UnfinishedRestore } else { Kind::Unfinished });
     }
@@ -315,28 +328,30 @@ fn inspect(path: &Path, wal_dir: Option<&Path>) -> Result<Kind, Error> {
 }
 
 /// Inspects a directory without an identity file.
-fn inspect_nameless(path: &Path) -> Result<Kind, Error> {
-    if path.join("member/snap/db").exists() || path.join("member/wal").exists() {
+fn inspect_nameless(path: &Path, wal_dir: Option<&Path>) -> Result<Kind, Error> {
+    let unused = wal_dir::find_unused(path, wal_dir)?;
+    let has = |part: &str| path.join(part).exists() && part.split('/').next() != unused.as_deref();
+    if has("member/snap/db") || has(wal_dir::ETCD_WAL) {
         return Ok(Kind::Etcd);
     }
     if path.join(ETCD_STAGING).exists() {
         return Ok(Kind::UnfinishedRestore);
     }
     for part in [TABLES, WAL] {
-        if path.join(part).exists() {
+        if has(part) {
             return Ok(Kind::HalfDeleted {
                 what: format!("{part} exists, but the identity file ({IDENTITY}) is missing"),
             });
         }
     }
-    Ok(match first_name(path)? {
+    Ok(match first_name(path, unused.as_deref())? {
         None => Kind::Empty,
         Some(name) => Kind::Foreign { what: format!("it holds {name}") },
     })
 }
 
-/// The first name in a directory, ignoring names that don't count as data.
-fn first_name(path: &Path) -> Result<Option<String>, Error> {
+/// The first name in a directory, except for `ignored` and names that don't count as data.
+fn first_name(path: &Path, ignored: Option<&str>) -> Result<Option<String>, Error> {
     let mut names = Vec::new();
     let entries = match fs::read_dir(path) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -350,6 +365,7 @@ fn first_name(path: &Path) -> Result<Option<String>, Error> {
         let name = entry.file_name().to_string_lossy().into_owned();
         // Mount points contain `lost+found` from the start.
         let nothing = [LOCK, "lost+found", CERTIFICATES].contains(&name.as_str())
+            || ignored == Some(name.as_str())
             || removed::is_removed(&name)
             || name == format!("{IDENTITY}.{}", atomic::TEMPORARY);
         if !nothing {
@@ -378,8 +394,12 @@ fn has_segment(wal: &Path) -> Result<bool, Error> {
 
 fn choose_wal_dir(path: &Path, requested: Option<&Path>, recorded: Option<&Path>) -> Result<PathBuf, Error> {
     let recorded = recorded.map_or_else(|| path.join(WAL), Path::to_path_buf);
-    let Some(requested) = requested else { return Ok(recorded) };
-    let requested = std::path::absolute(requested).map_err(at("resolve", requested))?;
+    let Some(requested) = wal_dir::resolve(path, requested) else { return Ok(recorded) };
+    let requested = std::path::absolute(&requested).map_err(at("resolve", &requested))?;
+    // If an adopted store has lost its log, the segments in the directory above are etcd's.
+    if recorded == requested.join(wal_dir::ADOPTED_WAL) {
+        return Ok(recorded);
+    }
     let same = |a: &Path, b: &Path| a == b || (a.exists() && fs::canonicalize(a).ok() == fs::canonicalize(b).ok());
     if same(&requested, &recorded) || (has_segment(&requested)? && !has_segment(&recorded)?) {
         return Ok(requested);

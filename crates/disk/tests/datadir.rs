@@ -148,6 +148,44 @@ fn a_log_elsewhere_is_found_and_may_be_moved() {
 }
 
 #[test]
+fn every_wal_dir_of_etcd_is_accepted_and_the_guard_stays() {
+    for (spelling, log) in [
+        ("d/member/wal", "d/wal"),
+        ("d/../d/member/wal/", "d/wal"),
+        ("link/member/log", "d/wal"),
+        ("d/wal", "d/wal"),
+        ("d/disk/log", "d/disk/log"),
+        (".", "."),
+    ] {
+        for is_prepared in [false, true] {
+            let root = tempfile::tempdir().unwrap();
+            let path = root.path().join("d");
+            let wal = root.path().join(spelling);
+            std::os::unix::fs::symlink("d", root.path().join("link")).unwrap();
+            if is_prepared {
+                fs::create_dir(&path).unwrap();
+                fs::create_dir_all(&wal).unwrap();
+            }
+
+            make(&path, Some(&wal));
+            for flag in [Some(wal.as_path()), None] {
+                assert_eq!(DataDir::open(&path, flag).unwrap().wal_path(), root.path().join(log), "{spelling}");
+            }
+            assert!(path.join("member").is_file(), "{spelling}");
+        }
+    }
+}
+
+#[test]
+fn an_etcd_that_has_lost_its_files_is_not_taken_for_a_prepared_wal_dir() {
+    let root = tempfile::tempdir().unwrap();
+    let wal = root.path().join("member/wal");
+    fs::create_dir_all(&wal).unwrap();
+    fs::create_dir(root.path().join("member/snap")).unwrap();
+    assert_eq!(DataDir::inspect_with_log(root.path(), Some(&wal)).unwrap(), Kind::Etcd);
+}
+
+#[test]
 fn a_new_store_never_takes_over_a_foreign_log() {
     let root = tempfile::tempdir().unwrap();
     let wal = root.path().join("log");

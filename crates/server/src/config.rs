@@ -7,6 +7,8 @@ pub mod auth;
 mod release;
 mod timeouts;
 
+use eyrie_disk::datadir::{DataDir, Kind};
+
 pub use self::auth::{AuthSettings, JwtSettings, TokenKind};
 pub use self::release::EtcdRelease;
 pub(crate) use self::timeouts::PeerTimeouts;
@@ -230,6 +232,11 @@ impl Config {
     /// Time limit of a request: 5 s plus two election timeouts, as in etcd.
     pub(crate) fn request_timeout(&self) -> Duration {
         Duration::from_secs(5) + 2 * self.election_timeout
+    }
+
+    /// What the data directory contains, with the log that `--wal-dir` names.
+    pub(crate) fn inspect_data_dir(&self) -> Result<Kind, eyrie_disk::Error> {
+        DataDir::inspect_with_log(&self.data_dir, self.wal_dir.as_deref())
     }
 
     /// Time limits between members.

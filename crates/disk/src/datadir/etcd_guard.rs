@@ -16,7 +16,7 @@ use rustix::io::Errno;
 use super::{DataDir, at};
 use crate::{Error, ErrorKind, atomic};
 
-const GUARD: &str = "member";
+pub(super) const GUARD: &str = "member";
 const TEXT: &str = "\
 This is a data directory of Eyrie. etcd cannot read it, and would start with an empty store.
 This file prevents that: do not delete it.

@@ -10,6 +10,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::{EtcdDir, Imported, kept};
+use crate::datadir::wal_dir::{ADOPTED_WAL, find_in_data_dir, find_in_member};
 use crate::datadir::{self, BEFORE_ADOPTION, DataDir, IDENTITY, Kind, TABLES, WAL};
 use crate::lock::DirLock;
 use crate::tables::Options;
@@ -27,12 +28,17 @@ pub struct Adopted {
     pub imported: Imported,
     /// A data directory with etcd's unchanged files.
     pub kept: PathBuf,
+    /// The new store's log, if it is in etcd's `--wal-dir`.
+    pub external_log: Option<PathBuf>,
 }
 
 /// A complete store beside etcd's files, which are still in their place. Dropping it removes the store.
 #[derive(Debug)]
 pub struct StagedAdoption {
     dir: PathBuf,
+    /// etcd's `--wal-dir`: relative to `dir` if it moves with `member`, else absolute.
+    etcd_log: Option<PathBuf>,
+    external_log: Option<PathBuf>,
     /// `None` once etcd's files may have moved.
     imported: Option<Imported>,
     source: EtcdDir,
@@ -40,39 +46,39 @@ pub struct StagedAdoption {
 }
 
 impl EtcdDir {
-    /// Creates a store of Eyrie for the same member in `dir`, from which this was opened.
+    /// Creates a store of Eyrie for the same member in `dir` and `wal_dir`, from which this was opened.
     ///
     /// # Errors
     /// The directory is as it was.
-    pub fn stage_adoption(self, dir: &Path, name: &str) -> Result<StagedAdoption, Error> {
+    pub fn stage_adoption(self, dir: &Path, wal_dir: Option<&Path>, name: &str) -> Result<StagedAdoption, Error> {
         let lock = datadir::acquire(dir)?;
         let kind = DataDir::inspect(dir)?;
         if kind != Kind::Etcd {
             return Err(datadir::refusal(dir, &kind));
         }
-        let kept = dir.join(BEFORE_ADOPTION);
-        if let Some(other) = [kept.join(MEMBER), dir.join(TABLES), dir.join(WAL)]
-            .iter()
-            .find(|path| path.exists() && !datadir::is_guard(path))
-        {
-            let what =
-                format!("{} has data of etcd, and also {} of an earlier adoption", dir.display(), other.display());
-            return Err(Error::new(ErrorKind::WrongDirectory, what).advise(
-                "keep the data that you want as the folder member, and move everything else out of the directory",
-            ));
-        }
 
-        let staging = dir.join(STAGING);
-        atomic::remove_dir(&staging).map_err(Error::io("remove", &staging))?;
-        let imported = self.import(&staging, None, Some(name)).map_err(|error| {
-            let _ = atomic::remove_dir(&staging);
+        let wal_dir = wal_dir.map(std::path::absolute).transpose().map_err(Error::io("resolve", dir))?;
+        let etcd_log = wal_dir.map(|wal_dir| find_in_member(dir, &wal_dir).unwrap_or(wal_dir));
+        let external_log = etcd_log.as_ref().filter(|log| log.is_absolute()).map(|log| log.join(ADOPTED_WAL));
+        discard_staging(dir, external_log.as_deref())?;
+        refuse_earlier_adoption(dir, external_log.as_deref())?;
+
+        let imported = self.import(&dir.join(STAGING), external_log.as_deref(), Some(name)).map_err(|error| {
+            let _ = discard_staging(dir, external_log.as_deref());
             if error.kind == ErrorKind::NotImportable {
                 return error;
             }
             error.advise("check the disk, which needs room for a copy of etcd's database and 100 MiB, and start again")
         })?;
 
-        let staged = StagedAdoption { dir: dir.to_owned(), imported: Some(imported), source: self, _lock: lock };
+        let staged = StagedAdoption {
+            dir: dir.to_owned(),
+            etcd_log,
+            external_log,
+            imported: Some(imported),
+            source: self,
+            _lock: lock,
+        };
         check_room(dir)?;
         Ok(staged)
     }
@@ -95,21 +101,48 @@ impl StagedAdoption {
         let kept = self.dir.join(BEFORE_ADOPTION);
         atomic::create_dir(&kept).map_err(Error::io("create", &kept))?;
         kept::note_log_end(&kept, &self.source)?;
+        kept::note_log_dir(&kept, self.etcd_log.as_deref())?;
         datadir::create_guard(&kept)?;
 
         let imported = self.imported.take().expect("only this takes it");
         datadir::swap_guard(&kept, &self.dir)?;
         move_up(&self.dir)?;
-        Ok(Adopted { imported, kept })
+        Ok(Adopted { imported, kept, external_log: self.external_log.take() })
     }
 }
 
 impl Drop for StagedAdoption {
     fn drop(&mut self) {
         if self.imported.is_some() {
-            let _ = atomic::remove_dir(&self.dir.join(STAGING));
+            let _ = discard_staging(&self.dir, self.external_log.as_deref());
         }
     }
+}
+
+/// Removes a staged store. The external log is removed only if that store names it: any other one has served clients.
+fn discard_staging(dir: &Path, external_log: Option<&Path>) -> Result<(), Error> {
+    let staging = dir.join(STAGING);
+    let recorded = datadir::read_identity(&staging).ok().flatten().and_then(|identity| identity.wal_dir);
+    if let Some(log) = external_log
+        && recorded.as_deref() == Some(log)
+    {
+        atomic::remove_dir(log).map_err(Error::io("remove", log))?;
+    }
+    atomic::remove_dir(&staging).map_err(Error::io("remove", &staging))
+}
+
+fn refuse_earlier_adoption(dir: &Path, external_log: Option<&Path>) -> Result<(), Error> {
+    let mut parts = vec![dir.join(BEFORE_ADOPTION).join(MEMBER), dir.join(TABLES)];
+    parts.extend(external_log.map(Path::to_path_buf));
+    let is_wal_etcds = external_log.and_then(|log| find_in_data_dir(dir, log)).is_some_and(|log| log.starts_with(WAL));
+    if !is_wal_etcds {
+        parts.push(dir.join(WAL));
+    }
+
+    let Some(other) = parts.iter().find(|path| path.exists() && !datadir::is_guard(path)) else { return Ok(()) };
+    let what = format!("{} has data of etcd, and also {} of an earlier adoption", dir.display(), other.display());
+    Err(Error::new(ErrorKind::WrongDirectory, what)
+        .advise("keep the data that you want as the folder member, and move the files of the earlier adoption away"))
 }
 
 /// A store that would reject its first write must not take the place of one that works.

@@ -1,7 +1,10 @@
 //! Notices that etcd has run again on the files that an adoption has kept. The directory then has two stores, and only
 //! the user knows which one counts.
 
-use std::path::Path;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use eyrie_state::{Command, LogIndex};
 use eyrie_text::shell_word;
@@ -10,11 +13,25 @@ use super::EtcdDir;
 use super::adopt::MEMBER;
 use super::requests::{self, Action};
 use super::source::{list_segments, lock_segments, read_log};
-use crate::datadir::{BEFORE_ADOPTION, IDENTITY, PEERS, TABLES, WAL};
+use super::wal::parse_segment_name;
+use crate::datadir::wal_dir::{ADOPTED_WAL, ETCD_WAL};
+use crate::datadir::{BEFORE_ADOPTION, IDENTITY, PEERS, TABLES, WAL, read_identity};
 use crate::{Error, ErrorKind, atomic};
 
 /// The file in `before-adoption` that says where etcd's log ended.
 const LOG_END: &str = "adopted-up-to";
+/// The file in `before-adoption` that names etcd's `--wal-dir`, if it had one.
+const LOG_DIR: &str = "wal-dir";
+
+/// Writes where etcd's log is: an absolute path, or one relative to `kept`.
+pub(super) fn note_log_dir(kept: &Path, log: Option<&Path>) -> Result<(), Error> {
+    let path = kept.join(LOG_DIR);
+    let written = match log {
+        Some(log) => atomic::write(&path, log.as_os_str().as_bytes()),
+        None => atomic::remove(&path),
+    };
+    written.map_err(Error::io("write", &path))
+}
 
 /// Writes the index of the database, that of the last entry, and the term.
 pub(super) fn note_log_end(kept: &Path, source: &EtcdDir) -> Result<(), Error> {
@@ -43,7 +60,12 @@ pub fn refuse_later_use_by_etcd(dir: &Path, wants_adoption: bool) -> Result<(), 
         "{} has two stores: Eyrie's from an earlier start, and etcd's in {folder}, which may have taken writes since",
         dir.display()
     );
-    let own: Vec<&str> = [IDENTITY, TABLES, WAL, PEERS].into_iter().filter(|name| dir.join(name).exists()).collect();
+    let external_log =
+        read_identity(dir)?.and_then(|identity| identity.wal_dir).filter(|log| log.ends_with(ADOPTED_WAL));
+    let parts: [PathBuf; 4] =
+        [IDENTITY.into(), TABLES.into(), external_log.unwrap_or_else(|| WAL.into()), PEERS.into()];
+    let existing = parts.iter().filter(|part| dir.join(part).exists());
+    let own: Vec<_> = existing.map(|part| shell_word(part.as_os_str().as_bytes())).collect();
     let put_back = if folder == MEMBER { String::new() } else { format!(" && rm {MEMBER} && mv {folder} .") };
     Err(Error::new(ErrorKind::WrongDirectory, what).advise(format!(
         "stop etcd, and choose. If clients used etcd last, run `cd {dir} && mv {} \"$(mktemp -d earlier-eyrie.XXXX)\"{put_back}`, and \
@@ -62,16 +84,48 @@ fn cannot_tell(kept: &Path, cause: &Error) -> Error {
 
 /// Whether etcd runs on the kept files, or has logged more than a start since the adoption.
 fn has_later_writes(kept: &Path) -> Result<bool, Error> {
-    let (note, wal) = (kept.join(LOG_END), kept.join("member/wal"));
+    let note = kept.join(LOG_END);
     let exists = |path: &Path| path.try_exists().map_err(Error::io("read", path));
-    if !exists(&note)? || !exists(&wal)? {
+    if !kept.is_dir() || !exists(&note)? || !exists(&kept.join("member/snap/db"))? {
         return Ok(false);
     }
-    let text = std::fs::read_to_string(&note).map_err(Error::io("read", &note))?;
+
+    let log_dir = kept.join(LOG_DIR);
+    let wal = if exists(&log_dir)? {
+        kept.join(OsStr::from_bytes(&fs::read(&log_dir).map_err(Error::io("read", &log_dir))?))
+    } else {
+        kept.join(ETCD_WAL)
+    };
+    if !exists(&wal)? {
+        return Ok(false);
+    }
+
+    match has_writes_after(&note, &wal) {
+        // Segments were deleted or emptied to free space, and nothing has written to the rest.
+        Err(_) if matches!(has_newer_segment(&note, &wal), Ok(false)) => Ok(false),
+        outcome => outcome,
+    }
+}
+
+fn has_newer_segment(note: &Path, wal: &Path) -> io::Result<bool> {
+    let adopted_at = note.metadata()?.modified()?;
+    for entry in fs::read_dir(wal)? {
+        let entry = entry?;
+        let file = entry.metadata()?;
+        if parse_segment_name(&entry.path()).is_some() && file.len() > 0 && file.modified()? > adopted_at {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Reads etcd's log from the position in `note`.
+fn has_writes_after(note: &Path, wal: &Path) -> Result<bool, Error> {
+    let text = fs::read_to_string(note).map_err(Error::io("read", note))?;
     let numbers: Vec<u64> = text.split_whitespace().filter_map(|word| word.parse().ok()).collect();
     let [applied, last, term] = numbers[..] else { return Ok(false) };
 
-    let segments = list_segments(&wal).and_then(lock_segments);
+    let segments = list_segments(wal).and_then(lock_segments);
     let log = match segments.and_then(|segments| read_log(&segments, LogIndex(applied))) {
         Err(error) if error.kind == ErrorKind::InUse => return Ok(true),
         log => log?,

@@ -16,6 +16,7 @@ use sha2::{Digest, Sha256};
 use super::EtcdDir;
 use super::raft_files::{self, FIRST_TERM};
 use crate::bbolt::{BucketPlan, Extent, Image};
+use crate::datadir::wal_dir::{ETCD_WAL, find_in_data_dir};
 use crate::datadir::{DataDir, Identity};
 use crate::snapshot::{Content, RestoreTarget, Restored, compact_revision};
 use crate::{Error, ErrorKind, atomic, storage_version};
@@ -27,7 +28,7 @@ type Rows = Vec<(Bytes, Bytes)>;
 /// # Errors
 /// The data directory is then unchanged or marked unfinished.
 pub fn restore(content: &impl Content, target: RestoreTarget<'_>) -> Result<Restored, Error> {
-    refuse_wal_dir(target.wal_dir)?;
+    refuse_wal_dir(target.data_dir, target.wal_dir)?;
     DataDir::may_restore(target.data_dir, None)?;
     let RestoreTarget { data_dir, identity, mut members, bump_revision, .. } = target;
     members.sort_by_key(|member| member.id);
@@ -48,9 +49,12 @@ pub fn restore(content: &impl Content, target: RestoreTarget<'_>) -> Result<Rest
 /// Refuses a log directory for a restore in etcd's format: only one directory can be completed atomically.
 ///
 /// # Errors
-/// One is given.
-pub fn refuse_wal_dir(wal_dir: Option<&Path>) -> Result<(), Error> {
+/// One is given that is not etcd's default.
+pub fn refuse_wal_dir(data_dir: &Path, wal_dir: Option<&Path>) -> Result<(), Error> {
     let Some(wal_dir) = wal_dir else { return Ok(()) };
+    if find_in_data_dir(data_dir, wal_dir).as_deref() == Some(Path::new(ETCD_WAL)) {
+        return Ok(());
+    }
     Err(Error::new(ErrorKind::WrongDirectory, "--wal-dir cannot be combined with --data-dir-format etcd")
         .advise(format!("omit --wal-dir, and afterwards move DATA-DIR/member/wal to {}", wal_dir.display())))
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
 
-use eyrie_disk::datadir::{DataDir, Kind};
+use eyrie_disk::datadir::Kind;
 use eyrie_disk::etcd::{EtcdDir, StagedAdoption, finish_adoption, refuse_later_use_by_etcd};
 
 use crate::auth::Authenticator;
@@ -23,21 +23,14 @@ pub(crate) fn adopt(config: &Config, check_settings: impl FnOnce() -> Result<(),
         log_info!("completed an interrupted adoption of etcd's data", "data-dir" = &dir.display().to_string());
     }
     // the start explains a directory that cannot be inspected, or repairs it
-    match DataDir::inspect(dir) {
+    match config.inspect_data_dir() {
         Ok(Kind::Eyrie { .. }) => return Ok(refuse_later_use_by_etcd(dir, config.adopt_data)?),
         Ok(Kind::Etcd) if config.adopt_data => {}
         _ => return Ok(()),
     }
 
-    if let Some(wal_dir) = &config.wal_dir {
-        return Err(Fatal::Other(format!(
-            "--adopt-data cannot be combined with --wal-dir. Nothing was changed. Move the *.wal files of {} to \
-             {}/member/wal, and start without --wal-dir",
-            wal_dir.display(),
-            dir.display()
-        )));
-    }
-    let source = EtcdDir::open_with_limit(dir, None, config.max_learners)?;
+    let wal_dir = config.wal_dir.as_deref();
+    let source = EtcdDir::open_with_limit(dir, wal_dir, config.max_learners)?;
     let member_count = source.member_count();
     refuse_a_lone_member(config, member_count)?;
     check_settings()?;
@@ -49,7 +42,7 @@ pub(crate) fn adopt(config: &Config, check_settings: impl FnOnce() -> Result<(),
 
     log_info!("adopting etcd's data", "data-dir" = &dir.display().to_string(), "members" = &member_count);
     let members = source.list_imported_members();
-    let staged = source.stage_adoption(dir, &config.name)?;
+    let staged = source.stage_adoption(dir, wal_dir, &config.name)?;
     check_new_store(config, &staged, &members)?;
     let adopted = staged.commit()?;
     log_info!(
@@ -59,6 +52,13 @@ pub(crate) fn adopt(config: &Config, check_settings: impl FnOnce() -> Result<(),
         "keys" = &adopted.imported.keys,
         "log-entries-after-database" = &adopted.imported.entries
     );
+    if let Some(log) = &adopted.external_log {
+        log_warn!(
+            "the *.wal files directly in --wal-dir are etcd's, and can be deleted with its other files. Eyrie's log is in a \
+             subdirectory: never delete that",
+            "log" = &log.display().to_string()
+        );
+    }
     if member_count > 1 {
         log_warn!(
             "etcd and Eyrie cannot work together: this member serves once a majority of its cluster runs Eyrie. Replace \

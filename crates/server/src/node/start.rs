@@ -79,7 +79,7 @@ pub(crate) fn start(config: &Config, tls: Option<PeerTls>, damage: Option<&str>)
 }
 
 fn open_and_run(config: &Config, dialer: &Dialer, begun: Instant) -> Result<Started, Fatal> {
-    let has_started_before = matches!(DataDir::inspect(&config.data_dir), Ok(Kind::Eyrie { .. }));
+    let has_started_before = matches!(config.inspect_data_dir(), Ok(Kind::Eyrie { .. }));
     let dir = open_dir(config, dialer)?;
     let identity = Identity { cluster: dir.identity().cluster, member: dir.identity().member };
     let (wal, recovered) = open_wal(&dir, identity)?;
@@ -192,7 +192,7 @@ fn member_state(
 
 /// Opens the data directory, or creates it if this member has none.
 fn open_dir(config: &Config, dialer: &Dialer) -> Result<DataDir, Fatal> {
-    match DataDir::inspect(&config.data_dir)? {
+    match config.inspect_data_dir()? {
         Kind::Absent | Kind::Empty | Kind::Unfinished => bootstrap::begin(config, dialer),
         Kind::Eyrie { .. } => {
             Ok(DataDir::open(&config.data_dir, config.wal_dir.as_deref()).inspect(guard_against_etcd)?)

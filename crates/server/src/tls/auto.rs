@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use eyrie_basics::UnixMillis;
-use eyrie_disk::datadir::{DataDir, Kind};
+use eyrie_disk::datadir::Kind;
 use rcgen::{
     CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, KeyPair, KeyUsagePurpose,
     PKCS_ECDSA_P256_SHA256,
@@ -29,7 +29,7 @@ const DAY_SECS: u64 = 86_400;
 pub(super) fn generate(given: &TlsConfig, side: Side, urls: &[Url], config: &Config) -> Result<TlsConfig, String> {
     // The start of the store handles other directories; do not add files to one that is not Eyrie's.
     let ours = [Kind::Absent, Kind::Empty, Kind::Unfinished];
-    match DataDir::inspect(&config.data_dir) {
+    match config.inspect_data_dir() {
         Ok(kind) if ours.contains(&kind) || matches!(kind, Kind::Eyrie { .. }) => {}
         Ok(_) => {
             return Err(format!(

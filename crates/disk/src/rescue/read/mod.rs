@@ -20,7 +20,7 @@ use super::database::Database;
 use super::limits::{NAMED_DAMAGE_MAX, PAGE_LEN, READ_LEN, SECTOR_LEN};
 use super::log::{MemberLog, Origin};
 use super::report::StoreFormat;
-use crate::datadir::{self, IDENTITY, Kind, LOCK, PeersFile, QUARANTINE_PREFIX, TABLES, WAL};
+use crate::datadir::{self, IDENTITY, Kind, LOCK, PeersFile, QUARANTINE_PREFIX, TABLES, WAL, wal_dir};
 use crate::etcd::members::{Members, RaftSnapshot};
 use crate::etcd::wal::parse_segment_name;
 use crate::transfer::COMPLETE_PREFIX;
@@ -70,7 +70,11 @@ pub(super) fn read_directory(path: &Path, wal_dir: Option<&Path>) -> Result<Dire
             ([vec![path.join(TABLES)], received].concat(), wal_dir, Some(origin))
         }
     };
-    let wal_dir = wal_dir.unwrap_or(&default_wal_dir);
+    let requested = match dir.format {
+        StoreFormat::Etcd => wal_dir.map(Path::to_path_buf),
+        StoreFormat::Eyrie => wal_dir::resolve(path, wal_dir),
+    };
+    let wal_dir = requested.as_deref().unwrap_or(&default_wal_dir);
 
     // All locks are taken before the first byte is read, and held until the last.
     let _lock = open_locked(&path.join(LOCK))?;
@@ -125,6 +129,7 @@ impl Directory {
 
         // A copy of a directory has its log with it, wherever the original had it.
         let inside = self.path.join(WAL);
+        let inside = wal_dir::resolve(&self.path, Some(&inside)).unwrap_or(inside);
         let recorded = identity.and_then(|file| file.wal_dir);
         let quarantine = self.path.file_name().filter(|name| name.to_string_lossy().starts_with(QUARANTINE_PREFIX));
         let wal_dir = match quarantine {

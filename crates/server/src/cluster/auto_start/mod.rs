@@ -34,10 +34,10 @@ pub(crate) fn prepare(config: &Config, dialer: &Dialer, archive: Option<&Archive
     let Some(own) = own.into_iter().next() else { return Ok(()) };
 
     DataDir::finish_moving_aside(&config.data_dir)?;
-    if matches!(DataDir::inspect(&config.data_dir)?, Kind::Eyrie { .. }) && !config.force_new_cluster {
+    if matches!(config.inspect_data_dir()?, Kind::Eyrie { .. }) && !config.force_new_cluster {
         move_obsolete_data_aside(config, dialer, &others)?;
     }
-    let is_empty = matches!(DataDir::inspect(&config.data_dir)?, Kind::Absent | Kind::Empty | Kind::Unfinished);
+    let is_empty = matches!(config.inspect_data_dir()?, Kind::Absent | Kind::Empty | Kind::Unfinished);
     let is_repairing = DataDir::is_rejoining(&config.data_dir) && DataDir::begun_for(&config.data_dir)?.is_some();
     if !is_empty || is_repairing {
         return Ok(());
