@@ -14,7 +14,7 @@ use crate::etcd_format::save;
 const LIMIT: Duration = Duration::from_secs(60);
 
 #[test]
-fn old_volumes_do_not_serve_beside_a_restored_store_until_the_operator_has_chosen() -> Result<()> {
+fn old_volumes_do_not_serve_beside_a_restored_store_also_after_its_restart() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let mut cluster = Cluster::start(&Program::under_test()?, dir.path(), 3, &[])?;
     let snapshot = save(&cluster.members[0], dir.path())?;
@@ -39,11 +39,17 @@ fn old_volumes_do_not_serve_beside_a_restored_store_until_the_operator_has_chose
     ensure!(old.setup.place.get(&format!("http://{}/readyz", old.endpoint())).is_none_or(|page| page != "ok\n"));
     ensure!(old.caller()?.get_local("only")?.is_some(), "the operator cannot look at its data");
 
+    let report = run_doctor(old)?;
+    ensure!(report.contains("rival-store") && report.contains(&alone.peer_url), "{report}");
+
     restored.stop()?;
-    std::thread::sleep(Duration::from_secs(2));
-    ensure!(old.caller()?.put("a", b"1").is_err(), "the other store may only be restarting");
-    cluster.members[1..].iter_mut().try_for_each(Store::restart)?;
-    retry(LIMIT, || cluster.members[1].caller()?.put("a", b"1"))
+    retry(LIMIT, || old.caller()?.put("a", b"1"))?;
+
+    restored.spawn_again()?;
+    retry(LIMIT, || {
+        ensure!(old.caller()?.put("a", b"2").is_err(), "the old store still serves");
+        restored.caller()?.put("a", b"2")
+    })
 }
 
 #[test]
@@ -133,17 +139,44 @@ fn a_restored_store_does_not_serve_at_the_address_of_a_member_of_a_running_one()
 }
 
 #[test]
-fn a_member_does_not_serve_beside_an_etcd_on_its_list() -> Result<()> {
+fn an_etcd_is_a_rival_only_at_the_address_of_a_present_member() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let etcd = Cluster::start(&Program::upstream()?, &dir.path().join("etcd"), 1, &[])?;
+    let url = &etcd.members[0].setup.peer_url;
     let mut own = Cluster::start(&Program::under_test()?, &dir.path().join("own"), 1, &[])?.members.remove(0);
     own.stop()?;
+    own.setup.initial_cluster += &format!(",stale={url}");
+    own.restart()?;
 
-    own.setup.initial_cluster += &format!(",stale={}", etcd.members[0].setup.peer_url);
+    let added = own.etcdctl_ok(&["member", "add", "stale", "--learner", "--peer-urls", url])?;
+    own.stop()?;
     own.spawn_again()?;
     own.wait_for_log("another store runs at an address of this cluster", LIMIT)?;
     ensure!(own.caller()?.put("a", b"1").is_err());
-    Ok(())
+
+    let id = added.split_whitespace().nth(1).context("an ID")?;
+    retry(LIMIT, || own.etcdctl_ok(&["member", "remove", id]))?;
+    retry(LIMIT, || own.caller()?.put("a", b"1"))
+}
+
+#[test]
+fn a_forgotten_etcd_without_a_quorum_is_named_and_stops_nothing() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let mut etcd = Cluster::start(&Program::upstream()?, dir.path(), 3, &[])?;
+    etcd.members[..2].iter_mut().try_for_each(Store::kill9)?;
+
+    let first = etcd.members[0].setup.clone();
+    let initial_cluster = format!("m0={}", first.peer_url);
+    let own =
+        Setup { data: dir.path().join("own"), initial_cluster, program: Program::under_test()?, ..first }.start()?;
+    own.wait_for_log("a member of another store shares an address", LIMIT)?;
+    own.caller()?.put("a", b"1")?;
+
+    retry(LIMIT, || {
+        let report = run_doctor(&own)?;
+        ensure!(report.contains("other-store") && report.contains(&etcd.members[2].setup.peer_url), "{report}");
+        Ok(())
+    })
 }
 
 #[test]
@@ -151,9 +184,10 @@ fn a_leader_that_holds_back_still_lets_leases_expire() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let program = Program::under_test()?;
     let mut cluster = Cluster::start(&program, &dir.path().join("own"), 3, &[])?;
-    let other = Cluster::start(&program, &dir.path().join("other"), 1, &[])?;
+    let other = Cluster::start(&Program::upstream()?, &dir.path().join("other"), 1, &[])?;
+    let add = ["member", "add", "stale", "--learner", "--peer-urls", &other.members[0].setup.peer_url];
+    retry(LIMIT, || cluster.etcdctl_ok(0, &add))?;
     cluster.members[0].stop()?;
-    cluster.members[0].setup.initial_cluster += &format!(",stale={}", other.members[0].setup.peer_url);
     cluster.members[0].spawn_again()?;
     cluster.members[0].wait_for_log("another store runs at an address of this cluster", LIMIT)?;
     let id = format!("{:x}", cluster.id(0)?);
@@ -187,4 +221,11 @@ fn a_joining_member_answers_nothing_from_its_empty_store() -> Result<()> {
     let answer = caller.get_local("a");
     ensure!(answer.is_err(), "{answer:?}");
     Ok(())
+}
+
+/// The findings of `eyrie doctor` about a member, as JSON.
+fn run_doctor(member: &Store) -> Result<String> {
+    let mut doctor = Command::new(&member.setup.program.serve[0]);
+    doctor.args(["doctor", "--output", "json", "--endpoints", &member.endpoint()]);
+    Ok(String::from_utf8(doctor.output()?.stdout)?)
 }

@@ -6,6 +6,7 @@
 //! admission     when a member with a new data directory may take part
 //! auto          founding, joining and leaving without an operator
 //! addresses     which peers a member talks to, and where
+//! rivals        when another store keeps a member from serving
 //! alarms        alarms that have to be raised or cleared
 //! replacement   the steps that replace a member with corrupt data
 //! forced        continuing alone after the other members are lost
@@ -19,6 +20,7 @@ pub mod auto;
 pub mod forced;
 pub mod leases;
 pub mod replacement;
+pub mod rivals;
 pub mod roster;
 #[cfg(test)]
 mod testing;

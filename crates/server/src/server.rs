@@ -16,7 +16,7 @@ use crate::lifecycle::Phase;
 use crate::limits::{GRACE, GRPC_OVERHEAD_BYTES};
 use crate::listener::{ClientWorkers, Dispatch, Endpoint, Services};
 use crate::node::peer::Dialer;
-use crate::node::peer::rival;
+use crate::node::peer::rival::RivalCheck;
 use crate::node::{self, Threads};
 use crate::ports::{Port, Ports};
 use crate::store::Store;
@@ -251,20 +251,18 @@ fn run_maintenance(store: &Store, config: &Config) -> Result<(JoinHandle<()>, on
         let local = tokio::task::LocalSet::new();
         local.block_on(&runtime, async move {
             let work = async {
-                // A look before the election keeps clients away; one after it finds a store that began at the same time.
-                tokio::join!(maintenance::publish(&store, &config), rival::look(store.shared(), &config));
-                rival::look(store.shared(), &config).await;
-                let is_held_back = store.shared().rival.is_seen();
-                if !is_held_back {
-                    store.shared().lifecycle.enter(Phase::Serving);
-                }
+                let mut rivals = RivalCheck::new(store.shared());
+                rivals.check_start(maintenance::publish(&store, &config)).await;
                 let _ = published.send(());
 
-                // It may lead members that serve, and must then let their leases expire.
-                if is_held_back && !has_peers {
-                    return std::future::pending().await;
-                }
-                tokio::join!(maintenance::run_maintenance(store.clone(), config), rival::watch_callers(store.shared()));
+                let jobs = async {
+                    // A member that holds back may lead others that serve, and must then let their leases expire.
+                    if !has_peers {
+                        store.shared().lifecycle.reached(Phase::Serving).await;
+                    }
+                    maintenance::run_maintenance(store.clone(), config).await;
+                };
+                tokio::join!(jobs, rivals.keep_checking());
             };
             tokio::select! {
                 () = work => {}

@@ -226,6 +226,7 @@ async fn ask(client: &Client) -> Result<MemberStatus, String> {
         revision: header.revision,
         raft_index: reply.raft_index,
         applied_index: reply.raft_applied_index,
+        has_rival: reply.errors.iter().any(|error| error.contains("another store runs")),
         learner: reply.is_learner,
     })
 }

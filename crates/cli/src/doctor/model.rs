@@ -74,6 +74,8 @@ pub(crate) struct MemberStatus {
     pub(crate) revision: i64,
     pub(crate) raft_index: u64,
     pub(crate) applied_index: u64,
+    /// It does not serve, because another store runs at an address of its cluster.
+    pub(crate) has_rival: bool,
     pub(crate) learner: bool,
 }
 
@@ -131,6 +133,8 @@ pub(crate) struct Local {
 /// The values of a `/metrics` page, summed over all labels.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Metrics {
+    /// The peer URLs of other stores that share an address with the member's cluster.
+    pub(crate) other_stores: Vec<String>,
     values: BTreeMap<String, f64>,
     /// Histogram buckets by name, then by upper bound in billionths (so that it can be a map key), with cumulative
     /// counts.
@@ -146,6 +150,9 @@ impl Metrics {
             let Ok(value) = value.parse::<f64>() else { continue };
             let (name, labels) = series.split_once('{').unwrap_or((series, ""));
             *metrics.values.entry(name.to_owned()).or_default() += value;
+            if name == "eyrie_other_store" {
+                metrics.other_stores.extend(labels.split('"').nth(1).map(str::to_owned));
+            }
             let bound = labels.split_once("le=\"").and_then(|(_, rest)| rest.split_once('"')).map(|(bound, _)| bound);
             if let (Some(histogram), Some(bound)) = (name.strip_suffix("_bucket"), bound) {
                 let bound = bound.parse::<f64>().unwrap_or(f64::INFINITY);

@@ -3,6 +3,7 @@
 //! Pure: the same observations give the same findings. Thresholds follow etcd's documentation where it has them.
 
 mod commands;
+mod other_store;
 mod quorum;
 
 use std::collections::BTreeMap;
@@ -91,6 +92,7 @@ pub(super) fn quota_bytes(metrics: &Metrics) -> Option<f64> {
 pub(crate) fn findings(seen: &Observations) -> Vec<Finding> {
     let mut found = Findings { all: Vec::new(), commands: Commands(seen) };
     for member in &seen.members {
+        found.all.extend(other_store::finding(member));
         found.of_member(member, seen.now_secs);
     }
     found.of_differences(seen);
@@ -382,7 +384,9 @@ impl Findings<'_> {
                         (docs/clusters.md, \"Without a majority\")";
             self.add(Severity::Critical, "no-leader", about, "The member has no leader; writes are unavailable", then);
         }
-        if let Some(reason) = &member.write_trouble {
+        if !status.has_rival
+            && let Some(reason) = &member.write_trouble
+        {
             let then = "Check the free space (df -h) and the log of this member, then those of the others. If the store \
                         has filled its disk: delete keys, compact and defragment (docs/clusters.md, \"A full disk\")";
             self.add(Severity::Critical, "cannot-write", about, format!("Writes fail on this member: {reason}"), then);

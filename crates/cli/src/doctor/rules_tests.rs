@@ -24,6 +24,7 @@ fn member(number: u64) -> ObservedMember {
         revision: 5000,
         raft_index: 9000,
         applied_index: 9000,
+        has_rival: false,
         learner: false,
     };
     ObservedMember {
@@ -76,6 +77,17 @@ fn after(change: impl FnOnce(&mut Observations)) -> Vec<(Severity, &'static str)
 
 fn status(seen: &mut Observations) -> &mut MemberStatus {
     seen.members[1].status.as_mut().unwrap()
+}
+
+#[test]
+fn another_store_is_named_with_its_address() {
+    let mut seen = healthy();
+    seen.members[1].metrics = metrics("eyrie_other_store{peer_url=\"http://old:2380\"} 1");
+    for (has_rival, severity) in [(false, Severity::Warning), (true, Severity::Critical)] {
+        status(&mut seen).has_rival = has_rival;
+        let first = findings(&seen).remove(0);
+        assert!(first.severity == severity && first.what.contains("http://old:2380"), "{first:?}");
+    }
 }
 
 #[test]

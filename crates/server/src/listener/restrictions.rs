@@ -15,8 +15,9 @@ pub(super) fn refuse(store: &Store, (service, method): (&str, &str)) -> Option<S
     if store.lacks_data() {
         return Some(ServeError::TryElsewhere);
     }
-    // the operator must be able to look at the data, and to save it; linearizable reads fail later
-    let helps_to_choose = matches!(method, "Range" | "Snapshot" | "MemberList" | "Authenticate");
+    // the operator must be able to look at the data, to save it, and to give up the address; linearizable reads fail later
+    let helps_to_choose =
+        matches!(method, "Range" | "Snapshot" | "MemberList" | "MemberRemove" | "MemberUpdate" | "Authenticate");
     (store.shared().rival.is_seen() && !helps_to_choose).then_some(ServeError::Rival)
 }
 

@@ -14,6 +14,7 @@ mod introduction;
 mod join;
 mod link;
 mod member;
+mod other_store;
 mod probe;
 pub(crate) mod rival;
 pub(crate) mod roster;

@@ -1,36 +1,35 @@
-//! A member that starts does not serve while another store shares an address with its cluster: clients of one name would
-//! get either data by chance. Only the operator knows which store counts.
+//! Checks for other stores that share an address with this cluster, and reports them. `eyrie_cluster::rivals` decides
+//! whether this member serves beside them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use eyrie_api::peer::{MembersRequest, MembersResponse};
-use eyrie_cluster::roster::Mismatch;
+use eyrie_cluster::rivals::{Availability, Contact, OtherStore, RivalGuard};
 use parking_lot::Mutex;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use super::{connect, join, roster};
-use crate::config::Config;
-use crate::log_error;
+use super::{join, other_store};
+use crate::lifecycle::Phase;
 use crate::node::MemberState;
+use crate::{log_error, log_info, log_warn};
 
-/// How long a start waits for an address that does not answer.
-const ANSWER_LIMIT: Duration = Duration::from_secs(1);
-/// For this time after a start, a store that takes this member for one of its own counts too. Its members call twice a second.
-const CALLERS_WATCHED_FOR: Duration = Duration::from_secs(10);
-const CALLERS_PAUSE: Duration = Duration::from_millis(50);
+/// Pause between checks that decide whether this member serves.
+const CHECK_PAUSE: Duration = Duration::from_millis(500);
+/// Pause between checks that can only lead to a warning.
+const IDLE_CHECK_PAUSE: Duration = Duration::from_secs(5);
+/// A caller is forgotten this long after its last call.
+const CALLER_KEPT_FOR: Duration = Duration::from_secs(10);
 const CALLER_URLS_MAX: usize = 16;
-/// The part of etcd's answer that has its headers.
-const ETCD_HEAD_LEN: u64 = 1024;
 
-/// Whether such a store was seen.
+/// Whether this member holds back for another store.
 #[derive(Debug, Default)]
 pub(crate) struct Rival {
     is_seen: AtomicBool,
-    /// The peer URLs of rejected callers that were not looked at yet.
-    callers: Mutex<BTreeSet<String>>,
+    /// The peer URLs of rejected callers, with the time of the last call.
+    callers: Mutex<BTreeMap<String, Instant>>,
+    new_caller: Notify,
 }
 
 impl Rival {
@@ -41,79 +40,127 @@ impl Rival {
     /// A peer with these URLs has called this member, and was rejected.
     pub(crate) fn note_rejected(&self, urls: &[String]) {
         let mut callers = self.callers.lock();
-        let room = CALLER_URLS_MAX.saturating_sub(callers.len());
-        callers.extend(urls.iter().take(room).cloned());
-    }
-}
-
-/// Looks at the listed addresses. After a finding the member stays out of service until it is started again: the other
-/// store may only be restarting, which is nobody's choice.
-pub(crate) async fn look(shared: &MemberState, config: &Config) {
-    let listed = config.initial_cluster.iter().filter(|(name, _)| *name != config.name).map(|(_, url)| url.clone());
-    let mut urls: BTreeSet<String> = listed.chain(shared.peers.links().iter().flat_map(|link| link.urls())).collect();
-    for connected in shared.peers.links().iter().filter(|link| link.connected_for().is_some()) {
-        urls.retain(|url| !connected.urls().contains(url));
-    }
-    look_at(shared, urls, |answer| answer.leader != 0).await;
-}
-
-/// Looks at the stores that list this member's address, for a short time. One that holds back itself does not count.
-pub(crate) async fn watch_callers(shared: &MemberState) {
-    let end = Instant::now() + CALLERS_WATCHED_FOR;
-    while Instant::now() < end && !shared.rival.is_seen() {
-        let urls = std::mem::take(&mut *shared.rival.callers.lock());
-        look_at(shared, urls, |answer| answer.leader != 0 && !answer.holds_back).await;
-        tokio::time::sleep(CALLERS_PAUSE).await;
-    }
-}
-
-async fn look_at(shared: &MemberState, urls: BTreeSet<String>, counts: fn(&MembersResponse) -> bool) {
-    let ask = |url: String| async move {
-        let cluster = find_other_store(shared, &url, counts).await?;
-        Some((url, cluster))
-    };
-    let Some((url, cluster)) = join::all_of(urls.into_iter().map(ask)).await.into_iter().flatten().next() else {
-        return;
-    };
-    if !shared.rival.is_seen.swap(true, Ordering::AcqRel) {
-        log_error!(
-            "another store runs at an address of this cluster, so this member does not serve; no data was changed. See \
-             which one has your data: etcdctl --endpoints=ONE_MEMBER get --prefix --keys-only --consistency=s \"\". Stop \
-             the members of the other one, move their data directories away, and restart those of yours that show this \
-             line. If the address is listed, but no longer belongs to this cluster, remove it from --initial-cluster, or correct it with \
-             etcdctl member update",
-            "peer-url" = &url,
-            "its-cluster-id" = &format!("{:x}", cluster),
-            "cluster-id" = &format!("{:x}", shared.identity.cluster.0)
-        );
-    }
-}
-
-/// The cluster ID of the store at this peer URL, unless it is this member's store.
-async fn find_other_store(shared: &MemberState, url: &str, counts: fn(&MembersResponse) -> bool) -> Option<u64> {
-    let own = shared.identity.cluster.0;
-    let (urls, request) = ([url.to_owned()], MembersRequest::default());
-    let asking = timeout(ANSWER_LIMIT, join::introduce_to(&shared.peers.dialer, &urls, &request));
-    let Some(answer) = asking.await.ok().and_then(|(mut answers, _)| answers.pop()) else {
-        // an etcd with the same ID is being adopted, member by member
-        return timeout(ANSWER_LIMIT, ask_etcd(shared, url)).await.ok()?.filter(|cluster| *cluster != own);
-    };
-
-    let compared = answer.roster.as_ref().map(|peer| shared.peers.roster.get().compare(&roster::from_wire(peer)));
-    let is_other = answer.cluster != own || compared == Some(Err(Mismatch::OtherFounding));
-    (is_other && counts(&answer)).then_some(answer.cluster)
-}
-
-/// The cluster ID of an etcd at this peer URL.
-async fn ask_etcd(shared: &MemberState, url: &str) -> Option<u64> {
-    let mut connection = connect::connect(shared.peers.dialer.tls.as_ref(), url).await.ok()?;
-    connection.write_all(b"GET /members HTTP/1.0\r\n\r\n").await.ok()?;
-    connection.flush().await.ok()?;
-
-    let mut lines = BufReader::new(connection.take(ETCD_HEAD_LEN)).lines();
-    loop {
-        if let Some(id) = lines.next_line().await.ok()??.to_ascii_lowercase().strip_prefix("x-etcd-cluster-id:") {
-            return u64::from_str_radix(id.trim(), 16).ok();
+        for url in urls {
+            let has_room = callers.len() < CALLER_URLS_MAX || callers.contains_key(url);
+            if has_room && callers.insert(url.clone(), Instant::now()).is_none() {
+                self.new_caller.notify_one();
+            }
         }
     }
+
+    fn list_callers(&self) -> Vec<String> {
+        let mut callers = self.callers.lock();
+        callers.retain(|_, last_call| last_call.elapsed() < CALLER_KEPT_FOR);
+        callers.keys().cloned().collect()
+    }
+}
+
+/// The checks of one member. They move it to [`Phase::Serving`] once it has no rival.
+pub(crate) struct RivalCheck<'a> {
+    shared: &'a MemberState,
+    guard: RivalGuard,
+    /// The peer URLs at which the last check found another store.
+    reported: BTreeSet<String>,
+}
+
+impl<'a> RivalCheck<'a> {
+    pub(crate) fn new(shared: &'a MemberState) -> Self {
+        Self { shared, guard: RivalGuard::default(), reported: BTreeSet::new() }
+    }
+
+    /// Checks while `start` waits for a quorum, which keeps clients away from the beginning, and once afterwards.
+    pub(crate) async fn check_start(&mut self, start: impl Future<Output = ()>) {
+        let started = Notify::new();
+        let starting = async {
+            start.await;
+            started.notify_one();
+        };
+        let checking = async {
+            self.check().await;
+            while timeout(CHECK_PAUSE, started.notified()).await.is_err() {
+                self.check().await;
+            }
+        };
+        tokio::join!(starting, checking);
+
+        self.check_and_serve().await;
+    }
+
+    /// Checks until dropped.
+    pub(crate) async fn keep_checking(mut self) {
+        // Of two stores that start at the same time, at least one now sees that the other serves.
+        self.check_and_serve().await;
+        self.guard.finish_start(self.shared.clock.now());
+
+        loop {
+            let pause = if self.guard.is_active(self.shared.clock.now()) { CHECK_PAUSE } else { IDLE_CHECK_PAUSE };
+            let _ = timeout(pause, self.shared.rival.new_caller.notified()).await;
+            self.check_and_serve().await;
+        }
+    }
+
+    async fn check_and_serve(&mut self) {
+        self.check().await;
+        if !self.shared.rival.is_seen() {
+            self.shared.lifecycle.enter(Phase::Serving);
+        }
+    }
+
+    async fn check(&mut self) {
+        let shared = self.shared;
+        let requests = list_addresses(shared).into_iter().map(|(url, contact)| other_store::find(shared, url, contact));
+        let stores: Vec<OtherStore> = join::all_of(requests).await.into_iter().flatten().collect();
+
+        let rival = self.guard.update(&stores, shared.clock.now());
+        let was_seen = shared.rival.is_seen.swap(rival.is_some(), Ordering::AcqRel);
+        match rival {
+            Some(rival) if !was_seen => log_rival(shared, rival),
+            None if was_seen => log_info!("the other store no longer serves at an address of this cluster; serving"),
+            _ => {}
+        }
+        if rival.is_none() {
+            stores.iter().filter(|store| !self.reported.contains(&store.url)).for_each(log_other_store);
+        }
+
+        let urls: BTreeSet<String> = stores.iter().chain(rival).map(|store| store.url.clone()).collect();
+        if urls != self.reported {
+            shared.metrics.network.set_other_stores(urls.iter().map(String::as_str));
+            self.reported = urls;
+        }
+    }
+}
+
+/// The peer URLs at which another store may run: those of rejected callers, and of members that are not connected.
+fn list_addresses(shared: &MemberState) -> BTreeMap<String, Contact> {
+    let links = shared.peers.links();
+    let contact = if links.is_empty() { Contact::CallsSingleMember } else { Contact::CallsCluster };
+    let mut addresses: BTreeMap<_, _> = shared.rival.list_callers().into_iter().map(|url| (url, contact)).collect();
+
+    for link in links.iter().filter(|link| link.connected_for().is_none()) {
+        addresses.extend(link.urls().into_iter().map(|url| (url, Contact::AtMemberAddress)));
+    }
+    addresses
+}
+
+fn log_rival(shared: &MemberState, rival: &OtherStore) {
+    log_error!(
+        "another store runs at an address of this cluster, so this member does not serve; no data was changed. See \
+         which one has your data: etcdctl --endpoints=ONE_MEMBER get --prefix --keys-only --consistency=s \"\". Stop \
+         the members of the wrong one, and move their data directories away. This member serves a few seconds after \
+         the other store has stopped. If the address no longer belongs to this cluster, run etcdctl member remove or \
+         etcdctl member update",
+        "peer-url" = &rival.url,
+        "its-cluster-id" = &format!("{:x}", rival.cluster.0),
+        "cluster-id" = &format!("{:x}", shared.identity.cluster.0)
+    );
+}
+
+fn log_other_store(store: &OtherStore) {
+    log_warn!(
+        "a member of another store shares an address with this cluster. This member goes on, and no data was changed. \
+         If the other one is left over, stop it, and move its data directory away",
+        "peer-url" = &store.url,
+        "its-cluster-id" = &format!("{:x}", store.cluster.0),
+        "has-quorum" = &(store.availability != Availability::NoQuorum).to_string()
+    );
 }

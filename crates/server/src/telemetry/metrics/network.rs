@@ -16,6 +16,7 @@ pub struct Network {
     round_trip: HistogramVec,
     active: IntGaugeVec,
     known: IntGaugeVec,
+    other_stores: IntGaugeVec,
     disconnected: IntCounterVec,
     clock_ahead: GaugeVec,
     sent_bytes: IntCounterVec,
@@ -81,6 +82,12 @@ impl Network {
                 &["To"],
             )
             .expect(CONSTANT),
+            other_stores: super::register::gauges(
+                registry,
+                "eyrie_other_store",
+                "1 for each member of another store that shares an address with this cluster.",
+                &["peer_url"],
+            ),
             previous: Mutex::default(),
         };
         let all: [Box<dyn prometheus::core::Collector>; 8] = [
@@ -105,6 +112,14 @@ impl Network {
         self.known.reset();
         for member in members {
             self.known.with_label_values(&[&local, &format!("{member:x}")]).set(1);
+        }
+    }
+
+    /// Sets the peer URLs at which other stores run.
+    pub(crate) fn set_other_stores<'a>(&self, urls: impl Iterator<Item = &'a str>) {
+        self.other_stores.reset();
+        for url in urls {
+            self.other_stores.with_label_values(&[url]).set(1);
         }
     }
 

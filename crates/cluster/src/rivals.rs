@@ -1,0 +1,141 @@
+//! When another store keeps a member from serving: clients of one name would get either data by chance.
+//!
+//! Of two stores, the one that starts later holds back, for as long as the other one has a quorum.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use eyrie_state::ClusterId;
+
+/// How long after its start a single member heeds callers. Members call their peers twice a second.
+const CALLERS_COUNT_FOR: Duration = Duration::from_secs(10);
+/// How long a rival must be absent: longer than its restart and an election.
+const RELEASE_AFTER: Duration = Duration::from_secs(6);
+
+/// A member of another cluster, or of another founding of this one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OtherStore {
+    /// Its peer URL.
+    pub url: String,
+    /// Its cluster ID.
+    pub cluster: ClusterId,
+    /// How it was found.
+    pub contact: Contact,
+    /// Whether it serves.
+    pub availability: Availability,
+}
+
+/// How another store shares an address with this cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Contact {
+    /// It answers at the address of a present member.
+    AtMemberAddress,
+    /// It takes this member, the only one of its cluster, for one of its own.
+    CallsSingleMember,
+    /// It takes this member, which has peers, for one of its own.
+    CallsCluster,
+}
+
+/// Whether another store serves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Availability {
+    /// It has no quorum.
+    NoQuorum,
+    /// It has a quorum, but is starting or has a rival itself.
+    HoldsBack,
+    /// It serves.
+    Serves,
+}
+
+/// Decides whether this member holds back. Times are relative to any fixed point.
+#[derive(Debug, Default)]
+pub struct RivalGuard {
+    started_at: Option<Duration>,
+    /// Clusters that have been rivals. They count again whenever they return.
+    known: BTreeSet<ClusterId>,
+    rival: Option<OtherStore>,
+    absent_since: Option<Duration>,
+}
+
+impl RivalGuard {
+    /// Takes the result of one check. Returns the store for which this member holds back now.
+    pub fn update(&mut self, stores: &[OtherStore], now: Duration) -> Option<&OtherStore> {
+        let rivals: Vec<&OtherStore> = stores.iter().filter(|store| self.is_rival(store, now)).collect();
+        self.known.extend(rivals.iter().map(|rival| rival.cluster));
+
+        if let Some(&rival) = rivals.first() {
+            self.rival = Some(rival.clone());
+            self.absent_since = None;
+        } else if now >= *self.absent_since.get_or_insert(now) + RELEASE_AFTER {
+            self.rival = None;
+        }
+        self.rival.as_ref()
+    }
+
+    /// Ends the start: a store that comes later has to hold back itself.
+    pub fn finish_start(&mut self, now: Duration) {
+        self.started_at = Some(now);
+    }
+
+    /// Whether a check can still find a rival.
+    pub fn is_active(&self, now: Duration) -> bool {
+        self.has_just_started(now) || !self.known.is_empty()
+    }
+
+    fn is_rival(&self, store: &OtherStore, now: Duration) -> bool {
+        let is_known = self.known.contains(&store.cluster);
+        match (store.contact, store.availability) {
+            (Contact::AtMemberAddress, Availability::Serves) => is_known || self.started_at.is_none(),
+            // A restored store that restarts must not lose its place to the old volumes that have waited for it.
+            (Contact::AtMemberAddress, Availability::HoldsBack) => is_known,
+            (Contact::CallsSingleMember, Availability::Serves) => is_known || self.has_just_started(now),
+            (Contact::CallsSingleMember | Contact::CallsCluster, _) | (_, Availability::NoQuorum) => false,
+        }
+    }
+
+    fn has_just_started(&self, now: Duration) -> bool {
+        self.started_at.is_none_or(|started_at| now < started_at + CALLERS_COUNT_FOR)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Availability::{HoldsBack, NoQuorum, Serves};
+    use super::Contact::{AtMemberAddress, CallsCluster, CallsSingleMember};
+    use super::*;
+
+    fn check(guard: &mut RivalGuard, contact: Contact, availability: Availability, secs: u64) -> bool {
+        let store = OtherStore { url: "http://other:2380".into(), cluster: ClusterId(7), contact, availability };
+        guard.update(&[store], Duration::from_secs(secs)).is_some()
+    }
+
+    #[test]
+    fn only_a_serving_store_stops_a_member_and_only_at_its_start() {
+        for contact in [AtMemberAddress, CallsSingleMember, CallsCluster] {
+            for availability in [NoQuorum, HoldsBack, Serves] {
+                let holds_back = check(&mut RivalGuard::default(), contact, availability, 0);
+                assert_eq!(
+                    holds_back,
+                    availability == Serves && contact != CallsCluster,
+                    "{contact:?} {availability:?}"
+                );
+
+                let mut running = RivalGuard::default();
+                running.finish_start(Duration::ZERO);
+                assert!(!check(&mut running, contact, availability, 60), "{contact:?} {availability:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_member_serves_while_its_rival_is_gone_and_holds_back_when_it_returns() {
+        let mut guard = RivalGuard::default();
+        assert!(check(&mut guard, AtMemberAddress, Serves, 0));
+        guard.finish_start(Duration::ZERO);
+
+        assert!(check(&mut guard, AtMemberAddress, NoQuorum, 100), "the rival may only be electing a leader");
+        assert!(guard.update(&[], Duration::from_secs(105)).is_some());
+        assert!(guard.update(&[], Duration::from_secs(106)).is_none());
+        assert!(check(&mut guard, AtMemberAddress, HoldsBack, 1000));
+    }
+}
