@@ -8,6 +8,7 @@ mod hints;
 mod mistakes;
 mod old_queue;
 mod real_milvus;
+mod receipts;
 mod recorded;
 mod refusing_server;
 mod released;

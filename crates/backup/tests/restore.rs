@@ -492,6 +492,7 @@ async fn milvus_moves_to_another_root_and_nothing_else_does() {
     let expected: std::collections::BTreeSet<String> = was
         .iter()
         .map(|key| key.strip_prefix("by-dev/").map_or_else(|| key.clone(), |rest| format!("other/root/{rest}")))
+        .chain(["__eyrie/restore-receipt".to_owned()])
         .collect();
     assert_eq!(now, expected);
     // a root that is in use is not overwritten

@@ -26,7 +26,7 @@ pub use format::{byte_size, error_line, error_message, plural, plural_range, pri
 pub use output::{safe_json, safe_text};
 pub use pem::{pem, read_pem};
 pub use read::{decode, read, read_lossy, read_within};
-pub use redact::{hide_secrets, remember_secret, suggests_secret};
+pub use redact::{hide_secrets, may_contain_secret, remember_secret, strip_address, suggests_secret};
 pub use secret::{read_secret, secret_of_variable};
 pub use value::{bracketed, integer, list, path, truth, variable};
 

@@ -109,7 +109,7 @@ fn a_store_whose_password_cannot_be_read_does_not_count_as_lost() -> Result<()> 
     std::fs::write(file, config)?;
 
     let refused = queue.milvus.backup("restore --metadata-only --data-dir new")?;
-    ensure!(refused.code == 2 && refused.text.contains("--move-queue-aside"), "{}", refused.text);
+    ensure!(refused.code == 2 && refused.text.contains("variable UNSET"), "{}", refused.text);
     Ok(())
 }
 

@@ -58,11 +58,15 @@ impl Worker {
         state: &ArchiveState,
         point: &Point,
     ) -> Result<SignsOfLife> {
-        if point.is_beside || point.is_rehearsal || store.is_some_and(|store| state.is_served_by(store)) {
+        if point.is_beside || point.is_rehearsal || store.is_some_and(|store| state.is_archive_of(store)) {
             return Ok(SignsOfLife::default());
         }
         let listener = if store.is_none() { find_listener(&self.config).await } else { None };
-        Ok(SignsOfLife { listener, follower: find_follower(&self.config, &self.reporter).await? })
+        Ok(SignsOfLife {
+            listener,
+            follower: find_follower(&self.config, state, &self.reporter).await?,
+            data_dir: None,
+        })
     }
 
     async fn examine_live(&self, store: &LiveStore, state: &ArchiveState, point: &Point) -> Result<Live> {
@@ -140,13 +144,14 @@ impl Worker {
     }
 
     async fn preview(&self, point: &Point, state: &ArchiveState) -> Result<Preview> {
-        // A bucket that cannot be asked must not look like one that lacks objects.
+        // Also a rollback needs the bucket, and must not stop Milvus without it.
         is_missing(&open_bucket(&self.config)?)
             .await
             .map_err(|error| error.context("cannot examine Milvus's bucket"))?;
 
         let mut recovered = self.point(point)?;
         recovered.invocation.accepts_loss = state.loss.is_none();
+        recovered.invocation.needs_proof_of_loss = point.at.is_none() && !point.is_beside;
         if let Some(loss) = state.loss.as_ref().filter(|loss| loss.is_lost_store() && point.at.is_none()) {
             recovered.point = RequestedPoint::before(loss);
         }
@@ -180,6 +185,11 @@ impl Worker {
             (plan, fixed_at) = (fixed, Some(time.to_string()));
         }
 
+        let keeps_queue = recovered.finds_queue_to_keep().await;
+        if plan.rows.is_some() && !keeps_queue && !point.is_rehearsal {
+            recovered.check_broker().await?;
+        }
+
         let restored_roots = plan.milvus.iter().map(|milvus| milvus.root.clone());
         Ok(Preview {
             timeline: plan.timeline.0,
@@ -198,7 +208,7 @@ impl Worker {
             has_broker: recovered.queue().is_some_and(|queue| queue.kind().is_broker()),
             topic_prefix: plan.milvus.iter().find_map(|milvus| milvus.channel_prefix()).map(str::to_owned),
             version: find_newest_release(&plan),
-            keeps_queue: recovered.finds_queue_to_keep().await,
+            keeps_queue,
             warnings: plan.warnings.lines(),
             lost: plan.not_restored.lines(),
         })

@@ -18,7 +18,7 @@ use crate::agent::alarms::WrongRows;
 use crate::capture::rows::{has_checkpoints, locate_queue};
 use crate::config::Config;
 use crate::heal::{self, HealReport, HealRequest, PreparedHeal};
-use crate::limits::{RECOVERY_LOSS_MS, RECOVERY_POLL, RECOVERY_STORE_LIMIT};
+use crate::limits::{BUMP_REVISION, RECOVERY_LOSS_MS, RECOVERY_POLL, RECOVERY_STORE_LIMIT};
 use crate::live::{self, BucketReport};
 use crate::maintenance::requests::is_backup_running;
 use crate::objects::milvus::MilvusBucket;
@@ -69,6 +69,8 @@ pub(super) struct ArchiveState {
     pub queue_loss: Option<(UnixMillis, String)>,
     /// The newest revision of the current timeline.
     pub newest_revision: Option<Revision>,
+    /// When the backup last saw the source of that timeline.
+    pub seen_ms: Option<UnixMillis>,
     /// The timeline before the current one, and the cause, if the store has recently gone back to a lower revision.
     pub replaced: Option<(TimelineId, String)>,
     /// Whether an agent has written within the last minute.
@@ -173,6 +175,7 @@ impl ArchiveState {
         let earlier = earlier.filter(|line| is_recent && first < line.newest_revision());
         Ok(Self {
             newest_revision: current.newest_revision(),
+            seen_ms: current.seen.map(|seen| seen.at_ms),
             replaced: earlier.map(|line| (line.id, current.why.clone())),
             current: catalog.current().id,
             last_used: last_used.id,
@@ -189,6 +192,13 @@ impl ArchiveState {
     /// The root path of the Milvus to recover.
     pub(super) fn choose_root<'a>(&'a self, config: &'a Config) -> &'a str {
         config.milvus_root().or(self.root.as_deref()).unwrap_or(DEFAULT_ROOT)
+    }
+
+    /// Whether a store is the archived one. A restored copy has the same collections, but a raised revision.
+    pub(super) fn is_archive_of(&self, store: &LiveStore) -> bool {
+        let is_copy =
+            self.newest_revision.is_some_and(|newest| newest.0.abs_diff(store.revision().0) > BUMP_REVISION / 2);
+        self.is_served_by(store) && !is_copy
     }
 
     /// Whether a store has one of the archived collections, or there are none.

@@ -4,7 +4,8 @@
 //! worker    executes one task; `examine` is the first
 //! plain     turns the plan for a Milvus without containers into one restore
 //! signs_of_life  whether a store that cannot be read still exists
-//! live      what the store, the bucket, the queue and the archive have now
+//! described the defaults of such a restore, from the archive
+//! live       what the store, the bucket, the queue and the archive have now
 //! point     one point in time: its preview, its objects and queue, and each member
 //! data_dir  replaces the content of a data directory, and keeps the old one
 //! replaced  keeps the content of objects that are replaced
@@ -15,6 +16,7 @@
 //! Whoever calls these has stopped what must not run. Each function can be repeated after an interruption.
 
 mod data_dir;
+mod described;
 mod examine;
 mod live;
 mod old_topics;
@@ -27,6 +29,7 @@ mod topics;
 mod verify;
 mod worker;
 
+pub use self::described::{choose_data_dir, choose_format, read_last_setup};
 pub use self::live::{find_queue_loss, heal_bucket};
 pub use self::old_topics::OldTopics;
 pub use self::plain::{NeededRestore, PlainRecovery, complete_config, examine_plain, rehearse_plain};

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{SourceLoss, TimelineId, UnixMillis};
+use eyrie_archive::{SourceLoss, TimelineId};
+use eyrie_object_storage::bucket::Secret;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_platform::init::Locations;
 use eyrie_platform::recover::task::{Order, PROTOCOL, Point, Rehearsed, Task};
@@ -11,6 +12,7 @@ use eyrie_platform::recover::{Diagnosis, Host, Options, Step};
 
 use super::live::{ArchiveState, DEFAULT_ROOT, open_bucket};
 use super::old_topics::OldTopics;
+use super::signs_of_life::find_data_dir;
 use super::stopped::does_milvus_respond;
 use super::worker::{Worker, invalid};
 use crate::Result;
@@ -57,14 +59,17 @@ pub struct NeededRestore {
 /// # Errors
 /// The archive cannot be read, or does not say that.
 #[boxed(?Send)]
-pub async fn complete_config(config: Config, archive: &Archive, timeline: Option<TimelineId>) -> Result<Config> {
+pub async fn complete_config(
+    config: Config,
+    archive: &Archive,
+    timeline: Option<TimelineId>,
+    ask: &dyn Fn(&str) -> Option<Secret>,
+) -> Result<Config> {
     if config.milvus.is_some() {
         return Ok(config);
     }
-    let timeline = timeline.unwrap_or(ArchiveState::read(&config).await?.last_used);
-    let catalog = archive.read_catalog().await?.catalog;
-    match archive.read_setup(&catalog, timeline, UnixMillis(i64::MAX)).await? {
-        Some(setup) => setup.config_for_restore(&config.archive),
+    match super::read_last_setup(&config, archive, timeline).await? {
+        Some(setup) => setup.config_for_restore(&config.archive, ask),
         None => Err(invalid("neither a configuration nor the archive says where Milvus had its data").advise(
             "name the targets yourself: `eyrie backup restore --data-dir NEW --to-bucket ADDRESS`, with the same --archive",
         )),
@@ -80,6 +85,7 @@ pub async fn examine_plain(
     config: &Config,
     archive: &Archive,
     options: &Options,
+
     reporter: &Reporter,
 ) -> Result<PlainRecovery> {
     let state = ArchiveState::read(config).await?;
@@ -87,7 +93,10 @@ pub async fn examine_plain(
     let host = Host::new(root, rocksmq_of(config), options);
     let asked = host.requested_point();
     let worker = create_worker(config, archive, root, (&options.flags, options.timeout), &asked);
-    let findings = Worker { reporter: reporter.clone(), ..worker }.examine(&asked).await?;
+    let mut findings = Worker { reporter: reporter.clone(), ..worker }.examine(&asked).await?;
+    if findings.live.is_err() && asked.at.is_none() {
+        findings.signs_of_life.data_dir = find_data_dir(config, archive).await;
+    }
 
     let (reason, preview, journal) = match host.plan(&findings, does_milvus_respond(config).await)? {
         (Diagnosis::Restore(reason, preview), Some(journal)) => (reason, preview, journal),

@@ -1,7 +1,6 @@
 //! Looks for signs that Milvus's store exists, although it does not serve the archived collections to this process.
 
 use std::io;
-use std::time::Instant;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_api::client::Address;
@@ -12,34 +11,45 @@ use eyrie_platform::recover::SignsOfLife;
 use futures::future::join_all;
 use tokio::net::{TcpStream, UnixStream};
 
+use super::data_dir::has_store;
+use super::described::read_last_setup;
 use super::live::{ArchiveState, LiveStore, read_catalog};
 use crate::Result;
 use crate::config::Config;
 use crate::limits::{RECOVERY_POLL, RECOVERY_SILENCE_LIMIT, WRITER_QUIET};
+use crate::repository::Archive;
 use crate::repository::catalog::is_dead;
+use crate::restore::MetadataTarget;
 
-/// Checks that a restore into Milvus's own bucket does not take an unreachable store for a lost one.
+/// Checks that a restore into Milvus's own bucket or queue does not take an unreachable store for a lost one.
 ///
 /// # Errors
 /// The store shows a sign of life, or the archive cannot be read.
 #[boxed(?Send)]
-pub async fn check_store_is_reached_or_lost(config: &Config, reporter: &Reporter) -> Result<()> {
-    let state = ArchiveState::read(config).await?;
-    let mut listener = find_listener(config).await;
-    let why = match listener {
-        None => "no endpoint of the store responds".to_owned(),
-        Some(_) => match LiveStore::read(config, state.choose_root(config)).await {
-            Ok(store) if state.is_served_by(&store) => return Ok(()),
-            Ok(_) => {
-                listener = None;
-                "the store has none of the archived collections".to_owned()
-            }
-            Err(error) => format!("the store cannot be read ({})", error.cause),
+pub async fn check_store_is_reached_or_lost(config: &Config, is_rollback: bool, reporter: &Reporter) -> Result<()> {
+    // the plan has more to say about such an archive
+    let Ok(state) = ArchiveState::read(config).await else { return Ok(()) };
+    let (listener, failure) = match find_listener(config).await {
+        None => (None, Some("no endpoint responds".to_owned())),
+        listener => match LiveStore::read(config, state.choose_root(config)).await {
+            Ok(store) if state.is_archive_of(&store) => return Ok(()),
+            Ok(_) => (None, None),
+            Err(error) => (listener, Some(error.cause)),
         },
     };
 
-    SignsOfLife { listener, follower: None }.check_no_listener(&why, "add --at latest")?;
-    Ok(SignsOfLife { listener: None, follower: find_follower(config, reporter).await? }.check_no_follower(&why)?)
+    let signs = SignsOfLife { listener, follower: find_follower(config, &state, reporter).await?, data_dir: None };
+    signs.check_no_follower(failure.as_deref())?;
+    match failure {
+        Some(why) if !is_rollback => Ok(signs.check_no_listener(&why, "add --at latest")?),
+        _ => Ok(()),
+    }
+}
+
+/// The data directory that the archive describes, if this machine has a store in it.
+pub(super) async fn find_data_dir(config: &Config, archive: &Archive) -> Option<String> {
+    let dir = read_last_setup(config, archive, None).await.ok()??.local_store()?.data_dir;
+    (has_store(&dir) && !MetadataTarget::is_begun_at(&dir)).then(|| dir.display().to_string())
 }
 
 /// The first endpoint at which a server may be: one that rejects this client, has no quorum, or hangs.
@@ -59,28 +69,38 @@ pub(super) async fn find_listener(config: &Config) -> Option<String> {
 /// # Errors
 /// The archive cannot be read.
 #[boxed(?Send)]
-pub(super) async fn find_follower(config: &Config, reporter: &Reporter) -> Result<Option<String>> {
+pub(super) async fn find_follower(
+    config: &Config,
+    state: &ArchiveState,
+    reporter: &Reporter,
+) -> Result<Option<String>> {
     let began_ms = UnixMillis::now();
-    let Some(mut known_ms) = find_recent_contact(&read_catalog(config).await?) else { return Ok(None) };
-    reporter.info("the store was archived a moment ago; checking for up to a minute whether that goes on");
-
-    let (mut changed_at, mut has_changed) = (Instant::now(), false);
-    while changed_at.elapsed() < WRITER_QUIET {
-        tokio::time::sleep(RECOVERY_POLL).await;
+    let (mut known_ms, mut changed_at) = (state.seen_ms, None);
+    let mut is_announced = false;
+    loop {
         let catalog = read_catalog(config).await?;
-        match find_recent_contact(&catalog) {
-            None => break,
-            Some(seen_ms) if seen_ms == known_ms => {}
-            Some(seen_ms) if seen_ms > began_ms || has_changed => return Ok(Some(catalog.writer().to_string())),
-            // A backup records the last changes of a store after its loss. Or the writer's clock is behind.
-            Some(seen_ms) => (known_ms, changed_at, has_changed) = (seen_ms, Instant::now(), true),
+        let Some(seen_ms) = find_last_contact(&catalog, state) else { return Ok(None) };
+        if Some(seen_ms) != known_ms {
+            // One record with an earlier time may have the last changes of a lost store. With a second, the clocks differ.
+            if seen_ms > began_ms || changed_at.is_some() {
+                return Ok(Some(catalog.writer().to_string()));
+            }
+            (known_ms, changed_at) = (Some(seen_ms), Some(UnixMillis::now()));
         }
+
+        let silent_ms = UnixMillis::now().since(changed_at.unwrap_or(seen_ms.min(began_ms)));
+        if u128::from(silent_ms) >= WRITER_QUIET.as_millis() {
+            return Ok(None);
+        }
+        if !std::mem::replace(&mut is_announced, true) {
+            reporter.info("the store was archived a moment ago; checking for up to a minute whether that goes on");
+        }
+        tokio::time::sleep(RECOVERY_POLL).await;
     }
-    Ok(None)
 }
 
-/// When the backup last saw a store with collections, if that backup may still be following the store.
-fn find_recent_contact(catalog: &Catalog) -> Option<UnixMillis> {
+/// When the backup last saw the archived store with collections, unless that backup has ended or follows another store.
+fn find_last_contact(catalog: &Catalog, state: &ArchiveState) -> Option<UnixMillis> {
     // A spare machine may have the name of the original.
     if ids::is_of_this_system(catalog.writer()) && is_dead(catalog.writer()) {
         return None;
@@ -88,8 +108,7 @@ fn find_recent_contact(catalog: &Catalog) -> Option<UnixMillis> {
 
     let line = catalog.current();
     let has_collections = line.summary_at(line.newest_revision()?)?.summary.collections > 0;
-    let seen_ms = line.seen?.at_ms;
-    (has_collections && u128::from(UnixMillis::now().since(seen_ms)) < WRITER_QUIET.as_millis()).then_some(seen_ms)
+    (line.id == state.current && has_collections).then_some(line.seen?.at_ms)
 }
 
 async fn dial(endpoint: &str) -> io::Result<()> {

@@ -23,7 +23,8 @@ use crate::config::Config;
 use crate::findings::Loss;
 use crate::render::{Operation, Renderer};
 use crate::repository::point_in_time::parse_at_or_label;
-use crate::repository::{RequestedPoint, When};
+use crate::repository::readers::{hold_for_recovery, release_for_recovery};
+use crate::repository::{Archive, RequestedPoint, When};
 use crate::restore::{ClusterTarget, Invocation, RestorePlan, Shard};
 use crate::{Error, ErrorKind, Result};
 
@@ -54,6 +55,16 @@ impl Worker {
             Task::Examine(point) => json!(self.examine(point).await?),
             Task::InspectMember { data_dir } => json!(has_store(Path::new(data_dir))),
             Task::WatchArchive => json!(find_writer(&self.config).await?),
+            Task::Hold { timeline, revision } => {
+                let archive = Archive::open(&self.config, &self.identities)?;
+                hold_for_recovery(&archive, (TimelineId(*timeline), Revision(*revision)), &self.reporter).await?;
+                Value::Null
+            }
+            Task::Release { timeline, revision } => {
+                let archive = Archive::open(&self.config, &self.identities)?;
+                release_for_recovery(&archive, (TimelineId(*timeline), Revision(*revision))).await;
+                Value::Null
+            }
             Task::ArchiveRows => {
                 json!(archive_rows(&self.config, &self.order.root, self.timeout()).await.err())
             }

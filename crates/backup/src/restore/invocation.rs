@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use eyrie_message_queue::QueueConfig;
 use eyrie_object_storage::bucket::BucketConfig;
 
+use super::AgentRequest;
 use crate::config::Config;
 use crate::findings::Warning;
 use crate::render::Renderer;
@@ -19,6 +20,10 @@ pub struct Invocation {
     pub config_file: Option<PathBuf>,
     /// A file with the private key, for the configuration that the restore writes.
     pub key_file: Option<PathBuf>,
+    /// The agent to install, on a machine that has none.
+    pub agent: Option<AgentRequest>,
+    /// Whether the user reads the plan before it runs, so that the report need not repeat it.
+    pub shows_plan: bool,
     /// Whether the archive is a replica of that configuration.
     pub is_replica: bool,
     /// The configuration declares a large loss at the source as intended.
@@ -54,6 +59,8 @@ impl Invocation {
             renderer,
             config_file: None,
             key_file: None,
+            agent: None,
+            shows_plan: false,
             is_replica: false,
             accepts_loss,
             has_bucket,

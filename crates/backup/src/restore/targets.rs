@@ -210,7 +210,7 @@ impl ClusterTarget {
         }
         for one in &self.write {
             if self.format == DataDirFormat::Etcd {
-                etcd::refuse_wal_dir(one.wal_dir.as_deref())?;
+                etcd::refuse_wal_dir(&one.data_dir, one.wal_dir.as_deref())?;
             }
             if has_marker && self.has_written(one) {
                 continue;

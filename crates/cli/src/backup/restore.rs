@@ -296,12 +296,28 @@ impl Restore {
         };
         let request = self.request(&config, &token)?;
 
-        let is_for_milvus = request.metadata.is_some() && request.changes.is_some();
-        let is_in_place = config.milvus.is_some() && self.objects.to_bucket.is_none();
-        if is_for_milvus && is_in_place && request.point.when == When::Default {
-            check_store_is_reached_or_lost(&config, &Progress::new("restore", self.output).reporter()).await?;
+        if self.is_in_place(&config, &request) {
+            let (is_rollback, progress) = (request.point.when != When::Default, Progress::new("restore", self.output));
+            check_store_is_reached_or_lost(&config, is_rollback, &progress.reporter()).await?;
         }
         Ok((archive, request))
+    }
+
+    /// Whether the restored Milvus would use the bucket or the queue of the archived one.
+    fn is_in_place(&self, config: &Config, request: &Request) -> bool {
+        let (Some(section), Some(changes), Some(_), None) =
+            (&config.milvus, &request.changes, &request.metadata, request.shard)
+        else {
+            return false;
+        };
+        let ObjectFlags { to_bucket, to_bucket_config, to_bucket_root, .. } = &self.objects;
+        let is_same_address =
+            |address: &String| BucketUrl::parse(address).is_ok_and(|url| url.overlaps(&section.bucket.url));
+        let has_same_bucket =
+            to_bucket.as_ref().is_none_or(is_same_address) && to_bucket_config.is_none() && to_bucket_root.is_none();
+
+        let names_same_queue = self.queue.to_queue.is_none() || self.queue.names_configured(config);
+        has_same_bucket || names_same_queue && changes.queue_use != OldQueueUse::Untouched
     }
 
     /// Names all targets that are missing, if these are several. Each has a message of its own.

@@ -55,7 +55,21 @@ pub(super) async fn run(
     make_room: impl Future<Output = Result<()>>,
     output: Output,
 ) -> i32 {
+    let archive = if confirm.is_some() { archive.keeping_holds() } else { archive.clone() };
+    let code = plan_and_run(&archive, request, confirm, make_room, output).await;
+    archive.release_holds().await;
+    code
+}
+
+async fn plan_and_run(
+    archive: &Archive,
+    request: Request,
+    confirm: Option<Confirm<'_>>,
+    make_room: impl Future<Output = Result<()>>,
+    output: Output,
+) -> i32 {
     let progress = Progress::new("restore", output);
+    let shows_plan = request.invocation.shows_plan;
     let prepared = prepare(archive, request, &progress.reporter()).await;
     progress.finish();
     let prepared = match prepared {
@@ -74,20 +88,31 @@ pub(super) async fn run(
     if let Err(error) = confirm(plan) {
         return print_error(output, &error, REFUSED);
     }
+    if let Err(error) = prepared.check_point().await {
+        return print_error(output, &error, REFUSED);
+    }
     if let Err(error) = make_room.await {
         return print_error(output, &error, FAILED);
     }
 
     let progress = Progress::new("restore", output);
-    progress.line(&if is_verbose() || output == Output::Json { plan.to_string() } else { plan.headline() });
+    let shown_plan = shows_plan.then(|| describe(plan));
+    if shown_plan.is_none() {
+        progress.line(&if is_verbose() || output == Output::Json { plan.to_string() } else { plan.headline() });
+    }
     let restored = prepared.run(&progress.reporter()).await;
+    // a success ends the process below
+    archive.release_holds().await;
     progress.finish();
     match restored {
         Ok(report) => {
             match output {
                 Output::Json => progress::json(&json!({"event": "done", "done": report})),
                 Output::Text if is_verbose() => out(&report.to_string()),
-                Output::Text => out(&report.summary().to_string()),
+                Output::Text => match &shown_plan {
+                    Some(plan) => out(&report.summary_after(plan).to_string()),
+                    None => out(&report.summary().to_string()),
+                },
             }
             // Dropping the report deletes the restore marker. It comes last, so that an interrupted command can be run
             // again.

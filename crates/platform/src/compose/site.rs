@@ -302,7 +302,8 @@ impl Site for ComposeSite {
     }
 
     fn run_worker(&mut self, access: Access, _: Option<&str>, order: &Order, progress: Progress<'_>) -> Result<Reply> {
-        if access == Access::WriteMilvus {
+        // After `docker compose down`, only a running object store can tell whether its bucket is lost.
+        if access == Access::WriteMilvus || matches!(&order.task, Task::Examine(point) if !point.is_rehearsal) {
             self.start_dependencies()?;
         }
         let inner = match access {

@@ -53,10 +53,7 @@ impl Case<'_> {
 
     /// Refuses while the archive grows from a store that this command does not see.
     pub(super) fn check_no_follower(&self) -> Result<()> {
-        self.findings.signs_of_life.check_no_follower(&match &self.findings.live {
-            Ok(_) => "the store has none of the archived collections".to_owned(),
-            Err(why) => format!("the store cannot be read ({why})"),
-        })
+        self.findings.signs_of_life.check_no_follower(self.findings.live.as_ref().err().map(String::as_str))
     }
 
     /// Whatever their addresses are, a store or a bucket with data may be that of the old Milvus.
@@ -79,7 +76,7 @@ impl Case<'_> {
             |store: &StoreLayout| !store.members.is_empty() && self.members_with_data * 2 <= store.members.len();
         if !self.layout.store.as_ref().is_ok_and(has_lost_volumes) {
             let rollback = format!("run {}", self.options.command(&["--at", "latest"]));
-            self.findings.signs_of_life.check_no_listener(&format!("the store cannot be read ({why})"), &rollback)?;
+            self.findings.signs_of_life.check_no_listener(why, &rollback)?;
         }
 
         let store = self.layout.store.as_ref().map_err(|cause| {
@@ -142,6 +139,11 @@ impl Case<'_> {
     }
 
     fn diagnose_lost_queue(&self, live: &Live) -> Result<Diagnosis> {
+        // the newest point in time has the same fault
+        if let Some(wrong) = &live.wrong_rows {
+            return Err(refusal(format!("the message queue is lost, and {}", wrong.what)).advise(wrong.next.clone()));
+        }
+
         let has_row_log = matches!(&self.findings.preview, Some(Ok(preview)) if preview.rows_until.is_some());
         if !live.is_running && live.is_archived && has_row_log {
             return self.restore("the message queue is lost, and the archive has its messages".to_owned());

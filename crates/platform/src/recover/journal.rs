@@ -24,6 +24,9 @@ pub struct Journal {
     pub choice: Choice,
     /// What is restored; none if only objects are copied.
     pub point: Option<Point>,
+    /// The timeline and the revision that are held against retention.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held: Option<(u32, i64)>,
     /// The store's server.
     pub format: Option<StoreFormat>,
     /// The archive's folder, if it is not in a bucket.
@@ -113,6 +116,7 @@ impl Journal {
             has_paused: false,
             choice: options.choice.clone(),
             point: None,
+            held: None,
             format: options.choice.format.or(layout.store.as_ref().ok().map(|store| store.format)),
             archive_folder: findings.archive.folder.clone(),
             undo_timeline: None,
@@ -187,6 +191,7 @@ impl Journal {
             self.share_copying(&Step::RestoreData, Some(preview.revision));
         }
         self.point = Some(point);
+        self.held = Some((preview.timeline, preview.revision));
     }
 
     /// Adds the step of several workers before `last`, if the user has asked for them.

@@ -5,9 +5,10 @@
 //! ```
 //! A *worker* is a container like the backup agent's that executes one [`Task`]. Only workers read the archive and
 //! write data. The [`Journal`] counts the completed steps, and each step can be repeated, so a recovery continues
-//! after any interruption. Only `run` has I/O; it drives a [`Site`].
+//! after any interruption. Only `run` and `hold` have I/O; they drive a [`Site`].
 
 mod diagnosis;
+mod hold;
 mod journal;
 mod member;
 mod neighbors;
@@ -28,7 +29,7 @@ pub use journal::{Journal, Step};
 pub(crate) use member::{StoreProcess, cluster_of};
 pub use neighbors::Neighbor;
 pub use plain::Host;
-pub use proof::{REHEARSAL_ADVICE, SignsOfLife};
+pub use proof::SignsOfLife;
 pub use report::Report;
 pub use run::{Prepared, Recovery};
 use serde::{Deserialize, Serialize};

@@ -7,7 +7,7 @@ use super::diagnosis::refusal;
 use crate::Result;
 
 /// How to try a restore without touching the archived Milvus.
-pub const REHEARSAL_ADVICE: &str = "To rehearse, run `eyrie backup drill` or `eyrie backup open`, or `eyrie backup restore` with \
+const REHEARSAL_ADVICE: &str = "To rehearse, run `eyrie backup drill` or `eyrie backup open`, or `eyrie backup restore` with \
      a new bucket in --to-bucket and a new queue in --to-queue";
 
 /// What shows that such a store still exists.
@@ -17,15 +17,19 @@ pub struct SignsOfLife {
     pub follower: Option<String>,
     /// An endpoint that accepts connections, or that this process is forbidden to try.
     pub listener: Option<String>,
+    /// Its data directory on this machine, if that has data.
+    pub data_dir: Option<String>,
 }
 
 impl SignsOfLife {
-    /// Refuses while the archive grows. `why` says what this command has seen of the store.
+    /// Refuses while the archive grows. `failure` says why the store cannot be read; without one, another store responds.
     ///
     /// # Errors
     /// A backup follows the store.
-    pub fn check_no_follower(&self, why: &str) -> Result<()> {
+    pub fn check_no_follower(&self, failure: Option<&str>) -> Result<()> {
         let Some(follower) = self.follower.as_ref().map(printable) else { return Ok(()) };
+        let why =
+            failure.map_or("another store responds".to_owned(), |why| format!("the store cannot be read ({why})"));
         let cause =
             format!("Milvus's store is not lost: the backup {follower} is archiving it right now. From here, {why}");
         Err(refusal(cause).advise(format!(
@@ -34,13 +38,13 @@ impl SignsOfLife {
         )))
     }
 
-    /// Refuses while a server is at the store's address. `rollback` says how to replace the store nevertheless.
+    /// Refuses a store that cannot be read, but listens. `rollback` says how to replace the store nevertheless.
     ///
     /// # Errors
-    /// There is such a server.
+    /// The store may be intact.
     pub fn check_no_listener(&self, why: &str, rollback: &str) -> Result<()> {
         let Some(listener) = self.listener.as_ref().map(printable) else { return Ok(()) };
-        Err(refusal(format!("a server is at {listener}, so Milvus's store may be intact, but {why}")).advise(format!(
+        Err(refusal(format!("a server is at {listener}, so Milvus's store may be intact, but the store cannot be read ({why})")).advise(format!(
             "check the endpoints, certificates and password in the section `source`, and that most members of the store \
              run. If their data is lost or damaged, stop Milvus and {rollback}"
         )))

@@ -124,7 +124,8 @@ impl Recovery<'_> {
                 }
                 Step::RestoreData => {
                     let follows_shares = journal.steps.iter().any(|step| matches!(step, Step::CopyShares { .. }));
-                    let task = Task::RestoreData { point: journal.require_point()?, label: journal.label(), follows_shares };
+                    let task =
+                        Task::RestoreData { point: journal.require_point()?, label: journal.label(), follows_shares };
                     self.write_data(&mut journal, task)?;
                 }
                 Step::RestoreMember(name) => self.restore_member(&mut journal, name)?,
@@ -347,7 +348,12 @@ impl Recovery<'_> {
         Error::new(ErrorKind::Failed, cause).advise(format!("run this command again with --start-over{at}"))
     }
 
-    fn ask<T: DeserializeOwned>(&mut self, access: Access, archive_folder: Option<&str>, task: Task) -> Result<T> {
+    pub(super) fn ask<T: DeserializeOwned>(
+        &mut self,
+        access: Access,
+        archive_folder: Option<&str>,
+        task: Task,
+    ) -> Result<T> {
         let order = self.order(task);
         self.site.run_worker(access, archive_folder, &order, self.progress)?.parse()
     }
@@ -358,6 +364,8 @@ impl Recovery<'_> {
             task,
             Task::InspectMember { .. }
                 | Task::WatchArchive
+                | Task::Hold { .. }
+                | Task::Release { .. }
                 | Task::ArchiveRows
                 | Task::ClearQueue { .. }
                 | Task::AwaitStore { .. }

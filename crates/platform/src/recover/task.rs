@@ -50,6 +50,20 @@ pub enum Task {
     },
     /// Replies with the name of the agent that is writing to the archive, or with null once none can be.
     WatchArchive,
+    /// Holds a point in time against retention, beyond the end of the worker.
+    Hold {
+        /// Its timeline.
+        timeline: u32,
+        /// Its revision.
+        revision: i64,
+    },
+    /// Ends the hold of a point in time.
+    Release {
+        /// Its timeline.
+        timeline: u32,
+        /// Its revision.
+        revision: i64,
+    },
     /// Makes Milvus flush, and waits until the archive has its rows. Replies with null, or with why it does not.
     ArchiveRows,
     /// Copies the objects that the running store needs. Replies with [`Written`].

@@ -19,6 +19,7 @@ pub(crate) use self::objects::{copy as copy_object, is_damage, replace as replac
 use super::live_keys::LiveKeys;
 use super::next_steps::{NextStep, Outcome};
 use super::object_findings::ObjectFindings;
+use super::owners::Owners;
 use super::plan::{PreparedRestore, StoreCheck, check_store};
 use super::report::RestoreReport;
 use super::system_buckets::SystemBuckets;
@@ -68,6 +69,9 @@ impl PreparedRestore {
     }
 
     async fn execute(mut self, unnamed: Option<File>, reporter: &Reporter) -> Result<RestoreReport> {
+        let owners = Owners::of(&self.request, &self.plan);
+        self.plan.warnings.extend(owners.prepare());
+
         let copied = self.copy_objects(reporter).await?;
         let wanted = self.plan.objects.as_ref().map_or(0, |objects| objects.wanted);
         self.replace_findings(copied.findings);
@@ -94,6 +98,7 @@ impl PreparedRestore {
             }
             reporter.step("writing the metadata");
             tokio::task::spawn_blocking(move || write_metadata(&to, unnamed, &Restored { keys, buckets })).await??;
+            plan.warnings.extend(owners.finish());
             marker = Some(guard);
         }
         if let Some(target) = target.filter(|_| request.shard.is_none()) {

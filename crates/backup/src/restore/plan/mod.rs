@@ -27,6 +27,7 @@ mod point;
 mod prepare;
 mod private_keys;
 mod queue_move;
+mod receipt;
 mod replica_plan;
 mod revisions;
 mod rows;

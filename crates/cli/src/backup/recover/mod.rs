@@ -1,5 +1,6 @@
 //! `recover`: finds out what a Milvus has lost, and restores it where it runs.
 
+mod described;
 mod plain;
 pub(super) mod worker;
 
@@ -60,7 +61,8 @@ pub(super) struct Recover {
     container: Option<String>,
     #[command(flatten)]
     settings: Settings,
-    /// For a Milvus without containers: the store's new data directory [default: ./restored-etcd]
+    /// For a Milvus without containers: the store's new data directory [default: its former one if that is known and free,
+    /// else restored-etcd]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// File with a private key, if the archive is encrypted; may be repeated
@@ -88,7 +90,7 @@ pub(super) struct Recover {
     /// Continue after you have emptied Kafka, Pulsar or Woodpecker as the command has asked
     #[arg(long, conflicts_with = "keep_queue")]
     queue_is_empty: bool,
-    /// Which server the store is [default: judged by its image; without one, etcd]
+    /// Which server the store is [default: judged by its image or by the archive; else etcd]
     #[arg(long, value_name = "SERVER", value_parser = ["eyrie", "etcd"])]
     store: Option<String>,
     /// Give up an unfinished recovery, and examine Milvus again
@@ -127,7 +129,7 @@ impl Recover {
     /// An error means that this command has changed nothing.
     fn recover(&self) -> Result<i32> {
         let mut options = self.options()?;
-        if let (true, Ok(key)) = (self.identity.is_empty(), SecretSource::File(KEY_FILE.into()).resolve()) {
+        if let (true, Ok(key)) = (self.identity.is_empty(), SecretSource::File(KEY_FILE.into()).resolve_keys()) {
             eprintln!("Using the private key in {KEY_FILE}");
             options.keys = Secret::new(key.reveal());
         }
@@ -154,12 +156,21 @@ impl Recover {
                 return Ok(self.report_intact(count));
             }
         };
+        if !self.dry_run {
+            recovery.hold_point(&journal)?;
+        }
         self.print(&json!({"event": "plan", "plan": journal}), &format!("{journal}\n"));
         if self.dry_run {
             self.print_text("Nothing was changed.\n");
             return Ok(DONE);
         }
-        self.confirm()?;
+        if let Err(error) = self.confirm() {
+            // an unfinished recovery still needs its point
+            if journal.runs == 0 {
+                recovery.release_point(&journal);
+            }
+            return Err(error);
+        }
         Ok(self.execute(&mut recovery, journal))
     }
 
@@ -175,7 +186,7 @@ impl Recover {
     }
 
     fn execute(&self, recovery: &mut Recovery<'_>, journal: Journal) -> i32 {
-        let report = match recovery.execute(journal) {
+        let report = match recovery.execute(journal.clone()) {
             Ok(report) => report,
             Err(error) => {
                 let safe =
@@ -183,6 +194,7 @@ impl Recover {
                 return print_error(self.output, &error.safe(safe).or_advise("run the same command again"), FAILED);
             }
         };
+        recovery.release_point(&journal);
         self.print(&json!({"event": "done", "done": report}), &format!("\n{report}"));
         match recovery.site.delete_journal() {
             Ok(()) if report.ok => DONE,
@@ -219,7 +231,7 @@ impl Recover {
         identities(&self.identity).map_err(|error| invalid(error.what()).advise(error.next_step()))?;
         let mut keys = String::new();
         for file in &self.identity {
-            let secret = SecretSource::File(file.clone()).resolve().map_err(|error| invalid(error.cause))?;
+            let secret = SecretSource::File(file.clone()).resolve_keys().map_err(|error| invalid(error.cause))?;
             keys.extend([secret.reveal(), "\n"]);
         }
 

@@ -1,27 +1,23 @@
 //! `recover` for a Milvus that runs as plain processes, and for an empty machine. It ends with the commands that start
 //! what it has restored.
 
-use std::path::{Path, PathBuf};
-
 use eyrie_archive::{TimelineId, UnixMillis};
 use eyrie_backup::Result;
 use eyrie_backup::capture::apply_queue_switch;
 use eyrie_backup::config::Config;
 use eyrie_backup::recovery::{self, NeededRestore, PlainRecovery};
-use eyrie_backup::render::Operation;
+use eyrie_object_storage::progress::{Event, Reporter};
+
 use eyrie_backup::repository::Archive;
-use eyrie_backup::restore::{ClusterTarget, MetadataTarget, RestorePlan};
-use eyrie_disk::datadir::DataDirFormat;
+use eyrie_backup::restore::RestorePlan;
+
 use serde_json::json;
 
 use super::Recover;
-use crate::backup::restore::{new_token, single_member};
+
 use crate::backup::settings::{identities, open_archive};
 use crate::backup::{DONE, FAILED, Output, whole};
 use crate::progress::Progress;
-
-/// The new data directory, unless the user names one.
-const DATA_DIR: &str = "restored-etcd";
 
 impl Recover {
     /// An error means that this command has changed nothing.
@@ -29,14 +25,21 @@ impl Recover {
         let options = self.options()?;
         let (config, archive) = self.settings.archive_with(&identities(&self.identity)?)?;
         let timeline = self.timeline.map(TimelineId);
-        let mut config = recovery::complete_config(config, &archive, timeline).await?;
+        let mut config = recovery::complete_config(config, &archive, timeline, &|title| self.ask_secret(title)).await?;
         apply_queue_switch(&mut config, &archive, timeline).await;
         let archive = open_archive(&config, &archive.identities)?;
 
         if self.output == Output::Text {
             eprintln!("examining the store, the bucket, the queue and the archive");
         }
-        match recovery::examine_plain(&config, &archive, &options).await? {
+        // the restore shows its steps and warnings itself
+        let shown = Progress::new("recover", self.output).reporter();
+        let reporter = Reporter::new(move |event| {
+            if let Event::Info(line) = event {
+                shown.info(line);
+            }
+        });
+        match recovery::examine_plain(&config, &archive, &options, &reporter).await? {
             PlainRecovery::Intact(count) => Ok(self.report_intact(count)),
             PlainRecovery::Heal(lines) => self.heal(&config, &archive, &lines).await,
             PlainRecovery::Restore(needed) => self.restore(&config, &archive, *needed).await,
@@ -45,8 +48,8 @@ impl Recover {
 
     async fn restore(&self, config: &Config, archive: &Archive, needed: NeededRestore) -> Result<i32> {
         let hint = match needed.does_store_respond {
-            true => "Stop that store before you start the restored one.",
-            false => "If it only needs to be started, do that instead.",
+            true => "Milvus must be stopped now. Stop that store before you start the restored one.",
+            false => "If the store only needs to be started, or Milvus still runs on another machine, do not go on.",
         };
         self.print_text(&format!("A restore is needed, because {}.\n{hint}\n\n", needed.reason));
 
@@ -55,15 +58,8 @@ impl Recover {
             self.print(&json!({"event": "topics", "topics": topics.to_string()}), &format!("{topics}\n\n"));
         }
 
-        // Eyrie can adopt a directory of etcd, so that one serves both.
-        let format = if self.store.as_deref() == Some("eyrie") { DataDirFormat::Eyrie } else { DataDirFormat::Etcd };
-        let data_dir = self.data_dir.clone().unwrap_or_else(unused_data_dir);
-        let cluster = ClusterTarget { format, ..single_member(&data_dir, &new_token(archive).await?)? };
-        let request = needed.into_request(
-            config,
-            cluster,
-            whole::invocation(&self.settings, config, &self.identity, Operation::Recover),
-        )?;
+        let (cluster, invocation) = self.choose_installation(config, archive).await?;
+        let request = needed.into_request(config, cluster, invocation)?;
 
         let confirm = |plan: &RestorePlan| {
             if self.yes {
@@ -109,12 +105,4 @@ impl Recover {
         );
         Ok(if report.healed { DONE } else { FAILED })
     }
-}
-
-/// The first name that no finished restore has used.
-fn unused_data_dir() -> PathBuf {
-    let names = (1..).map(|number| if number == 1 { DATA_DIR.to_owned() } else { format!("{DATA_DIR}-{number}") });
-    let is_free = |name: &String| !Path::new(name).exists() || MetadataTarget::is_begun_at(Path::new(name));
-    let name = names.into_iter().find(is_free).unwrap_or_default();
-    std::path::absolute(&name).unwrap_or_else(|_| name.into())
 }

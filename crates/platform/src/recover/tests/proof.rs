@@ -5,7 +5,7 @@ use super::*;
 fn with_signs(live: Result<Live, String>, follower: Option<&str>, listener: Option<&str>) -> FakeSite {
     let mut site = FakeSite::new(live);
     site.findings.signs_of_life =
-        SignsOfLife { follower: follower.map(Into::into), listener: listener.map(Into::into) };
+        SignsOfLife { follower: follower.map(Into::into), listener: listener.map(Into::into), data_dir: None };
     site
 }
 
@@ -41,6 +41,14 @@ fn a_store_that_listens_is_replaced_only_on_request_or_without_its_volumes() {
     plan_on_host(&site(3), Some("latest"), false).unwrap();
     assert!(site(3).recover(&options(Some("latest"))).unwrap().is_some());
     assert!(site(1).recover(&options(None)).unwrap().is_some());
+}
+
+#[test]
+fn the_plan_warns_of_a_stopped_store_with_data() {
+    let mut site = FakeSite::new(Err("connection refused".into()));
+    site.findings.signs_of_life.data_dir = Some("/var/lib/etcd".into());
+    let (_, journal) = Host::new("by-dev", None, &options(None)).plan(&site.findings, false).unwrap();
+    assert!(journal.unwrap().warnings.iter().any(|warning| warning.contains("/var/lib/etcd still has data")));
 }
 
 #[test]
