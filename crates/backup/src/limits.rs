@@ -368,8 +368,8 @@ pub(crate) const SETUP_LEN_MAX: u64 = 16 << 20;
 /// How often the backup looks for changed settings.
 pub(crate) const SETUP_CHECK_EVERY: Duration = Duration::from_secs(30);
 
-/// Collections that the summary of a restore lists.
-pub(crate) const SUMMARY_COLLECTIONS_MAX: usize = 8;
+/// Collections that the summary of a restore lists. A whole recovery is to fit into 40 lines.
+pub(crate) const SUMMARY_COLLECTIONS_MAX: usize = 5;
 
 /// IDs that each attempt of a restore takes for Woodpecker's logs; more than Milvus has physical channels.
 pub(crate) const LOG_IDS_PER_RESTORE: u64 = 10_000;

@@ -12,7 +12,9 @@ use rustix::io::Errno;
 /// Marks a folder such as `/tmp`, whose owner says nothing about its content.
 const STICKY: u32 = 0o1000;
 /// Lets every user reach a known name in a folder, but not list the folder.
-pub const PASSABLE: u32 = 0o711;
+const PASSABLE: u32 = 0o711;
+/// Opens an entry unless it is a symbolic link, and does not wait for a pipe.
+const NO_LINK: OFlags = OFlags::RDONLY.union(OFlags::NOFOLLOW).union(OFlags::NONBLOCK).union(OFlags::CLOEXEC);
 
 /// A user and a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,13 +56,43 @@ impl Owner {
         fchown(&file, Some(self.uid), Some(self.gid)).inspect_err(|_| drop(fchown(&file, None, Some(self.gid))))
     }
 
-    /// Gives a file, or a folder with its content, to this owner. Only a link to the folder itself is followed.
+    /// Gives a file, or a folder with its content, to this owner. Links in the folder and their targets stay as they are.
     ///
     /// # Errors
-    /// As [`Owner::give`], or an entry cannot be opened.
+    /// As [`Owner::give`]; an entry cannot be opened; or `path` is a user's link to what that user does not own.
     pub fn give_tree(self, path: &Path) -> io::Result<()> {
-        let kind = if path.is_dir() { OFlags::DIRECTORY } else { OFlags::NOFOLLOW };
-        self.give_open_tree(&rustix::fs::open(path, OFlags::RDONLY | OFlags::CLOEXEC | kind, Mode::empty())?)
+        self.give_open_tree(&open_target(path)?.into())
+    }
+
+    /// Gives a folder to this owner, without its content.
+    ///
+    /// # Errors
+    /// As [`Owner::give_tree`].
+    pub fn give_folder(self, folder: &Path) -> io::Result<()> {
+        self.give(open_target(folder)?)
+    }
+
+    /// Gives one file to this owner, and lets every user pass its folder.
+    ///
+    /// # Errors
+    /// As [`Owner::give`], or one of the two is a link.
+    pub fn give_file_in(self, folder: &Path, name: &str) -> io::Result<()> {
+        let folder = File::from(rustix::fs::open(folder, NO_LINK | OFlags::DIRECTORY, Mode::empty())?);
+        let file = rustix::fs::openat(&folder, name, NO_LINK, Mode::empty())?;
+        folder.set_permissions(Permissions::from_mode(PASSABLE))?;
+        self.give_open_tree(&file)
+    }
+
+    /// Whether this owner may pass all folders above a path, without the help of further groups.
+    pub fn can_reach(self, path: &Path) -> bool {
+        path.ancestors().skip(1).filter_map(|above| above.metadata().ok()).all(|folder| {
+            let bit = match (folder.uid() == self.uid, folder.gid() == self.gid) {
+                (true, _) => 0o100,
+                (false, true) => 0o010,
+                (false, false) => 0o001,
+            };
+            folder.mode() & bit != 0
+        })
     }
 
     /// Creates a private folder for this owner, durably, unless it exists.
@@ -84,8 +116,7 @@ impl Owner {
         self.create(parent, PASSABLE)?;
 
         DirBuilder::new().mode(mode).create(folder)?;
-        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let created = File::from(rustix::fs::open(folder, flags, Mode::empty())?);
+        let created = File::from(rustix::fs::open(folder, NO_LINK | OFlags::DIRECTORY, Mode::empty())?);
         // whatever the umask is
         created.set_permissions(Permissions::from_mode(mode))?;
         File::open(parent)?.sync_all()?;
@@ -93,23 +124,37 @@ impl Owner {
     }
 
     fn give_open_tree(self, file: &OwnedFd) -> io::Result<()> {
-        if FileType::from_raw_mode(rustix::fs::fstat(file)?.st_mode) != FileType::Directory {
-            return self.give(file);
+        let stat = rustix::fs::fstat(file)?;
+        if FileType::from_raw_mode(stat.st_mode) != FileType::Directory {
+            // a second name may be anywhere
+            return if stat.st_nlink > 1 { Ok(()) } else { self.give(file) };
         }
 
-        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
         for entry in Dir::read_from(file)? {
             let entry = entry?;
             if [c".", c"..", c"lost+found"].contains(&entry.file_name()) {
                 continue;
             }
-            match rustix::fs::openat(file, entry.file_name(), flags, Mode::empty()) {
+            match rustix::fs::openat(file, entry.file_name(), NO_LINK, Mode::empty()) {
                 Err(Errno::LOOP) => {}
                 opened => self.give_open_tree(&opened?)?,
             }
         }
         self.give(file)
     }
+}
+
+/// Follows a link only if root has made it, or the owner of its target.
+fn open_target(path: &Path) -> io::Result<File> {
+    // a final slash would hide a link
+    let path = path.components().as_path();
+    let entry = path.symlink_metadata()?;
+    let flags = if entry.is_symlink() { NO_LINK.difference(OFlags::NOFOLLOW) } else { NO_LINK };
+    let target = File::from(rustix::fs::open(path, flags, Mode::empty())?);
+    if entry.uid() != 0 && entry.uid() != target.metadata()?.uid() {
+        return Err(io::Error::other(format!("user {} has linked it to the files of another user", entry.uid())));
+    }
+    Ok(target)
 }
 
 #[cfg(test)]
@@ -128,11 +173,26 @@ mod tests {
         std::fs::write(tree.join("member/db"), "").unwrap();
         std::fs::write(dir.path().join("outside"), "").unwrap();
         std::os::unix::fs::symlink(dir.path().join("outside"), tree.join("link")).unwrap();
+        std::fs::hard_link(dir.path().join("outside"), tree.join("second-name")).unwrap();
 
         MILVUS.give_tree(&tree).unwrap();
         assert_eq!(Owner::of(&tree.join("member/db")), Some(MILVUS));
         assert_ne!(Owner::of(&dir.path().join("outside")), Some(MILVUS));
         assert_eq!(dir.path().join("volume").metadata().unwrap().mode() & 0o777, PASSABLE);
+    }
+
+    #[test]
+    fn heavy_a_link_of_a_user_does_not_get_that_user_a_folder_of_root() {
+        let dir = tempfile::tempdir().unwrap();
+        let (link, outside) = (dir.path().join("link"), dir.path().join("outside"));
+        DirBuilder::new().mode(0o700).create(&outside).unwrap();
+        std::os::unix::fs::symlink(&outside, &link).unwrap();
+        std::os::unix::fs::lchown(&link, Some(MILVUS.uid), None).expect("this test needs root");
+
+        assert!(MILVUS.give_tree(&link).is_err() && MILVUS.give_folder(&link.join("")).is_err());
+        assert!(MILVUS.give_file_in(dir.path(), "link").is_err());
+        assert_ne!(Owner::of(&outside), Some(MILVUS));
+        assert!(!MILVUS.can_reach(&outside.join("file")));
     }
 
     #[tokio::test]

@@ -4,6 +4,7 @@
 use anyhow::{Result, ensure};
 use eyrie_tests::backup::run_concurrently;
 use eyrie_tests::files::files;
+use eyrie_tests::moto::Moto;
 use eyrie_tests::runbook::{Machine, RESTORED};
 
 use super::recorded::Scene;
@@ -42,6 +43,26 @@ fn targets_that_include_the_bucket_or_the_queue_of_production_are_refused() -> R
     let same_bucket = format!("{restore} $PRODUCTION/milvus/objects --into-existing");
     let same_queue = format!("{restore} /var/lib/objects");
     expect_refusals(&production, &spare, [same_bucket.as_str(), same_queue.as_str()])
+}
+
+#[test]
+fn the_bucket_of_production_is_recognized_however_it_is_named() -> Result<()> {
+    let mut scene = Scene::unpack("2.6.3-rocksmq", true)?;
+    scene.put_revisions("before")?;
+    scene.put_revisions("from")?;
+    scene.backup("take")?;
+    scene.machine.stop()?;
+    let machine = &scene.machine;
+    let _unreadable_store = Moto::start(&machine.path(""), &machine.place, 2379)?;
+
+    let restore = "eyrie backup restore --data-dir new --empty-queue --into-existing --to-bucket s3://a-bucket";
+    run_concurrently(["--config eyrie.yaml --to-bucket-root files", "--archive ./archive"], |flags| {
+        let (is_done, text) = machine.try_run(&format!("EYRIE_CONFIG= {restore} {flags}"))?;
+        ensure!(!is_done && text.contains("may be intact"), "{flags}: {text}");
+        Ok(())
+    })?;
+    ensure!(!machine.path("new").exists(), "a data directory was written");
+    Ok(())
 }
 
 /// Returns production, and the spare machine.

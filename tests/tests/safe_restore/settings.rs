@@ -74,6 +74,7 @@ fn an_embedded_etcd_gets_its_directory_and_the_plan_is_printed_once() -> Result<
     ensure!(machine.path("eyrie-store/data/member/snap/db").exists(), "{output}");
     ensure!(!output.contains("Start the store") && !output.contains("FIRST"), "{output}");
     ensure!(output.matches("Restore of ").count() == 1 && output.matches("Not restored:").count() <= 1, "{output}");
+    ensure!(output.lines().count() <= 40, "{output}");
     Ok(())
 }
 

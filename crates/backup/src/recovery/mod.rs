@@ -3,9 +3,9 @@
 //! ```text
 //! worker    executes one task; `examine` is the first
 //! plain     turns the plan for a Milvus without containers into one restore
-//! signs_of_life  whether a store that cannot be read still exists
-//! described the defaults of such a restore, from the archive
-//! live       what the store, the bucket, the queue and the archive have now
+//! signs_of_life  whether a store that cannot be read still exists; `own_bucket` says when a restore must ask that
+//! described the defaults of a restore without containers, from the archive
+//! live      what the store, the bucket, the queue and the archive have now
 //! point     one point in time: its preview, its objects and queue, and each member
 //! data_dir  replaces the content of a data directory, and keeps the old one
 //! replaced  keeps the content of objects that are replaced
@@ -20,6 +20,7 @@ mod described;
 mod examine;
 mod live;
 mod old_topics;
+mod own_bucket;
 mod plain;
 mod point;
 mod replaced;
@@ -32,6 +33,7 @@ mod worker;
 pub use self::described::{choose_data_dir, choose_format, read_last_setup};
 pub use self::live::{find_queue_loss, heal_bucket};
 pub use self::old_topics::OldTopics;
+pub use self::own_bucket::{find_store_of_bucket, is_own_bucket};
 pub use self::plain::{NeededRestore, PlainRecovery, complete_config, examine_plain, rehearse_plain};
 pub use self::signs_of_life::check_store_is_reached_or_lost;
 pub use self::worker::{MemberTargets, Worker, to_failure};

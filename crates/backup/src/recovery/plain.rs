@@ -85,7 +85,6 @@ pub async fn examine_plain(
     config: &Config,
     archive: &Archive,
     options: &Options,
-
     reporter: &Reporter,
 ) -> Result<PlainRecovery> {
     let state = ArchiveState::read(config).await?;

@@ -185,8 +185,12 @@ impl Archive {
 fn is_on_server_of(archive: &BucketConfig, bucket: &BucketConfig) -> bool {
     let mut own = BucketConfig { endpoint: archive.endpoint.clone(), ..BucketConfig::new(bucket.url.clone()) };
     apply_variables(&mut own, |name| std::env::var(name).ok());
-    let normalize = |endpoint: &str| endpoint.trim_end_matches('/').replace("://localhost:", "://127.0.0.1:");
-    own.endpoint.as_deref().map(normalize) == bucket.endpoint.as_deref().map(normalize)
+    own.endpoint.as_deref().map(normalize_endpoint) == bucket.endpoint.as_deref().map(normalize_endpoint)
+}
+
+/// The form in which the addresses of object stores are compared.
+pub(crate) fn normalize_endpoint(endpoint: &str) -> String {
+    endpoint.trim_end_matches('/').replace("://localhost:", "://127.0.0.1:")
 }
 
 /// Names the variables and titles of the secrets that a restore needs, and those that the agent needs after it.
@@ -207,7 +211,7 @@ fn refuse_missing(missing: Vec<(String, String)>, mut archived: Config) -> Error
         section.queue = None;
     }
     let mut further = list_secrets(&mut archived);
-    further.retain(|slot| !slot.is_present() && std::env::var_os(slot.variable()).is_none());
+    further.retain(|slot| std::env::var_os(slot.variable()).is_none());
     if !further.is_empty() {
         let named: Vec<String> = further.iter().map(|slot| format!("{} ({})", slot.variable(), slot.title)).collect();
         next = format!("{next}. The agent will also need {}", named.join(", "));

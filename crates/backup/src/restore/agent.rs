@@ -1,6 +1,7 @@
 //! The agent of a machine that has lost its own: the folder that `init --from` writes, from the archived configuration.
 
 use std::fmt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use eyrie_message_queue::QueueConfig;
@@ -10,7 +11,7 @@ use eyrie_platform::init::{AgentFiles, AgentFolder, Secrets};
 use crate::Result;
 use crate::config::Config;
 use crate::repository::secrets::{AskSecret, apply_variables, list_secrets};
-use crate::repository::setup::{Setup, write_config};
+use crate::repository::setup::{Setup, without_secrets, write_config};
 
 /// Asks a restore to install an agent.
 #[derive(Debug, Clone)]
@@ -46,7 +47,12 @@ impl AgentRequest {
         program: PathBuf,
         ask: AskSecret<'_>,
     ) -> Result<Self> {
-        let mut config = setup.config()?;
+        // The agent may run as root. Whoever can write to the archive must not choose its commands, or the files that it sends.
+        let mut config = without_secrets(setup.config()?);
+        for slot in list_secrets(&mut config) {
+            *slot.source = SecretSource::Env(slot.variable());
+        }
+
         let url = used.archive.url.absolute();
         if let Some(index) = config.replicas.iter().position(|replica| replica.archive.url == url) {
             config.archive = config.replicas.remove(index).archive;
@@ -76,14 +82,18 @@ impl AgentRequest {
         Ok(Self { config, program })
     }
 
-    /// Chooses a folder in `parent` that has no other configuration. `milvus_file` has Milvus's restored settings.
+    /// Chooses a folder in `parent` that has no other configuration or owner. `milvus_file` has Milvus's restored settings.
     pub(super) fn plan(&self, parent: &Path, milvus_file: &Path) -> Result<PlannedAgent> {
         let mut name = AgentFolder::NAME.to_owned();
         let mut number = 1;
         loop {
             let planned = self.plan_in(AgentFolder(parent.join(&name)), milvus_file)?;
             let file = planned.folder.config();
-            if !file.exists() || std::fs::read_to_string(&file).is_ok_and(|text| text == planned.files.config) {
+            let is_free =
+                !file.exists() || std::fs::read_to_string(&file).is_ok_and(|text| text == planned.files.config);
+            let user = rustix::process::geteuid().as_raw();
+            let is_foreign = planned.folder.0.symlink_metadata().is_ok_and(|entry| entry.uid() != user);
+            if is_free && !is_foreign {
                 return Ok(planned);
             }
             number += 1;
@@ -183,6 +193,7 @@ mod tests {
 source: {endpoints: [a], user: root, password: !env PATH}
 milvus: {bucket: /lost/data, address: milvus, user: root, password: !file /lost/password, ca-file: /lost/ca}
 archive: /lost/archive
+agent: {drill-command: canary, notify: [{command: [canary]}, {webhook-from: !file /dev/null}]}
 ";
 
     fn plan(parent: &Path) -> PlannedAgent {
@@ -201,6 +212,22 @@ archive: /lost/archive
         assert_eq!(agent.files.secrets, Secrets::from([("milvus-password".to_owned(), "typed".to_owned())]));
         assert!(agent.missing_files.contains(&agent.folder.secrets().join("etcd-password")));
         assert!(agent.missing_files.contains(&PathBuf::from("/lost/ca")));
+    }
+
+    #[test]
+    fn the_agent_gets_no_command_and_no_file_with_a_secret_that_the_archive_names() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = plan(dir.path()).files.config;
+        assert!(!config.contains("canary") && !config.contains("/dev/null"), "{config}");
+    }
+
+    #[test]
+    fn heavy_the_folder_of_another_user_gets_no_secrets() {
+        let dir = tempfile::tempdir().unwrap();
+        let foreign = dir.path().join(AgentFolder::NAME);
+        std::fs::create_dir(&foreign).unwrap();
+        std::os::unix::fs::chown(&foreign, Some(4711), None).expect("this test needs root");
+        assert_ne!(plan(dir.path()).folder.0, foreign);
     }
 
     #[test]

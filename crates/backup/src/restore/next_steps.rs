@@ -275,8 +275,11 @@ impl Outcome<'_> {
                 [] => String::new(),
                 names => format!(", and fill in {}", printable(names.join(", "))),
             };
+            // the file may be in the private folder of the store's user
+            let is_reachable = settings.milvus_owner().is_none_or(|owner| owner.can_reach(file));
+            let verb = if is_reachable { "link" } else { "use `cp -p` to copy" };
             details.push(format!(
-                "If Milvus's configuration is lost, link {} beside its milvus.yaml{secrets}.",
+                "If Milvus's configuration is lost, {verb} {} beside its milvus.yaml{secrets}.",
                 file.display()
             ));
         }

@@ -1,7 +1,7 @@
 //! Decides which users get the local files that root restores, and hands the files over.
 
-use std::fs::File;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use eyrie_disk::atomic;
@@ -16,12 +16,16 @@ use super::targets::MetadataTarget;
 use crate::findings::Warning;
 use crate::repository::installation::{Account, Installation};
 
+const USED_BY_ROOT: &str = "the folder is root's, and is not empty";
+
 /// The targets that belong to another user than root, with their owners. Empty unless this process is root.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Owners {
     objects: Option<(PathBuf, Owner)>,
     queue: Vec<(PathBuf, Owner)>,
     store: Vec<(PathBuf, Owner)>,
+    /// Folders of the queue that stay root's, since the restore has not written all that they have.
+    withheld: Vec<(PathBuf, Owner)>,
 }
 
 impl Owners {
@@ -57,6 +61,13 @@ impl Owners {
             (Some(queue), Some(_)) => queue.list_folders(),
             _ => Vec::new(),
         };
+        let is_replaced = plan.rows.as_ref().is_some_and(|rows| rows.moves_aside)
+            || request.metadata.as_ref().is_some_and(MetadataTarget::is_begun);
+        let given = rebuilt.iter().filter(|folder| milvus_user.is_some() || !is_roots(folder));
+        let (queue, withheld) = given
+            .filter_map(|folder| assign(folder, milvus_user))
+            .partition(|(folder, _)| is_replaced || !is_used_by_root(folder));
+
         let written: Vec<&PathBuf> = match &request.metadata {
             Some(MetadataTarget::Members(to)) => {
                 to.write.iter().flat_map(|one| std::iter::once(&one.data_dir).chain(&one.wal_dir)).collect()
@@ -66,7 +77,8 @@ impl Owners {
         };
         Self {
             objects,
-            queue: rebuilt.iter().filter_map(|folder| assign(folder, milvus_user)).collect(),
+            queue,
+            withheld,
             store: written.into_iter().filter_map(|path| assign(path, archived.store_user.as_ref())).collect(),
         }
     }
@@ -85,13 +97,9 @@ impl Owners {
     pub(super) fn prepare(&self) -> Vec<Warning> {
         let mut warnings = apply(self.objects.iter(), |owner, folder| {
             owner.create_folder(folder)?;
-            // a mount point; a folder with other content keeps its owner
-            let is_empty = std::fs::read_dir(folder)?.flatten().all(|entry| entry.file_name() == "lost+found");
-            match Owner::of(folder) {
-                Some(present) if present.uid == owner.uid || is_empty => owner.give(File::open(folder)?),
-                _ => Err(io::Error::other("the folder is root's, and is not empty")),
-            }
+            if is_used_by_root(folder) { Err(io::Error::other(USED_BY_ROOT)) } else { owner.give_folder(folder) }
         });
+        warnings.extend(apply(self.withheld.iter(), |_, _| Err(io::Error::other(USED_BY_ROOT))));
         warnings.extend(apply(self.queue.iter().chain(&self.store), Owner::create_parents));
         warnings
     }
@@ -112,6 +120,12 @@ fn choose_owner(path: &Path, archived: Option<&Account>) -> Option<Owner> {
         Owner::nearest(path),
     ];
     candidates.into_iter().flatten().find(|owner| owner.uid != 0)
+}
+
+/// Such a folder is not given away: the archive may name any path and any user. An empty one is a mount point.
+fn is_used_by_root(folder: &Path) -> bool {
+    let mut entries = folder.read_dir().into_iter().flatten().flatten();
+    folder.metadata().is_ok_and(|folder| folder.uid() == 0) && entries.any(|entry| entry.file_name() != "lost+found")
 }
 
 /// A failure does not stop a restore, since some volumes have no owners.
@@ -136,6 +150,19 @@ fn apply<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn heavy_a_folder_with_files_of_root_keeps_its_owner() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("lost+found")).unwrap();
+        assert!(!is_used_by_root(dir.path()));
+        std::fs::write(dir.path().join("other"), "").unwrap();
+        assert!(is_used_by_root(dir.path()), "this test needs root");
+
+        let objects = Some((dir.path().to_owned(), Owner { uid: 4711, gid: 4712 }));
+        assert_eq!(Owners { objects, ..Owners::default() }.prepare().len(), 1);
+        assert!(is_used_by_root(dir.path()));
+    }
 
     #[test]
     fn a_folder_that_is_lost_with_its_parent_gets_the_archived_owner() {

@@ -58,7 +58,7 @@ impl Request {
 
 impl ObjectMode {
     /// The bucket, if objects are restored or checked.
-    pub(super) fn to(&self) -> Option<&ObjectsTarget> {
+    pub fn to(&self) -> Option<&ObjectsTarget> {
         match self {
             Self::Restore(to) | Self::Check(to) => Some(to),
             Self::Skip | Self::Unspecified => None,

@@ -1,7 +1,5 @@
 //! The settings with which the restored Milvus and its backup start: those in the archive, adapted to the targets.
 
-use std::fs::Permissions;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use eyrie_archive::Sha256;
@@ -10,7 +8,7 @@ use eyrie_disk::datadir::DataDirFormat;
 use eyrie_message_queue::QueueConfig;
 use eyrie_milvus::{Description, Release, ReleaseFault};
 use eyrie_object_storage::bucket::{BucketConfig, BucketUrl, SecretSource};
-use eyrie_object_storage::owner::{Owner, PASSABLE};
+use eyrie_object_storage::owner::Owner;
 use eyrie_platform::settings::EffectiveSettings;
 use serde::Serialize;
 
@@ -175,8 +173,7 @@ impl RestoredSettings {
         if let (Some(owner), Some(file)) = (self.milvus_owner(), &self.milvus_file) {
             // The folder stays root's, since root may run the backup's configuration in it. On a volume without owners,
             // the data causes a warning.
-            let _ = std::fs::set_permissions(atomic::parent_of(file), Permissions::from_mode(PASSABLE));
-            let _ = owner.give_tree(file);
+            let _ = owner.give_file_in(atomic::parent_of(file), MILVUS_FILE);
         }
         self.agent.iter().try_for_each(PlannedAgent::install)
     }

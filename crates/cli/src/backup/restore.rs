@@ -7,7 +7,7 @@ use eyrie_backup::capture::snapshot::MilvusBucket;
 use eyrie_backup::collection::{CollectionRequest, RestorePoint, Selection};
 use eyrie_backup::config::{Config, QueueConfig};
 use eyrie_backup::limits::BUMP_REVISION;
-use eyrie_backup::recovery::check_store_is_reached_or_lost;
+use eyrie_backup::recovery::{check_store_is_reached_or_lost, find_store_of_bucket, is_own_bucket};
 use eyrie_backup::render::Operation;
 use eyrie_backup::repository::{Archive, When};
 use eyrie_backup::restore::{
@@ -296,7 +296,16 @@ impl Restore {
         };
         let request = self.request(&config, &token)?;
 
-        if self.is_in_place(&config, &request) {
+        let mut is_in_place = self.is_in_place(&config, &request);
+        if let (None, Some(_), Some(to)) = (&config.milvus, &request.metadata, request.objects.to())
+            && let Some(endpoints) = find_store_of_bucket(&archive, to).await
+        {
+            is_in_place = request.changes.is_some() && request.shard.is_none();
+            if config.source.endpoints.is_empty() {
+                config.source.endpoints = endpoints;
+            }
+        }
+        if is_in_place {
             let (is_rollback, progress) = (request.point.when != When::Default, Progress::new("restore", self.output));
             check_store_is_reached_or_lost(&config, is_rollback, &progress.reporter()).await?;
         }
@@ -314,7 +323,8 @@ impl Restore {
         let is_same_address =
             |address: &String| BucketUrl::parse(address).is_ok_and(|url| url.overlaps(&section.bucket.url));
         let has_same_bucket =
-            to_bucket.as_ref().is_none_or(is_same_address) && to_bucket_config.is_none() && to_bucket_root.is_none();
+            to_bucket.as_ref().is_none_or(is_same_address) && to_bucket_config.is_none() && to_bucket_root.is_none()
+                || request.objects.to().is_some_and(|to| is_own_bucket(section, to));
 
         let names_same_queue = self.queue.to_queue.is_none() || self.queue.names_configured(config);
         has_same_bucket || names_same_queue && changes.queue_use != OldQueueUse::Untouched

@@ -214,7 +214,7 @@ impl Recover {
             return refuse("the plan needs a confirmation, and this is no terminal");
         }
 
-        eprintln!("Type yes to run this plan:");
+        eprint!("Type yes to run this plan: ");
         let mut typed = String::new();
         match std::io::stdin().read_line(&mut typed) {
             Ok(_) if ["yes", "y"].contains(&typed.trim().to_lowercase().as_str()) => Ok(()),

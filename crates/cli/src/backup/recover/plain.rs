@@ -6,17 +6,14 @@ use eyrie_backup::Result;
 use eyrie_backup::capture::apply_queue_switch;
 use eyrie_backup::config::Config;
 use eyrie_backup::recovery::{self, NeededRestore, PlainRecovery};
-use eyrie_object_storage::progress::{Event, Reporter};
-
 use eyrie_backup::repository::Archive;
 use eyrie_backup::restore::RestorePlan;
-
+use eyrie_object_storage::progress::{Event, Reporter};
 use serde_json::json;
 
 use super::Recover;
-
 use crate::backup::settings::{identities, open_archive};
-use crate::backup::{DONE, FAILED, Output, whole};
+use crate::backup::{DONE, FAILED, whole};
 use crate::progress::Progress;
 
 impl Recover {
@@ -29,17 +26,19 @@ impl Recover {
         apply_queue_switch(&mut config, &archive, timeline).await;
         let archive = open_archive(&config, &archive.identities)?;
 
-        if self.output == Output::Text {
-            eprintln!("examining the store, the bucket, the queue and the archive");
-        }
+        let progress = Progress::status(self.output);
+        let shown = progress.reporter();
+        shown.step("examining the store, the bucket, the queue and the archive");
         // the restore shows its steps and warnings itself
-        let shown = Progress::new("recover", self.output).reporter();
         let reporter = Reporter::new(move |event| {
             if let Event::Info(line) = event {
                 shown.info(line);
             }
         });
-        match recovery::examine_plain(&config, &archive, &options, &reporter).await? {
+        let examined = recovery::examine_plain(&config, &archive, &options, &reporter).await;
+        progress.finish();
+
+        match examined? {
             PlainRecovery::Intact(count) => Ok(self.report_intact(count)),
             PlainRecovery::Heal(lines) => self.heal(&config, &archive, &lines).await,
             PlainRecovery::Restore(needed) => self.restore(&config, &archive, *needed).await,
@@ -65,7 +64,7 @@ impl Recover {
             if self.yes {
                 return Ok(());
             }
-            self.print_text(&format!("{}\n", whole::describe(plan)));
+            self.print_text(&format!("{}\n", whole::describe(plan).trim_end()));
             Ok(self.confirm()?)
         };
         let delete_topics = async {
