@@ -13,7 +13,7 @@ use raft::{RawNode, SnapshotStatus, StateRole};
 
 use crate::election::Candidacy;
 use crate::log::{Entry, EntryKind, HardState, LogStart, Membership};
-use crate::lost_quorum::Silence;
+use crate::lost_quorum::{LeadershipOffer, Silence};
 use crate::membership::MembershipChange;
 use crate::message::{Message, SnapshotMark, conf_state, mark_of, membership_of, raft_snapshot};
 use crate::retention::{Retention, RetentionLimits};
@@ -123,6 +123,7 @@ pub struct RaftNode {
     pub(crate) timing: RaftTiming,
     pub(crate) candidacy: Candidacy,
     pub(crate) silence: Silence,
+    offer: LeadershipOffer,
     pub(crate) retention: Retention,
     /// Since the last snapshot mark.
     pub(crate) membership_changed: bool,
@@ -196,6 +197,7 @@ impl RaftNode {
             timing,
             candidacy: Candidacy::default(),
             silence: Silence::default(),
+            offer: LeadershipOffer::default(),
             retention: Retention::of_log(start.index, entries, RetentionLimits::DEFAULT),
             membership_changed: true,
             returned_state: hard_state,
@@ -208,8 +210,13 @@ impl RaftNode {
 
     /// Advances time by one tick.
     pub fn tick(&mut self) {
-        self.step_down_without_quorum();
+        let successor = self.tick_quorum();
         self.tick_election();
+        if let Some(successor) = successor {
+            self.offer_leadership(successor);
+        }
+
+        self.offer.tick();
         self.track_catching_up();
     }
 
@@ -226,7 +233,7 @@ impl RaftNode {
     /// # Errors
     /// This member cannot continue.
     pub fn step(&mut self, message: Message) -> Result<(), RaftError> {
-        if message.to() != self.id || message.is_local() || self.declines(&message) {
+        if message.to() != self.id || message.is_local() || self.declines(&message) || self.offer.postpone(&message.0) {
             return Ok(());
         }
         self.silence.note_message(&message.0);

@@ -195,13 +195,35 @@ fn a_leader_that_receives_nothing_is_replaced_after_one_election_timeout() {
             cluster.unreachable = Some(old);
             cluster.node(old).propose(vec![Bytes::from_static(b"in flight")]).unwrap();
             cluster.ticks(TIMING.election_ticks);
-            assert_eq!(cluster.leader(), Some(old), "a shorter silence changes nothing");
+            let leaders = cluster.nodes.iter().filter(|node| node.status().is_leader).count();
+            assert_eq!((cluster.leader(), leaders), (Some(old), 1), "a shorter silence changes nothing");
 
             cluster.ticks(1);
+            cluster.isolated.push(old);
             let new = cluster.leader().expect("a follower has taken over");
-            assert_ne!(new, old);
             assert!(cluster.applied[new as usize - 1].iter().any(|entry| entry.data.as_ref() == b"in flight"));
         }
+    }
+}
+
+#[test]
+fn a_leader_stays_when_its_followers_pause_for_over_an_election_timeout() {
+    let mut three = Cluster::new(3);
+    three.ticks(100);
+    let leader = three.leader().unwrap();
+    let term = three.node(leader).hard_state().term;
+
+    for _ in 0..2 {
+        // just after its check of the quorum, the library bears two timeouts
+        while three.node(leader).node.raft.election_elapsed > 0 {
+            three.ticks(1);
+        }
+        for _ in 0..TIMING.election_ticks * 3 / 2 {
+            three.node(leader).tick();
+        }
+        three.settle();
+        three.ticks(30);
+        assert_eq!((three.leader(), three.node(leader).hard_state().term), (Some(leader), term));
     }
 }
 
