@@ -23,6 +23,8 @@ pub struct OtherStore {
     pub contact: Contact,
     /// Whether it serves.
     pub availability: Availability,
+    /// How long it has run without holding back. Zero for etcd and earlier releases, which do not tell.
+    pub unopposed_for: Duration,
 }
 
 /// How another store shares an address with this cluster.
@@ -51,6 +53,8 @@ pub enum Availability {
 #[derive(Debug, Default)]
 pub struct RivalGuard {
     started_at: Option<Duration>,
+    /// The peer URLs at which the start found no member of this cluster.
+    vacant_urls: BTreeSet<String>,
     /// Clusters that have been rivals. They count again whenever they return.
     known: BTreeSet<ClusterId>,
     rival: Option<OtherStore>,
@@ -73,11 +77,12 @@ impl RivalGuard {
     }
 
     /// Ends the start: a store that comes later has to hold back itself.
-    pub fn finish_start(&mut self, now: Duration) {
+    pub fn finish_start(&mut self, vacant_urls: BTreeSet<String>, now: Duration) {
+        self.vacant_urls = vacant_urls;
         self.started_at = Some(now);
     }
 
-    /// Whether a check can still find a rival.
+    /// Whether a rival is likely enough for frequent checks.
     pub fn is_active(&self, now: Duration) -> bool {
         self.has_just_started(now) || !self.known.is_empty()
     }
@@ -85,12 +90,18 @@ impl RivalGuard {
     fn is_rival(&self, store: &OtherStore, now: Duration) -> bool {
         let is_known = self.known.contains(&store.cluster);
         match (store.contact, store.availability) {
-            (Contact::AtMemberAddress, Availability::Serves) => is_known || self.started_at.is_none(),
+            (Contact::AtMemberAddress, Availability::Serves) => is_known || self.came_first(store, now),
             // A restored store that restarts must not lose its place to the old volumes that have waited for it.
             (Contact::AtMemberAddress, Availability::HoldsBack) => is_known,
             (Contact::CallsSingleMember, Availability::Serves) => is_known || self.has_just_started(now),
             (Contact::CallsSingleMember | Contact::CallsCluster, _) | (_, Availability::NoQuorum) => false,
         }
+    }
+
+    /// Whether the store ran during this member's start, even if it was unreachable or electing a leader then.
+    fn came_first(&self, store: &OtherStore, now: Duration) -> bool {
+        let Some(started_at) = self.started_at else { return true };
+        self.vacant_urls.contains(&store.url) && started_at + store.unopposed_for > now
     }
 
     fn has_just_started(&self, now: Duration) -> bool {
@@ -104,9 +115,27 @@ mod tests {
     use super::Contact::{AtMemberAddress, CallsCluster, CallsSingleMember};
     use super::*;
 
+    const URL: &str = "http://other:2380";
+
+    fn store(contact: Contact, availability: Availability, unopposed_secs: u64) -> OtherStore {
+        let unopposed_for = Duration::from_secs(unopposed_secs);
+        OtherStore { url: URL.into(), cluster: ClusterId(7), contact, availability, unopposed_for }
+    }
+
     fn check(guard: &mut RivalGuard, contact: Contact, availability: Availability, secs: u64) -> bool {
-        let store = OtherStore { url: "http://other:2380".into(), cluster: ClusterId(7), contact, availability };
-        guard.update(&[store], Duration::from_secs(secs)).is_some()
+        guard.update(&[store(contact, availability, 0)], Duration::from_secs(secs)).is_some()
+    }
+
+    #[test]
+    fn a_store_that_the_start_has_missed_counts_later_unless_its_address_was_added_since() {
+        for (vacant_url, unopposed_secs, holds_back) in
+            [(URL, 61, true), (URL, 59, false), ("http://third:2380", 61, false)]
+        {
+            let mut guard = RivalGuard::default();
+            guard.finish_start([vacant_url.to_owned()].into(), Duration::ZERO);
+            let stores = [store(AtMemberAddress, Serves, unopposed_secs)];
+            assert_eq!(guard.update(&stores, Duration::from_secs(60)).is_some(), holds_back);
+        }
     }
 
     #[test]
@@ -121,7 +150,7 @@ mod tests {
                 );
 
                 let mut running = RivalGuard::default();
-                running.finish_start(Duration::ZERO);
+                running.finish_start([URL.to_owned()].into(), Duration::ZERO);
                 assert!(!check(&mut running, contact, availability, 60), "{contact:?} {availability:?}");
             }
         }
@@ -131,7 +160,7 @@ mod tests {
     fn a_member_serves_while_its_rival_is_gone_and_holds_back_when_it_returns() {
         let mut guard = RivalGuard::default();
         assert!(check(&mut guard, AtMemberAddress, Serves, 0));
-        guard.finish_start(Duration::ZERO);
+        guard.finish_start(BTreeSet::new(), Duration::ZERO);
 
         assert!(check(&mut guard, AtMemberAddress, NoQuorum, 100), "the rival may only be electing a leader");
         assert!(guard.update(&[], Duration::from_secs(105)).is_some());

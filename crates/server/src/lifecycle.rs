@@ -66,9 +66,9 @@ impl Lifecycle {
     }
 }
 
-/// Wraps a response so that it ends with `server stopped` once `phase` has begun.
-pub(crate) fn end_at(lifecycle: &Lifecycle, phase: Phase, response: Response<Body>) -> Response<Body> {
-    let stopped = Box::pin(lifecycle.reached(phase));
+/// Wraps a response so that it ends with `server stopped` once `end` has returned.
+pub(crate) fn end_at(end: impl Future<Output = ()> + Send + 'static, response: Response<Body>) -> Response<Body> {
+    let stopped = Box::pin(end);
     response.map(|inner| Body::new(EndsAtPhase { inner, stopped, ended: false }))
 }
 
@@ -118,7 +118,7 @@ mod tests {
         let lifecycle = Lifecycle::default();
         let (sender, receiver) = mpsc::channel::<Result<Frame<Bytes>, Status>>(1);
         let body = Body::new(http_body_util::StreamBody::new(ReceiverStream::new(receiver)));
-        let mut response = end_at(&lifecycle, Phase::Draining, Response::new(body)).into_body();
+        let mut response = end_at(lifecycle.reached(Phase::Draining), Response::new(body)).into_body();
         sender.send(Ok(Frame::data(Bytes::from_static(b"one")))).await.expect("the stream is open");
         let first = response.frame().await.expect("a frame").expect("no error");
         assert_eq!(first.into_data().expect("data"), "one");

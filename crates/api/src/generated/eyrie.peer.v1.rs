@@ -193,6 +193,8 @@ pub struct MembersResponse {
     pub has_removed_caller: bool,
     #[prost(bool, tag = "10")]
     pub holds_back: bool,
+    #[prost(uint64, tag = "11")]
+    pub unopposed_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeaseRequest {

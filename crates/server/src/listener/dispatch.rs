@@ -170,7 +170,11 @@ impl Services {
         match stream_ends {
             Some(phase) => {
                 let response = if wants_leader { require_leader(&self.store, response) } else { response };
-                end_at(&self.store.shared().lifecycle, phase, response)
+                let shared = self.store.shared();
+                let response = end_at(shared.lifecycle.reached(phase), response);
+                // Clients must not go on following a member that has stopped serving beside another store.
+                let follows_store = phase == Phase::Draining && service != "grpc.health.v1.Health";
+                if follows_store { end_at(shared.rival.wait_until_seen(), response) } else { response }
             }
             None => response,
         }

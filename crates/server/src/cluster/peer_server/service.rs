@@ -119,6 +119,7 @@ impl wire::peer_server::Peer for PeerService {
         };
 
         let raft_status = self.store.raft_status();
+        let unopposed_for = self.shared.rival.absent_for(self.shared.clock.now());
         let (revision, members) = self.store.read(|state| (state.revision().0, state.members().map(to_wire).collect()));
         Ok(Response::new(wire::MembersResponse {
             cluster: identity.cluster.0,
@@ -132,6 +133,7 @@ impl wire::peer_server::Peer for PeerService {
             has_removed_caller,
             holds_back: self.shared.lifecycle.phase() != crate::lifecycle::Phase::Serving
                 || self.shared.rival.is_seen(),
+            unopposed_ms: u64::try_from(unopposed_for.as_millis()).unwrap_or(u64::MAX),
         }))
     }
 

@@ -47,7 +47,8 @@ pub(super) async fn find(shared: &MemberState, url: String, contact: Contact) ->
         _ if answer.holds_back => Availability::HoldsBack,
         _ => Availability::Serves,
     };
-    is_other.then_some(OtherStore { url, cluster, contact, availability })
+    let unopposed_for = Duration::from_millis(answer.unopposed_ms);
+    is_other.then_some(OtherStore { url, cluster, contact, availability, unopposed_for })
 }
 
 async fn find_etcd(shared: &MemberState, url: String, contact: Contact) -> Option<OtherStore> {
@@ -55,7 +56,7 @@ async fn find_etcd(shared: &MemberState, url: String, contact: Contact) -> Optio
     let (cluster, members) = ask_etcd(shared, &url).await.filter(|(cluster, _)| *cluster != shared.identity.cluster)?;
     let has_quorum = has_running_majority(shared, cluster, &members).await;
     let availability = if has_quorum { Availability::Serves } else { Availability::NoQuorum };
-    Some(OtherStore { url, cluster, contact, availability })
+    Some(OtherStore { url, cluster, contact, availability, unopposed_for: Duration::ZERO })
 }
 
 /// Whether a majority of an etcd's voters runs. This works with every release, and also during an election.

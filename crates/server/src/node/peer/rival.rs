@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use eyrie_cluster::rivals::{Availability, Contact, OtherStore, RivalGuard};
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
 use super::{join, other_store};
@@ -15,9 +15,9 @@ use crate::lifecycle::Phase;
 use crate::node::MemberState;
 use crate::{log_error, log_info, log_warn};
 
-/// Pause between checks that decide whether this member serves.
+/// Pause between checks while a rival is likely.
 const CHECK_PAUSE: Duration = Duration::from_millis(500);
-/// Pause between checks that can only lead to a warning.
+/// Pause between other checks.
 const IDLE_CHECK_PAUSE: Duration = Duration::from_secs(5);
 /// A caller is forgotten this long after its last call.
 const CALLER_KEPT_FOR: Duration = Duration::from_secs(10);
@@ -27,6 +27,10 @@ const CALLER_URLS_MAX: usize = 16;
 #[derive(Debug, Default)]
 pub(crate) struct Rival {
     is_seen: AtomicBool,
+    /// A copy of `is_seen` that streams can wait for.
+    changes: watch::Sender<bool>,
+    /// When this member last held back, by its clock.
+    last_seen_at: Mutex<Duration>,
     /// The peer URLs of rejected callers, with the time of the last call.
     callers: Mutex<BTreeMap<String, Instant>>,
     new_caller: Notify,
@@ -35,6 +39,20 @@ pub(crate) struct Rival {
 impl Rival {
     pub(crate) fn is_seen(&self) -> bool {
         self.is_seen.load(Ordering::Acquire)
+    }
+
+    /// Returns when this member holds back.
+    pub(crate) fn wait_until_seen(&self) -> impl Future<Output = ()> + Send + use<> {
+        let mut changes = self.changes.subscribe();
+        async move {
+            // An error means that the member has ended.
+            let _ = changes.wait_for(|is_seen| *is_seen).await;
+        }
+    }
+
+    /// How long this member has run without holding back.
+    pub(crate) fn absent_for(&self, now: Duration) -> Duration {
+        now.saturating_sub(*self.last_seen_at.lock())
     }
 
     /// A peer with these URLs has called this member, and was rejected.
@@ -46,6 +64,15 @@ impl Rival {
                 self.new_caller.notify_one();
             }
         }
+    }
+
+    /// Stores the result of a check, and returns that of the one before.
+    fn replace(&self, is_seen: bool, now: Duration) -> bool {
+        if is_seen {
+            *self.last_seen_at.lock() = now;
+        }
+        self.changes.send_if_modified(|copy| std::mem::replace(copy, is_seen) != is_seen);
+        self.is_seen.swap(is_seen, Ordering::AcqRel)
     }
 
     fn list_callers(&self) -> Vec<String> {
@@ -90,7 +117,7 @@ impl<'a> RivalCheck<'a> {
     pub(crate) async fn keep_checking(mut self) {
         // Of two stores that start at the same time, at least one now sees that the other serves.
         self.check_and_serve().await;
-        self.guard.finish_start(self.shared.clock.now());
+        self.guard.finish_start(list_addresses(self.shared).into_keys().collect(), self.shared.clock.now());
 
         loop {
             let pause = if self.guard.is_active(self.shared.clock.now()) { CHECK_PAUSE } else { IDLE_CHECK_PAUSE };
@@ -112,7 +139,7 @@ impl<'a> RivalCheck<'a> {
         let stores: Vec<OtherStore> = join::all_of(requests).await.into_iter().flatten().collect();
 
         let rival = self.guard.update(&stores, shared.clock.now());
-        let was_seen = shared.rival.is_seen.swap(rival.is_some(), Ordering::AcqRel);
+        let was_seen = shared.rival.replace(rival.is_some(), shared.clock.now());
         match rival {
             Some(rival) if !was_seen => log_rival(shared, rival),
             None if was_seen => log_info!("the other store no longer serves at an address of this cluster; serving"),
@@ -163,4 +190,22 @@ fn log_other_store(store: &OtherStore) {
         "its-cluster-id" = &format!("{:x}", store.cluster.0),
         "has-quorum" = &(store.availability != Availability::NoQuorum).to_string()
     );
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::{Context, Waker};
+
+    use super::*;
+
+    #[test]
+    fn a_rival_ends_the_wait_of_streams_and_the_time_without_one() {
+        let rival = Rival::default();
+        let mut waiting = Box::pin(rival.wait_until_seen());
+        for (is_seen, absent_secs) in [(false, 9), (true, 4)] {
+            rival.replace(is_seen, Duration::from_secs(5));
+            assert_eq!(waiting.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready(), is_seen);
+            assert_eq!(rival.absent_for(Duration::from_secs(9)).as_secs(), absent_secs);
+        }
+    }
 }
