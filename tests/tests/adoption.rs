@@ -49,6 +49,16 @@ fn a_killed_etcd_is_adopted_on_request_and_there_is_a_way_back() -> Result<()> {
 
 #[test]
 fn heavy_an_adoption_continues_after_a_kill_at_any_call() -> Result<()> {
+    kill_adoption_at_each_call(None)
+}
+
+#[test]
+fn heavy_an_adoption_with_a_wal_dir_continues_after_a_kill_at_any_call() -> Result<()> {
+    kill_adoption_at_each_call(Some("log"))
+}
+
+/// `wal_dir` is relative to the data directory, in which the calls are counted.
+fn kill_adoption_at_each_call(wal_dir: Option<&str>) -> Result<()> {
     let dir = tempfile::tempdir()?;
     let mut etcd = killed_etcd(dir.path())?;
     let original = etcd.data.clone();
@@ -58,18 +68,31 @@ fn heavy_an_adoption_continues_after_a_kill_at_any_call() -> Result<()> {
         etcd.data = dir.path().join(format!("killed-{nth}"));
         ensure!(std::process::Command::new("cp").arg("-a").arg(&original).arg(&etcd.data).status()?.success());
         std::fs::remove_file(&etcd.log)?;
-        let mut faulty = adopting(&etcd)?;
+        let mut setup = adopting(&etcd)?;
+        let log = wal_dir.map(|wal_dir| etcd.data.join(wal_dir));
+        if let Some(log) = &log {
+            std::fs::rename(etcd.data.join("member/wal"), log)?;
+            setup = setup.flags(&[&format!("--wal-dir={}", log.display())]);
+        }
+
+        let mut faulty = setup.clone();
         faulty.wrapper = [env!("CARGO_BIN_EXE_fault-at"), "kill", &nth.to_string()].map(Into::into).into();
         faulty.wrapper.extend([etcd.data.clone().into(), dir.path().join("report").into(), "--".into()]);
         let mut killed = faulty.spawn()?;
         killed.wait_end(LIMIT)?;
         let was_adopted = killed.log_tail(usize::MAX).contains("adopted etcd's data");
 
-        let eyrie = adopting(&etcd)?.start()?;
+        let eyrie = setup.start()?;
         ensure!(eyrie.caller()?.get("b")? == Some(b"2".to_vec()), "after call {nth}");
+        drop(eyrie);
+
+        if let Some(log) = &log {
+            std::fs::remove_dir_all(log.join("eyrie-wal"))?;
+            std::fs::remove_file(etcd.data.join("before-adoption/wal-dir"))?;
+            std::fs::rename(log, etcd.data.join("before-adoption/member/wal"))?;
+        }
         ensure!(kept_files(&etcd)? == before, "after call {nth}");
         ensure!(!etcd.data.join("adopting").exists() && etcd.data.join("member").is_file(), "after call {nth}");
-        drop(eyrie);
         std::fs::remove_dir_all(&etcd.data)?;
         if was_adopted {
             ensure!(nth > 20, "only {nth} calls");
@@ -236,6 +259,11 @@ fn a_cleanup_of_the_kept_files_does_not_stop_the_next_start() -> Result<()> {
         ensure!(shell.args(["-c", cleanup]).current_dir(etcd.data.join("before-adoption")).status()?.success());
         ensure!(adopting(&etcd)?.start().context(cleanup)?.etcdctl_ok(&ALL_KEYS)? == "a\n1\nb\n2\n");
     }
+
+    // as after a kill before the last step of the adoption
+    std::fs::create_dir(etcd.data.join("adopting"))?;
+    std::fs::rename(etcd.data.join("eyrie"), etcd.data.join("adopting/eyrie"))?;
+    ensure!(adopting(&etcd)?.start()?.etcdctl_ok(&ALL_KEYS)? == "a\n1\nb\n2\n");
     Ok(())
 }
 

@@ -13,7 +13,7 @@ use std::{
 use rustix::fs::{CWD, FlockOperation, RenameFlags, flock, renameat_with};
 use rustix::io::Errno;
 
-use super::{DataDir, at};
+use super::{DataDir, at, wal_dir};
 use crate::{Error, ErrorKind, atomic};
 
 pub(super) const GUARD: &str = "member";
@@ -33,7 +33,9 @@ impl DataDir {
     /// [`ErrorKind::InUse`] if that etcd is still running, or [`ErrorKind::Io`]. Eyrie's own store is usable anyway.
     pub fn guard_against_etcd(&self) -> Result<Option<PathBuf>, Error> {
         let guard = self.path.join(GUARD);
-        let moved = if guard.is_dir() { Some(move_aside(&guard)?) } else { None };
+        // A release without the guard may have put the log there, which stops etcd too.
+        let has_own_log = wal_dir::find_in_member(&self.path, &self.wal_path).is_some();
+        let moved = if guard.is_dir() && !has_own_log { Some(move_aside(&guard)?) } else { None };
         create(&self.path)?;
         Ok(moved)
     }

@@ -84,3 +84,31 @@ fn follow_links(path: &Path, except: Option<&Path>, links_left: usize) -> PathBu
     }
     followed
 }
+
+#[cfg(test)]
+mod tests {
+    use eyrie_state::{ClusterId, MemberId};
+
+    use super::super::{DataDir, Identity};
+    use super::*;
+
+    #[test]
+    fn a_log_that_an_earlier_release_has_put_in_member_stays_there() {
+        let root = tempfile::tempdir().unwrap();
+        let (path, log) = (root.path(), root.path().join(ETCD_WAL));
+        let identity = Identity { cluster: ClusterId(1), member: MemberId(2), name: "m".into() };
+        let mut earlier = DataDir::create(path, None, identity).unwrap();
+        fs::remove_file(path.join(GUARD)).unwrap();
+        fs::create_dir_all(&log).unwrap();
+        fs::write(log.join("0-1.wal"), "log").unwrap();
+        fs::write(earlier.tables_path(), "tables").unwrap();
+        earlier.wal_dir = Some(log.clone());
+        earlier.finish().unwrap();
+        drop(earlier);
+
+        crate::etcd::refuse_later_use_by_etcd(path, true).unwrap();
+        let dir = DataDir::open(path, Some(&log)).unwrap();
+        assert_eq!(dir.guard_against_etcd().unwrap(), None);
+        assert!(dir.wal_path().join("0-1.wal").exists());
+    }
+}

@@ -79,7 +79,10 @@ impl EtcdDir {
             source: self,
             _lock: lock,
         };
-        check_room(dir)?;
+        check_room(dir, Options::default().reserve_bytes + ROOM_TO_RUN)?;
+        if let Some(log) = &staged.external_log {
+            check_room(log, ROOM_TO_RUN)?;
+        }
         Ok(staged)
     }
 }
@@ -146,9 +149,9 @@ fn refuse_earlier_adoption(dir: &Path, external_log: Option<&Path>) -> Result<()
 }
 
 /// A store that would reject its first write must not take the place of one that works.
-fn check_room(dir: &Path) -> Result<(), Error> {
+fn check_room(dir: &Path, needed_bytes: u64) -> Result<(), Error> {
     let free = crate::free_bytes(dir).unwrap_or(u64::MAX);
-    let missing = (Options::default().reserve_bytes + ROOM_TO_RUN).saturating_sub(free);
+    let missing = needed_bytes.saturating_sub(free);
     if missing == 0 {
         return Ok(());
     }
@@ -164,8 +167,9 @@ fn check_room(dir: &Path) -> Result<(), Error> {
 /// # Errors
 /// [`ErrorKind::Io`], or [`ErrorKind::InUse`].
 pub fn finish_adoption(dir: &Path) -> Result<bool, Error> {
-    let is_due =
-        || dir.join(STAGING).is_dir() && dir.join(BEFORE_ADOPTION).join(MEMBER).is_dir() && !dir.join(MEMBER).is_dir();
+    // The kept files may have been cleaned up. Where the exchange is not atomic, the guard may be missing instead.
+    let has_moved = || datadir::is_guard(&dir.join(MEMBER)) || dir.join(BEFORE_ADOPTION).join(MEMBER).is_dir();
+    let is_due = || dir.join(STAGING).is_dir() && has_moved() && !dir.join(MEMBER).is_dir();
     if !is_due() {
         return Ok(false);
     }

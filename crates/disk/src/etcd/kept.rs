@@ -14,7 +14,7 @@ use super::adopt::MEMBER;
 use super::requests::{self, Action};
 use super::source::{list_segments, lock_segments, read_log};
 use super::wal::parse_segment_name;
-use crate::datadir::wal_dir::{ADOPTED_WAL, ETCD_WAL};
+use crate::datadir::wal_dir::{ADOPTED_WAL, ETCD_WAL, find_in_member};
 use crate::datadir::{BEFORE_ADOPTION, IDENTITY, PEERS, TABLES, WAL, read_identity};
 use crate::{Error, ErrorKind, atomic};
 
@@ -48,7 +48,9 @@ pub(super) fn note_log_end(kept: &Path, source: &EtcdDir) -> Result<(), Error> {
 /// [`ErrorKind::WrongDirectory`], with the commands for both choices.
 pub fn refuse_later_use_by_etcd(dir: &Path, wants_adoption: bool) -> Result<(), Error> {
     let (kept, moved_back) = (dir.join(BEFORE_ADOPTION), dir.join(MEMBER));
-    let folder = if moved_back.is_dir() && (wants_adoption || kept.is_dir()) {
+    let own_log = read_identity(dir)?.and_then(|identity| identity.wal_dir);
+    let has_log_in_member = own_log.as_deref().and_then(|log| find_in_member(dir, log)).is_some();
+    let folder = if moved_back.is_dir() && !has_log_in_member && (wants_adoption || kept.is_dir()) {
         MEMBER.to_owned()
     } else if has_later_writes(&kept).map_err(|cause| cannot_tell(&kept, &cause))? {
         format!("{BEFORE_ADOPTION}/{MEMBER}")
@@ -60,8 +62,7 @@ pub fn refuse_later_use_by_etcd(dir: &Path, wants_adoption: bool) -> Result<(), 
         "{} has two stores: Eyrie's from an earlier start, and etcd's in {folder}, which may have taken writes since",
         dir.display()
     );
-    let external_log =
-        read_identity(dir)?.and_then(|identity| identity.wal_dir).filter(|log| log.ends_with(ADOPTED_WAL));
+    let external_log = own_log.filter(|log| log.ends_with(ADOPTED_WAL));
     let parts: [PathBuf; 4] =
         [IDENTITY.into(), TABLES.into(), external_log.unwrap_or_else(|| WAL.into()), PEERS.into()];
     let existing = parts.iter().filter(|part| dir.join(part).exists());
