@@ -12,24 +12,33 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned, de::IgnoredAny};
 
 use crate::{
     Error, ErrorKind,
-    ids::Sha256,
+    ids::{Revision, Sha256, UnixMillis},
     limits::{FORMAT, RECORD_BYTES_MAX},
-    record::{Record, RecordBody},
+    record::{Progress, Record, RecordBody},
 };
+
+/// An event that every release accepts at any time, and that claims nothing.
+const NO_PROGRESS: Progress = Progress { revision: Revision(0), mirrored_to: None, up_to_date_ms: Some(UnixMillis(0)) };
 
 /// Encodes a record.
 ///
 /// # Errors
 /// [`ErrorKind::Damaged`] if the record exceeds [`RECORD_BYTES_MAX`].
 pub fn encode_record(record: &Record) -> Result<Vec<u8>, Error> {
-    let bytes = frame("record", record);
+    let bytes = match &record.what {
+        note @ (RecordBody::Unnamed(_) | RecordBody::SegmentFault(_) | RecordBody::WriteCheck(_)) => {
+            let record = Record { what: RecordBody::Progress(NO_PROGRESS), ..record.clone() };
+            frame("record", &NoteRecord { record, note })
+        }
+        _ => frame("record", record),
+    };
     if bytes.len() > RECORD_BYTES_MAX {
         return Err(too_long(bytes.len()));
     }
     Ok(bytes)
 }
 
-/// Decodes a record. Unknown fields are ignored; unknown record types result in [`ErrorKind::Newer`].
+/// Decodes a record. Unknown fields and notes are ignored; unknown record types result in [`ErrorKind::Newer`].
 ///
 /// # Errors
 /// If the bytes are too long, corrupt or from a newer version.
@@ -38,8 +47,17 @@ pub fn decode_record(bytes: &[u8]) -> Result<Record, Error> {
         return Err(too_long(bytes.len()));
     }
     let inner = unframe("record", bytes)?;
-    newer_record(inner)?;
-    parse(inner)
+    newer_version(inner)?;
+    let peek: Peek = parse(inner)?;
+    if let Some(kind) = peek.what.keys().find(|kind| !RecordBody::NAMES.contains(&kind.as_str())) {
+        return Err(newer(&format!("record type {kind:?}")));
+    }
+
+    let mut record: Record = parse(inner)?;
+    if let Some(note) = peek.note.and_then(|note| RecordBody::deserialize(&note).ok()) {
+        record.what = note;
+    }
+    Ok(record)
 }
 
 /// Encodes the state for a checkpoint file.
@@ -71,6 +89,15 @@ struct Version {
 #[derive(Deserialize)]
 struct Peek {
     what: BTreeMap<String, IgnoredAny>,
+    note: Option<serde_json::Value>,
+}
+
+/// The stored form of a finding about Milvus. A backup records one unasked, so earlier releases must be able to skip it.
+#[derive(Serialize)]
+struct NoteRecord<'a> {
+    #[serde(flatten)]
+    record: Record,
+    note: &'a RecordBody,
 }
 
 fn newer_version(json: &[u8]) -> Result<(), Error> {
@@ -79,15 +106,6 @@ fn newer_version(json: &[u8]) -> Result<(), Error> {
         return Err(newer(&format!("format {}; this version supports up to {FORMAT}", version.v)));
     }
     Ok(())
-}
-
-fn newer_record(json: &[u8]) -> Result<(), Error> {
-    newer_version(json)?;
-    let peek: Peek = parse(json)?;
-    match peek.what.keys().find(|kind| !RecordBody::NAMES.contains(&kind.as_str())) {
-        Some(kind) => Err(newer(&format!("record type {kind:?}"))),
-        None => Ok(()),
-    }
 }
 
 fn parse<T: DeserializeOwned>(json: &[u8]) -> Result<T, Error> {

@@ -361,6 +361,29 @@ proptest! {
     }
 }
 
+#[test]
+fn a_finding_is_stored_in_a_record_that_the_first_release_knows() {
+    let store = |note: &str| {
+        let head = r#""v":1,"seq":2,"prev":null,"checkpoint":null,"archive":"a","timeline":1,"writer":"w","at_ms":5"#;
+        let what = r#"{"progress":{"revision":0,"mirrored_to":null,"up_to_date_ms":0}}"#;
+        let inner = format!(r#"{{{head},"what":{what},"note":{note}}}"#);
+        format!("{{\"record\":{inner},\"sha256\":\"{}\"}}\n", hash(&inner)).into_bytes()
+    };
+
+    for note in [
+        r#"{"unnamed":{"collections":[1]}}"#,
+        r#"{"write_check":{"subject":{"kind":"replay","first_revision":7,"is_new":true},"state":"waiting"}}"#,
+        concat!(
+            r#"{"write_check":{"subject":{"kind":"ended_log","log":3},"state":"missing","point":{"timeline":1,"#,
+            r#""revision":7,"at":"7"},"missing":[{"collection":{"id":1,"name":"birds"},"inserts":5,"deletes":0}]}}"#
+        ),
+    ] {
+        let stored = store(note);
+        assert_eq!(encode_record(&decode_record(&stored).unwrap()).unwrap(), stored, "{note}");
+    }
+    assert!(matches!(decode_record(&store(r#"{"later":{}}"#)).unwrap().what, RecordBody::Progress(_)));
+}
+
 /// Replaces one of the numbers in a frame and recomputes the hash.
 fn with_number(framed: &str, place: prop::sample::Index, number: i64, how: i32) -> String {
     let start = framed.find(':').unwrap() + 1;
