@@ -151,6 +151,34 @@ fn the_writes_of_an_emptied_queue_are_named_although_the_checkpoint_has_passed_t
     Ok(())
 }
 
+#[test]
+fn a_restarted_backup_continues_while_one_checkpoint_is_in_the_lost_end() -> Result<()> {
+    let mut queue = SmallQueue::start("")?;
+    copy_queue(&queue, "on-disk")?;
+    queue.save_second_checkpoint()?;
+    queue.take_ok()?;
+
+    move_to(&mut queue, "on-disk")?;
+    queue.take_ok()?;
+    queue.take_ok()
+}
+
+#[test]
+fn the_row_log_continues_in_an_emptied_queue_that_reuses_the_id_of_an_unread_checkpoint() -> Result<()> {
+    let mut queue = SmallQueue::start("")?;
+    queue.take_ok()?;
+    queue.save_checkpoint()?;
+
+    move_to(&mut queue, "empty")?;
+    queue.reuse_last_id()?;
+    let later = queue.insert(7)?;
+    let taken = queue.take()?.text;
+    ensure!(!taken.contains("lacks the message at"), "{taken}");
+    queue.milvus.backup_ok(&format!("restore {}", queue.targets("now")))?;
+    ensure!(queue.read_writes("now-queue")? == [later]);
+    Ok(())
+}
+
 /// A restored store on which Milvus has not started yet, with the payload of the replayed insert.
 fn restore_four_rows() -> Result<(SmallQueue, String)> {
     let mut queue = SmallQueue::start("")?;

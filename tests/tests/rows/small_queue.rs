@@ -108,6 +108,20 @@ impl SmallQueue {
         self.database.ask(&format!("set {CHANNEL}/{} {payload}", self.last_id() + 1)).map(drop)
     }
 
+    /// Writes a newer time tick with the ID of the last message, as an emptied Kafka may.
+    pub(super) fn reuse_last_id(&mut self) -> Result<()> {
+        let base = Message::default().number(1, TICK).number(3, self.last + (1 << 18));
+        let payload = encode_hex(&Message::default().bytes(1, base.0).0);
+        self.database.ask(&format!("set {CHANNEL}/{} {payload}", self.last_id())).map(drop)
+    }
+
+    /// Puts a second collection of the channel, with its checkpoint at a new tick.
+    pub(super) fn save_second_checkpoint(&mut self) -> Result<()> {
+        self.tick()?;
+        let position = Message::default().bytes(1, CHANNEL).bytes(2, self.last_id().to_le_bytes()).number(4, self.last);
+        self.milvus.put(&[collection(5, "bees"), (format!("datacoord-meta/channel-cp/{CHANNEL}_5v0"), position.0)])
+    }
+
     /// Everything so far counts as flushed.
     pub(super) fn save_checkpoint(&mut self) -> Result<()> {
         self.tick()?;

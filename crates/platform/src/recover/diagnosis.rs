@@ -139,9 +139,12 @@ impl Case<'_> {
     }
 
     fn diagnose_lost_queue(&self, live: &Live) -> Result<Diagnosis> {
-        // the newest point in time has the same fault
+        // The newest point in time has the same fault. But that fault may be weeks old.
         if let Some(wrong) = &live.wrong_rows {
-            return Err(refusal(format!("the message queue is lost, and {}", wrong.what)).advise(wrong.next.clone()));
+            let latest = self.options.command(&["--at", "latest"]);
+            let next =
+                format!("{}. To keep the later writes instead, and only rebuild the queue, run {latest}", wrong.next);
+            return Err(refusal(format!("the message queue is lost, and {}", wrong.what)).advise(next));
         }
 
         let has_row_log = matches!(&self.findings.preview, Some(Ok(preview)) if preview.rows_until.is_some());

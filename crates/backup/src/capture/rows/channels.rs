@@ -35,11 +35,13 @@ impl EarlierLogs {
         let ends =
             |line: &Timeline| line.rows.logs.last().map(|log| list_ends(&log.start, &log.mark)).unwrap_or_default();
         let before = catalog.timelines().rev().skip(1).take(ROWS_EARLIER_TIMELINES);
-        Self {
-            last: ends(catalog.current()),
-            before_restore: before.flat_map(ends).collect(),
-            continued_at: BTreeMap::new(),
-        }
+
+        // the open log may have begun after a lost end, of which the catalog knows the part that was read
+        let ended = catalog.current().rows.logs.iter().nth_back(1).filter(|log| log.lost.is_some() && !log.is_upgraded);
+        let marks = ended.into_iter().flat_map(|log| &log.mark.channels);
+        let continued_at =
+            marks.filter_map(|mark| Some((mark.name.clone(), HybridTs(mark.time?.saturating_add(1))))).collect();
+        Self { last: ends(catalog.current()), before_restore: before.flat_map(ends).collect(), continued_at }
     }
 
     /// The mark at which the last log has ended in this channel of this queue, with the time of its message.
@@ -196,16 +198,23 @@ impl Follower {
             return Ok(false);
         }
 
-        let later_end = self.earlier.find_end(channel).filter(|(_, time)| millis_of(*time) >= channel.since_ms);
-        let Some((end, end_time)) = later_end else { return Ok(true) };
-        if self.probe(&channel.name, kind)?.find_last_read(&end).await?.is_some() {
+        let Some((end, end_time)) = self.earlier.find_end(channel) else { return Ok(true) };
+        let is_end_flushed = millis_of(end_time) < channel.since_ms;
+        if !is_end_flushed && self.probe(&channel.name, kind)?.find_last_read(&end).await?.is_some() {
+            return Ok(true);
+        }
+
+        // An emptied Kafka or Pulsar gives the checkpoint's ID to a newer message.
+        let checkpoint = (last_of(channel.since_ms), channel.id.clone());
+        if !self.probe(&channel.name, kind)?.has_checkpoint(&checkpoint).await? {
+            return Ok(false);
+        }
+        if is_end_flushed {
             return Ok(true);
         }
 
         // Retention drops older messages first. So this is a new queue with the same IDs, or one that has lost its end.
-        let is_old = batch.messages.first().is_some_and(|first| time_of(first) <= end_time);
-        let checkpoint = (last_of(channel.since_ms), channel.id.clone());
-        if !is_old || !self.probe(&channel.name, kind)?.has_checkpoint(&checkpoint).await? {
+        if batch.messages.first().is_none_or(|first| time_of(first) > end_time) {
             return Ok(false);
         }
         if self.find_continuation(&channel.name, kind, &channel.id, end_time).await?.is_none() {

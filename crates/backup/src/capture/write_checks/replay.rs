@@ -8,9 +8,9 @@ use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::wal::{LogPositions, Presence, ReplayScan, ReplayedShard, StoredSegments};
 
 use super::{CheckResult, WriteChecker};
-use crate::Result;
 use crate::capture::receipt::{ReplaySummary, RestoreReceipt};
 use crate::capture::rows::Probe;
+use crate::{ErrorKind, Result};
 
 impl WriteChecker {
     /// Checks the writes of the restore whose store began at this revision.
@@ -51,7 +51,12 @@ impl WriteChecker {
         first_revision: Revision,
     ) -> Result<Vec<(ReplayedShard, Presence)>> {
         let has_started = self.has_started(roots, first_revision).await?;
-        let scans = if has_started { self.scan_queue(roots, replay).await? } else { Vec::new() };
+        let scanned = if has_started { self.scan_queue(roots, replay).await } else { Ok(Vec::new()) };
+        let scans = match scanned {
+            // A Woodpecker that was emptied while it ran has a footer without its blocks. Then the segments decide.
+            Err(error) if error.kind == ErrorKind::SourceUnusable => Vec::new(),
+            scanned => scanned?,
+        };
         let positions = self.read_positions(roots).await?;
         let unread = ReplayScan::new(replay.end_ms);
 
