@@ -327,7 +327,7 @@ fn a_lost_queue_is_rebuilt_only_if_no_later_write_can_be_lost() {
 
 #[test]
 fn an_old_alarm_does_not_hide_how_to_rebuild_a_lost_queue() {
-    let wrong_rows = Some(Failure { what: "writes were lost".into(), next: "go back".into() });
+    let wrong_rows = Some(task::Failure { what: "writes were lost".into(), next: "go back".into() });
     let lost = Live { lacks_queue: true, is_running: false, wrong_rows, ..healthy() };
     let refusal = FakeSite::new(Ok(lost)).refusal(&options(None));
     assert!(refusal.contains("go back") && refusal.contains("--at latest"), "{refusal}");
