@@ -22,7 +22,7 @@ const STEPS: u32 = 90;
 type Course = (&'static str, &'static str);
 
 /// When each alert of the agent must fire.
-const AGENT: [(&str, &[Course]); 31] = [
+const AGENT: [(&str, &[Course]); 32] = [
     ("EyrieBackupAgentDown", &[("-eyrie_backup_up", "")]),
     ("EyrieBackupNotFollowing", &[("eyrie_backup_up", "0+0")]),
     ("EyrieBackupArchiveEmptied", &[("eyrie_backup_alarm{alarm=\"archive_emptied\"}", "1+0")]),
