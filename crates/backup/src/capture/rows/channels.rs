@@ -1,6 +1,6 @@
 //! Decides which channels the follower reads, in which queue, and from where.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use eyrie_archive::record::{ChannelMark, RowLogStart, RowMark};
@@ -28,6 +28,8 @@ pub(super) struct EarlierLogs {
     before_restore: Vec<ChannelMark>,
     /// When Milvus continued in each channel that has lost its end. An earlier checkpoint may name a lost message.
     pub(super) continued_at: BTreeMap<String, HybridTs>,
+    /// Channels, with IDs that they had reached before a gap.
+    pub(super) lost_ids: BTreeSet<(String, Vec<u8>)>,
 }
 
 impl EarlierLogs {
@@ -41,7 +43,10 @@ impl EarlierLogs {
         let marks = ended.into_iter().flat_map(|log| &log.mark.channels);
         let continued_at =
             marks.filter_map(|mark| Some((mark.name.clone(), HybridTs(mark.time?.saturating_add(1))))).collect();
-        Self { last: ends(catalog.current()), before_restore: before.flat_map(ends).collect(), continued_at }
+
+        let lost = catalog.current().rows.logs.iter().filter(|log| log.lost.is_some());
+        let lost_ids = lost.flat_map(|log| &log.mark.channels).filter_map(find_read_id).collect();
+        Self { last: ends(catalog.current()), before_restore: before.flat_map(ends).collect(), continued_at, lost_ids }
     }
 
     /// The mark at which the last log has ended in this channel of this queue, with the time of its message.
@@ -132,7 +137,7 @@ impl Follower {
         let is_streaming = positions.keys.is_streaming();
         let first_kind = positions.kind;
 
-        let mut marks = Vec::new();
+        let (mut marks, mut empty) = (Vec::new(), Vec::new());
         let mut lacks_until_ms = None;
         for channel in positions.channels.clone() {
             // its checkpoints may be past the announcement
@@ -151,17 +156,24 @@ impl Follower {
             let mut mark =
                 ChannelMark { queue: Some(queue.into()), ..begin_channel(kind, &channel.name, &channel.checkpoints) };
             if !self.has_beginning(&mark, kind).await? {
+                if is_streaming && self.follows_log(&mark) && self.read_oldest_time(&mark.name, kind).await?.is_none() {
+                    empty.push((mark, kind));
+                    continue;
+                }
                 mark = self.begin_after_gap(&mark, kind).await?;
                 lacks_until_ms = lacks_until_ms.max(Some(mark.since_ms));
             }
-            marks.push((mark, queue));
+            marks.push((mark, kind));
         }
+
+        self.begin_empty_channels(&mut empty, &marks).await?;
+        lacks_until_ms = lacks_until_ms.max(empty.iter().map(|(mark, _)| mark.since_ms).max());
 
         let queue = self.locate(first_kind)?.type_name().into();
         let start = RowLogStart { began_ms: UnixMillis::now(), from, queue, is_streaming, lacks_until_ms };
         let mut log = LogState::new(start, RowMark { revision: from.before(), ..RowMark::default() }, first_kind);
-        for (mark, queue) in marks {
-            log.add_channel(mark, queue);
+        for (mark, kind) in marks.into_iter().chain(empty) {
+            log.add_channel(mark, self.locate(kind)?.type_name());
         }
         self.log = Some(log);
         self.recorded = None;
@@ -253,8 +265,7 @@ impl Follower {
     /// wrong queue.
     async fn begin_after_gap(&mut self, channel: &ChannelMark, kind: QueueKind) -> Result<ChannelMark, Failure> {
         let ChannelMark { name, since_ms, queue, .. } = channel;
-        let is_named = self.positions.as_ref().is_some_and(|positions| positions.keys.names_queues());
-        let follows_log = self.earlier.last.iter().any(|mark| is_named || mark.queue == *queue);
+        let follows_log = self.follows_log(channel);
         let Probe { reader, channel: named, .. } = self.probe(name, kind)?;
         let oldest = reader.read(&named, kind.start(), 1).await?.messages.into_iter().next();
 
@@ -277,12 +288,25 @@ impl Follower {
                 complete_ms: UnixMillis(millis_of(time_of(&first)).0 - 1),
                 queue: queue.clone(),
             }),
-            _ => {
-                Err(self
-                    .not_the_queue(kind, &format!("lacks the message at Milvus's checkpoint of {name} ({since_ms})")))
-            }
+            _ => Err(self.lacks_checkpoint(channel, kind)),
         }
     }
+
+    /// Whether an earlier log has read the queue of this channel, or one that Milvus has left for it.
+    fn follows_log(&self, channel: &ChannelMark) -> bool {
+        let is_named = self.positions.as_ref().is_some_and(|positions| positions.keys.names_queues());
+        self.earlier.last.iter().any(|mark| is_named || mark.queue == channel.queue)
+    }
+
+    pub(super) fn lacks_checkpoint(&self, channel: &ChannelMark, kind: QueueKind) -> Failure {
+        let ChannelMark { name, since_ms, .. } = channel;
+        self.not_the_queue(kind, &format!("lacks the message at Milvus's checkpoint of {name} ({since_ms})"))
+    }
+}
+
+/// The name of a channel with the ID of the last message that was read in it, if any was.
+pub(super) fn find_read_id(mark: &ChannelMark) -> Option<(String, Vec<u8>)> {
+    mark.time.is_some().then(|| (mark.name.clone(), mark.id.clone()))
 }
 
 /// The marks of a log, each with the type of its queue.
@@ -291,7 +315,7 @@ pub(super) fn list_ends(start: &RowLogStart, mark: &RowMark) -> Vec<ChannelMark>
     mark.channels.iter().map(|channel| ChannelMark { queue: name_queue(channel), ..channel.clone() }).collect()
 }
 
-fn time_of(message: &Message) -> HybridTs {
+pub(super) fn time_of(message: &Message) -> HybridTs {
     LogMessage::decode(&message.properties, &message.payload).time
 }
 

@@ -46,7 +46,9 @@ impl Follower {
         }
 
         for (mark, kind, checkpoint) in unchecked {
-            if let Some(fault) = self.find_fault(&mark, kind, &checkpoint).await? {
+            if let Some(fault) = self.find_fault(&mark, kind, &checkpoint).await?
+                && !self.is_before_emptying(&mark.name, kind, &checkpoint).await?
+            {
                 let failure = self.not_the_queue(kind, &format!("{fault} Milvus's checkpoint of {}", mark.name));
                 return Err(self.withdraw_claims(&mark, failure));
             }

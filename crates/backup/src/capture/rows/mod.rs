@@ -8,6 +8,7 @@
 mod channels;
 mod checkpoints;
 mod claims;
+mod empty_channels;
 mod flushes;
 mod identity;
 mod locate;
@@ -32,7 +33,7 @@ use eyrie_milvus::wal::{FlushedRows, LogPositions, PhysicalChannel};
 use eyrie_milvus::{QueueKind, Roots};
 use tokio::sync::{mpsc, watch};
 
-use self::channels::{EarlierLogs, list_ends};
+use self::channels::{EarlierLogs, find_read_id, list_ends};
 pub(super) use self::identity::Probe;
 pub(crate) use self::identity::{has_checkpoints, list_used_channels};
 pub use self::locate::apply_queue_switch;
@@ -462,6 +463,7 @@ impl Follower {
     async fn end_log(&mut self, cause: String, is_upgrade: bool) -> Result<()> {
         self.cut().await?;
         self.earlier.last = self.log.take().map(|log| list_ends(&log.start, &log.mark)).unwrap_or_default();
+        self.earlier.lost_ids.extend(self.earlier.last.iter().filter_map(find_read_id));
         self.readers.clear();
         self.searched.clear();
         self.checked.clear();
