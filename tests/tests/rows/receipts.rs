@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use eyrie_tests::small_milvus::FLUSHED;
+use eyrie_tests::small_milvus::{FLUSHED, Message};
 
 use super::small_queue::SmallQueue;
 
@@ -109,6 +109,9 @@ fn the_row_log_continues_in_a_queue_that_lost_its_end_and_the_lost_writes_are_na
     let checked = check(&queue, 0)?;
     ensure!(checked.contains(WRITES_LOST) && checked.contains(" 5 inserts in the collection birds"), "{checked}");
 
+    let json = queue.milvus.backup("check -w json")?.text;
+    ensure!(checked.starts_with("WARNING") && json.contains(r#""lost_writes":["Milvus"#), "{checked}{json}");
+
     let (_, cure) = checked.split_once("backup recover ").context("a cure")?;
     let point = cure.split([' ', '`']).take(4).collect::<Vec<_>>().join(" ");
     queue.milvus.backup_ok(&format!("restore {point} {}", queue.targets("before")))?;
@@ -177,6 +180,66 @@ fn the_row_log_continues_in_an_emptied_queue_that_reuses_the_id_of_an_unread_che
     queue.milvus.backup_ok(&format!("restore {}", queue.targets("now")))?;
     ensure!(queue.read_writes("now-queue")? == [later]);
     Ok(())
+}
+
+#[test]
+fn an_idle_channel_does_not_block_the_row_log_of_an_emptied_queue() -> Result<()> {
+    let mut queue = SmallQueue::start("")?;
+    queue.use_streaming_service()?;
+    queue.insert_elsewhere(1)?;
+    let idle_id = queue.last_time() + 7;
+    put_idle_collection(&queue, idle_id)?;
+    queue.take_ok()?;
+
+    // an unused queue, and then one with a tick, as any other Milvus writes it
+    move_to(&mut queue, "empty")?;
+    for refused in [queue.milvus.backup("take")?, queue.take()?] {
+        ensure!(refused.code == 1 && refused.text.contains("lacks the message at"), "{}", refused.text);
+    }
+
+    queue.insert(7)?;
+    queue.take()?;
+    queue.save_checkpoint()?;
+    put_idle_collection(&queue, idle_id)?;
+    queue.take_ok()?;
+
+    // Milvus has written to the idle channel, but not in this queue
+    put_idle_collection(&queue, queue.last_time())?;
+    let refused = queue.take()?.text;
+    ensure!(refused.contains("ends before"), "{refused}");
+    Ok(())
+}
+
+#[test]
+fn deletes_that_the_checkpoint_has_passed_are_named_if_a_deltalog_would_show_them() -> Result<()> {
+    for (is_streaming, is_flushed) in [(true, false), (true, true), (false, false)] {
+        let mut queue = SmallQueue::start("")?;
+        if is_streaming {
+            queue.use_streaming_service()?;
+        }
+        let _payload = if is_flushed { queue.delete_into_segment()? } else { queue.delete(1)? };
+        queue.take_ok()?;
+
+        move_to(&mut queue, "empty")?;
+        queue.save_checkpoint()?;
+        queue.take_ok()?;
+        let checked = check(&queue, 0)?;
+        ensure!(checked.contains("at least 1 delete in") == (is_streaming && !is_flushed), "{checked}");
+        ensure!(!checked.starts_with("OK\n"), "{checked}");
+    }
+    Ok(())
+}
+
+/// Puts the collection of [`SmallQueue::insert_elsewhere`]. Its checkpoint has this ID, and the time of the last message.
+fn put_idle_collection(queue: &SmallQueue, id: u64) -> Result<()> {
+    let channel = "by-dev-rootcoord-dml_1";
+    let info = Message::default().number(1, 11).bytes(2, Message::default().bytes(1, "bees").0);
+    let info = info.bytes(7, format!("{channel}_11v0")).number(15, 1);
+    let position = Message::default().bytes(1, channel).bytes(2, id.to_le_bytes()).number(4, queue.last_time());
+    queue.milvus.put(&[
+        ("root-coord/database/collection-info/1/11".into(), info.0),
+        (format!("datacoord-meta/channel-cp/{channel}_11v0"), position.0),
+    ])
 }
 
 /// A restored store on which Milvus has not started yet, with the payload of the replayed insert.

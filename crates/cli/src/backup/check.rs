@@ -61,7 +61,9 @@ impl Check {
         let mut text = if unusable.is_some() { String::new() } else { protection::text(&verdict, now, &advisor) };
         let command = |words: &str| advisor.command(words);
         text.extend(found.iter().filter_map(|problem| advise(problem, command)).map(|next| format!("Next: {next}.\n")));
-        for lost in WrongRows::list(&verdict).iter().filter(|wrong| matches!(wrong, WrongRows::Queue(_))) {
+        let mut lost_writes = WrongRows::list(&verdict);
+        lost_writes.retain(|wrong| matches!(wrong, WrongRows::Queue(_)));
+        for lost in &lost_writes {
             text += &format!("WARNING: {lost}.\n  Next: {}.\n", lost.advise(command));
         }
         let queue_loss = eyrie_backup::recovery::find_queue_loss(&reading.catalog);
@@ -72,6 +74,8 @@ impl Check {
             );
         }
         let headline = match &found[..] {
+            [] if !lost_writes.is_empty() => "WARNING: the backup works, but Milvus's queue has lost writes".to_owned(),
+            [] if queue_loss.is_some() => "OK, but the row log has a gap; Milvus may have lost writes".to_owned(),
             [] => "OK".to_owned(),
             [Problem::WrongRows(wrong)] if wrong.is_waiting() => format!("{WAITING}: {wrong}"),
             _ => format!("FAILED: {}", problems.join("; ")),
@@ -83,20 +87,14 @@ impl Check {
                 let mut value = protection::machine(&verdict, now);
                 value["ok"] = problems.is_empty().into();
                 value["problems"] = json!(problems);
+                value["lost_writes"] = lost_writes.iter().map(ToString::to_string).collect();
                 if let Some((until, cause)) = queue_loss {
                     value["queue_loss"] = json!({"after_ms": until, "cause": cause});
                 }
                 names.fill_in_json(&mut value);
                 out(&format!("{value}\n"));
             }
-            Output::Text => {
-                let page = names.fill_in(&page);
-                out(&if CollectionNames::are_wanted_in(&page) {
-                    page
-                } else {
-                    page.replace(protection::ENCRYPTED_NAMES, "")
-                });
-            }
+            Output::Text => out(&fill_in_names(&page, &names)),
         }
         if problems.is_empty() { DONE } else { FAILED }
     }
@@ -115,6 +113,12 @@ fn advise(problem: &Problem, command: impl Fn(&str) -> String) -> Option<String>
         }
         _ => return None,
     })
+}
+
+/// Keeps the note on encrypted names only if an ID remains.
+fn fill_in_names(page: &str, names: &CollectionNames) -> String {
+    let page = names.fill_in(page);
+    if CollectionNames::are_wanted_in(&page) { page } else { page.replace(protection::ENCRYPTED_NAMES, "") }
 }
 
 /// The names for the IDs in a text. They are as secret as the archive, so only a user who can read the agent's key gets them.

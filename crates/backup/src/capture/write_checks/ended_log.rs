@@ -8,10 +8,11 @@ use eyrie_archive::UnixMillis;
 use eyrie_archive::record::{ChannelMark, CheckState, Collection, MissingWrites};
 use eyrie_archive::rows::RowLog;
 use eyrie_message_queue::{Channel, QueueReader, kind_of_type};
-use eyrie_milvus::QueueKind;
 use eyrie_milvus::ids::{CollectionId, HybridTs};
 use eyrie_milvus::wal::{Body, LogMessage, LogPositions, StoredSegments, Transactions};
+use eyrie_milvus::{QueueKind, Roots};
 
+use super::stored_deletes::StoredDeletes;
 use super::{CheckResult, WriteChecker};
 use crate::Result;
 use crate::capture::rows::{Probe, earliest_id};
@@ -46,13 +47,22 @@ impl WriteChecker {
             let Some(checkpoint) = find_newest_checkpoint(&positions, collection) else { continue };
             let stored =
                 self.read_segments(roots, vec![StoredSegments::prefix_of_collection(roots, collection)]).await?;
+            let deletes = if log.start.is_streaming { Some(self.read_deletes(roots, collection).await?) } else { None };
             for count in counts {
-                if let Some(lost) = find_lost(count, millis_of(checkpoint), &stored, &mut queued) {
+                if let Some(lost) = find_lost(count, millis_of(checkpoint), &stored, deletes.as_ref(), &mut queued) {
                     lost.add_to(&mut missing);
                 }
             }
         }
         Ok((if missing.is_empty() { CheckState::Closed } else { CheckState::Missing }, missing))
+    }
+
+    async fn read_deletes(&self, roots: &Roots, collection: CollectionId) -> Result<StoredDeletes> {
+        let mut stored = StoredDeletes::default();
+        for prefix in StoredDeletes::list_prefixes(roots, collection) {
+            self.backup.source.pairs_now(prefix.as_bytes(), |pair| stored.put(roots, &pair.key, &pair.value)).await?;
+        }
+        Ok(stored)
     }
 
     /// The writes that Milvus was not known to have flushed when the log ended.
@@ -154,6 +164,7 @@ fn find_lost(
     count: RowCount,
     checkpoint_ms: UnixMillis,
     stored: &StoredSegments,
+    stored_deletes: Option<&StoredDeletes>,
     queued: &mut QueuedRows,
 ) -> Option<MissingWrites> {
     let at_ms = count.at_ms.since(UnixMillis(0));
@@ -167,11 +178,13 @@ fn find_lost(
     };
 
     // A Milvus that starts without these writes moves its checkpoint past them, too. So only a segment proves a flush.
-    let may_be_stored = stored
-        .may_have_rows_of(HybridTs::from_unix_ms(at_ms), HybridTs::from_unix_ms((second + 1) * 1000))
-        || checkpoint_ms.since(count.at_ms) > SEGMENTS_KEPT_MS;
-    let inserts = if may_be_stored { 0 } else { subtract(count.inserted, queued_inserts) };
-    let deletes = if count.at_ms <= checkpoint_ms { 0 } else { subtract(count.deleted, queued_deletes) };
+    let (from, to) = (HybridTs::from_unix_ms(at_ms), HybridTs::from_unix_ms((second + 1) * 1000));
+    let is_too_old = checkpoint_ms.since(count.at_ms) > SEGMENTS_KEPT_MS;
+    let may_have_inserts = is_too_old || stored.may_have_rows_of(from, to);
+    let may_have_deletes =
+        is_too_old || stored_deletes.map_or(count.at_ms <= checkpoint_ms, |deletes| deletes.may_have(from, to));
+    let inserts = if may_have_inserts { 0 } else { subtract(count.inserted, queued_inserts) };
+    let deletes = if may_have_deletes { 0 } else { subtract(count.deleted, queued_deletes) };
 
     let collection = Collection { id: count.collection.0, name: None };
     (inserts > 0 || deletes > 0).then_some(MissingWrites { collection, inserts, deletes, from_ms: Some(count.at_ms) })

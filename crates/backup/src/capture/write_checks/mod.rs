@@ -4,6 +4,7 @@
 
 mod ended_log;
 mod replay;
+mod stored_deletes;
 
 use eyrie_archive::record::{CheckState, MissingWrites};
 use eyrie_message_queue::{Queue, QueueReader};
