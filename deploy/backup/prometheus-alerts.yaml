@@ -44,7 +44,8 @@ groups:
           description: Check that etcd is running; the backup continues when it responds.
       - alert: EyrieBackupNothingRestorable
         expr: eyrie_backup_alarm{alarm="never_backed_up"} == 1
-        for: 30m
+        # as long as the agent waits after a restore
+        for: 1h
         labels: {severity: critical}
         annotations:
           summary: No point in time can be restored yet
@@ -98,6 +99,13 @@ groups:
         annotations:
           summary: Milvus is missing writes that the archive has
           description: Run `eyrie backup check`. It names the writes, and the command that restores them.
+      - alert: EyrieBackupRestoreUnverified
+        expr: eyrie_backup_alarm{alarm="restore_unverified"} == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: Milvus is not known to have the writes that its restore has replayed
+          description: Start Milvus if it is stopped. `eyrie backup check` says what else to do.
       - alert: EyrieBackupSourceLostData
         expr: eyrie_backup_alarm{alarm="source_lost_data"} == 1
         labels: {severity: warning}

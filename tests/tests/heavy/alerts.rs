@@ -22,7 +22,7 @@ const STEPS: u32 = 90;
 type Course = (&'static str, &'static str);
 
 /// When each alert of the agent must fire.
-const AGENT: [(&str, &[Course]); 32] = [
+const AGENT: [(&str, &[Course]); 33] = [
     ("EyrieBackupAgentDown", &[("-eyrie_backup_up", "")]),
     ("EyrieBackupNotFollowing", &[("eyrie_backup_up", "0+0")]),
     ("EyrieBackupArchiveEmptied", &[("eyrie_backup_alarm{alarm=\"archive_emptied\"}", "1+0")]),
@@ -37,6 +37,7 @@ const AGENT: [(&str, &[Course]); 32] = [
     ("EyrieBackupMilvusMoved", &[("eyrie_backup_alarm{alarm=\"milvus_moved\"}", "1+0")]),
     ("EyrieBackupRowsStoredWrongly", &[("eyrie_backup_alarm{alarm=\"rows_stored_wrongly\"}", "1+0")]),
     ("EyrieBackupWritesLost", &[("eyrie_backup_alarm{alarm=\"writes_lost\"}", "1+0")]),
+    ("EyrieBackupRestoreUnverified", &[("eyrie_backup_alarm{alarm=\"restore_unverified\"}", "1+0")]),
     ("EyrieBackupCollectionUnnamed", &[("eyrie_backup_alarm{alarm=\"collection_unnamed\"}", "1+0")]),
     ("EyrieBackupSourceLostData", &[("eyrie_backup_alarm{alarm=\"source_lost_data\"}", "1+0")]),
     ("EyrieBackupQueueNotArchived", &[("eyrie_backup_alarm{alarm=\"queue_not_archived\"}", "1+0")]),
