@@ -349,13 +349,16 @@ pub(crate) fn temporary_fault(scratch: &Path, cause: &std::io::Error) -> Error {
 }
 
 /// A path to an open, unlinked file.
-pub(crate) fn nameless(file: &File) -> PathBuf {
+pub fn nameless(file: &File) -> PathBuf {
     PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()))
 }
 
 /// Creates an unlinked temporary file in a folder, so that a crash leaves no copy of the cluster's keys and secrets behind.
 /// On file systems without `O_TMPFILE`, the file has a name until it is unlinked here.
-pub(crate) fn create_temporary(scratch: &Path) -> std::io::Result<File> {
+///
+/// # Errors
+/// The folder cannot be written.
+pub fn create_temporary(scratch: &Path) -> std::io::Result<File> {
     let path = scratch.join(format!("eyrie-inside-{}-{}.db", std::process::id(), ids::random_hex(4)));
     if let Some(file) = atomic::create_unnamed(atomic::parent_of(&path)) {
         return Ok(file);

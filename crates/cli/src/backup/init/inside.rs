@@ -1,13 +1,14 @@
 //! The steps of `init` that run where the agent runs. Each reads a [`Request`] and prints a [`Response`], as JSON.
 
+use std::fs::File;
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
-use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use eyrie_backup::config::Config;
 use eyrie_backup::live::ApiState;
+use eyrie_backup::repository::archive_reader::{create_temporary, nameless};
 use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_object_storage::crypto::Identities;
 use eyrie_platform::Output;
@@ -152,8 +153,12 @@ impl Step {
     }
 
     async fn execute(self, request: &Request) -> Result<Value> {
-        let (_files, text) = TemporaryFiles::write(request)?;
-        let mut config = crate::config::parse(&text)?;
+        let (files, text) = TemporaryFiles::write(request)?;
+        self.execute_with(&text, request).await.map_err(|error| files.name_in(error))
+    }
+
+    async fn execute_with(self, text: &str, request: &Request) -> Result<Value> {
+        let mut config = crate::config::parse(text)?;
         crate::config::give_secrets(&mut config, &request.folder, &request.secrets);
         match self {
             Self::Check => Ok(json!(run_checks(&config, request.checks).await?)),
@@ -167,29 +172,35 @@ impl Step {
     }
 }
 
-/// A private folder with the secrets that must be files, such as certificates. It is deleted on drop.
-struct TemporaryFiles(PathBuf);
+/// The secrets that must be files, such as TLS keys, with their names. The files are in no folder, so a kill leaves none.
+struct TemporaryFiles(Vec<(String, File)>);
 
 impl TemporaryFiles {
-    /// Also returns the configuration with their paths.
+    /// Also returns the configuration with their paths, which only this process can open.
     fn write(request: &Request) -> Result<(Self, String)> {
-        let files = Self(std::env::temp_dir().join(format!("eyrie-init-{}", eyrie_object_storage::ids::random_hex(8))));
-        let mut config = request.config.clone();
+        let folder = std::env::temp_dir();
+        let (mut files, mut config) = (Vec::new(), request.config.clone());
         for (name, content) in request.secrets.iter().filter(|(name, _)| name.contains('.') || *name == CA_FILE) {
-            let path = files.0.join(name);
-            let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&files.0);
-            created.and_then(|()| std::fs::write(&path, content)).map_err(|error| {
-                Error::new(ErrorKind::LocalFile, format!("cannot write {}: {error}", path.display()))
+            let written =
+                create_temporary(&folder).and_then(|mut file| file.write_all(content.as_bytes()).map(|()| file));
+            let file = written.map_err(|error| {
+                Error::new(ErrorKind::LocalFile, format!("cannot write in {}: {error}", folder.display()))
             })?;
-            config = config.replace(&*request.folder.join(name).to_string_lossy(), &path.to_string_lossy());
-        }
-        Ok((files, config))
-    }
-}
 
-impl Drop for TemporaryFiles {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
+            config = config.replace(&*request.folder.join(name).to_string_lossy(), &nameless(&file).to_string_lossy());
+            files.push((name.clone(), file));
+        }
+        Ok((Self(files), config))
+    }
+
+    /// Replaces their paths in an error by their names.
+    fn name_in(&self, mut error: Error) -> Error {
+        for (name, file) in self.0.iter().rev() {
+            for text in [&mut error.context, &mut error.cause] {
+                *text = text.replace(&*nameless(file).to_string_lossy(), name);
+            }
+        }
+        error
     }
 }
 
@@ -209,4 +220,21 @@ fn read_status(config: &Config) -> std::io::Result<Value> {
     let has_queue = config.milvus.as_ref().is_some_and(|milvus| milvus.queue.is_some());
     status.insert("has_queue".to_owned(), has_queue.into());
     Ok(status.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt;
+
+    use super::*;
+
+    #[test]
+    fn a_tls_key_is_readable_but_in_no_folder() {
+        let request = json!({"config": "/secrets/etcd.key", "folder": "/secrets", "secrets": {"etcd.key": "private"}});
+        let (files, path) = TemporaryFiles::write(&serde_json::from_value(request).unwrap()).unwrap();
+
+        assert_eq!(std::fs::read_to_string(&path).unwrap(), "private");
+        assert_eq!(std::fs::metadata(&path).unwrap().nlink(), 0);
+        assert_eq!(files.name_in(Error::new(ErrorKind::Config, path)).cause, "etcd.key");
+    }
 }
