@@ -41,7 +41,9 @@ pub async fn check_store_is_reached_or_lost(config: &Config, is_rollback: bool, 
     let signs = SignsOfLife { listener, follower: find_follower(config, &state, reporter).await?, data_dir: None };
     signs.check_no_follower(failure.as_deref())?;
     match failure {
-        Some(why) if !is_rollback => Ok(signs.check_no_listener(&why, "add --at latest")?),
+        Some(why) if !is_rollback => {
+            Ok(signs.check_no_listener(&why, "add --at latest once that store is stopped too")?)
+        }
         _ => Ok(()),
     }
 }

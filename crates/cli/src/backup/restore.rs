@@ -297,10 +297,11 @@ impl Restore {
         let request = self.request(&config, &token)?;
 
         let mut is_in_place = self.is_in_place(&config, &request);
-        if let (None, Some(_), Some(to)) = (&config.milvus, &request.metadata, request.objects.to())
+        if let (None, Some(to)) = (&config.milvus, request.objects.to())
+            && (request.metadata.is_some() || may_replace_objects(&request))
             && let Some(endpoints) = find_store_of_bucket(&archive, to).await
         {
-            is_in_place = request.changes.is_some() && request.shard.is_none();
+            is_in_place = request.changes.is_some() && request.shard.is_none() || may_replace_objects(&request);
             if config.source.endpoints.is_empty() {
                 config.source.endpoints = endpoints;
             }
@@ -312,13 +313,10 @@ impl Restore {
         Ok((archive, request))
     }
 
-    /// Whether the restored Milvus would use the bucket or the queue of the archived one.
+    /// Whether the restored Milvus would use the bucket or the queue of the archived one, or objects in that bucket may be
+    /// replaced.
     fn is_in_place(&self, config: &Config, request: &Request) -> bool {
-        let (Some(section), Some(changes), Some(_), None) =
-            (&config.milvus, &request.changes, &request.metadata, request.shard)
-        else {
-            return false;
-        };
+        let Some(section) = &config.milvus else { return false };
         let ObjectFlags { to_bucket, to_bucket_config, to_bucket_root, .. } = &self.objects;
         let is_same_address =
             |address: &String| BucketUrl::parse(address).is_ok_and(|url| url.overlaps(&section.bucket.url));
@@ -326,6 +324,9 @@ impl Restore {
             to_bucket.as_ref().is_none_or(is_same_address) && to_bucket_config.is_none() && to_bucket_root.is_none()
                 || request.objects.to().is_some_and(|to| is_own_bucket(section, to));
 
+        let (Some(changes), Some(_), None) = (&request.changes, &request.metadata, request.shard) else {
+            return has_same_bucket && may_replace_objects(request);
+        };
         let names_same_queue = self.queue.to_queue.is_none() || self.queue.names_configured(config);
         has_same_bucket || names_same_queue && changes.queue_use != OldQueueUse::Untouched
     }
@@ -484,6 +485,11 @@ impl MetadataFlags {
         let format = self.data_dir_format.unwrap_or_default();
         Ok(ClusterTarget { cluster: cluster_ids.cluster, initial_members: cluster_ids.members, write, folder, format })
     }
+}
+
+/// A name can have other bytes at another time, so a replaced object may be one that a running Milvus needs.
+fn may_replace_objects(request: &Request) -> bool {
+    matches!(&request.objects, ObjectMode::Restore(to) if to.into_existing)
 }
 
 fn no_target_bucket() -> Error {
