@@ -72,6 +72,8 @@ def test_three_services():
     project.run(*RECOVER[:4], moved.name, *RECOVER[5:], code=2, says="but these files name")
 
     project.run(*COMPOSE, "down")
+    project.run(*RECOVER[:-1], "--dry-run", code=2, says="a dry run starts nothing")
+    assert not re.search("(?m)^[0-9a-f]{12,}$", project.run(*COMPOSE, "ps", "--quiet", "minio"))
     project.run(*RECOVER, code=2, says="nothing may be lost")
 
     for volume in ["etcd", "minio", "milvus"]:

@@ -148,7 +148,13 @@ impl<'a> Cell<'a> {
 
         // a broker's topics cannot be moved aside
         let is_broker = self.part == Part::Queue && self.fault != Fault::UnreadableFolder;
-        for line in COMMANDS.into_iter().filter(|line| !(is_broker && line.ends_with("--move-queue-aside"))) {
+        let mut lines = COMMANDS.to_vec();
+        lines.retain(|line| !(is_broker && line.ends_with("--move-queue-aside")));
+        if self.part == Part::Store && matches!(self.fault, Fault::WrongPassword | Fault::NoPermission) {
+            lines.extend(["recover --yes --at latest", "restore --objects-only --into-existing"]);
+        }
+
+        for line in lines {
             self.set_folder_mode(0o000)?;
             let ended = self.run_unprivileged(line);
             self.set_folder_mode(0o700)?;

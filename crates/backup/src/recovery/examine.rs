@@ -1,5 +1,6 @@
 //! The first task of a worker: collects the findings, from which `recover` decides what is lost.
 
+use std::path::Path;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
@@ -8,19 +9,22 @@ use eyrie_object_storage::bucket::BucketUrl;
 use eyrie_platform::limits::ARCHIVED_WITHIN;
 use eyrie_platform::recover::task::{Archive, Collection, Damage, Findings, Live, Loss, Point, Preview};
 use eyrie_platform::recover::{SignsOfLife, parse_release};
+use futures::TryStreamExt;
 
 use super::live::{
     ArchiveState, BucketState, LiveStore, find_wrong_rows, has_rows, is_missing, open_bucket, read_catalog,
 };
+use super::point::RecoveredPoint;
 use super::signs_of_life::{find_follower, find_listener};
 use super::verify::{Expected, await_backup, check_collections};
-use super::worker::{Worker, to_failure};
+use super::worker::{Worker, invalid, to_failure};
+use crate::config::QueueConfig;
 use crate::live::BucketVerdict;
 use crate::repository::RequestedPoint;
 use crate::repository::WritesEnd;
 use crate::repository::point_in_time::format_at;
-use crate::restore::RestorePlan;
-use crate::{ErrorKind, Result};
+use crate::restore::{FreeSpace, RestorePlan};
+use crate::{Error, ErrorKind, Result};
 
 impl Worker {
     #[boxed(?Send)]
@@ -34,6 +38,10 @@ impl Worker {
             store => store,
         };
         let signs_of_life = self.find_signs_of_life(store.as_ref().ok(), &state, point).await?;
+        if let (Err(error), false) = (&store, self.can_stop_milvus) {
+            refuse_rejecting_store(error, &signs_of_life)?;
+        }
+
         let setback = find_setback(store.as_ref().ok(), &state).filter(|_| !point.is_beside);
         let mut live = match store {
             Ok(store) => Ok(self.examine_live(&store, &state, point).await?),
@@ -149,23 +157,14 @@ impl Worker {
             .await
             .map_err(|error| error.context("cannot examine Milvus's bucket"))?;
 
-        let mut recovered = self.point(point)?;
-        recovered.invocation.accepts_loss = state.loss.is_none();
-        recovered.invocation.needs_proof_of_loss = point.at.is_none() && !point.is_beside;
-        if let Some(loss) = state.loss.as_ref().filter(|loss| loss.is_lost_store() && point.at.is_none()) {
-            recovered.point = RequestedPoint::before(loss);
-        }
-        if matches!(recovered.point.at(), PointInTime::Latest | PointInTime::Revision(_)) {
-            recovered.point.timeline = recovered.point.timeline.or(Some(state.last_used));
-        }
+        let mut recovered = self.choose_point(point, state)?;
 
         // In this order, an archive that grows meanwhile does not look as if it lacked objects.
         let with_bucket = recovered.plan_with_bucket().await?;
         let archived = recovered.plan().await;
         let has_objects = with_bucket.is_some();
         // the workers of the members have no folder of Milvus
-        let is_folder =
-            self.config.milvus.as_ref().is_some_and(|milvus| matches!(milvus.bucket.url, BucketUrl::File(_)));
+        let is_folder = self.find_object_folder().is_some();
         let newer = with_bucket.filter(|plan| {
             !is_folder && !point.is_beside && archived.as_ref().ok().is_none_or(|other| other.revision < plan.revision)
         });
@@ -190,6 +189,10 @@ impl Worker {
             recovered.check_broker().await?;
         }
 
+        let space_warning = if has_objects || point.is_rehearsal { None } else { self.check_space(&plan).await? };
+        let writes_log =
+            plan.rows.is_some() && !point.keeps_queue && recovered.queue() == Some(QueueConfig::Woodpecker);
+
         let restored_roots = plan.milvus.iter().map(|milvus| milvus.root.clone());
         Ok(Preview {
             timeline: plan.timeline.0,
@@ -204,14 +207,49 @@ impl Worker {
             has_objects,
             is_newest: plan.point.writes == WritesEnd::Newest,
             is_in_bucket: recovered.is_in_bucket,
+            writes_to_bucket: !is_folder && (!has_objects || writes_log),
             can_replace_queue: recovered.can_replace_queue(),
             has_broker: recovered.queue().is_some_and(|queue| queue.kind().is_broker()),
             topic_prefix: plan.milvus.iter().find_map(|milvus| milvus.channel_prefix()).map(str::to_owned),
             version: find_newest_release(&plan),
             keeps_queue,
-            warnings: plan.warnings.lines(),
+            warnings: plan.warnings.lines().into_iter().chain(space_warning).collect(),
             lost: plan.not_restored.lines(),
         })
+    }
+
+    fn choose_point(&self, point: &Point, state: &ArchiveState) -> Result<RecoveredPoint<'_>> {
+        let mut recovered = self.point(point)?;
+        recovered.invocation.accepts_loss = state.loss.is_none();
+        recovered.invocation.needs_proof_of_loss = point.at.is_none() && !point.is_beside;
+        if let Some(loss) = state.loss.as_ref().filter(|loss| loss.is_lost_store() && point.at.is_none()) {
+            recovered.point = RequestedPoint::before(loss);
+        }
+        if matches!(recovered.point.at(), PointInTime::Latest | PointInTime::Revision(_)) {
+            recovered.point.timeline = recovered.point.timeline.or(Some(state.last_used));
+        }
+        Ok(recovered)
+    }
+
+    /// `plan` is for an empty folder, so every present file counts as restored. Returns a warning.
+    async fn check_space(&self, plan: &RestorePlan) -> Result<Option<String>> {
+        let bytes = plan.objects.as_ref().map_or(0, |objects| objects.copy_bytes);
+        let Some(space) = self.find_object_folder().and_then(|folder| FreeSpace::find_shortage(folder, bytes)) else {
+            return Ok(None);
+        };
+
+        let present = open_bucket(&self.config)?.bucket.list_if_any("");
+        let missing =
+            present.try_fold(bytes, |bytes, entry| std::future::ready(Ok(bytes.saturating_sub(entry.stat.len))));
+        // the worker that writes may have more rights than this one
+        missing.await.map_or(Ok(None), |bytes| space.check(bytes))
+    }
+
+    fn find_object_folder(&self) -> Option<&Path> {
+        match &self.config.milvus.as_ref()?.bucket.url {
+            BucketUrl::File(folder) => Some(folder.as_path()),
+            _ => None,
+        }
     }
 
     fn describe_archive(&self, state: ArchiveState, setback: Option<Loss>) -> Archive {
@@ -233,6 +271,20 @@ impl Worker {
             queue_loss: state.queue_loss.map(|(until_ms, what)| Loss { what, timeline, at: until_ms.to_string() }),
         }
     }
+}
+
+/// A store that rejects this client may have the sessions of a running Milvus.
+fn refuse_rejecting_store(error: &Error, signs: &SignsOfLife) -> Result<()> {
+    if error.kind == ErrorKind::SourceUnavailable || signs.listener.is_none() {
+        return Ok(());
+    }
+
+    // in a rehearsal, the advice below would stop production
+    signs.check_no_follower(Some(error.cause.as_str()))?;
+    Err(invalid(format!("the store runs but cannot be read, so Milvus may be running too: {}", error.what())).advise(
+        "correct the user, password or certificates in the section `source` of the configuration, or stop Milvus and \
+         that store; then run this command again",
+    ))
 }
 
 /// Whether the store has other data than it had, such as those of an older snapshot of its volume.

@@ -9,6 +9,7 @@
 //! point     one point in time: its preview, its objects and queue, and each member
 //! data_dir  replaces the content of a data directory, and keeps the old one
 //! replaced  keeps the content of objects that are replaced
+//! secrets   names the missing secrets of a configuration together
 //! stopped   proves that what was stopped does not respond
 //! topics    deletes the topics of a broker whose writes are archived; `old_topics` does so without containers
 //! verify    rows, searches and the backup after the start
@@ -24,6 +25,7 @@ mod own_bucket;
 mod plain;
 mod point;
 mod replaced;
+mod secrets;
 mod signs_of_life;
 mod stopped;
 mod topics;
@@ -35,5 +37,6 @@ pub use self::live::{find_queue_loss, heal_bucket};
 pub use self::old_topics::OldTopics;
 pub use self::own_bucket::{find_store_of_bucket, is_own_bucket};
 pub use self::plain::{NeededRestore, PlainRecovery, complete_config, examine_plain, rehearse_plain};
+pub use self::secrets::check_secrets;
 pub use self::signs_of_life::check_store_is_reached_or_lost;
 pub use self::worker::{MemberTargets, Worker, to_failure};

@@ -200,7 +200,7 @@ fn create_worker(
         task: Task::Examine(point.clone()),
     };
     let identities = archive.identities.clone();
-    Worker { config: config.clone(), identities, order, reporter: Reporter::none() }
+    Worker { config: config.clone(), identities, order, reporter: Reporter::none(), can_stop_milvus: false }
 }
 
 fn rocksmq_of(config: &Config) -> Option<String> {

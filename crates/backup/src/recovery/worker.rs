@@ -14,8 +14,11 @@ use eyrie_text::{plural, printable};
 use serde_json::{Value, json};
 
 use super::data_dir::has_store;
-use super::live::{BucketState, LiveStore, find_writer, find_wrong_rows, heal_bucket, heal_share, read_catalog};
+use super::live::{
+    BucketState, LiveStore, find_writer, find_wrong_rows, heal_bucket, heal_share, open_bucket, read_catalog,
+};
 use super::point::{RecoveredPoint, Replaced, Replay};
+use super::secrets::check_secrets;
 use super::stopped::prove_stopped;
 use super::topics::{Topics, find_archived_end};
 use super::verify::{Expected, archive_rows, await_backup, await_store, check_collections, compare_store};
@@ -25,7 +28,7 @@ use crate::render::{Operation, Renderer};
 use crate::repository::point_in_time::parse_at_or_label;
 use crate::repository::readers::{hold_for_recovery, release_for_recovery};
 use crate::repository::{Archive, RequestedPoint, When};
-use crate::restore::{ClusterTarget, Invocation, RestorePlan, Shard};
+use crate::restore::{ClusterTarget, Invocation, RestorePlan, Shard, probe_bucket};
 use crate::{Error, ErrorKind, Result};
 
 /// What all tasks need.
@@ -38,6 +41,8 @@ pub struct Worker {
     pub order: Order,
     /// Receives the progress.
     pub reporter: Reporter,
+    /// Whether the recovery stops Milvus, and so need not see in the store whether Milvus runs.
+    pub can_stop_milvus: bool,
 }
 
 /// Computes the IDs of a member, from the list of all members, the cluster's token and the kind of store.
@@ -52,7 +57,15 @@ impl Worker {
     pub async fn execute(&self, cluster_target: MemberTargets) -> Result<Value> {
         prove_stopped(&self.config, &self.order.stopped).await?;
         Ok(match &self.order.task {
-            Task::Examine(point) => json!(self.examine(point).await?),
+            Task::Examine(point) => {
+                check_secrets(&self.config, &self.identities, false).await?;
+                json!(self.examine(point).await?)
+            }
+            Task::ProbeBucket => {
+                let milvus = open_bucket(&self.config)?;
+                probe_bucket(&milvus.bucket, &milvus.objects_at.prefix()).await?;
+                Value::Null
+            }
             Task::InspectMember { data_dir } => json!(has_store(Path::new(data_dir))),
             Task::WatchArchive => json!(find_writer(&self.config).await?),
             Task::Hold { timeline, revision } => {

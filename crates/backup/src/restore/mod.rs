@@ -13,6 +13,7 @@
 
 mod agent;
 mod execute;
+mod free_space;
 mod invocation;
 mod live_keys;
 mod next_steps;
@@ -28,11 +29,13 @@ mod summary;
 mod system_buckets;
 mod targets;
 mod users;
+mod write_probe;
 
 pub use eyrie_milvus::{ObjectRoot, Release};
 
 pub use self::agent::AgentRequest;
 pub(crate) use self::execute::{copy_object, is_damage, replace_object};
+pub(crate) use self::free_space::FreeSpace;
 pub use self::invocation::Invocation;
 pub use self::live_keys::{Digest, Digester};
 pub use self::next_steps::NextStep;
@@ -48,3 +51,4 @@ pub use self::shards::Shard;
 pub use self::summary::CollectionRows;
 pub(crate) use self::targets::beside;
 pub use self::targets::{ClusterTarget, MemberTarget, MetadataTarget};
+pub(crate) use self::write_probe::probe_bucket;

@@ -201,11 +201,17 @@ impl Settings {
     /// The configuration and the archive; without `identities`, with the private key that [`or_found`] finds.
     pub(super) fn archive_with(&self, identities: &Identities) -> Result<(Config, Archive)> {
         let config = self.config()?;
-        let mut archive = open_archive(&config, &or_found(identities.clone(), &config))?;
+        let archive = self.open_with_copies(&config, &or_found(identities.clone(), &config))?;
+        Ok((config, archive))
+    }
+
+    /// The archive of [`Self::config`], which knows its other copies.
+    pub(super) fn open_with_copies(&self, config: &Config, identities: &Identities) -> Result<Archive> {
+        let mut archive = open_archive(config, identities)?;
         if self.archive.is_some() || self.replica.is_some() {
             archive = archive.with_copies(self.other_copies(&config.archive)?);
         }
-        Ok((config, archive))
+        Ok(archive)
     }
 
     /// The flags with which another command reads the same archive, quoted for a shell.

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use eyrie_backup::config::Config;
 use eyrie_backup::render::{Operation, Renderer};
 use eyrie_backup::repository::Archive;
-use eyrie_backup::restore::{Invocation, Request, RestorePlan, prepare};
+use eyrie_backup::restore::{Invocation, PreparedRestore, Request, RestorePlan, prepare};
 use eyrie_backup::{ErrorKind, Result};
 use serde_json::json;
 
@@ -72,7 +72,7 @@ async fn plan_and_run(
     let shows_plan = request.invocation.shows_plan;
     let prepared = prepare(archive, request, &progress.reporter()).await;
     progress.finish();
-    let prepared = match prepared {
+    let prepared = match prepared.and_then(PreparedRestore::check_space) {
         Ok(prepared) => prepared,
         Err(error) => return print_error(output, &error, REFUSED),
     };
@@ -85,10 +85,12 @@ async fn plan_and_run(
         }
         return DONE;
     };
-    if let Err(error) = confirm(plan) {
-        return print_error(output, &error, REFUSED);
-    }
-    if let Err(error) = prepared.check_point().await {
+    let last_checks = async {
+        confirm(plan)?;
+        prepared.check_point().await?;
+        prepared.probe_before_deletion().await
+    };
+    if let Err(error) = last_checks.await {
         return print_error(output, &error, REFUSED);
     }
     if let Err(error) = make_room.await {

@@ -25,6 +25,8 @@ const JOURNAL_FILE: &str = "eyrie-recovery.json";
 const WORKER_SERVICE: &str = "eyrie-recover";
 /// The label of workers. Its value is the name of the project.
 const RECOVERY_LABEL: &str = "io.eyrie.recovery-of";
+/// Starts services, and leaves existing containers as they are.
+const START: &[&str] = &["up", "--detach", "--no-deps", "--no-recreate"];
 const ONE_MACHINE: &str = "a Compose project has only one machine";
 
 /// A Compose project, with its backup agent.
@@ -35,6 +37,7 @@ pub struct ComposeSite {
     agent: Service,
     layout: Layout,
     members: Vec<MemberData>,
+    is_dry_run: bool,
     /// Keeps other commands out, as long as it is open.
     _lock: File,
 }
@@ -102,7 +105,28 @@ impl ComposeSite {
                 false => compose.tool().command_line(&["logs", "--tail=20"]),
             },
         };
-        Ok(Self { compose, project, agent, layout, members, _lock: lock })
+        Ok(Self { compose, project, agent, layout, members, is_dry_run: false, _lock: lock })
+    }
+
+    /// From now on, the examination starts no service. If one that Milvus depends on is stopped, returns how to start it.
+    ///
+    /// # Errors
+    /// Compose does not respond.
+    pub fn begin_dry_run(&mut self) -> Result<Option<String>> {
+        self.is_dry_run = true;
+
+        let mut stopped = Vec::new();
+        for name in self.list_dependencies() {
+            if !stopped.contains(&name) && self.run_on(&["ps", "--quiet"], &[name])?.trim().is_empty() {
+                stopped.push(name);
+            }
+        }
+
+        let (names, command) =
+            (stopped.join(", "), self.compose.tool().command_line(&[START, stopped.as_slice()].concat()));
+        Ok((!stopped.is_empty()).then(|| {
+            format!("start the stopped services that Milvus depends on ({names}), since a dry run starts nothing: `{command}`")
+        }))
     }
 
     /// The data directory of a member, if it is on no volume, and so is lost whenever its container is replaced.
@@ -132,12 +156,11 @@ impl ComposeSite {
         self.compose.tool().run(&[command, &["--"], services].concat())
     }
 
-    /// Starts what Milvus depends on except the store, such as `MinIO`.
-    fn start_dependencies(&self) -> Result<()> {
+    /// The services that Milvus depends on except the store, such as `MinIO`.
+    fn list_dependencies(&self) -> Vec<&str> {
         let own = [Part::Milvus, Part::Agent, Part::Store].map(|part| self.names(part)).concat();
         let all = self.project.milvus.iter().flat_map(|service| fields(&service.definition["depends_on"]));
-        let others: Vec<&str> = all.map(|(name, _)| name.as_str()).filter(|name| !own.contains(name)).collect();
-        self.run_on(&["up", "--detach", "--no-deps", "--no-recreate"], &others).map(drop)
+        all.map(|(name, _)| name.as_str()).filter(|name| !own.contains(name)).collect()
     }
 
     fn run_container(&self, access: Access, order: &Order, progress: Progress<'_>) -> Result<Reply> {
@@ -264,7 +287,7 @@ impl Site for ComposeSite {
         }
         if part != Part::Agent {
             // The plan was made for these containers, whatever the files say now.
-            return self.run_on(&["up", "--detach", "--no-deps", "--no-recreate"], &self.names(part)).map(drop);
+            return self.run_on(START, &self.names(part)).map(drop);
         }
         if self.is_started(part)? {
             // Its mounts may be those of folders that were deleted.
@@ -303,8 +326,9 @@ impl Site for ComposeSite {
 
     fn run_worker(&mut self, access: Access, _: Option<&str>, order: &Order, progress: Progress<'_>) -> Result<Reply> {
         // After `docker compose down`, only a running object store can tell whether its bucket is lost.
-        if access == Access::WriteMilvus || matches!(&order.task, Task::Examine(point) if !point.is_rehearsal) {
-            self.start_dependencies()?;
+        let examines_for_run = !self.is_dry_run && matches!(&order.task, Task::Examine(point) if !point.is_rehearsal);
+        if access == Access::WriteMilvus || examines_for_run {
+            self.run_on(START, &self.list_dependencies())?;
         }
         let inner = match access {
             Access::ReadMember(index) | Access::WriteMember(index) => self.members[index].inner.as_ref(),

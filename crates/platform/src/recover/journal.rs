@@ -27,6 +27,9 @@ pub struct Journal {
     /// The timeline and the revision that are held against retention.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held: Option<(u32, i64)>,
+    /// Whether the right to write to Milvus's bucket must be tried first. A stored journal is past that.
+    #[serde(skip)]
+    pub needs_probe: bool,
     /// The store's server.
     pub format: Option<StoreFormat>,
     /// The archive's folder, if it is not in a bucket.
@@ -117,6 +120,7 @@ impl Journal {
             choice: options.choice.clone(),
             point: None,
             held: None,
+            needs_probe: false,
             format: options.choice.format.or(layout.store.as_ref().ok().map(|store| store.format)),
             archive_folder: findings.archive.folder.clone(),
             undo_timeline: None,
@@ -191,6 +195,7 @@ impl Journal {
             self.share_copying(&Step::RestoreData, Some(preview.revision));
         }
         self.point = Some(point);
+        self.needs_probe = preview.writes_to_bucket;
         self.held = Some((preview.timeline, preview.revision));
     }
 

@@ -97,6 +97,18 @@ impl Recovery<'_> {
         Ok(findings.into())
     }
 
+    /// Tries the right to write to Milvus's bucket, if the plan needs that right. Call it after the confirmation.
+    ///
+    /// # Errors
+    /// The bucket refuses, or the worker has failed.
+    pub fn probe_bucket(&mut self, journal: &Journal) -> Result<()> {
+        if !journal.needs_probe {
+            return Ok(());
+        }
+        self.ask(Access::Archive, None, Task::ProbeBucket)
+            .map_err(|error| error.safe("Nothing was stopped or replaced"))
+    }
+
     /// Executes the remaining steps. The journal stays until [`Site::delete_journal`], so that the report is not lost.
     ///
     /// # Errors
@@ -364,6 +376,7 @@ impl Recovery<'_> {
             task,
             Task::InspectMember { .. }
                 | Task::WatchArchive
+                | Task::ProbeBucket
                 | Task::Hold { .. }
                 | Task::Release { .. }
                 | Task::ArchiveRows

@@ -64,6 +64,8 @@ pub enum Task {
         /// Its revision.
         revision: i64,
     },
+    /// Writes and deletes an object in Milvus's bucket, which is created if it is missing.
+    ProbeBucket,
     /// Makes Milvus flush, and waits until the archive has its rows. Replies with null, or with why it does not.
     ArchiveRows,
     /// Copies the objects that the running store needs. Replies with [`Written`].
@@ -320,6 +322,9 @@ pub struct Preview {
     pub has_objects: bool,
     /// Whether only the bucket does; their number and size are then unknown.
     pub is_in_bucket: bool,
+    /// Whether the restore writes objects or a queue to a bucket on a server.
+    #[serde(default)]
+    pub writes_to_bucket: bool,
     /// Whether it has the newest writes of its timeline.
     #[serde(default)]
     pub is_newest: bool,

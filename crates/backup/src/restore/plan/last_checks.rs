@@ -8,9 +8,11 @@ use eyrie_object_storage::bucket::BucketUrl;
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 use rustix::io::Errno;
 
-use super::PreparedRestore;
+use super::{ObjectAction, PreparedRestore};
+use crate::findings::Warning;
 use crate::repository::readers;
 use crate::restore::targets::MetadataTarget;
+use crate::restore::{FreeSpace, OldQueueUse, probe_bucket};
 use crate::{Error, ErrorKind, Result};
 
 impl PreparedRestore {
@@ -21,6 +23,39 @@ impl PreparedRestore {
     #[boxed(?Send)]
     pub async fn check_point(&self) -> Result<()> {
         readers::check_point(&self.archive, (self.plan.timeline, self.plan.revision)).await
+    }
+
+    /// Checks that a folder has room for the missing objects. In doubt, adds a warning to the plan.
+    ///
+    /// # Errors
+    /// They cannot fit.
+    pub fn check_space(mut self) -> Result<Self> {
+        if let Some(objects) = &self.plan.objects
+            && let Ok(BucketUrl::File(folder)) = BucketUrl::parse(&objects.to)
+            && let Some(space) = FreeSpace::find_shortage(&folder, objects.copy_bytes)
+        {
+            // a replaced object frees its space
+            let missing = self.objects.values().filter(|object| object.action == ObjectAction::Copy);
+            let warning = space.check(missing.map(|object| object.entry.len).sum())?;
+            self.plan.warnings.extend(warning.map(Warning::Reported));
+        }
+        Ok(self)
+    }
+
+    /// Tries to write to the bucket, if the caller will delete topics first. Any other restore begins with the objects.
+    ///
+    /// # Errors
+    /// The bucket refuses.
+    #[boxed(?Send)]
+    pub async fn probe_before_deletion(&self) -> Result<()> {
+        let deletes_topics =
+            self.request.changes.as_ref().is_some_and(|changes| changes.queue_use == OldQueueUse::Delete);
+        match (&self.target, &self.plan.objects) {
+            (Some(target), Some(objects)) if deletes_topics && objects.copy > 0 && !objects.server.is_empty() => {
+                probe_bucket(&target.bucket, &objects.prefix).await
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Checks that a broker would take the messages that were planned for a private queue.

@@ -133,12 +133,19 @@ impl Recover {
             eprintln!("Using the private key in {KEY_FILE}");
             options.keys = Secret::new(key.reveal());
         }
+        let mut start_advice = None;
         let mut site: Box<dyn Site> = match &self.kubernetes {
             Some(release) => {
                 let kubectl = Kubectl::new(&release.namespace, self.context.as_deref());
                 Box::new(KubernetesSite::open(kubectl, &release.name, options.timeout)?)
             }
-            None => Box::new(ComposeSite::open(find_project(&self.compose, self.container.as_deref())?)?),
+            None => {
+                let mut site = ComposeSite::open(find_project(&self.compose, self.container.as_deref())?)?;
+                if self.dry_run {
+                    start_advice = site.begin_dry_run()?;
+                }
+                Box::new(site)
+            }
         };
         let output = self.output;
         let show = move |line: &str| match output {
@@ -147,7 +154,7 @@ impl Recover {
         };
         let mut recovery = Recovery { site: site.as_mut(), options: &options, progress: &show };
 
-        let journal = match recovery.prepare()? {
+        let journal = match recovery.prepare().map_err(|error| prepend_advice(error, start_advice.as_deref()))? {
             Prepared::Plan(journal) => *journal,
             Prepared::Intact(count) => {
                 if !self.dry_run {
@@ -164,7 +171,7 @@ impl Recover {
             self.print_text("Nothing was changed.\n");
             return Ok(DONE);
         }
-        if let Err(error) = self.confirm() {
+        if let Err(error) = self.confirm().and_then(|()| recovery.probe_bucket(&journal)) {
             // an unfinished recovery still needs its point
             if journal.runs == 0 {
                 recovery.release_point(&journal);
@@ -279,4 +286,14 @@ impl Recover {
             out(text);
         }
     }
+}
+
+/// Keeps the error's own advice: a stopped service may be a finished job, and not the cause.
+fn prepend_advice(error: Error, first: Option<&str>) -> Error {
+    let next = match (first, error.next_step()) {
+        (None, _) => return error,
+        (Some(first), "") => first.to_owned(),
+        (Some(first), own) => format!("{first}. If this message stays, {own}"),
+    };
+    error.advise(next)
 }

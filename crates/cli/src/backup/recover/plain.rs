@@ -12,7 +12,7 @@ use eyrie_object_storage::progress::{Event, Reporter};
 use serde_json::json;
 
 use super::Recover;
-use crate::backup::settings::{identities, open_archive};
+use crate::backup::settings::{identities, open_archive, or_found};
 use crate::backup::{DONE, FAILED, whole};
 use crate::progress::Progress;
 
@@ -20,7 +20,11 @@ impl Recover {
     /// An error means that this command has changed nothing.
     pub(super) async fn recover_plain(&self) -> Result<i32> {
         let options = self.options()?;
-        let (config, archive) = self.settings.archive_with(&identities(&self.identity)?)?;
+        let config = self.settings.config()?;
+        let keys = or_found(identities(&self.identity)?, &config);
+        recovery::check_secrets(&config, &keys, self.at.is_some()).await?;
+
+        let archive = self.settings.open_with_copies(&config, &keys)?;
         let timeline = self.timeline.map(TimelineId);
         let mut config = recovery::complete_config(config, &archive, timeline, &|title| self.ask_secret(title)).await?;
         apply_queue_switch(&mut config, &archive, timeline).await;

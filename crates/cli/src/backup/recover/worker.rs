@@ -42,7 +42,13 @@ impl RecoverWorker {
         }
         let given = if order.keys.is_empty() { Identities::default() } else { Identities::parse(&order.keys)? };
         let identities = or_found(given, &config);
-        Ok(Worker { config, identities, order, reporter: Progress::new("recover", Output::Text).reporter() })
+        Ok(Worker {
+            config,
+            identities,
+            order,
+            reporter: Progress::new("recover", Output::Text).reporter(),
+            can_stop_milvus: true,
+        })
     }
 }
 

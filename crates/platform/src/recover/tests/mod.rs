@@ -193,7 +193,7 @@ impl Site for FakeSite {
                 assert!(self.started.contains(&Part::Milvus) && self.started.contains(&Part::Agent));
                 json!(null)
             }
-            Task::Hold { .. } | Task::Release { .. } => json!(null),
+            Task::Hold { .. } | Task::Release { .. } | Task::ProbeBucket => json!(null),
             Task::WatchArchive => json!(self.other_writer),
             Task::CopyShare { point, number, count, .. } => {
                 assert_eq!(self.started.contains(&Part::Milvus), point.is_none());

@@ -44,6 +44,19 @@ fn a_store_that_listens_is_replaced_only_on_request_or_without_its_volumes() {
 }
 
 #[test]
+fn only_a_bucket_that_will_be_written_is_probed() {
+    for writes_to_bucket in [false, true] {
+        let (mut site, options) = (FakeSite::new(Err("connection refused".into())), options(None));
+        site.findings.preview.as_mut().unwrap().as_mut().unwrap().writes_to_bucket = writes_to_bucket;
+
+        let mut recovery = Recovery { site: &mut site, options: &options, progress: &|_| {} };
+        let Prepared::Plan(journal) = recovery.prepare().unwrap() else { panic!("no plan") };
+        recovery.probe_bucket(&journal).unwrap();
+        assert_eq!(site.tasks.contains(&Task::ProbeBucket), writes_to_bucket);
+    }
+}
+
+#[test]
 fn the_plan_warns_of_a_stopped_store_with_data() {
     let mut site = FakeSite::new(Err("connection refused".into()));
     site.findings.signs_of_life.data_dir = Some("/var/lib/etcd".into());
