@@ -160,6 +160,24 @@ async fn restore_killed_after_any_object_is_repeated() {
 }
 
 #[tokio::test]
+async fn a_log_that_was_emptied_in_an_active_segment_begins_with_its_next_block() {
+    let (bucket, all) = (Bucket::memory(), messages(KIND, 1, 14));
+    write(&queue(&bucket), &channel(1), &all).await.unwrap();
+    let read_without = async |names: &[&str], from: &[u8]| {
+        for name in names {
+            bucket.delete(&format!("files/wp/1/{name}")).await.unwrap();
+        }
+        read_all(&mut *queue(&bucket).reader(), &channel(1), from, 1).await.unwrap()
+    };
+
+    assert_eq!(read_without(&["1/0.blk", "1/footer.blk"], &all[7].id).await, [], "block 0 may be on its way");
+
+    let rest = read_without(&["0/0.blk", "0/1.blk", "0/footer.blk"], KIND.start()).await;
+    assert!((1..7).contains(&rest.len()) && all.ends_with(&rest));
+    assert_eq!(read_without(&[], &all[7].id).await, rest);
+}
+
+#[tokio::test]
 async fn deleted_segment_ends_the_batch_and_damage_is_an_error() {
     let bucket = Bucket::memory();
     let all = messages(KIND, 1, 21);

@@ -89,9 +89,13 @@ pub(super) fn block_name(number: u32) -> String {
     format!("{number}.blk")
 }
 
-/// The number of blocks from 0 on. They are uploaded in parallel, and those behind a gap are not acknowledged.
-pub(super) fn count_blocks(names: &BTreeSet<String>) -> u32 {
-    (0..u32::MAX).find(|number| !names.contains(&block_name(*number))).unwrap_or(u32::MAX)
+/// The first missing block from `first` on. Blocks are uploaded in parallel, and those behind a gap are not acknowledged.
+pub(super) fn find_missing_block(names: &BTreeSet<String>, first: u32) -> u32 {
+    (first..u32::MAX).find(|number| !names.contains(&block_name(*number))).unwrap_or(u32::MAX)
+}
+
+pub(super) fn find_lowest_block(names: &BTreeSet<String>) -> Option<u32> {
+    names.iter().filter_map(|name| name.strip_suffix(".blk")?.parse().ok()).min()
 }
 
 fn or_missing<T>(result: eyrie_object_storage::Result<T>) -> Result<Option<T>> {

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::Position;
 use super::format::{Block, Footer};
-use super::log::{FOOTER_NAME, Log, Slot, block_name, count_blocks};
+use super::log::{FOOTER_NAME, Log, Slot, block_name, find_lowest_block, find_missing_block};
 use crate::batch::BatchBuilder;
 use crate::message::Envelope;
 use crate::{Batch, Channel, Message, QueueReader, Result, limits};
@@ -41,6 +41,8 @@ struct Scan {
     next_block: Option<u32>,
     /// The value of `next_block` after the batch's last message.
     block_after_last: Option<u32>,
+    /// The block with which the segment begins.
+    first_block: u32,
 }
 
 /// Where the read of a segment stopped.
@@ -73,7 +75,7 @@ impl QueueReader for Reader {
         let batch = BatchBuilder::new(from.id(), max_bytes);
         let Some(id) = channel.log_id else { return Ok(batch.finish_at_end()) };
         let log = Log::new(&self.bucket, id)?;
-        let mut scan = Scan { log, batch, next: from, next_block: None, block_after_last: None };
+        let mut scan = Scan { log, batch, next: from, next_block: None, block_after_last: None, first_block: 0 };
 
         let cursor = self.cursors.remove(&id).filter(|cursor| {
             cursor.message.id == from.id() && cursor.listed_at.elapsed() < limits::WOODPECKER_CURSOR_LIFETIME
@@ -147,6 +149,7 @@ impl Scan {
                     return Ok(LogEnd::BatchEnded);
                 }
                 self.enter_segment(later);
+                self.next_block = None;
             } else if !names.contains(FOOTER_NAME) && names.iter().any(|name| name.starts_with("m_")) {
                 return Err(self.missing_footer());
             } else {
@@ -158,6 +161,7 @@ impl Scan {
     fn enter_segment(&mut self, segment: i64) {
         self.next = Position { segment, entry: 0 };
         self.next_block = Some(0);
+        self.first_block = 0;
     }
 
     async fn read_segment(&mut self) -> Result<SegmentEnd> {
@@ -227,10 +231,20 @@ impl Scan {
     }
 
     /// Finds a block of an active segment that does not begin after the next entry, as late as possible.
-    async fn find_block(&self) -> Result<u32> {
+    async fn find_block(&mut self) -> Result<u32> {
         let segment = self.next.segment;
-        let mut low = 0;
-        let mut high = count_blocks(&self.log.list(segment).await?).saturating_sub(1);
+        let names = self.log.list(segment).await?;
+
+        // A Milvus whose log was emptied goes on in the middle of its segment. In a later segment, block 0 is on its way.
+        if let Some(lowest @ 1..) = find_lowest_block(&names)
+            && !names.contains(FOOTER_NAME)
+            && self.log.first_segment_from(0).await? == Some(segment)
+        {
+            self.first_block = lowest;
+        }
+
+        let mut low = self.first_block;
+        let mut high = find_missing_block(&names, low).saturating_sub(1);
         // A follower is mostly at the last block.
         let mut probe = high;
         while low < high {
@@ -247,8 +261,8 @@ impl Scan {
     fn take(&mut self, block: Block, name: &str) -> Result<bool> {
         let segment = self.next.segment;
         if block.index.first_entry > self.next.entry {
-            // Only a restored log begins in the middle of a segment.
-            if block.index.number > 0 {
+            // Only a restored or emptied log begins in the middle of a segment.
+            if block.index.number > self.first_block {
                 return Err(self.log.damage(segment, name, "does not continue the block before"));
             }
             if !self.batch.try_skip_gap() {

@@ -10,7 +10,7 @@ use tokio::sync::Mutex;
 
 use super::format::{BlockIndex, FileEnd, Footer, Placement, encode_header};
 use super::local_log::LocalLog;
-use super::log::{FOOTER_NAME, Log, Slot, block_name, count_blocks};
+use super::log::{FOOTER_NAME, Log, Slot, block_name, find_missing_block};
 use crate::Result;
 use crate::files::run_blocking;
 
@@ -118,7 +118,7 @@ fn len_of(blocks: &[BlockIndex]) -> u64 {
 async fn read_open_objects(log: &Log, segment: i64) -> Result<Option<Vec<BlockIndex>>> {
     let names = log.list(segment).await?;
     let mut blocks = Vec::new();
-    for number in 0..count_blocks(&names) {
+    for number in 0..find_missing_block(&names, 0) {
         if let Slot::Block(block) = log.read_block(segment, &block_name(number)).await? {
             blocks.push(block.index);
         }
