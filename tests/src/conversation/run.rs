@@ -184,8 +184,8 @@ impl<'a> Talk<'a> {
             all.push_str("\\no newline\n");
         }
         for line in stderr.lines().filter(|l| !is_log_line(l)) {
-            // A crash of a Go program: what it says before is its message, the rest are addresses.
-            if line.starts_with("goroutine ") {
+            // A crash of a Go program. Not even its message is certain, since two goroutines may panic at once.
+            if line.starts_with("panic: ") {
                 all.push_str("! (stack trace)\n");
                 break;
             }
