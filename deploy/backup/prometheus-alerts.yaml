@@ -94,7 +94,7 @@ groups:
           summary: Milvus has stored rows twice, or has skipped a flush
           description: Stop its clients. The agent's /healthz names the point in time to go back to.
       - alert: EyrieBackupWritesLost
-        expr: eyrie_backup_alarm{alarm=~"restore_incomplete|writes_lost"} == 1
+        expr: eyrie_backup_alarm{alarm="restore_incomplete"} == 1 or eyrie_backup_alarm{alarm="writes_lost"} == 1
         labels: {severity: critical}
         annotations:
           summary: Milvus is missing writes that the archive has

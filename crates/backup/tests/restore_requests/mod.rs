@@ -107,7 +107,7 @@ pub(crate) async fn note_of(archive: &Bucket, request: Request) -> Vec<u8> {
     let MetadataTarget::Members(mut to) = request.metadata.clone().unwrap() else { panic!("members") };
     to.folder = Some(dir.path().join("x"));
     to.write.iter_mut().for_each(|one| one.data_dir = dir.path().join("x").join(&one.name));
-    // the WAL directory of the last member exists already
+    // the WAL directory of the last member gets a log after the plan
     let blocked = dir.path().join("log");
     std::fs::create_dir(&blocked).unwrap();
     to.write[2].wal_dir = Some(blocked.clone());
@@ -119,7 +119,7 @@ pub(crate) async fn note_of(archive: &Bucket, request: Request) -> Vec<u8> {
     )
     .await;
     let prepared = prepared.unwrap();
-    std::fs::write(blocked.join("file"), b"x").unwrap();
+    std::fs::write(blocked.join("0-1.wal"), b"x").unwrap();
     prepared.run(&Reporter::none()).await.unwrap_err();
     std::fs::read(note).unwrap()
 }
