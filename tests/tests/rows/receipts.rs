@@ -29,6 +29,15 @@ fn check_passes_only_once_milvus_has_opened_the_rebuilt_queue() -> Result<()> {
 }
 
 #[test]
+fn check_says_that_it_cannot_read_the_receipt() -> Result<()> {
+    let (mut queue, _) = restore_four_rows()?;
+    queue.milvus.store.kill9()?;
+    let checked = check(&queue, 0)?;
+    ensure!(checked.starts_with("OK for the archive only"), "{checked}");
+    Ok(())
+}
+
+#[test]
 fn a_milvus_on_an_empty_queue_fails_check_and_the_cure_brings_its_rows_back() -> Result<()> {
     let (mut queue, insert) = restore_four_rows()?;
     move_to(&mut queue, "empty")?;

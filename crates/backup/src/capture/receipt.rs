@@ -39,17 +39,17 @@ pub(crate) struct ReplaySummary {
     pub(crate) channels: BTreeMap<String, Vec<ReplayedShard>>,
 }
 
-/// Whether the source is a restored store that no backup has followed yet. False if the source does not respond.
+/// Whether the source is a restored store that no backup has followed yet. `None` if the source cannot be read in time.
 #[boxed]
-pub async fn has_unfollowed_restore(config: &Config, catalog: &Catalog) -> bool {
+pub async fn has_unfollowed_restore(config: &Config, catalog: &Catalog) -> Option<bool> {
     if config.milvus.is_none() || config.source.endpoints.is_empty() {
-        return false;
+        return Some(false);
     }
-    let Ok(settings) = config.source() else { return false };
-    match tokio::time::timeout(RECEIPT_READ_LIMIT, Source::connect(&settings)).await {
-        Ok(Ok(source)) => has_new_receipt(&source, catalog).await,
-        _ => false,
-    }
+
+    let settings = config.source().ok()?;
+    let source = tokio::time::timeout(RECEIPT_READ_LIMIT, Source::connect(&settings)).await.ok()?.ok()?;
+    let receipt = tokio::time::timeout(RECEIPT_READ_LIMIT, RestoreReceipt::read(&source)).await.ok()?.ok()?;
+    Some(receipt.is_some_and(|receipt| receipt.is_new(catalog)))
 }
 
 /// Whether the source shows in time that it has a receipt that [is new](RestoreReceipt::is_new).

@@ -15,6 +15,8 @@ use crate::output::out;
 
 /// The first word of the output if the backup works, and only waits for a restored Milvus.
 pub(super) const WAITING: &str = "WAITING";
+/// The first line if the store may have a receipt that this command cannot see.
+const ARCHIVE_ONLY: &str = "OK for the archive only: the store cannot be read, so a restored Milvus is not verified";
 
 #[derive(clap::Args)]
 pub(super) struct Check {
@@ -51,7 +53,9 @@ impl Check {
         let limits = CheckLimits { max_age: self.max_age, max_row_age: self.max_row_age };
         let mut found = find_problems(&config, (&reading, &verdict), limits, now);
         found.extend(unusable.clone().map(Problem::FilesUnusable));
-        if found.is_empty() && has_unfollowed_restore(&config, &reading.catalog).await {
+        let is_unfollowed =
+            if found.is_empty() { has_unfollowed_restore(&config, &reading.catalog).await } else { Some(false) };
+        if is_unfollowed == Some(true) {
             found.push(Problem::RestoreNotFollowed);
         }
         let problems: Vec<String> = found.iter().map(ToString::to_string).collect();
@@ -76,6 +80,7 @@ impl Check {
         let headline = match &found[..] {
             [] if !lost_writes.is_empty() => "WARNING: the backup works, but Milvus's queue has lost writes".to_owned(),
             [] if queue_loss.is_some() => "OK, but the row log has a gap; Milvus may have lost writes".to_owned(),
+            [] if is_unfollowed.is_none() => ARCHIVE_ONLY.to_owned(),
             [] => "OK".to_owned(),
             [Problem::WrongRows(wrong)] if wrong.is_waiting() => format!("{WAITING}: {wrong}"),
             _ => format!("FAILED: {}", problems.join("; ")),
