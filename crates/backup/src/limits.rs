@@ -517,6 +517,8 @@ pub(crate) const RECOVERY_STORE_LIMIT: Duration = Duration::from_secs(20);
 pub(crate) const RECOVERY_CALL_LIMIT: Duration = Duration::from_secs(120);
 /// Pause between two such attempts. Each may read the catalog.
 pub(crate) const RECOVERY_POLL: Duration = Duration::from_secs(2);
+/// Time in which a running Milvus saves its clock, which it does every three seconds.
+pub(crate) const RECOVERY_CLOCK_WAIT: Duration = Duration::from_secs(5);
 /// Time in which a store or a Milvus that should be stopped would respond.
 pub(crate) const RECOVERY_SILENCE_LIMIT: Duration = Duration::from_secs(3);
 /// Time limit of a request to Milvus's port for health checks, and of a connection to its API.

@@ -65,6 +65,21 @@ fn the_bucket_of_production_is_recognized_however_it_is_named() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn the_queue_of_a_running_milvus_is_not_replaced() -> Result<()> {
+    let (production, _spare) = start()?;
+    let before = files(&production.path("milvus"))?;
+    let text = production.run(
+        r#"etcdctl put by-dev/meta/session/mixcoord '{"ServerID":1,"ServerName":"mixcoord","Version":"2.6.3"}'
+        (eyrie backup restore --at latest --into-existing --move-queue-aside --data-dir new || true; touch ended) &
+        until [ -e ended ]; do etcdctl put by-dev/kv/gid/timestamp "$(date +%T)"; sleep 1; done"#,
+    )?;
+
+    ensure!(text.contains("Milvus is running, and this restore"), "{text}");
+    ensure!(files(&production.path("milvus"))? == before, "the bucket or the queue has changed");
+    Ok(())
+}
+
 /// Returns production, and the spare machine.
 fn start() -> Result<(Machine, Machine)> {
     let scene = Scene::unpack("2.6.3-local", true)?;

@@ -103,6 +103,12 @@ impl LiveStore {
         self.layout.as_ref().is_some_and(|layout| layout.classes.contains_key(Key::Session(String::new()).class()))
     }
 
+    /// The time that Milvus has saved last, as it is stored.
+    pub(super) fn into_clock(self) -> Option<Vec<u8>> {
+        let clock_key = LogPositions::clock_key(&self.layout.as_ref()?.roots);
+        self.keys.iter().find(|(key, _)| *key == clock_key.as_bytes()).map(|(_, value)| value.to_vec())
+    }
+
     /// The collections, with the rows that Milvus has flushed.
     pub(super) fn collections(&self) -> Vec<Expected> {
         let Some(layout) = &self.layout else { return Vec::new() };

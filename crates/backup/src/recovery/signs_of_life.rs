@@ -14,25 +14,34 @@ use tokio::net::{TcpStream, UnixStream};
 use super::data_dir::has_store;
 use super::described::read_last_setup;
 use super::live::{ArchiveState, LiveStore, read_catalog};
+use super::worker::invalid;
 use crate::Result;
 use crate::config::Config;
-use crate::limits::{RECOVERY_POLL, RECOVERY_SILENCE_LIMIT, WRITER_QUIET};
-use crate::repository::Archive;
+use crate::limits::{RECOVERY_CLOCK_WAIT, RECOVERY_POLL, RECOVERY_SILENCE_LIMIT, WRITER_QUIET};
 use crate::repository::catalog::is_dead;
-use crate::restore::MetadataTarget;
+use crate::repository::{Archive, When};
+use crate::restore::{MetadataTarget, OldQueueUse, Request};
 
 /// Checks that a restore into Milvus's own bucket or queue does not take an unreachable store for a lost one.
 ///
 /// # Errors
-/// The store shows a sign of life, or the archive cannot be read.
+/// The store shows a sign of life, the queue of a running Milvus would be replaced, or the archive cannot be read.
 #[boxed(?Send)]
-pub async fn check_store_is_reached_or_lost(config: &Config, is_rollback: bool, reporter: &Reporter) -> Result<()> {
+pub async fn check_store_is_reached_or_lost(config: &Config, request: &Request, reporter: &Reporter) -> Result<()> {
+    let is_rollback = request.point.when != When::Default;
+    let replaces_queue = request.changes.as_ref().is_some_and(|changes| changes.queue_use == OldQueueUse::MoveAside);
+
     // the plan has more to say about such an archive
     let Ok(state) = ArchiveState::read(config).await else { return Ok(()) };
     let (listener, failure) = match find_listener(config).await {
         None => (None, Some("no endpoint responds".to_owned())),
         listener => match LiveStore::read(config, state.choose_root(config)).await {
-            Ok(store) if state.is_archive_of(&store) => return Ok(()),
+            Ok(store) if state.is_archive_of(&store) => {
+                if replaces_queue && store.is_milvus_running() {
+                    check_clock_is_stopped(config, state.choose_root(config), store).await?;
+                }
+                return Ok(());
+            }
             Ok(_) => (None, None),
             Err(error) => (listener, Some(error.cause)),
         },
@@ -111,6 +120,19 @@ fn find_last_contact(catalog: &Catalog, state: &ArchiveState) -> Option<UnixMill
     let line = catalog.current();
     let has_collections = line.summary_at(line.newest_revision()?)?.summary.collections > 0;
     (line.id == state.current && has_collections).then_some(line.seen?.at_ms)
+}
+
+/// A killed Milvus keeps its sessions for a minute, but no longer saves its clock.
+async fn check_clock_is_stopped(config: &Config, root: &str, store: LiveStore) -> Result<()> {
+    let before = store.into_clock();
+    tokio::time::sleep(RECOVERY_CLOCK_WAIT).await;
+    if LiveStore::read(config, root).await?.into_clock() == before {
+        return Ok(());
+    }
+    Err(invalid("Milvus is running, and this restore would use its bucket or replace its message queue").advise(
+        "stop Milvus, and run this again. For a second Milvus, name a new bucket in --to-bucket and a new queue in \
+         --to-queue",
+    ))
 }
 
 async fn dial(endpoint: &str) -> io::Result<()> {

@@ -312,7 +312,8 @@ impl Renderer {
                 let named = self.typed.with(&["--to-queue", &queue.to_string()]);
                 choices.push(format!("if the restore of another member has just rebuilt it, run {named}"));
             }
-            choices.push("for a second Milvus, name a new queue with --to-queue".into());
+            choices
+                .push("for a second Milvus, name a new queue with --to-queue, and give it a bucket of its own".into());
         }
         choices.join("; ")
     }

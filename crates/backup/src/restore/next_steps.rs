@@ -194,7 +194,7 @@ impl Outcome<'_> {
         }
         if client_urls.is_some() && self.request.operation() == Operation::Restore {
             details.push(
-                "If the old store runs at this address, stop it first; for a second Milvus, choose another address."
+                "If the old store runs at this address, stop it first; a second Milvus needs its own address, bucket and queue."
                     .into(),
             );
         }

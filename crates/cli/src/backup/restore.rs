@@ -9,7 +9,7 @@ use eyrie_backup::config::{Config, QueueConfig};
 use eyrie_backup::limits::BUMP_REVISION;
 use eyrie_backup::recovery::{check_store_is_reached_or_lost, find_store_of_bucket, is_own_bucket};
 use eyrie_backup::render::Operation;
-use eyrie_backup::repository::{Archive, When};
+use eyrie_backup::repository::Archive;
 use eyrie_backup::restore::{
     Changes, ClusterTarget, InstanceSelection, Invocation, MemberTarget, MetadataTarget, ObjectMode, ObjectRoot,
     ObjectsTarget, OldQueue, OldQueueUse, QueueTarget, Release, Request, Shard,
@@ -307,8 +307,8 @@ impl Restore {
             }
         }
         if is_in_place {
-            let (is_rollback, progress) = (request.point.when != When::Default, Progress::new("restore", self.output));
-            check_store_is_reached_or_lost(&config, is_rollback, &progress.reporter()).await?;
+            let progress = Progress::new("restore", self.output);
+            check_store_is_reached_or_lost(&config, &request, &progress.reporter()).await?;
         }
         Ok((archive, request))
     }
