@@ -178,6 +178,20 @@ async fn a_log_that_was_emptied_in_an_active_segment_begins_with_its_next_block(
 }
 
 #[tokio::test]
+async fn a_reader_notices_that_milvus_has_restarted_without_its_last_block() {
+    let (bucket, restarted, all) = (Bucket::memory(), Bucket::memory(), messages(KIND, 1, 14));
+    write(&queue(&bucket), &channel(1), &all[..7]).await.unwrap();
+    let mut reader = queue(&bucket).reader();
+    read_all(&mut *reader, &channel(1), KIND.start(), usize::MAX).await.unwrap();
+
+    write(&queue(&restarted), &channel(1), &[&all[..2], &all[7..]].concat()).await.unwrap();
+    for name in ["0/0.blk", "0/footer.blk", "1/0.blk"].map(|name| format!("files/wp/1/{name}")) {
+        bucket.put(&name, restarted.read(&name).await.unwrap()).await.unwrap();
+    }
+    assert_eq!(reader.read(&channel(1), &all[6].id, usize::MAX).await.unwrap().messages[0].id, all[7].id);
+}
+
+#[tokio::test]
 async fn deleted_segment_ends_the_batch_and_damage_is_an_error() {
     let bucket = Bucket::memory();
     let all = messages(KIND, 1, 21);

@@ -72,19 +72,24 @@ impl Reader {
 impl QueueReader for Reader {
     async fn read(&mut self, channel: &Channel, from: &[u8], max_bytes: usize) -> Result<Batch> {
         let from = Position::from_id(from)?.max(Position::default());
-        let batch = BatchBuilder::new(from.id(), max_bytes);
-        let Some(id) = channel.log_id else { return Ok(batch.finish_at_end()) };
-        let log = Log::new(&self.bucket, id)?;
-        let mut scan = Scan { log, batch, next: from, next_block: None, block_after_last: None, first_block: 0 };
+        let Some(id) = channel.log_id else { return Ok(BatchBuilder::new(from.id(), max_bytes).finish_at_end()) };
+        let mut scan = Scan::new(Log::new(&self.bucket, id)?, from, max_bytes);
 
         let cursor = self.cursors.remove(&id).filter(|cursor| {
             cursor.message.id == from.id() && cursor.listed_at.elapsed() < limits::WOODPECKER_CURSOR_LIFETIME
         });
         let listed_at = cursor.as_ref().map_or_else(Instant::now, |cursor| cursor.listed_at);
-        let end = match cursor {
+        let is_resumed = cursor.is_some();
+        let mut end = match cursor {
             Some(cursor) => scan.resume(cursor).await?,
             None => scan.run(Search::Listing).await?,
         };
+
+        // Milvus also begins a segment when it starts on an emptied log. The remembered message must not hide that loss.
+        if is_resumed && scan.last_segment() != Some(from.segment) {
+            scan = Scan::new(scan.log, from, max_bytes);
+            end = scan.run(Search::Listing).await?;
+        }
 
         if matches!(end, LogEnd::UnfinishedSegment) {
             let since = self.unfinished_since.entry((id, scan.next.segment)).or_insert_with(Instant::now);
@@ -115,6 +120,11 @@ enum Search {
 }
 
 impl Scan {
+    fn new(log: Log, from: Position, max_bytes: usize) -> Self {
+        let batch = BatchBuilder::new(from.id(), max_bytes);
+        Self { log, batch, next: from, next_block: None, block_after_last: None, first_block: 0 }
+    }
+
     async fn resume(&mut self, cursor: Cursor) -> Result<LogEnd> {
         self.batch.push(cursor.message);
         self.next.entry += 1;
@@ -288,8 +298,11 @@ impl Scan {
 
     /// Whether the batch's last message is in the segment that is being read.
     fn ends_in_segment(&self) -> bool {
-        let last = self.batch.last().and_then(|last| Position::from_id(&last.id).ok());
-        last.is_some_and(|last| last.segment == self.next.segment)
+        self.last_segment() == Some(self.next.segment)
+    }
+
+    fn last_segment(&self) -> Option<i64> {
+        Some(Position::from_id(&self.batch.last()?.id).ok()?.segment)
     }
 
     fn missing_footer(&self) -> crate::Error {
