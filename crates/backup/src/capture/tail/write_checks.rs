@@ -5,7 +5,7 @@ use std::time::Instant;
 use eyrie_archive::limits::COLLECTIONS_NAMED_MAX;
 use eyrie_archive::record::{ChannelMark, CheckState, CheckedWrites, NamedPoint, WriteCheck};
 use eyrie_archive::rows::RowLog;
-use eyrie_archive::{RecordBody, Revision};
+use eyrie_archive::{Catalog, EndBound, PointInTime, RecordBody, RestoreRequest, Revision, Scope};
 use eyrie_milvus::ids::CollectionId;
 use tokio::task::JoinSet;
 
@@ -63,9 +63,7 @@ impl Run<'_> {
             return Ok(());
         }
 
-        let revision = log.mark.revision;
-        let point =
-            (log.start.from <= revision).then(|| NamedPoint { timeline: line.id, revision, at: revision.to_string() });
+        let point = name_end(self.writer.catalog(), log);
         let check = WriteCheck::begin(CheckedWrites::EndedLog { log: log.start.began_ms }, point);
         self.writer.append(RecordBody::WriteCheck(check)).await
     }
@@ -148,6 +146,20 @@ impl Run<'_> {
         }
         self.writer.append(RecordBody::WriteCheck(check)).await
     }
+}
+
+/// The point in time that has all writes of a log. A time is better than a revision, which lasts beyond the log's end.
+fn name_end(catalog: &Catalog, log: &RowLog) -> Option<NamedPoint> {
+    let (timeline, until_ms) = (catalog.current().id, log.mark.until_ms);
+    let request =
+        RestoreRequest { at: PointInTime::Time(until_ms), timeline: Some(timeline), scope: Scope::MetadataOnly };
+    let (revision, at) = match catalog.resolve(request).map(|point| point.stop) {
+        Ok(EndBound::Revision(revision) | EndBound::Time { first: revision, .. }) if until_ms >= log.mark.newest_ms => {
+            (revision, until_ms.to_string())
+        }
+        _ => (log.mark.revision, log.mark.revision.to_string()),
+    };
+    (log.start.from <= log.mark.revision).then_some(NamedPoint { timeline, revision, at })
 }
 
 /// `log` is the subject of the check, if that is a row log that can still be checked. `open` has the marks of the open log.
