@@ -13,7 +13,7 @@ use super::agent::PlannedAgent;
 use super::object_findings::ObjectFindings;
 use super::plan::{RestorePlan, StoreCheck};
 use super::request::Request;
-use super::rows::QueueTarget;
+use super::rows::{OldQueueUse, QueueTarget};
 use super::settings::RestoredStore;
 use super::targets::{ClusterTarget, MemberTarget, MetadataTarget};
 use crate::findings::FollowUp;
@@ -338,6 +338,10 @@ impl Outcome<'_> {
                     "Add `agent.notify` if you had that. Set EYRIE_CONFIG to this file for other commands.".into(),
                 );
             }
+        }
+        if self.request.changes.as_ref().is_some_and(|changes| changes.queue_use == OldQueueUse::Untouched) {
+            step.details
+                .push("Skip this step if the archived Milvus still runs: the archive belongs to that one.".into());
         }
         step
     }

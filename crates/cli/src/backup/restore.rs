@@ -297,9 +297,9 @@ impl Restore {
         let request = self.request(&config, &token)?;
 
         let mut is_in_place = self.is_in_place(&config, &request);
-        if let (None, Some(to)) = (&config.milvus, request.objects.to())
+        if config.milvus.is_none()
             && (request.metadata.is_some() || may_replace_objects(&request))
-            && let Some(endpoints) = find_store_of_bucket(&archive, to).await
+            && let Some(endpoints) = find_store_of_bucket(&archive, &request).await
         {
             is_in_place = request.changes.is_some() && request.shard.is_none() || may_replace_objects(&request);
             if config.source.endpoints.is_empty() {
@@ -322,7 +322,7 @@ impl Restore {
             |address: &String| BucketUrl::parse(address).is_ok_and(|url| url.overlaps(&section.bucket.url));
         let has_same_bucket =
             to_bucket.as_ref().is_none_or(is_same_address) && to_bucket_config.is_none() && to_bucket_root.is_none()
-                || request.objects.to().is_some_and(|to| is_own_bucket(section, to));
+                || is_own_bucket(section, request);
 
         let (Some(changes), Some(_), None) = (&request.changes, &request.metadata, request.shard) else {
             return has_same_bucket && may_replace_objects(request);
