@@ -29,11 +29,18 @@ fn check_passes_only_once_milvus_has_opened_the_rebuilt_queue() -> Result<()> {
 }
 
 #[test]
-fn check_says_that_it_cannot_read_the_receipt() -> Result<()> {
-    let (mut queue, _) = restore_four_rows()?;
-    queue.milvus.store.kill9()?;
+fn check_knows_of_a_recovery_while_the_restored_store_is_down() -> Result<()> {
+    let mut queue = SmallQueue::start("")?;
+    queue.insert(4)?;
+    queue.take_ok()?;
+    queue.lose_store()?;
+    queue.milvus.backup_ok(&format!("restore {}", queue.targets("rehearsal")))?;
     let checked = check(&queue, 0)?;
     ensure!(checked.starts_with("OK for the archive only"), "{checked}");
+
+    queue.milvus.backup_ok("recover --yes --data-dir recovered")?;
+    let checked = check(&queue, 1)?;
+    ensure!(checked.contains("the store was restored"), "{checked}");
     Ok(())
 }
 

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::Result;
 use crate::config::Config;
 use crate::limits::{RECEIPT_READ_LIMIT, RESTORED_REVISION_JUMP};
+use crate::repository::Archive;
 use crate::source::{DownloadedSnapshot, Source};
 
 /// The receipt's key. It is outside of Milvus's root path.
@@ -39,13 +40,20 @@ pub(crate) struct ReplaySummary {
     pub(crate) channels: BTreeMap<String, Vec<ReplayedShard>>,
 }
 
-/// Whether the source is a restored store that no backup has followed yet. `None` if the source cannot be read in time.
+/// Whether the source is a restored store that no backup has followed yet. `None` if neither the source nor the archive says so.
 #[boxed]
-pub async fn has_unfollowed_restore(config: &Config, catalog: &Catalog) -> Option<bool> {
-    if config.milvus.is_none() || config.source.endpoints.is_empty() {
-        return Some(false);
+pub async fn has_unfollowed_restore(config: &Config, archive: &Archive, catalog: &Catalog) -> Option<bool> {
+    let has_source = config.milvus.is_some() && !config.source.endpoints.is_empty();
+    if has_source && let Some(is_restored) = ask_source(config, catalog).await {
+        return Some(is_restored);
     }
 
+    let is_marked = archive.has_restore_marker(catalog).await;
+    (is_marked || !has_source).then_some(is_marked)
+}
+
+/// Whether the source has a new receipt. `None` if the source cannot be read in time.
+async fn ask_source(config: &Config, catalog: &Catalog) -> Option<bool> {
     let settings = config.source().ok()?;
     let source = tokio::time::timeout(RECEIPT_READ_LIMIT, Source::connect(&settings)).await.ok()?.ok()?;
     let receipt = tokio::time::timeout(RECEIPT_READ_LIMIT, RestoreReceipt::read(&source)).await.ok()?.ok()?;

@@ -20,6 +20,7 @@ pub mod point_objects;
 pub mod probe;
 pub mod readers;
 pub(crate) mod relocation;
+mod restore_marker;
 pub(crate) mod rows;
 pub mod secrets;
 pub mod segment;

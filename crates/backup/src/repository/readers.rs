@@ -19,17 +19,17 @@ use super::{Archive, RequestedPoint, modified_at};
 use crate::repository::catalog;
 use crate::{Error, ErrorKind, Result};
 
-const FOLDER: &str = "readers/";
+pub(super) const FOLDER: &str = "readers/";
 /// Interval at which a lease is written again.
 const RENEW_EVERY: Duration = Duration::from_secs(300);
 /// Age at which a lease has ended: many renewals, and more than clocks differ.
 const LEASE_MS: u64 = 3600 * 1000;
 /// The end of the name of a recovery's lease, in the place of the nonce.
-const OF_RECOVERY: &str = "recover";
+pub(super) const OF_RECOVERY: &str = "recover";
 /// Age at which that lease has ended. A recovery may wait for its user overnight.
 const RECOVERY_LEASE_MS: u64 = 24 * LEASE_MS;
 /// A command does not wait longer than this for its lease to be written or removed.
-const WAIT_LIMIT: Duration = Duration::from_secs(10);
+pub(super) const WAIT_LIMIT: Duration = Duration::from_secs(10);
 
 /// The leases of a command. They are renewed until they are released or dropped.
 #[derive(Debug)]

@@ -16,7 +16,7 @@ use crate::output::out;
 /// The first word of the output if the backup works, and only waits for a restored Milvus.
 pub(super) const WAITING: &str = "WAITING";
 /// The first line if the store may have a receipt that this command cannot see.
-const ARCHIVE_ONLY: &str = "OK for the archive only: the store cannot be read, so a restored Milvus is not verified";
+const ARCHIVE_ONLY: &str = "OK for the archive only: the store cannot be read";
 
 #[derive(clap::Args)]
 pub(super) struct Check {
@@ -53,8 +53,11 @@ impl Check {
         let limits = CheckLimits { max_age: self.max_age, max_row_age: self.max_row_age };
         let mut found = find_problems(&config, (&reading, &verdict), limits, now);
         found.extend(unusable.clone().map(Problem::FilesUnusable));
-        let is_unfollowed =
-            if found.is_empty() { has_unfollowed_restore(&config, &reading.catalog).await } else { Some(false) };
+        let is_unfollowed = if found.is_empty() {
+            has_unfollowed_restore(&config, &archive, &reading.catalog).await
+        } else {
+            Some(false)
+        };
         if is_unfollowed == Some(true) {
             found.push(Problem::RestoreNotFollowed);
         }

@@ -24,7 +24,7 @@ use super::plan::{PreparedRestore, StoreCheck, check_store};
 use super::report::RestoreReport;
 use super::system_buckets::SystemBuckets;
 use super::targets::MetadataTarget;
-use super::{shards, summary};
+use super::{OldQueueUse, shards, summary};
 use crate::Result;
 use crate::findings::{Loss, Warning};
 use crate::repository::archive_reader::{create_temporary, temporary_fault};
@@ -89,12 +89,19 @@ impl PreparedRestore {
         self.move_queue_aside(reporter).await?;
 
         let Self { archive, request, mut plan, keys, buckets, rows, target, receipts, began, .. } = self;
+        let replaces_queue = request
+            .changes
+            .as_ref()
+            .is_some_and(|changes| changes.queue_use != OldQueueUse::Untouched && !changes.queue.is_private());
         let mut marker = None;
         if let Some(to) = request.metadata {
             let guard = to.write_marker(&plan)?;
             if let Some(rows) = rows {
                 reporter.step("rebuilding the message queue");
                 rows.rebuild(&archive.bucket, &archive.identities).await?;
+                if replaces_queue {
+                    archive.mark_restore().await;
+                }
             }
             reporter.step("writing the metadata");
             tokio::task::spawn_blocking(move || write_metadata(&to, unnamed, &Restored { keys, buckets })).await??;
