@@ -155,6 +155,7 @@ fn an_etcd_is_a_rival_only_at_the_address_of_a_present_member() -> Result<()> {
     ensure!(own.caller()?.put("a", b"1").is_err());
 
     let id = added.split_whitespace().nth(1).context("an ID")?;
+    retry(LIMIT, || own.etcdctl_ok(&["member", "list"]))?;
     retry(LIMIT, || own.etcdctl_ok(&["member", "remove", id]))?;
     retry(LIMIT, || own.caller()?.put("a", b"1"))
 }
@@ -177,6 +178,44 @@ fn a_forgotten_etcd_without_a_quorum_is_named_and_stops_nothing() -> Result<()> 
         ensure!(report.contains("other-store") && report.contains(&etcd.members[2].setup.peer_url), "{report}");
         Ok(())
     })
+}
+
+#[test]
+fn forgotten_etcds_with_a_quorum_do_not_stop_their_successor_at_its_restart() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let mut etcd = Cluster::start(&Program::upstream()?, dir.path(), 3, &[])?;
+    etcd.members.iter_mut().try_for_each(Store::kill9)?;
+
+    let first = etcd.members[0].setup.clone();
+    let initial_cluster = format!("m0={}", first.peer_url);
+    let mut own =
+        Setup { data: dir.path().join("own"), initial_cluster, program: Program::under_test()?, ..first }.start()?;
+    own.stop()?;
+    etcd.members[1..].iter_mut().try_for_each(Store::spawn_again)?;
+    retry(LIMIT, || etcd.members[1].caller()?.put("a", b"1"))?;
+
+    own.restart()?;
+    own.wait_for_log("a member of another store shares an address", LIMIT)?;
+    own.caller()?.put("a", b"1")
+}
+
+#[test]
+fn old_volumes_that_start_during_the_restart_of_a_restored_member_stop_serving() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let mut restored = Cluster::start(&Program::under_test()?, &dir.path().join("restored"), 3, &[])?;
+    let mut old = Cluster::start(&Program::under_test()?, &dir.path().join("old"), 3, &[])?;
+    let (id, shared_url) = (format!("{:x}", old.id(0)?), restored.members[0].setup.peer_url.clone());
+    old.members[0].stop()?;
+    restored.members[0].stop()?;
+    retry(LIMIT, || old.etcdctl_ok(1, &["member", "update", &id, "--peer-urls", &shared_url]))?;
+
+    old.members[1..].iter_mut().try_for_each(|member| member.stop().map(drop))?;
+    old.members[1..].iter_mut().try_for_each(Store::spawn_again)?;
+    retry(LIMIT, || old.members[1].caller()?.put("a", b"1"))?;
+
+    restored.members[0].restart()?;
+    old.members[1].wait_for_log("another store runs at an address of this cluster", LIMIT)?;
+    retry(LIMIT, || restored.members[0].caller()?.put("a", b"1"))
 }
 
 #[test]

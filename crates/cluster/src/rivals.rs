@@ -9,8 +9,14 @@ use eyrie_state::ClusterId;
 
 /// How long after its start a single member heeds callers. Members call their peers twice a second.
 const CALLERS_COUNT_FOR: Duration = Duration::from_secs(10);
-/// How long a rival must be absent: longer than its restart and an election.
-const RELEASE_AFTER: Duration = Duration::from_secs(6);
+/// How long a rival must be absent at least: longer than its restart and an election.
+const RELEASE_AFTER_MIN: Duration = Duration::from_secs(6);
+/// How long it must be absent at most: longer than a reboot of its machine.
+const RELEASE_AFTER_MAX: Duration = Duration::from_secs(600);
+/// Between the two, it must be absent for this fraction of the time for which it has been a rival.
+const RELEASE_DIVISOR: u32 = 10;
+/// How long a known rival counts while it holds back itself: longer than it waits for this member to stop serving.
+const RETURN_TAKES_MAX: Duration = Duration::from_secs(30);
 
 /// A member of another cluster, or of another founding of this one.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,8 +29,10 @@ pub struct OtherStore {
     pub contact: Contact,
     /// Whether it serves.
     pub availability: Availability,
-    /// How long it has run without holding back. Zero for etcd and earlier releases, which do not tell.
+    /// How long its cluster has run without holding back. Zero for etcd and earlier releases, which do not tell.
     pub unopposed_for: Duration,
+    /// Whether it is an etcd, which never holds back.
+    pub is_etcd: bool,
 }
 
 /// How another store shares an address with this cluster.
@@ -52,26 +60,46 @@ pub enum Availability {
 /// Decides whether this member holds back. Times are relative to any fixed point.
 #[derive(Debug, Default)]
 pub struct RivalGuard {
+    has_run_before: bool,
     started_at: Option<Duration>,
     /// The peer URLs at which the start found no member of this cluster.
     vacant_urls: BTreeSet<String>,
     /// Clusters that have been rivals. They count again whenever they return.
     known: BTreeSet<ClusterId>,
     rival: Option<OtherStore>,
+    /// Since when this member holds back.
+    held_since: Option<Duration>,
     absent_since: Option<Duration>,
+    /// Since when a known rival holds back itself.
+    rival_held_since: Option<Duration>,
 }
 
 impl RivalGuard {
+    /// The guard of a member that has, or has not, been started on its data before.
+    pub fn new(has_run_before: bool) -> Self {
+        Self { has_run_before, ..Self::default() }
+    }
+
     /// Takes the result of one check. Returns the store for which this member holds back now.
     pub fn update(&mut self, stores: &[OtherStore], now: Duration) -> Option<&OtherStore> {
+        let is_held = |store: &OtherStore| store.availability == Availability::HoldsBack;
+        let has_held_rival = stores.iter().any(|store| is_held(store) && self.known.contains(&store.cluster));
+        self.rival_held_since = has_held_rival.then(|| self.rival_held_since.unwrap_or(now));
+
         let rivals: Vec<&OtherStore> = stores.iter().filter(|store| self.is_rival(store, now)).collect();
         self.known.extend(rivals.iter().map(|rival| rival.cluster));
 
         if let Some(&rival) = rivals.first() {
             self.rival = Some(rival.clone());
+            self.held_since.get_or_insert(now);
             self.absent_since = None;
-        } else if now >= *self.absent_since.get_or_insert(now) + RELEASE_AFTER {
-            self.rival = None;
+        } else if let Some(held_since) = self.held_since {
+            let absent_since = *self.absent_since.get_or_insert(now);
+            let wait =
+                (absent_since.saturating_sub(held_since) / RELEASE_DIVISOR).clamp(RELEASE_AFTER_MIN, RELEASE_AFTER_MAX);
+            if now >= absent_since + wait {
+                (self.rival, self.held_since) = (None, None);
+            }
         }
         self.rival.as_ref()
     }
@@ -92,8 +120,13 @@ impl RivalGuard {
         match (store.contact, store.availability) {
             (Contact::AtMemberAddress, Availability::Serves) => is_known || self.came_first(store, now),
             // A restored store that restarts must not lose its place to the old volumes that have waited for it.
-            (Contact::AtMemberAddress, Availability::HoldsBack) => is_known,
-            (Contact::CallsSingleMember, Availability::Serves) => is_known || self.has_just_started(now),
+            (Contact::AtMemberAddress, Availability::HoldsBack) => {
+                is_known && self.rival_held_since.is_some_and(|since| now < since + RETURN_TAKES_MAX)
+            }
+            // Forgotten etcds must not stop the store that has replaced them at its next restart.
+            (Contact::CallsSingleMember, Availability::Serves) => {
+                is_known || self.has_just_started(now) && !(store.is_etcd && self.has_run_before)
+            }
             (Contact::CallsSingleMember | Contact::CallsCluster, _) | (_, Availability::NoQuorum) => false,
         }
     }
@@ -119,7 +152,7 @@ mod tests {
 
     fn store(contact: Contact, availability: Availability, unopposed_secs: u64) -> OtherStore {
         let unopposed_for = Duration::from_secs(unopposed_secs);
-        OtherStore { url: URL.into(), cluster: ClusterId(7), contact, availability, unopposed_for }
+        OtherStore { url: URL.into(), cluster: ClusterId(7), contact, availability, unopposed_for, is_etcd: false }
     }
 
     fn check(guard: &mut RivalGuard, contact: Contact, availability: Availability, secs: u64) -> bool {
@@ -162,9 +195,38 @@ mod tests {
         assert!(check(&mut guard, AtMemberAddress, Serves, 0));
         guard.finish_start(BTreeSet::new(), Duration::ZERO);
 
-        assert!(check(&mut guard, AtMemberAddress, NoQuorum, 100), "the rival may only be electing a leader");
-        assert!(guard.update(&[], Duration::from_secs(105)).is_some());
-        assert!(guard.update(&[], Duration::from_secs(106)).is_none());
+        assert!(check(&mut guard, AtMemberAddress, NoQuorum, 20), "the rival may only be electing a leader");
+        assert!(guard.update(&[], Duration::from_secs(25)).is_some());
+        assert!(guard.update(&[], Duration::from_secs(26)).is_none());
         assert!(check(&mut guard, AtMemberAddress, HoldsBack, 1000));
+    }
+
+    #[test]
+    fn a_rival_of_a_day_may_reboot() {
+        let mut guard = RivalGuard::default();
+        assert!(check(&mut guard, AtMemberAddress, Serves, 0));
+
+        for (absent_secs, holds_back) in [(0, true), (599, true), (600, false)] {
+            assert_eq!(guard.update(&[], Duration::from_secs(86_400 + absent_secs)).is_some(), holds_back);
+        }
+    }
+
+    #[test]
+    fn a_rival_that_holds_back_for_good_stops_no_member_for_good() {
+        let mut guard = RivalGuard::default();
+        assert!(check(&mut guard, AtMemberAddress, Serves, 0));
+
+        for (secs, holds_back) in [(1, true), (30, true), (31, true), (37, false), (1000, false)] {
+            assert_eq!(check(&mut guard, AtMemberAddress, HoldsBack, secs), holds_back, "{secs}");
+        }
+        assert!(check(&mut guard, AtMemberAddress, Serves, 1001));
+    }
+
+    #[test]
+    fn an_etcd_that_only_calls_stops_a_single_member_only_at_its_first_start() {
+        let etcd = [OtherStore { is_etcd: true, ..store(CallsSingleMember, Serves, 0) }];
+        for has_run_before in [false, true] {
+            assert_eq!(RivalGuard::new(has_run_before).update(&etcd, Duration::ZERO).is_none(), has_run_before);
+        }
     }
 }

@@ -30,11 +30,12 @@ pub(super) fn apply(given: &mut FlagValues, variables: &[(String, String)]) -> R
         return Ok(());
     }
 
+    let wal_dir = given.get("wal-dir").filter(|dir| !dir.is_empty()).map(Path::new);
     let dir = match given.get("data-dir").filter(|dir| !dir.is_empty()) {
         Some(dir) => dir.to_owned(),
-        None => choose_data_dir(default_dir, given.get("name").unwrap_or("default")),
+        None => choose_data_dir(default_dir, given.get("name").unwrap_or("default"), wal_dir),
     };
-    if !has_data(&dir) {
+    if !has_data(&dir, wal_dir) {
         refuse_start_script(&dir, variable)?;
     }
     given.set_data_dir(dir);
@@ -42,9 +43,9 @@ pub(super) fn apply(given: &mut FlagValues, variables: &[(String, String)]) -> R
 }
 
 /// Of the defaults of the three images: the first with data, else one that is mounted, else this image's.
-fn choose_data_dir(default_dir: &str, name: &str) -> String {
+fn choose_data_dir(default_dir: &str, name: &str, wal_dir: Option<&Path>) -> String {
     let etcds = format!("{name}.etcd");
-    let with_data = [default_dir, &etcds, BITNAMI_DATA_DIR].into_iter().find(|dir| has_data(dir));
+    let with_data = [default_dir, &etcds, BITNAMI_DATA_DIR].into_iter().find(|dir| has_data(dir, wal_dir));
     let mounted = [(etcds.as_str(), etcds.as_str()), (BITNAMI_VOLUME, BITNAMI_DATA_DIR)]
         .into_iter()
         .find_map(|(volume, dir)| Path::new(volume).is_dir().then_some(dir));
@@ -52,8 +53,8 @@ fn choose_data_dir(default_dir: &str, name: &str) -> String {
 }
 
 /// A directory that cannot be read may have data: the start then fails with that error.
-fn has_data(dir: &str) -> bool {
-    !matches!(DataDir::inspect(Path::new(dir)), Ok(Kind::Absent | Kind::Empty | Kind::Unfinished))
+fn has_data(dir: &str, wal_dir: Option<&Path>) -> bool {
+    !matches!(DataDir::inspect_with_log(Path::new(dir), wal_dir), Ok(Kind::Absent | Kind::Empty | Kind::Unfinished))
 }
 
 fn refuse_start_script<'a>(dir: &str, variable: impl Fn(&str) -> Option<&'a str>) -> Result<(), String> {

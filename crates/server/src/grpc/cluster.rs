@@ -55,7 +55,8 @@ impl pb::cluster_server::Cluster for ClusterService {
         request: Request<pb::MemberListRequest>,
     ) -> Result<Response<pb::MemberListResponse>, Status> {
         if request.into_inner().linearizable {
-            self.store.linearize().await?;
+            // also on a member that holds back: `member remove` needs an ID
+            self.store.as_system().linearize().await?;
         }
         Ok(Response::new(pb::MemberListResponse { header: self.header(), members: self.members() }))
     }

@@ -28,6 +28,10 @@ async fn tick_regularly(store: &Store, ticked: &Notify) {
         if store.io_thread_is_stalled() {
             continue;
         }
+        // Nor can they while the only member holds back for another store.
+        if store.shared().rival.is_seen() && store.shared().peers.links().is_empty() {
+            continue;
+        }
         store.read(|_| ());
         store.lessor().with(|clock, now| clock.tick(now));
         ticked.notify_one();

@@ -31,6 +31,8 @@ pub(crate) struct Rival {
     changes: watch::Sender<bool>,
     /// When this member last held back, by its clock.
     last_seen_at: Mutex<Duration>,
+    /// How long its cluster had served when this member's clock began. A restart of one member does not make it a new store.
+    head_start: Mutex<Duration>,
     /// The peer URLs of rejected callers, with the time of the last call.
     callers: Mutex<BTreeMap<String, Instant>>,
     new_caller: Notify,
@@ -50,9 +52,14 @@ impl Rival {
         }
     }
 
-    /// How long this member has run without holding back.
+    /// How long this member, and its cluster before it, has run without holding back.
     pub(crate) fn absent_for(&self, now: Duration) -> Duration {
-        now.saturating_sub(*self.last_seen_at.lock())
+        let last_seen_at = *self.last_seen_at.lock();
+        if last_seen_at.is_zero() {
+            now.saturating_add(*self.head_start.lock())
+        } else {
+            now.saturating_sub(last_seen_at)
+        }
     }
 
     /// A peer with these URLs has called this member, and was rejected.
@@ -91,8 +98,8 @@ pub(crate) struct RivalCheck<'a> {
 }
 
 impl<'a> RivalCheck<'a> {
-    pub(crate) fn new(shared: &'a MemberState) -> Self {
-        Self { shared, guard: RivalGuard::default(), reported: BTreeSet::new() }
+    pub(crate) fn new(shared: &'a MemberState, has_run_before: bool) -> Self {
+        Self { shared, guard: RivalGuard::new(has_run_before), reported: BTreeSet::new() }
     }
 
     /// Checks while `start` waits for a quorum, which keeps clients away from the beginning, and once afterwards.
@@ -118,6 +125,9 @@ impl<'a> RivalCheck<'a> {
         // Of two stores that start at the same time, at least one now sees that the other serves.
         self.check_and_serve().await;
         self.guard.finish_start(list_addresses(self.shared).into_keys().collect(), self.shared.clock.now());
+
+        let unopposed_for = other_store::ask_own_cluster(self.shared).await;
+        *self.shared.rival.head_start.lock() = unopposed_for.saturating_sub(self.shared.clock.now());
 
         loop {
             let pause = if self.guard.is_active(self.shared.clock.now()) { CHECK_PAUSE } else { IDLE_CHECK_PAUSE };
@@ -173,8 +183,8 @@ fn log_rival(shared: &MemberState, rival: &OtherStore) {
     log_error!(
         "another store runs at an address of this cluster, so this member does not serve; no data was changed. See \
          which one has your data: etcdctl --endpoints=ONE_MEMBER get --prefix --keys-only --consistency=s \"\". Stop \
-         the members of the wrong one, and move their data directories away. This member serves a few seconds after \
-         the other store has stopped. If the address no longer belongs to this cluster, run etcdctl member remove or \
+         the members of the wrong one, and move their data directories away. This member serves within ten \
+         minutes after the other store has stopped, or at its restart. If the address no longer belongs to this cluster, run etcdctl member remove or \
          etcdctl member update",
         "peer-url" = &rival.url,
         "its-cluster-id" = &format!("{:x}", rival.cluster.0),
