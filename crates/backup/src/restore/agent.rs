@@ -20,6 +20,8 @@ pub struct AgentRequest {
     config: Config,
     /// `eyrie`.
     program: PathBuf,
+    /// Whether its archive has been a replica so far.
+    promotes_replica: bool,
 }
 
 /// The files of that agent.
@@ -30,19 +32,23 @@ pub(super) struct PlannedAgent {
     pub(super) missing_files: Vec<PathBuf>,
     /// Whether anybody gets its alarms.
     pub(super) has_receivers: bool,
+    /// Whether its archive has been a replica so far.
+    pub(super) promotes_replica: bool,
     files: AgentFiles,
     program: PathBuf,
 }
 
 impl AgentRequest {
     /// Completes the archived configuration with the credentials of `used`, which the recovery works with, and asks for the
-    /// other secrets. A secret that stays missing is no error: the report names its file.
+    /// other secrets. A secret that stays missing is no error: the report names its file. `is_replica` says whether the
+    /// archive of `used` is a replica.
     ///
     /// # Errors
     /// As [`Setup::config`].
     pub fn new(
         setup: &Setup,
         used: &Config,
+        is_replica: bool,
         key_file: Option<&Path>,
         program: PathBuf,
         ask: AskSecret<'_>,
@@ -54,9 +60,10 @@ impl AgentRequest {
         }
 
         let url = used.archive.url.absolute();
-        if let Some(index) = config.replicas.iter().position(|replica| replica.archive.url == url) {
-            config.archive = config.replicas.remove(index).archive;
-        } else if config.archive.url != url {
+        if is_replica {
+            config = promote_replica(&config, &used.archive);
+        }
+        if config.archive.url != url {
             config.archive = BucketConfig::new(url);
         }
         copy_access(&used.archive, &mut config.archive);
@@ -79,7 +86,7 @@ impl AgentRequest {
         for mut slot in list_secrets(&mut config).into_iter().filter(|slot| !slot.is_present()) {
             slot.fill(ask);
         }
-        Ok(Self { config, program })
+        Ok(Self { config, program, promotes_replica: is_replica })
     }
 
     /// Chooses a folder in `parent` that has no other configuration or owner. `milvus_file` has Milvus's restored settings.
@@ -131,6 +138,7 @@ impl AgentRequest {
             folder,
             missing_files,
             has_receivers: !config.agent.notify.is_empty(),
+            promotes_replica: self.promotes_replica,
             files: AgentFiles { config: write_config(&config)?, secrets },
             program: self.program.clone(),
         })
@@ -148,6 +156,19 @@ impl fmt::Debug for PlannedAgent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PlannedAgent").field("folder", &self.folder).finish_non_exhaustive()
     }
+}
+
+/// The configuration with a replica as its archive. The policy of the lost archive must not shorten the replica's history.
+fn promote_replica(config: &Config, used: &BucketConfig) -> Config {
+    let url = used.url.absolute();
+    let matching: Vec<_> = config.replicas.iter().filter(|replica| replica.archive.url == url).collect();
+    if let [replica] = matching[..] {
+        return config.of_replica(replica);
+    }
+
+    // the replica has its policy stored
+    let append_only = config.replicas.iter().any(|replica| replica.append_only);
+    Config { retention: None, append_only, replicas: Vec::new(), ..config.clone() }
 }
 
 /// Lets a process without variables reach a bucket as this process does.
@@ -185,7 +206,7 @@ fn list_other_files(config: &Config) -> Vec<PathBuf> {
 
 #[cfg(test)]
 mod tests {
-    use eyrie_object_storage::bucket::Secret;
+    use eyrie_object_storage::bucket::{BucketUrl, Secret};
 
     use super::*;
 
@@ -199,7 +220,8 @@ agent: {drill-command: canary, notify: [{command: [canary]}, {webhook-from: !fil
     fn plan(parent: &Path) -> PlannedAgent {
         let setup = Setup { backup: ARCHIVED.to_owned(), ..Setup::default() };
         let ask = |title: &str| title.ends_with("in Milvus").then(|| Secret::new("typed"));
-        let request = AgentRequest::new(&setup, &setup.config().unwrap(), None, "/bin/eyrie".into(), &ask).unwrap();
+        let request =
+            AgentRequest::new(&setup, &setup.config().unwrap(), false, None, "/bin/eyrie".into(), &ask).unwrap();
         request.plan(parent, Path::new("/user.yaml")).unwrap()
     }
 
@@ -219,6 +241,24 @@ agent: {drill-command: canary, notify: [{command: [canary]}, {webhook-from: !fil
         let dir = tempfile::tempdir().unwrap();
         let config = plan(dir.path()).files.config;
         assert!(!config.contains("canary") && !config.contains("/dev/null"), "{config}");
+    }
+
+    #[test]
+    fn a_replica_keeps_its_own_policy_and_an_archive_of_the_same_name_keeps_its_replicas() {
+        let backup = "source: {endpoints: [a]}\narchive: {url: 's3://backups', endpoint: 'http://near'}\n\
+                      retention: {tail: 1d}\nreplicas: [{name: far, archive: {url: 's3://backups', endpoint: 'http://far'}, \
+                      retention: {tail: 30d}, append-only: true}]";
+        let setup = Setup { backup: backup.to_owned(), ..Setup::default() };
+        let archived = setup.config().unwrap();
+        let recover_from = |url: &str, is_replica| {
+            let used = Config::of_archive(BucketConfig::new(BucketUrl::parse(url).unwrap()));
+            let config = AgentRequest::new(&setup, &used, is_replica, None, PathBuf::new(), &|_| None).unwrap().config;
+            (config.retention, config.append_only, config.replicas.len())
+        };
+
+        assert_eq!(recover_from("s3://backups", false), (archived.retention.clone(), false, 1));
+        assert_eq!(recover_from("s3://backups", true), (archived.replicas[0].retention.clone(), true, 0));
+        assert_eq!(recover_from("/mounted/elsewhere", true), (None, true, 0));
     }
 
     #[test]

@@ -22,6 +22,8 @@ pub struct Invocation {
     pub key_file: Option<PathBuf>,
     /// The agent to install, on a machine that has none.
     pub agent: Option<AgentRequest>,
+    /// The directory on which the store has run last. The settings of an earlier point in time may name another.
+    pub last_data_dir: Option<PathBuf>,
     /// Whether the user reads the plan before it runs, so that the report need not repeat it.
     pub shows_plan: bool,
     /// Whether the archive is a replica of that configuration.
@@ -60,6 +62,7 @@ impl Invocation {
             config_file: None,
             key_file: None,
             agent: None,
+            last_data_dir: None,
             shows_plan: false,
             is_replica: false,
             accepts_loss,

@@ -354,6 +354,10 @@ impl Outcome<'_> {
 fn start_new_agent(agent: &PlannedAgent) -> NextStep {
     let silence = if agent.has_receivers { "" } else { "; it sends no alarms until you add `agent.notify`" };
     let mut step = enable_unit(&format!("continue the backup{silence}"), &agent.folder);
+    if agent.promotes_replica {
+        step.details
+            .push("This turns the replica into an archive without replicas, for good (docs/replicas.md).".into());
+    }
     if !agent.missing_files.is_empty() {
         let files: Vec<String> = agent.missing_files.iter().map(|file| quote(file)).collect();
         step.details.push(format!("FIRST write these files, which the archive does not keep: {}", files.join(" ")));

@@ -117,7 +117,8 @@ impl RestoredSettings {
         places.adapt_milvus(&mut settings, milvus);
         let archived_server = config.as_ref().and_then(|config| config.milvus.as_ref()?.bucket.endpoint.clone());
         places.adapt_server(&mut settings, archived_server.as_deref());
-        let store = adapt_embedded_store(&mut settings, &setup, target);
+        let last_data_dir = places.request.invocation.last_data_dir.as_deref();
+        let store = adapt_embedded_store(&mut settings, &setup, target, last_data_dir);
 
         let stated = config.as_ref().and_then(|config| config.milvus.as_ref()?.version.clone());
         let version = stated.filter(|_| milvus.versions.is_empty()).unwrap_or_else(|| milvus.version());
@@ -316,7 +317,12 @@ fn describe_misplaced(queue: &QueueConfig, settings: &EffectiveSettings) -> Opti
 }
 
 /// The etcd inside Milvus must start on the restored directory. It cannot serve one of Eyrie, or a cluster.
-fn adapt_embedded_store(settings: &mut EffectiveSettings, setup: &Setup, target: &MetadataTarget) -> RestoredStore {
+fn adapt_embedded_store(
+    settings: &mut EffectiveSettings,
+    setup: &Setup,
+    target: &MetadataTarget,
+    last_data_dir: Option<&Path>,
+) -> RestoredStore {
     let can_embed = match target {
         MetadataTarget::Members(to) => to.format == DataDirFormat::Etcd && to.initial_members.len() == 1,
         MetadataTarget::Snapshot(_) => true,
@@ -333,10 +339,8 @@ fn adapt_embedded_store(settings: &mut EffectiveSettings, setup: &Setup, target:
     let MetadataTarget::Members(to) = target else { return RestoredStore::EmbeddedElsewhere };
     let dir = to.write.first().and_then(|member| std::path::absolute(&member.data_dir).ok()).unwrap_or_default();
     settings.set("etcd.data.dir", &dir.display().to_string());
-    match setup.local_store() {
-        Some(former) if former.data_dir == dir => RestoredStore::Embedded,
-        _ => RestoredStore::EmbeddedElsewhere,
-    }
+    let former = last_data_dir.map(Path::to_owned).or(setup.local_store().map(|store| store.data_dir));
+    if former == Some(dir) { RestoredStore::Embedded } else { RestoredStore::EmbeddedElsewhere }
 }
 
 /// A folder beside the metadata, with a name of its own for each content, since files that exist stay.

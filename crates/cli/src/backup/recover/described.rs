@@ -2,7 +2,6 @@
 
 use std::io::IsTerminal;
 
-use eyrie_archive::TimelineId;
 use eyrie_backup::Result;
 use eyrie_backup::config::Config;
 use eyrie_backup::recovery;
@@ -26,8 +25,8 @@ impl Recover {
         config: &Config,
         archive: &Archive,
     ) -> Result<(ClusterTarget, Invocation)> {
-        // the plan warns of settings that cannot be read
-        let setup = recovery::read_last_setup(config, archive, self.timeline.map(TimelineId)).await.ok().flatten();
+        // The newest one, whatever point in time is restored. The plan warns of settings that cannot be read.
+        let setup = recovery::read_last_setup(config, archive, None).await.ok().flatten();
         let store = setup.as_ref().and_then(Setup::local_store);
         let format = match self.store.as_deref() {
             Some("eyrie") => DataDirFormat::Eyrie,
@@ -42,6 +41,7 @@ impl Recover {
 
         let mut invocation = whole::invocation(&self.settings, config, &self.identity, Operation::Recover);
         invocation.shows_plan = !self.yes;
+        invocation.last_data_dir = store.map(|store| store.data_dir);
         if let (Some(setup), None, None) = (&setup, &invocation.config_file, config.archive.as_of) {
             let program =
                 std::env::current_exe().map_err(|error| invalid(format!("cannot find this program: {error}")))?;
@@ -49,7 +49,9 @@ impl Recover {
                 true => None,
                 false => self.ask_secret(&format!("{title} (for the agent; Enter skips it)")),
             };
-            invocation.agent = AgentRequest::new(setup, config, invocation.key_file.as_deref(), program, &ask).ok();
+            let is_replica = archive.read_recent_catalog().await?.catalog.replica().is_some();
+            let key_file = invocation.key_file.as_deref();
+            invocation.agent = AgentRequest::new(setup, config, is_replica, key_file, program, &ask).ok();
         }
         Ok((cluster, invocation))
     }
