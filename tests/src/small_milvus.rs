@@ -238,6 +238,14 @@ impl SmallMilvus {
         self.store.etcdctl_ok(&["compact", &self.store.revision()?.to_string()]).map(drop)
     }
 
+    /// Kills the store, and moves its data directory to `lost-data`.
+    pub fn lose_store(&mut self) -> Result<()> {
+        self.store.kill9()?;
+        let lost = self.path("lost-data");
+        let _ = std::fs::remove_dir_all(&lost);
+        Ok(std::fs::rename(&self.store.setup.data, lost)?)
+    }
+
     /// Stops the store, and starts it on another data directory of the installation's folder.
     pub fn start_store_on(&mut self, data_dir: &str) -> Result<()> {
         self.store.kill9()?;

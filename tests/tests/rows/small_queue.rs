@@ -205,10 +205,10 @@ impl SmallQueue {
         self.database.ask(&format!("delete {CHANNEL} 0 {}", self.last_id())).map(drop)
     }
 
-    /// Kills the store, and Milvus with its hold on the queue.
+    /// Kills Milvus with its hold on the queue, and the store, whose data directory is lost.
     pub(super) fn lose_store(&mut self) -> Result<()> {
         self.write_to("unused-queue")?;
-        self.milvus.store.kill9()
+        self.milvus.lose_store()
     }
 
     /// Milvus closes its queue, and opens the one in this folder.

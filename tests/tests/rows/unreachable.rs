@@ -69,6 +69,7 @@ const BUCKET_FAULTS: [(Fault, &str); 6] = [
 #[test]
 fn an_unreachable_store_is_not_lost() -> Result<()> {
     let faults = [
+        (Fault::ClosedPort, "nothing may be lost"),
         (Fault::Hanging, "no response"),
         (Fault::UntrustedCertificate, "unknown authority"),
         (Fault::WrongPassword, "authentication failed"),
@@ -167,7 +168,7 @@ impl<'a> Cell<'a> {
 
         // nothing but the fault was in the way
         if self.part == Part::Store {
-            self.queue.milvus.store.kill9()?;
+            self.queue.milvus.lose_store()?;
         }
         self.queue.milvus.backup_ok(RESTORE).map(drop)
     }
@@ -276,8 +277,7 @@ impl<'a> Cell<'a> {
         let mut all = BTreeMap::new();
         for entry in fs::read_dir(milvus.path(""))? {
             let name = entry?.file_name().to_string_lossy().into_owned();
-            let is_lost_store = name == "data" && self.part != Part::Store;
-            if NOT_COMPARED.contains(&name.as_str()) && !is_lost_store {
+            if NOT_COMPARED.contains(&name.as_str()) {
                 continue;
             }
 

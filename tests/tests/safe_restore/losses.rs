@@ -49,7 +49,7 @@ fn recover_warns_of_a_loss_as_restore_does() -> Result<()> {
     let mut milvus = archived_milvus()?;
     delete_key(&milvus, 1)?;
     milvus.backup("take")?;
-    milvus.store.kill9()?;
+    milvus.lose_store()?;
 
     for (flags, words) in [("", "the last point in time before that"), ("--at latest", "follows a large loss")] {
         let plan = milvus.backup_ok(&format!("recover --dry-run {flags}"))?;

@@ -27,7 +27,12 @@ use crate::restore::{MetadataTarget, OldQueueUse, Request};
 /// # Errors
 /// The store shows a sign of life, the queue of a running Milvus would be replaced, or the archive cannot be read.
 #[boxed(?Send)]
-pub async fn check_store_is_reached_or_lost(config: &Config, request: &Request, reporter: &Reporter) -> Result<()> {
+pub async fn check_store_is_reached_or_lost(
+    config: &Config,
+    archive: &Archive,
+    request: &Request,
+    reporter: &Reporter,
+) -> Result<()> {
     let is_rollback = request.point.when != When::Default;
     let replaces_queue = request.changes.as_ref().is_some_and(|changes| changes.queue_use == OldQueueUse::MoveAside);
 
@@ -36,31 +41,34 @@ pub async fn check_store_is_reached_or_lost(config: &Config, request: &Request, 
     let (listener, failure) = match find_listener(config).await {
         None => (None, Some("no endpoint responds".to_owned())),
         listener => match LiveStore::read(config, state.choose_root(config)).await {
-            Ok(store) if state.is_archive_of(&store) => {
+            Ok(store) => {
+                let is_archived = state.is_archive_of(&store);
                 if replaces_queue && store.is_milvus_running() {
                     check_clock_is_stopped(config, state.choose_root(config), store).await?;
                 }
-                return Ok(());
+                if is_archived {
+                    return Ok(());
+                }
+                (None, None)
             }
-            Ok(_) => (None, None),
             Err(error) => (listener, Some(error.cause)),
         },
     };
 
     let signs = SignsOfLife { listener, follower: find_follower(config, &state, reporter).await?, data_dir: None };
     signs.check_no_follower(failure.as_deref())?;
-    match failure {
-        Some(why) if !is_rollback => {
-            Ok(signs.check_no_listener(&why, "add --at latest once that store is stopped too")?)
-        }
-        _ => Ok(()),
-    }
+
+    let (Some(why), false) = (failure, is_rollback) else { return Ok(()) };
+    signs.check_no_listener(&why, "add --at latest once that store is stopped too")?;
+    Ok(SignsOfLife { data_dir: find_data_dir(config, archive).await, ..signs }.check_no_data(&why)?)
 }
 
 /// The data directory that the archive describes, if this machine has a store in it.
 pub(super) async fn find_data_dir(config: &Config, archive: &Archive) -> Option<String> {
     let dir = read_last_setup(config, archive, None).await.ok()??.local_store()?.data_dir;
-    (has_store(&dir) && !MetadataTarget::is_begun_at(&dir)).then(|| dir.display().to_string())
+    // an etcd with a --wal-dir has only its database here
+    let has_data = has_store(&dir) || dir.join("member/snap/db").exists();
+    (has_data && !MetadataTarget::is_begun_at(&dir)).then(|| dir.display().to_string())
 }
 
 /// The first endpoint at which a server may be: one that rejects this client, has no quorum, or hangs.

@@ -84,6 +84,10 @@ impl Case<'_> {
                 .advise(format!("start it. If its data is lost, run {}", self.options.command(&["--at", "latest"])))
         })?;
         if store.members.is_empty() {
+            // a dry run shows what moving the directory aside would lead to, and its plan says so
+            if !self.options.is_dry_run {
+                self.findings.signs_of_life.check_no_data(why)?;
+            }
             return self.restore(format!("the store does not respond ({why})"));
         }
         let count = format!("{} of {}", self.members_with_data, plural(store.members.len() as u64, "data directory"));

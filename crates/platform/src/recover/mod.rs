@@ -51,6 +51,8 @@ pub struct Options {
     pub is_queue_empty: bool,
     /// Gives up an unfinished recovery, and plans a new one.
     pub starts_over: bool,
+    /// The plan is only shown.
+    pub is_dry_run: bool,
     /// Where a snapshot is saved for a store that the user restores.
     pub snapshot_folder: std::path::PathBuf,
     /// The limit of each wait.

@@ -1,6 +1,6 @@
 //! Decides whether a store that does not serve Milvus's collections here may count as lost.
 
-use eyrie_text::printable;
+use eyrie_text::{printable, shell_word};
 use serde::{Deserialize, Serialize};
 
 use super::diagnosis::refusal;
@@ -47,6 +47,23 @@ impl SignsOfLife {
         Err(refusal(format!("a server is at {listener}, so Milvus's store may be intact, but the store cannot be read ({why})")).advise(format!(
             "check the endpoints, certificates and password in the section `source`, and that most members of the store \
              run. If their data is lost or damaged, stop Milvus and {rollback}"
+        )))
+    }
+
+    /// Refuses a store that does not run, but has its data.
+    ///
+    /// # Errors
+    /// The store may be intact.
+    pub fn check_no_data(&self, why: &str) -> Result<()> {
+        let Some(dir) = &self.data_dir else { return Ok(()) };
+        let cause = format!(
+            "the store does not respond ({why}), but there is data in {}, so nothing may be lost",
+            printable(dir)
+        );
+        Err(refusal(cause).advise(format!(
+            "start the store. If its data is damaged, or is not Milvus's any more, run `mv {dir} {dir}.old-$(date +%s)`, and \
+             then this command again; or add --at latest",
+            dir = shell_word(dir)
         )))
     }
 }

@@ -216,7 +216,10 @@ pub(super) fn list_warnings(case: &Case<'_>, preview: &Preview) -> Vec<String> {
         warnings.push(format!("this plan empties the message queue. {}", offer_queue(case.options, &[])));
     }
     if let Some(dir) = case.findings.signs_of_life.data_dir.as_ref().map(printable) {
-        warnings.push(format!("the store's directory {dir} still has data, which may be newer than the archive's. Try to start the store first"));
+        warnings.push(format!(
+            "the store's directory {dir} still has data, so nothing may be lost. Try to start the store. This plan runs only \
+             after you have moved that directory aside"
+        ));
     }
     if case.members_with_data > 0 {
         warnings.push("a member still has data, which may be newer than the archive's. It is moved aside".to_owned());

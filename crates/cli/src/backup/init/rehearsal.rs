@@ -90,6 +90,7 @@ fn latest() -> Options {
         absolute_at: Some("latest".to_owned()),
         is_queue_empty: false,
         starts_over: false,
+        is_dry_run: true,
         snapshot_folder: std::path::PathBuf::new(),
         timeout: WAIT_LIMIT,
         keys: Secret::new(""),

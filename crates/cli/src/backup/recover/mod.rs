@@ -266,6 +266,7 @@ impl Recover {
             absolute_at,
             is_queue_empty: self.queue_is_empty,
             starts_over: self.start_over,
+            is_dry_run: self.dry_run,
             snapshot_folder: std::env::current_dir().unwrap_or_default(),
             timeout: Duration::from_millis(self.timeout.millis()),
             keys: Secret::new(&keys),

@@ -252,6 +252,7 @@ fn options(at: Option<&str>) -> Options {
         absolute_at: at.map(Into::into),
         is_queue_empty: false,
         starts_over: false,
+        is_dry_run: false,
         snapshot_folder: "/nowhere".into(),
         timeout: Duration::ZERO,
         keys: Secret::new("AGE-SECRET-KEY-1CANARY"),

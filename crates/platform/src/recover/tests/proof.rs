@@ -57,10 +57,14 @@ fn only_a_bucket_that_will_be_written_is_probed() {
 }
 
 #[test]
-fn the_plan_warns_of_a_stopped_store_with_data() {
+fn a_stopped_store_with_data_is_not_lost_and_a_dry_run_warns_of_it() {
     let mut site = FakeSite::new(Err("connection refused".into()));
     site.findings.signs_of_life.data_dir = Some("/var/lib/etcd".into());
-    let (_, journal) = Host::new("by-dev", None, &options(None)).plan(&site.findings, false).unwrap();
+    assert!(plan_on_host(&site, None, false).unwrap_err().contains("nothing may be lost"));
+    plan_on_host(&site, Some("latest"), false).unwrap();
+
+    let dry_run = Options { is_dry_run: true, ..options(None) };
+    let (_, journal) = Host::new("by-dev", None, &dry_run).plan(&site.findings, false).unwrap();
     assert!(journal.unwrap().warnings.iter().any(|warning| warning.contains("/var/lib/etcd still has data")));
 }
 
