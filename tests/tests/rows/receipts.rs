@@ -29,7 +29,7 @@ fn check_passes_only_once_milvus_has_opened_the_rebuilt_queue() -> Result<()> {
 }
 
 #[test]
-fn check_knows_of_a_recovery_while_the_restored_store_is_down() -> Result<()> {
+fn check_knows_of_a_recovery_while_the_restored_store_is_down_or_another_one_runs() -> Result<()> {
     let mut queue = SmallQueue::start("")?;
     queue.insert(4)?;
     queue.take_ok()?;
@@ -37,10 +37,17 @@ fn check_knows_of_a_recovery_while_the_restored_store_is_down() -> Result<()> {
     queue.milvus.backup_ok(&format!("restore {}", queue.targets("rehearsal")))?;
     let checked = check(&queue, 0)?;
     ensure!(checked.starts_with("OK for the archive only"), "{checked}");
+    ensure!(queue.milvus.backup("check -w json")?.text.contains(r#""archive_only":true"#));
 
     queue.milvus.backup_ok("recover --yes --data-dir recovered")?;
     let checked = check(&queue, 1)?;
     ensure!(checked.contains("the store was restored"), "{checked}");
+
+    for other in ["lost-data", "empty"] {
+        queue.milvus.start_store_on(other)?;
+        let checked = check(&queue, 1)?;
+        ensure!(checked.contains("does not have the receipt"), "{checked}");
+    }
     Ok(())
 }
 
@@ -79,7 +86,8 @@ fn a_backup_that_starts_after_the_retention_of_the_queue_reads_the_segments() ->
 fn a_repeated_restore_has_the_same_receipt_and_that_counts_only_once() -> Result<()> {
     let (mut queue, _) = restore_four_rows()?;
     let receipt = queue.milvus.store.etcdctl_ok(&["get", RECEIPT])?;
-    queue.lose_store()?;
+    queue.write_to("unused-queue")?;
+    queue.milvus.store.kill9()?;
     queue.configure("rdb_data", "")?;
     queue.milvus.backup_ok(&format!("restore {}", queue.targets("again")))?;
 
@@ -130,10 +138,12 @@ fn the_row_log_continues_in_a_queue_that_lost_its_end_and_the_lost_writes_are_na
 
     let (_, cure) = checked.split_once("backup recover ").context("a cure")?;
     let point = cure.split([' ', '`']).take(4).collect::<Vec<_>>().join(" ");
-    queue.milvus.backup_ok(&format!("restore {point} {}", queue.targets("before")))?;
+    let report = queue.milvus.backup_ok(&format!("restore {point} {}", queue.targets("before")))?;
+    ensure!(!report.contains(WRITES_LOST), "{report}");
     ensure!(queue.read_writes("before-queue")? == [kept.clone(), lost]);
-    queue.milvus.backup_ok(&format!("restore {}", queue.targets("now")))?;
+    let report = queue.milvus.backup_ok(&format!("restore {}", queue.targets("now")))?;
     ensure!(queue.read_writes("now-queue")? == [kept, later]);
+    ensure!(report.contains(WRITES_LOST) && report.contains(&point), "{report}");
 
     queue.milvus.backup_ok("acknowledge")?;
     ensure!(!check(&queue, 0)?.contains(WRITES_LOST));

@@ -7,5 +7,5 @@ pub mod snapshot;
 pub mod tail;
 mod write_checks;
 
-pub use self::receipt::has_unfollowed_restore;
+pub use self::receipt::{UnfollowedRestore, find_unfollowed_restore};
 pub use self::rows::{QueueRetention, apply_queue_switch};

@@ -40,16 +40,31 @@ pub(crate) struct ReplaySummary {
     pub(crate) channels: BTreeMap<String, Vec<ReplayedShard>>,
 }
 
-/// Whether the source is a restored store that no backup has followed yet. `None` if neither the source nor the archive says so.
-#[boxed]
-pub async fn has_unfollowed_restore(config: &Config, archive: &Archive, catalog: &Catalog) -> Option<bool> {
-    let has_source = config.milvus.is_some() && !config.source.endpoints.is_empty();
-    if has_source && let Some(is_restored) = ask_source(config, catalog).await {
-        return Some(is_restored);
-    }
+/// Whether Milvus was restored since the last backup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum UnfollowedRestore {
+    /// Nothing shows a restore.
+    None,
+    /// The archive shows none, and the store cannot be read.
+    Unknown,
+    /// The store or the archive shows one.
+    Found,
+    /// The archive shows one, but the store that responds is not its result.
+    BesideOtherStore,
+}
 
-    let is_marked = archive.has_restore_marker(catalog).await;
-    (is_marked || !has_source).then_some(is_marked)
+/// Looks for a receipt in the source, and for a marker in the archive.
+#[boxed]
+pub async fn find_unfollowed_restore(config: &Config, archive: &Archive, catalog: &Catalog) -> UnfollowedRestore {
+    let has_source = config.milvus.is_some() && !config.source.endpoints.is_empty();
+    let has_receipt = if has_source { ask_source(config, catalog).await } else { None };
+
+    match (has_receipt, archive.has_restore_marker(catalog).await) {
+        (Some(true), _) | (None, true) => UnfollowedRestore::Found,
+        (Some(false), true) => UnfollowedRestore::BesideOtherStore,
+        (None, false) if has_source => UnfollowedRestore::Unknown,
+        (_, false) => UnfollowedRestore::None,
+    }
 }
 
 /// Whether the source has a new receipt. `None` if the source cannot be read in time.

@@ -24,8 +24,8 @@ pub enum Warning {
     FollowsLoss { loss: SourceLoss, is_partial: bool },
     /// Milvus had stored this segment wrongly by then.
     FollowsSegmentFault(SegmentFault),
-    /// The timeline began with a restore, whose replayed writes it may not have.
-    FollowsIncompleteRestore(WriteCheck),
+    /// The timeline may be missing the replayed writes of its restore, or writes that its queue has lost.
+    FollowsMissingWrites(WriteCheck),
     /// The requested time is within an outage of the backup.
     InOutage { timeline: TimelineId, outage: Outage },
     /// `latest` is an earlier revision, because the newest one is incomplete.

@@ -21,7 +21,7 @@ use serde::{Serialize, Serializer};
 pub(crate) use self::collections::describe_missing_binlogs;
 use self::command_line::CommandLine;
 pub(crate) use self::warnings::{describe_newest, describe_unknown_metadata};
-pub(crate) use self::write_checks::warn_of_earlier_restore;
+pub(crate) use self::write_checks::warn_of_missing_writes;
 pub use self::write_checks::{advise_on_write_check, describe_write_check};
 use crate::Error;
 use crate::findings::{FollowUp, Loss, Warning};

@@ -79,7 +79,7 @@ impl Finding for Warning {
             Self::Existing(names) => {
                 format!("not restored, because Milvus has them (see --replace): {}", list_names(names))
             }
-            Self::FollowsIncompleteRestore(check) => super::warn_of_earlier_restore(check),
+            Self::FollowsMissingWrites(check) => super::warn_of_missing_writes(check),
             Self::Reported(text) => text.clone(),
         }
     }

@@ -60,19 +60,23 @@ pub fn advise_on_write_check(check: &WriteCheck, command: impl Fn(&str) -> Strin
              and {cure}"
         ),
         CheckState::Missing => format!(
-            "The archive still has these writes. Stop Milvus and {cure}. Milvus must then start on the rebuilt queue: check \
-             that its volume is mounted, and do not empty it. To do without these writes, run {acknowledge}"
+            "Stop Milvus and {cure}. If the restore has moved an old queue aside, keep that queue: it may have the only copy of \
+             the newest writes. Milvus must then start on the rebuilt queue: check that its volume is mounted, and do not empty \
+             it. To do without these writes, run {acknowledge}"
         ),
     }
 }
 
-/// The warning for a restore of a timeline whose Milvus may not have had the writes of its own restore.
-pub(crate) fn warn_of_earlier_restore(check: &WriteCheck) -> String {
+/// The warning for a restore of a timeline whose Milvus may have been missing writes.
+pub(crate) fn warn_of_missing_writes(check: &WriteCheck) -> String {
     let other = check.point.as_ref().map(|point| format!(". The point in time {} has them", name_point(point)));
-    format!(
-        "this timeline began with a restore, and may be missing the writes which that restore had replayed{}",
-        other.unwrap_or_default()
-    )
+    let what = match check.is_of_restore() {
+        true => {
+            "this timeline began with a restore, and may be missing the writes which that restore had replayed".into()
+        }
+        false => format!("before this point in time, {}", describe_write_check(check)),
+    };
+    what + &other.unwrap_or_default()
 }
 
 fn name_point(point: &NamedPoint) -> String {

@@ -10,7 +10,7 @@ use super::readers::{FOLDER, OF_RECOVERY, WAIT_LIMIT};
 use crate::Result;
 
 impl Archive {
-    /// Whether a restore has replaced Milvus's queue since the last backup in this catalog.
+    /// Whether a restore has replaced Milvus since the last backup in this catalog.
     #[boxed]
     pub async fn has_restore_marker(&self, catalog: &Catalog) -> bool {
         matches!(self.bucket.stat(&name_marker(catalog)).await, Ok(Some(_)))

@@ -2,7 +2,7 @@
 
 use eyrie_archive::{Catalog, Period, UnixMillis};
 use eyrie_backup::agent::alarms::{CheckLimits, MOVED_ADVICE, Problem, UNNAMED_ADVICE, WrongRows, find_problems};
-use eyrie_backup::capture::has_unfollowed_restore;
+use eyrie_backup::capture::{UnfollowedRestore, find_unfollowed_restore};
 use eyrie_backup::config::Config;
 use eyrie_backup::live::names::CollectionNames;
 use eyrie_backup::repository::Archive;
@@ -53,14 +53,16 @@ impl Check {
         let limits = CheckLimits { max_age: self.max_age, max_row_age: self.max_row_age };
         let mut found = find_problems(&config, (&reading, &verdict), limits, now);
         found.extend(unusable.clone().map(Problem::FilesUnusable));
-        let is_unfollowed = if found.is_empty() {
-            has_unfollowed_restore(&config, &archive, &reading.catalog).await
-        } else {
-            Some(false)
+        let restore = match found.is_empty() {
+            true => find_unfollowed_restore(&config, &archive, &reading.catalog).await,
+            false => UnfollowedRestore::None,
         };
-        if is_unfollowed == Some(true) {
-            found.push(Problem::RestoreNotFollowed);
+        match restore {
+            UnfollowedRestore::Found => found.push(Problem::RestoreNotFollowed),
+            UnfollowedRestore::BesideOtherStore => found.push(Problem::StoreNotRestored),
+            UnfollowedRestore::None | UnfollowedRestore::Unknown => {}
         }
+        let is_archive_only = restore == UnfollowedRestore::Unknown;
         let problems: Vec<String> = found.iter().map(ToString::to_string).collect();
 
         let advisor = self.settings.advisor(Some(&reading.catalog));
@@ -82,8 +84,8 @@ impl Check {
         }
         let headline = match &found[..] {
             [] if !lost_writes.is_empty() => "WARNING: the backup works, but Milvus's queue has lost writes".to_owned(),
+            [] if is_archive_only => ARCHIVE_ONLY.to_owned(),
             [] if queue_loss.is_some() => "OK, but the row log has a gap; Milvus may have lost writes".to_owned(),
-            [] if is_unfollowed.is_none() => ARCHIVE_ONLY.to_owned(),
             [] => "OK".to_owned(),
             [Problem::WrongRows(wrong)] if wrong.is_waiting() => format!("{WAITING}: {wrong}"),
             _ => format!("FAILED: {}", problems.join("; ")),
@@ -95,6 +97,7 @@ impl Check {
                 let mut value = protection::machine(&verdict, now);
                 value["ok"] = problems.is_empty().into();
                 value["problems"] = json!(problems);
+                value["archive_only"] = is_archive_only.into();
                 value["lost_writes"] = lost_writes.iter().map(ToString::to_string).collect();
                 if let Some((until, cause)) = queue_loss {
                     value["queue_loss"] = json!({"after_ms": until, "cause": cause});
@@ -116,6 +119,10 @@ fn advise(problem: &Problem, command: impl Fn(&str) -> String) -> Option<String>
         Problem::MilvusMoved(_) => MOVED_ADVICE.to_owned(),
         Problem::WrongRows(wrong) => wrong.advise(command),
         Problem::RestoreNotFollowed => format!("start the agent; if you use none, run {}", command("take")),
+        Problem::StoreNotRestored => {
+            "do not start Milvus yet. Stop this store, and start it on the data directory that the restore has written"
+                .to_owned()
+        }
         Problem::DrillFailed { .. } => {
             format!("resolve the cause of the failed test, and repeat it: {}", command("drill"))
         }

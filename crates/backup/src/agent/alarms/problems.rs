@@ -36,6 +36,8 @@ pub enum Problem {
     WrongRows(WrongRows),
     /// The source is a restored store, of which the archive knows nothing yet.
     RestoreNotFollowed,
+    /// Milvus was restored, but the source is another store than the restored one.
+    StoreNotRestored,
     /// The last drill has failed.
     DrillFailed {
         /// The revision that it tested.
@@ -246,6 +248,9 @@ impl fmt::Display for Problem {
             Self::WrongRows(wrong) => wrong.fmt(f),
             Self::RestoreNotFollowed => {
                 f.write_str("the store was restored, and has not been backed up or verified since")
+            }
+            Self::StoreNotRestored => {
+                f.write_str("Milvus was restored, but the running store does not have the receipt of that restore")
             }
             Self::DrillFailed { revision, detail } => {
                 write!(f, "the last test of a restore failed (revision {revision}: {})", detail.trim_end_matches('.'))

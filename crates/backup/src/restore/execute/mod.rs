@@ -89,19 +89,19 @@ impl PreparedRestore {
         self.move_queue_aside(reporter).await?;
 
         let Self { archive, request, mut plan, keys, buckets, rows, target, receipts, began, .. } = self;
-        let replaces_queue = request
-            .changes
-            .as_ref()
-            .is_some_and(|changes| changes.queue_use != OldQueueUse::Untouched && !changes.queue.is_private());
+        let replaces_milvus = request.changes.as_ref().is_some_and(|changes| {
+            let has_queue = rows.is_some() || changes.old_queue.is_some() && !plan.milvus.is_empty();
+            has_queue && changes.queue_use != OldQueueUse::Untouched && !changes.queue.is_private()
+        });
         let mut marker = None;
         if let Some(to) = request.metadata {
             let guard = to.write_marker(&plan)?;
             if let Some(rows) = rows {
                 reporter.step("rebuilding the message queue");
                 rows.rebuild(&archive.bucket, &archive.identities).await?;
-                if replaces_queue {
-                    archive.mark_restore().await;
-                }
+            }
+            if replaces_milvus {
+                archive.mark_restore().await;
             }
             reporter.step("writing the metadata");
             tokio::task::spawn_blocking(move || write_metadata(&to, unnamed, &Restored { keys, buckets })).await??;

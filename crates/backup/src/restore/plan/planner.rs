@@ -176,7 +176,7 @@ impl<'p> Planner<'p> {
     }
 
     fn add_last_notes(&mut self, context: &StepContext, changes: &[TransformReport], objects: &ChosenObjects) {
-        self.warn_of_incomplete_restore();
+        self.warn_of_missing_writes();
         self.note_queue(context);
         self.note_clocks(changes);
         self.warn_of_shared_server(objects.plan.as_ref());

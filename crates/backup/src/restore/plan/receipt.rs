@@ -1,7 +1,7 @@
 //! Adds the receipt to the restored keys.
 
 use bytes::Bytes;
-use eyrie_archive::record::CheckState;
+use eyrie_archive::record::{CheckState, CheckedWrites, WriteCheck};
 use eyrie_archive::{PointInTime, Revision};
 
 use super::planner::Planner;
@@ -45,12 +45,21 @@ impl Planner<'_> {
         (!channels.is_empty()).then(|| ReplaySummary { at, end_ms: rows.archived.cut.unix_ms(), channels })
     }
 
-    /// Warns if the timeline began with a restore, and neither its Milvus nor its row log has got the replayed writes.
-    pub(super) fn warn_of_incomplete_restore(&mut self) {
+    /// Warns of writes that the timeline is missing at this point. The restore ends their alarm.
+    pub(super) fn warn_of_missing_writes(&mut self) {
         let line = self.timeline();
         let has_messages = line.rows.files().next().is_some();
-        let checks = line.write_checks.iter().filter(|check| check.is_of_restore());
-        let doubtful = checks.filter(|check| check.state != CheckState::Waiting || !has_messages);
-        self.warnings.extend(doubtful.cloned().map(Warning::FollowsIncompleteRestore));
+        let is_missed = |check: &&WriteCheck| match check.subject {
+            // the row log of a Milvus that has not shown its writes yet may have them
+            CheckedWrites::Replay { .. } => check.state != CheckState::Waiting || !has_messages,
+            CheckedWrites::EndedLog { log } => {
+                let mut later_logs = line.rows.logs.iter().filter(|later| later.start.began_ms > log);
+                let is_later = self.chosen.writes == WritesEnd::Newest
+                    || later_logs.any(|later| later.start.from < self.chosen.revision);
+                check.state == CheckState::Missing && is_later
+            }
+        };
+        let missed: Vec<WriteCheck> = line.write_checks.iter().filter(is_missed).cloned().collect();
+        self.warnings.extend(missed.into_iter().map(Warning::FollowsMissingWrites));
     }
 }
