@@ -70,7 +70,11 @@ impl Owners {
 
         let written: Vec<&PathBuf> = match &request.metadata {
             Some(MetadataTarget::Members(to)) => {
-                to.write.iter().flat_map(|one| std::iter::once(&one.data_dir).chain(&one.wal_dir)).collect()
+                let dirs = to.write.iter().flat_map(|one| {
+                    let outer_log = one.wal_dir.iter().filter(|log| !log.starts_with(&one.data_dir));
+                    std::iter::once(&one.data_dir).chain(outer_log)
+                });
+                dirs.collect()
             }
             Some(MetadataTarget::Snapshot(file)) => vec![file],
             None => Vec::new(),

@@ -7,10 +7,11 @@
 //! start, and [`finish_adoption`] does the rest. So a member never runs as both etcd and Eyrie.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::{EtcdDir, Imported, kept};
-use crate::datadir::wal_dir::{ADOPTED_WAL, find_in_data_dir, find_in_member};
+use crate::datadir::wal_dir::{ADOPTED_WAL, ETCD_WAL, find_in_data_dir, find_in_member};
 use crate::datadir::{self, BEFORE_ADOPTION, DataDir, IDENTITY, Kind, TABLES, WAL};
 use crate::lock::DirLock;
 use crate::tables::Options;
@@ -60,6 +61,7 @@ impl EtcdDir {
         let wal_dir = wal_dir.map(std::path::absolute).transpose().map_err(Error::io("resolve", dir))?;
         let etcd_log = wal_dir.map(|wal_dir| find_in_member(dir, &wal_dir).unwrap_or(wal_dir));
         let external_log = etcd_log.as_ref().filter(|log| log.is_absolute()).map(|log| log.join(ADOPTED_WAL));
+        etcd_log.iter().filter(|log| log.is_absolute()).try_for_each(|log| refuse_mounted_log(dir, log))?;
         discard_staging(dir, external_log.as_deref())?;
         refuse_earlier_adoption(dir, external_log.as_deref())?;
 
@@ -132,6 +134,17 @@ fn discard_staging(dir: &Path, external_log: Option<&Path>) -> Result<(), Error>
         atomic::remove_dir(log).map_err(Error::io("remove", log))?;
     }
     atomic::remove_dir(&staging).map_err(Error::io("remove", &staging))
+}
+
+/// A directory that is also mounted at etcd's default place moves with etcd's files. Their cleanup would delete the new log.
+fn refuse_mounted_log(dir: &Path, etcd_log: &Path) -> Result<(), Error> {
+    let default = dir.join(ETCD_WAL);
+    let (Ok(log), Ok(other)) = (etcd_log.metadata(), default.symlink_metadata()) else { return Ok(()) };
+    if (log.dev(), log.ino()) != (other.dev(), other.ino()) {
+        return Ok(());
+    }
+    let what = format!("--wal-dir {} is also mounted at {}", etcd_log.display(), default.display());
+    Err(Error::new(ErrorKind::WrongDirectory, what).advise("remove the second mount, or start without --wal-dir"))
 }
 
 fn refuse_earlier_adoption(dir: &Path, external_log: Option<&Path>) -> Result<(), Error> {
