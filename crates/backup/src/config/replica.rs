@@ -66,6 +66,26 @@ impl Config {
         }
     }
 
+    /// The configuration in which the replica in this bucket has become the archive. The policy of the lost archive must not
+    /// shorten the replica's history.
+    pub(crate) fn promote_replica(&self, bucket: &BucketConfig) -> Self {
+        let url = bucket.url.absolute();
+        let matching: Vec<_> = self.replicas.iter().filter(|replica| replica.archive.url == url).collect();
+        if let [replica] = matching[..] {
+            return self.of_replica(replica);
+        }
+
+        // the replica has its policy stored
+        let append_only = self.replicas.iter().any(|replica| replica.append_only);
+        Self {
+            archive: BucketConfig { url, ..bucket.clone() },
+            retention: None,
+            append_only,
+            replicas: Vec::new(),
+            ..self.clone()
+        }
+    }
+
     pub(super) fn check_replicas(&self) -> Result<()> {
         for (at, replica) in self.replicas.iter().enumerate() {
             self.check_replica(replica, &self.replicas[..at])

@@ -61,7 +61,7 @@ impl AgentRequest {
 
         let url = used.archive.url.absolute();
         if is_replica {
-            config = promote_replica(&config, &used.archive);
+            config = config.promote_replica(&used.archive);
         }
         if config.archive.url != url {
             config.archive = BucketConfig::new(url);
@@ -156,19 +156,6 @@ impl fmt::Debug for PlannedAgent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PlannedAgent").field("folder", &self.folder).finish_non_exhaustive()
     }
-}
-
-/// The configuration with a replica as its archive. The policy of the lost archive must not shorten the replica's history.
-fn promote_replica(config: &Config, used: &BucketConfig) -> Config {
-    let url = used.url.absolute();
-    let matching: Vec<_> = config.replicas.iter().filter(|replica| replica.archive.url == url).collect();
-    if let [replica] = matching[..] {
-        return config.of_replica(replica);
-    }
-
-    // the replica has its policy stored
-    let append_only = config.replicas.iter().any(|replica| replica.append_only);
-    Config { retention: None, append_only, replicas: Vec::new(), ..config.clone() }
 }
 
 /// Lets a process without variables reach a bucket as this process does.

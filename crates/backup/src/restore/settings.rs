@@ -102,6 +102,8 @@ pub(super) enum RestoredStore {
 /// Where the restore puts Milvus's data.
 pub(super) struct Places<'a> {
     pub(super) request: &'a Request,
+    /// Whether the restore reads a replica.
+    pub(super) is_replica: bool,
     pub(super) plan: &'a RestorePlan,
     pub(super) queue: Option<&'a QueueConfig>,
 }
@@ -259,7 +261,9 @@ impl Places<'_> {
 
     fn adapt_backup(&self, mut config: Config) -> Config {
         if let Some(archive) = &self.request.invocation.archive {
-            config.replicas.retain(|replica| replica.archive.url != archive.url);
+            if self.is_replica {
+                config = config.promote_replica(archive);
+            }
             if archive.url != config.archive.url {
                 config.archive = archive.clone();
             }

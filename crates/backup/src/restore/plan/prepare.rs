@@ -93,7 +93,9 @@ impl PreparedRestore {
             _ => None,
         });
         let queue = self.rows.as_ref().map(|rows| &rows.config).or(named);
-        self.plan.settings = RestoredSettings::plan(setup, &Places { request: &self.request, plan: &self.plan, queue });
+        let places =
+            Places { request: &self.request, is_replica: catalog.replica().is_some(), plan: &self.plan, queue };
+        self.plan.settings = RestoredSettings::plan(setup, &places);
     }
 
     /// The record of the full snapshot.
