@@ -4,6 +4,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::small_milvus::{FLUSHED, Message};
+use serde_json::Value;
 
 use super::small_queue::SmallQueue;
 
@@ -101,6 +102,29 @@ fn a_repeated_restore_has_the_same_receipt_and_that_counts_only_once() -> Result
     queue.configure("new-queue", "")?;
     let second = queue.take()?.text;
     ensure!(!second.contains(RESTORED) && second.contains(HISTORY_BROKE), "{second}");
+    Ok(())
+}
+
+#[test]
+fn the_receipt_of_a_revision_does_not_depend_on_later_revisions() -> Result<()> {
+    let mut queue = SmallQueue::start("")?;
+    queue.insert(4)?;
+    queue.take_ok()?;
+    let status: Value = serde_json::from_str(&queue.milvus.store.etcdctl_ok(&["get", "any", "-w", "json"])?)?;
+    let revision = &status["header"]["revision"];
+
+    queue.milvus.backup_ok(&format!("restore --at {revision} {}", queue.targets("first")))?;
+    queue.milvus.store.etcdctl_ok(&["put", "later", "1"])?;
+    queue.milvus.backup_ok("take")?;
+    queue.milvus.backup_ok(&format!("restore --at {revision} {}", queue.targets("second")))?;
+
+    let mut replays = Vec::new();
+    for name in ["first", "second"] {
+        queue.continue_on(name)?;
+        let receipt = queue.milvus.store.etcdctl_ok(&["get", RECEIPT, "--print-value-only"])?;
+        replays.push(serde_json::from_str::<Value>(&receipt)?["replay"].take());
+    }
+    ensure!(replays[0].is_object() && replays[0] == replays[1], "{replays:?}");
     Ok(())
 }
 

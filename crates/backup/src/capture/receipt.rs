@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{Catalog, Revision, Timeline, TimelineId};
+use eyrie_archive::record::NamedPoint;
+use eyrie_archive::{Catalog, EndBound, PointInTime, Revision, Scope, Timeline, TimelineId, UnixMillis};
 use eyrie_milvus::wal::ReplayedShard;
 use serde::{Deserialize, Serialize};
 
 use crate::Result;
 use crate::config::Config;
 use crate::limits::{RECEIPT_READ_LIMIT, RESTORED_REVISION_JUMP};
-use crate::repository::Archive;
+use crate::repository::point_in_time::format_at;
+use crate::repository::{Archive, RequestedPoint};
 use crate::source::{DownloadedSnapshot, Source};
 
 /// The receipt's key. It is outside of Milvus's root path.
@@ -32,8 +34,9 @@ pub(crate) struct RestoreReceipt {
 /// The writes that a restore has put into Milvus's queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ReplaySummary {
-    /// The value of `--at` that gives them again.
-    pub(crate) at: String,
+    /// The time that was asked for, if the point in time was one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) until_ms: Option<UnixMillis>,
     /// The last millisecond of the replay, by Milvus's clock.
     pub(crate) end_ms: u64,
     /// By physical channel.
@@ -62,7 +65,8 @@ pub async fn find_unfollowed_restore(config: &Config, archive: &Archive, catalog
     match (has_receipt, archive.has_restore_marker(catalog).await) {
         (Some(true), _) | (None, true) => UnfollowedRestore::Found,
         (Some(false), true) => UnfollowedRestore::BesideOtherStore,
-        (None, false) if has_source => UnfollowedRestore::Unknown,
+        // a replica gets no marker
+        (None, false) if has_source || catalog.replica().is_some() => UnfollowedRestore::Unknown,
         (_, false) => UnfollowedRestore::None,
     }
 }
@@ -116,6 +120,23 @@ impl RestoreReceipt {
         self.is_from(catalog) && archived.all(|revision| revision < self.first_revision)
     }
 
+    /// The point in time that gives the replayed writes again. The receipt cannot name it: whether that is `latest` changes
+    /// while the archive grows.
+    pub(super) fn name_point(&self, catalog: &Catalog) -> NamedPoint {
+        let Self { timeline, revision, .. } = *self;
+        let latest = RequestedPoint::named(PointInTime::Latest, Some(timeline)).with_scope(Scope::Everything);
+        let is_latest =
+            matches!(catalog.resolve(latest).map(|point| point.stop), Ok(EndBound::Revision(last)) if last <= revision);
+
+        let at = match self.replay.as_ref().and_then(|replay| replay.until_ms) {
+            Some(until_ms) => PointInTime::Time(until_ms),
+            // as a revision, it may lose the writes after the next revision
+            None if is_latest => PointInTime::Latest,
+            None => PointInTime::Revision(revision),
+        };
+        NamedPoint { timeline, revision, at: format_at(at) }
+    }
+
     /// `None` also for a receipt that was only copied along with other keys, which the store's revision shows.
     fn decode(value: &[u8], store_revision: Revision) -> Option<Self> {
         let receipt: Self = serde_json::from_slice(value).ok()?;
@@ -129,7 +150,7 @@ mod tests {
     use super::*;
 
     const STORED: &str = concat!(
-        r#"{"archive":"a","timeline":1,"revision":7,"first_revision":1100000000,"replay":{"at":"latest","end_ms":9,"#,
+        r#"{"archive":"a","timeline":1,"revision":7,"first_revision":1100000000,"replay":{"until_ms":9,"end_ms":9,"#,
         r#""channels":{"dml_0":[{"collection":1,"inserts":4,"deletes":0,"newest_ts":8,"segments":[{"path":"#,
         r#"{"collection":1,"partition":2,"segment":3},"rows":4,"newest_ts":8}]}]}}}"#
     );

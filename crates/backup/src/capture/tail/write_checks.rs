@@ -38,7 +38,7 @@ impl Run<'_> {
     pub(super) async fn take_in_receipt(&mut self, receipt: RestoreReceipt) -> Result<()> {
         let catalog = self.writer.catalog();
         let is_new = receipt.is_new(catalog);
-        let is_own = receipt.is_from(catalog);
+        let point = receipt.is_from(catalog).then(|| receipt.name_point(catalog));
         let is_unchecked = is_new || catalog.current().newest_revision().is_none();
         let RestoreReceipt { timeline, revision, first_revision, replay, .. } = receipt;
         if is_new {
@@ -48,8 +48,9 @@ impl Run<'_> {
             self.backup.reporter.report(Event::Restored { message });
         }
 
-        let (Some(replay), true) = (replay, is_unchecked && self.backup.milvus.is_some()) else { return Ok(()) };
-        let point = is_own.then_some(NamedPoint { timeline, revision, at: replay.at });
+        if replay.is_none() || !is_unchecked || self.backup.milvus.is_none() {
+            return Ok(());
+        }
         let check = WriteCheck::begin(CheckedWrites::Replay { first_revision, is_new }, point);
         self.writer.append(RecordBody::WriteCheck(check)).await
     }

@@ -1,17 +1,16 @@
 //! Adds the receipt to the restored keys.
 
 use bytes::Bytes;
+use eyrie_archive::Revision;
 use eyrie_archive::record::{CheckState, CheckedWrites, WriteCheck};
-use eyrie_archive::{PointInTime, Revision};
 
 use super::planner::Planner;
 use super::revisions;
 use crate::Result;
 use crate::capture::receipt::{RECEIPT_KEY, ReplaySummary, RestoreReceipt};
 use crate::findings::Warning;
-use crate::point::{Point, WritesEnd, precedes_deletion};
+use crate::point::{WritesEnd, millis_of};
 use crate::render::Operation;
-use crate::repository::point_in_time::format_at;
 use crate::restore::live_keys::{Edit, LiveKeys};
 use crate::restore::rows::{PreparedRows, ReplayKeys};
 
@@ -36,13 +35,12 @@ impl Planner<'_> {
 
     /// `None` if no write is replayed.
     pub(super) fn summarize_replay(&self, rows: &PreparedRows) -> Option<ReplaySummary> {
-        // as a revision, `latest` may lose the writes after the next revision
-        let Point { timeline, revision, writes, .. } = self.chosen;
-        let is_latest = writes == WritesEnd::Newest && !precedes_deletion(self.catalog, timeline, revision);
-        let at = format_at(if is_latest { PointInTime::Latest } else { self.chosen.at() });
-
+        let until_ms = match self.chosen.writes {
+            WritesEnd::At(until) => Some(millis_of(until)),
+            WritesEnd::NextRevision | WritesEnd::Newest => None,
+        };
         let channels = rows.archived.replay.summarize();
-        (!channels.is_empty()).then(|| ReplaySummary { at, end_ms: rows.archived.cut.unix_ms(), channels })
+        (!channels.is_empty()).then(|| ReplaySummary { until_ms, end_ms: rows.archived.cut.unix_ms(), channels })
     }
 
     /// Warns of writes that the timeline is missing at this point. The restore ends their alarm.
