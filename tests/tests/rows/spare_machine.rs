@@ -56,8 +56,14 @@ fn the_bucket_of_production_is_recognized_however_it_is_named() -> Result<()> {
     let _unreadable_store = Moto::start(&machine.path(""), &machine.place, 2379)?;
 
     let restore = "eyrie backup restore --data-dir new --empty-queue --into-existing --to-bucket s3://a-bucket";
-    run_concurrently(["--config eyrie.yaml --to-bucket-root files", "--archive ./archive"], |flags| {
-        let (is_done, text) = machine.try_run(&format!("EYRIE_CONFIG= {restore} {flags}"))?;
+    let other_name = "AWS_ENDPOINT_URL=http://127.0.0.2:9000";
+    let lines = [
+        ("", "--config eyrie.yaml --to-bucket-root files"),
+        ("", "--archive ./archive"),
+        (other_name, "--archive ./archive"),
+    ];
+    run_concurrently(lines, |(variable, flags)| {
+        let (is_done, text) = machine.try_run(&format!("{variable} EYRIE_CONFIG= {restore} {flags}"))?;
         ensure!(!is_done && text.contains("may be intact"), "{flags}: {text}");
         Ok(())
     })?;

@@ -138,6 +138,15 @@ pub(super) fn strip_addresses(config: &mut Config) {
         *address = eyrie_text::strip_address(address);
     }
 
+    let replicas = config.replicas.iter_mut().map(|replica| &mut replica.archive);
+    for bucket in replicas.chain([&mut config.archive]) {
+        if let Some((address, _)) = bucket.url.to_string().split_once('?')
+            && let Ok(url) = BucketUrl::parse(address)
+        {
+            bucket.url = url;
+        }
+    }
+
     // a URL that was typed in the place of its file or variable
     for slot in list_secrets(config) {
         let is_url = match &*slot.source {

@@ -321,7 +321,7 @@ mod tests {
         let config = Config::parse(
             "source: {endpoints: [a]}\n\
              milvus: {bucket: {url: 'az://b', endpoint: 'https://blob/?sv=1&sig=canary@canary'}}\n\
-             archive: {url: 's3://a', endpoint: 'https://key:can/ary?canary@minio:9000'}\n\
+             archive: {url: 's3://a/b?token=canary', endpoint: 'https://key:can/ary?canary@minio:9000'}\n\
              agent: {notify: [{webhook-from: !file 'https://chat/canary'}]}",
         );
         let mut config = config.unwrap();
