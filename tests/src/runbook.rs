@@ -299,6 +299,12 @@ impl Machine {
         [self.backup.take(), self.store.take()].into_iter().flatten().try_for_each(Process::stop)
     }
 
+    /// Kills the store, and deletes its data directory.
+    pub fn lose_store(&mut self) -> Result<()> {
+        self.store = None;
+        self.run(&format!("rm -r {DATA_DIR}")).map(drop)
+    }
+
     /// Writes the recorded Milvus to a store of this program and to `objects`, then starts that store.
     pub fn start_store_with_milvus(&mut self, program: &Program) -> Result<()> {
         let setup = Setup::new(program, &self.path("eyrie-store"))?;

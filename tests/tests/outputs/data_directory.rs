@@ -20,7 +20,7 @@ fn etcd_refuses_served_restored_and_migrated_directories() -> Verdict {
     eyrie_ok(&dir, &format!("ctl --endpoints {} snapshot save s.db", milvus.store.endpoint()))?;
     milvus.store.stop()?;
 
-    milvus.backup_ok("restore --metadata-only --data-dir restored")?;
+    milvus.backup_ok("restore --metadata-only --data-dir restored --at latest")?;
     eyrie_ok(&dir, "utl snapshot restore s.db --data-dir from-snapshot")?;
 
     // The way back to etcd, and from there to Eyrie again.

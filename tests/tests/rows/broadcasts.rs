@@ -109,7 +109,7 @@ fn a_replay_applies_a_later_truncate_and_names_the_drops_that_it_leaves_out() ->
     let mut scene = Scene::unpack(RECORDING, true)?;
     scene.put_revisions_around("before", "before_changes")?;
     scene.backup("take")?;
-    scene.machine.store = None;
+    scene.machine.lose_store()?;
 
     let plan = scene.plan("")?;
     let found = list_collections(&plan);
@@ -129,7 +129,7 @@ fn a_queue_with_an_unfinished_truncate_is_not_kept() -> Result<()> {
     let mut scene = Scene::unpack(RECORDING, true)?;
     rewrite_revisions(&scene, |revision| revision <= INSIDE_TRUNCATE)?;
     take_before_and_after_changes(&scene)?;
-    scene.machine.store = None;
+    scene.machine.lose_store()?;
 
     expect_that_the_queue_is_not_kept(&scene)
 }
@@ -141,7 +141,7 @@ fn a_kept_queue_gets_the_task_of_a_later_drop_of_a_partition() -> Result<()> {
     take_before_and_after_changes(&scene)?;
     let list = "etcdctl get --keys-only --prefix by-dev/meta/streamingcoord-meta/broadcast-task/";
     let tasks = scene.machine.run(list)?.split_whitespace().count();
-    scene.machine.store = None;
+    scene.machine.lose_store()?;
 
     scene.backup("restore --metadata-only --data-dir kept --keep-queue")?;
     scene.machine.start_store("eyrie serve --data-dir kept")?;

@@ -19,6 +19,7 @@ fn after_a_lost_store_the_writes_that_only_the_old_queue_has_are_restored() -> R
     ensure!(queue.read_writes("rdb_data")? == all, "{report}");
 
     // the second time, they are in the folder that was moved aside
+    queue.milvus.lose_store()?;
     let report = queue.milvus.backup_ok("restore --metadata-only --data-dir second")?;
     ensure!(queue.read_writes("rdb_data")? == all, "{report}");
     Ok(())

@@ -266,7 +266,7 @@ impl Scene {
     }
 
     fn restore(&mut self, flags: &str) -> Result<()> {
-        self.machine.store = None;
+        self.machine.lose_store()?;
         self.backup(&format!("restore --metadata-only --data-dir new {flags}"))?;
         self.machine.start_store("eyrie serve --data-dir new")
     }
