@@ -13,6 +13,7 @@ const COPY_UNFINISHED: &str =
 
 impl Finding for Warning {
     fn describe(&self, renderer: &Renderer) -> String {
+        // Long because it is a table.
         match self {
             Self::WentBeforeLoss(loss) => {
                 format!("the store has lost its collections, so the last point in time before that is used: {loss}")

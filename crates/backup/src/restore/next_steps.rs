@@ -273,7 +273,9 @@ impl Outcome<'_> {
         if let Some(file) = &settings.milvus_file {
             let secrets = match &settings.secrets[..] {
                 [] => String::new(),
-                names => format!(", and fill in {}", printable(names.join(", "))),
+                names => {
+                    format!(", and fill in those of these secrets that you had set: {}", printable(names.join(", ")))
+                }
             };
             // the file may be in the private folder of the store's user
             let is_reachable = settings.milvus_owner().is_none_or(|owner| owner.can_reach(file));

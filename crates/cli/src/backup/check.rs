@@ -53,16 +53,10 @@ impl Check {
         let limits = CheckLimits { max_age: self.max_age, max_row_age: self.max_row_age };
         let mut found = find_problems(&config, (&reading, &verdict), limits, now);
         found.extend(unusable.clone().map(Problem::FilesUnusable));
-        let restore = match found.is_empty() {
-            true => find_unfollowed_restore(&config, &archive, &reading.catalog).await,
-            false => UnfollowedRestore::None,
-        };
-        match restore {
-            UnfollowedRestore::Found => found.push(Problem::RestoreNotFollowed),
-            UnfollowedRestore::BesideOtherStore => found.push(Problem::StoreNotRestored),
-            UnfollowedRestore::None | UnfollowedRestore::Unknown => {}
-        }
-        let is_archive_only = restore == UnfollowedRestore::Unknown;
+        // a recovery usually takes longer than the limit of the age
+        let is_only_old =
+            found.iter().all(|problem| matches!(problem, Problem::Behind { .. } | Problem::RowsBehind(_)));
+        let is_archive_only = is_only_old && !look_for_restore(&config, &archive, &reading.catalog, &mut found).await;
         let problems: Vec<String> = found.iter().map(ToString::to_string).collect();
 
         let advisor = self.settings.advisor(Some(&reading.catalog));
@@ -111,6 +105,17 @@ impl Check {
     }
 }
 
+/// Adds the problem of a restore that no backup has followed. Returns whether such a restore would have shown.
+async fn look_for_restore(config: &Config, archive: &Archive, catalog: &Catalog, found: &mut Vec<Problem>) -> bool {
+    match find_unfollowed_restore(config, archive, catalog).await {
+        UnfollowedRestore::Found => found.push(Problem::RestoreNotFollowed),
+        UnfollowedRestore::BesideOtherStore => found.push(Problem::StoreNotRestored),
+        UnfollowedRestore::None => {}
+        UnfollowedRestore::Unknown => return false,
+    }
+    true
+}
+
 /// The next step, unless the verdict has it. `command` completes the words after `eyrie backup`.
 fn advise(problem: &Problem, command: impl Fn(&str) -> String) -> Option<String> {
     Some(match problem {
@@ -118,7 +123,10 @@ fn advise(problem: &Problem, command: impl Fn(&str) -> String) -> Option<String>
         Problem::FilesUnusable(files) => files.advise(command),
         Problem::MilvusMoved(_) => MOVED_ADVICE.to_owned(),
         Problem::WrongRows(wrong) => wrong.advise(command),
-        Problem::RestoreNotFollowed => format!("start the agent; if you use none, run {}", command("take")),
+        Problem::RestoreNotFollowed => format!(
+            "start the store and the agent, or run {} if you use no agent. If etcd runs inside Milvus, start Milvus",
+            command("take")
+        ),
         Problem::StoreNotRestored => {
             "do not start Milvus yet. Stop this store, and start it on the data directory that the restore has written"
                 .to_owned()
