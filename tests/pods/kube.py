@@ -30,6 +30,13 @@ def wait_until(what, condition, limit_secs=300):
         time.sleep(2)
 
 
+def kill_milvus(kubectl):
+    """Ends the pods of a Milvus that was scaled to zero. The kubelet ignores a shorter grace period for a pod that is ending."""
+    for pod in kubectl("get", "pods", "-l", "component=standalone", "-o", "name").split():
+        kubectl("exec", pod, "--", "sh", "-c", "kill -ABRT 1", code=(0, 1, 137))
+    wait_until("Milvus has ended", lambda: not kubectl("get", "pods", "-l", "component=standalone", "-o", "name"))
+
+
 def await_archived(check):
     """Waits until the archive has all that was written so far. `check` returns the output of CHECK."""
     now = time.time()

@@ -14,7 +14,7 @@ import time
 from datetime import datetime, timezone
 from pathlib import Path
 
-from kube import CHART, CHECK, HERE, await_archived, passed, run, wait_until
+from kube import CHART, CHECK, HERE, await_archived, kill_milvus, passed, run, wait_until
 
 STORE = sys.argv[1] if len(sys.argv) > 1 else "etcd"
 NAMESPACE = f"recover-{STORE}"
@@ -80,9 +80,7 @@ def lose_queue():
     """Milvus is stopped afterwards."""
     volume = kubectl("get", "pvc/r-milvus", "-o", "jsonpath={.spec.volumeName}")
     kubectl("scale", MILVUS, "--replicas=0")
-    for pod in kubectl("get", "pods", "-l", "component=standalone", "-o", "name").split():
-        kubectl("exec", pod, "--", "sh", "-c", "kill -ABRT 1", code=(0, 1, 137))
-    wait_until("Milvus has ended", lambda: not kubectl("get", "pods", "-l", "component=standalone", "-o", "name"))
+    kill_milvus(kubectl)
     for folder in Path(os.environ["PODS_STATE"], "volumes", volume.removeprefix("volume-")).iterdir():
         run("rm", "-r", folder)
 

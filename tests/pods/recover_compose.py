@@ -75,6 +75,8 @@ def test_three_services():
     project.run(*RECOVER[:-1], "--dry-run", code=2, says="a dry run starts nothing")
     assert not re.search("(?m)^[0-9a-f]{12,}$", project.run(*COMPOSE, "ps", "--quiet", "minio"))
     project.run(*RECOVER, code=2, says="nothing may be lost")
+    # the examination has started MinIO, which does not survive the loss of its files
+    project.run(*COMPOSE, "down")
 
     for volume in ["etcd", "minio", "milvus"]:
         project.empty(volume)

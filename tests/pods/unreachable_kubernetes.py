@@ -6,7 +6,7 @@ import os
 import tempfile
 from pathlib import Path
 
-from kube import CHECK, HERE, await_archived, run, wait_until
+from kube import CHECK, HERE, await_archived, kill_milvus, run, wait_until
 from unreachable import check_table
 
 NAMESPACE = "unreachable"
@@ -57,7 +57,7 @@ class Release:
     def stop(self, part):
         kubectl("scale", WORKLOADS[part], "--replicas=0")
         if part == "milvus":
-            kubectl("delete", "pods", "--grace-period=1", "-l", "component=standalone")
+            kill_milvus(kubectl)
         name = WORKLOADS[part].split("/")[1]
         wait_until(f"{name} has ended", lambda: f"pod/{name}-" not in kubectl("get", "pods", "-l", "!job-name", "-o", "name"))
 
