@@ -1,7 +1,7 @@
 //! TLS settings of clients: trusted CAs and the client's certificate.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use eyrie_text::ReadError;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -199,19 +199,21 @@ fn handshake_text(error: &std::io::Error) -> String {
 #[derive(Debug)]
 struct TrustGiven {
     given: Vec<CertificateDer<'static>>,
-    roots: RootCertStore,
+    given_roots: RootCertStore,
+    /// The given roots and the system's, which are read at the first handshake: most connections are plain. `None` if only
+    /// the given ones count.
+    with_system: Option<OnceLock<RootCertStore>>,
     provider: Arc<CryptoProvider>,
 }
 
 impl TrustGiven {
     /// If the system has no CA certificates, every handshake fails with an error that says so.
     fn new(provider: Arc<CryptoProvider>, cacert: &str) -> Result<TrustGiven, String> {
-        let mut trust = TrustGiven { given: Vec::new(), roots: RootCertStore::empty(), provider };
-        if cacert.is_empty() {
-            trust.roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-            return Ok(trust);
+        let with_system = cacert.is_empty().then(OnceLock::new);
+        let mut trust = TrustGiven { given: Vec::new(), given_roots: RootCertStore::empty(), with_system, provider };
+        if !cacert.is_empty() {
+            trust.add(cacert)?;
         }
-        trust.add(cacert)?;
         Ok(trust)
     }
 
@@ -220,9 +222,18 @@ impl TrustGiven {
         self.given = certificates(&read(cacert)?)
             .ok_or_else(|| format!("tls: failed to find any PEM data in certificate input ({cacert})"))?;
         for certificate in &self.given {
-            self.roots.add(certificate.clone()).map_err(|error| format!("{cacert}: {error}"))?;
+            self.given_roots.add(certificate.clone()).map_err(|error| format!("{cacert}: {error}"))?;
         }
         Ok(())
+    }
+
+    fn load_roots(&self) -> &RootCertStore {
+        let Some(with_system) = &self.with_system else { return &self.given_roots };
+        with_system.get_or_init(|| {
+            let mut roots = self.given_roots.clone();
+            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+            roots
+        })
     }
 }
 
@@ -237,7 +248,7 @@ impl ServerCertVerifier for TrustGiven {
     ) -> Result<ServerCertVerified, Error> {
         let parsed = ParsedCertificate::try_from(certificate)?;
         let algorithms = self.provider.signature_verification_algorithms.all;
-        match verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, between, now, algorithms) {
+        match verify_server_cert_signed_by_trust_anchor(&parsed, self.load_roots(), between, now, algorithms) {
             Err(error) if is_trusted_by_go(&error, certificate, CertificateUsage::Server, &self.given, algorithms) => {}
             verdict => verdict?,
         }
