@@ -53,6 +53,38 @@ fn old_volumes_do_not_serve_beside_a_restored_store_also_after_its_restart() -> 
 }
 
 #[test]
+fn old_volumes_that_start_first_after_a_power_cut_yield_to_the_restored_store() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let mut cluster = Cluster::start(&Program::under_test()?, dir.path(), 3, &[])?;
+    let snapshot = save(&cluster.members[0], dir.path())?;
+    cluster.members.iter_mut().try_for_each(|member| member.stop().map(drop))?;
+
+    let first = cluster.members[0].setup.clone();
+    let alone = Setup { data: dir.path().join("restored"), initial_cluster: format!("m0={}", first.peer_url), ..first };
+    alone.restore(snapshot.as_ref())?;
+    let mut restored = alone.start()?;
+    let old = &mut cluster.members[1..];
+    old.iter_mut().try_for_each(Store::spawn_again)?;
+    for member in old.iter() {
+        let peers = member.setup.data.join("peers");
+        retry(LIMIT, || std::fs::read_to_string(&peers)?.contains("\"rival\"").then_some(()).context("no rival"))?;
+    }
+
+    restored.kill9()?;
+    old.iter_mut().try_for_each(Store::kill9)?;
+    old.iter_mut().try_for_each(Store::spawn_again)?;
+    retry(LIMIT, || old[0].caller()?.put("a", b"1"))?;
+
+    restored.spawn_again()?;
+    retry(LIMIT, || {
+        for member in old.iter() {
+            ensure!(member.caller()?.put("a", b"2").is_err(), "the old store still serves");
+        }
+        restored.caller()?.put("a", b"2")
+    })
+}
+
+#[test]
 fn a_member_on_an_old_copy_of_its_volume_is_replaced() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let mut cluster = Cluster::start(&Program::under_test()?, dir.path(), 3, &[])?;

@@ -1,6 +1,6 @@
 //! When another store keeps a member from serving: clients of one name would get either data by chance.
 //!
-//! Of two stores, the one that starts later holds back, for as long as the other one has a quorum.
+//! Of two stores, the one that starts later holds back, for as long as the other one has a quorum. That outlasts a restart of both.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,6 +17,10 @@ const RELEASE_AFTER_MAX: Duration = Duration::from_secs(600);
 const RELEASE_DIVISOR: u32 = 10;
 /// How long a known rival counts while it holds back itself: longer than it waits for this member to stop serving.
 const RETURN_TAKES_MAX: Duration = Duration::from_secs(30);
+/// How long a member holds back before it stores its rival: longer than a rival takes to notice that it has to yield itself.
+const REMEMBER_AFTER: Duration = Duration::from_secs(10);
+/// How long a member serves before it deletes the stored rival.
+const FORGET_AFTER: Duration = Duration::from_secs(600);
 
 /// A member of another cluster, or of another founding of this one.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,12 +76,20 @@ pub struct RivalGuard {
     absent_since: Option<Duration>,
     /// Since when a known rival holds back itself.
     rival_held_since: Option<Duration>,
+    remembered: Option<ClusterId>,
+    /// Since when this member does not hold back.
+    serving_since: Option<Duration>,
 }
 
 impl RivalGuard {
-    /// The guard of a member that has, or has not, been started on its data before.
-    pub fn new(has_run_before: bool) -> Self {
-        Self { has_run_before, ..Self::default() }
+    /// The guard of a member that has, or has not, been started on its data before. `remembered` is from its last run.
+    pub fn new(has_run_before: bool, remembered: Option<ClusterId>) -> Self {
+        Self { has_run_before, known: remembered.into_iter().collect(), remembered, ..Self::default() }
+    }
+
+    /// The cluster to which this member must yield after a restart too, whichever of the two starts first.
+    pub fn remembered(&self) -> Option<ClusterId> {
+        self.remembered
     }
 
     /// Takes the result of one check. Returns the store for which this member holds back now.
@@ -101,6 +113,8 @@ impl RivalGuard {
                 (self.rival, self.held_since) = (None, None);
             }
         }
+
+        self.update_remembered(rivals.first().copied(), now);
         self.rival.as_ref()
     }
 
@@ -113,6 +127,23 @@ impl RivalGuard {
     /// Whether a rival is likely enough for frequent checks.
     pub fn is_active(&self, now: Duration) -> bool {
         self.has_just_started(now) || !self.known.is_empty()
+    }
+
+    fn update_remembered(&mut self, present: Option<&OtherStore>, now: Duration) {
+        let Some(held_since) = self.held_since else {
+            if now >= *self.serving_since.get_or_insert(now) + FORGET_AFTER {
+                self.remembered = None;
+            }
+            return;
+        };
+
+        self.serving_since = None;
+        if let Some(rival) = present
+            && rival.availability == Availability::Serves
+            && now >= held_since + REMEMBER_AFTER
+        {
+            self.remembered = Some(rival.cluster);
+        }
     }
 
     fn is_rival(&self, store: &OtherStore, now: Duration) -> bool {
@@ -226,7 +257,30 @@ mod tests {
     fn an_etcd_that_only_calls_stops_a_single_member_only_at_its_first_start() {
         let etcd = [OtherStore { is_etcd: true, ..store(CallsSingleMember, Serves, 0) }];
         for has_run_before in [false, true] {
-            assert_eq!(RivalGuard::new(has_run_before).update(&etcd, Duration::ZERO).is_none(), has_run_before);
+            assert_eq!(RivalGuard::new(has_run_before, None).update(&etcd, Duration::ZERO).is_none(), has_run_before);
+        }
+    }
+
+    #[test]
+    fn a_member_that_has_held_back_yields_again_although_it_restarts_first() {
+        let mut guard = RivalGuard::default();
+        for (secs, is_remembered) in [(0, false), (9, false), (10, true)] {
+            assert!(check(&mut guard, AtMemberAddress, Serves, secs));
+            assert_eq!(guard.remembered().is_some(), is_remembered, "{secs}");
+        }
+
+        let mut restarted = RivalGuard::new(true, guard.remembered());
+        assert!(restarted.update(&[], Duration::ZERO).is_none());
+        restarted.finish_start([URL.to_owned()].into(), Duration::ZERO);
+        assert!(check(&mut restarted, AtMemberAddress, HoldsBack, 60));
+    }
+
+    #[test]
+    fn a_rival_that_stays_away_is_forgotten() {
+        let mut guard = RivalGuard::new(true, Some(ClusterId(7)));
+        for (secs, is_remembered) in [(5, true), (604, true), (605, false)] {
+            guard.update(&[], Duration::from_secs(secs));
+            assert_eq!(guard.remembered().is_some(), is_remembered, "{secs}");
         }
     }
 }

@@ -30,6 +30,9 @@ pub struct PeersFile {
     pub predates_marks: bool,
     /// The peer URLs of all members.
     pub peer_urls: BTreeMap<u64, Vec<String>>,
+    /// The ID of another cluster for which this member holds back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rival: Option<u64>,
 }
 
 impl PeersFile {

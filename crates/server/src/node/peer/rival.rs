@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use eyrie_cluster::rivals::{Availability, Contact, OtherStore, RivalGuard};
+use eyrie_state::ClusterId;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
@@ -99,7 +100,8 @@ pub(crate) struct RivalCheck<'a> {
 
 impl<'a> RivalCheck<'a> {
     pub(crate) fn new(shared: &'a MemberState, has_run_before: bool) -> Self {
-        Self { shared, guard: RivalGuard::new(has_run_before), reported: BTreeSet::new() }
+        let guard = RivalGuard::new(has_run_before, shared.peers.roster.rival());
+        Self { shared, guard, reported: BTreeSet::new() }
     }
 
     /// Checks while `start` waits for a quorum, which keeps clients away from the beginning, and once afterwards.
@@ -148,6 +150,7 @@ impl<'a> RivalCheck<'a> {
         let requests = list_addresses(shared).into_iter().map(|(url, contact)| other_store::find(shared, url, contact));
         let stores: Vec<OtherStore> = join::all_of(requests).await.into_iter().flatten().collect();
 
+        let remembered = self.guard.remembered();
         let rival = self.guard.update(&stores, shared.clock.now());
         let was_seen = shared.rival.replace(rival.is_some(), shared.clock.now());
         match rival {
@@ -164,7 +167,24 @@ impl<'a> RivalCheck<'a> {
             shared.metrics.network.set_other_stores(urls.iter().map(String::as_str));
             self.reported = urls;
         }
+
+        if self.guard.remembered() != remembered {
+            store_rival(shared, self.guard.remembered());
+        }
     }
+}
+
+/// Writes in the background, so that a disk that hangs does not stop the checks.
+fn store_rival(shared: &MemberState, rival: Option<ClusterId>) {
+    let roster = shared.peers.roster.clone();
+    tokio::task::spawn_blocking(move || {
+        if let Err(error) = roster.set_rival(rival) {
+            log_warn!(
+                "cannot store for which other store this member holds back. Before you restart this member, stop the wrong store",
+                "error" = &error.to_string()
+            );
+        }
+    });
 }
 
 /// The peer URLs at which another store may run: those of rejected callers, and of members that are not connected.

@@ -7,7 +7,7 @@ use eyrie_api::peer as wire;
 use eyrie_cluster::Roster;
 use eyrie_cluster::roster::{Mark, Marks, Stage};
 use eyrie_disk::datadir::PeersFile;
-use eyrie_state::MemberId;
+use eyrie_state::{ClusterId, MemberId};
 use parking_lot::Mutex;
 
 /// The peer URLs of all members.
@@ -25,6 +25,7 @@ pub(crate) struct StoredRoster {
 struct Current {
     roster: Roster,
     peer_urls: PeerUrls,
+    rival: Option<ClusterId>,
     /// The file has this member's mark.
     is_stored: bool,
     /// The file has everything.
@@ -43,9 +44,16 @@ impl StoredRoster {
                 let mut roster = from_file(&file);
                 roster.catch_up(&first);
                 let is_up_to_date = roster == from_file(&file);
-                Current { roster, peer_urls: file.peer_urls, is_stored: true, is_up_to_date }
+                let rival = file.rival.map(ClusterId);
+                Current { roster, peer_urls: file.peer_urls, rival, is_stored: true, is_up_to_date }
             }
-            None => Current { roster: first, peer_urls: PeerUrls::new(), is_stored: false, is_up_to_date: false },
+            None => Current {
+                roster: first,
+                peer_urls: PeerUrls::new(),
+                rival: None,
+                is_stored: false,
+                is_up_to_date: false,
+            },
         };
         Ok(Self { dir: dir.to_path_buf(), current: Mutex::new(current), writing: Mutex::default() })
     }
@@ -80,10 +88,27 @@ impl StoredRoster {
     /// # Errors
     /// The file cannot be written; the roster is unchanged.
     pub(crate) fn update<R>(&self, change: impl FnOnce(&mut Roster) -> R) -> Result<R, eyrie_disk::Error> {
+        self.store(|current| change(&mut current.roster))
+    }
+
+    /// The cluster for which this member holds back also after a restart.
+    pub(crate) fn rival(&self) -> Option<ClusterId> {
+        self.current.lock().rival
+    }
+
+    /// Stores that cluster.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub(crate) fn set_rival(&self, rival: Option<ClusterId>) -> Result<(), eyrie_disk::Error> {
+        self.store(|current| current.rival = rival)
+    }
+
+    fn store<R>(&self, change: impl FnOnce(&mut Current) -> R) -> Result<R, eyrie_disk::Error> {
         let _writing = self.writing.lock();
         let before = self.current.lock().clone();
         let mut after = Current { is_stored: true, is_up_to_date: true, ..before.clone() };
-        let result = change(&mut after.roster);
+        let result = change(&mut after);
 
         if after != before {
             to_file(&after).write(&self.dir)?;
@@ -133,7 +158,7 @@ pub(crate) fn from_wire(roster: &wire::Roster) -> Roster {
     }
 }
 
-fn to_file(Current { roster, peer_urls, .. }: &Current) -> PeersFile {
+fn to_file(Current { roster, peer_urls, rival, .. }: &Current) -> PeersFile {
     let marks = |marks: &Marks| marks.iter().map(|(id, mark)| (id.0, mark.0)).collect();
     PeersFile {
         member: roster.own.0,
@@ -144,6 +169,7 @@ fn to_file(Current { roster, peer_urls, .. }: &Current) -> PeersFile {
         fork: roster.fork,
         predates_marks: roster.predates_marks,
         peer_urls: peer_urls.clone(),
+        rival: rival.map(|cluster| cluster.0),
     }
 }
 
