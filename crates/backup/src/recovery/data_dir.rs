@@ -6,10 +6,12 @@
 //! After an interruption, all steps are repeated. Only the staging folder is ever deleted.
 
 use std::ffi::OsString;
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use eyrie_disk::atomic;
+use eyrie_disk::bbolt::Database;
 use eyrie_disk::datadir::{DataDir, Kind};
 use eyrie_object_storage::owner::Owner;
 
@@ -23,12 +25,26 @@ const KEPT_PREFIX: &str = "before-recover";
 pub(super) fn has_store(data_dir: &Path) -> bool {
     match DataDir::inspect(data_dir) {
         Ok(Kind::Absent | Kind::Empty | Kind::Unfinished | Kind::UnfinishedRestore | Kind::Foreign { .. }) => false,
-        // etcd creates its database before it knows whether it may start
+        // etcd creates its database before it knows whether it may start, and its log may be in a --wal-dir
         Ok(Kind::Etcd) => match names_in(&data_dir.join("member/wal")) {
-            Ok(names) => !names.is_empty(),
-            Err(error) => error.kind() != io::ErrorKind::NotFound,
+            Ok(names) if !names.is_empty() => true,
+            Err(error) if error.kind() != io::ErrorKind::NotFound => true,
+            _ => may_have_keys(&data_dir.join("member/snap/db")),
         },
         _ => true,
+    }
+}
+
+/// Whether a database of etcd has keys, or cannot be read.
+fn may_have_keys(database: &Path) -> bool {
+    let has_keys = |file: File| -> Result<bool, eyrie_disk::Error> {
+        let database = Database::open(file, None)?;
+        let Some(mut keys) = database.bucket(b"key")? else { return Ok(false) };
+        Ok(keys.next_pair()?.is_some())
+    };
+    match File::open(database) {
+        Ok(file) => has_keys(file).unwrap_or(true),
+        Err(error) => error.kind() != io::ErrorKind::NotFound,
     }
 }
 
@@ -129,6 +145,8 @@ fn names_in(folder: &Path) -> io::Result<Vec<OsString>> {
 
 #[cfg(test)]
 mod tests {
+    use eyrie_disk::bbolt::{BucketPlan, Image};
+
     use super::*;
 
     fn replace(data_dir: &Path, content: &str) -> Vec<PathBuf> {
@@ -136,6 +154,22 @@ mod tests {
         std::fs::create_dir(staging.path()).unwrap();
         std::fs::write(staging.path().join("a"), content).unwrap();
         staging.install("before-recover-7").unwrap()
+    }
+
+    #[test]
+    fn an_etcd_without_a_log_in_its_directory_is_a_store_unless_its_database_is_empty() {
+        let dir = tempfile::tempdir().unwrap();
+        let database = dir.path().join("member/snap/db");
+        std::fs::create_dir_all(dir.path().join("member/snap")).unwrap();
+
+        for (pairs, is_store) in [(vec![], false), (vec![("revision".into(), "record".into())], true)] {
+            let image = Image::plan(vec![("key".to_owned(), BucketPlan::Small(pairs))]);
+            image.write(File::create(&database).unwrap(), |_, _| Ok(())).unwrap();
+            assert_eq!(has_store(dir.path()), is_store);
+        }
+
+        std::fs::write(&database, "damaged").unwrap();
+        assert!(has_store(dir.path()));
     }
 
     #[test]

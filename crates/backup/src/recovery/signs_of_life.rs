@@ -66,9 +66,7 @@ pub async fn check_store_is_reached_or_lost(
 /// The data directory that the archive describes, if this machine has a store in it.
 pub(super) async fn find_data_dir(config: &Config, archive: &Archive) -> Option<String> {
     let dir = read_last_setup(config, archive, None).await.ok()??.local_store()?.data_dir;
-    // an etcd with a --wal-dir has only its database here
-    let has_data = has_store(&dir) || dir.join("member/snap/db").exists();
-    (has_data && !MetadataTarget::is_begun_at(&dir)).then(|| dir.display().to_string())
+    (has_store(&dir) && !MetadataTarget::is_begun_at(&dir)).then(|| dir.display().to_string())
 }
 
 /// The first endpoint at which a server may be: one that rejects this client, has no quorum, or hangs.
