@@ -55,12 +55,13 @@ fn the_bucket_of_production_is_recognized_however_it_is_named() -> Result<()> {
     let machine = &scene.machine;
     let _unreadable_store = Moto::start(&machine.path(""), &machine.place, 2379)?;
 
-    let restore = "eyrie backup restore --data-dir new --empty-queue --into-existing --to-bucket s3://a-bucket";
+    let restore = "eyrie backup restore --data-dir new --empty-queue --to-bucket s3://a-bucket";
     let other_name = "AWS_ENDPOINT_URL=http://127.0.0.2:9000";
     let lines = [
-        ("", "--config eyrie.yaml --to-bucket-root files"),
-        ("", "--archive ./archive"),
-        (other_name, "--archive ./archive"),
+        ("", "--into-existing --config eyrie.yaml --to-bucket-root files"),
+        ("", "--into-existing --archive ./archive"),
+        (other_name, "--into-existing --archive ./archive"),
+        (other_name, "--metadata-only --archive ./archive"),
     ];
     run_concurrently(lines, |(variable, flags)| {
         let (is_done, text) = machine.try_run(&format!("{variable} EYRIE_CONFIG= {restore} {flags}"))?;

@@ -7,14 +7,13 @@ use eyrie_object_storage::bucket::BucketUrl;
 use crate::config::{Config, MilvusSection};
 use crate::repository::Archive;
 use crate::repository::setup::normalize_endpoint;
-use crate::restore::{ObjectMode, OldQueueUse, Request};
+use crate::restore::{ObjectMode, Request};
 
 /// Whether the objects go to where this Milvus has its own.
 pub fn is_own_bucket(section: &MilvusSection, request: &Request) -> bool {
     let Some(to) = request.objects.to() else { return false };
-    // From another machine, the same server may have another address. A new bucket has no objects, and no queue to move aside.
-    let moves_queue = request.changes.as_ref().is_some_and(|changes| changes.queue_use == OldQueueUse::MoveAside);
-    let is_used = to.into_existing && (moves_queue || matches!(request.objects, ObjectMode::Restore(_)));
+    // From another machine, the same server may have another address. A new bucket has no objects.
+    let is_used = to.into_existing || matches!(request.objects, ObjectMode::Check(_));
 
     let server = normalize_endpoint(&to.bucket.server());
     BucketUrl::parse(&to.bucket.to_string()).is_ok_and(|url| url.overlaps(&section.bucket.url))
