@@ -15,8 +15,8 @@ use crate::output::out;
 
 /// The first word of the output if the backup works, and only waits for a restored Milvus.
 pub(super) const WAITING: &str = "WAITING";
-/// The first line if the store may have a receipt that this command cannot see.
-const ARCHIVE_ONLY: &str = "OK for the archive only: the store cannot be read";
+/// The first words if the store may have a receipt that this command cannot see.
+const ARCHIVE_ONLY: &str = "OK for the archive only";
 
 #[derive(clap::Args)]
 pub(super) struct Check {
@@ -78,7 +78,10 @@ impl Check {
         }
         let headline = match &found[..] {
             [] if !lost_writes.is_empty() => "WARNING: the backup works, but Milvus's queue has lost writes".to_owned(),
-            [] if is_archive_only => ARCHIVE_ONLY.to_owned(),
+            [] if is_archive_only && config.source.endpoints.is_empty() => {
+                format!("{ARCHIVE_ONLY}: a replica does not show whether Milvus was restored")
+            }
+            [] if is_archive_only => format!("{ARCHIVE_ONLY}: the store cannot be read"),
             [] if queue_loss.is_some() => "OK, but the row log has a gap; Milvus may have lost writes".to_owned(),
             [] => "OK".to_owned(),
             [Problem::WrongRows(wrong)] if wrong.is_waiting() => format!("{WAITING}: {wrong}"),
