@@ -297,6 +297,26 @@ fn an_etcd_with_a_wal_dir_is_adopted_and_its_later_writes_are_noticed() -> Resul
 }
 
 #[test]
+fn a_wal_dir_that_is_also_mounted_in_the_data_directory_is_refused() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let etcd = killed_etcd(dir.path())?;
+    let (default, disk) = (etcd.data.join("member/wal"), dir.path().join("disk"));
+    std::fs::rename(&default, &disk)?;
+    std::fs::create_dir(&default)?;
+
+    let mut eyrie = adopting(&etcd)?.flags(&[&format!("--wal-dir={}", disk.display())]);
+    let mount = format!("mount --bind '{}' '{}' && exec \"$@\"", disk.display(), default.display());
+    eyrie.wrapper = ["unshare", "--map-root-user", "--mount", "sh", "-c", &mount, "-"].map(Into::into).into();
+    let (status, log) = eyrie.run_to_end(LIMIT)?;
+    ensure!(!status.success() && log.contains("is also mounted at"), "{log}");
+
+    // the advice
+    eyrie.wrapper.clear();
+    ensure!(eyrie.start()?.etcdctl_ok(&ALL_KEYS)? == "a\n1\nb\n2\n");
+    Ok(())
+}
+
+#[test]
 fn a_second_learner_that_only_the_log_has_is_adopted() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let setup = Setup::new(&Program::upstream()?, dir.path())?.flags(&[LATE_DATABASE, "--max-learners=2"]);
