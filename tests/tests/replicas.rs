@@ -38,6 +38,7 @@ fn the_backup_continues_on_the_replica_after_the_first_site_is_lost() -> Result<
         milvus.backup_ok(&format!("{line} --replica far"))?;
     }
     milvus.backup_ok("restore --replica far --identity key --at latest --data-dir restored --to-bucket bucket")?;
+    milvus.store.kill9()?;
     let checked = milvus.backup("check --max-age 1h --replica far -w json")?.text;
     ensure!(checked.contains(r#""archive_only":true"#), "a replica cannot know of that restore: {checked}");
     assert!(files(&milvus.path("replica"))? == before, "the replica was changed");
