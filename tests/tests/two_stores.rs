@@ -64,14 +64,14 @@ fn old_volumes_that_start_first_after_a_power_cut_yield_to_the_restored_store() 
     alone.restore(snapshot.as_ref())?;
     let mut restored = alone.start()?;
     let old = &mut cluster.members[1..];
-    old.iter_mut().try_for_each(Store::spawn_again)?;
-    for member in old.iter() {
-        let peers = member.setup.data.join("peers");
-        retry(LIMIT, || std::fs::read_to_string(&peers)?.contains("\"rival\"").then_some(()).context("no rival"))?;
-    }
+
+    // only one of them meets the restored store
+    old[0].spawn_again()?;
+    let peers = old[0].setup.data.join("peers");
+    retry(LIMIT, || std::fs::read_to_string(&peers)?.contains("\"rival\"").then_some(()).context("no rival"))?;
 
     restored.kill9()?;
-    old.iter_mut().try_for_each(Store::kill9)?;
+    old[0].kill9()?;
     old.iter_mut().try_for_each(Store::spawn_again)?;
     retry(LIMIT, || old[0].caller()?.put("a", b"1"))?;
 

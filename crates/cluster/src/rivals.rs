@@ -37,6 +37,8 @@ pub struct OtherStore {
     pub unopposed_for: Duration,
     /// Whether it is an etcd, which never holds back.
     pub is_etcd: bool,
+    /// Whether it has stored this cluster as its rival.
+    pub yields: bool,
 }
 
 /// How another store shares an address with this cluster.
@@ -92,6 +94,11 @@ impl RivalGuard {
         self.remembered
     }
 
+    /// Takes over the rival that another member of this cluster has stored.
+    pub fn learn_of(&mut self, rival: ClusterId) {
+        self.known.insert(rival);
+    }
+
     /// Takes the result of one check. Returns the store for which this member holds back now.
     pub fn update(&mut self, stores: &[OtherStore], now: Duration) -> Option<&OtherStore> {
         let is_held = |store: &OtherStore| store.availability == Availability::HoldsBack;
@@ -138,8 +145,11 @@ impl RivalGuard {
         };
 
         self.serving_since = None;
+        // an etcd that only calls may be one that this member has replaced
         if let Some(rival) = present
+            && !(rival.is_etcd && rival.contact == Contact::CallsSingleMember)
             && rival.availability == Availability::Serves
+            && !rival.yields
             && now >= held_since + REMEMBER_AFTER
         {
             self.remembered = Some(rival.cluster);
@@ -152,12 +162,13 @@ impl RivalGuard {
             (Contact::AtMemberAddress, Availability::Serves) => is_known || self.came_first(store, now),
             // A restored store that restarts must not lose its place to the old volumes that have waited for it.
             (Contact::AtMemberAddress, Availability::HoldsBack) => {
-                is_known && self.rival_held_since.is_some_and(|since| now < since + RETURN_TAKES_MAX)
+                is_known && !store.yields && self.rival_held_since.is_some_and(|since| now < since + RETURN_TAKES_MAX)
             }
-            // Forgotten etcds must not stop the store that has replaced them at its next restart.
-            (Contact::CallsSingleMember, Availability::Serves) => {
-                is_known || self.has_just_started(now) && !(store.is_etcd && self.has_run_before)
+            // Forgotten etcds must not stop the store that has replaced them, once that has served or was restarted.
+            (Contact::CallsSingleMember, Availability::Serves) if store.is_etcd => {
+                is_known && self.held_since.is_some() || self.has_just_started(now) && !self.has_run_before
             }
+            (Contact::CallsSingleMember, Availability::Serves) => is_known || self.has_just_started(now),
             (Contact::CallsSingleMember | Contact::CallsCluster, _) | (_, Availability::NoQuorum) => false,
         }
     }
@@ -183,7 +194,15 @@ mod tests {
 
     fn store(contact: Contact, availability: Availability, unopposed_secs: u64) -> OtherStore {
         let unopposed_for = Duration::from_secs(unopposed_secs);
-        OtherStore { url: URL.into(), cluster: ClusterId(7), contact, availability, unopposed_for, is_etcd: false }
+        OtherStore {
+            url: URL.into(),
+            cluster: ClusterId(7),
+            contact,
+            availability,
+            unopposed_for,
+            is_etcd: false,
+            yields: false,
+        }
     }
 
     fn check(guard: &mut RivalGuard, contact: Contact, availability: Availability, secs: u64) -> bool {
@@ -273,6 +292,31 @@ mod tests {
         assert!(restarted.update(&[], Duration::ZERO).is_none());
         restarted.finish_start([URL.to_owned()].into(), Duration::ZERO);
         assert!(check(&mut restarted, AtMemberAddress, HoldsBack, 60));
+    }
+
+    #[test]
+    fn of_two_stores_that_hold_back_for_each_other_the_one_that_has_stored_its_rival_yields() {
+        let yielding = |availability| [OtherStore { yields: true, ..store(AtMemberAddress, availability, 0) }];
+        let mut guard = RivalGuard::default();
+        assert!(guard.update(&yielding(Serves), Duration::ZERO).is_some());
+
+        for (secs, holds_back) in [(1, true), (7, false), (60, false)] {
+            assert_eq!(guard.update(&yielding(HoldsBack), Duration::from_secs(secs)).is_some(), holds_back, "{secs}");
+        }
+    }
+
+    #[test]
+    fn etcds_that_only_call_are_neither_stored_nor_heeded_once_the_member_has_served() {
+        let etcd = [OtherStore { is_etcd: true, ..store(CallsSingleMember, Serves, 0) }];
+        let mut guard = RivalGuard::default();
+        guard.finish_start(BTreeSet::new(), Duration::ZERO);
+
+        let checks: [(u64, &[OtherStore], bool); 5] =
+            [(0, &etcd, true), (20, &etcd, true), (21, &[], true), (27, &[], false), (60, &etcd, false)];
+        for (secs, stores, holds_back) in checks {
+            assert_eq!(guard.update(stores, Duration::from_secs(secs)).is_some(), holds_back, "{secs}");
+            assert_eq!(guard.remembered(), None);
+        }
     }
 
     #[test]

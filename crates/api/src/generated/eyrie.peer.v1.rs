@@ -195,6 +195,8 @@ pub struct MembersResponse {
     pub holds_back: bool,
     #[prost(uint64, tag = "11")]
     pub unopposed_ms: u64,
+    #[prost(uint64, tag = "12")]
+    pub stored_rival: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeaseRequest {

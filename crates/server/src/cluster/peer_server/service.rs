@@ -134,6 +134,7 @@ impl wire::peer_server::Peer for PeerService {
             holds_back: self.shared.lifecycle.phase() != crate::lifecycle::Phase::Serving
                 || self.shared.rival.is_seen(),
             unopposed_ms: u64::try_from(unopposed_for.as_millis()).unwrap_or(u64::MAX),
+            stored_rival: self.shared.peers.roster.rival().map_or(0, |cluster| cluster.0),
         }))
     }
 

@@ -48,20 +48,32 @@ pub(super) async fn find(shared: &MemberState, url: String, contact: Contact) ->
         _ => Availability::Serves,
     };
     let unopposed_for = Duration::from_millis(answer.unopposed_ms);
-    is_other.then_some(OtherStore { url, cluster, contact, availability, unopposed_for, is_etcd: false })
+    let yields = answer.stored_rival == shared.identity.cluster.0;
+    is_other.then_some(OtherStore { url, cluster, contact, availability, unopposed_for, is_etcd: false, yields })
 }
 
-/// The longest time for which a connected member of this member's own cluster has run without holding back.
-pub(super) async fn ask_own_cluster(shared: &MemberState) -> Duration {
+/// What the connected members of this member's own cluster know.
+pub(super) struct OwnCluster {
+    /// The longest time for which one of them has run without holding back.
+    pub(super) unopposed_for: Duration,
+    /// The rival that one of them has stored.
+    pub(super) rival: Option<ClusterId>,
+}
+
+pub(super) async fn ask_own_cluster(shared: &MemberState) -> OwnCluster {
     let links = shared.peers.links();
     let urls: Vec<String> =
         links.iter().filter(|link| link.connected_for().is_some()).flat_map(|link| link.urls()).collect();
     let request = MembersRequest::default();
     let asking = timeout(ANSWER_LIMIT, join::introduce_to(&shared.peers.dialer, &urls, &request));
 
-    let answers = asking.await.map(|(answers, _)| answers).unwrap_or_default();
-    let serving = answers.iter().filter(|answer| answer.cluster == shared.identity.cluster.0 && !answer.holds_back);
-    Duration::from_millis(serving.map(|answer| answer.unopposed_ms).max().unwrap_or(0))
+    let mut answers = asking.await.map(|(answers, _)| answers).unwrap_or_default();
+    answers.retain(|answer| answer.cluster == shared.identity.cluster.0);
+    let serving = answers.iter().filter(|answer| !answer.holds_back);
+    OwnCluster {
+        unopposed_for: Duration::from_millis(serving.map(|answer| answer.unopposed_ms).max().unwrap_or(0)),
+        rival: answers.iter().map(|answer| answer.stored_rival).find(|rival| *rival != 0).map(ClusterId),
+    }
 }
 
 async fn find_etcd(shared: &MemberState, url: String, contact: Contact) -> Option<OtherStore> {
@@ -69,7 +81,15 @@ async fn find_etcd(shared: &MemberState, url: String, contact: Contact) -> Optio
     let (cluster, members) = ask_etcd(shared, &url).await.filter(|(cluster, _)| *cluster != shared.identity.cluster)?;
     let has_quorum = has_running_majority(shared, cluster, &members).await;
     let availability = if has_quorum { Availability::Serves } else { Availability::NoQuorum };
-    Some(OtherStore { url, cluster, contact, availability, unopposed_for: Duration::ZERO, is_etcd: true })
+    Some(OtherStore {
+        url,
+        cluster,
+        contact,
+        availability,
+        unopposed_for: Duration::ZERO,
+        is_etcd: true,
+        yields: false,
+    })
 }
 
 /// Whether a majority of an etcd's voters runs. This works with every release, and also during an election.

@@ -128,8 +128,11 @@ impl<'a> RivalCheck<'a> {
         self.check_and_serve().await;
         self.guard.finish_start(list_addresses(self.shared).into_keys().collect(), self.shared.clock.now());
 
-        let unopposed_for = other_store::ask_own_cluster(self.shared).await;
-        *self.shared.rival.head_start.lock() = unopposed_for.saturating_sub(self.shared.clock.now());
+        let own = other_store::ask_own_cluster(self.shared).await;
+        *self.shared.rival.head_start.lock() = own.unopposed_for.saturating_sub(self.shared.clock.now());
+        if let Some(rival) = own.rival {
+            self.guard.learn_of(rival);
+        }
 
         loop {
             let pause = if self.guard.is_active(self.shared.clock.now()) { CHECK_PAUSE } else { IDLE_CHECK_PAUSE };
