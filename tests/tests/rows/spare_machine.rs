@@ -76,16 +76,20 @@ fn the_bucket_of_production_is_recognized_however_it_is_named() -> Result<()> {
 }
 
 #[test]
-fn the_queue_of_a_running_milvus_is_not_replaced() -> Result<()> {
+fn a_running_milvus_neither_loses_its_queue_nor_shares_its_bucket() -> Result<()> {
     let (production, _spare) = start()?;
     let before = files(&production.path("milvus"))?;
     let text = production.run(
         r#"etcdctl put by-dev/meta/session/mixcoord '{"ServerID":1,"ServerName":"mixcoord","Version":"2.6.3"}'
-        (eyrie backup restore --at latest --into-existing --move-queue-aside --data-dir new || true; touch ended) &
+        restore() { eyrie backup restore --data-dir new "$@" || true; }
+        (restore --at latest --into-existing --move-queue-aside
+         restore --into-existing --to-queue woodpecker:///var/lib/second/wp/files/wp
+         restore --metadata-only --empty-queue
+         touch ended) &
         until [ -e ended ]; do etcdctl put by-dev/kv/gid/timestamp "$(date +%T)"; sleep 1; done"#,
     )?;
 
-    ensure!(text.contains("Milvus is running, and this restore"), "{text}");
+    ensure!(text.matches("Milvus is running, and this restore").count() == 3, "{text}");
     ensure!(files(&production.path("milvus"))? == before, "the bucket or the queue has changed");
     Ok(())
 }

@@ -25,16 +25,19 @@ use crate::restore::{MetadataTarget, OldQueueUse, Request};
 /// Checks that a restore into Milvus's own bucket or queue does not take an unreachable store for a lost one.
 ///
 /// # Errors
-/// The store shows a sign of life, the queue of a running Milvus would be replaced, or the archive cannot be read.
+/// The store shows a sign of life, a running Milvus would share its bucket or lose its queue, or the archive cannot be read.
 #[boxed(?Send)]
 pub async fn check_store_is_reached_or_lost(
     config: &Config,
     archive: &Archive,
     request: &Request,
+    is_dry_run: bool,
     reporter: &Reporter,
 ) -> Result<()> {
     let is_rollback = request.point.when != When::Default;
     let replaces_queue = request.changes.as_ref().is_some_and(|changes| changes.queue_use == OldQueueUse::MoveAside);
+    let starts_milvus = request.changes.is_some() && request.metadata.is_some() && request.shard.is_none();
+    let needs_stopped_milvus = replaces_queue || starts_milvus && !is_dry_run;
 
     // the plan has more to say about such an archive
     let Ok(state) = ArchiveState::read(config).await else { return Ok(()) };
@@ -43,7 +46,7 @@ pub async fn check_store_is_reached_or_lost(
         listener => match LiveStore::read(config, state.choose_root(config)).await {
             Ok(store) => {
                 let is_archived = state.is_archive_of(&store);
-                if replaces_queue && store.is_milvus_running() {
+                if needs_stopped_milvus && store.is_milvus_running() {
                     check_clock_is_stopped(config, state.choose_root(config), store).await?;
                 }
                 if is_archived {

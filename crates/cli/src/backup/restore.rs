@@ -308,7 +308,7 @@ impl Restore {
         }
         if is_in_place {
             let progress = Progress::new("restore", self.output);
-            check_store_is_reached_or_lost(&config, &archive, &request, &progress.reporter()).await?;
+            check_store_is_reached_or_lost(&config, &archive, &request, self.dry_run, &progress.reporter()).await?;
         }
         Ok((archive, request))
     }
