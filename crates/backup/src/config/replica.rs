@@ -66,9 +66,27 @@ impl Config {
         }
     }
 
-    /// The configuration in which the replica in this bucket has become the archive. The policy of the lost archive must not
-    /// shorten the replica's history.
-    pub(crate) fn promote_replica(&self, bucket: &BucketConfig) -> Self {
+    /// An archived configuration, for a backup that continues in this bucket. If the bucket is one of its replicas, also one
+    /// that has become the archive since, the policy of the lost archive must not shorten that history.
+    pub(crate) fn continue_in(self, bucket: &BucketConfig, is_replica: bool) -> Self {
+        let url = bucket.url.absolute();
+        let is_same = |other: &BucketConfig| other.url == url && other.endpoint == bucket.endpoint;
+        let has_moved = self.archive.url != url;
+        let was_replica =
+            self.replicas.iter().any(|replica| is_same(&replica.archive) || has_moved && replica.archive.url == url);
+
+        if is_replica || was_replica {
+            self.promote_replica(bucket)
+        } else if has_moved && !self.replicas.is_empty() {
+            // it may be a replica under another address, and it has its policy stored
+            Self { retention: None, ..self }
+        } else {
+            self
+        }
+    }
+
+    /// The configuration in which the replica in this bucket has become the archive.
+    fn promote_replica(&self, bucket: &BucketConfig) -> Self {
         let url = bucket.url.absolute();
         let matching: Vec<_> = self.replicas.iter().filter(|replica| replica.archive.url == url).collect();
         if let [replica] = matching[..] {

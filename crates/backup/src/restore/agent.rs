@@ -60,9 +60,7 @@ impl AgentRequest {
         }
 
         let url = used.archive.url.absolute();
-        if is_replica {
-            config = config.promote_replica(&used.archive);
-        }
+        config = config.continue_in(&used.archive, is_replica);
         if config.archive.url != url {
             config.archive = BucketConfig::new(url);
         }
@@ -246,6 +244,7 @@ agent: {drill-command: canary, notify: [{command: [canary]}, {webhook-from: !fil
         assert_eq!(recover_from("s3://backups", false), (archived.retention.clone(), false, 1));
         assert_eq!(recover_from("s3://backups", true), (archived.replicas[0].retention.clone(), true, 0));
         assert_eq!(recover_from("/mounted/elsewhere", true), (None, true, 0));
+        assert_eq!(recover_from("/mounted/elsewhere", false), (None, false, 1));
     }
 
     #[test]

@@ -261,9 +261,7 @@ impl Places<'_> {
 
     fn adapt_backup(&self, mut config: Config) -> Config {
         if let Some(archive) = &self.request.invocation.archive {
-            if self.is_replica {
-                config = config.promote_replica(archive);
-            }
+            config = config.continue_in(archive, self.is_replica);
             if archive.url != config.archive.url {
                 config.archive = archive.clone();
             }
