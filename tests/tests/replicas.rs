@@ -38,7 +38,6 @@ fn the_backup_continues_on_the_replica_after_the_first_site_is_lost() -> Result<
         milvus.backup_ok(&format!("{line} --replica far"))?;
     }
     milvus.backup_ok("restore --replica far --identity key --at latest --data-dir restored --to-bucket bucket")?;
-    milvus.store.kill9()?;
     let checked = milvus.backup("check --max-age 1h --replica far -w json")?.text;
     ensure!(checked.contains(r#""archive_only":true"#), "a replica cannot know of that restore: {checked}");
     assert!(files(&milvus.path("replica"))? == before, "the replica was changed");
@@ -50,6 +49,13 @@ fn the_backup_continues_on_the_replica_after_the_first_site_is_lost() -> Result<
     milvus.backup_ok("verify --read-data --replica far")?;
     restore(&milvus, "--replica far --identity key --at latest", &[1, 2, 3])?;
     restore(&milvus, &format!("--replica far --identity key --timeline 1 --at {copied}"), &[1, 2])?;
+
+    // the settings of that timeline describe the lost archive
+    let flags = format!("--timeline 1 --at {copied} --data-dir again/data --to-bucket again/bucket");
+    milvus.backup_ok(&format!("restore --archive ./replica --identity key {flags}"))?;
+    let written = files(&milvus.path("again"))?;
+    let (_, config) = written.iter().find(|(name, _)| name.ends_with("eyrie.yaml")).context("no configuration")?;
+    ensure!(!String::from_utf8_lossy(config).contains("name: far"), "the archive is its own replica");
 
     // the first site comes back
     fs::rename(milvus.path("lost"), milvus.path("archive"))?;

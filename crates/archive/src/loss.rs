@@ -138,6 +138,17 @@ impl Catalog {
         loss.filter(|loss| !self.is_acknowledged(loss.timeline, loss.revision))
     }
 
+    /// Whether the keys of all collections were deleted after this revision. Milvus does not notice that, and goes on
+    /// acknowledging writes. It stays so after a restore has ended the timeline.
+    pub fn precedes_deletion(&self, timeline: TimelineId, revision: Revision) -> bool {
+        let Some(line) = self.timeline(timeline) else { return false };
+        let end = line.newest_revision().and_then(|newest| line.summary_at(newest));
+        let counts =
+            |peak: &CollectionPeak| peak.revision >= revision || !self.is_acknowledged(timeline, peak.revision);
+        end.is_some_and(|end| end.summary.collections == 0)
+            && find_first_deletion(line, counts).is_some_and(|first| first.revision == revision)
+    }
+
     /// Whether the user has accepted what was lost after this point.
     fn is_acknowledged(&self, timeline: TimelineId, revision: Revision) -> bool {
         self.acknowledged.is_some_and(|seen| (timeline, revision) < (seen.timeline, seen.revision))
@@ -159,16 +170,7 @@ impl Catalog {
     /// The point before the last deletions of keys of collections that were in use.
     fn deleted_keys(&self, now: &MilvusSummary) -> Option<SourceLoss> {
         let line = self.timelines().rev().find(|line| most_collections(line) > 0)?;
-        let time =
-            |peak: &CollectionPeak| peak.ended_at_ms.or(point(line, peak.revision.next()).at_ms).unwrap_or_default();
-        let last_ms = time(line.peaks.last()?);
-        let is_same_loss = |peak: &&CollectionPeak| {
-            let is_recent = last_ms.since(time(peak)) <= LOSS_SPAN_MS;
-            peak.cause == Some(Decrease::Deleted) && is_recent && !self.is_acknowledged(line.id, peak.revision)
-        };
-        // between slower deletions, rows were written, and only the user can weigh them
-        let first = line.peaks.iter().rev().take_while(is_same_loss).last();
-        let first = first.filter(|first| last_ms.since(time(first)) <= LOSS_AT_ONCE_MS)?;
+        let first = find_first_deletion(line, |peak| !self.is_acknowledged(line.id, peak.revision))?;
 
         let is_restorable = self.runs(line).iter().any(|run| run.has(first.revision));
         let has = line.summary_at(line.newest_revision()?)?.summary.collections;
@@ -336,6 +338,19 @@ fn find_peak_after_pause<'a>(first: &Candidate<'a>) -> Option<&'a CollectionPeak
         let drops_ms = halving.ended_at_ms?.since(pause_end_ms);
         (pause_ms >= LOSS_PAUSE_MS.max(drops_ms.saturating_mul(LOSS_PAUSE_FACTOR))).then_some(peak)
     })
+}
+
+/// The first of a timeline's last deletions of keys of collections in use, as far as they count.
+fn find_first_deletion(line: &Timeline, counts: impl Fn(&CollectionPeak) -> bool) -> Option<&CollectionPeak> {
+    let time = |peak: &CollectionPeak| peak.ended_at_ms.or(point(line, peak.revision.next()).at_ms).unwrap_or_default();
+    let last_ms = time(line.peaks.last()?);
+    let is_same_loss = |peak: &&CollectionPeak| {
+        peak.cause == Some(Decrease::Deleted) && last_ms.since(time(peak)) <= LOSS_SPAN_MS && counts(peak)
+    };
+
+    // between slower deletions, rows were written, and only the user can weigh them
+    let first = line.peaks.iter().rev().take_while(is_same_loss).last();
+    first.filter(|first| last_ms.since(time(first)) <= LOSS_AT_ONCE_MS)
 }
 
 /// The greatest number of collections that a timeline is known to have had.

@@ -1,9 +1,7 @@
 //! A point in time as a user asks for it, and as it is restored.
 
 use eyrie_archive::holds::Label;
-use eyrie_archive::{
-    Catalog, LossCause, PointInTime, RestoreRequest, Revision, Scope, SourceLoss, TimelineId, UnixMillis,
-};
+use eyrie_archive::{Catalog, PointInTime, RestoreRequest, Revision, Scope, SourceLoss, TimelineId, UnixMillis};
 use eyrie_milvus::ids::HybridTs;
 
 use crate::Result;
@@ -98,7 +96,7 @@ impl Point {
     /// The catalog does not have the timeline or the hold.
     pub fn new(catalog: &Catalog, asked: PointInTime, timeline: TimelineId, revision: Revision) -> Result<Self> {
         let is_newest = catalog.required_timeline(timeline)?.newest_revision() == Some(revision)
-            || precedes_deletion(catalog, timeline, revision);
+            || catalog.precedes_deletion(timeline, revision);
         let (until_ms, hold) = match asked {
             PointInTime::Time(at_ms) => (Some(at_ms), None),
             PointInTime::Held(label) => (catalog.required_hold(label)?.until_ms, Some(label)),
@@ -128,13 +126,6 @@ impl From<Point> for RequestedPoint {
     fn from(point: Point) -> Self {
         Self::named(point.at(), Some(point.timeline))
     }
-}
-
-/// Whether the keys of all collections were deleted after this revision. Milvus does not notice that, and goes on
-/// acknowledging writes.
-pub(crate) fn precedes_deletion(catalog: &Catalog, timeline: TimelineId, revision: Revision) -> bool {
-    let deletion = catalog.source_loss().filter(|loss| loss.is_lost_store() && loss.cause == LossCause::KeysDeleted);
-    deletion.is_some_and(|loss| (loss.timeline, loss.revision) == (timeline, revision))
 }
 
 /// The millisecond of a time of Milvus.

@@ -69,6 +69,56 @@ fn a_milvus_on_an_empty_queue_fails_check_and_the_cure_brings_its_rows_back() ->
 }
 
 #[test]
+fn the_cure_has_the_writes_after_a_deletion_of_the_keys_or_says_that_they_are_lacking() -> Result<()> {
+    let mut queue = SmallQueue::start("")?;
+    let before = queue.insert(3)?;
+    queue.take_ok()?;
+    queue.milvus.store.etcdctl_ok(&["del", "--prefix", "by-dev/meta/root-coord"])?;
+    queue.take()?;
+    let after = queue.insert(4)?;
+    queue.lose_store()?;
+    queue.milvus.backup_ok("recover --yes --store eyrie --data-dir first")?;
+
+    std::fs::remove_dir_all(queue.milvus.path("rdb_data"))?;
+    queue.milvus.start_store_on("first")?;
+    queue.write_to("rdb_data")?;
+    queue.take()?;
+    let cure = read_cure(&queue)?;
+    queue.lose_store()?;
+
+    let names =
+        std::fs::read_dir(queue.milvus.path(""))?.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
+    let aside = names.into_iter().find(|name| name.starts_with("rdb_data.before-")).context("no old queue")?;
+    std::fs::rename(queue.milvus.path(&aside), queue.milvus.path("hidden"))?;
+    let plan = queue.milvus.backup_ok(&format!("{cure} --dry-run"))?;
+    ensure!(plan.contains("NOT RESTORED: at least 4 writes"), "{plan}");
+    std::fs::rename(queue.milvus.path("hidden"), queue.milvus.path(&aside))?;
+
+    let report = queue.milvus.backup_ok(&format!("{cure} --yes --store eyrie --data-dir cured"))?;
+    ensure!(queue.read_writes("rdb_data")? == [before, after] && !report.contains("NOT RESTORED"), "{report}");
+    Ok(())
+}
+
+#[test]
+fn the_cure_after_the_restore_of_a_hold_names_that_hold() -> Result<()> {
+    let mut queue = SmallQueue::start("")?;
+    queue.insert(4)?;
+    queue.take_ok()?;
+    let moment = Command::new("date").args(["-u", "+%FT%T.%3NZ"]).output()?.stdout;
+    queue.insert(1)?;
+    queue.take_ok()?;
+    queue.milvus.backup_ok(&format!("hold keep --at {}", String::from_utf8(moment)?.trim()))?;
+    queue.lose_store()?;
+
+    queue.milvus.backup_ok(&format!("restore --at keep {}", queue.targets("new")))?;
+    queue.continue_on("new")?;
+    move_to(&mut queue, "empty")?;
+    queue.take()?;
+    assert_eq!(read_cure(&queue)?, "recover --timeline 1 --at keep");
+    Ok(())
+}
+
+#[test]
 fn a_backup_that_starts_after_the_retention_of_the_queue_reads_the_segments() -> Result<()> {
     for (binlogs, code) in [(1, 0), (0, 1)] {
         let (mut queue, _) = restore_four_rows()?;
@@ -315,6 +365,14 @@ fn copy_queue(queue: &SmallQueue, to: &str) -> Result<()> {
     let folders = ["rdb_data", to].map(|name| queue.milvus.path(name));
     ensure!(Command::new("cp").arg("-r").args(folders).status()?.success());
     Ok(())
+}
+
+/// The words of the `recover` that a failing `check` advises.
+fn read_cure(queue: &SmallQueue) -> Result<String> {
+    let checked = check(queue, 1)?;
+    let start = checked.find("recover --timeline").with_context(|| checked.clone())?;
+    let words: Vec<&str> = checked[start..].split([' ', '`']).take(5).collect();
+    Ok(words.join(" "))
 }
 
 /// The output of a `check` that must end with this code.

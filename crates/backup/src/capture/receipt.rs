@@ -48,7 +48,7 @@ pub(crate) struct ReplaySummary {
 pub enum UnfollowedRestore {
     /// Nothing shows a restore.
     None,
-    /// The archive shows none, and the store cannot be read.
+    /// The archive shows none, but it is a replica, or the store cannot be read.
     Unknown,
     /// The store or the archive shows one.
     Found,
@@ -59,14 +59,18 @@ pub enum UnfollowedRestore {
 /// Looks for a receipt in the source, and for a marker in the archive.
 #[boxed]
 pub async fn find_unfollowed_restore(config: &Config, archive: &Archive, catalog: &Catalog) -> UnfollowedRestore {
-    let has_source = config.milvus.is_some() && !config.source.endpoints.is_empty();
+    let line = catalog.current();
+    let summary = line.newest_revision().and_then(|newest| line.summary_at(newest));
+    let has_milvus = config.milvus.is_some() || summary.is_some_and(|known| known.summary.collections > 0);
+    let has_source = has_milvus && !config.source.endpoints.is_empty();
     let has_receipt = if has_source { ask_source(config, catalog).await } else { None };
 
     match (has_receipt, archive.has_restore_marker(catalog).await) {
         (Some(true), _) | (None, true) => UnfollowedRestore::Found,
         (Some(false), true) => UnfollowedRestore::BesideOtherStore,
         // a replica gets no marker
-        (None, false) if has_source || catalog.replica().is_some() => UnfollowedRestore::Unknown,
+        (_, false) if catalog.replica().is_some() => UnfollowedRestore::Unknown,
+        (None, false) if has_source => UnfollowedRestore::Unknown,
         (_, false) => UnfollowedRestore::None,
     }
 }
@@ -129,7 +133,13 @@ impl RestoreReceipt {
             matches!(catalog.resolve(latest).map(|point| point.stop), Ok(EndBound::Revision(last)) if last <= revision);
 
         let at = match self.replay.as_ref().and_then(|replay| replay.until_ms) {
-            Some(until_ms) => PointInTime::Time(until_ms),
+            // without its hold, the time may be out of reach
+            Some(until_ms) => {
+                let mut holds = catalog.holds().map(|hold| hold.held);
+                let point = (timeline, revision, Some(until_ms));
+                let held = holds.find(|held| (held.timeline, held.revision, held.until_ms) == point);
+                held.map_or(PointInTime::Time(until_ms), |held| PointInTime::Held(held.label))
+            }
             // as a revision, it may lose the writes after the next revision
             None if is_latest => PointInTime::Latest,
             None => PointInTime::Revision(revision),

@@ -138,8 +138,10 @@ pub enum RowWarning {
     Unread(Vec<String>),
     /// Milvus may at first ignore deletes of these collections.
     HiddenDeletes(Vec<String>),
-    /// Milvus may give up its first flush of the replayed rows. They stay in this timeline.
-    FlushMayBeSkipped(TimelineId),
+    /// Milvus may give up its first flush of the replayed rows.
+    FlushMayBeSkipped,
+    /// An earlier restore of this point has replayed at least so many more inserts and deletes, which Milvus is missing.
+    FewerThanBefore(u64),
     /// Milvus's clock was ahead of the backup's by up to so many milliseconds.
     ClockAhead(u64),
     /// The binlogs have writes up to this later time.

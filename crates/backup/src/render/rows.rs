@@ -107,11 +107,17 @@ impl Finding for RowWarning {
                 "the row log does not have the messages of {}: only writes that Milvus had flushed are restored",
                 list_names(names)
             ),
-            Self::FlushMayBeSkipped(timeline) => format!(
+            Self::FewerThanBefore(count) => format!(
+                "NOT RESTORED: at least {} of the earlier restore of this point in time. These may have come from the old \
+                 message queue, which that restore has moved aside: if you have moved it since, put it back, and run this again",
+                plural(*count, "write")
+            ),
+            Self::FlushMayBeSkipped => {
                 "early releases of Milvus 2.6 can lose the replayed rows of a shard if their store is slow at their start, and \
                  serve them until the next one. A backup that runs before Milvus starts notices that: let clients write \
-                 if `eyrie backup check` passes two minutes after Milvus is ready. If not, restore again with --timeline {timeline} --at latest"
-            ),
+                 if `eyrie backup check` passes two minutes after Milvus is ready. If not, follow the advice that `check` prints"
+                    .into()
+            }
             Self::HiddenDeletes(names) => format!(
                 "Milvus may at first serve deleted rows of {}: it loads their deletes out of order, and can then ignore the \
                  older ones. No delete is lost. When Milvus has started, flush each of these collections, leave it without \

@@ -78,7 +78,7 @@ impl Check {
         }
         let headline = match &found[..] {
             [] if !lost_writes.is_empty() => "WARNING: the backup works, but Milvus's queue has lost writes".to_owned(),
-            [] if is_archive_only && config.source.endpoints.is_empty() => {
+            [] if is_archive_only && reading.catalog.replica().is_some() => {
                 format!("{ARCHIVE_ONLY}: a replica does not show whether Milvus was restored")
             }
             [] if is_archive_only => format!("{ARCHIVE_ONLY}: the store cannot be read"),

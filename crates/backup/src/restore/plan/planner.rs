@@ -75,6 +75,7 @@ impl<'p> Planner<'p> {
         let replay = self.plan_replay((&read.keys, at_ms), &found, objects.target.as_ref(), &mut step_context);
         let PlannedReplay { rows, keys: replay_keys } = replay.await?;
         self.warn_of_hidden_deletes(&read.keys, &found, rows.as_ref());
+        self.warn_of_smaller_replay(replay_keys.as_ref());
         let (keys, mut changes) = self.change_keys(read.keys, removals, &found, &mut objects, replay_keys.as_ref())?;
         if let Some(rows) = &rows {
             rows::deduct_replayed(rows, &mut changes, &mut rpo);

@@ -8,7 +8,7 @@ use super::planner::Planner;
 use super::revisions;
 use crate::Result;
 use crate::capture::receipt::{RECEIPT_KEY, ReplaySummary, RestoreReceipt};
-use crate::findings::Warning;
+use crate::findings::{RowWarning, Warning};
 use crate::point::{WritesEnd, millis_of};
 use crate::render::Operation;
 use crate::restore::live_keys::{Edit, LiveKeys};
@@ -41,6 +41,28 @@ impl Planner<'_> {
         };
         let channels = rows.archived.replay.summarize();
         (!channels.is_empty()).then(|| ReplaySummary { until_ms, end_ms: rows.archived.cut.unix_ms(), channels })
+    }
+
+    /// Warns if this restore repeats one whose writes Milvus is missing, and does not have them all.
+    pub(super) fn warn_of_smaller_replay(&mut self, replay: Option<&ReplayKeys>) {
+        let replaces_source = matches!(self.request.operation(), Operation::Restore | Operation::Recover);
+        if !replaces_source || self.request.metadata.is_none() || self.keeps_queue() {
+            return;
+        }
+
+        let is_repeated = |check: &&WriteCheck| {
+            let point = check.point.as_ref().map(|point| (point.timeline, point.revision));
+            check.is_of_restore() && point == Some((self.chosen.timeline, self.chosen.revision))
+        };
+        let missing = self.catalog.current().write_checks.iter().filter(is_repeated).flat_map(|check| &check.missing);
+        let needed: u64 = missing.map(|writes| writes.inserts + writes.deletes).sum();
+
+        let summary = replay.and_then(|replay| replay.summary.as_ref());
+        let shards = summary.iter().flat_map(|summary| summary.channels.values().flatten());
+        let replayed: u64 = shards.map(|shard| shard.inserts + shard.deletes).sum();
+        if replayed < needed {
+            self.warnings.push(Warning::Rows(RowWarning::FewerThanBefore(needed - replayed)));
+        }
     }
 
     /// Warns of writes that the timeline is missing at this point. The restore ends their alarm.

@@ -10,7 +10,7 @@ use super::planner::Planner;
 use super::{Rpo, revisions};
 use crate::Result;
 use crate::findings::{RowWarning, Warning};
-use crate::point::{Point, WritesEnd, precedes_deletion};
+use crate::point::{Point, WritesEnd};
 use crate::repository::Archive;
 use crate::restore::live_keys::LiveKeys;
 use crate::restore::next_steps::StepContext;
@@ -43,7 +43,7 @@ impl<'p> Planner<'p> {
 
             let Point { timeline, revision, writes, .. } = self.chosen;
             let lacks_old_queue = self.queue.rescued.is_none() && !self.keeps_queue();
-            if lacks_old_queue && writes == WritesEnd::Newest && precedes_deletion(self.catalog, timeline, revision) {
+            if lacks_old_queue && writes == WritesEnd::Newest && self.catalog.precedes_deletion(timeline, revision) {
                 self.warnings.push(Warning::Rows(RowWarning::EndsWithKeys));
             }
         }
@@ -158,7 +158,7 @@ impl<'p> Planner<'p> {
             context.queue_steps = queue_steps(found.iter().filter(|one| one.layout.roots.root != rows.keys.root));
             let has_inserts = rows.archived.replay.replayed().values().any(|replayed| replayed.inserts > 0);
             if has_inserts && ReleaseFault::SkipsFirstFlush.may_affect(&one.layout) && !changes.queue.is_private() {
-                self.warnings.push(Warning::Rows(RowWarning::FlushMayBeSkipped(line.id)));
+                self.warnings.push(Warning::Rows(RowWarning::FlushMayBeSkipped));
             }
         }
         let keys = rows.as_ref().map(|rows| rows.keys.clone().with_summary(self.summarize_replay(rows)));
