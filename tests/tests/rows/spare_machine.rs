@@ -85,11 +85,13 @@ fn a_running_milvus_neither_loses_its_queue_nor_shares_its_bucket() -> Result<()
         (restore --at latest --into-existing --move-queue-aside
          restore --into-existing --to-queue woodpecker:///var/lib/second/wp/files/wp
          restore --metadata-only --empty-queue
+         restore --metadata-only --empty-queue --dry-run
          touch ended) &
         until [ -e ended ]; do etcdctl put by-dev/kv/gid/timestamp "$(date +%T)"; sleep 1; done"#,
     )?;
 
-    ensure!(text.matches("Milvus is running, and this restore").count() == 3, "{text}");
+    ensure!(text.matches("Milvus is running, and this restore").count() == 4, "{text}");
+    ensure!(text.contains("stop Milvus before the restore") && !production.path("new").exists(), "{text}");
     ensure!(files(&production.path("milvus"))? == before, "the bucket or the queue has changed");
     Ok(())
 }

@@ -15,12 +15,12 @@ use super::data_dir::has_store;
 use super::described::read_last_setup;
 use super::live::{ArchiveState, LiveStore, read_catalog};
 use super::worker::invalid;
-use crate::Result;
 use crate::config::Config;
 use crate::limits::{RECOVERY_CLOCK_WAIT, RECOVERY_POLL, RECOVERY_SILENCE_LIMIT, WRITER_QUIET};
 use crate::repository::catalog::is_dead;
 use crate::repository::{Archive, When};
 use crate::restore::{MetadataTarget, OldQueueUse, Request};
+use crate::{Error, Result};
 
 /// Checks that a restore into Milvus's own bucket or queue does not take an unreachable store for a lost one.
 ///
@@ -37,7 +37,6 @@ pub async fn check_store_is_reached_or_lost(
     let is_rollback = request.point.when != When::Default;
     let replaces_queue = request.changes.as_ref().is_some_and(|changes| changes.queue_use == OldQueueUse::MoveAside);
     let starts_milvus = request.changes.is_some() && request.metadata.is_some() && request.shard.is_none();
-    let needs_stopped_milvus = replaces_queue || starts_milvus && !is_dry_run;
 
     // the plan has more to say about such an archive
     let Ok(state) = ArchiveState::read(config).await else { return Ok(()) };
@@ -46,8 +45,15 @@ pub async fn check_store_is_reached_or_lost(
         listener => match LiveStore::read(config, state.choose_root(config)).await {
             Ok(store) => {
                 let is_archived = state.is_archive_of(&store);
-                if needs_stopped_milvus && store.is_milvus_running() {
-                    check_clock_is_stopped(config, state.choose_root(config), store).await?;
+                if (replaces_queue || starts_milvus)
+                    && does_clock_advance(config, state.choose_root(config), store).await?
+                {
+                    if replaces_queue || !is_dry_run {
+                        return Err(refuse_running_milvus());
+                    }
+                    reporter.warn(
+                        "Milvus is running, and this restore would use its bucket: stop Milvus before the restore",
+                    );
                 }
                 if is_archived {
                     return Ok(());
@@ -132,16 +138,20 @@ fn find_last_contact(catalog: &Catalog, state: &ArchiveState) -> Option<UnixMill
 }
 
 /// A killed Milvus keeps its sessions for a minute, but no longer saves its clock.
-async fn check_clock_is_stopped(config: &Config, root: &str, store: LiveStore) -> Result<()> {
+async fn does_clock_advance(config: &Config, root: &str, store: LiveStore) -> Result<bool> {
+    if !store.is_milvus_running() {
+        return Ok(false);
+    }
     let before = store.into_clock();
     tokio::time::sleep(RECOVERY_CLOCK_WAIT).await;
-    if LiveStore::read(config, root).await?.into_clock() == before {
-        return Ok(());
-    }
-    Err(invalid("Milvus is running, and this restore would use its bucket or replace its message queue").advise(
-        "stop Milvus, and run this again. For a second Milvus, name a new bucket in --to-bucket and a new queue in \
-         --to-queue",
-    ))
+    Ok(LiveStore::read(config, root).await?.into_clock() != before)
+}
+
+fn refuse_running_milvus() -> Error {
+    invalid("Milvus is running, and this restore would use a bucket of the same name, or replace its message queue").advise(
+        "for a second Milvus, name a new queue in --to-queue, and a bucket of another name in --to-bucket, also on another \
+         server. To replace the running Milvus, stop it, and run this again",
+    )
 }
 
 async fn dial(endpoint: &str) -> io::Result<()> {
