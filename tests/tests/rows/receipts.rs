@@ -1,6 +1,7 @@
 //! Whether Milvus has its unflushed writes: after a restore, and after a loss of its queue.
 
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::small_milvus::{FLUSHED, Message};
@@ -100,14 +101,26 @@ fn the_cure_has_the_writes_after_a_deletion_of_the_keys_or_says_that_they_are_la
 }
 
 #[test]
-fn the_cure_after_the_restore_of_a_hold_names_that_hold() -> Result<()> {
-    let mut queue = SmallQueue::start("")?;
+fn heavy_the_cure_names_a_hold_whose_time_has_expired() -> Result<()> {
+    let retention = "retention: {fulls: [], keep-last: 1, tail: 1m, min-age: 1m, superseded: 1m}";
+    let mut queue = SmallQueue::start(retention)?;
     queue.insert(4)?;
     queue.take_ok()?;
     let moment = Command::new("date").args(["-u", "+%FT%T.%3NZ"]).output()?.stdout;
-    queue.insert(1)?;
-    queue.take_ok()?;
-    queue.milvus.backup_ok(&format!("hold keep --at {}", String::from_utf8(moment)?.trim()))?;
+    let moment = String::from_utf8(moment)?.trim().to_owned();
+    let take_later = |queue: &mut SmallQueue| {
+        queue.milvus.store.etcdctl_ok(&["put", "later", "1"])?;
+        queue.take_ok()
+    };
+    take_later(&mut queue)?;
+    take_later(&mut queue)?;
+    queue.milvus.backup_ok(&format!("hold keep --at {moment}"))?;
+
+    // no policy keeps less than a minute
+    std::thread::sleep(Duration::from_secs(63));
+    take_later(&mut queue)?;
+    queue.milvus.backup_ok("verify --record --read-data")?;
+    queue.milvus.backup_ok("expire")?;
     queue.lose_store()?;
 
     queue.milvus.backup_ok(&format!("restore --at keep {}", queue.targets("new")))?;

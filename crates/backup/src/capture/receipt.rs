@@ -128,12 +128,12 @@ impl RestoreReceipt {
     /// while the archive grows.
     pub(super) fn name_point(&self, catalog: &Catalog) -> NamedPoint {
         let Self { timeline, revision, .. } = *self;
-        let latest = RequestedPoint::named(PointInTime::Latest, Some(timeline)).with_scope(Scope::Everything);
-        let is_latest =
-            matches!(catalog.resolve(latest).map(|point| point.stop), Ok(EndBound::Revision(last)) if last <= revision);
+        let resolve = |at| catalog.resolve(RequestedPoint::named(at, Some(timeline)).with_scope(Scope::Everything));
+        let is_latest = matches!(resolve(PointInTime::Latest).map(|point| point.stop), Ok(EndBound::Revision(last)) if last <= revision);
 
         let at = match self.replay.as_ref().and_then(|replay| replay.until_ms) {
-            // without its hold, the time may be out of reach
+            Some(until_ms) if resolve(PointInTime::Time(until_ms)).is_ok() => PointInTime::Time(until_ms),
+            // only a hold still reaches that time
             Some(until_ms) => {
                 let mut holds = catalog.holds().map(|hold| hold.held);
                 let point = (timeline, revision, Some(until_ms));
