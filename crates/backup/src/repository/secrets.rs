@@ -87,6 +87,13 @@ pub(crate) fn list_secrets<'a>(config: &'a mut Config) -> Vec<SecretSlot<'a>> {
     slots
 }
 
+/// The bucket with the server that this process uses for it.
+pub(crate) fn with_endpoint(bucket: &BucketConfig) -> BucketConfig {
+    let mut used = bucket.clone();
+    apply_variables(&mut used, |name| std::env::var(name).ok());
+    BucketConfig { endpoint: used.endpoint, ..bucket.clone() }
+}
+
 /// Fills in what a bucket takes from the variables of its cloud, which `variable` reads.
 pub(crate) fn apply_variables(bucket: &mut BucketConfig, variable: impl Fn(&str) -> Option<String>) {
     let first = |names: &[&str]| names.iter().find_map(|name| variable(name).filter(|value| !value.is_empty()));

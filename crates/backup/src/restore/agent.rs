@@ -10,7 +10,7 @@ use eyrie_platform::init::{AgentFiles, AgentFolder, Secrets};
 
 use crate::Result;
 use crate::config::Config;
-use crate::repository::secrets::{AskSecret, apply_variables, list_secrets};
+use crate::repository::secrets::{AskSecret, apply_variables, list_secrets, with_endpoint};
 use crate::repository::setup::{Setup, without_secrets, write_config};
 
 /// Asks a restore to install an agent.
@@ -60,7 +60,7 @@ impl AgentRequest {
         }
 
         let url = used.archive.url.absolute();
-        config = config.continue_in(&used.archive, is_replica);
+        config = config.continue_in(&with_endpoint(&used.archive), is_replica);
         if config.archive.url != url {
             config.archive = BucketConfig::new(url);
         }
@@ -245,6 +245,10 @@ agent: {drill-command: canary, notify: [{command: [canary]}, {webhook-from: !fil
         assert_eq!(recover_from("s3://backups", true), (archived.replicas[0].retention.clone(), true, 0));
         assert_eq!(recover_from("/mounted/elsewhere", true), (None, true, 0));
         assert_eq!(recover_from("/mounted/elsewhere", false), (None, false, 1));
+
+        // it has become the archive since
+        let far = archived.clone().continue_in(&archived.replicas[0].archive, false);
+        assert_eq!((&far.archive, far.append_only), (&archived.replicas[0].archive, true));
     }
 
     #[test]

@@ -18,6 +18,7 @@ use super::plan::RestorePlan;
 use super::request::Request;
 use super::targets::MetadataTarget;
 use crate::config::Config;
+use crate::repository::secrets::with_endpoint;
 use crate::repository::setup::{Setup, replace_lost_secrets, without_secrets, write_config};
 use crate::{Error, Result};
 
@@ -261,7 +262,7 @@ impl Places<'_> {
 
     fn adapt_backup(&self, mut config: Config) -> Config {
         if let Some(archive) = &self.request.invocation.archive {
-            config = config.continue_in(archive, self.is_replica);
+            config = config.continue_in(&with_endpoint(archive), self.is_replica);
             if archive.url != config.archive.url {
                 config.archive = archive.clone();
             }
