@@ -24,7 +24,8 @@ fn a_store_at_a_closed_port_is_not_lost_while_the_archive_grows() -> Result<()> 
     // the advice
     let before = files(&production.path("milvus"))?;
     let targets = "--data-dir copy --to-bucket /var/lib/objects --to-queue woodpecker:///var/lib/objects/wp/files/wp";
-    spare.run_expecting(&format!("eyrie backup restore --archive $PRODUCTION/archive {targets}"), RESTORED)?;
+    let report = spare.run(&format!("eyrie backup restore --archive $PRODUCTION/archive {targets}"))?;
+    ensure!(report.contains(RESTORED) && report.contains("its own etcd.endpoints"), "{report}");
     ensure!(files(&production.path("milvus"))? == before, "the rehearsal has changed production's files");
     Ok(())
 }

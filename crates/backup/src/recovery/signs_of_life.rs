@@ -149,8 +149,9 @@ async fn does_clock_advance(config: &Config, root: &str, store: LiveStore) -> Re
 
 fn refuse_running_milvus() -> Error {
     invalid("Milvus is running, and this restore would use a bucket of the same name, or replace its message queue").advise(
-        "for a second Milvus, name a new queue in --to-queue, and a bucket of another name in --to-bucket, also on another \
-         server. To replace the running Milvus, stop it, and run this again",
+        "to rehearse, run `eyrie backup drill` or `eyrie backup open`. For a second Milvus, the only targets are --data-dir, a \
+         new queue in --to-queue, and an empty bucket of another name in --to-bucket. To replace the running Milvus, stop it, \
+         and run this again",
     )
 }
 

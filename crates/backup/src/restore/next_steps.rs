@@ -20,6 +20,10 @@ use crate::findings::FollowUp;
 use crate::render::{KEEP_QUEUE_CONDITION, Operation};
 use crate::repository::installation::find_user_name;
 
+/// The restored settings have the addresses of the original.
+const BESIDE_ORIGINAL: &str = "If the original Milvus still runs, FIRST give this one its own etcd.endpoints, ports and \
+     localStorage.path. On the same store, each deletes the other's data.";
+
 /// What the restore has done.
 pub(super) struct Outcome<'a> {
     pub(super) request: &'a Request,
@@ -269,6 +273,9 @@ impl Outcome<'_> {
         details.extend(settings.misplaced_queue.iter().map(printable));
         if settings.store == RestoredStore::EmbeddedElsewhere {
             details.push("FIRST change its etcd.data.dir to the restored directory. Otherwise Milvus starts without the restored metadata.".into());
+        }
+        if self.request.operation() == Operation::Restore {
+            details.push(BESIDE_ORIGINAL.into());
         }
         if let Some(file) = &settings.milvus_file {
             let secrets = match &settings.secrets[..] {
