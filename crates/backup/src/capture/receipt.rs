@@ -129,7 +129,8 @@ impl RestoreReceipt {
     pub(super) fn name_point(&self, catalog: &Catalog) -> NamedPoint {
         let Self { timeline, revision, .. } = *self;
         let resolve = |at| catalog.resolve(RequestedPoint::named(at, Some(timeline)).with_scope(Scope::Everything));
-        let is_latest = matches!(resolve(PointInTime::Latest).map(|point| point.stop), Ok(EndBound::Revision(last)) if last <= revision);
+        let end = resolve(PointInTime::Latest).map(|point| point.stop);
+        let is_latest = matches!(end, Ok(EndBound::Revision(last)) if last <= revision);
 
         let at = match self.replay.as_ref().and_then(|replay| replay.until_ms) {
             Some(until_ms) if resolve(PointInTime::Time(until_ms)).is_ok() => PointInTime::Time(until_ms),
