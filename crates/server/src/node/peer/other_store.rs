@@ -60,7 +60,8 @@ pub(super) struct OwnCluster {
     pub(super) rival: Option<ClusterId>,
 }
 
-pub(super) async fn ask_own_cluster(shared: &MemberState) -> OwnCluster {
+/// `None` if no member has answered.
+pub(super) async fn ask_own_cluster(shared: &MemberState) -> Option<OwnCluster> {
     let links = shared.peers.links();
     let urls: Vec<String> =
         links.iter().filter(|link| link.connected_for().is_some()).flat_map(|link| link.urls()).collect();
@@ -70,10 +71,10 @@ pub(super) async fn ask_own_cluster(shared: &MemberState) -> OwnCluster {
     let mut answers = asking.await.map(|(answers, _)| answers).unwrap_or_default();
     answers.retain(|answer| answer.cluster == shared.identity.cluster.0);
     let serving = answers.iter().filter(|answer| !answer.holds_back);
-    OwnCluster {
+    (!answers.is_empty()).then(|| OwnCluster {
         unopposed_for: Duration::from_millis(serving.map(|answer| answer.unopposed_ms).max().unwrap_or(0)),
         rival: answers.iter().map(|answer| answer.stored_rival).find(|rival| *rival != 0).map(ClusterId),
-    }
+    })
 }
 
 async fn find_etcd(shared: &MemberState, url: String, contact: Contact) -> Option<OtherStore> {

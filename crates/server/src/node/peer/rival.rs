@@ -128,17 +128,23 @@ impl<'a> RivalCheck<'a> {
         self.check_and_serve().await;
         self.guard.finish_start(list_addresses(self.shared).into_keys().collect(), self.shared.clock.now());
 
-        let own = other_store::ask_own_cluster(self.shared).await;
-        *self.shared.rival.head_start.lock() = own.unopposed_for.saturating_sub(self.shared.clock.now());
-        if let Some(rival) = own.rival {
-            self.guard.learn_of(rival);
-        }
-
+        let mut has_heard_peers = false;
         loop {
+            has_heard_peers = has_heard_peers || self.learn_from_peers().await;
             let pause = if self.guard.is_active(self.shared.clock.now()) { CHECK_PAUSE } else { IDLE_CHECK_PAUSE };
             let _ = timeout(pause, self.shared.rival.new_caller.notified()).await;
             self.check_and_serve().await;
         }
+    }
+
+    /// Returns whether a member of this cluster has answered.
+    async fn learn_from_peers(&mut self) -> bool {
+        let Some(own) = other_store::ask_own_cluster(self.shared).await else { return false };
+        *self.shared.rival.head_start.lock() = own.unopposed_for.saturating_sub(self.shared.clock.now());
+        if let Some(rival) = own.rival {
+            self.guard.learn_of(rival);
+        }
+        true
     }
 
     async fn check_and_serve(&mut self) {
