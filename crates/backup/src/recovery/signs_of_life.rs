@@ -19,7 +19,7 @@ use crate::config::Config;
 use crate::limits::{RECOVERY_CLOCK_WAIT, RECOVERY_POLL, RECOVERY_SILENCE_LIMIT, WRITER_QUIET};
 use crate::repository::catalog::is_dead;
 use crate::repository::{Archive, When};
-use crate::restore::{MetadataTarget, OldQueueUse, Request};
+use crate::restore::{MetadataTarget, ObjectMode, OldQueueUse, Request};
 use crate::{Error, Result};
 
 /// Checks that a restore into Milvus's own bucket or queue does not take an unreachable store for a lost one.
@@ -36,10 +36,15 @@ pub async fn check_store_is_reached_or_lost(
 ) -> Result<()> {
     let is_rollback = request.point.when != When::Default;
     let replaces_queue = request.changes.as_ref().is_some_and(|changes| changes.queue_use == OldQueueUse::MoveAside);
-    let starts_milvus = request.changes.is_some() && request.metadata.is_some() && request.shard.is_none();
 
     // the plan has more to say about such an archive
     let Ok(state) = ArchiveState::read(config).await else { return Ok(()) };
+    // After a mistaken drop, the plan has better advice. It also refuses a bucket that has objects.
+    let is_left_to_plan =
+        state.loss.is_some() && matches!(&request.objects, ObjectMode::Restore(to) if !to.into_existing);
+    let starts_milvus =
+        request.changes.is_some() && request.metadata.is_some() && request.shard.is_none() && !is_left_to_plan;
+
     let (listener, failure) = match find_listener(config).await {
         None => (None, Some("no endpoint responds".to_owned())),
         listener => match LiveStore::read(config, state.choose_root(config)).await {
