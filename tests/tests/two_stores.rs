@@ -73,7 +73,9 @@ fn old_volumes_that_start_first_after_a_power_cut_yield_to_the_restored_store() 
     restored.kill9()?;
     old[0].kill9()?;
     old.iter_mut().try_for_each(Store::spawn_again)?;
-    retry(LIMIT, || old[0].caller()?.put("a", b"1"))?;
+    old.iter().try_for_each(|member| retry(LIMIT, || member.caller()?.put("a", b"1")))?;
+    // a member that is still starting would hold back for any store that it meets
+    std::thread::sleep(Duration::from_secs(2));
 
     restored.spawn_again()?;
     retry(LIMIT, || {
