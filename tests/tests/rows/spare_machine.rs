@@ -80,21 +80,46 @@ fn the_bucket_of_production_is_recognized_however_it_is_named() -> Result<()> {
 fn a_running_milvus_neither_loses_its_queue_nor_shares_its_bucket() -> Result<()> {
     let (production, _spare) = start()?;
     let before = files(&production.path("milvus"))?;
-    let text = production.run(
-        r#"etcdctl put by-dev/meta/session/mixcoord '{"ServerID":1,"ServerName":"mixcoord","Version":"2.6.3"}'
-        restore() { eyrie backup restore --data-dir new "$@" || true; }
-        (restore --at latest --into-existing --move-queue-aside
-         restore --into-existing --to-queue woodpecker:///var/lib/second/wp/files/wp
-         restore --metadata-only --empty-queue
-         restore --metadata-only --empty-queue --dry-run
-         touch ended) &
-        until [ -e ended ]; do etcdctl put by-dev/kv/gid/timestamp "$(date +%T)"; sleep 1; done"#,
+    let text = restore_beside_running_milvus(
+        &production,
+        &[
+            "--at latest --into-existing --move-queue-aside",
+            "--into-existing --to-queue woodpecker:///var/lib/second/wp/files/wp",
+            "--metadata-only --empty-queue",
+            "--metadata-only --empty-queue --dry-run",
+        ],
     )?;
 
     ensure!(text.matches("Milvus is running, and this restore").count() == 4, "{text}");
     ensure!(text.contains("stop Milvus before the restore") && !production.path("new").exists(), "{text}");
     ensure!(files(&production.path("milvus"))? == before, "the bucket or the queue has changed");
     Ok(())
+}
+
+#[test]
+fn a_running_milvus_does_not_share_its_emptied_bucket_after_a_loss_of_collections() -> Result<()> {
+    let (mut production, _spare) = start()?;
+    let revision = &production.run_json("etcdctl get none -w json")?["header"]["revision"];
+    production.run("etcdctl del --prefix by-dev/meta/root-coord/database/collection-info/")?;
+    production.wait_for_backup()?;
+    production.backup = None;
+    production.run("rm -r milvus/objects/*")?;
+
+    let text = restore_beside_running_milvus(&production, &[&format!("--at {revision} --empty-queue")])?;
+    ensure!(text.contains("Milvus is running, and this restore") && !production.path("new").exists(), "{text}");
+    ensure!(files(&production.path("milvus/objects"))?.is_empty(), "the bucket has changed");
+    Ok(())
+}
+
+/// Runs a restore with each of these flags, while the store has a session of Milvus and its clock advances.
+fn restore_beside_running_milvus(production: &Machine, restores: &[&str]) -> Result<String> {
+    let restores: String =
+        restores.iter().map(|flags| format!("eyrie backup restore --data-dir new {flags} || true; ")).collect();
+    production.run(&format!(
+        r#"etcdctl put by-dev/meta/session/mixcoord '{{"ServerID":1,"ServerName":"mixcoord","Version":"2.6.3"}}'
+        ({restores} touch ended) &
+        until [ -e ended ]; do etcdctl put by-dev/kv/gid/timestamp "$(date +%T)"; sleep 1; done"#
+    ))
 }
 
 /// Returns production, and the spare machine.

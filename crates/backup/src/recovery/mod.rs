@@ -38,5 +38,5 @@ pub use self::old_topics::OldTopics;
 pub use self::own_bucket::{find_store_of_bucket, is_own_bucket};
 pub use self::plain::{NeededRestore, PlainRecovery, complete_config, examine_plain, rehearse_plain};
 pub use self::secrets::check_secrets;
-pub use self::signs_of_life::check_store_is_reached_or_lost;
+pub use self::signs_of_life::{PendingRefusal, check_store_is_reached_or_lost};
 pub use self::worker::{MemberTargets, Worker, to_failure};

@@ -19,8 +19,26 @@ use crate::config::Config;
 use crate::limits::{RECOVERY_CLOCK_WAIT, RECOVERY_POLL, RECOVERY_SILENCE_LIMIT, WRITER_QUIET};
 use crate::repository::catalog::is_dead;
 use crate::repository::{Archive, When};
-use crate::restore::{MetadataTarget, ObjectMode, OldQueueUse, Request};
+use crate::restore::{MetadataTarget, OldQueueUse, Request};
 use crate::{Error, Result};
+
+/// The refusal of a restore beside a running Milvus, if it waits for the plan. After a mistaken drop, the plan has better
+/// advice than to stop Milvus.
+#[derive(Clone, Copy, Debug, Default)]
+#[must_use]
+pub struct PendingRefusal {
+    is_milvus_running: bool,
+}
+
+impl PendingRefusal {
+    /// Is called when the plan is made, before anything is written.
+    ///
+    /// # Errors
+    /// A running Milvus would share its bucket.
+    pub fn check(self) -> Result<()> {
+        if self.is_milvus_running { Err(refuse_running_milvus()) } else { Ok(()) }
+    }
+}
 
 /// Checks that a restore into Milvus's own bucket or queue does not take an unreachable store for a lost one.
 ///
@@ -33,17 +51,14 @@ pub async fn check_store_is_reached_or_lost(
     request: &Request,
     is_dry_run: bool,
     reporter: &Reporter,
-) -> Result<()> {
+) -> Result<PendingRefusal> {
     let is_rollback = request.point.when != When::Default;
     let replaces_queue = request.changes.as_ref().is_some_and(|changes| changes.queue_use == OldQueueUse::MoveAside);
+    let starts_milvus = request.changes.is_some() && request.metadata.is_some() && request.shard.is_none();
+    let mut pending = PendingRefusal::default();
 
     // the plan has more to say about such an archive
-    let Ok(state) = ArchiveState::read(config).await else { return Ok(()) };
-    // After a mistaken drop, the plan has better advice. It also refuses a bucket that has objects.
-    let is_left_to_plan =
-        state.loss.is_some() && matches!(&request.objects, ObjectMode::Restore(to) if !to.into_existing);
-    let starts_milvus =
-        request.changes.is_some() && request.metadata.is_some() && request.shard.is_none() && !is_left_to_plan;
+    let Ok(state) = ArchiveState::read(config).await else { return Ok(pending) };
 
     let (listener, failure) = match find_listener(config).await {
         None => (None, Some("no endpoint responds".to_owned())),
@@ -53,15 +68,18 @@ pub async fn check_store_is_reached_or_lost(
                 if (replaces_queue || starts_milvus)
                     && does_clock_advance(config, state.choose_root(config), store).await?
                 {
-                    if replaces_queue || !is_dry_run {
+                    if replaces_queue || !is_dry_run && state.loss.is_none() {
                         return Err(refuse_running_milvus());
                     }
-                    reporter.warn(
-                        "Milvus is running, and this restore would use its bucket: stop Milvus before the restore",
-                    );
+                    if is_dry_run {
+                        reporter.warn(
+                            "Milvus is running, and this restore would use its bucket: stop Milvus before the restore",
+                        );
+                    }
+                    pending.is_milvus_running = true;
                 }
                 if is_archived {
-                    return Ok(());
+                    return Ok(pending);
                 }
                 (None, None)
             }
@@ -72,9 +90,10 @@ pub async fn check_store_is_reached_or_lost(
     let signs = SignsOfLife { listener, follower: find_follower(config, &state, reporter).await?, data_dir: None };
     signs.check_no_follower(failure.as_deref())?;
 
-    let (Some(why), false) = (failure, is_rollback) else { return Ok(()) };
+    let (Some(why), false) = (failure, is_rollback) else { return Ok(pending) };
     signs.check_no_listener(&why, "add --at latest once that store is stopped too")?;
-    Ok(SignsOfLife { data_dir: find_data_dir(config, archive).await, ..signs }.check_no_data(&why)?)
+    SignsOfLife { data_dir: find_data_dir(config, archive).await, ..signs }.check_no_data(&why)?;
+    Ok(pending)
 }
 
 /// The data directory that the archive describes, if this machine has a store in it.

@@ -7,7 +7,7 @@ use eyrie_backup::capture::snapshot::MilvusBucket;
 use eyrie_backup::collection::{CollectionRequest, RestorePoint, Selection};
 use eyrie_backup::config::{Config, QueueConfig};
 use eyrie_backup::limits::BUMP_REVISION;
-use eyrie_backup::recovery::{check_store_is_reached_or_lost, find_store_of_bucket, is_own_bucket};
+use eyrie_backup::recovery::{PendingRefusal, check_store_is_reached_or_lost, find_store_of_bucket, is_own_bucket};
 use eyrie_backup::render::Operation;
 use eyrie_backup::repository::Archive;
 use eyrie_backup::restore::{
@@ -273,8 +273,8 @@ impl Restore {
 
     async fn run_full(self) -> i32 {
         match self.open().await {
-            Ok((archive, request)) => {
-                let confirm = |_: &_| Ok(());
+            Ok((archive, request, refusal)) => {
+                let confirm = |_: &_| refusal.check();
                 let confirm: Option<whole::Confirm<'_>> = (!self.dry_run).then_some(&confirm);
                 whole::run(&archive, request, confirm, std::future::ready(Ok(())), self.output).await
             }
@@ -282,7 +282,7 @@ impl Restore {
         }
     }
 
-    async fn open(&self) -> Result<(Archive, Request)> {
+    async fn open(&self) -> Result<(Archive, Request, PendingRefusal)> {
         let (mut config, archive) = self.settings.archive_with(&self.moment.identities()?)?;
         let archive = archive.sharing_catalog();
         if !self.queue.names_configured(&config) {
@@ -306,11 +306,14 @@ impl Restore {
                 config.source.endpoints = endpoints;
             }
         }
-        if is_in_place {
-            let progress = Progress::new("restore", self.output);
-            check_store_is_reached_or_lost(&config, &archive, &request, self.dry_run, &progress.reporter()).await?;
+        if !is_in_place {
+            return Ok((archive, request, PendingRefusal::default()));
         }
-        Ok((archive, request))
+
+        let progress = Progress::new("restore", self.output);
+        let refusal =
+            check_store_is_reached_or_lost(&config, &archive, &request, self.dry_run, &progress.reporter()).await?;
+        Ok((archive, request, refusal))
     }
 
     /// Whether the restored Milvus would use the bucket or the queue of the archived one, or objects in that bucket may be
