@@ -19,7 +19,8 @@ use serde_json::Value;
 use super::small_queue::now_ms;
 
 const ADDRESS: &str = "127.0.0.1:19530";
-/// Every operation that was acknowledged this long before the end is restored.
+/// In the long form, which runs alone, every operation that was acknowledged this long before the end is restored.
+/// `cargo xtask bench rows` has the same target.
 const LOSS_MAX_MS: u64 = 3000;
 /// Milvus's clock advances in steps of 50 ms, and later on a busy machine. So an operation can get an earlier time than
 /// that of its start.
@@ -40,6 +41,14 @@ struct Found {
     /// When the last present one began.
     last_began_ms: u64,
     operations: u64,
+}
+
+/// When everything was lost.
+#[derive(Clone, Copy)]
+struct Disaster {
+    /// Every operation that was acknowledged before this time must be restored.
+    safe_ms: u64,
+    at_ms: u64,
 }
 
 struct Deployment {
@@ -101,8 +110,8 @@ fn an_idle_milvus_costs_three_files_a_minute_and_its_next_writes_are_restored() 
 
     let writer = deployment.start_writer()?;
     std::thread::sleep(Duration::from_secs(6));
-    let ended_ms = deployment.lose_everything(writer)?;
-    ensure!(deployment.restore_and_compare(ended_ms)?.operations > 0);
+    let disaster = deployment.lose_everything(writer)?;
+    ensure!(deployment.restore_and_compare(disaster)?.operations > 0);
     Ok(())
 }
 
@@ -117,9 +126,9 @@ fn write_lose_and_restore(queue: Queue, has_kills: bool) -> Result<()> {
         std::thread::sleep(writing);
     }
     deployment.machine.poll("the large delete is archived", || deployment.time_before_large_delete().map(|_| true))?;
-    let ended_ms = deployment.lose_everything(writer)?;
+    let disaster = deployment.lose_everything(writer)?;
 
-    let mut times = random_times(began_ms, ended_ms - LOSS_MAX_MS, times);
+    let mut times = random_times(began_ms, disaster.safe_ms, times);
     times.push(deployment.time_before_large_delete()?);
     for at_ms in times {
         let found = deployment.drill(at_ms)?;
@@ -131,7 +140,7 @@ fn write_lose_and_restore(queue: Queue, has_kills: bool) -> Result<()> {
         ensure!(found.last_began_ms <= at_ms + CLOCK_STEP_MAX_MS, "a write after {at_ms} is there: {found:?}");
     }
 
-    let restored = deployment.restore_and_compare(ended_ms)?;
+    let restored = deployment.restore_and_compare(disaster)?;
     deployment.start_agent()?;
     deployment.script(&["flush"])?;
     deployment.restart_milvus()?;
@@ -146,8 +155,8 @@ fn write_lose_and_restore(queue: Queue, has_kills: bool) -> Result<()> {
     deployment.wait_for_operations(20)?;
     deployment.wait_until_protected()?;
     std::thread::sleep(writing / 3);
-    let ended_ms = deployment.lose_everything(writer)?;
-    ensure!(deployment.restore_and_compare(ended_ms)?.operations > restored.operations + 10);
+    let disaster = deployment.lose_everything(writer)?;
+    ensure!(deployment.restore_and_compare(disaster)?.operations > restored.operations + 10);
     Ok(())
 }
 
@@ -237,23 +246,28 @@ impl Deployment {
         Ok(())
     }
 
-    /// Kills everything, and deletes all data but the archive. Returns the time of the loss.
-    fn lose_everything(&mut self, writer: Process) -> Result<u64> {
+    /// Kills everything, and deletes all data but the archive.
+    fn lose_everything(&mut self, writer: Process) -> Result<Disaster> {
+        let awaited_ms = now_ms()?;
+        if !is_long() {
+            self.wait_until_protected()?;
+        }
         let status: Value =
             serde_json::from_str(&self.machine.place.get("http://127.0.0.1:9180/status").unwrap_or_default())?;
         ensure!(status["alarms"] == Value::Array(Vec::new()), "{status}");
 
-        let ended_ms = now_ms()?;
+        let at_ms = now_ms()?;
         self.machine.backup = None;
         drop(writer);
         (self.milvus, self.machine.store, self.broker) = (None, None, None);
         self.machine.run(&format!("rm -rf {DATA_DIR} eyrie broker milvus/objects milvus/rocksmq*"))?;
         self.provide_queue()?;
-        Ok(ended_ms)
+        Ok(Disaster { safe_ms: if is_long() { at_ms - LOSS_MAX_MS } else { awaited_ms }, at_ms })
     }
 
     /// Restores the newest point in time, checks the loss against the shown one, and removes it from the journal.
-    fn restore_and_compare(&mut self, ended_ms: u64) -> Result<Found> {
+    fn restore_and_compare(&mut self, disaster: Disaster) -> Result<Found> {
+        let Disaster { safe_ms, at_ms: ended_ms } = disaster;
         let shown_ms = self.check()?["rows_until_ms"].as_u64().context("the time up to which rows are safe")?;
         let restore = format!("eyrie backup restore --config eyrie.yaml --identity identity --data-dir {DATA_DIR}");
         let report = self.machine.run_expecting(&restore, "on the rebuilt message queue")?;
@@ -268,11 +282,7 @@ impl Deployment {
             ended_ms.saturating_sub(lost_ms),
             ended_ms.saturating_sub(shown_ms)
         );
-        ensure!(
-            lost_ms + LOSS_MAX_MS >= ended_ms,
-            "a write {} ms before the end is lost\n{report}",
-            ended_ms - lost_ms
-        );
+        ensure!(lost_ms >= safe_ms, "a write {} ms before the end is lost\n{report}", ended_ms - lost_ms);
         ensure!(shown_ms <= lost_ms, "writes up to {shown_ms} were shown as safe: {found:?}\n{report}");
         Ok(found)
     }
