@@ -14,7 +14,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::binaries::source_dir;
-use crate::moto::Moto;
+use crate::minio::Minio;
 use crate::peers;
 use crate::place::{Place, wait_until};
 use crate::store::bounded;
@@ -43,7 +43,7 @@ const _: () = assert!(PORTS + 2 * PORTS_STEP <= S3_PORT && S3_PORT < crate::port
 pub enum Storage {
     /// In the folder `objects` beside its other files.
     Folder,
-    /// In the bucket `a-bucket`, below `files`, of an S3 server on port 19900; and who calls Milvus has to log in.
+    /// In the bucket `a-bucket`, below `files`, of a MinIO on port 19900; and who calls Milvus has to log in.
     S3,
     /// In this bucket, below `files`, of an S3 server that runs already, on this port.
     At(u16, &'static str),
@@ -56,7 +56,7 @@ pub struct Milvus {
     child: Child,
     /// The first of its ports.
     ports: u16,
-    _s3: Option<Moto>,
+    _s3: Option<Minio>,
 }
 
 impl Milvus {
@@ -107,11 +107,11 @@ impl Milvus {
 
     fn start_at(dir: &Path, place: &Place, endpoint: &str, storage: Storage, ports: u16) -> Result<Milvus> {
         let line = configure(dir, endpoint, storage, ports)?;
-        let s3 = (storage == Storage::S3).then(|| Moto::start(dir, place, S3_PORT)).transpose()?;
+        let s3 = (storage == Storage::S3).then(|| Minio::start_on(dir, place, S3_PORT)).transpose()?;
         Milvus::run(dir, place, &line, ports, s3)
     }
 
-    fn run(dir: &Path, place: &Place, line: &str, ports: u16, s3: Option<Moto>) -> Result<Milvus> {
+    fn run(dir: &Path, place: &Place, line: &str, ports: u16, s3: Option<Minio>) -> Result<Milvus> {
         let log = File::options().create(true).append(true).open(dir.join("log"))?;
         let mut c = place.command("sh");
         c.args(["-c", line]).env("METRICS_PORT", (ports + 39).to_string());
