@@ -1,16 +1,13 @@
 //! What the keys of a recorded Milvus 2.6.20 say about its files is a hint, and its indexes can be built again.
 
-use anyhow::{Context, Result, ensure};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use anyhow::{Result, ensure};
 use eyrie_tests::backup::run_concurrently;
 use eyrie_tests::load::Rng;
 use eyrie_tests::small_milvus::Message;
 use prost::Message as _;
-use serde_json::Value;
 
 use super::broadcasts::{INDEXED_ID, RECORDING};
-use super::recorded::Scene;
+use super::recorded::{Scene, change_values};
 
 /// Field numbers of counts and sizes: of a log, of a segment, and of an index build.
 const HINTS_OF_LOG: [u32; 3] = [1, 5, 7];
@@ -46,7 +43,7 @@ fn any_sizes_counts_and_unknown_fields_leave_the_backup_complete() -> Result<()>
     let mut rng = Rng::from_env();
     for _ in 0..if std::env::var_os("EYRIE_LONG").is_some() { 30 } else { 2 } {
         let scene = Scene::unpack(RECORDING, false)?;
-        change_recorded_values(&scene, &mut rng)?;
+        change_values(&scene.machine.path("milvus"), |key, value| change_value(key, value, &mut rng))?;
         scene.put_revisions_around("before", "before_changes")?;
         expect_complete(&scene)?;
 
@@ -149,21 +146,6 @@ fn read_restored_keys(mut scene: Scene) -> Result<String> {
     scene.machine.store = None;
     scene.machine.start_store("eyrie serve --data-dir new")?;
     scene.machine.run(read)
-}
-
-fn change_recorded_values(scene: &Scene, rng: &mut Rng) -> Result<()> {
-    let file = scene.machine.path("milvus/revisions.jsonl");
-    let mut changed = String::new();
-    for line in std::fs::read_to_string(&file)?.lines() {
-        let mut response: Value = serde_json::from_str(line)?;
-        for event in response["Events"].as_array_mut().context("events")? {
-            let [Some(key), Some(value)] = ["key", "value"].map(|part| event["kv"][part].as_str()) else { continue };
-            let value = change_value(&String::from_utf8(STANDARD.decode(key)?)?, STANDARD.decode(value)?, rng)?;
-            event["kv"]["value"] = STANDARD.encode(value).into();
-        }
-        changed += &format!("{response}\n");
-    }
-    Ok(std::fs::write(file, changed)?)
 }
 
 fn change_value(key: &str, value: Vec<u8>, rng: &mut Rng) -> Result<Vec<u8>> {

@@ -1,10 +1,13 @@
 //! What real releases of Milvus have left when they were killed: every revision of their keys, their objects and their
 //! queue. `tests/recorded/README.md` says how a recording is made.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use eyrie_tests::binaries::source_dir;
+use eyrie_tests::files::paths_below;
 use eyrie_tests::milvus::{Milvus, Storage, has_woodpecker};
 use eyrie_tests::minio::{self, Minio};
 use eyrie_tests::peers;
@@ -16,6 +19,11 @@ use super::woodpecker_peer::WoodpeckerPeer;
 /// The first key with this text is that of the first collection.
 const FIRST_COLLECTION: &str = "/collection-info/";
 const RECORDING_SCRIPT: &str = "milvus_recording.py";
+
+/// Milvus 2.6.3 writes a Bloom filter of this size for a clustered segment of 40 rows.
+const HUGE_FILTER_LEN: u64 = 81_107_484;
+/// The least length that takes as many bytes in a key's value.
+const SMALL_FILTER_LEN: u64 = 1 << 21;
 
 /// A store with the keys of a recording, beside its objects and its queue.
 pub(super) struct Scene {
@@ -139,7 +147,7 @@ pub(super) fn record_one(script: &str, file: &str, storage: Storage, variables: 
 }
 
 fn archive_and_restore(name: &str) -> Result<()> {
-    let scene = Scene::unpack(name, true)?;
+    let scene = Scene::unpack_and_change(name, true, |_| Ok(()))?;
     scene.put_revisions("before")?;
     scene.backup("take")?;
     scene.put_revisions("from")?;
@@ -200,7 +208,7 @@ fn heavy_rocksmq_becomes_a_woodpecker_that_its_own_module_reads_at_the_printed_s
     let report = restore("new", "milvus/wp/files/wp")?;
     let root = format!("woodpecker.storage.rootPath: {}", scene.machine.path("milvus/wp").display());
     let words = ["woodpecker.storage.type: local", &root, r#"the new queue: {"type":"woodpecker""#];
-    ensure!(words.iter().all(|words| report.contains(words)) && !report.contains("FIRST"), "{report}");
+    ensure!(words.iter().all(|words| report.contains(words)) && !report.contains("FIRST move"), "{report}");
 
     scene.machine.store = None;
     scene.machine.start_store("eyrie serve --data-dir new")?;
@@ -217,11 +225,17 @@ fn heavy_rocksmq_becomes_a_woodpecker_that_its_own_module_reads_at_the_printed_s
 
 impl Scene {
     pub(super) fn unpack(name: &str, has_queue: bool) -> Result<Self> {
+        Self::unpack_and_change(name, has_queue, shrink_huge_filter)
+    }
+
+    /// `change` gets the folder with the recording, before anything is started.
+    fn unpack_and_change(name: &str, has_queue: bool, change: fn(&Path) -> Result<()>) -> Result<Self> {
         let is_local = name.ends_with("local");
         let bucket = if is_local { "/var/lib/milvus/objects" } else { "s3://a-bucket" };
         let mut machine = Machine::new(bucket, "/var/lib/archive")?;
         let recording = source_dir().join("recorded").join(format!("{name}.tar.zst"));
         eyrie_tests::files::unpack(&recording, &machine.path("milvus"))?;
+        change(&machine.path("milvus"))?;
         if has_queue {
             name_queue(&machine.path("eyrie.yaml"), &machine.path("milvus"), is_local)?;
         }
@@ -261,6 +275,45 @@ impl Scene {
         let plan = output.lines().find(|line| line.contains("\"plan\"")).with_context(|| output.clone())?;
         Ok(serde_json::from_str::<Value>(plan)?["plan"].take())
     }
+}
+
+/// Copying and hashing that file would be most of the work of every test. The smaller filter lets every key pass.
+fn shrink_huge_filter(recording: &Path) -> Result<()> {
+    let is_huge = |path: &PathBuf| path.metadata().is_ok_and(|file| file.len() == HUGE_FILTER_LEN);
+    let Some(path) = paths_below(recording)?.into_iter().find(is_huge) else { return Ok(()) };
+
+    let filter = json!({"k": 12, "b": [STANDARD.encode([0xff; 64])]});
+    let fields = format!(r#""fieldID":100,"max":0,"min":0,"bfType":4,"bf":{filter},"pkType":5,"maxPk":39,"minPk":0"#);
+    let padding = " ".repeat(SMALL_FILTER_LEN as usize - fields.len() - "{}".len());
+    std::fs::write(path, format!("{{{fields}{padding}}}"))?;
+
+    let [huge, small] = [HUGE_FILTER_LEN, SMALL_FILTER_LEN].map(|len| {
+        let mut encoded = Vec::new();
+        prost::encoding::encode_varint(len, &mut encoded);
+        encoded
+    });
+    change_values(recording, |_, mut value| {
+        while let Some(at) = value.windows(huge.len()).position(|bytes| bytes == huge) {
+            value[at..at + huge.len()].copy_from_slice(&small);
+        }
+        Ok(value)
+    })
+}
+
+/// Replaces each value in the revisions of an unpacked recording. `change` gets the key and the value.
+pub(super) fn change_values(recording: &Path, mut change: impl FnMut(&str, Vec<u8>) -> Result<Vec<u8>>) -> Result<()> {
+    let file = recording.join("revisions.jsonl");
+    let mut changed = String::new();
+    for line in std::fs::read_to_string(&file)?.lines() {
+        let mut response: Value = serde_json::from_str(line)?;
+        for event in response["Events"].as_array_mut().context("events")? {
+            let [Some(key), Some(value)] = ["key", "value"].map(|part| event["kv"][part].as_str()) else { continue };
+            let value = change(&String::from_utf8(STANDARD.decode(key)?)?, STANDARD.decode(value)?)?;
+            event["kv"]["value"] = STANDARD.encode(value).into();
+        }
+        changed += &format!("{response}\n");
+    }
+    Ok(std::fs::write(file, changed)?)
 }
 
 fn name_queue(config: &Path, volume: &Path, is_local: bool) -> Result<()> {
