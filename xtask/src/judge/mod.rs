@@ -22,8 +22,8 @@ Runs etcd's suites on Eyrie; all three by default. It needs Go, the network once
 tests/judges/expected.txt lists the tests that fail or do not apply. EYRIE_BIN names another binary.";
 
 const SUITES: [&str; 3] = ["common", "e2e", "robustness"];
-/// These run alone: they measure delays, or check some fifty passwords in 15 seconds.
-const TIMED_TESTS: [&str; 2] = ["WatchDelay", "AuthFromKeyPerm"];
+/// These run alone: they measure delays, or allow a third of a second for each of many passwords.
+const TIMED_TESTS: [&str; 3] = ["WatchDelay", "AuthFromKeyPerm", "WithConcurrentOperation"];
 const ETCD_TESTS: &str = "go.etcd.io/etcd/tests/v3";
 
 struct Options {
