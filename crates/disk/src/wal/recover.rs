@@ -369,3 +369,20 @@ fn parse_name(stem: &str) -> Option<(u64, u64)> {
 pub(super) fn damaged(path: &Path, offset: usize, what: impl std::fmt::Display) -> Error {
     Error::new(ErrorKind::LogDamaged, format!("log segment {} is damaged at offset {offset}: {what}", path.display()))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wal::format::Encoder;
+
+    /// The first release has stored the synced offset without a continuation, so it can equal the record's own.
+    #[test]
+    fn a_marker_of_any_release_proves_the_bytes_just_before_it() {
+        let (broken, end) = (HEADER_LEN, HEADER_LEN + 8 * ALIGN);
+        for synced in [end as u32, end as u32 + Continuation::SameSegment as u32] {
+            let mut bytes = vec![0; end];
+            Encoder::new(&mut bytes, 7, 0, synced).sync_marker();
+            assert!(find_proof(&bytes, broken, 7).is_some(), "{synced}");
+        }
+    }
+}
