@@ -2,9 +2,11 @@
 
 use std::fs;
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use eyrie_tests::files::files;
+use eyrie_tests::place::wait_until;
 use eyrie_tests::small_milvus::{SmallMilvus, log_name};
 use serde_json::Value;
 
@@ -215,6 +217,56 @@ fn no_maintenance_lets_a_later_backup_write_in_clear() -> Result<()> {
 }
 
 #[test]
+fn a_backup_without_the_section_milvus_does_not_write_in_clear() -> Result<()> {
+    let (milvus, ..) = with_backup()?;
+    let (archive, before) = (milvus.path("archive"), files(&milvus.path("archive"))?);
+
+    let output =
+        milvus.eyrie.output(&["take", "--archive", &archive.to_string_lossy(), "--etcd", &milvus.store.endpoint()])?;
+    assert!(String::from_utf8_lossy(&output.stderr).contains("written in clear"), "{output:?}");
+    assert!(output.status.code() == Some(2) && files(&archive)? == before);
+    Ok(())
+}
+
+#[test]
+fn a_point_needs_the_key_of_each_period_from_which_it_has_objects() -> Result<()> {
+    let (milvus, first, second) = with_backup()?;
+    let third = keygen(&milvus, "third")?;
+    for (segment, recipient) in [(2, &second), (3, &third)] {
+        milvus.configure(&format!("recipients: [{recipient}]"))?;
+        milvus.flush(segment)?;
+        milvus.backup_ok("take")?;
+    }
+    let taken = milvus.backup_ok("take")?;
+    assert!([&first, &second, &third].iter().all(|key| taken.contains(*key)), "{taken}");
+
+    for (given, missing) in [("new third", &first), ("old third", &second), ("old new", &third)] {
+        let identities = given.replace(' ', " --identity ");
+        let line = format!("restore --identity {identities} --data-dir none --to-bucket ./none");
+        assert_refused(&milvus, &line, missing)?;
+    }
+    restore(&milvus, "--identity old --identity new --identity third", &[1, 2, 3])
+}
+
+#[test]
+fn all_data_is_encrypted_after_the_backup_of_a_busy_store_was_stopped() -> Result<()> {
+    let (milvus, ..) = with_backup()?;
+    let tail = milvus.eyrie.tail(&["tail", "--config", &milvus.path("eyrie.yaml").to_string_lossy()])?;
+
+    // the changes of a busy store travel in the records, and get a file at the end
+    let is_inline = |record: &Vec<u8>| String::from_utf8_lossy(record).contains("\"inline\"");
+    let write_and_look = || {
+        milvus.store.etcdctl_ok(&["put", "busy", "birds"]).is_ok()
+            && files(&milvus.path("archive/catalog")).is_ok_and(|records| records.values().any(is_inline))
+    };
+    assert!(wait_until(Duration::from_secs(120), write_and_look), "no record has a segment");
+    tail.stop()?;
+
+    assert_all_data_is_encrypted(&milvus)?;
+    restore(&milvus, "--identity old", &[1])
+}
+
+#[test]
 fn all_data_is_encrypted_also_after_a_repair_without_configured_recipients() -> Result<()> {
     let (milvus, ..) = with_backup()?;
     milvus.flush(2)?;
@@ -224,12 +276,17 @@ fn all_data_is_encrypted_also_after_a_repair_without_configured_recipients() -> 
     milvus.configure("")?;
     milvus.backup_ok("verify --repair")?;
 
+    assert_all_data_is_encrypted(&milvus)?;
+    restore(&milvus, "--identity old", &[1, 2])
+}
+
+fn assert_all_data_is_encrypted(milvus: &SmallMilvus) -> Result<()> {
     for (name, content) in files(&milvus.path("archive"))? {
         let is_data = ["full/", "tail/", "objects/"].iter().any(|folder| name.starts_with(folder));
         assert!(!is_data || content.starts_with(b"age-encryption.org/"), "{name} is not encrypted");
         assert!(!String::from_utf8_lossy(&content).contains("\"birds\""), "{name} names a collection");
     }
-    restore(&milvus, "--identity old", &[1, 2])
+    Ok(())
 }
 
 /// A backup of one segment for the key in the file `old`. Returns its recipient, and that of the file `new`.

@@ -99,6 +99,37 @@ fn a_held_revision_keeps_the_segment_that_says_when_its_rows_end() {
 }
 
 #[test]
+fn revisions_behind_a_damaged_segment_have_their_rows_after_an_expiry_and_the_repair() {
+    let fill = || {
+        let mut scene = Scene::new();
+        for number in 1..=8 {
+            scene.archive.now.0 += 120 * MINUTE;
+            scene.write(true);
+            if number % 4 == 0 {
+                scene.archive.full(scene.mark.revision.0);
+                scene.archive.verify_last();
+            }
+        }
+        scene
+    };
+    let list_parts =
+        |scene: &Scene| Vec::from_iter(scene.periods.iter().map(|one| parts_of(&scene.archive.catalog, *one)));
+    let policy = Policy { tail: Period::days(2), min_age: Period::hours(1), ..Policy::default() };
+
+    let intact = fill();
+    for piece in intact.archive.catalog.current().tail.values() {
+        let path = &piece.segment.stored.path;
+        let mut scene = fill();
+        let damaged = scene.archive.catalog.clone().with_damage(path.clone(), "a test".into());
+        let plan = plan(&damaged, &policy, scene.archive.now).unwrap();
+        if !plan.is_empty() {
+            scene.archive.write(RecordBody::Expired(plan.record()));
+        }
+        assert_eq!(list_parts(&scene), list_parts(&intact), "{path:?}");
+    }
+}
+
+#[test]
 fn merges_and_retention_leave_what_each_kept_revision_needs() {
     let fulls = vec![Rule { every: Period::hours(6), keep: Period::days(2) }];
     let policy = Policy { fulls, keep_last: 1, tail: Period::hours(2), min_age: Period::hours(1), ..Policy::default() };

@@ -145,6 +145,39 @@ by-dev/meta/datacoord-meta/s/10/-1/42 = 1:42 2:10 3:-1 4:"dml_0_10v0" 6:4 20:1
 }
 
 #[test]
+fn a_flushed_delete_does_not_hide_those_of_a_segment_that_is_replayed() {
+    // L0 segment 40 has deletes of 110 and 140 ms, and hides the unflushed one of 130 ms. Segment 42 has one delete.
+    let find_superseded = |flushed_ms: u64| {
+        let [checkpoint, first, last, flushed] = [100, 110, 140, flushed_ms].map(|at_ms: u64| at_ms << 18);
+        let text = format!(
+            r#"
+by-dev/meta/root-coord/database/collection-info/1/10 = 1:10 2:{{1:"birds"}} 7:"dml_0_10v0" 15:1
+by-dev/meta/root-coord/partitions/10/20 = 1:20 4:10
+by-dev/meta/root-coord/partitions/10/21 = 1:21 4:10
+by-dev/meta/datacoord-meta/channel-cp/dml_0_10v0 = 2:x0100000000000000 4:{checkpoint}
+by-dev/meta/datacoord-meta/deltalog/10/20/40/100 = 1:100 2:{{1:2 2:{first} 3:{last} 6:41}}
+by-dev/meta/datacoord-meta/s/10/20/40 = 1:40 2:10 3:20 4:"dml_0_10v0" 6:4 20:1
+by-dev/meta/datacoord-meta/deltalog/10/21/42/100 = 1:100 2:{{1:1 2:{flushed} 3:{flushed} 6:43}}
+by-dev/meta/datacoord-meta/s/10/21/42 = 1:42 2:10 3:21 4:"dml_0_10v0" 6:4 20:1
+"#
+        );
+        let (fixture, roots) = (Fixture::parse("wal", &text), Roots::new("by-dev"));
+        let mut replay = Replay::new(&roots, fixture.pairs(), LogPositions::read(&roots, fixture.pairs()).shards);
+        replay.end_at(HybridTs::last_of_unix_ms(200));
+
+        let delete_in =
+            |partition: u64, at_ms: u64| encode(&format!("1:{{1:401 3:{}}} 7:10 8:{partition} 11:1", at_ms << 18));
+        for payload in [delete_in(20, 110), delete_in(21, flushed_ms), delete(130, 1), delete_in(20, 140)] {
+            replay.count(CHANNEL, &decode(&payload));
+        }
+        Vec::from_iter(replay.hidden_deletes().superseded.iter().map(|path| path.segment.0))
+    };
+
+    assert_eq!(find_superseded(120), [40, 42]);
+    assert_eq!(find_superseded(105), [40], "its delete is older than all that are replayed");
+}
+
+#[test]
 fn compacted_deletes_hide_older_ones_of_their_partition() {
     // Segment 30 of partition 20 has got deletes up to 90 ms. L0 segment 40 has one delete.
     let is_hidden = |partition: u64, flushed_ms: u64| {

@@ -1,5 +1,6 @@
 //! The row log when something is wrong: with the queue, with the archive, or with the target of a restore.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
@@ -219,6 +220,23 @@ fn an_upgrade_to_the_streaming_service_loses_no_delete_and_is_no_loss_of_the_que
     ensure!(checked["ok"] == true && checked["queue_loss"].is_null(), "{checked}");
     let report = queue.milvus.backup_ok(&format!("restore {}", queue.targets("new")))?;
     ensure!(queue.read_writes("new-queue")?.contains(&delete), "{report}");
+    Ok(())
+}
+
+#[test]
+fn a_write_that_another_has_overtaken_is_restored() -> Result<()> {
+    for is_streaming in [false, true] {
+        let mut queue = SmallQueue::start("")?;
+        if is_streaming {
+            queue.use_streaming_service()?;
+        }
+        queue.take_ok()?;
+        let writes = BTreeSet::from([queue.insert(3)?, queue.delete_late()?]);
+        queue.take_ok()?;
+
+        let report = queue.milvus.backup_ok(&format!("restore {}", queue.targets("new")))?;
+        assert_eq!(BTreeSet::from_iter(queue.read_writes("new-queue")?), writes, "{report}");
+    }
     Ok(())
 }
 

@@ -103,9 +103,19 @@ impl SmallQueue {
 
     /// Writes a time tick that got its time before the last write did.
     pub(super) fn tick_late(&mut self) -> Result<()> {
-        let base = Message::default().number(1, TICK).number(3, self.last - (1 << 18));
-        let payload = encode_hex(&Message::default().bytes(1, base.0).0);
-        self.database.ask(&format!("set {CHANNEL}/{} {payload}", self.last_id() + 1)).map(drop)
+        self.append_late(TICK, |request| request).map(drop)
+    }
+
+    /// The same for a delete, as that of a concurrent client. Returns the payload in hex.
+    pub(super) fn delete_late(&mut self) -> Result<String> {
+        self.append_late(DELETE, |request| request.number(7, 1).number(8, u64::MAX).number(11, 1))
+    }
+
+    fn append_late(&mut self, kind: u64, add_fields: impl FnOnce(Message) -> Message) -> Result<String> {
+        let base = Message::default().number(1, kind).number(3, self.last - (1 << 18));
+        let payload = encode_hex(&add_fields(Message::default().bytes(1, base.0)).0);
+        self.database.ask(&format!("set {CHANNEL}/{} {payload}", self.last_id() + 1))?;
+        Ok(payload)
     }
 
     /// Writes a newer time tick with the ID of the last message, as an emptied Kafka may.
