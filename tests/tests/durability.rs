@@ -57,6 +57,20 @@ fn a_power_cut_at_the_end_of_a_segment_loses_nothing() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// After a kill, the end of the log may be only in the page cache.
+#[test]
+fn a_start_syncs_the_log_before_it_relies_on_it() -> anyhow::Result<()> {
+    let dir = tempfile::tempdir()?;
+    let machine = Machine::new(dir.path())?;
+    let setup = Setup { wrapper: machine.wrapper()?, ..Setup::new(&Program::under_test()?, dir.path())? };
+    setup.start()?.kill9()?;
+
+    machine.syncs_fail(true)?;
+    let (_, log) = setup.run_to_end(WRITE_LIMIT)?;
+    ensure!(log.contains(".wal: sync failed") && !log.contains("opened the store"), "{log}");
+    Ok(())
+}
+
 /// A kill of this member loses and tears what was not synced.
 fn prepare_for_power_cuts(dir: &Path) -> anyhow::Result<Setup> {
     let machine = Machine::new(dir)?;

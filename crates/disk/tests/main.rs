@@ -13,3 +13,4 @@ mod tables;
 mod transfer;
 mod wal;
 mod wal_bounds;
+mod wal_records;

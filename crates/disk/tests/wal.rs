@@ -17,7 +17,7 @@ pub(crate) fn start(index: u64, term: u64) -> LogStart {
     LogStart { index, term, membership: Membership { voters: vec![0xa1], learners: vec![7] } }
 }
 
-fn entry(index: u64, term: u64, len: usize) -> Entry {
+pub(crate) fn entry(index: u64, term: u64, len: usize) -> Entry {
     let kind = if index.is_multiple_of(5) { EntryKind::Membership } else { EntryKind::Normal };
     let data = (0..len).map(|i| (index as usize + i) as u8).collect::<Vec<_>>();
     Entry { index, term, kind, data: data.into() }

@@ -88,3 +88,26 @@ fn a_log_is_foreign_if_only_its_member_or_only_its_cluster_differs() {
         assert_eq!(Wal::open(dir.path(), meta, SMALL).unwrap_err().kind, ErrorKind::ForeignLog);
     }
 }
+
+#[test]
+fn a_deletion_of_segments_that_stops_at_any_of_them_leaves_a_valid_log() {
+    for (is_reset, stop) in [false, true].into_iter().flat_map(|is_reset| (0..3).map(move |stop| (is_reset, stop))) {
+        let dir = tempfile::tempdir().unwrap();
+        let mut wal = create(dir.path());
+        for first in [1, 4, 7] {
+            wal.append(&entries(first..=first + 2, 1), None).unwrap();
+            wal.rotate().unwrap();
+        }
+
+        // a segment that is missing for the moment cannot be deleted
+        let (file, aside) = (segments(dir.path()).remove(stop), dir.path().join("aside"));
+        fs::rename(&file, &aside).unwrap();
+        let begin = if is_reset { start(2, 4) } else { start(9, 1) };
+        let result = if is_reset { wal.restart_after(&begin, hard(4, 2)) } else { wal.release_before(&begin) };
+        assert_eq!(result.unwrap_err().kind, ErrorKind::Io);
+        fs::rename(&aside, &file).unwrap();
+
+        let read = open(crashed(&wal, dir.path()).path()).unwrap();
+        assert_eq!((read.start, read.entries), (begin, vec![]), "segment {stop}");
+    }
+}

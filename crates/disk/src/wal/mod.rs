@@ -498,3 +498,6 @@ fn no_space_or(source: io::Error, dir: &Path, doing: &'static str, need: u64) ->
 fn no_space(dir: &Path, need: u64) -> Error {
     Error::new(ErrorKind::NoSpace, format!("no space left for the log in {}: {need} bytes are needed", dir.display()))
 }
+
+#[cfg(test)]
+mod tests;

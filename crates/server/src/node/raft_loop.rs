@@ -435,3 +435,6 @@ impl From<ProposalError> for ServeError {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

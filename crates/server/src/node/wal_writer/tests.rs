@@ -62,6 +62,27 @@ fn reports_that_wait_keep_the_newest_write_and_a_failure() {
     assert!(queue.take_status().is_err());
 }
 
+#[test]
+fn a_write_without_room_is_not_reported_and_holds_back_later_ones() {
+    let dir = tempfile::tempdir().unwrap();
+    let (log, meta) = (dir.path().join("log"), WalMeta { cluster: 1, member: 1 });
+    let wal = Wal::create(&log, meta, &LogStart::default(), WalOptions::default()).unwrap();
+    let mut writer = WalWriter::new(wal, stopped_member(dir.path()), true);
+    // more than any segment holds
+    let large = Entry { index: 0, term: 1, kind: EntryKind::Normal, data: vec![7_u8; 1 << 20].into() };
+    let entries = (2..3_000).map(|index| Entry { index, ..large.clone() }).collect();
+    for command in [entry(1), WalCommand::Write { number: 2, entries, hard_state: None }, vote(3)] {
+        writer.request(command);
+    }
+
+    let status = writer.poll().unwrap().unwrap();
+    assert_eq!((status.written, status.is_blocked), (Some(1), true));
+    assert!(writer.close().is_err());
+    drop(writer);
+    let (_, read) = Wal::open(&log, meta, WalOptions::default()).unwrap();
+    assert_eq!((read.last_index(), read.hard_state.vote), (1, 0));
+}
+
 fn entry(number: u64) -> WalCommand {
     let entries = vec![Entry { index: 1, term: 1, kind: EntryKind::Normal, data: vec![7_u8; 10].into() }];
     WalCommand::Write { number, entries, hard_state: None }
