@@ -1,13 +1,17 @@
-//! What retention keeps at the boundaries of ranges, ages and locks.
+//! What retention keeps at the boundaries of ranges, ages and locks, and after damage or a loss.
 
 use eyrie_archive::holds::Held;
-use eyrie_archive::retention::{ByUse, Kept, Listed, ObjectPlan, plan};
+use eyrie_archive::record::{
+    CheckedWrites, CollectionPeak, Decrease, HoleFound, IndexMerged, MilvusSummary, NamedPoint, Repacked, RowFile,
+    RowLogStart, RowMark, RowsCut, Source, TailCut, TimelineBegan, WriteCheck,
+};
+use eyrie_archive::retention::{ByUse, Kept, Listed, ObjectPlan, Rule, plan, plan_forget};
 use eyrie_archive::{
-    Entry, ExpirePlan, LivedMillis, Period, Policy, RecordBody, ReferencedRange, References, Revision, SourcePath,
-    TimelineId, UnixMillis, names,
+    Catalog, Entry, ExpirePlan, LivedMillis, Period, Policy, RecordBody, ReferencedRange, References, Revision, Seq,
+    SourcePath, TimelineId, UnixMillis, names,
 };
 
-use crate::common::{Archive, full_record, hash, stored};
+use crate::common::{Archive, full_record, hash, plain, segment, source, stored};
 
 const HOUR: i64 = 3_600_000;
 const FIRST: TimelineId = TimelineId(1);
@@ -97,6 +101,139 @@ fn a_snapshot_and_its_objects_stay_until_its_lock_ends() {
     }
 }
 
+#[test]
+fn a_hold_keeps_its_revision_with_and_without_the_repair_of_any_file() {
+    for at in 10..=30 {
+        let mut archive = with_days(Archive::open());
+        let held = Held { label: "upgrade".parse().unwrap(), timeline: FIRST, revision: Revision(at), until_ms: None };
+        archive.write(RecordBody::Held(held));
+
+        let line = archive.catalog.current();
+        let snapshots = line.fulls.values().map(|full| &full.taken.stored.path);
+        for path in snapshots.chain(line.tail.values().map(|piece| &piece.segment.stored.path)) {
+            let damaged = archive.catalog.clone().with_damage(path.clone(), "a test".into());
+            let is_recoverable = damaged.runs(line).iter().any(|run| run.has(Revision(at)));
+            let plan = plan(&damaged, &short_policy(), archive.now).unwrap();
+            assert_eq!(keeps(&plan, at), is_recoverable, "revision {at}, {path}");
+            assert_eq!(removed(&plan, vec![object(at)]), 0, "revision {at}, {path}");
+        }
+    }
+}
+
+#[test]
+fn each_point_that_cures_a_loss_stays_until_the_loss_is_accepted() {
+    let mut archive = Archive::open();
+    archive.full(5);
+    archive.cut_mirrored(6, 10, Some(10));
+    archive.verify_last();
+    // five collections are dropped, after the revisions 15, 25 and so on; a pause follows the first drop
+    for (base, left, pause_secs) in [(10, 4, 1), (20, 3, 1800), (30, 2, 1), (40, 1, 1), (50, 0, 1)] {
+        archive.full(base);
+        let times = (archive.now, UnixMillis(archive.now.0 + pause_secs * 1000));
+        let (revision, cause, ended_at_ms) = (Revision(base + 5), Some(Decrease::Dropped), Some(times.1));
+        archive.now = times.1;
+        archive.write(RecordBody::TailCut(TailCut {
+            segment: segment(FIRST, base + 1, base + 10, times, "a"),
+            mirrored_to: Some(Revision(base + 10)),
+            up_to_date_ms: None,
+            milvus: Some(MilvusSummary { collections: left, ..MilvusSummary::default() }),
+            peaks: vec![CollectionPeak { revision, collections: left + 1, cause, ended_at_ms, quiet_since_ms: None }],
+            rows: None,
+        }));
+    }
+    let point = NamedPoint { timeline: FIRST, revision: Revision(50), at: "50".into() };
+    archive.write(RecordBody::WriteCheck(WriteCheck::begin(CheckedWrites::EndedLog { log: archive.now }, Some(point))));
+    archive.now.0 += 30 * HOUR;
+    archive.full(60);
+    archive.cut_mirrored(61, 70, Some(70));
+    archive.verify_last();
+
+    for keep_before_loss in [true, false] {
+        let plan = plan(&archive.catalog, &Policy { keep_before_loss, ..short_policy() }, archive.now).unwrap();
+        // verified, before all drops, after the pause, the last with most collections, and those of the check
+        for at in [7, 15, 25, 35, 50, 51] {
+            assert_eq!(keeps(&plan, at), keep_before_loss, "revision {at}");
+        }
+        assert!(!keeps(&plan, 45));
+    }
+}
+
+#[test]
+fn a_timeline_without_objects_leaves_the_newest_and_the_newest_verified_point_with_objects() {
+    let mut archive = with_days(Archive::open());
+    archive.full(70);
+    archive.cut_mirrored(71, 80, Some(80));
+    archive.now.0 += 30 * HOUR;
+    let source = Source { objects: false, ..source() };
+    archive.write(RecordBody::TimelineBegan(TimelineBegan { parent: None, why: "a test".into(), source }));
+    archive.full(5);
+    archive.verify_last();
+
+    for (at, stays) in [(55, false), (69, true), (80, true)] {
+        assert_eq!(keeps(&short_plan(&archive), at), stays, "revision {at}");
+        assert_eq!(plan_forget(&archive.catalog, FIRST, Some(Revision(at))).is_err(), stays, "revision {at}");
+    }
+}
+
+#[test]
+fn a_snapshot_with_missing_objects_does_not_take_the_place_of_a_complete_one() {
+    let by_count = Policy { keep_last: 2, ..short_policy() };
+    let by_slot = Policy { fulls: vec![Rule { every: Period::days(2), keep: Period::days(30) }], ..short_policy() };
+    for (policy, incomplete, complete) in [(by_count, 50, 40), (by_slot, 30, 20)] {
+        let mut archive = with_days(Archive::open());
+        assert!(!keeps(&plan(&archive.catalog, &policy, archive.now).unwrap(), complete), "{policy}");
+
+        let (from, objects) = (Revision(incomplete), vec![object(incomplete).source]);
+        let hole = HoleFound { from, to: Some(from), cause: "a test".into(), objects, count: 1, details: Vec::new() };
+        archive.write(RecordBody::HoleFound(hole));
+        assert!(keeps(&plan(&archive.catalog, &policy, archive.now).unwrap(), complete), "{policy}");
+    }
+}
+
+#[test]
+fn replaced_files_stay_while_they_are_young_or_their_replacement_is_damaged() {
+    let index = |nonce: &str| stored(names::index(Seq(1), nonce, names::Encoding::default()).unwrap());
+    let mut archive = with_days(Archive::open());
+    let of_tail = archive.merge(61, 70);
+    let packs = vec![stored(names::pack(names::PackId(1)))];
+    let of_pack = archive.write(RecordBody::Repacked(Repacked { piece: index("a"), packs }));
+    let (piece, up_to) = (index("b"), of_pack);
+    let merged = IndexMerged { piece, from: None, is_rebuilt: false, up_to, objects: 0, bytes: 0, stored_bytes: 0 };
+    let of_index = archive.write(RecordBody::IndexMerged(merged));
+
+    let expired = |catalog: &Catalog, minutes: i64| {
+        plan(catalog, &short_policy(), UnixMillis(archive.now.0 + minutes * 60_000)).unwrap().record().superseded
+    };
+    assert!(expired(&archive.catalog, 59).is_empty());
+    assert_eq!(expired(&archive.catalog, 61), [of_tail, of_index]);
+    assert_eq!(expired(&archive.catalog, 25 * 60), [of_tail, of_pack, of_index]);
+
+    let tail = archive.catalog.current().tail[&Revision(61)].segment.stored.path.clone();
+    for (path, other) in [(tail, of_index), (index("b").path, of_tail)] {
+        assert_eq!(expired(&archive.catalog.clone().with_damage(path, "a test".into()), 61), [other]);
+    }
+}
+
+#[test]
+fn all_rows_after_the_newest_restorable_revision_stay() {
+    let mut archive = with_days(Archive::open());
+    let (began_ms, from) = (archive.now, Revision(70));
+    let log = RowLogStart { began_ms, from, queue: "kafka".into(), is_streaming: false, lacks_until_ms: None };
+    // the queue is read on, while the change log has a gap
+    archive.gap(71);
+    for part in 0..5 {
+        let (at_ms, stored) = (archive.now, stored(names::rows(FIRST, part, part, "a").unwrap()));
+        let (first, last, oldest_ms, before_ms, newest_ms) = (part, part, at_ms, began_ms, at_ms);
+        let file = RowFile { first, last, oldest_ms, before_ms, newest_ms, is_encrypted: false, head: plain(), stored };
+        let mark = RowMark { parts: part + 1, revision: Revision(80), checkpoint_ms: at_ms, ..RowMark::default() };
+        archive.write(RecordBody::RowsCut(RowsCut { log: log.clone(), file: Some(file), mark }));
+    }
+    archive.now.0 += 30 * HOUR;
+
+    let expired = short_plan(&archive).record();
+    assert!(expired.rows.is_empty() && !expired.fulls.is_empty(), "{expired:?}");
+}
+
 /// Adds six days, each with a verified snapshot and two segments: the revisions 10 to 70.
 fn with_days(mut archive: Archive) -> Archive {
     for revision in [10, 20, 30, 40, 50, 60] {
@@ -110,9 +247,16 @@ fn with_days(mut archive: Archive) -> Archive {
 }
 
 fn short_plan(archive: &Archive) -> ExpirePlan {
-    let (tail, min_age) = (Period::hours(1), Period::days(1));
-    let policy = Policy { fulls: Vec::new(), keep_last: 1, tail, min_age, ..Policy::default() };
-    plan(&archive.catalog, &policy, archive.now).unwrap()
+    plan(&archive.catalog, &short_policy(), archive.now).unwrap()
+}
+
+fn short_policy() -> Policy {
+    Policy { fulls: Vec::new(), keep_last: 1, tail: Period::hours(1), min_age: Period::days(1), ..Policy::default() }
+}
+
+/// Whether a revision of the first timeline stays recoverable.
+fn keeps(plan: &ExpirePlan, at: i64) -> bool {
+    plan.kept.iter().any(|kept| kept.timeline == FIRST && (kept.from.0..=kept.to.0).contains(&at))
 }
 
 /// How many of these versions of one object are deleted.

@@ -2,23 +2,27 @@
 //! later ones.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
-use eyrie_archive::record::Stored;
+use eyrie_archive::record::{HoleFound, Stored};
 use eyrie_archive::retention::{Period, Rule};
-use eyrie_archive::{Catalog, Policy, RecordBody, Revision, Seq, Sha256, StoredPath, names};
+use eyrie_archive::{Catalog, Completeness, Policy, RecordBody, Revision, Seq, Sha256, StoredPath, TimelineId, names};
 use eyrie_backup::ErrorKind;
-use eyrie_backup::maintenance::expire::{self, ExpiryResult, delete, expire, prepare};
+use eyrie_backup::capture::tail::{commands, run::Until};
+use eyrie_backup::maintenance::expire::{self, ExpiryResult, Survey, delete, expire, prepare};
 use eyrie_backup::maintenance::verify::{CheckDepth, Options, verify};
 use eyrie_backup::progress::Reporter;
 use eyrie_backup::repository::Archive;
 use eyrie_backup::repository::catalog::{OpenOptions, Writer};
 use eyrie_object_storage::bucket::{Action, Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
+use tempfile::TempDir;
 
+use super::pack_upkeep::{aged, flip};
+use super::replica::{assert_intact, read, short_policy, state};
 use super::sample::{HOUR, Sample, contents, copy_of, now, stored_full};
-use crate::common::open_without_keys;
+use crate::common::{Etcd, Segment, backup, open_without_keys};
 
 /// Twelve days with a full snapshot each, an object each that the next day no longer needs, and two new orphans.
 async fn archive() -> Sample {
@@ -270,4 +274,147 @@ async fn an_archive_whose_index_is_damaged_loses_no_object() {
     assert!(outcome.prepared.objects_unknown.is_some() && outcome.prepared.orphans == 0, "{outcome:#?}");
     let after = contents(&sample.bucket).await.keys().filter(|name| name.starts_with(names::OBJECTS)).count();
     assert_eq!(before, after);
+}
+
+#[tokio::test]
+async fn nothing_is_deleted_if_a_newest_snapshot_was_damaged_after_its_verification() {
+    let mut sample = archive().await;
+    // its objects are not mirrored, so a complete restore needs the snapshot before it
+    sample.full(135).await;
+    sample.verified().await;
+    let whole = contents(&sample.bucket).await;
+
+    for (_, full) in sample.catalog.fulls().into_iter().rev().take(2) {
+        let bucket = copy_of(&whole).await;
+        flip(&bucket, full.taken.stored.path.as_str(), 0).await;
+        let beside_a_backup = Survey::read(&bucket, policy()).await.unwrap_err().to_string();
+        for why in [beside_a_backup, run(&bucket).await.unwrap_err()] {
+            assert!(why.contains("retention has deleted nothing"), "{why}");
+        }
+        assert_eq!(data(&contents(&bucket).await), data(&whole));
+    }
+}
+
+#[tokio::test]
+async fn a_file_without_a_record_stays_while_it_is_new_or_may_be_the_only_copy() {
+    let (mut sample, [.., dense]) = aged().await;
+    let orphans = ["objects/files/lost%r0000000a", "packs/0123456789abcdef.pack"];
+    for name in orphans {
+        sample.bucket.put(name, "no record names this").await.unwrap();
+    }
+    let (folder, bucket) = in_folder(&sample.bucket).await;
+    let at_once = Policy { min_age: Period::hours(0), ..short_policy() };
+    let list = async |catalog: &Catalog| {
+        let prepared = prepare(&bucket, catalog, &at_once).await.unwrap();
+        Vec::from_iter(prepared.list_orphans().map(|path| path.to_string()))
+    };
+
+    // the days since the last backup look like a jump of the clock, and do not count
+    set_modified(&folder, orphans, sample.now.0 - HOUR / 2);
+    assert!(list(&sample.catalog).await.is_empty());
+    set_modified(&folder, orphans, sample.now.0 - 2 * HOUR);
+    assert_eq!(list(&sample.catalog).await, orphans);
+
+    let damaged = sample.catalog.clone().with_damage(StoredPath::new("objects/files/day-5").unwrap(), "a test".into());
+    assert!(list(&damaged).await.is_empty());
+    bucket.delete(&dense).await.unwrap();
+    assert_eq!(list(&sample.catalog).await, [orphans[0]]);
+
+    let (from, cause) = (Revision(65), "a test".into());
+    let hole = HoleFound { from, to: Some(from), cause, objects: Vec::new(), count: 1, details: Vec::new() };
+    sample.write(RecordBody::HoleFound(hole)).await;
+    assert!(list(&sample.catalog).await.is_empty());
+}
+
+#[tokio::test]
+async fn a_marker_precedes_the_deletion_of_objects_and_stays_if_that_fails() {
+    let (bucket, faults) = FaultInjector::over(&archive().await.bucket);
+    let mut fence = Writer::join(&bucket, &OpenOptions::default()).await.unwrap().fence();
+    let path = StoredPath::new("objects/files/orphan").unwrap();
+    let objects = [Stored { path, len: 0, sha256: Sha256([0; 32]), locked_until_ms: None }];
+
+    faults.restart_count();
+    delete(&mut fence, &objects).await.unwrap();
+    let log = faults.log();
+    let marker = &log[0].key;
+    assert!(log[0].action == Action::Write && marker.starts_with("deleting/"), "{log:?}");
+    assert!(bucket.stat(marker).await.unwrap().is_none());
+
+    faults.restart_count();
+    faults.at(log.iter().position(|call| call.action == Action::Delete).unwrap() + 1, Fault::Denied);
+    assert!(delete(&mut fence, &objects).await.unwrap().unfinished.is_some());
+    assert!(bucket.stat(marker).await.unwrap().is_some());
+}
+
+#[tokio::test]
+async fn a_reader_keeps_its_point_although_the_clock_is_ahead_of_the_store() {
+    let (folder, bucket) = in_folder(&archive().await.bucket).await;
+    let silent = eyrie_object_storage::progress::Reporter::none();
+    let lease = open_without_keys(&bucket).hold(&[(TimelineId(1), Revision(25))], &silent).await;
+    let mut writer = Writer::join(&bucket, &OpenOptions::default()).await.unwrap();
+    set_modified(&folder, contents(&bucket).await.keys().map(String::as_str), now().0 - 2 * HOUR);
+
+    expire(&mut writer, &policy(), &Reporter::none()).await.unwrap();
+    lease.release().await;
+    assert_eq!([25, 35].map(|at| state(writer.catalog(), at)), [Completeness::Complete, Completeness::Lost]);
+    assert!(bucket.stat("objects/files/day-01").await.unwrap().is_some());
+}
+
+#[tokio::test]
+async fn a_running_backup_spares_the_objects_of_a_reader_that_began_after_the_survey() {
+    let (archive, milvus) = (aged().await.0.bucket, Bucket::memory());
+    let survey = Survey::read(&archive, short_policy()).await.unwrap();
+    let silent = eyrie_object_storage::progress::Reporter::none();
+    let lease = open_without_keys(&archive).hold(&[(TimelineId(1), Revision(25))], &silent).await;
+
+    let (mut etcd, segment) = (Etcd::start().await, Segment::recorded());
+    segment.store(&milvus).await;
+    segment.write(&mut etcd).await;
+    let backup = backup(&etcd, Some(&milvus), &archive).await;
+    let (handle, mut commands) = commands::channel();
+    let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
+    let tail = tokio::spawn(async move {
+        let stop = async { drop(stopped.await) };
+        backup.run_with(Until::Stopped, &OpenOptions::default(), Some(&mut commands), stop).await
+    });
+    handle.expire(survey).await.unwrap();
+    stop.send(()).unwrap();
+    tail.await.unwrap().unwrap();
+    lease.release().await;
+
+    let files = contents(&archive).await;
+    assert!(files.contains_key("objects/files/day-1") && !files.contains_key("objects/files/day-2"));
+    assert_eq!(state(&read(&archive).await, 25), Completeness::Complete);
+}
+
+#[tokio::test]
+async fn a_pack_stays_in_use_unless_its_replacement_can_be_read() {
+    let (sample, packs) = aged().await;
+    let (counted, faults) = FaultInjector::over(&copy_of(&contents(&sample.bucket).await).await);
+    assert_eq!(run(&counted).await.unwrap().prepared.repacked.packs, 1);
+    let is_new = |key: &String| key.starts_with(names::PACKS) && !packs.contains(key);
+    let reading = faults.log().iter().position(|call| call.action == Action::Read && is_new(&call.key));
+
+    let (faulty, faults) = FaultInjector::over(&sample.bucket);
+    faults.at(reading.expect("the new pack is read back") + 1, Fault::Missing);
+    assert!(run(&faulty).await.unwrap_err().contains("The old packs stay in use"));
+    assert_eq!(read(&sample.bucket).await.superseded().count(), 0);
+    assert_intact(&sample.bucket).await;
+}
+
+/// A copy of an archive whose files can be given other times.
+async fn in_folder(archive: &Bucket) -> (TempDir, Bucket) {
+    let folder = tempfile::tempdir().unwrap();
+    let bucket = Bucket::at(folder.path().to_str().unwrap()).unwrap();
+    for (name, bytes) in contents(archive).await {
+        bucket.put(&name, bytes).await.unwrap();
+    }
+    (folder, bucket)
+}
+
+fn set_modified<'a>(folder: &TempDir, files: impl IntoIterator<Item = &'a str>, at_ms: i64) {
+    for name in files {
+        let file = std::fs::File::open(folder.path().join(name)).unwrap();
+        file.set_modified(UNIX_EPOCH + Duration::from_millis(at_ms.unsigned_abs())).unwrap();
+    }
 }
