@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use eyrie_milvus::ids::{CollectionId, HybridTs};
-use eyrie_milvus::wal::{Body, LaterChanges, LogMessage, LogPositions, Properties, Replay};
+use eyrie_milvus::ids::{CollectionId, HybridTs, PartitionId, SegmentId, SegmentPath};
+use eyrie_milvus::wal::{Body, LaterChanges, LogMessage, LogPositions, NewSegment, Properties, Replay};
 use eyrie_milvus::{Key, Roots};
 
 use crate::common::Fixture;
@@ -15,6 +15,9 @@ const CHANNEL: &str = "dml_0";
 /// Types of `messages.proto` in Milvus 3.0.0.
 const DROP_PARTITION: &str = "8";
 const TRUNCATE: &str = "38";
+
+/// The type and the task of a broadcast, or else a delete; its virtual channel; and its time in milliseconds.
+type Step = (Option<(&'static str, u64)>, &'static str, u64);
 
 /// The checkpoint is at 100 ms. The growing segment 30 has its rows up to 150 ms in binlogs; partition 21 is dropped.
 fn replay_until(until_ms: u64) -> Replay {
@@ -60,11 +63,15 @@ fn only_writes_between_the_checkpoint_and_the_chosen_time_that_binlogs_lack_are_
 #[test]
 fn a_segment_that_began_after_the_revision_gets_a_key() {
     let mut replay = replay_until(200);
-    for payload in [insert(160, (20, 30), 1), insert(170, (20, 31), 2)] {
+    let path = SegmentPath { collection: CollectionId(10), partition: PartitionId(20), segment: SegmentId(31) };
+    replay.learn_segment(&streaming(155, Body::NewSegment(NewSegment { path, storage_version: 3 })));
+    for payload in [insert(160, (20, 30), 1), insert(180, (20, 31), 2), insert(170, (20, 31), 3)] {
         replay.count(CHANNEL, &decode(&payload));
     }
-    let segments = replay.new_segments();
-    assert!(matches!(&segments[..], [(Key::Segment(path), _)] if path.segment.0 == 31), "{segments:?}");
+
+    // It is growing, has the newest format that needs no path, the usual capacity, and expires with its newest row.
+    let value = encode(&format!(r#"1:31 2:10 3:20 4:"dml_0_10v0" 6:2 21:2 7:5000 8:{}"#, 180 << 18));
+    assert_eq!(replay.new_segments(), [(Key::Segment(path), value)]);
 }
 
 #[test]
@@ -321,6 +328,77 @@ by-dev/meta/datacoord-meta/s/10/-1/40 = 1:40 2:10 3:-1 6:4 20:1
 }
 
 #[test]
+fn a_shard_ends_at_a_later_change_unless_that_has_reached_all_shards_and_writes_follow_it() {
+    let (a, b, coordinator) = ("dml_0_11v0", "dml_1_11v1", "dml_0_vcchan");
+    let (write, cut, finished) = (None, Some((TRUNCATE, 1)), Some((TRUNCATE, 9)));
+    let (part, load, unknown) = (Some((DROP_PARTITION, 2)), Some(("14", 3)), Some(("99", 4)));
+
+    // the messages; then the replayed writes, the number of applied changes, and that of changes that are left out
+    let cases: &[(&[Step], (&[u64], usize, usize))] = &[
+        (&[(write, a, 140), (cut, a, 150), (write, a, 151), (write, b, 153), (cut, b, 155)], (&[151], 1, 0)),
+        (&[(cut, coordinator, 145), (write, a, 147), (cut, a, 150), (cut, b, 150), (write, b, 160)], (&[160], 1, 0)),
+        (&[(cut, a, 150), (cut, b, 150), (write, a, 160), (cut, a, 170), (write, a, 180)], (&[160, 180], 1, 0)),
+        (&[(part, a, 140), (part, b, 140), (cut, a, 150), (cut, b, 150), (write, a, 160)], (&[160], 2, 0)),
+        (&[(write, a, 140), (cut, a, 150), (cut, b, 150)], (&[140], 0, 1)),
+        (&[(write, a, 140), (cut, a, 150), (write, a, 160), (write, b, 161)], (&[140, 161], 0, 1)),
+        (&[(write, a, 130), (unknown, a, 140), (cut, a, 150), (cut, b, 150), (write, a, 160)], (&[130], 0, 2)),
+        (&[(cut, a, 100), (cut, b, 100), (write, a, 160)], (&[160], 0, 0)),
+        (&[(write, a, 160), (cut, a, 201), (cut, b, 201)], (&[160], 0, 0)),
+        (&[(write, a, 140), (finished, a, 150), (finished, b, 150), (write, a, 160)], (&[140, 160], 0, 0)),
+        (&[(load, a, 150), (write, a, 160)], (&[160], 0, 1)),
+    ];
+    for (steps, expected) in cases {
+        let mut replay = replay_with(&format!(
+            r#"
+by-dev/meta/root-coord/database/collection-info/1/11 = 1:11 3:{} 7:"{a}" 7:"{b}"
+by-dev/meta/root-coord/partitions/11/25 = 1:25 4:11
+by-dev/meta/streamingcoord-meta/broadcast-task/9 = 2:2
+"#,
+            100 << 18
+        ));
+        let applicable = follow(&replay, steps).0.list_applicable(&replay);
+        for change in &applicable {
+            replay.apply(change);
+        }
+
+        let (left_out, writes) = follow(&replay, steps);
+        assert_eq!((&writes[..], applicable.len(), left_out.list().len()), *expected, "{steps:?}");
+    }
+}
+
+#[test]
+fn segments_that_hide_the_oldest_write_are_dropped_only_if_every_delete_of_each_is_replayed() {
+    // L0 segment 40 has two logs with one delete each, and 42 has one. Segment 30 has binlogs up to 100 ms.
+    for (first_ms, expected) in [(110, (2, 0)), (90, (0, 1))] {
+        let [checkpoint, first, other, last] = [100, first_ms, 140, 150].map(|at_ms: u64| at_ms << 18);
+        let keys = format!(
+            r#"
+by-dev/meta/root-coord/partitions/10/21 = 1:21 4:10
+by-dev/meta/datacoord-meta/s/10/20/30 = 1:30 2:10 3:20 4:"dml_0_10v0" 6:2 10:{{4:{checkpoint}}}
+by-dev/meta/datacoord-meta/deltalog/10/20/40/100 = 2:{{1:1 2:{first} 3:{first}}} 2:{{1:1 2:{last} 3:{last}}}
+by-dev/meta/datacoord-meta/s/10/20/40 = 1:40 2:10 3:20 4:"dml_0_10v0" 6:4 20:1
+by-dev/meta/datacoord-meta/deltalog/10/21/42/100 = 2:{{1:1 2:{other} 3:{other}}}
+by-dev/meta/datacoord-meta/s/10/21/42 = 1:42 2:10 3:21 4:"dml_0_10v0" 6:4 20:1
+"#
+        );
+        let flushed = [(20, first), (21, other), (20, last)]
+            .map(|(partition, time)| encode(&format!("1:{{1:401 3:{time}}} 7:10 8:{partition} 11:1")));
+
+        let times = [160, 120, 170];
+        for unflushed in [times.map(|at_ms| delete(at_ms, 1)), times.map(|at_ms| insert(at_ms, (20, 30), 1))] {
+            let mut replay = replay_with(&keys);
+            for payload in flushed.iter().chain(&unflushed) {
+                if accepts(&replay, payload) {
+                    replay.count(CHANNEL, &decode(payload));
+                }
+            }
+            let hidden = replay.hidden_deletes();
+            assert_eq!((hidden.superseded.len(), hidden.collections.len()), expected, "{first_ms}");
+        }
+    }
+}
+
+#[test]
 fn a_truncated_message_is_unreadable() {
     let payload = insert(160, (20, 30), 7);
     assert_eq!(decode(&payload).time, HybridTs(160 << 18));
@@ -350,18 +428,43 @@ fn accepts(replay: &Replay, payload: &[u8]) -> bool {
 }
 
 fn apply_broadcast(replay: &mut Replay, at_ms: u64, kind: &str, header: &str) {
-    let properties = Properties::from([
-        ("_t".to_owned(), kind.to_owned()),
-        ("_vc".to_owned(), "dml_0_10v0".to_owned()),
-        ("_h".to_owned(), STANDARD.encode(encode(header))),
-        ("_bh".to_owned(), STANDARD.encode(encode(r#"1:7 2:"dml_0_10v0""#))),
-    ]);
-    let time = HybridTs(at_ms << 18);
-    let message = LogMessage { time, body: Body::Other, payload: &[], transaction: None, is_streaming: true };
-
+    let properties = describe_broadcast(kind, "dml_0_10v0", header, r#"1:7 2:"dml_0_10v0""#);
     let mut changes = LaterChanges::default();
-    changes.observe(replay, CHANNEL, &message, &properties);
+    changes.observe(replay, CHANNEL, &streaming(at_ms, Body::Other), &properties);
     replay.apply(&changes.list()[0]);
+}
+
+/// The changes of collection 11 that the replay lacks, and the times of the deletes that it takes.
+fn follow(replay: &Replay, steps: &[Step]) -> (LaterChanges, Vec<u64>) {
+    let (mut changes, mut writes) = (LaterChanges::default(), Vec::new());
+    for &(broadcast, channel, at_ms) in steps {
+        let physical = &channel[..CHANNEL.len()];
+        if let Some((kind, id)) = broadcast {
+            let properties = describe_broadcast(kind, channel, "2:25", &format!(r#"1:{id} 2:"dml_0_11v0""#));
+            changes.observe(replay, physical, &streaming(at_ms, Body::Other), &properties);
+            continue;
+        }
+
+        let payload = encode(&format!("1:{{1:401 3:{}}} 7:11 8:-1 11:1", at_ms << 18));
+        let message = decode(&payload);
+        if !changes.leave_out(replay, physical, &message) && replay.accepts(physical, &message) {
+            writes.push(at_ms);
+        }
+    }
+    (changes, writes)
+}
+
+fn describe_broadcast(kind: &str, channel: &str, header: &str, task: &str) -> Properties {
+    Properties::from([
+        ("_t".to_owned(), kind.to_owned()),
+        ("_vc".to_owned(), channel.to_owned()),
+        ("_h".to_owned(), STANDARD.encode(encode(header))),
+        ("_bh".to_owned(), STANDARD.encode(encode(task))),
+    ])
+}
+
+fn streaming(at_ms: u64, body: Body) -> LogMessage<'static> {
+    LogMessage { time: HybridTs(at_ms << 18), body, payload: &[], transaction: None, is_streaming: true }
 }
 
 fn insert(at_ms: u64, (partition, segment): (u64, u64), key: u64) -> Vec<u8> {

@@ -2,8 +2,13 @@
 
 use anyhow::{Result, ensure};
 use eyrie_tests::runbook::RESTORED;
+use eyrie_tests::small_milvus::GROWING;
 
 use super::small_queue::SmallQueue;
+
+const INSERT: u64 = 400;
+/// The encoded state of a dropped segment.
+const IS_DROPPED: &str = "\x30\x06";
 
 #[test]
 fn after_a_lost_store_the_writes_that_only_the_old_queue_has_are_restored() -> Result<()> {
@@ -159,6 +164,27 @@ fn a_kept_queue_gets_the_keys_of_its_new_segments() -> Result<()> {
     queue.milvus.start_store_on("new")?;
     let keys = queue.milvus.store.etcdctl_ok(&["get", "--prefix", "--keys-only", "by-dev/meta/datacoord-meta/s/"])?;
     ensure!(keys.contains("/s/1/2/3"), "{keys}\n{report}");
+    Ok(())
+}
+
+#[test]
+fn replayed_rows_have_live_segments_and_those_of_a_later_partition_are_named() -> Result<()> {
+    let mut queue = SmallQueue::start("")?;
+    queue.put_segment(GROWING, &[])?;
+    queue.take_ok()?;
+    for (partition, segment) in [(2, 3), (2, 4), (9, 5)] {
+        queue.append(INSERT, |request| request.number(7, 1).number(8, partition).number(9, segment).number(14, 6))?;
+    }
+    queue.lose_store()?;
+
+    let report = queue.milvus.backup_ok("restore --metadata-only --data-dir new")?;
+    ensure!(report.contains("6 rows of collections, partitions or fields"), "{report}");
+    queue.milvus.start_store_on("new")?;
+    for segment in [3, 4] {
+        let key = format!("by-dev/meta/datacoord-meta/s/1/2/{segment}");
+        let value = queue.milvus.store.etcdctl_ok(&["get", "--print-value-only", &key])?;
+        ensure!(value.contains("dml_0_1v0") && !value.contains(IS_DROPPED), "{key}: {value:?}\n{report}");
+    }
     Ok(())
 }
 

@@ -172,3 +172,26 @@ pub(super) fn choose_queue_type<'l>(log: &'l RowLog, positions: &LogPositions) -
     };
     log.queues().min_by_key(rank).unwrap_or(&log.start.queue)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_that_both_sides_of_a_gap_have_is_taken_once() {
+        let later_since_ms = BTreeMap::from([("early".into(), UnixMillis(10)), ("late".into(), UnixMillis(30))]);
+        let seam = Seam { earlier_until_ms: UnixMillis(20), gap_end_ms: UnixMillis(30), later_since_ms };
+
+        for (channel, last_before, first_after) in [("early", 9, 10), ("late", 20, 30)] {
+            for at_ms in 0..40 {
+                let taken = [Origin::BeforeGap, Origin::Archive, Origin::Rescued]
+                    .map(|origin| seam.takes(origin, channel, HybridTs::last_of_unix_ms(at_ms)));
+                assert_eq!(
+                    taken,
+                    [at_ms <= last_before, at_ms >= first_after, at_ms >= first_after],
+                    "{channel} {at_ms}"
+                );
+            }
+        }
+    }
+}

@@ -108,6 +108,9 @@ fn select<'r>(replay: &Replay, channel: &str, request: &'r Request<Message>) -> 
 }
 
 #[cfg(test)]
+mod selection_tests;
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

@@ -15,3 +15,27 @@ pub(crate) fn step_back<B: AsRef<[u8]> + PartialEq>(
         format!("revision {earlier} is used instead of {newest}, whose binlogs have writes that the row log does not have yet")
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_change_of_collections_and_no_import_is_given_up() {
+        for (key, may_step_back) in [
+            ("by-dev/meta/root-coord/database/collection-info/1/10", false),
+            ("by-dev/meta/root-coord/collection/10", false),
+            ("by-dev/meta/root-coord/partitions/10/20", false),
+            ("by-dev/meta/root-coord/fields/10/100", false),
+            ("by-dev/meta/datacoord-meta/import-job/5", false),
+            ("by-dev/kv/importtask/5", false),
+            ("by-dev/meta/datacoord-meta/s/10/20/30", true),
+        ] {
+            for (newest, earlier) in [(Some("new"), None), (Some("new"), Some("old")), (None, Some("old"))] {
+                let [after, before] = [newest, earlier].map(|value| value.map(|value| (key, value)).into_iter());
+                let note = step_back((Revision(9), after), (Revision(8), before));
+                assert_eq!(note.is_some(), may_step_back, "{key}: from {earlier:?} to {newest:?}");
+            }
+        }
+    }
+}
