@@ -5,6 +5,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use eyrie_tests::files::files;
 use eyrie_tests::place::wait_until;
 use eyrie_tests::small_milvus::{SmallMilvus, log_name};
@@ -280,11 +282,57 @@ fn all_data_is_encrypted_also_after_a_repair_without_configured_recipients() -> 
     restore(&milvus, "--identity old", &[1, 2])
 }
 
+#[test]
+fn an_object_from_before_the_encryption_is_repaired_only_for_the_configured_recipients() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    let (key, other) = (keygen(&milvus, "key")?, keygen(&milvus, "other")?);
+    milvus.flush(1)?;
+    milvus.backup_ok("take")?;
+    milvus.backup_ok(&format!("take --recipient {key} --allow-unencrypted"))?;
+    let objects = milvus.path("archive/objects");
+    fs::remove_file(objects.join(log_name(1, 1000)))?;
+    let before = files(&objects)?;
+
+    milvus.configure(&format!("recipients: [{other}]"))?;
+    let refused = milvus.backup("verify --repair")?;
+    assert!(refused.code != 0 && files(&objects)? == before, "{refused:?}");
+
+    milvus.configure(&format!("recipients: [{key}]"))?;
+    milvus.backup_ok("verify --repair")?;
+    for (name, content) in files(&objects)? {
+        assert!(before.contains_key(&name) || content.starts_with(b"age-encryption.org/"), "{name} is not encrypted");
+    }
+    restore(&milvus, "--identity key", &[1])
+}
+
+#[test]
+fn a_restore_plan_demands_a_key_that_only_two_of_many_objects_need() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    let (old, new) = (keygen(&milvus, "old")?, keygen(&milvus, "new")?);
+    milvus.flush(5)?;
+    milvus.backup_ok(&format!("take --recipient {old}"))?;
+    // a sample of these 132 objects has every third one, and so neither of the last two
+    milvus.flush_many(4, 130)?;
+    milvus.backup_ok(&format!("take --recipient {new}"))?;
+
+    let plan = "restore --dry-run --data-dir none --to-bucket ./objects --identity new";
+    let refused = milvus.backup(plan)?;
+    assert!(refused.code != 0 && refused.text.contains(&old), "{refused:?}");
+    milvus.backup_ok(&format!("{plan} --identity old")).map(drop)
+}
+
 fn assert_all_data_is_encrypted(milvus: &SmallMilvus) -> Result<()> {
+    let start_of_encrypted = STANDARD.encode("age-encryption.org");
     for (name, content) in files(&milvus.path("archive"))? {
         let is_data = ["full/", "tail/", "objects/"].iter().any(|folder| name.starts_with(folder));
         assert!(!is_data || content.starts_with(b"age-encryption.org/"), "{name} is not encrypted");
-        assert!(!String::from_utf8_lossy(&content).contains("\"birds\""), "{name} names a collection");
+        let text = String::from_utf8_lossy(&content);
+        assert!(!text.contains("\"birds\""), "{name} names a collection");
+        // records have segments and settings in Base64
+        for field in ["\"inline\":\"", "\"content\":\""] {
+            let is_encrypted = text.split(field).skip(1).all(|value| value.starts_with(&start_of_encrypted));
+            assert!(is_encrypted, "{field} in {name} is not encrypted");
+        }
     }
     Ok(())
 }

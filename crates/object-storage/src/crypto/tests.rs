@@ -225,6 +225,21 @@ fn a_key_file_is_the_owners_and_is_never_overwritten() {
     assert!(Identities::parse(&secret[..70]).is_err_and(|error| !error.to_string().contains(&secret[..70])));
 }
 
+#[test]
+fn every_key_in_a_file_of_recipients_counts_and_a_file_without_one_is_refused() {
+    let [first, second, third] = [(); 3].map(|()| key().public.texts().remove(0));
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let name = format!("file:{}", file.path().display());
+
+    std::fs::write(file.path(), format!("# operations\n{second}\n\n# {first}\n  {third}\n")).unwrap();
+    let recipients = Recipients::parse([name.as_str(), first.as_str()]).unwrap();
+    assert_eq!(recipients.texts(), [second.as_str(), third.as_str(), first.as_str()]);
+
+    std::fs::write(file.path(), format!("# {second}\n")).unwrap();
+    assert!(Recipients::parse([name.as_str()]).is_err());
+    assert!(Recipients::parse([first.as_str(), name.as_str()]).is_err());
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 

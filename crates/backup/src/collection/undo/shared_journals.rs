@@ -104,3 +104,27 @@ async fn read(archive: &Archive, name: &str) -> Result<Vec<u8>> {
         open(stored, encoding, &archive.identities, UNDO_JOURNAL_LEN_MAX).await?.try_collect().await?;
     Ok(plain.concat())
 }
+
+#[cfg(test)]
+mod tests {
+    use eyrie_archive::record::{Opened, Source};
+    use eyrie_archive::{ArchiveId, UnixMillis, WriterId};
+    use eyrie_object_storage::bucket::Bucket;
+    use eyrie_object_storage::crypto::Identities;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_running_journal_is_encrypted_for_the_recipients_of_the_archive() {
+        let (bucket, key) = (Bucket::memory(), Identities::generate());
+        let source = Source { cluster: "00000000000000aa".into(), milvus_roots: Vec::new(), objects: false };
+        let opened = Opened { source, sealed_to: key.to_recipients().texts(), program: None };
+        let (id, writer) = (ArchiveId::new("archive").unwrap(), WriterId::new("writer").unwrap());
+        let catalog = Catalog::begin(Catalog::open(id, writer, UnixMillis::now(), opened).unwrap()).unwrap();
+
+        let journals = SharedJournals::new(&Archive::of(&bucket), &catalog).unwrap();
+        journals.store_running("1.running", b"hashes".to_vec()).await.unwrap();
+        assert!(read(&Archive::of(&bucket), "1.running").await.is_err());
+        assert_eq!(read(&Archive::without_pin(bucket, &key), "1.running").await.unwrap(), b"hashes");
+    }
+}
