@@ -51,10 +51,18 @@ fn a_real_milvus_has_the_rows_of_a_model_after_undos_beside_writes_and_kills() -
 #[test]
 fn an_undo_in_a_real_milvus_revives_no_row_outside_its_mistake_and_refuses_without_a_write() -> Result<()> {
     let mut scene = Scene::start()?;
+    scene.write(json!([
+        ["create", "twice", false],
+        ["create", "generated", true],
+        ["insert", "generated", 0, 1500, 1]
+    ]))?;
     scene.write(json!([["create", "birds", false], ["insert", "birds", 0, 100, 1], ["flush", "birds"]]))?;
 
     keep_flushed_deletes(&scene)
         .and_then(|()| keep_small_requests(&scene))
+        .and_then(|()| undo_both_runs_of_a_script(&scene))
+        .and_then(|()| restore_repeated_keys_and_widen_the_period(&scene))
+        .and_then(|()| give_rows_new_keys_once(&scene))
         .and_then(|()| refuse_unsafe_undos(&mut scene))
         .with_context(|| format!("Milvus's log:\n{}", scene.milvus.session_log()))
 }
@@ -64,7 +72,6 @@ fn heavy_an_operator_undoes_mistakes_in_a_real_milvus_or_learns_why_not() -> Res
     let mut scene = Scene::start()?;
     scene.write(json!([
         ["create", "birds", false],
-        ["create", "twice", false],
         ["create", "generated", true],
         ["insert", "generated", 0, 9000, 1]
     ]))?;
@@ -72,7 +79,6 @@ fn heavy_an_operator_undoes_mistakes_in_a_real_milvus_or_learns_why_not() -> Res
 
     follow_the_runbook(&scene)
         .and_then(|()| press_the_button(&scene))
-        .and_then(|()| restore_repeated_keys_and_widen_the_period(&scene))
         .and_then(|()| undo_two_mistakes_beside_an_idle_milvus(&scene))
         .and_then(|()| continue_with_new_keys_after_a_kill(&scene))
         .and_then(|()| refuse_without_every_later_write(&mut scene))
@@ -101,6 +107,41 @@ fn keep_small_requests(scene: &Scene) -> Result<()> {
     scene.machine.run(&format!("eyrie backup undo --collection birds {period} --min-rows 10 --yes"))?;
 
     assert_eq!(scene.read("birds")?["ranges"], json!([[0, 5, 666], [10, 20, 2], [20, 50, 1], [59, 100, 1]]));
+    Ok(())
+}
+
+fn undo_both_runs_of_a_script(scene: &Scene) -> Result<()> {
+    let delete = json!(["delete_keys", "birds", 30, 40]);
+    let times = scene.write(json!([["time"], delete, ["time"], delete, ["time"]]))?;
+    let undo = |from: &str, to: &str| format!("eyrie backup undo --collection birds --from {from} --to {to} --yes");
+
+    scene.machine.run(&undo(&times[1], &times[2]))?;
+    scene.machine.run(&undo(&times[0], &times[1]))?;
+    let (is_done, refusal) = scene.machine.try_run(&undo(&times[1], "now"))?;
+
+    ensure!(!is_done && refusal.contains("could bring that mistake back"), "{refusal}");
+    assert_eq!(scene.read("birds")?["ranges"][2], json!([20, 50, 1]));
+    Ok(())
+}
+
+fn give_rows_new_keys_once(scene: &Scene) -> Result<()> {
+    let machine = &scene.machine;
+    let old_keys = scene.call(json!([["flush", "generated"], ["read", "generated"]]))?["keys"].take();
+    let times = scene.write(json!([["time"], ["delete", "generated", 100, 1500], ["time"]]))?;
+    let undo = format!("eyrie backup undo --collection generated --from {} --to {} --yes", times[0], times[1]);
+
+    let (is_done, refusal) = machine.try_run(&undo)?;
+    ensure!(!is_done && refusal.contains("--new-keys"), "{refusal}");
+    machine.run(&format!("{undo} --new-keys new-keys.csv"))?;
+    // without the map, the rows are recognized by their values
+    machine.run_expecting(&undo, "Nothing was changed")?;
+
+    let rows = scene.read("generated")?;
+    assert_eq!((&rows["ranges"], &rows["count"]), (&json!([[0, 1500, 1]]), &json!(1500)));
+    let pairs: BTreeSet<String> =
+        (100..1500).map(|number| format!("{},{}", old_keys[number], rows["keys"][number])).collect();
+    let map = std::fs::read_to_string(machine.path("new-keys.csv"))?;
+    ensure!(map.lines().skip(1).map(str::to_owned).collect::<BTreeSet<_>>() == pairs, "the map is wrong");
     Ok(())
 }
 

@@ -320,3 +320,6 @@ pub(super) fn gap(cause: &str) -> Error {
     let what = "the row log does not have every write between the period and now, so an undo could destroy later ones";
     Error::new(ErrorKind::NotRestorable, cause).context(what)
 }
+
+#[cfg(test)]
+mod tests;
