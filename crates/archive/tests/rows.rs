@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use eyrie_archive::holds::Held;
-use eyrie_archive::record::{ChannelMark, RowFile, RowLogStart, RowMark, RowStop, RowsCut, RowsMerged, RowsStopped};
+use eyrie_archive::record::{
+    ChannelMark, RowFile, RowLogStart, RowMark, RowStop, RowsCut, RowsMerged, RowsStopped, Stored,
+};
 use eyrie_archive::retention::{Period, Policy, Rule, plan};
 use eyrie_archive::rows::{RowGap, RowVerdict};
 use eyrie_archive::{Catalog, RecordBody, Revision, TimelineId, UnixMillis, names};
@@ -99,7 +101,7 @@ fn a_held_revision_keeps_the_segment_that_says_when_its_rows_end() {
 }
 
 #[test]
-fn revisions_behind_a_damaged_segment_have_their_rows_after_an_expiry_and_the_repair() {
+fn an_expiry_between_damage_and_its_repair_costs_no_revision_and_no_row() {
     let fill = || {
         let mut scene = Scene::new();
         for number in 1..=8 {
@@ -117,8 +119,7 @@ fn revisions_behind_a_damaged_segment_have_their_rows_after_an_expiry_and_the_re
     let policy = Policy { tail: Period::days(2), min_age: Period::hours(1), ..Policy::default() };
 
     let intact = fill();
-    for piece in intact.archive.catalog.current().tail.values() {
-        let path = &piece.segment.stored.path;
+    for Stored { path, .. } in intact.archive.catalog.metadata_files() {
         let mut scene = fill();
         let damaged = scene.archive.catalog.clone().with_damage(path.clone(), "a test".into());
         let plan = plan(&damaged, &policy, scene.archive.now).unwrap();
@@ -126,6 +127,8 @@ fn revisions_behind_a_damaged_segment_have_their_rows_after_an_expiry_and_the_re
             scene.archive.write(RecordBody::Expired(plan.record()));
         }
         assert_eq!(list_parts(&scene), list_parts(&intact), "{path:?}");
+        let [runs, all_runs] = [&scene, &intact].map(|one| one.archive.catalog.runs(one.archive.catalog.current()));
+        assert_eq!(runs, all_runs, "{path:?}");
     }
 }
 

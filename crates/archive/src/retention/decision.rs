@@ -130,7 +130,7 @@ impl fmt::Display for DeleteReason {
         f.write_str(match self {
             Self::NoRule => "no rule keeps a snapshot of this age",
             Self::BeforeTail => "older than the kept change log",
-            Self::NoBase => "cannot be restored: no undamaged full snapshot precedes it",
+            Self::NoBase => "cannot be restored: no full snapshot precedes it",
             Self::Superseded => "their data was merged or repacked into newer files",
             Self::RowsFlushed => "no kept point in time needs these messages",
             Self::Folded => "covered by a checkpoint",

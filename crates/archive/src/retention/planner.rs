@@ -136,8 +136,9 @@ impl RetentionPlanner<'_> {
         wanted
     }
 
-    /// For each contiguous part of the kept change log, keeps an undamaged full snapshot and the segments in between.
-    /// Removes segments without a usable full snapshot from `kept` and returns them.
+    /// For each contiguous part of the kept change log, keeps a full snapshot and the segments in between: those that restore
+    /// it now, and those that would without damage, since a repair may follow. Removes segments without any full snapshot from
+    /// `kept` and returns them.
     fn bases(
         &self,
         line: &Timeline,
@@ -145,32 +146,18 @@ impl RetentionPlanner<'_> {
         fulls: &mut BTreeMap<Seq, KeepReason>,
     ) -> BTreeSet<Revision> {
         let Some(start) = kept.first_key_value().map(|(start, _)| *start) else { return BTreeSet::new() };
-        let mut by_revision: Vec<&Full> = line.fulls.values().filter(|full| self.catalog.is_good(full)).collect();
-        by_revision.sort_by_key(|full| (full.taken.revision, full.seq));
         let mut unusable: BTreeSet<Revision> = kept.keys().copied().collect();
-        // Use the newest undamaged full snapshot before the start whose undamaged change log extends to it. Without
-        // one, the recoverable part begins with a later snapshot.
-        let leads = |full: &&Full| self.catalog.good_chain(line, full).any(|piece| piece.segment.first >= start);
-        let before = by_revision.iter().rev().filter(|full| full.taken.revision < start).find(|full| leads(full));
-        let inside = by_revision.iter().filter(|full| full.taken.revision >= start);
-        let mut reached: Option<Revision> = None;
-        for full in before.into_iter().chain(inside) {
-            if reached.is_some_and(|reached| full.taken.revision <= reached) {
-                continue;
-            }
+        let now = find_bases(line, start, |file| !self.catalog.is_damaged(&file.path));
+        let after_repair = find_bases(line, start, |_| true);
+        for (full, chain) in now.into_iter().chain(after_repair) {
             fulls.entry(full.seq).or_insert(KeepReason::TailBase);
-            reached = reached.max(Some(full.taken.revision));
-            for piece in self.catalog.good_chain(line, full) {
+            for piece in chain {
                 kept.entry(piece.segment.first).or_insert(KeepReason::LeadsToTail);
                 unusable.remove(&piece.segment.first);
-                reached = reached.max(Some(piece.segment.last));
             }
         }
-        // Keep damaged segments as long as their neighbors: the next verification may find them intact.
-        unusable.retain(|first| {
-            let damaged = line.tail.get(first).is_some_and(|piece| self.catalog.is_damaged(&piece.segment.stored.path));
-            kept.get(first) == Some(&KeepReason::TailWindow) && !damaged
-        });
+
+        unusable.retain(|first| kept.get(first) == Some(&KeepReason::TailWindow));
         for first in &unusable {
             kept.remove(first);
         }
@@ -282,4 +269,26 @@ impl RetentionPlanner<'_> {
 
 pub(super) fn is_pack(file: &Stored) -> bool {
     file.path.as_str().starts_with(PACKS)
+}
+
+/// The full snapshots that restore the change log from `start` on, each with the segments that continue it.
+fn find_bases(line: &Timeline, start: Revision, is_usable: impl Fn(&Stored) -> bool) -> Vec<(&Full, Vec<&TailPiece>)> {
+    let mut by_revision: Vec<&Full> = line.fulls.values().filter(|full| is_usable(&full.taken.stored)).collect();
+    by_revision.sort_by_key(|full| (full.taken.revision, full.seq));
+    let chain =
+        |full: &Full| line.chain_after(full.taken.revision).take_while(|piece| is_usable(&piece.segment.stored));
+
+    // Without a snapshot whose change log extends to the start, the recoverable part begins with a later one.
+    let (earlier, later) = by_revision.split_at(by_revision.partition_point(|full| full.taken.revision < start));
+    let before = earlier.iter().rfind(|full| chain(full).any(|piece| piece.segment.first >= start));
+
+    let (mut bases, mut reached) = (Vec::new(), None);
+    for full in before.into_iter().chain(later) {
+        if reached < Some(full.taken.revision) {
+            let pieces: Vec<&TailPiece> = chain(full).collect();
+            reached = Some(pieces.last().map_or(full.taken.revision, |piece| piece.segment.last));
+            bases.push((*full, pieces));
+        }
+    }
+    bases
 }
