@@ -167,6 +167,23 @@ fn a_copy_of_a_rebuilt_catalog_has_the_key_rings() -> Result<()> {
 }
 
 #[test]
+fn a_repaired_first_record_has_the_recipients_of_a_file_and_not_its_name() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    let (recipient, file) = (keygen(&milvus, "key")?, milvus.path("recipients"));
+    fs::write(&file, &recipient)?;
+    milvus.configure(&format!("recipients: ['file:{}']", file.display()))?;
+    milvus.flush(1)?;
+    milvus.backup_ok("take")?;
+
+    let first = files(&milvus.path("archive/catalog"))?.into_keys().next().context("a record")?;
+    fs::remove_file(milvus.path("archive/catalog").join(first))?;
+    milvus.backup_ok("verify --repair")?;
+    let listed = milvus.backup_ok("keys list")?;
+    assert!(listed.contains(&recipient) && !listed.contains("file:"), "{listed}");
+    Ok(())
+}
+
+#[test]
 fn a_removal_says_which_files_the_remaining_key_cannot_read() -> Result<()> {
     let (milvus, old, new) = with_backup()?;
     milvus.configure(&format!("recipients: [{new}]"))?;

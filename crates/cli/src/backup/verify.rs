@@ -196,7 +196,9 @@ impl Verify {
         let with_keys = open_archive(job.config, &identities(&self.identity)?)?;
         let milvus = job.config.milvus.as_ref().map(MilvusBucket::open).transpose()?;
         let from = milvus.as_ref().map(|milvus| &milvus.bucket);
-        repairs.has_first_record = repair::first_record(job.archive, job.config.recipients.clone()).await?;
+        // a verification needs no recipients, so their files may be on another machine
+        let recipients = Recipients::parse(job.config.recipients.iter().map(String::as_str)).map(|all| all.texts());
+        repairs.has_first_record = repair::first_record(job.archive, recipients.unwrap_or_default()).await?;
         let rebuilt = repair::index(&with_keys, from, &job.reporter).await;
         repairs.error = rebuilt.err().map(|error| error.to_string());
 
