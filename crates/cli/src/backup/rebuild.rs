@@ -83,6 +83,10 @@ impl Rebuild {
                      one\n";
         }
         page += if plan.has_checkpoint { "  holds after the last checkpoint\n" } else { "  holds\n" };
+        if !plan.catalog.sealed_to().is_empty() {
+            page += "  which key each file needs: if the recipients were ever changed, keep the earlier private keys, although \
+                     `list` and `keys` no longer ask for them\n";
+        }
         if plan.unused_row_files > 0 {
             let files = plural(plan.unused_row_files, "file");
             page += &format!("  how far {files} of the row log are complete: no restore uses them\n");
