@@ -3,7 +3,7 @@
 use eyrie_archive::holds::Held;
 use eyrie_archive::record::{
     CheckedWrites, CollectionPeak, Decrease, HoleFound, IndexMerged, MilvusSummary, NamedPoint, Repacked, RowFile,
-    RowLogStart, RowMark, RowsCut, Source, TailCut, TimelineBegan, WriteCheck,
+    RowLogStart, RowMark, RowsCut, Source, Stored, TailCut, TimelineBegan, WriteCheck,
 };
 use eyrie_archive::retention::{ByUse, Kept, Listed, ObjectPlan, Rule, plan, plan_forget};
 use eyrie_archive::{
@@ -118,6 +118,22 @@ fn a_hold_keeps_its_revision_with_and_without_the_repair_of_any_file() {
             assert_eq!(removed(&plan, vec![object(at)]), 0, "revision {at}, {path}");
         }
     }
+}
+
+#[test]
+fn after_two_damages_the_repair_of_the_snapshot_alone_is_enough_for_the_later_revisions() {
+    let mut archive = with_days(Archive::open());
+    let line = archive.catalog.current();
+    let snapshot = line.fulls.values().find(|full| full.taken.revision == Revision(30)).unwrap().taken.stored.clone();
+    let segment = line.tail[&Revision(21)].segment.stored.clone();
+    let damage = |catalog: Catalog, file: Stored| catalog.with_damage(file.path, "a test".into());
+
+    let damaged = damage(damage(archive.catalog.clone(), segment.clone()), snapshot);
+    let policy = Policy { tail: Period::days(30), ..short_policy() };
+    archive.write(RecordBody::Expired(plan(&damaged, &policy, archive.now).unwrap().record()));
+
+    let repaired = damage(archive.catalog, segment);
+    assert!(repaired.runs(repaired.current()).iter().any(|run| run.has(Revision(32))));
 }
 
 #[test]

@@ -82,7 +82,7 @@ pub enum DeleteReason {
     NoRule,
     /// It is older than the kept change log.
     BeforeTail,
-    /// No undamaged full snapshot precedes it, so it can't be restored.
+    /// No full snapshot precedes it, so it can't be restored.
     NoBase,
     /// A merged file replaces it.
     Superseded,

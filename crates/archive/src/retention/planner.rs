@@ -9,7 +9,7 @@ use crate::{
     catalog::{Catalog, Full, TailPiece, Timeline},
     ids::{Revision, Seq, StoredPath, UnixMillis},
     limits::{LOSS_KEYS_FACTOR, LOSS_KEYS_MIN},
-    names::{INDEX, PACKS},
+    names::{FULL, INDEX, PACKS},
     record::Stored,
     spans::MissingData,
 };
@@ -148,8 +148,11 @@ impl RetentionPlanner<'_> {
         let Some(start) = kept.first_key_value().map(|(start, _)| *start) else { return BTreeSet::new() };
         let mut unusable: BTreeSet<Revision> = kept.keys().copied().collect();
         let now = find_bases(line, start, |file| !self.catalog.is_damaged(&file.path));
-        let after_repair = find_bases(line, start, |_| true);
-        for (full, chain) in now.into_iter().chain(after_repair) {
+        let with_repaired_snapshots = find_bases(line, start, |file| {
+            file.path.as_str().starts_with(FULL) || !self.catalog.is_damaged(&file.path)
+        });
+        let with_all_repaired = find_bases(line, start, |_| true);
+        for (full, chain) in [now, with_repaired_snapshots, with_all_repaired].concat() {
             fulls.entry(full.seq).or_insert(KeepReason::TailBase);
             for piece in chain {
                 kept.entry(piece.segment.first).or_insert(KeepReason::LeadsToTail);
