@@ -72,7 +72,7 @@ pub enum LostData {
     Milvus,
     /// Nearly all keys.
     Keys {
-        /// Their number before the loss.
+        /// Their number in the last full snapshot before the loss.
         had: u64,
     },
 }
@@ -114,6 +114,7 @@ impl fmt::Display for SourceLoss {
             }
             LostData::OtherCollections => write!(f, "none of the collections that {before} has"),
             LostData::Milvus => write!(f, "no Milvus, but {before} has one"),
+            LostData::Keys { had: 0 } => write!(f, "no keys, but some were written up to {before}"),
             LostData::Keys { had } => {
                 write!(f, "few or no keys, but timeline {} had {had}, up to {before}", self.timeline)
             }
@@ -302,9 +303,12 @@ impl Catalog {
         let threshold = if at_most == 0 { 1 } else { at_most.saturating_mul(LOSS_KEYS_FACTOR).max(LOSS_KEYS_MIN) };
 
         self.earlier_timelines().find_map(|(line, end)| {
-            let had = line.newest_full()?.taken.keys;
+            let last = line.newest_full()?;
+            let had = last.taken.keys;
+            // a backup that began with its store has only an empty snapshot at first
+            let is_lost = had >= threshold || at_most == 0 && line.chain(last).any(|piece| piece.segment.events > 0);
             let has_collections = line.all_summaries().any(|summary| summary.collections > 0);
-            (had >= threshold && !has_collections)
+            (is_lost && !has_collections)
                 .then(|| loss_after(line, end, LostData::Keys { had }, LossCause::StoreEmptied))
         })
     }

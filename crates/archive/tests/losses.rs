@@ -1,9 +1,9 @@
 //! Which point in time precedes a series of drops.
 
-use eyrie_archive::record::{CollectionPeak, Decrease, MilvusSummary, TailCut};
+use eyrie_archive::record::{CollectionPeak, Decrease, MilvusSummary, TailCut, TimelineBegan};
 use eyrie_archive::{EarlierDrops, RecordBody, Revision, SourceLoss, TimelineId, UnixMillis};
 
-use crate::common::{Archive, segment};
+use crate::common::{Archive, segment, source};
 
 /// Drops all collections, one after each pause. The revisions before the drops are 15, 25, and so on.
 fn drop_after(pauses_secs: &[i64]) -> SourceLoss {
@@ -46,6 +46,26 @@ fn drop_leaving(counts: impl IntoIterator<Item = u64>, pauses_secs: &[i64]) -> S
     // a merge forgets the times of the revisions within
     archive.merge(11, last);
     archive.catalog.source_loss().unwrap()
+}
+
+#[test]
+fn an_empty_store_has_lost_the_keys_that_were_written_after_an_empty_snapshot() {
+    for is_written in [false, true] {
+        let mut archive = Archive::open();
+        archive.full_of(1, 0);
+        if is_written {
+            archive.cut_mirrored(2, 3, Some(3));
+        }
+        archive.write(RecordBody::TimelineBegan(TimelineBegan {
+            parent: None,
+            why: "a test".into(),
+            source: source(),
+        }));
+        archive.full_of(1, 0);
+
+        let before_loss = archive.catalog.source_loss().map(|loss| (loss.timeline, loss.revision));
+        assert_eq!(before_loss, is_written.then_some((TimelineId(1), Revision(3))));
+    }
 }
 
 #[test]
