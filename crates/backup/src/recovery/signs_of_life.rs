@@ -40,7 +40,8 @@ impl PendingRefusal {
     }
 }
 
-/// Checks that a restore into Milvus's own bucket or queue does not take an unreachable store for a lost one.
+/// Checks that a restore into Milvus's own bucket or queue does not take an unreachable store for a lost one. The
+/// caller must check the returned refusal after the plan.
 ///
 /// # Errors
 /// The store shows a sign of life, a running Milvus would share its bucket or lose its queue, or the archive cannot be read.
