@@ -100,3 +100,39 @@ fn only_a_log_that_a_service_may_continue_is_watched_for_its_next_segment() {
         assert_eq!(positions.list_next_segment_keys().len(), usize::from(is_watched), "{segment}");
     }
 }
+
+fn service_setting(name: &str) -> Option<&'static str> {
+    match name {
+        "woodpecker.storage.type" => Some("service"),
+        "woodpecker.client.quorum.quorumBufferPools" => Some(r#"[{"name":"a","seeds":["s:1"]},{"Seeds":["t:1"]}]"#),
+        _ => None,
+    }
+}
+
+#[test]
+fn the_settings_name_the_servers_of_a_new_or_rebuilt_log() {
+    let log = woodpecker("a/own", 7);
+    let rebuilt = format!("{log}\na/own/logs/dml_0/segments/1 = 1:1 4:3 {EMBEDDED}");
+    for (keys, segment_count) in [(&log, 0), (&rebuilt, 1)] {
+        let (_, positions) = read(keys);
+        assert_eq!(positions.find_woodpecker_service(|_| None), None);
+
+        let servers = positions.find_woodpecker_service(service_setting);
+        let archived = positions.with_later_servers(servers);
+        assert_eq!(archived.later_servers("dml_0").unwrap(), ["s:1", "t:1"]);
+        assert_eq!(archived.served_segments("dml_0").len(), segment_count);
+    }
+
+    let (_, embedded) = read(&format!("{log}\na/own/logs/dml_0/segments/1 = 1:1 {EMBEDDED}"));
+    assert_eq!(embedded.find_woodpecker_service(service_setting), None);
+}
+
+#[test]
+fn the_servers_of_one_log_may_have_the_first_segment_of_another() {
+    let second = r#"a/meta/root-coord/database/collection-info/1/101 = 1:101 7:"dml_1_101v0""#;
+    let logs = format!("{}\na/own/logs/dml_1 = 1:8", woodpecker("a/own", 7));
+    let (_, positions) = read(&format!("{second}\n{logs}\na/own/logs/dml_0/segments/1 = 1:1 {SERVERS}"));
+
+    let servers = positions.find_woodpecker_service(|_| None);
+    assert_eq!(positions.with_later_servers(servers).later_servers("dml_1").unwrap(), ["x:1", "y:1", "z:1"]);
+}

@@ -6,7 +6,7 @@ use prost::Message;
 
 use super::streaming::parse_id;
 use super::switch::NamedQueue;
-use super::woodpecker::{Log, WoodpeckerFormat, WoodpeckerLogs, WoodpeckerSegments};
+use super::woodpecker::{Log, WoodpeckerFormat, WoodpeckerLogs, WoodpeckerSegments, read_seeds};
 use crate::ids::{CollectionId, HybridTs};
 use crate::metadata::key::{Key, WalKey};
 use crate::metadata::queue::QueueKind;
@@ -35,6 +35,8 @@ pub struct LogPositions {
     /// Whether the streaming service has channels. A restore removes its checkpoints, but not these.
     has_streaming_channels: bool,
     woodpecker: WoodpeckerLogs,
+    /// See [`LogPositions::with_later_servers`].
+    later_servers: Option<Vec<String>>,
     unreadable_key: Option<String>,
 }
 
@@ -272,7 +274,37 @@ impl LogPositions {
 
     /// The segments of a physical channel's log, if Woodpecker runs as a service.
     pub fn served_segments(&self, physical: &str) -> WoodpeckerSegments {
-        self.woodpecker.get(physical).map(Log::served_segments).unwrap_or_default()
+        let Some(log) = self.woodpecker.get(physical) else { return WoodpeckerSegments::default() };
+        if self.later_servers(physical).is_some() { log.segments().clone() } else { log.served_segments() }
+    }
+
+    /// Every server that a key or one of Milvus's settings names. `None` if Woodpecker is no service.
+    ///
+    /// The keys of a new or rebuilt log do not show who will write to it, so the settings decide there.
+    pub fn find_woodpecker_service<'s>(&self, setting: impl Fn(&str) -> Option<&'s str>) -> Option<Vec<String>> {
+        let seeds = read_seeds(setting);
+        let is_configured = seeds.is_some() && self.has_woodpecker_logs() && self.own_logs().all(Log::may_be_served);
+        if !is_configured && !self.is_woodpecker_service() {
+            return None;
+        }
+
+        let mut servers: BTreeSet<String> = seeds.into_iter().flatten().collect();
+        for segment in self.own_logs().flat_map(|log| log.segments().values()) {
+            servers.extend(segment.servers.iter().cloned());
+        }
+        Some(servers.into_iter().collect())
+    }
+
+    /// Marks the keys as archived ones, after which Milvus may have written more segments to these servers. They are
+    /// the result of [`LogPositions::find_woodpecker_service`].
+    #[must_use]
+    pub fn with_later_servers(self, later_servers: Option<Vec<String>>) -> Self {
+        Self { later_servers, ..self }
+    }
+
+    /// Those servers, if they may have later segments of a physical channel's log.
+    pub fn later_servers(&self, physical: &str) -> Option<&[String]> {
+        if self.woodpecker.get(physical)?.may_be_served() { self.later_servers.as_deref() } else { None }
     }
 
     /// The servers of that service that have the newest segments.

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use serde_json::Value;
+
 use crate::metadata::key::Key;
 use crate::metadata::layout::Generation;
 use crate::metadata::roots::{Part, Roots, SHARED_WOODPECKER};
@@ -179,6 +181,16 @@ impl Log {
         if self.is_of_service() { self.segments.clone() } else { WoodpeckerSegments::default() }
     }
 
+    /// Its segments, whoever has written them.
+    pub(super) fn segments(&self) -> &WoodpeckerSegments {
+        &self.segments
+    }
+
+    /// Whether a service may write its next segment.
+    pub(super) fn may_be_served(&self) -> bool {
+        self.next_served_key().is_some()
+    }
+
     /// The key of its next segment, if that may be one of a service. A rebuilt log does not show who will continue it.
     pub(super) fn next_served_key(&self) -> Option<String> {
         let next = match self.newest {
@@ -197,6 +209,20 @@ impl Log {
         self.newest_ms = self.newest_ms.max(read_number(value, CREATION_OF_SEGMENT));
         Arc::make_mut(&mut self.segments).insert(number, read_segment(value));
     }
+}
+
+/// The seeds of all pools in Milvus's settings; `None` unless these choose the mode `service`.
+pub(super) fn read_seeds<'s>(setting: impl Fn(&str) -> Option<&'s str>) -> Option<Vec<String>> {
+    if setting("woodpecker.storage.type") != Some("service") {
+        return None;
+    }
+
+    let text = setting("woodpecker.client.quorum.quorumBufferPools").unwrap_or_default();
+    let pools: Vec<BTreeMap<String, Value>> = serde_json::from_str(text).unwrap_or_default();
+    // Go matches the names of fields in any case
+    let lists = pools.iter().flatten().filter(|(name, _)| name.eq_ignore_ascii_case("seeds"));
+    let seeds = lists.filter_map(|(_, list)| list.as_array()).flatten();
+    Some(seeds.filter_map(Value::as_str).map(str::to_owned).collect())
 }
 
 fn read_segment(value: &[u8]) -> WoodpeckerSegment {
