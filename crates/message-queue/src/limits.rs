@@ -86,8 +86,15 @@ pub(crate) const WOODPECKER_CONFIRMATION_TIME: Duration = Duration::from_secs(1)
 /// How long a reader relies on what the servers have said of their last entries. They read a whole segment for that.
 pub(crate) const WOODPECKER_LAST_ENTRY_LIFETIME: Duration = Duration::from_secs(30);
 
-/// The newest segments whose servers are asked for a segment that is newer than the keys.
+/// The newest segments whose servers are asked for a segment that is newer than current keys.
 pub(crate) const WOODPECKER_RECENT_SEGMENTS: usize = 8;
+
+/// The servers that may be silent about a segment without a key. Milvus acknowledges an entry once two have it.
+pub(crate) const WOODPECKER_SILENT_SERVERS_MAX: usize = 1;
+
+/// The segments after the apparent end of a log that a rescue searches. Each failed start of a writer can leave one
+/// that no server has.
+pub(crate) const WOODPECKER_LATER_SEGMENTS: i64 = 8;
 
 /// The first segments of a log that show it on a server. Milvus begins with 0, or after a restore mostly with 2.
 pub(crate) const WOODPECKER_FIRST_SEGMENTS: i64 = 3;

@@ -27,9 +27,12 @@ pub struct Channel {
     pub name: String,
     /// Woodpecker's ID, from its key `logs/<name>`. Without one, the channel does not exist in Woodpecker.
     pub log_id: Option<u64>,
-    /// The segments of that log, if Woodpecker runs as a service. A read reaches the end of the channel only if no
-    /// segment was begun since their keys were read.
+    /// The segments of that log, if Woodpecker runs as a service. Without `later_servers`, a read reaches the end of
+    /// the channel only if no segment was begun since their keys were read.
     pub segments: WoodpeckerSegments,
+    /// The known servers of that service, if the keys are archived ones. A read then searches them and their peers for
+    /// later segments, and fails unless they show where the log ends.
+    pub later_servers: Option<Vec<String>>,
 }
 
 /// A message without its ID, as Woodpecker stores it, and rocksmq since Milvus 2.6.
@@ -55,12 +58,22 @@ pub fn compare_ids(kind: QueueKind, a: &[u8], b: &[u8]) -> Option<Ordering> {
 impl Channel {
     /// A channel that is on no server of Woodpecker.
     pub fn new(name: String, log_id: Option<u64>) -> Self {
-        Self { name, log_id, segments: WoodpeckerSegments::default() }
+        Self { name, log_id, segments: WoodpeckerSegments::default(), later_servers: None }
     }
 
     /// A channel as Milvus's keys describe it.
     pub fn of(positions: &LogPositions, name: &str) -> Self {
-        Self { name: name.to_owned(), log_id: positions.log_id(name), segments: positions.served_segments(name) }
+        Self {
+            name: name.to_owned(),
+            log_id: positions.log_id(name),
+            segments: positions.served_segments(name),
+            later_servers: positions.later_servers(name).map(<[String]>::to_vec),
+        }
+    }
+
+    /// Whether servers of Woodpecker may have some of its messages.
+    pub(crate) fn is_served(&self) -> bool {
+        !self.segments.is_empty() || self.later_servers.is_some()
     }
 }
 

@@ -43,10 +43,6 @@ pub trait QueueReader: Send {
     fn ends_with(&self, _channel: &Channel, _id: &[u8]) -> bool {
         false
     }
-
-    /// Tells the reader that the channels are described by archived keys, so a log may have segments that they do not
-    /// name. A read then fails where Woodpecker's servers do not show that it has none.
-    fn expect_later_segments(&mut self) {}
 }
 
 /// Rebuilds a queue. What an earlier writer left of the same messages is continued.

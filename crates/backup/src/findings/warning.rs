@@ -102,6 +102,10 @@ pub enum ObjectDoubt {
 pub enum QueueWarning {
     /// Its writes cannot be rescued.
     Unreadable { queue: QueueConfig, error: Error },
+    /// Its writes are rescued, but those to these collections only up to this time for certain.
+    PartlyRead { queue: QueueConfig, collections: Vec<String>, until_ms: UnixMillis, error: Error },
+    /// Its writes are rescued, but the channels of collections that the archive does not know cannot be read.
+    LaterCollectionsUnchecked { queue: QueueConfig, error: Error },
     /// It does not continue the archive, and has writes up to this time.
     HasLaterWrites { queue: QueueConfig, until_ms: UnixMillis },
     /// It has so many rows of collections that were created after this time.

@@ -13,6 +13,17 @@ impl Finding for QueueWarning {
                 "the old message queue {queue} cannot be read, so writes that only it has are not restored: {}",
                 error.what()
             ),
+            Self::PartlyRead { queue, collections, until_ms, error } => format!(
+                "the old message queue {queue} can be read only in part. What was read is restored, but writes to {} \
+                 after {until_ms} may be missing: {}",
+                list_names(collections),
+                error.what()
+            ),
+            Self::LaterCollectionsUnchecked { queue, error } => format!(
+                "the old message queue {queue} may have rows of collections that were created after the last backup. \
+                 They are not restored, and cannot be counted: {}",
+                error.what()
+            ),
             Self::HasLaterWrites { queue, until_ms } => format!(
                 "the message queue {queue} has writes up to {until_ms} that are NOT RESTORED, because it does not continue \
                  the archive. If a Milvus has run on it since an earlier restore, start that Milvus's store and the backup \

@@ -5,6 +5,7 @@ mod format;
 mod local_log;
 mod local_reader;
 mod log;
+mod members;
 mod reader;
 mod servers;
 mod service_reader;
@@ -20,7 +21,7 @@ use prost::Message as _;
 use self::local_reader::LocalReader;
 use self::reader::Reader;
 pub(crate) use self::servers::has_any_log;
-use self::service_reader::ServiceReader;
+use self::service_reader::{Keys, ServiceReader};
 pub(crate) use self::store::Store;
 pub(crate) use self::writer::Writer;
 use crate::backend::Backend;
@@ -74,8 +75,8 @@ impl Backend for Store {
                 return Ok(false);
             }
             if let Self::Bucket(bucket) = self
-                && !channel.segments.is_empty()
-                && ServiceReader::new(bucket).has_recent_messages(id, &channel.segments).await?
+                && channel.is_served()
+                && ServiceReader::new(bucket).has_recent_messages(id, Keys::of(channel)).await?
             {
                 return Ok(false);
             }

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::Position;
 use super::format::{Block, Footer};
 use super::log::{FOOTER_NAME, Log, Slot, block_name, find_lowest_block, find_missing_block};
-use super::service_reader::ServiceReader;
+use super::service_reader::{Keys, ServiceReader};
 use crate::batch::BatchBuilder;
 use crate::message::Envelope;
 use crate::{Batch, Channel, Message, QueueReader, Result, limits};
@@ -76,8 +76,8 @@ impl QueueReader for Reader {
     async fn read(&mut self, channel: &Channel, from: &[u8], max_bytes: usize) -> Result<Batch> {
         let from = Position::from_id(from)?.max(Position::default());
         let Some(id) = channel.log_id else { return Ok(BatchBuilder::new(from.id(), max_bytes).finish_at_end()) };
-        if !channel.segments.is_empty() {
-            return self.service.read(id, &channel.segments, from, max_bytes).await;
+        if channel.is_served() {
+            return self.service.read(id, Keys::of(channel), from, max_bytes).await;
         }
         let mut scan = Scan::new(Log::new(&self.bucket, id)?, from, max_bytes);
 
@@ -118,11 +118,7 @@ impl QueueReader for Reader {
 
     fn ends_with(&self, channel: &Channel, id: &[u8]) -> bool {
         let (Some(log_id), Ok(position)) = (channel.log_id, Position::from_id(id)) else { return false };
-        !channel.segments.is_empty() && self.service.ends_with(log_id, position)
-    }
-
-    fn expect_later_segments(&mut self) {
-        self.service.expect_later_segments();
+        channel.is_served() && self.service.ends_with(log_id, position)
     }
 }
 

@@ -1,4 +1,4 @@
-//! The two requests with which the servers of a Woodpecker service are read. Field numbers and codes are those of
+//! The requests with which the servers of a Woodpecker service are read. Field numbers and codes are those of
 //! `logstore.proto` and `errors.go` in Woodpecker v0.1.33.
 
 use std::collections::BTreeMap;
@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint};
 
 use super::Position;
+use super::members::{MembersRequest, MembersResponse, list_members};
 use crate::{Error, ErrorKind, Result, limits};
 
 /// The segment is completed, and ends before the requested entry.
@@ -27,6 +28,8 @@ pub(super) trait LogStore: Send {
     async fn read(&mut self, server: &str, request: ReadRequest) -> Result<ReadResponse>;
 
     async fn read_last_entry(&mut self, server: &str, request: LastEntryRequest) -> Result<LastEntryResponse>;
+
+    async fn list_members(&mut self, server: &str, request: MembersRequest) -> Result<MembersResponse>;
 }
 
 /// The servers of the logs below one root path.
@@ -249,6 +252,34 @@ impl Servers {
         }
     }
 
+    /// Whether one of the servers of `segment` has stored an entry of the segment with this number.
+    ///
+    /// # Errors
+    /// Fewer than its read quorum have responded.
+    pub(super) async fn has_segment(&mut self, log_id: u64, number: i64, segment: &WoodpeckerSegment) -> Result<bool> {
+        let mut without_entry = 0;
+        let mut failure = None;
+        for server in self.sort(segment) {
+            match self.read_last_entry(&server, log_id, number).await {
+                Ok(0..) => return Ok(true),
+                Ok(_) => without_entry += 1,
+                Err(error) => {
+                    failure = Some(error);
+                    self.demote(server);
+                }
+            }
+            if without_entry >= segment.read_quorum {
+                return Ok(false);
+            }
+        }
+        failure.map_or(Ok(false), Err)
+    }
+
+    /// See [`list_members`].
+    pub(super) async fn list_members(&mut self, known: &[String]) -> Result<Vec<String>> {
+        list_members(&mut *self.store, known).await
+    }
+
     pub(super) async fn has_any_log(&mut self, addresses: &[String], ids: &[u64]) -> bool {
         'servers: for server in addresses {
             for id in ids {
@@ -399,6 +430,11 @@ impl LogStore for GrpcLogStore {
         let response = self.call(server, Call::new(request)).await?;
         unary::decode(response).map_err(|status| describe_failure(server, status.message()))
     }
+
+    async fn list_members(&mut self, server: &str, request: MembersRequest) -> Result<MembersResponse> {
+        let response = self.call(server, Call::new(request)).await?;
+        unary::decode(response).map_err(|status| describe_failure(server, status.message()))
+    }
 }
 
 impl GrpcLogStore {
@@ -450,6 +486,6 @@ pub(super) fn describe_withheld(log_id: u64, segment: i64) -> Error {
     Error::new(ErrorKind::Withheld, cause)
 }
 
-fn describe_failure(server: &str, cause: &str) -> Error {
+pub(super) fn describe_failure(server: &str, cause: &str) -> Error {
     Error::unavailable(format!("cannot read from Woodpecker's server {server}: {cause}"))
 }

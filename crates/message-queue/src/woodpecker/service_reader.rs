@@ -17,15 +17,22 @@ use super::log::Log;
 use super::reader::{Scan, SegmentEnd};
 use super::servers::{Fetched, GrpcLogStore, LogStore, Servers, describe_withheld};
 use crate::message::Envelope;
-use crate::{Batch, Error, Message, Result, limits};
+use crate::{Batch, Channel, Error, Message, Result, limits};
 
 type Segments = BTreeMap<i64, WoodpeckerSegment>;
+
+/// What the keys say about a log. See [`Channel`].
+#[derive(Clone, Copy)]
+pub(super) struct Keys<'a> {
+    segments: &'a Segments,
+    later_servers: Option<&'a [String]>,
+}
 
 pub(super) struct ServiceReader {
     bucket: Bucket,
     servers: Servers,
-    /// Whether the keys name every segment that has an acknowledged entry.
-    has_current_keys: bool,
+    /// All servers of the service, once a read with archived keys has needed them.
+    members: Option<Vec<String>>,
     /// The highest segment that this reader has read to its end in each log.
     reached: BTreeMap<u64, i64>,
     withheld: Option<Withheld>,
@@ -59,6 +66,12 @@ enum Stop {
     },
 }
 
+impl<'a> Keys<'a> {
+    pub(super) fn of(channel: &'a Channel) -> Self {
+        Self { segments: &channel.segments, later_servers: channel.later_servers.as_deref() }
+    }
+}
+
 impl ServiceReader {
     pub(super) fn new(bucket: &Bucket) -> Self {
         Self::with_store(bucket, Box::new(GrpcLogStore::default()))
@@ -69,7 +82,7 @@ impl ServiceReader {
         Self {
             bucket: bucket.clone(),
             servers,
-            has_current_keys: true,
+            members: None,
             reached: BTreeMap::new(),
             withheld: None,
             withheld_end: None,
@@ -77,16 +90,13 @@ impl ServiceReader {
     }
 
     /// See [`crate::QueueReader::read`].
-    pub(super) async fn read(
-        &mut self,
-        id: u64,
-        segments: &Segments,
-        from: Position,
-        max_bytes: usize,
-    ) -> Result<Batch> {
+    pub(super) async fn read(&mut self, id: u64, keys: Keys<'_>, from: Position, max_bytes: usize) -> Result<Batch> {
         self.withheld_end = None;
         let mut scan = Scan::new(Log::new(&self.bucket, id)?, from, max_bytes);
-        let outcome = self.run(&mut scan, id, segments).await;
+        let outcome = match keys.later_servers {
+            None => self.follow(&mut scan, id, keys.segments).await,
+            Some(known) => self.search(&mut scan, id, keys.segments, known).await,
+        };
 
         let has_advanced = scan.batch.last().is_some_and(|last| last.id != from.id());
         match outcome {
@@ -102,19 +112,14 @@ impl ServiceReader {
         self.withheld_end == Some((id, position))
     }
 
-    /// See [`crate::QueueReader::expect_later_segments`].
-    pub(super) fn expect_later_segments(&mut self) {
-        self.has_current_keys = false;
-    }
-
     /// Whether the last two segments have a message. The last one may just have been begun.
-    pub(super) async fn has_recent_messages(&mut self, id: u64, segments: &Segments) -> Result<bool> {
-        let segment = segments.keys().rev().take(2).min().copied().unwrap_or_default();
-        Ok(!self.read(id, segments, Position { segment, entry: 0 }, 0).await?.messages.is_empty())
+    pub(super) async fn has_recent_messages(&mut self, id: u64, keys: Keys<'_>) -> Result<bool> {
+        let segment = keys.segments.keys().rev().take(2).min().copied().unwrap_or_default();
+        Ok(!self.read(id, keys, Position { segment, entry: 0 }, 0).await?.messages.is_empty())
     }
 
-    /// Returns whether it has reached the end of the log.
-    async fn run(&mut self, scan: &mut Scan, id: u64, segments: &Segments) -> Result<bool> {
+    /// Reads with current keys. Returns whether it has reached the end of the log.
+    async fn follow(&mut self, scan: &mut Scan, id: u64, segments: &Segments) -> Result<bool> {
         let Some((&newest, last)) = segments.last_key_value() else { return Ok(true) };
         // Such an ID is one of another log. A server that is asked for it would take that segment for the active one.
         let reached = self.reached.get(&id).map_or(newest, |reached| newest.max(*reached));
@@ -123,7 +128,7 @@ impl ServiceReader {
         }
 
         // Current keys show that no later segment exists, and the servers may not have been started yet.
-        let may_be_over = self.has_current_keys && last.state != WoodpeckerState::Active;
+        let may_be_over = last.state != WoodpeckerState::Active;
         let unknown = guess_segment(segments);
 
         loop {
@@ -163,6 +168,100 @@ impl ServiceReader {
             scan.enter_segment(following);
             self.reached.insert(id, reached.max(number));
         }
+    }
+
+    /// Reads with archived keys, which may be missing any number of segments. Returns whether it has reached the end of
+    /// the log.
+    async fn search(&mut self, scan: &mut Scan, id: u64, segments: &Segments, known: &[String]) -> Result<bool> {
+        loop {
+            let number = scan.next.segment;
+            let stop = match segments.range(number..).next() {
+                Some((keyed, segment)) if *keyed == number => self.read_keyed_segment(scan, id, segment).await?,
+                // Retention has deleted the segment.
+                Some(_) => Stop::Absent,
+                None => self.read_later_segment(scan, id, known).await?,
+            };
+
+            let Some(following) = number.checked_add(1) else { return Ok(true) };
+            let later = match (stop, segments.range(following..).next()) {
+                (Stop::BatchEnded, _) => return Ok(false),
+                (Stop::Withheld { is_last: false }, _) => return Err(describe_withheld(id, number)),
+                (Stop::Closed, _) => Some(following),
+                (_, Some((keyed, _))) => Some(*keyed),
+                (_, None) => self.find_later_segment(scan, id, following, known).await?,
+            };
+            if matches!(stop, Stop::Withheld { .. }) {
+                self.withheld_end = later.is_none().then_some((id, scan.next));
+                return Err(describe_withheld(id, number));
+            }
+
+            let Some(later) = later else { return Ok(true) };
+            let has_gap = stop == Stop::Absent || later > following;
+            if has_gap && !scan.batch.try_skip_gap() {
+                return Ok(false);
+            }
+            scan.enter_segment(later);
+        }
+    }
+
+    /// The servers may still have a sealed segment that was lost with the bucket.
+    async fn read_keyed_segment(&mut self, scan: &mut Scan, id: u64, segment: &WoodpeckerSegment) -> Result<Stop> {
+        let stop = self.read_segment(scan, id, segment).await?;
+        if stop != Stop::Absent || segment.state != WoodpeckerState::Sealed || segment.servers.is_empty() {
+            return Ok(stop);
+        }
+
+        // They need not have it, so the gap stands whatever their failure is.
+        match self.read_servers(scan, id, segment).await {
+            Ok(stop @ (Stop::BatchEnded | Stop::Closed)) => Ok(stop),
+            Ok(_) | Err(_) => Ok(Stop::Absent),
+        }
+    }
+
+    /// Reads a segment that is newer than the keys.
+    async fn read_later_segment(&mut self, scan: &mut Scan, id: u64, known: &[String]) -> Result<Stop> {
+        let segment = match self.describe_later_segment(known).await {
+            Ok(segment) => segment,
+            Err(error) => return read_bucket(scan).await?.ok_or(error),
+        };
+
+        let stop = self.read_segment(scan, id, &segment).await?;
+        let number = scan.next.segment;
+        if stop == Stop::Absent && !scan.log.list(number).await?.is_empty() {
+            let cause =
+                format!("segment {number} of Woodpecker's log {id} is on no server, and unfinished in the bucket");
+            return Err(Error::unavailable(cause));
+        }
+        Ok(stop)
+    }
+
+    /// The lowest segment from `first` on that the bucket or a server has.
+    async fn find_later_segment(
+        &mut self,
+        scan: &mut Scan,
+        id: u64,
+        first: i64,
+        known: &[String],
+    ) -> Result<Option<i64>> {
+        let in_bucket = scan.log.first_segment_from(first).await?;
+        let segment = self.describe_later_segment(known).await?;
+        for number in first..first.saturating_add(limits::WOODPECKER_LATER_SEGMENTS) {
+            if in_bucket == Some(number) || self.servers.has_segment(id, number, &segment).await? {
+                return Ok(Some(number));
+            }
+        }
+        Ok(in_bucket)
+    }
+
+    /// Milvus chooses the servers of each segment again, so any member may have one that is newer than the keys.
+    async fn describe_later_segment(&mut self, known: &[String]) -> Result<WoodpeckerSegment> {
+        if self.members.is_none() {
+            self.members = Some(self.servers.list_members(known).await?);
+        }
+
+        let servers = self.members.clone().unwrap_or_default();
+        let read_quorum = servers.len().saturating_sub(limits::WOODPECKER_SILENT_SERVERS_MAX).max(1);
+        Ok(WoodpeckerSegment { state: WoodpeckerState::Active, last_entry: -1, servers, read_quorum })
     }
 
     async fn read_segment(&mut self, scan: &mut Scan, id: u64, segment: &WoodpeckerSegment) -> Result<Stop> {
@@ -285,7 +384,8 @@ fn take(scan: &mut Scan, id: u64, entries: Vec<Bytes>) -> Result<()> {
     Ok(())
 }
 
-/// A segment that is newer than the keys is likely to be on the servers of the last ones.
+/// A segment that was begun since current keys were read is likely to be on the servers of the last ones. The next
+/// read has its key.
 fn guess_segment(segments: &Segments) -> WoodpeckerSegment {
     let recent = segments.values().rev().take(limits::WOODPECKER_RECENT_SEGMENTS);
     let servers: BTreeSet<&String> = recent.flat_map(|segment| &segment.servers).collect();

@@ -14,10 +14,10 @@ use eyrie_object_storage::crypto::Identities;
 
 use super::readers::read_on;
 use super::state::{LogState, begin_channel};
-use crate::Result;
 use crate::limits::{ROWS_BATCH_LEN, ROWS_PART_LEN};
-use crate::repository::rows::{self, last_of};
+use crate::repository::rows::{self, last_of, millis_of};
 use crate::scratch::Scratch;
+use crate::{Error, ErrorKind, Result};
 
 /// The channels above the highest used one that are searched for later collections. Milvus has 16 by default, and takes the
 /// least used ones first.
@@ -41,7 +41,25 @@ pub(crate) struct RescuedRows {
     pub(crate) files: Vec<RowFile>,
     /// The time of the newest message in the queue, or an earlier one at which they must end.
     pub(crate) end: HybridTs,
+    /// What could not be read.
+    pub(crate) shortfall: Option<Shortfall>,
     _folder: Scratch,
+}
+
+/// The logs of a Woodpecker service that a rescue has not read to their end.
+#[derive(Debug)]
+pub(crate) struct Shortfall {
+    pub(crate) channels: Vec<String>,
+    /// Of each, it has the writes that were acknowledged before this time.
+    pub(crate) until_ms: UnixMillis,
+    pub(crate) error: Error,
+}
+
+/// Why the read of a channel has ended before the channel.
+enum Interruption {
+    /// The queue does not have the next message.
+    Gap,
+    Failure(Error),
 }
 
 /// A queue, and the keys of the Milvus that wrote it.
@@ -105,13 +123,6 @@ impl Rescue<'_> {
         Ok(count)
     }
 
-    /// Milvus has written on after these keys.
-    fn open_reader(&self) -> Box<dyn QueueReader> {
-        let mut reader = self.queue.reader();
-        reader.expect_later_segments();
-        reader
-    }
-
     fn list_unused_channels(&self) -> Vec<Channel> {
         let kind = self.config.kind();
         // a topic would have to be read from its beginning
@@ -141,7 +152,7 @@ impl Rescue<'_> {
             kind @ (QueueKind::Kafka | QueueKind::Pulsar | QueueKind::Woodpecker) => kind.start().to_vec(),
         };
 
-        let mut reader = self.open_reader();
+        let mut reader = self.queue.reader();
         for channel in channels {
             let mut from = start.clone();
             let mut is_first = true;
@@ -171,31 +182,110 @@ impl Rescue<'_> {
         };
         let mut log = LogState::new(start, from, self.config.kind());
 
-        let (mut reader, mut files) = (self.open_reader(), Vec::new());
+        let (mut reader, mut files) = (self.queue.reader(), Vec::new());
+        let mut interrupted = Vec::new();
         for index in 0..log.mark.channels.len() {
             let channel = Channel::of(self.positions, &log.mark.channels[index].name);
             loop {
-                let mut is_at_end = true;
-                let read = read_on(&mut *reader, &channel, &log.mark.channels[index]).await?;
-                if let Some(batch) = read {
-                    if batch.lacks_beginning || log.take(index, batch.messages).is_err() {
-                        return Ok(None);
-                    }
-                    is_at_end = batch.is_at_end || log.announced.contains_key(&channel.name);
-                }
-                if (is_at_end || log.pending_len() >= ROWS_PART_LEN)
+                let read = read_batch(&mut *reader, &channel, &mut log, index).await;
+                let is_over = !matches!(read, Ok(false));
+                if (is_over || log.pending_len() >= ROWS_PART_LEN)
                     && let Some(part) = log.cut()
                 {
                     files.push(rows::write(&bucket, &KEY.to_recipients(), TimelineId(1), part).await?);
                 }
-                if is_at_end {
+
+                match read {
+                    Ok(_) => {}
+                    // each log of a service has its own servers, and a transaction is within one log
+                    Err(cause) if *self.config == QueueConfig::Woodpecker && channel.later_servers.is_some() => {
+                        interrupted.push((log.mark.channels[index].clone(), cause));
+                    }
+                    Err(Interruption::Gap) => return Ok(None),
+                    Err(Interruption::Failure(error)) => return Err(error),
+                }
+                if is_over {
                     break;
                 }
             }
         }
 
+        let has_only_gaps = interrupted.iter().all(|(_, cause)| matches!(cause, Interruption::Gap));
+        let shortfall = match Shortfall::of(interrupted) {
+            Some(_) if files.is_empty() && has_only_gaps => return Ok(None),
+            Some(shortfall) if files.is_empty() => return Err(shortfall.error),
+            shortfall => shortfall,
+        };
+
         let last_read = log.mark.channels.iter().filter_map(|channel| channel.time).map(HybridTs);
         let end = last_read.fold(last_of(log.mark.newest_ms), HybridTs::max);
-        Ok(Some(RescuedRows { from: self.config.clone(), follows_log, bucket, key: &KEY, files, end, _folder: folder }))
+        let from = self.config.clone();
+        Ok(Some(RescuedRows { from, follows_log, bucket, key: &KEY, files, end, shortfall, _folder: folder }))
+    }
+}
+
+impl Shortfall {
+    /// Each channel comes with the mark of its last message that was read. `None` if there is no channel.
+    fn of(interrupted: Vec<(ChannelMark, Interruption)>) -> Option<Self> {
+        let read_until = |mark: &ChannelMark| mark.time.map_or(mark.since_ms, |time| millis_of(HybridTs(time)));
+        let until_ms = interrupted.iter().map(|(mark, _)| read_until(mark)).min()?;
+        let channels = interrupted.iter().map(|(mark, _)| mark.name.clone()).collect();
+
+        let errors = interrupted.into_iter().map(|(mark, cause)| match cause {
+            Interruption::Failure(error) => error,
+            Interruption::Gap => {
+                let cause = format!("neither the bucket nor a server has the next messages of {}", mark.name);
+                Error::new(ErrorKind::SourceUnavailable, cause)
+            }
+        });
+        // damage in one channel must not hide that another one may be readable later
+        let error = errors.min_by_key(|error| error.kind == ErrorKind::SourceUnusable)?;
+        Some(Self { channels, until_ms, error })
+    }
+}
+
+/// Adds the next messages of the channel with this index to the log. Returns whether they were the last ones.
+async fn read_batch(
+    reader: &mut dyn QueueReader,
+    channel: &Channel,
+    log: &mut LogState,
+    index: usize,
+) -> Result<bool, Interruption> {
+    let read = read_on(reader, channel, &log.mark.channels[index]).await;
+    let Some(batch) = read.map_err(|error| Interruption::Failure(error.into()))? else { return Ok(true) };
+    if batch.lacks_beginning || log.take(index, batch.messages).is_err() {
+        return Err(Interruption::Gap);
+    }
+    Ok(batch.is_at_end || log.announced.contains_key(&channel.name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn mark(name: &str, read_ms: Option<u64>) -> ChannelMark {
+        let time = read_ms.map(|read_ms| HybridTs::from_unix_ms(read_ms).0);
+        ChannelMark { time, since_ms: UnixMillis(50), ..begin_channel(QueueKind::Woodpecker, name, &[]) }
+    }
+
+    #[test]
+    fn a_partial_rescue_is_complete_only_up_to_its_shortest_channel() {
+        let until = |times: &[Option<u64>]| {
+            let interrupted = times.iter().map(|time| (mark("a", *time), Interruption::Gap)).collect();
+            Shortfall::of(interrupted).map(|shortfall| shortfall.until_ms)
+        };
+        assert_eq!(until(&[]), None);
+        assert_eq!(until(&[Some(900), Some(700)]), Some(UnixMillis(700)));
+        assert_eq!(until(&[Some(900), None]), Some(UnixMillis(50)));
+    }
+
+    #[test]
+    fn damage_in_one_channel_does_not_hide_that_another_is_unreachable() {
+        let fail = |name, kind| (mark(name, None), Interruption::Failure(Error::new(kind, "failed")));
+        let interrupted = vec![fail("a", ErrorKind::SourceUnusable), fail("b", ErrorKind::SourceUnavailable)];
+
+        let shortfall = Shortfall::of(interrupted).unwrap();
+        assert_eq!(shortfall.channels, ["a", "b"]);
+        assert_eq!(shortfall.error.kind, ErrorKind::SourceUnavailable);
     }
 }

@@ -1,7 +1,7 @@
 //! Adds the replay of the row log to a plan.
 
 use eyrie_archive::{PointInTime, Revision, UnixMillis};
-use eyrie_milvus::wal::HiddenDeletes;
+use eyrie_milvus::wal::{HiddenDeletes, LogPositions};
 use eyrie_milvus::{Catalog, Layout, ReleaseFault, TransformReport};
 
 use super::instances::InstanceSplit;
@@ -38,11 +38,18 @@ impl<'p> Planner<'p> {
 
         if let Some(layout) = self.find_replayed(keys)? {
             let source = self.row_source(at_ms, Catalog::read(&layout.roots, keys.pairs()).clock_ms);
-            let surveyor = Surveyor { source, request, changes, roots: &layout.roots, keys };
+            // a later step warns of settings that cannot be read
+            let setup = self.archive.read_setup(self.catalog, source.line.id, at_ms).await.ok().flatten();
+            let service = LogPositions::read(&layout.roots, keys.pairs())
+                .find_woodpecker_service(|name| setup.as_ref()?.milvus.get(name));
+
+            let roots = &layout.roots;
+            let surveyor = Surveyor { source, request, changes, roots, keys, service: service.as_deref() };
             self.queue = surveyor.survey(&mut self.warnings).await?;
+            self.queue.service = service;
 
             let Point { timeline, revision, writes, .. } = self.chosen;
-            let lacks_old_queue = self.queue.rescued.is_none() && !self.keeps_queue();
+            let lacks_old_queue = !self.queue.has_rescued_all() && !self.keeps_queue();
             if lacks_old_queue && writes == WritesEnd::Newest && self.catalog.precedes_deletion(timeline, revision) {
                 self.warnings.push(Warning::Rows(RowWarning::EndsWithKeys));
             }

@@ -137,11 +137,17 @@ impl ArchivedRows {
         self.files.extend(rescued.files.iter().map(|file| LogFile { file: file.clone(), origin: Origin::Rescued }));
         self.cut = self.cut.max(rescued.end);
         self.replay.end_at(self.cut);
-        self.until_ms = self.until_ms.max(millis_of(rescued.end));
+        let end_ms = millis_of(rescued.end);
+        let shortfall_ms = rescued.shortfall.as_ref().map(|shortfall| shortfall.until_ms);
+        self.until_ms = self.until_ms.max(shortfall_ms.map_or(end_ms, |until_ms| until_ms.min(end_ms)));
 
-        (self.is_overtaken, self.consistent_revision) = (false, None);
-        self.warnings = self.seam.iter().map(Seam::to_warning).chain(warn_of_skipped(&self.skipped)).collect();
-        if self.until_ms.since(self.keys_until_ms) > RESCUE_UNNOTICED_MS {
+        // binlogs may have later writes than a channel that was not read to its end
+        self.is_overtaken = shortfall_ms.is_some() && (self.is_overtaken || !rescued.follows_log);
+        self.consistent_revision = None;
+        if !self.is_overtaken {
+            self.warnings = self.seam.iter().map(Seam::to_warning).chain(warn_of_skipped(&self.skipped)).collect();
+        }
+        if self.until_ms.max(end_ms).since(self.keys_until_ms) > RESCUE_UNNOTICED_MS {
             self.warnings.push(RowWarning::RescuedWithoutKeys(self.keys_until_ms));
         }
         self.rescued = Some(rescued);

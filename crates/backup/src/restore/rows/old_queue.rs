@@ -1,13 +1,14 @@
 //! Examines the queue that Milvus had, and rescues the writes that only it has.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use eyrie_archive::{Timeline, UnixMillis};
 use eyrie_message_queue::{Queue, QueueConfig};
-use eyrie_milvus::Roots;
 use eyrie_milvus::census::Census;
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::wal::LogPositions;
+use eyrie_milvus::{Catalog, Roots};
 use eyrie_object_storage::bucket::Bucket;
 
 use super::choice::{QueueChoice, QueueContent, QueueFacts, RunSince};
@@ -42,6 +43,8 @@ pub(in crate::restore) struct QueueSurvey {
     /// Its newest write, if that is neither in the archive nor rescued.
     pub(super) later_write_ms: Option<UnixMillis>,
     pub(in crate::restore) rescued: Option<Arc<RescuedRows>>,
+    /// See [`Surveyor::service`].
+    pub(in crate::restore) service: Option<Vec<String>>,
 }
 
 /// Compares the old queue with the keys of one Milvus.
@@ -51,6 +54,8 @@ pub(in crate::restore) struct Surveyor<'a> {
     pub(in crate::restore) changes: &'a Changes,
     pub(in crate::restore) roots: &'a Roots,
     pub(in crate::restore) keys: &'a LiveKeys,
+    /// The servers that the keys and Milvus's settings name, if Woodpecker ran as a service.
+    pub(in crate::restore) service: Option<&'a [String]>,
 }
 
 impl OldQueue {
@@ -78,6 +83,11 @@ impl QueueSurvey {
         };
         Self { choice: facts.decide(), ..Self::default() }
     }
+
+    /// Whether every channel of the old queue was read to its end.
+    pub(in crate::restore) fn has_rescued_all(&self) -> bool {
+        self.rescued.as_ref().is_some_and(|rescued| rescued.shortfall.is_none())
+    }
 }
 
 impl Surveyor<'_> {
@@ -91,7 +101,8 @@ impl Surveyor<'_> {
         if let Err(error) = &examined {
             self.refuse_unreachable(&old.config, error)?;
         }
-        let is_service = old.config == QueueConfig::Woodpecker && positions.is_woodpecker_service();
+        let is_service = self.is_service(&old.config);
+        let positions = self.expect_later_segments(positions);
         // the logs of a service stay where they are, so new ones can replace those that cannot be read
         let unreadable = if is_service { QueueContent::Other } else { QueueContent::Nothing };
         let content = examined.as_ref().map_or(unreadable, |content| *content);
@@ -130,7 +141,7 @@ impl Surveyor<'_> {
 
         for warning in warnings.iter() {
             // the read of a queue that is gone fails, too
-            if let Warning::Queue(QueueWarning::Unreadable { queue, error }) = warning
+            if let Some((queue, error)) = find_read_failure(warning)
                 && (error.kind == ErrorKind::SourceDenied || *queue == old.config && may_have_writes)
             {
                 self.refuse_unreachable(queue, error)?;
@@ -144,6 +155,15 @@ impl Surveyor<'_> {
         Ok(QueueSurvey { choice: facts.decide(), ..survey })
     }
 
+    fn is_service(&self, queue: &QueueConfig) -> bool {
+        *queue == QueueConfig::Woodpecker && self.service.is_some()
+    }
+
+    /// Milvus has written on after these keys.
+    fn expect_later_segments(&self, positions: LogPositions) -> LogPositions {
+        positions.with_later_servers(self.service.map(<[String]>::to_vec))
+    }
+
     /// Only damage proves that the writes in a queue are lost.
     fn refuse_unreachable(&self, queue: &QueueConfig, error: &Error) -> Result<()> {
         if !self.request.invocation.needs_proof_of_loss || error.kind == ErrorKind::SourceUnusable {
@@ -154,11 +174,10 @@ impl Surveyor<'_> {
             "the message queue {queue} cannot be read, and may have writes that the archive lacks: {}",
             error.cause
         );
-        let is_service = LogPositions::read(self.roots, self.keys.pairs()).is_woodpecker_service();
-        let advice = if *queue == QueueConfig::Woodpecker && is_service {
+        let advice = if self.is_service(queue) {
             "start Woodpecker's servers and the server of Milvus's bucket, even if they are empty, then run this \
-             again. If the servers will not have their old addresses again, or return nothing since their restart, add \
-             --at latest: that gives up all writes that the archive lacks, and leaves the servers' files as they are"
+             again. If the servers will not have their old addresses again, or no longer return these writes, add \
+             --at latest: that restores what can be read, gives up the rest, and leaves the servers' files as they are"
                 .to_owned()
         } else if *queue == QueueConfig::Woodpecker {
             "check that the server of Milvus's bucket runs and accepts the credentials, then run this again".to_owned()
@@ -187,9 +206,15 @@ impl Surveyor<'_> {
         warnings: &mut Vec<Warning>,
     ) -> Result<()> {
         let since_ms = self.source.at_ms;
-        let rows = self.open(old, positions)?.count_rows_of_later_collections(since_ms).await?;
-        if rows > 0 {
-            warnings.push(Warning::Queue(QueueWarning::HasLaterCollections { rows, since_ms }));
+        let counted = self.open(old, positions)?.count_rows_of_later_collections(since_ms).await;
+        match counted {
+            Ok(0) => {}
+            Ok(rows) => warnings.push(Warning::Queue(QueueWarning::HasLaterCollections { rows, since_ms })),
+            Err(error) if self.is_service(&old.config) => {
+                let queue = old.config.clone();
+                warnings.push(Warning::Queue(QueueWarning::LaterCollectionsUnchecked { queue, error }));
+            }
+            Err(error) => return Err(error),
         }
         Ok(())
     }
@@ -207,7 +232,7 @@ impl Surveyor<'_> {
         warnings: &mut Vec<Warning>,
     ) -> Option<Arc<RescuedRows>> {
         let old = self.old_queue()?;
-        let positions = LogPositions::read(self.roots, self.keys.pairs());
+        let positions = self.expect_later_segments(LogPositions::read(self.roots, self.keys.pairs()));
         let kind = old.config.kind();
         let marks = log.and_then(|log| log.marks.as_ref());
         // after a restore, the checkpoints are at the start, which every queue has
@@ -225,7 +250,14 @@ impl Surveyor<'_> {
                 }
             };
             match read.await {
+                // a rescue from the checkpoints takes the place of the row log, so it must not have less
+                Ok(Some(RescuedRows { follows_log: false, shortfall: Some(ref shortfall), .. }))
+                    if log.is_some_and(|log| shortfall.until_ms < millis_of(log.cut)) =>
+                {
+                    warn_of_unreadable(config, shortfall.error.clone(), warnings);
+                }
                 Ok(Some(mut rescued)) => {
+                    warnings.extend(self.warn_of_shortfall(&rescued, &positions, log));
                     rescued.end = self.restored_at().map_or(rescued.end, |at_ms| rescued.end.min(last_of(at_ms)));
                     return Some(Arc::new(rescued));
                 }
@@ -234,6 +266,28 @@ impl Surveyor<'_> {
             }
         }
         None
+    }
+
+    /// Names the collections in the channels that were not read to their end.
+    fn warn_of_shortfall(
+        &self,
+        rescued: &RescuedRows,
+        positions: &LogPositions,
+        log: Option<&ArchivedRows>,
+    ) -> Option<Warning> {
+        let shortfall = rescued.shortfall.as_ref()?;
+        let shards = positions.shards.iter().filter(|shard| shortfall.channels.contains(&shard.physical));
+        let ids: BTreeSet<_> = shards.map(|shard| shard.collection).collect();
+        let milvus = Catalog::read(self.roots, self.keys.pairs());
+
+        // the last message of an idle channel is older than the end of the row log
+        let archived_ms = log.filter(|_| rescued.follows_log).map(|log| log.until_ms).unwrap_or_default();
+        Some(Warning::Queue(QueueWarning::PartlyRead {
+            queue: rescued.from.clone(),
+            collections: ids.into_iter().map(|id| milvus.name_of(id)).collect(),
+            until_ms: shortfall.until_ms.max(archived_ms),
+            error: shortfall.error.clone(),
+        }))
     }
 
     /// A queue that is named to be moved aside or kept is the old one, whatever the configuration says.
@@ -287,6 +341,18 @@ impl Surveyor<'_> {
 
     fn later_timelines(&self) -> impl Iterator<Item = &Timeline> {
         self.source.catalog.timelines().filter(|later| later.id > self.source.line.id)
+    }
+}
+
+/// The queue and the error, if a warning is about one that was not read completely.
+fn find_read_failure(warning: &Warning) -> Option<(&QueueConfig, &Error)> {
+    match warning {
+        Warning::Queue(
+            QueueWarning::Unreadable { queue, error }
+            | QueueWarning::PartlyRead { queue, error, .. }
+            | QueueWarning::LaterCollectionsUnchecked { queue, error },
+        ) => Some((queue, error)),
+        _ => None,
     }
 }
 

@@ -169,7 +169,8 @@ impl RowPlanner<'_> {
     }
 
     pub(super) fn surveyor<'k>(&'k self, keys: &'k LiveKeys) -> Surveyor<'k> {
-        Surveyor { source: self.source, request: self.request, changes: self.changes, roots: self.roots, keys }
+        let service = self.survey.service.as_deref();
+        Surveyor { source: self.source, request: self.request, changes: self.changes, roots: self.roots, keys, service }
     }
 
     /// Selects the files of the row log and of the old queue.

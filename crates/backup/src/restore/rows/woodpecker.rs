@@ -20,6 +20,9 @@ impl RowPlanner<'_> {
         // a copy must not send requests to the servers of its source
         if !self.changes.beside_source && !self.changes.queue.is_private() {
             needs.woodpecker_servers = positions.list_woodpecker_servers();
+            if needs.woodpecker_servers.is_empty() {
+                needs.woodpecker_servers = self.survey.service.clone().unwrap_or_default();
+            }
         }
     }
 
@@ -36,7 +39,7 @@ impl RowPlanner<'_> {
         is_new: bool,
     ) -> Result<Option<Warning>> {
         let replaces = is_new || self.survey.choice.action == QueueAction::Replace;
-        if positions.is_woodpecker_service() {
+        if positions.is_woodpecker_service() || self.survey.service.is_some() {
             if !replaces && !self.changes.queue.is_private() && !queue.is_empty(channels).await.map_err(refusal)? {
                 return Err(self.in_use(&QueueConfig::Woodpecker, channels, self.survey.is_intact));
             }
