@@ -86,12 +86,13 @@ impl ReleaseFault {
     /// Whether the release with this version has it. An unknown one counts.
     pub fn may_affect_version(self, version: &str) -> bool {
         let Ok(line) = version.parse::<Release>() else { return true };
+        if patch_of(version).is_some() { self.affects_version(version) } else { self.may_affect_line(line) }
+    }
 
-        // A build such as 2.6.14-dev may precede the fix, so it has no patch version.
-        match version.split('.').nth(2).and_then(|patch| patch.parse().ok()) {
-            Some(patch) => self.versions().iter().any(|range| range.contains(&(line.major, line.minor, patch))),
-            None => self.may_affect_line(line),
-        }
+    /// Whether the release with this version is known to have it.
+    pub fn affects_version(self, version: &str) -> bool {
+        let (Ok(line), Some(patch)) = (version.parse::<Release>(), patch_of(version)) else { return false };
+        self.versions().iter().any(|range| range.contains(&(line.major, line.minor, patch)))
     }
 
     /// By Milvus's source. The comments name the commits with the fixes.
@@ -109,6 +110,11 @@ impl ReleaseFault {
             Self::NestsLocalFiles => &[(3, 0, 0)..(3, 0, 2)],
         }
     }
+}
+
+/// A build such as 2.6.14-dev may precede a fix, so it has no patch version.
+fn patch_of(version: &str) -> Option<u32> {
+    version.split('.').nth(2)?.parse().ok()
 }
 
 #[cfg(test)]

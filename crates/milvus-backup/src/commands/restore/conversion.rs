@@ -8,6 +8,7 @@ mod long_texts;
 use std::ops::Range;
 
 use bytes::Bytes;
+use eyrie_milvus::ReleaseFault;
 use eyrie_milvus::binlog::{Column, Descriptor, FieldReader, Values};
 use eyrie_milvus::ids::FieldId;
 use eyrie_milvus::logical::meta::{CollectionSchema, FieldSchema, SegmentBackup};
@@ -21,7 +22,6 @@ use super::new_times::NewTimes;
 use super::row_selection::VERIFY_BACKUP;
 use super::term_vectors::missing_term_fields;
 use super::{Item, L0Deletes, Run};
-use crate::client::milvus::Version;
 use crate::client::{dynamic_field, schema};
 use crate::config::Provider;
 use crate::limits::{COLUMN_PART_LEN, COLUMN_PART_ROWS, CONVERTED_FILE_LEN_MAX};
@@ -30,9 +30,6 @@ use crate::{Error, ErrorKind, Result};
 
 /// Milvus pairs the binlogs of the fields in the order of their names as text, so all names have the same length.
 const FIRST_LOG_ID: u64 = 1_000_000_000_000;
-/// With local storage, the import of these releases lists column groups at their path, but then opens them
-/// [in a subfolder](eyrie_milvus::local_storage).
-const NESTS_LOCAL_FILES: Range<Version> = Version(3, 0, 0)..Version(3, 0, 2);
 
 /// What the target needs of a collection's rows.
 pub(super) struct Conversion {
@@ -93,7 +90,9 @@ impl Run<'_> {
         let times = self.read_new_times(item, journal).await?;
         let needs_commit_times = rows_expire(item) && item.key.is_none();
         let is_local = self.settings.storage.provider == Provider::Local;
-        let needs_plain_logs = is_local && NESTS_LOCAL_FILES.contains(&self.milvus.version()) && item.key.is_none();
+        // Its import lists column groups at their path, but then opens them in the subfolder.
+        let is_nesting = ReleaseFault::NestsLocalFiles.affects_version(&self.milvus.version().to_string());
+        let needs_plain_logs = is_local && is_nesting && item.key.is_none();
         Ok(Conversion { fields: fields.collect(), times, needs_commit_times, needs_plain_logs })
     }
 
