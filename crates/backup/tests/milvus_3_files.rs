@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use eyrie_backup::capture::snapshot::{BackupJob, MilvusBucket};
 use eyrie_backup::config::{Config, MilvusSection};
 use eyrie_backup::heal::{self, HealReport, HealRequest};
+use eyrie_backup::live::{self, BucketVerdict};
 use eyrie_backup::objects::read_index;
 use eyrie_backup::restore::{Changes, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, prepare};
 use eyrie_milvus::local_storage::{DEFAULT_SUBFOLDER, MIGRATION_LOCK};
@@ -254,6 +255,43 @@ async fn a_nested_file_is_healed_in_its_subfolder() {
 
     assert_eq!((report.healed, report.files_copied), (true, 1), "{report:?}");
     assert_eq!(list_logs(&local.path("milvus")).await, before);
+}
+
+#[tokio::test]
+async fn a_file_where_another_release_reads_it_is_reported_and_moved() {
+    let nested = format!("{DEFAULT_SUBFOLDER}{INSERT_LOG}");
+    for (release, is_migrated, from, to) in [
+        ("3.0.0", false, INSERT_LOG, nested.as_str()),
+        ("3.0.2", true, nested.as_str(), INSERT_LOG),
+        ("2.6.20", false, nested.as_str(), INSERT_LOG),
+    ] {
+        let mut local = Local::start(release).await;
+        local.add_segment_with_rows_at(from).await;
+        std::fs::write(local.path("milvus.yaml"), "common:\n  storageType: local\n").unwrap();
+        if is_migrated {
+            local.write(MIGRATION_LOCK, "");
+        }
+        let job = local.take_backup().await;
+
+        let found = live::check_configured(&job.config).await.unwrap();
+        assert_eq!((found.verdict, found.misplaced.len()), (BucketVerdict::Damaged, 1), "{release}");
+        let report = run_heal(&job.config).await;
+
+        assert_eq!((report.healed, report.files_moved, report.files_copied), (true, 1, 0), "{report:?}");
+        let mut expected = [to, STATS_LOG];
+        expected.sort_unstable();
+        assert_eq!(list_logs(&local.path("milvus")).await, expected, "{release}");
+    }
+}
+
+#[tokio::test]
+async fn nested_files_that_a_later_release_has_not_moved_leave_the_check_incomplete() {
+    let mut local = Local::start("3.0.2").await;
+    local.add_nested_segment().await;
+
+    let report = live::check_configured(&local.take_backup().await.config).await.unwrap();
+
+    assert_eq!(report.verdict, BucketVerdict::Incomplete, "{report:?}");
 }
 
 #[tokio::test]

@@ -235,6 +235,10 @@ pub(crate) trait ObjectStore: Send + Sync + 'static {
     fn without_subfolders(&self) -> Option<Arc<dyn ObjectStore>> {
         None
     }
+    /// Those subfolders, in their order.
+    fn subfolders(&self) -> &[String] {
+        &[]
+    }
 }
 
 /// A multipart upload. The object becomes visible when [`Parts::finish`] succeeds.

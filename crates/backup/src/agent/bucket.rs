@@ -49,8 +49,9 @@ pub(super) async fn run(config: &Config, reporter: &Reporter) -> Result<BucketOu
     if config.agent.heal && !report.none_found && report.files().any(|file| file.archived == Some(true)) {
         match copy_back(config, reporter).await {
             Ok(done) => {
-                healed = (done.files_copied > 0).then(|| describe(&report, config));
-                (files_healed, report, trouble) = (done.files_copied, done.after, done.warnings);
+                let count = done.files_copied + done.files_moved;
+                healed = (count > 0).then(|| describe(&report, config));
+                (files_healed, report, trouble) = (count, done.after, done.warnings);
             }
             Err(error) => trouble.push(format!("healing failed: {}", error.what())),
         }
@@ -86,5 +87,6 @@ fn describe(report: &BucketReport, config: &Config) -> String {
     let named = report.damaged.iter().take(COLLECTIONS_NAMED).map(describe_one);
     let others = report.damaged.len().saturating_sub(COLLECTIONS_NAMED) as u64;
     let others = (others > 0).then(|| format!("{} also damaged", plural(others, "more collection")));
-    report.doubt_about_settings().into_iter().chain(named).chain(others).collect::<Vec<_>>().join("; ")
+    let damage = named.chain(others).chain(report.describe_misplaced());
+    report.doubt_about_settings().into_iter().chain(damage).collect::<Vec<_>>().join("; ")
 }

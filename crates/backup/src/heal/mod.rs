@@ -2,13 +2,14 @@
 //!
 //! ```text
 //! prepare   check (live) ─▶ the right copy of each file (copies) ─▶ remedies for the others (plan)
-//! run       copy, verified ─▶ save the keys (undo) ─▶ change them while Milvus is stopped (keys) ─▶ check again
+//! run       move (moves) ─▶ copy, verified ─▶ save the keys (undo) ─▶ change them (keys) ─▶ check again
 //! ```
 //! Nothing is written to the archive. A running backup sees the changed keys like any others.
 
 mod copies;
 mod files;
 mod keys;
+mod moves;
 mod plan;
 mod report;
 mod undo;
@@ -22,6 +23,7 @@ use eyrie_object_storage::progress::Reporter;
 
 use self::copies::{CopyFinder, FoundCopies, NoCopy};
 use self::keys::KeyChange;
+pub use self::moves::PlannedMove;
 pub use self::plan::{HealPlan, PlannedCopy, PlannedLoss, Remedy};
 pub use self::report::HealReport;
 pub use self::undo::{PreparedUndo, UndoPlan, prepare_undo};
@@ -92,8 +94,9 @@ pub async fn prepare(
         let Some(archived) = &archived else {
             return Err(Error::new(ErrorKind::NoArchive, "--read-data needs an archive, which has the files' hashes"));
         };
-        damaged = files::add_changed(&checked, &milvus, archived, &request, reporter).await?;
+        damaged = files::add_changed(&checked, &checked.milvus, archived, &request, reporter).await?;
     }
+    damaged = moves::without_misplaced(&checked, damaged);
     if request.rebuild_indexes {
         damaged.extend(list_indexes_elsewhere(&checked));
     }
@@ -103,6 +106,7 @@ pub async fn prepare(
     let finder = CopyFinder { config, identities, source: &source, archived: archived.as_ref(), checked: &checked };
     let copies = finder.find(&damaged, &request).await?;
     let mut plan = HealPlan::of(&checked, &damaged, &copies, &request);
+    plan.moves = moves::plan(&checked, find_nesting(config, &checked).as_ref(), &request)?;
     plan.check_request(&request)?;
     let changes = keys::plan_changes(&checked, &plan.losses, UnixMillis::now().unsigned())?;
     plan.keys = changes.iter().map(|change| change.key.clone()).collect();
@@ -135,6 +139,7 @@ impl PreparedHeal {
             return Err(keys::milvus_runs());
         }
 
+        let files_moved = self.move_files().await?;
         let mut copied = self.copy(&self.plan.copies, reporter).await?;
         if self.plan.copies.iter().any(PlannedCopy::is_manifest) {
             let listed = self.copy_listed_files(reporter).await?;
@@ -169,6 +174,7 @@ impl PreparedHeal {
             healed: after.verdict == BucketVerdict::Intact && left.is_empty() && warnings.is_empty(),
             files_copied: copied.files,
             bytes_copied: copied.bytes,
+            files_moved,
             accepted,
             left,
             undo_file,
@@ -177,13 +183,16 @@ impl PreparedHeal {
         })
     }
 
+    async fn move_files(&self) -> Result<u64> {
+        let Some(folder) = self.milvus.bucket.local_folder() else { return Ok(0) };
+        let planned = self.plan.moves.clone();
+        tokio::task::spawn_blocking(move || moves::run(&folder, &planned)).await?
+    }
+
     async fn copy(&self, planned: &[PlannedCopy], reporter: &Reporter) -> Result<files::Copied> {
         let Some(archived) = &self.archived else { return Ok(files::Copied::default()) };
-        let mut milvus = self.milvus.clone();
-        let instances = &self.checked.instances;
-        let known = self.config.milvus.as_ref().and_then(configured_subfolder);
-        let nesting =
-            instances.iter().find_map(|one| Nesting::find(&milvus.bucket, &one.layout, &one.catalog, known.clone()));
+        let mut milvus = self.checked.milvus.clone();
+        let nesting = find_nesting(&self.config, &self.checked);
         if let Some(nesting) = &nesting {
             milvus.bucket = nesting.apply(&milvus.bucket);
             if let Some(doubt) = nesting.describe_doubt()
@@ -226,6 +235,11 @@ impl HealRequest {
         let is_named = |wanted: &str| name == wanted || name.split_once('.').is_some_and(|(_, own)| own == wanted);
         self.collection.as_deref().is_none_or(is_named)
     }
+}
+
+fn find_nesting(config: &Config, checked: &Checked) -> Option<Nesting> {
+    let (bucket, known) = (&checked.milvus.bucket, config.milvus.as_ref().and_then(configured_subfolder));
+    checked.instances.iter().find_map(|one| Nesting::find(bucket, &one.layout, &one.catalog, known.clone()))
 }
 
 /// The indexes in Milvus's working directory. No check sees whether they are lost, so the user's word counts.

@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::HealRequest;
 use super::copies::{FoundCopies, NoCopy};
+use super::moves::PlannedMove;
 use crate::live::{Checked, DamagedCollection, DamagedFile, DamagedSegment, Fault};
 use crate::wording::plural;
 use crate::{Error, ErrorKind, Result};
@@ -17,6 +18,9 @@ use crate::{Error, ErrorKind, Result};
 pub struct HealPlan {
     /// Milvus's bucket with its root path.
     pub bucket: String,
+    /// The files of a local storage that are where another release of Milvus reads them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub moves: Vec<PlannedMove>,
     /// The files that come from the archive.
     pub copies: Vec<PlannedCopy>,
     /// Damage without a copy, with the smallest loss that makes the collection load.
@@ -82,6 +86,7 @@ impl HealPlan {
     ) -> Self {
         let mut plan = Self {
             bucket: checked.report.bucket.clone(),
+            moves: Vec::new(),
             copies: Vec::new(),
             losses: Vec::new(),
             keys: Vec::new(),
@@ -101,7 +106,7 @@ impl HealPlan {
 
     /// Whether a run would change anything.
     pub fn has_work(&self) -> bool {
-        !self.copies.is_empty() || !self.keys.is_empty()
+        !self.moves.is_empty() || !self.copies.is_empty() || !self.keys.is_empty()
     }
 
     /// Whether the check was complete, and all damage is gone after a run.
@@ -112,6 +117,10 @@ impl HealPlan {
     /// The plan in sentences; never empty.
     pub fn lines(&self) -> Vec<String> {
         let mut lines: Vec<String> = self.doubt_about_settings.iter().map(|doubt| format!("{doubt}.")).collect();
+        for moves in self.moves.chunk_by(|one, next| one.collection == next.collection) {
+            let (PlannedMove { collection, from, to }, files) = (&moves[0], plural(moves.len() as u64, "file"));
+            lines.push(format!("{collection}: move {files} to where Milvus looks, such as {from} to {to}."));
+        }
         for copies in self.copies.chunk_by(|one, next| one.collection == next.collection) {
             let (files, bytes) = (copies.len() as u64, copies.iter().map(|copy| copy.bytes).sum::<u64>());
             let replaced = match copies.iter().filter(|copy| copy.replaces).count() {
@@ -145,6 +154,7 @@ impl HealPlan {
                 let why = match self.losses.iter().find(|loss| loss.segment == Some(*id)).and_then(PlannedLoss::flag) {
                     Some(flag) => format!("all its rows can be read, and {flag} loses none"),
                     None if has_copies => "the archive has its damaged files".into(),
+                    None if !self.moves.is_empty() => "none of its files is lost".into(),
                     None => "no damage of it was found".into(),
                 };
                 return Err(Error::new(ErrorKind::Request, format!("segment {id} is not given up: {why}"))

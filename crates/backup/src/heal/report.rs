@@ -18,6 +18,8 @@ pub struct HealReport {
     pub files_copied: u64,
     /// Their size.
     pub bytes_copied: u64,
+    /// Files of a local storage that were moved to where Milvus reads them.
+    pub files_moved: u64,
     /// The losses for which keys were changed.
     pub accepted: Vec<PlannedLoss>,
     /// The damage without a copy that is left, with its remedies.
@@ -34,6 +36,9 @@ impl HealReport {
     /// What was done and what is left, in sentences; never empty.
     pub fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
+        if self.files_moved > 0 {
+            lines.push(format!("Moved: {}.", plural(self.files_moved, "file")));
+        }
         if self.files_copied > 0 {
             let (files, bytes) = (plural(self.files_copied, "file"), byte_size(self.bytes_copied));
             lines.push(format!("Copied and verified: {files} ({bytes})."));

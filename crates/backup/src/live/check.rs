@@ -8,6 +8,7 @@ use eyrie_milvus::instance::Instance;
 use futures::{StreamExt, TryStreamExt};
 
 use super::archived::ArchivedFiles;
+use super::local_view::LocalView;
 use super::metadata::MetadataReader;
 use super::report::BucketReport;
 use super::source_keys::SourceKeys;
@@ -23,6 +24,8 @@ use crate::source::Source;
 pub(crate) struct Checked<Keys = KeySpace> {
     pub(crate) keys: Keys,
     pub(crate) instances: Vec<Instance>,
+    /// The bucket with each file only where Milvus reads it.
+    pub(crate) milvus: MilvusBucket,
     pub(crate) present: Sizes,
     pub(crate) report: BucketReport,
 }
@@ -34,8 +37,8 @@ pub(crate) async fn examine(
     milvus: &MilvusBucket,
     archived: Option<&ArchivedFiles>,
 ) -> Result<Checked> {
-    let Checked { keys, instances, present, report } = examine_source(source, milvus, archived).await?;
-    Ok(Checked { keys: keys.into_key_space(), instances, present, report })
+    let Checked { keys, instances, milvus, present, report } = examine_source(source, milvus, archived).await?;
+    Ok(Checked { keys: keys.into_key_space(), instances, milvus, present, report })
 }
 
 /// Checks the bucket while Milvus may change it.
@@ -48,6 +51,8 @@ pub(super) async fn examine_source(
     let mut reader = MetadataReader::new(milvus);
     let mut keys = SourceKeys::read(source).await?;
     let mut instances = reader.read(keys.iter()).await?;
+    let view = LocalView::of(milvus, &instances);
+    let milvus = &view.milvus;
     let mut present = list_if_needed(milvus, &instances).await?;
     let mut report = BucketReport::begin(milvus, keys.revision, &instances, &present, archived);
 
@@ -68,12 +73,15 @@ pub(super) async fn examine_source(
     }
 
     add_damage(&mut report, &instances, &present, &suspects, &mut finder).await?;
-    Ok(Checked { keys, instances, present, report })
+    add_placement(&mut report, &view, archived).await?;
+    Ok(Checked { keys, instances, milvus: milvus.clone(), present, report })
 }
 
 /// Checks the bucket against keys that do not change.
 pub(super) async fn examine_keys(keys: &KeySpace, milvus: &MilvusBucket) -> Result<BucketReport> {
     let instances = MetadataReader::new(milvus).read(keys.iter()).await?;
+    let view = LocalView::of(milvus, &instances);
+    let milvus = &view.milvus;
     let mut present = list_if_needed(milvus, &instances).await?;
     let mut report = BucketReport::begin(milvus, keys.revision, &instances, &present, None);
 
@@ -81,6 +89,7 @@ pub(super) async fn examine_keys(keys: &KeySpace, milvus: &MilvusBucket) -> Resu
     let suspects = find_suspects(&mut finder, &instances, &present).await?;
     look_again(milvus, &suspects, &mut present).await?;
     add_damage(&mut report, &instances, &present, &suspects, &mut finder).await?;
+    add_placement(&mut report, &view, None).await?;
     Ok(report)
 }
 
@@ -107,6 +116,15 @@ async fn add_damage(
         let mut files = finder.find(instance, present).await?;
         files.retain(|file| suspects.contains(&file.path));
         report.add_damaged(instance.group_damage(files));
+    }
+    Ok(())
+}
+
+async fn add_placement(report: &mut BucketReport, view: &LocalView, archived: Option<&ArchivedFiles>) -> Result<()> {
+    report.misplaced = view.find_misplaced(&report.damaged, archived).await?;
+    report.none_found &= report.misplaced.is_empty();
+    if let Some(doubt) = &view.doubt {
+        report.add_unchecked(doubt.clone());
     }
     Ok(())
 }

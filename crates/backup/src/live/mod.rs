@@ -9,6 +9,7 @@
 mod api;
 mod archived;
 mod check;
+mod local_view;
 mod metadata;
 pub mod names;
 mod report;
@@ -24,6 +25,7 @@ pub use eyrie_milvus::damage::{DamagedCollection, DamagedFile, DamagedSegment, F
 
 pub(crate) use self::archived::ArchivedFiles;
 pub(crate) use self::check::{Checked, examine};
+pub use self::local_view::MisplacedFile;
 pub(crate) use self::metadata::layouts_of;
 pub use self::report::{BucketReport, BucketVerdict};
 pub use self::usage::{UsageReport, usage};

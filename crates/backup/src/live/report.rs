@@ -6,6 +6,7 @@ use eyrie_milvus::instance::Instance;
 use serde::Serialize;
 
 use super::archived::ArchivedFiles;
+use super::local_view::MisplacedFile;
 use crate::objects::milvus::MilvusBucket;
 use crate::wording::plural;
 
@@ -42,6 +43,9 @@ pub struct BucketReport {
     pub none_found: bool,
     /// The collections with damaged files.
     pub damaged: Vec<DamagedCollection>,
+    /// The missing files among them that are where another release of Milvus reads them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub misplaced: Vec<MisplacedFile>,
     /// Why the check is incomplete.
     pub unchecked: Vec<String>,
 }
@@ -80,6 +84,7 @@ impl BucketReport {
             files_elsewhere,
             none_found: files_checked > 0 && !is_any_found,
             damaged: Vec::new(),
+            misplaced: Vec::new(),
             unchecked: Vec::new(),
         };
         if instances.is_empty() {
@@ -117,6 +122,16 @@ impl BucketReport {
         })
     }
 
+    /// A sentence on the misplaced files, if there are any.
+    pub fn describe_misplaced(&self) -> Option<String> {
+        let first = self.misplaced.first()?;
+        Some(format!(
+            "this release of Milvus does not look where another one has put {}, such as {}",
+            plural(self.misplaced.len() as u64, "missing file"),
+            eyrie_text::printable(&first.found_at)
+        ))
+    }
+
     /// One sentence per damaged collection and per reason in `unchecked`; if intact, one that says so.
     pub fn lines(&self) -> Vec<String> {
         if self.verdict == BucketVerdict::Intact {
@@ -133,7 +148,12 @@ impl BucketReport {
         }
         let damaged = self.damaged.iter().map(ToString::to_string);
         let unchecked = self.unchecked.iter().map(|why| format!("the check of the bucket is incomplete: {why}"));
-        self.doubt_about_settings().into_iter().chain(damaged).chain(unchecked).collect()
+        self.doubt_about_settings()
+            .into_iter()
+            .chain(damaged)
+            .chain(self.describe_misplaced())
+            .chain(unchecked)
+            .collect()
     }
 }
 

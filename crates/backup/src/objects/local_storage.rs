@@ -28,10 +28,16 @@ pub(crate) struct Nesting {
 pub(crate) fn with_nested_files(bucket: &Bucket, known: Option<String>) -> Bucket {
     let Some(folder) = bucket.local_folder() else { return bucket.clone() };
     let mut subfolders = list_subfolders(&folder.to_string_lossy());
-    if let Some(known) = known.filter(|known| !subfolders.contains(known)) {
-        subfolders.push(known);
+    if let Some(known) = known {
+        subfolders.retain(|other| *other != known);
+        subfolders.insert(1, known);
     }
     bucket.with_subfolders(subfolders, may_be_nested)
+}
+
+/// The subfolder by Milvus's settings, or else the default one, of a bucket from [`with_nested_files`].
+pub(crate) fn first_subfolder(bucket: &Bucket) -> Option<String> {
+    bucket.subfolders().get(1).cloned()
 }
 
 /// The subfolder of a Milvus with these settings; `None` if they are unknown, or are not those of a local storage.
@@ -68,6 +74,11 @@ impl Nesting {
         let is_guessed = sure.is_none();
         let subfolder = sure.or(own).unwrap_or_else(|| DEFAULT_SUBFOLDER.to_owned());
         Some(Self { folder, subfolder, files: NestedFiles::of(catalog), is_guessed })
+    }
+
+    /// The subfolder, with a final slash.
+    pub(crate) fn subfolder(&self) -> &str {
+        &self.subfolder
     }
 
     /// Milvus's `localStorage.path`, if it sees the folder under another path than this process.

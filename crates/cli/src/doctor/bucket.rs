@@ -67,6 +67,16 @@ impl BucketCheck {
                    docs/runbooks/objects-lost.md."
                 .into(),
         });
+        let misplaced = report.describe_misplaced().map(|what| Finding {
+            severity: Severity::Critical,
+            kind: "bucket-misplaced",
+            about: "bucket".into(),
+            what,
+            then: match &self.heal_flags {
+                Some(flags) => format!("These files are not lost. Move them: eyrie backup heal {flags}"),
+                None => "These files are not lost. Use the release of Milvus that has written them.".into(),
+            },
+        });
         let damaged = report.damaged.iter().map(|collection| self.damaged(collection));
         let incomplete = report.unchecked.iter().map(|why| {
             let then = match report.roots.is_empty() {
@@ -75,7 +85,7 @@ impl BucketCheck {
             };
             unchecked(format!("The check of Milvus's bucket is incomplete: {why}"), then.into())
         });
-        doubt.into_iter().chain(damaged).chain(incomplete).collect()
+        doubt.into_iter().chain(misplaced).chain(damaged).chain(incomplete).collect()
     }
 
     /// The damaged files, for the end of the text.

@@ -27,14 +27,14 @@ pub(super) async fn prepare(shared: &Arc<Shared>, reporter: &Reporter) -> Result
              with the flag that is named for it."
         ));
     }
-    let title = match planned.copies.len() {
+    let title = match planned.copies.len() + planned.moves.len() {
         0 => "No file can be copied back".into(),
         count => format!("Heal {} in {}", plural(count as u64, "file"), planned.bucket),
     };
     let is_intact = !planned.has_work() && planned.losses.is_empty() && planned.unchecked.is_empty();
     let title = if is_intact { "Nothing to heal".into() } else { title };
     let plan = ActionPlan { action: ActionKind::Heal, title, lines: shorten(planned.lines()), warnings };
-    let details = hash_of(&(&planned.copies, &planned.losses));
+    let details = hash_of(&(&planned.copies, &planned.moves, &planned.losses));
     let has_work = planned.has_work();
 
     let shared = shared.clone();

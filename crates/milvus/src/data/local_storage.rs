@@ -13,7 +13,9 @@ use std::collections::BTreeSet;
 use crate::data::object::is_safe_path;
 use crate::ids::{SegmentId, canonical_number};
 use crate::metadata::catalog::Catalog;
+use crate::metadata::layout::Layout;
 use crate::metadata::rebuild::is_packed_index;
+use crate::release::{Release, ReleaseFault};
 
 /// The subfolder for the default of `localStorage.path`, which a container has wherever its volume is on the host.
 pub const DEFAULT_SUBFOLDER: &str = "var/lib/milvus/data/";
@@ -24,6 +26,29 @@ pub const MIGRATION_LOCK: &str = ".milvus-local-layout.lock";
 const NESTED_FOLDERS: [&str; 5] = ["insert_log", "text_log", "json_stats", "index_files", "index_v1"];
 /// Insert logs are written with Arrow from this storage version on.
 const ARROW_STORAGE_VERSION: i64 = 2;
+
+/// Where a Milvus reads the files that [may be nested](may_be_nested).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LocalLayout {
+    /// Under their names.
+    Plain,
+    /// The [`NestedFiles`] in the subfolder, and the others under their names.
+    Nested,
+    /// The keys and the folder disagree, or the keys name no exact release.
+    Unknown,
+}
+
+impl LocalLayout {
+    /// That of the release that has last started on these keys. `is_migrated`: the folder has a [`MIGRATION_LOCK`].
+    pub fn of(layout: &Layout, is_migrated: bool) -> Self {
+        match (is_nesting(layout), is_migrated) {
+            _ if layout.release() < Release::V3_0 => Self::Plain,
+            (true, false) => Self::Nested,
+            (false, true) => Self::Plain,
+            _ => Self::Unknown,
+        }
+    }
+}
 
 /// The files that Milvus 3.0.0 and 3.0.1 find only in the subfolder.
 #[derive(Clone, Debug)]
@@ -54,6 +79,11 @@ impl NestedFiles {
     }
 }
 
+/// Whether the release that has last started on these keys is known to nest files.
+pub fn is_nesting(layout: &Layout) -> bool {
+    layout.last_started.as_deref().is_some_and(|version| ReleaseFault::NestsLocalFiles.affects_version(version))
+}
+
 /// Whether any release may have the object with this name in a subfolder.
 pub fn may_be_nested(name: &str) -> bool {
     name.split_once('/').is_some_and(|(folder, _)| NESTED_FOLDERS.contains(&folder))
@@ -69,7 +99,7 @@ pub fn subfolder_of(local_path: &str) -> Option<String> {
 /// subfolder is the folder itself.
 pub fn list_subfolders(local_path: &str) -> Vec<String> {
     let own = subfolder_of(local_path).filter(|own| own != DEFAULT_SUBFOLDER);
-    [Some(String::new()), own, Some(DEFAULT_SUBFOLDER.to_owned())].into_iter().flatten().collect()
+    [Some(String::new()), Some(DEFAULT_SUBFOLDER.to_owned()), own].into_iter().flatten().collect()
 }
 
 #[cfg(test)]
@@ -96,7 +126,7 @@ mod tests {
 
     #[test]
     fn the_default_subfolder_is_tried_once() {
-        assert_eq!(list_subfolders("/srv/milvus/"), ["", "srv/milvus/", DEFAULT_SUBFOLDER]);
+        assert_eq!(list_subfolders("/srv/milvus/"), ["", DEFAULT_SUBFOLDER, "srv/milvus/"]);
         assert_eq!(list_subfolders("/var/lib/milvus/data"), ["", DEFAULT_SUBFOLDER]);
         assert_eq!(list_subfolders("/"), ["", DEFAULT_SUBFOLDER]);
     }

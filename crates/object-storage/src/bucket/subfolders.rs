@@ -39,6 +39,11 @@ impl Bucket {
         })
     }
 
+    /// What was passed to [`Bucket::with_subfolders`]; otherwise nothing.
+    pub fn subfolders(&self) -> &[String] {
+        self.shared.body.subfolders()
+    }
+
     /// Returns this bucket with each object under its real name.
     #[must_use]
     pub fn without_subfolders(&self) -> Self {
@@ -210,6 +215,10 @@ impl ObjectStore for Subfolders {
 
     fn without_subfolders(&self) -> Option<Arc<dyn ObjectStore>> {
         Some(self.inner.clone())
+    }
+
+    fn subfolders(&self) -> &[String] {
+        &self.places.subfolders
     }
 }
 
