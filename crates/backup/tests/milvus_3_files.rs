@@ -197,7 +197,7 @@ async fn rows_in_an_unknown_place_are_restored_there_also_after_a_restart_of_the
 
 #[tokio::test]
 async fn a_file_of_another_size_elsewhere_does_not_replace_a_lost_one() {
-    let mut local = Local::start("2.5.4").await;
+    let mut local = Local::start("3.0.2").await;
     local.add_segment_with_rows_at(&format!("copy/{INSERT_LOG}")).await;
     let binlogs = vec![Binlog { log_id: 7, entries_num: 10, log_size: 500, memory_size: 800, ..Binlog::default() }];
     let logs = FieldBinlog { binlogs, ..FieldBinlog::default() };
@@ -207,14 +207,51 @@ async fn a_file_of_another_size_elsewhere_does_not_replace_a_lost_one() {
 }
 
 #[tokio::test]
+async fn a_stray_file_does_not_replace_a_lost_one_of_a_release_whose_folders_are_known() {
+    let mut local = Local::start("2.6.20").await;
+    local.add_segment_with_rows_at(&format!("copy/{INSERT_LOG}")).await;
+    let job = local.describe_backup().await;
+
+    assert_ne!(take(&job).await.unwrap().holes, 0);
+
+    let catalog = open_without_keys(&job.archive).read_catalog().await.unwrap().catalog;
+    let index = read_index(&job.archive, &catalog).await.unwrap();
+    assert!(index.entries().all(|entry| !entry.source.as_str().starts_with("copy/")));
+}
+
+#[tokio::test]
+async fn a_stray_file_does_not_replace_a_lost_one_whose_segment_is_in_the_expected_folder() {
+    let mut local = Local::start("3.0.2").await;
+    local.add_segment_with_rows_at(&format!("copy/{INSERT_LOG}")).await;
+    local.write("insert_log/100/101/200/1/6", "other columns");
+
+    assert_ne!(take(&local.describe_backup().await).await.unwrap().holes, 0);
+}
+
+#[tokio::test]
+async fn archived_files_that_a_new_release_has_moved_are_restored_to_their_new_place() {
+    let moved = format!("a/{INSERT_LOG}");
+    let mut local = Local::start("3.0.2").await;
+    local.add_segment_with_rows_at(INSERT_LOG).await;
+    local.take_backup().await;
+    std::fs::remove_file(local.path("milvus").join(INSERT_LOG)).unwrap();
+    local.write(&moved, "rows");
+    local.etcd.put("by-dev/meta/session/version", "3.0.3").await;
+
+    local.restore(&local.take_backup().await).await;
+
+    assert_eq!(list_logs(&local.path("target")).await, [moved.as_str(), INSERT_LOG, STATS_LOG]);
+}
+
+#[tokio::test]
 async fn a_stray_copy_of_a_lost_file_that_the_archive_has_is_not_archived() {
-    let mut first = Local::start("2.6.20").await;
+    let mut first = Local::start("3.0.3").await;
     first.add_segment_with_rows_at(INSERT_LOG).await;
     first.take_backup().await;
     std::fs::remove_file(first.path("milvus").join(INSERT_LOG)).unwrap();
 
     // A new timeline compares all objects again.
-    let mut second = Local { dir: first.dir, ..Local::start("2.6.19").await };
+    let mut second = Local { dir: first.dir, ..Local::start("3.0.2").await };
     second.add_segment_with_rows_at(&format!("copy/{INSERT_LOG}")).await;
     let job = second.describe_backup().await;
     take(&job).await.unwrap();

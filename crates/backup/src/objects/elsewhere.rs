@@ -8,6 +8,8 @@ pub(crate) const INSERT_LOGS: &str = "insert_log";
 const LOGICAL_BACKUP: &str = "binlogs";
 /// The name of an insert log has the IDs of its collection, partition, segment and field, and its own.
 const INSERT_LOG_IDS: usize = 5;
+/// The first three of them name the segment.
+const SEGMENT_IDS: usize = 3;
 
 /// Where the object would be expected that the file at `path` is named after; `None` if it is there, or is no such
 /// file. `prefix` is that of Milvus's root path.
@@ -16,6 +18,12 @@ pub(crate) fn expected_path(prefix: &str, path: &str) -> Option<String> {
     let name = name_by_ids(below).or_else(|| name_without_subfolder(below))?;
     let is_elsewhere = name != below && !below.split('/').any(|part| part == LOGICAL_BACKUP);
     is_elsewhere.then(|| format!("{prefix}{name}"))
+}
+
+/// The folder of the logs of one class and segment in which the object at `path` is, with a final slash.
+pub(crate) fn segment_folder<'p>(prefix: &str, path: &'p str) -> Option<&'p str> {
+    let (slash, _) = path.strip_prefix(prefix)?.match_indices('/').nth(SEGMENT_IDS)?;
+    path.get(..=prefix.len() + slash)
 }
 
 /// Its IDs identify an insert log in any folder, except in that of another class.

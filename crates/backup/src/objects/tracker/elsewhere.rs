@@ -6,15 +6,19 @@
 //! ```
 //! Nothing tells whether Milvus reads that file, or has lost its own. So the archive gets both names, and a restore
 //! writes both. The real name comes first: the expected one then completes its revisions like any other object.
+//!
+//! Only a release that [may use other folders](References::may_use_other_folders) is searched. A change to such a
+//! release causes a search, too, since it may have moved files that are archived.
 
 use eyrie_archive::Revision;
+use eyrie_milvus::References;
 use eyrie_milvus::object::is_written_again;
 use eyrie_paged::{PagedMap, PagedSet};
 
 use super::{FullListing, ObjectTracker, Recheck};
-use crate::objects::elsewhere::expected_path;
+use crate::objects::elsewhere::{expected_path, segment_folder};
 
-/// By the expected path: the real one, and the size. `None` if files of different sizes have that name.
+/// By the expected path: the real one, and the size. `None` if no file of that name can stand for the object.
 type RealPaths = PagedMap<String, Option<(String, u64)>>;
 
 /// The state of the searches.
@@ -29,11 +33,18 @@ pub(super) struct Elsewhere {
     is_search_wanted: bool,
     is_search_running: bool,
     has_searched: bool,
-    /// The first revision that waits for the search, because the index has objects under two names.
+    /// The first revision that waits for the search: the index has objects under two names, or the release is new.
     held_since: Option<Revision>,
+    has_second_names: bool,
+    /// The version of each Milvus.
+    releases: Vec<Option<String>>,
 }
 
 impl Elsewhere {
+    pub(super) fn new(milvus: &[References]) -> Self {
+        Self { releases: milvus.iter().map(|one| one.last_started().map(str::to_owned)).collect(), ..Self::default() }
+    }
+
     /// Whether it is still unknown if the real names that an earlier run has archived are in use.
     pub(super) fn is_undecided(&self) -> bool {
         self.held_since.is_some()
@@ -52,7 +63,8 @@ impl ObjectTracker {
         let has_searched = self.elsewhere.has_searched;
         let is_new = self.open.read(path, |open| open.misses == 0 && (open.is_holding || !has_searched));
         let was_never_found = is_new == Some(true) && self.content(path).is_none();
-        if was_never_found && self.elsewhere.example.is_none() && self.is_irreplaceable(path) {
+        let is_unknown = self.elsewhere.example.is_none() && self.may_use_other_folders();
+        if was_never_found && is_unknown && self.is_irreplaceable(path) {
             self.elsewhere.is_search_wanted = true;
         }
     }
@@ -82,7 +94,9 @@ impl ObjectTracker {
     /// Begins to archive everything if the listing has a required object elsewhere.
     pub(crate) fn take_search(&mut self, listed: &FullListing) {
         self.elsewhere.is_search_running = false;
-        let held_since = self.elsewhere.held_since.take();
+        // A listing that began before a revision was held says nothing about it.
+        let is_current = !self.elsewhere.is_search_wanted;
+        let held_since = self.elsewhere.held_since.take_if(|_| is_current);
         let real_paths = self.find_real_paths(listed);
 
         let absent = real_paths.keys().filter(|path| !listed.contains_key(path));
@@ -92,15 +106,19 @@ impl ObjectTracker {
         });
         let needed = needed.min();
         // After a restore, an object has both names.
-        let known = held_since.and_then(|since| Some((since, self.find_required(&real_paths)?)));
+        let is_in_use = |path: &String| {
+            real_paths.contains_key(path) && (self.elsewhere.has_second_names || !listed.contains_key(path))
+        };
+        let known = held_since.and_then(|since| Some((since, self.required_paths().find(is_in_use)?)));
 
         if let Some((since, path)) = needed.into_iter().chain(known).min() {
             self.elsewhere.example = Some(path);
-            self.elsewhere.is_search_wanted = false;
+            self.elsewhere.is_search_wanted = self.elsewhere.is_undecided();
             self.await_full_listing(since);
             self.recheck(Recheck::Needed);
         }
         if let Some(since) = held_since {
+            self.elsewhere.has_second_names = false;
             self.release(since);
             self.release_unnamed();
         }
@@ -119,19 +137,46 @@ impl ObjectTracker {
         (is_meant && self.is_marked_used(&real)).then_some(real)
     }
 
-    /// Whether this recorded file has the name of an object in use.
-    pub(super) fn is_second_name(&self, path: &str) -> bool {
-        self.expected_path_of(path).is_some_and(|path| self.is_marked_used(&path) || self.open.contains_key(&path))
+    /// Whether any file can stand for an object of another name.
+    pub(super) fn may_use_other_folders(&self) -> bool {
+        self.milvus.iter().any(References::may_use_other_folders)
+    }
+
+    /// Whether this recorded file is in use, and has the name of an object in use.
+    pub(super) fn is_second_name(&self, real: &str) -> bool {
+        let is_needed = |path: String| self.is_marked_used(&path) || self.open.contains_key(&path);
+        self.expected_path_of(real).is_some_and(is_needed) && self.is_marked_used(real)
+    }
+
+    /// Makes this revision wait for a search if another release has started, which may have moved files.
+    pub(super) fn note_release(&mut self, revision: Revision) {
+        let mut may_have_moved = false;
+        for (known, milvus) in self.elsewhere.releases.iter_mut().zip(&self.milvus) {
+            if known.as_deref() != milvus.last_started() {
+                may_have_moved |= known.is_some() && milvus.may_use_other_folders();
+                *known = milvus.last_started().map(str::to_owned);
+            }
+        }
+        if may_have_moved && self.elsewhere.example.is_none() {
+            self.hold_for_search(revision);
+        }
     }
 
     /// An earlier run may have found objects elsewhere. Their real names stay in use until a search has decided.
     pub(super) fn await_search(&mut self) {
         self.is_release_pending = true;
-        if self.elsewhere.held_since.is_none() {
-            self.elsewhere.held_since = Some(self.began_at);
-            self.elsewhere.is_search_wanted = true;
-            self.hold(self.began_at);
+        if !std::mem::replace(&mut self.elsewhere.has_second_names, true) {
+            self.hold_for_search(self.began_at);
         }
+    }
+
+    fn hold_for_search(&mut self, since: Revision) {
+        let earlier = self.elsewhere.held_since;
+        let first = earlier.map_or(since, |earlier| earlier.min(since));
+        self.elsewhere.held_since = Some(first);
+        self.elsewhere.is_search_wanted = true;
+        self.hold(first);
+        earlier.into_iter().for_each(|earlier| self.release(earlier));
     }
 
     /// Takes the real paths from a listing of everything, and tries the deferred objects again.
@@ -194,6 +239,7 @@ impl ObjectTracker {
         for (real, stamp) in listed.iter() {
             let Some(path) = self.expected_path_of(&real) else { continue };
             let only = match all.get(&path) {
+                _ if self.is_stray(&path, listed) => None,
                 Some(earlier) => earlier.filter(|(_, len)| *len == stamp.len),
                 None => Some((real, stamp.len)),
             };
@@ -202,12 +248,22 @@ impl ObjectTracker {
         all
     }
 
+    /// Whether a file elsewhere is no proof of this object: its key states no size, and Milvus has written other logs
+    /// of its segment to the expected folder.
+    fn is_stray(&self, path: &str, listed: &FullListing) -> bool {
+        let prefix = self.milvus.first().map(|one| one.objects_at().prefix()).unwrap_or_default();
+        let Some(folder) = segment_folder(&prefix, path) else { return false };
+        let has_size = self.open.read(path, |open| open.len).flatten().is_some();
+        !has_size && listed.iter_from(folder).next().is_some_and(|(first, _)| first.starts_with(folder))
+    }
+
     fn find_required(&self, real_paths: &RealPaths) -> Option<String> {
         self.required_paths().find(|path| real_paths.contains_key(path))
     }
 
     fn expected_path_of(&self, real: &str) -> Option<String> {
-        expected_path(&self.milvus.first()?.objects_at().prefix(), real)
+        let first = self.milvus.first().filter(|_| self.may_use_other_folders())?;
+        expected_path(&first.objects_at().prefix(), real)
     }
 
     fn is_irreplaceable(&self, path: &str) -> bool {

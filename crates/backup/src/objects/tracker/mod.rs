@@ -104,6 +104,7 @@ impl ObjectTracker {
     /// A tracker that knows the archive's index and no metadata yet.
     pub fn new(milvus: Vec<References>, known: Known) -> Self {
         let Known { timeline, recorded, used_since, damaged, absences } = known;
+        let elsewhere = Elsewhere::new(&milvus);
         Self {
             milvus,
             timeline,
@@ -128,7 +129,7 @@ impl ObjectTracker {
             is_release_pending: false,
             partial: None,
             unexplained: Unexplained::default(),
-            elsewhere: Elsewhere::default(),
+            elsewhere,
         }
     }
 
@@ -152,7 +153,7 @@ impl ObjectTracker {
         self.milvus = all;
 
         self.is_release_pending = true;
-        if self.recorded.keys().any(|path| self.is_second_name(&path)) {
+        if self.may_use_other_folders() && self.recorded.keys().any(|path| self.is_second_name(&path)) {
             self.await_search();
         }
         self.note_doubt(at, true);

@@ -94,6 +94,7 @@ impl ObjectTracker {
             self.note_unneeded(&path);
         }
 
+        self.note_release(revision);
         self.note_doubt(revision, read.may_name_objects);
         if self.absences.count() <= ABSENCES_CHECKED_ALWAYS {
             self.end_absences();

@@ -177,7 +177,7 @@ pub(super) fn wanted(found: &[MilvusInstance], archived: &ArchivedObjects<'_>) -
     let is_elsewhere = |entry: Entry| {
         expected_path(&prefix, entry.source.as_str()).is_some_and(|path| wanted.contains_key(path.as_str()))
     };
-    if has_doubt || used().any(is_elsewhere) {
+    if has_doubt || references().any(References::may_use_other_folders) && used().any(is_elsewhere) {
         let object = WantedObject { len: None, is_required: true, owner: owners.add("Milvus".into()) };
         for entry in used() {
             // the object of that name is written to this very place

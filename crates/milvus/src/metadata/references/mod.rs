@@ -37,6 +37,7 @@ use crate::metadata::layout::{is_known, version_in};
 use crate::metadata::rebuild::is_derived;
 use crate::metadata::roots::Roots;
 use crate::metadata::value::{BadValue, SegmentState};
+use crate::release::Release;
 
 /// The objects that the metadata of one deployment currently references.
 #[derive(Clone, Debug, PartialEq)]
@@ -63,6 +64,7 @@ pub struct References {
     unparsed_keys: BTreeMap<Vec<u8>, UnparsedKey>,
     /// Unsupported releases, by the key that contains the version.
     unknown_releases: BTreeMap<Key, String>,
+    last_started: Option<String>,
 }
 
 /// A referenced object.
@@ -190,6 +192,7 @@ impl References {
             json_format_of: BTreeMap::new(),
             unparsed_keys: BTreeMap::new(),
             unknown_releases: BTreeMap::new(),
+            last_started: None,
         }
     }
 
@@ -215,6 +218,9 @@ impl References {
         match version_in(&key, value).filter(|version| !is_known(version)) {
             Some(version) => drop(self.unknown_releases.insert(key.clone(), version)),
             None => drop(self.unknown_releases.remove(&key)),
+        }
+        if key == Key::Release {
+            self.last_started = version_in(&key, value);
         }
         let (before, json) = (self.is_in_use(&key), self.newest_json());
         let had_manifest = self.has_manifest(&key);
@@ -253,6 +259,9 @@ impl References {
         let Ok(key) = Key::parse(&self.roots, raw) else { return Change::default() };
         let json = self.newest_json();
         self.unknown_releases.remove(&key);
+        if key == Key::Release {
+            self.last_started = None;
+        }
         let unneeded = if self.is_in_use(&key) { self.depend_on(&key) } else { Vec::new() };
         self.forget(&key);
         let mut change = Change { unneeded, ..self.exchange(Referrer::of(&key), Vec::new()) };
@@ -317,6 +326,21 @@ impl References {
     /// An unsupported release whose keys can be parsed, but may have another meaning.
     pub fn unknown_release(&self) -> Option<&str> {
         self.unknown_releases.values().next().map(String::as_str)
+    }
+
+    /// The version of the release that has last started, if it is recorded.
+    pub fn last_started(&self) -> Option<&str> {
+        self.last_started.as_deref()
+    }
+
+    /// Whether this Milvus may read an object in another folder below its root than the name says. Releases before 3.0
+    /// do not. Nor does 3.0.0 in a bucket; with local storage, it has [a subfolder](crate::local_storage).
+    pub fn may_use_other_folders(&self) -> bool {
+        let may_differ = |version: &str| match version {
+            "3.0.0" => self.objects_at.is_folder(),
+            _ => version.parse::<Release>().is_ok_and(|release| release >= Release::V3_0),
+        };
+        self.unknown_release().is_some() || self.last_started().is_some_and(may_differ)
     }
 
     /// Why Milvus may need more objects than these; `None` if everything is understood.
