@@ -13,6 +13,7 @@ mod column_group;
 mod file;
 mod file_footers;
 mod key_scan;
+mod nested;
 mod restore_rows;
 mod rewrite;
 mod source;

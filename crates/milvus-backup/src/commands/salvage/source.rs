@@ -9,6 +9,7 @@ use eyrie_milvus::{LogKind, ObjectName};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use futures::TryStreamExt;
 
+use super::nested::with_moved_rows;
 use super::{FoundSegment, Logs};
 use crate::config::{Provider, Settings, StorageSettings};
 use crate::limits::SALVAGE_LOGS_MAX;
@@ -113,7 +114,7 @@ impl Source {
     /// # Errors
     /// As [`Bucket::open`].
     pub fn over(settings: StorageSettings) -> Result<Source> {
-        let bucket = settings.open()?;
+        let bucket = with_moved_rows(settings.open()?);
         Ok(Source { settings, bucket })
     }
 
