@@ -84,6 +84,9 @@ pub(crate) struct SubmittedImport {
     /// Number of imported rows, once completed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) rows: Option<u64>,
+    /// Number of rows that Milvus was given, if it is exact. A later run may be unable to select them again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) selected: Option<u64>,
     /// The other segments of the same import.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) with: Vec<i64>,
@@ -218,10 +221,21 @@ impl Journal {
         self.begin(head).await
     }
 
-    /// Records the state of an import, under its first segment id.
+    /// Records an import before it is started, with the number of its rows if that is exact.
+    pub(crate) async fn announce(&self, segments: &[i64], selected: Option<u64>) -> Result<()> {
+        self.record(segments, SubmittedImport { selected, ..SubmittedImport::default() }).await
+    }
+
+    /// Records the state of an import.
     pub(crate) async fn hand(&self, segments: &[i64], task: Option<&str>, rows: Option<u64>) -> Result<()> {
+        let earlier = segments.first().and_then(|first| lock(&self.segments).get(first).cloned()).unwrap_or_default();
+        self.record(segments, SubmittedImport { task: task.map(str::to_owned), rows, ..earlier }).await
+    }
+
+    /// Writes the entry of an import under its first segment id.
+    async fn record(&self, segments: &[i64], import: SubmittedImport) -> Result<()> {
         let Some((first, with)) = segments.split_first() else { return Ok(()) };
-        let handed = SubmittedImport { task: task.map(str::to_owned), rows, with: with.to_vec() };
+        let handed = SubmittedImport { with: with.to_vec(), ..import };
         self.write(&key(*first), &handed).await?;
         lock(&self.segments).insert(*first, handed);
         Ok(())

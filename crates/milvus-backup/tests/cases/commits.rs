@@ -49,6 +49,28 @@ async fn a_row_whose_key_the_collection_has_is_left_out() {
 }
 
 #[tokio::test]
+async fn a_resumed_import_must_add_the_rows_that_the_first_run_has_selected() {
+    for is_blind in [false, true] {
+        let world = world_of_version("v3.0.0").await;
+        world.fake_milvus.add_segments("birds", &[Segment { logs: vec![rows(1..3)], deletes: Vec::new() }]).await;
+        world.created_as("one", Format::Binlog).await;
+        world.fake_milvus.add("birds", &[]).await;
+        world.fake_milvus.index_and_load("birds");
+        world.fake_milvus.insert_now("birds", 2, 99);
+        world.fake_milvus.goes_blind(is_blind);
+        let options = Options { skip_create_collection: true, ..Options::default() };
+        world.fake_milvus.withhold_import_states(true);
+        assert_eq!(world.restore("one", &options).await.unwrap().failed.len(), 1);
+        world.fake_milvus.withhold_import_states(false);
+
+        let failed = world.restore("one", &options).await.unwrap().failed;
+
+        assert_eq!(failed.len(), usize::from(is_blind), "{failed:?}");
+        assert!(failed.iter().all(|(_, failure)| failure.what.contains("instead of 1")), "{failed:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_restore_commits_its_imports_where_milvus_does_not() {
     let world = world_of_version("v3.0.0").await;
     world.fake_milvus.add("birds", &[(4, 0)]).await;

@@ -94,6 +94,7 @@ struct State {
     replicates: bool,
     /// The imports that wait for their commit.
     uncommitted: Vec<i64>,
+    withholds_import_states: bool,
     /// Binlogs in a segment's folder that do not belong to it.
     uncounted: Vec<String>,
     /// Collection IDs by alias.

@@ -44,6 +44,11 @@ impl FakeMilvus {
         self.state.lock().unwrap().replicates = true;
     }
 
+    /// Sets whether requests for the state of an import are refused.
+    pub(crate) fn withhold_import_states(&self, withholds: bool) {
+        self.state.lock().unwrap().withholds_import_states = withholds;
+    }
+
     /// Lists an import that waits for its commit.
     pub(crate) fn leave_uncommitted(&self, job: i64) {
         self.state.lock().unwrap().uncommitted.push(job);
@@ -132,6 +137,9 @@ async fn create(State(fake_milvus): State<FakeMilvus>, body: String) -> String {
 async fn state(State(fake_milvus): State<FakeMilvus>, body: String) -> String {
     let body: Value = serde_json::from_str(&body).unwrap();
     let job: i64 = body["jobId"].as_str().unwrap().parse().unwrap();
+    if fake_milvus.state.lock().unwrap().withholds_import_states {
+        return json!({ "code": 1, "message": "service not ready" }).to_string();
+    }
     let is_uncommitted = fake_milvus.state.lock().unwrap().uncommitted.contains(&job);
     let data = match &fake_milvus.state.lock().unwrap().imports[&job] {
         Ok(_) if is_uncommitted => json!({ "state": "Uncommitted", "progress": 99 }),

@@ -65,11 +65,6 @@ impl Conversion {
         self.times.is_some() || needs_commit_time || self.fields.iter().any(is_obstacle)
     }
 
-    /// Whether an import that an earlier run has started may have fewer rows than this run selects.
-    pub(super) fn may_have_left_out_rows(&self) -> bool {
-        self.times.as_ref().is_some_and(|times| times.may_have_left_out_rows)
-    }
-
     /// The storage version in which Milvus gets a segment.
     pub(super) fn storage_version_of(&self, segment: &SegmentBackup) -> i64 {
         if self.is_needed_for(segment) { 0 } else { segment.storage_version }

@@ -31,6 +31,8 @@ pub(super) struct Import<'i> {
     pub(super) storage_version: i64,
     /// Skip rows and deletes after this hybrid timestamp.
     pub(super) until: Option<u64>,
+    /// The number of rows that it must add, if that is exact.
+    pub(super) rows: Option<u64>,
 }
 
 /// State of an import.
@@ -45,7 +47,7 @@ pub(super) struct Imported {
 impl Run<'_> {
     /// Starts an import and waits until it completes; returns the number of imported rows.
     pub(super) async fn run_import(&self, item: &Item, journal: &Journal, import: &Import<'_>) -> Result<u64> {
-        journal.hand(&import.segments, None, None).await?;
+        journal.announce(&import.segments, import.rows).await?;
         let begun = match self.milvus.version() >= REST_IMPORTS {
             true => self.start_by_rest(item, import).await,
             false => self.start(item, import).await,

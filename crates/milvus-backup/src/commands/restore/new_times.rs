@@ -33,8 +33,6 @@ pub(super) struct NewTimes {
     present: BTreeMap<i64, Rows>,
     /// Whether those rows are left out.
     omits_present: bool,
-    /// Whether an earlier run may have left out such rows. They cannot be told from those that it has imported.
-    pub(super) may_have_left_out_rows: bool,
     /// Older rows have outlived the collection's TTL, and a new timestamp would bring them back.
     pub(super) expired_before: u64,
 }
@@ -81,7 +79,7 @@ impl Run<'_> {
 
     /// Reads the timestamps of all rows, if the journal says that they get new ones.
     pub(super) async fn read_new_times(&self, item: &Item, journal: &Journal) -> Result<Option<NewTimes>> {
-        let Some(Head { rows_from: Some(first), ttl_secs, is_bounded, .. }) = journal.head() else { return Ok(None) };
+        let Some(Head { rows_from: Some(first), ttl_secs, .. }) = journal.head() else { return Ok(None) };
         let ttl_ms = ttl_secs.unwrap_or(u64::MAX).saturating_mul(1000);
         let expired_before = HybridTs::from_unix_ms(HybridTs(first).unix_ms().saturating_sub(ttl_ms)).0;
 
@@ -111,8 +109,7 @@ impl Run<'_> {
         }
 
         let old = old.into_iter().collect();
-        let may_have_left_out_rows = omits_present && is_bounded;
-        Ok(Some(NewTimes { first, old, present, omits_present, may_have_left_out_rows, expired_before }))
+        Ok(Some(NewTimes { first, old, present, omits_present, expired_before }))
     }
 
     /// Asks the collection for the keys of the segments whose import has not begun.

@@ -88,8 +88,7 @@ impl Run<'_> {
                 let live = self.select_for_conversion(item, segment, l0, conversion).await?;
                 let is_needed = batch.earlier.is_none() && live.alive > 0;
                 let paths = if is_needed { Some(self.convert(item, segment, &live, conversion).await?) } else { None };
-                let least = if batch.earlier.is_some() && conversion.may_have_left_out_rows() { 0 } else { live.alive };
-                return Ok((least..=live.alive, paths));
+                return Ok((live.alive..=live.alive, paths));
             }
             let selection = self.select_rows(item, segment, l0).await?;
             let is_needed = batch.earlier.is_none() && !selection.is_empty();
@@ -97,7 +96,9 @@ impl Run<'_> {
             Ok::<_, Error>((selection.rows(), paths))
         });
         let (ranges, files): (Vec<_>, Vec<_>) = segments.buffered(RESTORE_LOGS_READ).try_collect().await?;
-        let expected = sum(ranges.into_iter());
+        // Rows that an earlier run has left out cannot be told from those that it has imported.
+        let selected = batch.earlier.as_ref().and_then(|handed| handed.selected);
+        let expected = selected.map_or_else(|| sum(ranges.into_iter()), |rows| rows..=rows);
         if expected.start() != expected.end() {
             journal.change(|head| head.is_bounded = true).await?;
         }
@@ -115,6 +116,7 @@ impl Run<'_> {
                     segments: ids.clone(),
                     storage_version: first.map(|segment| conversion.storage_version_of(segment)).unwrap_or_default(),
                     until: first.and_then(|segment| find_limit(item, segment, conversion)),
+                    rows: (expected.start() == expected.end()).then_some(*expected.end()),
                 };
                 let _turn = self.imports.acquire().await;
                 self.run_import(item, journal, &import).await?
