@@ -1,7 +1,6 @@
 //! Asks Milvus for the ID of a collection's dynamic field. Only its management API shows that field.
 
-use eyrie_api::milvus as pb;
-use eyrie_milvus::logical::{CollectionName, MAX_FIELD_ID};
+use eyrie_milvus::logical::CollectionName;
 use eyrie_object_storage::bucket::cause;
 use serde_json::Value;
 
@@ -9,11 +8,6 @@ use super::http;
 use crate::config::{MilvusSettings, Tls};
 use crate::limits::MILVUS_CALL_LIMIT;
 use crate::{Error, ErrorKind, Result};
-
-/// The highest ID that a field has had; 0 before Milvus 3.0, which drops no fields.
-pub(crate) fn find_max_field_id(properties: &[pb::KeyValuePair]) -> i64 {
-    properties.iter().find(|pair| pair.key == MAX_FIELD_ID).and_then(|pair| pair.value.parse().ok()).unwrap_or(0)
-}
 
 /// Returns the ID of the field.
 ///

@@ -2,14 +2,20 @@
 
 use std::collections::BTreeSet;
 
+use eyrie_milvus::binlog::{self, Descriptor, EventKind, Physical, Values};
+use eyrie_milvus::logical::meta::KeyValue;
+use eyrie_milvus::logical::meta_files::FULL;
+use eyrie_milvus::logical::{BackupName, MetaFiles};
 use eyrie_milvus_backup::ErrorKind;
 use eyrie_milvus_backup::restore::Options;
 use futures::TryStreamExt;
 
 use super::newer::world_of_version;
-use crate::environment::suffix;
+use crate::environment::{World, suffix};
 
 const TTL: &str = "collection.ttl.seconds";
+const VARCHAR: i32 = 21;
+const JSON: i32 = 23;
 
 #[tokio::test]
 async fn properties_that_describe_the_original_collection_are_not_restored() {
@@ -63,6 +69,57 @@ async fn rows_for_a_collection_that_has_dropped_a_field_get_the_id_of_its_dynami
     let converted = keys.iter().filter(|key| key.starts_with("restore-temp-"));
     let fields: BTreeSet<&str> = converted.filter_map(|key| key.rsplit('/').nth(1)).collect();
     assert_eq!(fields, BTreeSet::from(["0", "1", "100", "101", "103"]));
+}
+
+/// A backup `one` without the ID of its dynamic field 103. The dropped field 102 has this type.
+async fn world_with_dropped_field(data_type: i32) -> World {
+    let mut world = world_of_version("3.0.0").await;
+    world.settings.keep_temp_files = true;
+    world.fake_milvus.add("birds", &[(4, 0)]).await;
+    world.fake_milvus.edit_schema("birds", |schema| schema.enable_dynamic_field = true);
+    let info = world.fake_milvus.stored("birds").2[0];
+    let (collection, partition, segment) = (info.collection_id, info.partition_id, info.segment_id);
+    for (field, data_type, value) in [(102, data_type, "{}"), (103, JSON, r#"{"extra":1}"#)] {
+        let at = Descriptor { collection, partition, segment, field, from: 1, to: 2, data_type };
+        let values = Values::Texts(vec![value.as_bytes().to_vec(); 2]);
+        for log in [1, 2] {
+            let key = format!("insert_log/{collection}/{partition}/{segment}/{field}/{}", field * 10 + log);
+            let file = binlog::log(&at, EventKind::Insert, Physical::Text, &values).unwrap();
+            world.fake_milvus.bucket().put(&key, file).await.unwrap();
+        }
+    }
+
+    let mut info = world.create("one").await.unwrap().info;
+    info.collection_backups[0].properties.push(KeyValue { key: "max_field_id".into(), value: "103".into() });
+    let name = BackupName::parse("one").unwrap();
+    let bucket = world.clients.store.bucket();
+    bucket.delete(&name.manifest()).await.unwrap();
+    bucket.put(&name.meta(FULL), MetaFiles::of(&info).full).await.unwrap();
+    world
+}
+
+#[tokio::test]
+async fn the_binlogs_tell_the_id_of_the_dynamic_field_that_a_backup_lacks() {
+    let world = world_with_dropped_field(VARCHAR).await;
+
+    let restored = world.restore("one", &suffix("_r")).await.unwrap();
+
+    assert!(restored.failed.is_empty(), "{:?}", restored.failed);
+    let bucket = world.fake_milvus.bucket();
+    let keys: Vec<String> = bucket.list("").map_ok(|file| file.key).try_collect().await.unwrap();
+    let is_dynamic = |key: &&String| key.starts_with("restore-temp-") && key.rsplit('/').nth(1) == Some("102");
+    let file = bucket.read(keys.iter().find(is_dynamic).unwrap()).await.unwrap();
+    assert_eq!(binlog::read_values(&file, 102).unwrap(), Values::Texts(vec![br#"{"extra":1}"#.to_vec(); 2]));
+}
+
+#[tokio::test]
+async fn a_dropped_json_field_is_not_restored_as_the_dynamic_one() {
+    let world = world_with_dropped_field(JSON).await;
+
+    let failure = world.restore("one", &suffix("_r")).await.unwrap_err();
+
+    assert!(failure.what.contains("field IDs [102, 103]"), "{failure}");
+    assert!(!world.fake_milvus.rows().contains_key("birds_r"));
 }
 
 #[tokio::test]

@@ -8,12 +8,12 @@ use eyrie_milvus::catalog::DEFAULT_DATABASE;
 use eyrie_milvus::grants::{Grant, StoredGrants};
 use eyrie_milvus::ids::{CollectionId, DatabaseId, PartitionId, TaskId};
 use eyrie_milvus::imports::{Import, ImportKeys};
-use eyrie_milvus::logical::CollectionName;
 use eyrie_milvus::logical::meta::{
     ALL_PARTITIONS, CollectionBackup, CollectionSchema, DatabaseBackup, IndexInfo, KeyValue, PartitionBackup,
     SegmentBackup,
 };
 use eyrie_milvus::logical::stored_segments::{STORAGE_WITH_MANIFEST, StoredSegments};
+use eyrie_milvus::logical::{CollectionName, find_max_field_id};
 use eyrie_milvus::value::TOMBSTONE;
 use eyrie_milvus::{Key, Roots, Value, proto};
 use prost::Message;
@@ -134,7 +134,8 @@ impl<'k> StoredMetadata<'k> {
         let database = self.database(database);
         let mut parts = self.parts(id)?;
         let is_external = !parts.schema.external_source.is_empty();
-        let schema = user_schema(std::mem::take(&mut parts.schema));
+        let max_field_id = find_max_field_id(&pairs(&parts.info.properties));
+        let schema = user_schema(std::mem::take(&mut parts.schema), max_field_id);
         let index_infos = parts.take_indexes(&schema);
         let stored = parts.load.as_ref();
         let load = stored.map(|load| LoadSettings::new(&schema, load.replicas, &parts.resource_groups, &load.fields));
@@ -351,7 +352,8 @@ impl ArchivedCollection {
 }
 
 /// The schema as Milvus's API returns it: without system fields, and with the plain names of fields in structs.
-fn user_schema(mut stored: pb::CollectionSchema) -> CollectionSchema {
+/// It has the dynamic field only if the other IDs do not imply that of this field.
+fn user_schema(mut stored: pb::CollectionSchema, max_field_id: i64) -> CollectionSchema {
     let dynamic_id = stored.fields.iter().filter(|field| field.is_dynamic).map(|field| field.field_id).max();
     stored.enable_dynamic_field |= dynamic_id.is_some();
     stored.fields.retain(|field| field.field_id >= USER_FIELD_MIN && !field.is_dynamic);
@@ -372,7 +374,7 @@ fn user_schema(mut stored: pb::CollectionSchema) -> CollectionSchema {
     }
 
     let mut described = schema::schema(stored);
-    if let Some(id) = dynamic_id {
+    if let Some(id) = dynamic_id.filter(|id| described.is_dynamic_id_ambiguous(max_field_id.max(*id))) {
         described.set_dynamic_field(id);
     }
     described
@@ -401,12 +403,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_dynamic_field_keeps_its_id_after_the_drop_of_an_earlier_field() {
-        for (id, field_count) in [(101, 1), (102, 2)] {
+    fn the_dynamic_field_keeps_its_id_after_the_drop_of_another_field() {
+        for (id, max_field_id, field_count) in [(101, 101, 1), (102, 0, 2), (101, 102, 2)] {
             let key = pb::FieldSchema { field_id: 100, ..pb::FieldSchema::default() };
             let dynamic = pb::FieldSchema { field_id: id, is_dynamic: true, ..pb::FieldSchema::default() };
 
-            let schema = user_schema(pb::CollectionSchema { fields: vec![key, dynamic], ..Default::default() });
+            let schema =
+                user_schema(pb::CollectionSchema { fields: vec![key, dynamic], ..Default::default() }, max_field_id);
 
             let stored = schema.list_stored_fields().into_iter().find(|field| field.is_dynamic).unwrap();
             assert_eq!((stored.field_id, schema.fields.len()), (id, field_count));

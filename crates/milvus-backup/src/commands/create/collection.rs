@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use eyrie_api::milvus as pb;
-use eyrie_milvus::logical::CollectionName;
 use eyrie_milvus::logical::manifest::Object;
 use eyrie_milvus::logical::meta::{ALL_PARTITIONS, CollectionBackup, IndexInfo, PartitionBackup};
+use eyrie_milvus::logical::{CollectionName, find_max_field_id};
 
 use super::segments::Copied;
 use super::{Run, Strategy};
@@ -92,9 +92,10 @@ impl Run<'_> {
 
         let indexes = self.milvus.indexes(&db_name, &collection_name).await?;
         let mut schema = schema::schema(schema);
+        let properties = schema::pairs(described.properties);
         // A backup for a standby reads the field from etcd.
         let needs_dynamic_id = !self.is_export && !self.options.for_standby;
-        if needs_dynamic_id && schema.is_dynamic_id_ambiguous(dynamic_field::find_max_field_id(&described.properties)) {
+        if needs_dynamic_id && schema.is_dynamic_id_ambiguous(find_max_field_id(&properties)) {
             let id = dynamic_field::read_id(&self.settings.milvus, name, described.collection_id).await?;
             schema.set_dynamic_field(id);
         }
@@ -111,7 +112,7 @@ impl Run<'_> {
             index_infos,
             load_state: self.load_state(name, &[]).await?,
             partition_backups: self.partitions(name).await?,
-            properties: schema::pairs(described.properties),
+            properties,
             db_id: described.db_id,
             created_timestamp: described.created_timestamp,
             virtual_channel_names: described.virtual_channel_names,

@@ -12,7 +12,7 @@ use eyrie_milvus::ReleaseFault;
 use eyrie_milvus::binlog::{Column, Descriptor, FieldReader, Values};
 use eyrie_milvus::ids::FieldId;
 use eyrie_milvus::logical::meta::{CollectionSchema, FieldSchema, SegmentBackup};
-use eyrie_milvus::logical::{LiveRows, layout};
+use eyrie_milvus::logical::{LiveRows, find_max_field_id, layout};
 use eyrie_milvus::salvage::schema::TIME_FIELD;
 
 use self::folder::FolderWriter;
@@ -99,7 +99,7 @@ impl Run<'_> {
         let Some(mut id) = dynamic_id_in_backup else { return Ok(target) };
 
         if described.collection_id != item.collection.collection_id {
-            if !target.is_dynamic_id_ambiguous(dynamic_field::find_max_field_id(&described.properties)) {
+            if !target.is_dynamic_id_ambiguous(find_max_field_id(&schema::pairs(described.properties))) {
                 return Ok(target);
             }
             id = dynamic_field::read_id(&self.settings.milvus, &item.target, described.collection_id).await?;

@@ -18,6 +18,7 @@ mod conversion;
 mod counts;
 mod creation;
 mod deletes;
+mod dynamic_id;
 mod export;
 mod import;
 pub(crate) mod import_binlogs;
@@ -193,7 +194,7 @@ pub async fn restore(
     let backup = store.read(name).await?;
     let source = store.folder(name)?;
     export::check(milvus, settings, &backup.info, options)?;
-    let (items, journals) = decided(milvus, &source, plan::items(&backup.info, options)?, options).await?;
+    let (mut items, journals) = decided(milvus, &source, plan::items(&backup.info, options)?, options).await?;
     let mut folders = Folders::OnlyBinlogs;
     if !options.meta_only {
         reporter.step("checking that all binlogs of the backup exist");
@@ -209,10 +210,11 @@ pub async fn restore(
         );
     }
 
-    databases(milvus, &backup, &items).await?;
     let origin = Origin::Backup(name, backup.manifest.as_ref());
     let mut run = Run { journals, exported_rows, ..Run::new(clients, settings, options, origin, source, reporter) };
     run.in_place &= folders == Folders::OnlyBinlogs;
+    run.identify_dynamic_fields(&mut items).await?;
+    databases(milvus, &backup, &items).await?;
     for item in &items {
         let bytes = u64::try_from(item.collection.size).unwrap_or_default();
         reporter.found(item.segments().count() as u64, if options.meta_only { 0 } else { bytes });

@@ -40,9 +40,9 @@ impl CollectionSchema {
         hidden_dynamic_field(self).is_some() && list_unused_ids(self).nth(1).is_some_and(|id| id <= max_field_id)
     }
 
-    /// Records the ID of the hidden dynamic field. The field stays hidden if the other IDs imply that one.
+    /// Adds the dynamic field with this ID, if the schema hides it.
     pub fn set_dynamic_field(&mut self, field_id: i64) {
-        if hidden_dynamic_field(self).is_none_or(|implied| implied == field_id) {
+        if hidden_dynamic_field(self).is_none() {
             return;
         }
         let name = DYNAMIC_NAME.into();
