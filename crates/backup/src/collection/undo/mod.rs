@@ -14,6 +14,7 @@
 //! rest. Neither future is `Send`. docs/design/undo.md has the reasons.
 
 mod copies;
+mod dynamic_id;
 mod execute;
 mod finish;
 mod imports;

@@ -8,6 +8,7 @@ use eyrie_archive::{PointInTime, Revision, TimelineId, UnixMillis};
 use eyrie_milvus::Roots;
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::logical::CollectionName;
+use eyrie_milvus::logical::meta::CollectionSchema;
 use eyrie_milvus::salvage::PrimaryKey;
 use eyrie_milvus::salvage::schema::type_name;
 use eyrie_milvus::undo::{Effect, Fate, RowLayout, Rules};
@@ -22,6 +23,7 @@ use super::super::point::{Reader, Wanted, parse_name};
 use super::super::prepare::{refuse_connection, require_address};
 use super::super::text::refusal;
 use super::super::unflushed::clock_of;
+use super::dynamic_id::complete_schema;
 use super::journal::{Journal, Recorded};
 use super::key_map::KeyMap;
 use super::ledger::{Ledger, unreadable};
@@ -99,6 +101,8 @@ struct Start<'a> {
     reporter: &'a Reporter,
     milvus: Milvus,
     collection: LiveCollection,
+    /// The schema by which rows are read. The plan adds the dynamic field if its ID is ambiguous.
+    schema: CollectionSchema,
     began_ms: UnixMillis,
 }
 
@@ -195,14 +199,15 @@ impl<'a> Start<'a> {
             }
             _ => refusal(error),
         })?;
-        Ok(Self { config, archive, reporter, milvus, collection, began_ms })
+        Ok(Self { config, archive, reporter, milvus, schema: collection.schema.clone(), collection, began_ms })
     }
 
-    async fn plan(self, request: UndoRequest) -> Result<PreparedUndo> {
+    async fn plan(mut self, request: UndoRequest) -> Result<PreparedUndo> {
         self.reporter.step("reading the catalog");
         let CollectionName { database, name } = self.collection.name.clone();
         let wanted = Wanted { database: Some(database), collection: Some(name), partition: None };
         let mut reader = Reader::open(self.config.milvus_root(), self.archive, wanted, false).await?;
+        self.schema = complete_schema(&mut reader, self.config.milvus_root(), &self.collection).await?;
         let (timeline, keys) = read_keys_before(&mut reader, request.from_ms).await?;
 
         let lease = self.archive.hold(&[(timeline, keys.revision)], self.reporter).await;
@@ -301,7 +306,7 @@ impl<'a> Start<'a> {
         (journal, recorded): (&Journal, Recorded),
     ) -> Result<Ledger> {
         let requests = select_requests(request, log, journal, &recorded).await?;
-        let schema = &self.collection.schema;
+        let schema = &self.schema;
         let layout = RowLayout::with_embeddings(schema, has_property(&self.collection, ACCEPTS_EMBEDDINGS))
             .map_err(|error| Error::new(ErrorKind::NotRestorable, error.to_string()))?;
         let finished = journal.list_finished()?;

@@ -48,10 +48,9 @@ pub(super) async fn read_earlier_rows(
     ledger: &mut Ledger,
     reporter: &Reporter,
 ) -> Result<u64> {
-    // Milvus hides the dynamic field, whose ID the other fields do not tell once one of them was dropped.
     let fields = collection.archived.backup.schema.clone().unwrap_or_default().list_stored_fields();
     if fields.iter().any(|field| field.is_dynamic && ledger.layout.field_ids().all(|id| id != field.field_id)) {
-        return Err(invalid("a field was dropped from a collection with dynamic fields").advise(RESTORE_BESIDE));
+        return Err(invalid("the dynamic field of the collection was disabled since").advise(RESTORE_BESIDE));
     }
 
     let index = reader.read_index().await?;
