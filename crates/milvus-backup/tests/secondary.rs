@@ -86,7 +86,7 @@ impl World {
         let failure = self.restore().await.unwrap_err();
         assert!(failure.kind == kind && failure.what.contains(why), "{failure:?}");
         assert!(failure.what.contains("nothing was changed"), "{failure}");
-        let planned = secondary::plan(&self.clients, &name(), &self.options).await.unwrap_err();
+        let planned = secondary::plan(&self.clients, &self.settings, &name(), &self.options).await.unwrap_err();
         assert_eq!(planned.what, failure.what, "a dry run says the same");
         assert_eq!(self.standby.state().taken, []);
     }
@@ -261,20 +261,20 @@ async fn a_configuration_that_comes_late_is_waited_for() {
         tokio::time::sleep(Duration::from_millis(300)).await;
         standby.state().configured = true;
     });
-    secondary::plan(&world.clients, &name(), &world.options).await.unwrap();
+    secondary::plan(&world.clients, &world.settings, &name(), &world.options).await.unwrap();
 }
 
 #[tokio::test]
 async fn a_dry_run_tells_what_would_be_done() {
     let world = world().await;
     world.write(&backup()).await;
-    let plan = secondary::plan(&world.clients, &name(), &world.options).await.unwrap();
+    let plan = secondary::plan(&world.clients, &world.settings, &name(), &world.options).await.unwrap();
     assert_eq!((plan.databases.as_slice(), plan.users), (&["zoo".to_owned()][..], Some(2)));
     let birds = &plan.collections[0];
     assert_eq!((birds.id, birds.rows, birds.segments, birds.indexes, birds.load), (500, 22, 4, 1, true));
     assert!(plan.warnings.is_empty(), "{:?}", plan.warnings);
     world.write(&BackupInfo { rbac_meta: None, ..backup() }).await;
-    let plan = secondary::plan(&world.clients, &name(), &world.options).await.unwrap();
+    let plan = secondary::plan(&world.clients, &world.settings, &name(), &world.options).await.unwrap();
     assert!(plan.warnings[0].contains("no users and roles"), "{:?}", plan.warnings);
     assert_eq!(world.standby.state().taken, []);
 }

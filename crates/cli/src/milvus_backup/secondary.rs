@@ -58,7 +58,7 @@ impl Secondary {
         let options = Options::new(&self.source_cluster_id, &self.target_cluster_id)?;
         let clients = Clients::open(&context.settings).await?;
         if self.dry_run {
-            planned(context.output, &secondary::plan(&clients, &name, &options).await?);
+            planned(context.output, &secondary::plan(&clients, &context.settings, &name, &options).await?);
             return Ok(DONE);
         }
         let progress = Progress::new("restore", context.output);

@@ -57,7 +57,7 @@ async fn begin(app: Arc<App>, request: RestoreSecondary) -> Result<Value> {
     }
     // Report errors that can be detected in advance in the response, not in the task.
     let clients = Clients::open(&app.settings).await?;
-    secondary::plan(&clients, &name, &options).await?;
+    secondary::plan(&clients, &app.settings, &name, &options).await?;
     let (settings, shown) = (app.settings.clone(), name.clone());
     let run = async move |reporter: Reporter| {
         let clients = Clients::open(&settings).await?;

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use eyrie_milvus::binlog::{self, Descriptor, EventKind, Physical, Values};
-use eyrie_milvus::logical::meta::KeyValue;
+use eyrie_milvus::logical::meta::{DatabaseBackup, KeyValue};
 use eyrie_milvus::logical::meta_files::FULL;
 use eyrie_milvus::logical::{BackupName, MetaFiles};
 use eyrie_milvus_backup::ErrorKind;
+use eyrie_milvus_backup::config::Provider;
 use eyrie_milvus_backup::restore::Options;
 use futures::TryStreamExt;
 
@@ -119,6 +120,25 @@ async fn a_dropped_json_field_is_not_restored_as_the_dynamic_one() {
     let failure = world.restore("one", &suffix("_r")).await.unwrap_err();
 
     assert!(failure.what.contains("field IDs [102, 103]"), "{failure}");
+    assert!(!world.fake_milvus.rows().contains_key("birds_r"));
+}
+
+#[tokio::test]
+async fn encrypted_column_groups_are_refused_for_local_storage_before_anything_is_created() {
+    let mut world = world_of_version("3.0.0").await;
+    world.fake_milvus.add("birds", &[(4, 0)]).await;
+    let mut info = world.create("one").await.unwrap().info;
+    info.database_backups = vec![DatabaseBackup { db_name: "default".into(), ezk: "key".into(), ..Default::default() }];
+    info.collection_backups[0].partition_backups[0].segment_backups[0].storage_version = 2;
+    let name = BackupName::parse("one").unwrap();
+    let bucket = world.clients.store.bucket();
+    bucket.delete(&name.manifest()).await.unwrap();
+    bucket.put(&name.meta(FULL), MetaFiles::of(&info).full).await.unwrap();
+    world.settings.storage.provider = Provider::Local;
+
+    let failure = world.restore("one", &suffix("_r")).await.unwrap_err();
+
+    assert!(failure.what.contains("with local storage cannot import"), "{failure}");
     assert!(!world.fake_milvus.rows().contains_key("birds_r"));
 }
 

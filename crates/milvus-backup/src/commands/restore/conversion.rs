@@ -8,7 +8,6 @@ mod long_texts;
 use std::ops::Range;
 
 use bytes::Bytes;
-use eyrie_milvus::ReleaseFault;
 use eyrie_milvus::binlog::{Column, Descriptor, FieldReader, Values};
 use eyrie_milvus::ids::FieldId;
 use eyrie_milvus::logical::meta::{CollectionSchema, FieldSchema, SegmentBackup};
@@ -18,12 +17,12 @@ use eyrie_milvus::salvage::schema::TIME_FIELD;
 use self::folder::FolderWriter;
 use super::counts::rows_expire;
 use super::import::segment_path;
+use super::known::misses_column_groups;
 use super::new_times::NewTimes;
 use super::row_selection::VERIFY_BACKUP;
 use super::term_vectors::missing_term_fields;
 use super::{Item, L0Deletes, Run};
 use crate::client::{dynamic_field, schema};
-use crate::config::Provider;
 use crate::limits::{COLUMN_PART_LEN, COLUMN_PART_ROWS, CONVERTED_FILE_LEN_MAX};
 use crate::repository::journal::Journal;
 use crate::{Error, ErrorKind, Result};
@@ -84,10 +83,7 @@ impl Run<'_> {
 
         let times = self.read_new_times(item, journal).await?;
         let needs_commit_times = rows_expire(item) && item.key.is_none();
-        let is_local = self.settings.storage.provider == Provider::Local;
-        // Its import lists column groups at their path, but then opens them in the subfolder.
-        let is_nesting = ReleaseFault::NestsLocalFiles.affects_version(&self.milvus.version().to_string());
-        let needs_plain_logs = is_local && is_nesting && item.key.is_none();
+        let needs_plain_logs = misses_column_groups(self.milvus, self.settings);
         Ok(Conversion { fields: fields.collect(), times, needs_commit_times, needs_plain_logs })
     }
 

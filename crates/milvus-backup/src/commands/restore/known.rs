@@ -1,11 +1,14 @@
 //! Known problems of specific Milvus versions, reported before anything is changed.
 
+use eyrie_milvus::ReleaseFault;
+use eyrie_milvus::logical::layout;
 use eyrie_milvus::logical::meta::SegmentBackup;
 
 use super::counts::TTL;
 use super::import::COMMITS_IMPORTS;
 use super::plan::{Action, Item};
 use crate::client::milvus::{Milvus, Version};
+use crate::config::{Provider, Settings};
 use crate::{Error, ErrorKind, Result};
 
 /// First version that reads binlogs with column groups.
@@ -62,6 +65,41 @@ pub(super) fn check(milvus: &Milvus, items: &[Item]) -> Result<Vec<String>> {
         }));
     }
     Ok(known)
+}
+
+/// Whether Milvus's import would not find the files of column groups.
+pub(super) fn misses_column_groups(milvus: &Milvus, settings: &Settings) -> bool {
+    // The import lists column groups at their path, but then opens them in the subfolder.
+    let is_nesting = ReleaseFault::NestsLocalFiles.affects_version(&milvus.version().to_string());
+    settings.storage.provider == Provider::Local && is_nesting
+}
+
+/// Applies [`check_unconverted`] to the collections that Milvus has encrypted.
+pub(super) fn check_encrypted(milvus: &Milvus, settings: &Settings, items: &[Item]) -> Result<()> {
+    let encrypted = items.iter().filter(|item| item.key.is_some());
+    check_unconverted(milvus, settings, encrypted, "Eyrie cannot convert what Milvus has encrypted")
+}
+
+/// Checks that Milvus finds the files of collections that are not converted, for the reason `why`.
+///
+/// # Errors
+/// It would not. Nothing was changed.
+pub(crate) fn check_unconverted<'i>(
+    milvus: &Milvus,
+    settings: &Settings,
+    mut items: impl Iterator<Item = &'i Item>,
+    why: &str,
+) -> Result<()> {
+    let grouped = items.find(|item| item.segments().any(|(_, one)| one.storage_version == layout::COLUMN_GROUPS));
+    let Some(item) = grouped.filter(|_| misses_column_groups(milvus, settings)) else { return Ok(()) };
+    let what = format!(
+        "Milvus {} with local storage cannot import the segments of {}, which have storage version 2, and {why}; \
+         nothing was changed",
+        milvus.version_text(),
+        item.source
+    );
+    let next = "restore into a Milvus with object storage";
+    Err(Error::new(ErrorKind::Unsupported, what).advise(next))
 }
 
 /// Whether rows go into a new collection with a TTL. Those for an existing one have a warning of their own.

@@ -57,6 +57,7 @@ pub(crate) use self::deletes::L0Deletes;
 pub(crate) use self::import::COMMITS_IMPORTS;
 pub(crate) use self::import_source::ImportSource;
 use self::integrity::Folders;
+pub(crate) use self::known::check_unconverted;
 pub use self::load::LoadSettings;
 pub use self::plan::{Action, Item, Options};
 pub(crate) use self::rest::imported_rows;
@@ -172,6 +173,7 @@ pub async fn plan(clients: &Clients, settings: &Settings, name: &BackupName, opt
     if !options.meta_only {
         integrity::check_binlogs(&clients.store, name, &backup, &items, &Reporter::none()).await?;
         known::check(&clients.milvus, &items)?;
+        known::check_encrypted(&clients.milvus, settings, &items)?;
     }
     Ok(items)
 }
@@ -200,15 +202,11 @@ pub async fn restore(
         reporter.step("checking that all binlogs of the backup exist");
         folders = integrity::check_binlogs(store, name, &backup, &items, reporter).await?;
         known::check(milvus, &items)?.into_iter().for_each(|fault| reporter.warn(fault));
+        known::check_encrypted(milvus, settings, &items)?;
         integrity::check_replacements(store, name, &backup, &items, reporter).await?;
     }
     let exported_rows = export::complete(&source, &items, reporter).await?;
-    if options.rbac && backup.info.rbac_meta.is_none() {
-        let what = format!("the backup {name} has no users and roles");
-        return Err(
-            Error::new(ErrorKind::NotFound, what).advise("restore without --rbac, or take a backup with --rbac")
-        );
-    }
+    check_rbac(name, &backup, options)?;
 
     let origin = Origin::Backup(name, backup.manifest.as_ref());
     let mut run = Run { journals, exported_rows, ..Run::new(clients, settings, options, origin, source, reporter) };
@@ -255,6 +253,15 @@ pub async fn restore(
         }
     }
     Ok(restored)
+}
+
+/// Checks that the backup has users and roles, if they are to be restored.
+fn check_rbac(name: &BackupName, backup: &Backup, options: &Options) -> Result<()> {
+    if !options.rbac || backup.info.rbac_meta.is_some() {
+        return Ok(());
+    }
+    let what = format!("the backup {name} has no users and roles");
+    Err(Error::new(ErrorKind::NotFound, what).advise("restore without --rbac, or take a backup with --rbac"))
 }
 
 /// Determines the action for each collection, from what exists and from the journals.

@@ -33,7 +33,7 @@ use self::backup::Flushed;
 use self::ddl::Source;
 use self::stream::ReplicateStream;
 use self::target::{NEW_TARGET, applied};
-use super::restore::{ImportSource, Item, plan as restore_plan};
+use super::restore::{ImportSource, Item, check_unconverted, plan as restore_plan};
 use crate::client::milvus::Milvus;
 use crate::client::rbac;
 use crate::client::schema;
@@ -120,14 +120,14 @@ pub struct Filled {
 /// # Errors
 /// The errors of [`restore`] that can be detected in advance.
 #[boxed]
-pub async fn plan(clients: &Clients, name: &BackupName, options: &Options) -> Result<StandbyPlan> {
+pub async fn plan(clients: &Clients, settings: &Settings, name: &BackupName, options: &Options) -> Result<StandbyPlan> {
     let backup = clients.store.read(name).await?;
     let flushed = backup::check(&backup)?;
     target::check(&clients.milvus, &backup.info, options).await?;
     let databases = missing_databases(&clients.milvus, &backup.info).await?;
     Ok(StandbyPlan {
         databases: databases.into_iter().map(|database| database.db_name.clone()).collect(),
-        collections: items(&backup.info, &flushed)?.iter().map(planned).collect(),
+        collections: items(&clients.milvus, settings, &backup.info, &flushed)?.iter().map(planned).collect(),
         users: backup.info.rbac_meta.as_ref().map(|rbac| rbac.users.len()),
         warnings: warnings(&backup.info),
     })
@@ -163,7 +163,7 @@ async fn restore_until(
     reporter.step("checking the target");
     let channels = target::check(&clients.milvus, &backup.info, options).await?;
     warnings(&backup.info).into_iter().for_each(|warning| reporter.warn(warning));
-    let items = items(&backup.info, &flushed)?;
+    let items = items(&clients.milvus, settings, &backup.info, &flushed)?;
     reporter.step("checking that all binlogs of the backup exist");
     let segments = ImportSource::new(clients, settings, name, &backup, &items, reporter).await?;
     for item in &items {
@@ -325,11 +325,12 @@ impl Run<'_> {
 }
 
 /// All collections of a backup under their own names, limited to rows before the flush.
-fn items(info: &BackupInfo, flushed: &Flushed) -> Result<Vec<Item>> {
+fn items(milvus: &Milvus, settings: &Settings, info: &BackupInfo, flushed: &Flushed) -> Result<Vec<Item>> {
     // Including users makes a backup without collections valid.
     let options = restore_plan::Options { rbac: true, ..restore_plan::Options::default() };
     let mut items = restore_plan::items(info, &options)?;
     items.iter_mut().for_each(|item| item.ends = flushed.ends(&item.collection));
+    check_unconverted(milvus, settings, items.iter(), "a secondary must get them as they are")?;
     Ok(items)
 }
 
