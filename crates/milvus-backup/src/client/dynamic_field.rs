@@ -1,12 +1,10 @@
 //! Asks Milvus for the ID of a collection's dynamic field. Only its management API shows that field.
 
 use eyrie_milvus::logical::CollectionName;
-use eyrie_object_storage::bucket::cause;
 use serde_json::Value;
 
-use super::http;
-use crate::config::{MilvusSettings, Tls};
-use crate::limits::MILVUS_CALL_LIMIT;
+use super::management;
+use crate::config::MilvusSettings;
 use crate::{Error, ErrorKind, Result};
 
 /// Returns the ID of the field.
@@ -21,7 +19,8 @@ pub(crate) async fn read_id(milvus: &MilvusSettings, name: &CollectionName, coll
         return Err(Error::new(ErrorKind::Unsupported, what).advise(next));
     }
 
-    let described = describe(milvus, name).await;
+    let path = format!("_collection/desc?db_name={}&collection_name={}", name.database, name.name);
+    let described = management::get(milvus, &path).await;
     let id = described.and_then(|described| {
         find_id(&described, collection_id).ok_or_else(|| "it describes another collection".to_owned())
     });
@@ -34,32 +33,6 @@ pub(crate) async fn read_id(milvus: &MilvusSettings, name: &CollectionName, coll
         let next =
             format!("set backup.gcPause.address (v2: milvus.management.endpoint) to http://{}:9091", milvus.address);
         Error::new(ErrorKind::Request, what).advise(next)
-    })
-}
-
-async fn describe(milvus: &MilvusSettings, name: &CollectionName) -> Result<Value, String> {
-    let CollectionName { database, name } = name;
-    let url = format!("{}/api/v1/_collection/desc?db_name={database}&collection_name={name}", milvus.management);
-    let mut request = http::client(milvus.ca.as_ref(), MILVUS_CALL_LIMIT)?.get(url);
-    if let (Some(user), Some(password)) = (&milvus.user, &milvus.password)
-        && may_get_password(milvus)
-    {
-        request = request.bearer_auth(format!("{user}:{}", password.reveal()));
-    }
-
-    let response = request.send().await.map_err(cause)?;
-    let status = response.status();
-    if !status.is_success() {
-        return Err(format!("unexpected response: {status}"));
-    }
-    let text = response.text().await.map_err(cause)?;
-    serde_json::from_str(&text).map_err(|_| "the response is not JSON".to_owned())
-}
-
-/// The password goes only to the host that gets it anyway, and with no less encryption.
-fn may_get_password(milvus: &MilvusSettings) -> bool {
-    reqwest::Url::parse(&milvus.management).is_ok_and(|url| {
-        url.host_str() == Some(milvus.address.as_str()) && (url.scheme() == "https" || milvus.tls == Tls::Disabled)
     })
 }
 

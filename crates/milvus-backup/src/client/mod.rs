@@ -5,6 +5,7 @@ pub mod flush;
 pub(crate) mod gc;
 pub mod grants;
 pub(crate) mod http;
+pub(crate) mod management;
 pub(crate) mod milvus;
 pub mod queries;
 pub(crate) mod rbac;

@@ -85,23 +85,25 @@ async fn a_restore_commits_its_imports_where_milvus_does_not() {
 }
 
 #[tokio::test]
-async fn a_backup_warns_that_it_has_the_rows_of_an_uncommitted_import() {
-    let world = world_of_version("v3.0.0").await;
-    world.fake_milvus.add("birds", &[(4, 0)]).await;
-    world.fake_milvus.leave_uncommitted(7);
-    let warnings = Arc::new(Mutex::new(Vec::new()));
-    let received = warnings.clone();
-    let reporter = Reporter::new(move |event| {
-        if let Event::Warning(text) = event {
-            received.lock().unwrap().push(text);
-        }
-    });
+async fn a_backup_leaves_out_an_uncommitted_import_or_warns_that_it_cannot() {
+    for (path, row_count, warning) in [("", 3, "leaves out its hidden rows"), ("/absent", 7, "may have its rows")] {
+        let mut world = world_of_version("v3.0.0").await;
+        world.settings.milvus.management = format!("{}{path}", world.settings.milvus.rest);
+        world.fake_milvus.add("birds", &[(4, 0), (3, 0)]).await;
+        world.fake_milvus.leave_uncommitted(7);
+        let warnings = Arc::new(Mutex::new(Vec::new()));
+        let received = warnings.clone();
+        let reporter = Reporter::new(move |event| {
+            if let Event::Warning(text) = event {
+                received.lock().unwrap().push(text);
+            }
+        });
 
-    create::create(&world.clients, &world.settings, &create::Options::default(), &reporter).await.unwrap();
+        let options = create::Options::default();
+        let created = create::create(&world.clients, &world.settings, &options, &reporter).await.unwrap();
 
-    let warnings = warnings.lock().unwrap();
-    assert!(
-        warnings.iter().any(|text| text.starts_with("import 7 ") && text.contains("not committed")),
-        "{warnings:?}"
-    );
+        assert_eq!(created.info.collection_backups[0].rows(), row_count);
+        let warnings = warnings.lock().unwrap();
+        assert!(warnings.iter().any(|text| text.starts_with("import 7 ") && text.contains(warning)), "{warnings:?}");
+    }
 }

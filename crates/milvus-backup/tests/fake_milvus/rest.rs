@@ -27,6 +27,7 @@ impl FakeMilvus {
             .route("/v2/vectordb/jobs/import/create", post(create))
             .route("/v2/vectordb/jobs/import/describe", post(state))
             .route("/api/v1/_collection/desc", get(describe_birds))
+            .route("/api/v1/_dc/segments", get(list_segments_of_birds))
             .route("/v2/vectordb/jobs/import/commit", post(commit))
             .route("/v2/vectordb/jobs/import/list", post(list))
             .with_state(self.clone());
@@ -59,6 +60,13 @@ impl FakeMilvus {
 async fn describe_birds(State(fake_milvus): State<FakeMilvus>) -> String {
     let fields = json!([{ "field_id": "\"100\"" }, { "field_id": "\"103\"", "is_dynamic": true }]);
     json!({ "collection_id": fake_milvus.stored("birds").0.to_string(), "fields": fields }).to_string()
+}
+
+/// The management API's list of the segments of `birds`. The first one belongs to an uncommitted import.
+async fn list_segments_of_birds(State(fake_milvus): State<FakeMilvus>) -> String {
+    let segments = fake_milvus.stored("birds").2.into_iter().enumerate();
+    let listed = segments.map(|(n, one)| json!({ "segment_id": one.segment_id.to_string(), "is_importing": n == 0 }));
+    Value::Array(listed.collect()).to_string()
 }
 
 async fn describe(State(fake_milvus): State<FakeMilvus>, body: String) -> String {

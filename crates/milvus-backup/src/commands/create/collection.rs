@@ -51,7 +51,7 @@ impl Run<'_> {
         if self.is_export {
             return self.export(name, backup).await;
         }
-        self.warn_of_uncommitted_imports(name).await;
+        self.await_commits(name).await?;
         let mut attempt = 1;
         loop {
             self.reporter.step(format!("{name}: copying"));
@@ -64,6 +64,7 @@ impl Run<'_> {
                 }
                 Err(failure) => return Err(failure),
                 Ok(copied) => {
+                    self.report_unknown_commits(name, &backup).await;
                     let Copied { objects, copied, kept, held } = copied;
                     return Ok(CopiedCollection { backup, objects, copied, kept, held });
                 }
@@ -202,7 +203,8 @@ impl Run<'_> {
 
     /// Lists the segments, copies their binlogs and adds them to the metadata.
     async fn data(&self, name: &CollectionName, backup: &mut CollectionBackup) -> Result<Copied> {
-        let flushed = self.flushed_segments(name).await?;
+        let mut flushed = self.flushed_segments(name).await?;
+        self.leave_out_uncommitted(name, &mut flushed).await;
         // List partitions after segments: a segment whose partition is missing was dropped with it.
         backup.partition_backups = self.partitions(name).await?;
         let (segments, copied) = self.segments(name, backup, &flushed).await?;

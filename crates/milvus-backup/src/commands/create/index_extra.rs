@@ -4,7 +4,7 @@
 //! ```text
 //! <root>/meta/field-index/<collection>/<index>                     all attributes of an index
 //! <root>/meta/root-coord/fields/<collection>/<field>               the hidden field for dynamic fields
-//! <root>/meta/datacoord-meta/s/<collection>/<partition>/<segment>  the channel of a segment
+//! <root>/meta/datacoord-meta/s/<collection>/<partition>/<segment>  the channel of a segment, and when it was committed
 //! ```
 
 use std::collections::BTreeMap;
@@ -12,9 +12,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use eyrie_api::client::{Address, CallError, Client, Config, Repeat, Tls, TlsFiles, User, prefix_end};
 use eyrie_api::milvus::FieldSchema;
-use eyrie_api::milvus_log::{FieldIndex, SegmentInfo};
+use eyrie_api::milvus_log::FieldIndex;
 use eyrie_api::pb::RangeRequest;
 use eyrie_milvus::logical::meta::{BackupInfo, CollectionBackup, IndexInfo};
+use eyrie_milvus::proto::SegmentInfo;
 use eyrie_object_storage::progress::Reporter;
 use prost::Message;
 use tokio::time::Instant;
@@ -91,7 +92,7 @@ impl IndexExtra {
         for collection in &mut info.collection_backups {
             self.indexes(collection).await?;
             self.dynamic_field(collection).await?;
-            self.channels(collection).await?;
+            self.segments(collection).await?;
         }
         Ok(info)
     }
@@ -132,18 +133,19 @@ impl IndexExtra {
         Ok(())
     }
 
-    async fn channels(&self, collection: &mut CollectionBackup) -> Result<()> {
-        let partitions = collection.partition_backups.iter_mut().flat_map(|partition| &mut partition.segment_backups);
-        let mut nameless: Vec<_> =
-            partitions.chain(&mut collection.l0_segments).filter(|segment| segment.v_channel.is_empty()).collect();
-        if nameless.is_empty() {
-            return Ok(());
-        }
+    /// Adds the channels that Milvus's API has not told, and the times at which imports were committed.
+    async fn segments(&self, collection: &mut CollectionBackup) -> Result<()> {
         let values = self.all(&format!("datacoord-meta/s/{}/", collection.collection_id)).await?;
         let known = values.iter().filter_map(|value| SegmentInfo::decode(value.as_ref()).ok());
-        let known: BTreeMap<i64, String> = known.map(|segment| (segment.id, segment.insert_channel)).collect();
-        for segment in &mut nameless {
-            segment.v_channel = known.get(&segment.segment_id).cloned().unwrap_or_default();
+        let mut known: BTreeMap<i64, SegmentInfo> = known.map(|segment| (segment.id, segment)).collect();
+
+        let partitions = collection.partition_backups.iter_mut().flat_map(|partition| &mut partition.segment_backups);
+        for segment in partitions.chain(&mut collection.l0_segments) {
+            let Some(stored) = known.remove(&segment.segment_id) else { continue };
+            segment.commit_timestamp = stored.commit_timestamp;
+            if segment.v_channel.is_empty() {
+                segment.v_channel = stored.insert_channel;
+            }
         }
         Ok(())
     }

@@ -10,7 +10,6 @@ use serde_json::{Value, json};
 use super::Run;
 use crate::client::milvus::Version;
 use crate::client::rest::number;
-use crate::commands::restore::COMMITS_IMPORTS;
 use crate::limits::{MILVUS_CALL_LIMIT, SEGMENTS_ASKED};
 use crate::{Error, ErrorKind, Result};
 
@@ -68,24 +67,6 @@ impl Run<'_> {
             all.extend(described.filter_map(|segment| Some((number(&segment["segmentID"])?, Named::read(segment)))));
         }
         Ok(all)
-    }
-
-    /// Warns of imports that wait for their commit. Milvus lists their segments like all others.
-    pub(super) async fn warn_of_uncommitted_imports(&self, name: &CollectionName) {
-        if self.milvus.version() < COMMITS_IMPORTS {
-            return;
-        }
-        let body = json!({ "dbName": name.database, "collectionName": name.name });
-        // The request for the binlogs of the segments reports an API that does not respond.
-        let Ok(data) = self.rest.post("/v2/vectordb/jobs/import/list", &body, MILVUS_CALL_LIMIT).await else { return };
-
-        let uncommitted = data["records"].as_array().into_iter().flatten().filter(|job| job["state"] == "Uncommitted");
-        for job in uncommitted.filter_map(|job| number(&job["jobId"])) {
-            self.reporter.warn(format!(
-                "import {job} into {name} is not committed, but the backup has its rows, and a restore shows them. If \
-                 you abort that import, take the backup again"
-            ));
-        }
     }
 }
 

@@ -14,6 +14,7 @@ mod encryption;
 mod export;
 mod flush;
 mod format;
+mod imports;
 mod index_extra;
 mod listed;
 mod metadata;
@@ -126,6 +127,10 @@ struct Run<'r> {
     flushed: OnceCell<Flushed>,
     /// Limits the warning about unavailable binlog lists to one per run.
     unlisted: Once,
+    /// The same for the list of imports.
+    imports_unlisted: Once,
+    /// Whether the metadata is completed from Milvus's etcd.
+    reads_keys: bool,
     /// Milvus's object storage, relative to its root path.
     source: Bucket,
     /// The backup folder.
@@ -196,11 +201,9 @@ pub async fn create(clients: &Clients, settings: &Settings, options: &Options, r
     let claim = store.claim(&name).await?;
     let target = store.folder(&name)?;
     let earlier = there(&target).await?;
-    if !earlier.is_empty() && !is_export {
-        reporter.info(format!(
-            "an earlier run copied {} objects of {name}; intact ones are not copied again",
-            earlier.len()
-        ));
+    let count = earlier.len();
+    if count > 0 && !is_export {
+        reporter.info(format!("an earlier run copied {count} objects of {name}; intact ones are not copied again"));
     }
     let run = Run {
         name: &name,
@@ -209,6 +212,8 @@ pub async fn create(clients: &Clients, settings: &Settings, options: &Options, r
         is_export,
         flushed: OnceCell::new(),
         unlisted: Once::new(),
+        imports_unlisted: Once::new(),
+        reads_keys: extra.is_some(),
         source: storage.clone(),
         target,
         earlier,

@@ -1,0 +1,48 @@
+//! Reads from Milvus's management API what its other APIs do not show.
+
+use std::collections::BTreeSet;
+
+use eyrie_object_storage::bucket::cause;
+use serde_json::Value;
+
+use super::http;
+use super::rest::number;
+use crate::config::{MilvusSettings, Tls};
+use crate::limits::MILVUS_CALL_LIMIT;
+
+/// The segments of a collection that Milvus hides, since their import is not committed. The error is the reason.
+pub(crate) async fn list_hidden_segments(milvus: &MilvusSettings, collection_id: i64) -> Result<BTreeSet<i64>, String> {
+    let listed = get(milvus, &format!("_dc/segments?collection_id={collection_id}")).await?;
+    let segments = listed.as_array().ok_or("the response is not a list")?;
+    let hidden = segments.iter().filter(|segment| segment["is_importing"] == true);
+    Ok(hidden.filter_map(|segment| number(&segment["segment_id"])).collect())
+}
+
+/// Requests a path below `/api/v1`. The error is the reason.
+pub(super) async fn get(milvus: &MilvusSettings, path: &str) -> Result<Value, String> {
+    if milvus.management.is_empty() {
+        return Err("it has no address".to_owned());
+    }
+    let url = format!("{}/api/v1/{path}", milvus.management);
+    let mut request = http::client(milvus.ca.as_ref(), MILVUS_CALL_LIMIT)?.get(url);
+    if let (Some(user), Some(password)) = (&milvus.user, &milvus.password)
+        && may_get_password(milvus)
+    {
+        request = request.bearer_auth(format!("{user}:{}", password.reveal()));
+    }
+
+    let response = request.send().await.map_err(cause)?;
+    let status = response.status();
+    if !status.is_success() {
+        return Err(format!("unexpected response: {status}"));
+    }
+    let text = response.text().await.map_err(cause)?;
+    serde_json::from_str(&text).map_err(|_| "the response is not JSON".to_owned())
+}
+
+/// The password goes only to the host that gets it anyway, and with no less encryption.
+fn may_get_password(milvus: &MilvusSettings) -> bool {
+    reqwest::Url::parse(&milvus.management).is_ok_and(|url| {
+        url.host_str() == Some(milvus.address.as_str()) && (url.scheme() == "https" || milvus.tls == Tls::Disabled)
+    })
+}
