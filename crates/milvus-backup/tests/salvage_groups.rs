@@ -64,6 +64,21 @@ async fn imported_rows_count_once_although_a_compaction_has_changed_their_times(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn segments_whose_rows_have_one_time_are_named_as_possible_imports() {
+    let world = world(true).await;
+    world.maker.segment(PARTITION, 700, &[&range(0..20, 10)], &[(3, 20)]).await;
+    world.maker.segment(PARTITION, 701, &[&range(20..30, 10), &range(30..40, 11)], &[]).await;
+    assert_eq!(world.found().await.describe_possible_imports(), None);
+    for id in [700, 701] {
+        regroup(&world, id, |_, column| column).await;
+    }
+
+    let warning = world.found().await.describe_possible_imports().unwrap();
+
+    assert!(warning.contains("from imports: 700. ") && warning.contains("preceded the commit"), "{warning}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_large_file_becomes_several_binlogs_with_the_same_rows() {
     let world = world(true).await;
     let mut rows = range(0..20_000, 10);

@@ -356,6 +356,9 @@ fn page(found: &FoundCollection) -> String {
     if found.foreign > 0 {
         page += &format!("  Ignored    {} objects with names that Milvus does not use\n", found.foreign);
     }
+    if let Some(warning) = found.describe_possible_imports() {
+        page += &format!("  Uncertain  {warning}\n");
+    }
     page + &table_of_segments(found)
 }
 

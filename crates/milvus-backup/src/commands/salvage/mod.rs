@@ -201,6 +201,29 @@ impl FoundCollection {
         ))
     }
 
+    /// A warning about the segments that an import of Milvus 3.0 may have written, if there are any. Those have column
+    /// groups, and one timestamp for all rows.
+    pub fn describe_possible_imports(&self) -> Option<String> {
+        let may_be_imported = |segment: &&FoundSegment| {
+            segment.logs.is_grouped() && segment.times.is_some_and(|(first, last)| first == last)
+        };
+        let segments = || self.segments.iter().filter(may_be_imported).filter(|one| one.own > 0 || one.deleted > 0);
+        let ids: Vec<String> = segments().map(|segment| segment.path.segment.to_string()).collect();
+        if ids.is_empty() {
+            return None;
+        }
+
+        let mut text = format!(
+            "these segments may be from imports: {}. If Milvus 3.0 wrote them, the bucket does not show whether an \
+             import was committed: the rows of an aborted one come back, unless --segments leaves them out",
+            ids.join(", ")
+        );
+        if segments().any(|segment| segment.deleted > 0) {
+            text += ". Their deleted rows are left out even if the delete preceded the commit, which Milvus ignores";
+        }
+        Some(text)
+    }
+
     /// Damaged segments, with the reasons.
     pub fn damaged(&self) -> impl Iterator<Item = (&FoundSegment, &[String])> {
         self.segments.iter().filter_map(|segment| match &segment.verdict {

@@ -136,6 +136,9 @@ pub async fn plan(source: &Source, settings: &Settings, wanted: &Wanted, reporte
     }
     known(&found, wanted)?;
     let left_out = damage(&found, wanted)?;
+    if let Some(warning) = found.describe_possible_imports() {
+        reporter.warn(warning);
+    }
     if let Some(grouped) = found.segments.iter().find(|segment| segment.own > 0 && segment.logs.is_grouped()) {
         check_first_rows(source.bucket(), grouped, &wanted.schema).await?;
     }
