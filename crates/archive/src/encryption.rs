@@ -140,7 +140,7 @@ impl Catalog {
     }
 
     fn add_keys_of_index(&self, keys: &mut KeysNeeded, index: &Index, line: &Timeline, revision: Revision) {
-        let used = index.entries().filter(|entry| entry.uses.iter().any(|one| one.meets(line.id, revision, revision)));
+        let used = index.entries().filter(|entry| entry.is_used_at(line.id, revision));
         for entry in used {
             if is_encrypted(&entry.stored.path) {
                 self.add_keys_of_period(keys, |period| entry.lived_ms < period.lived);

@@ -255,6 +255,11 @@ impl ReferencedRange {
 }
 
 impl Entry {
+    /// Whether a revision references this content. A name can have other bytes at another time.
+    pub fn is_used_at(&self, timeline: TimelineId, revision: Revision) -> bool {
+        self.uses.iter().any(|range| range.meets(timeline, revision, revision))
+    }
+
     /// The version of the object; `None` for the first one.
     pub fn version(&self) -> Option<Version> {
         names::object_version(&self.stored.path)

@@ -96,6 +96,11 @@ impl HybridTs {
     }
 }
 
+/// The physical channel of a virtual one, whose name adds `_<collection>v<shard>`.
+pub(crate) fn physical_of(channel: &str) -> &str {
+    channel.rsplit_once('_').map_or(channel, |(physical, _)| physical)
+}
+
 /// Parses a number exactly as Milvus prints it. Other spellings are rejected, so that parsing and printing a key gives
 /// the same bytes.
 pub(crate) fn canonical_number(text: &str) -> Option<i64> {

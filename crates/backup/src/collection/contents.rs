@@ -280,8 +280,7 @@ impl Contents {
 
 /// The version of a log that a collection has at its point in time.
 pub(super) fn find_log<'l>(logs: &'l ArchivedLogs, name: &ObjectName, of: &CollectionAtPoint) -> Option<&'l Entry> {
-    let is_of_revision =
-        |entry: &&Entry| entry.uses.iter().any(|range| range.meets(of.timeline, of.revision, of.revision));
+    let is_of_revision = |entry: &&Entry| entry.is_used_at(of.timeline, of.revision);
     logs.get(name)?.iter().max_by_key(is_of_revision)
 }
 

@@ -92,5 +92,5 @@ impl Contents {
 fn find_manifest<'l>(logs: &'l ArchivedLogs, path: &str, of: &CollectionAtPoint) -> Option<&'l Entry> {
     let versions = logs.get(&name_in_folder(path))?.iter().filter(|entry| entry.len <= DOCUMENT_BYTES_MAX);
     let own = versions.filter(|entry| entry.uses.iter().any(|range| range.timeline == of.timeline));
-    own.max_by_key(|entry| entry.uses.iter().any(|range| range.meets(of.timeline, of.revision, of.revision)))
+    own.max_by_key(|entry| entry.is_used_at(of.timeline, of.revision))
 }

@@ -165,7 +165,7 @@ impl Ambiguous<'_> {
         if self.keys.is_empty() || may_change(&self.file.path) && revision < self.since {
             return None;
         }
-        let is_used = |entry: &&Entry| entry.uses.iter().any(|range| range.meets(timeline, revision, revision));
+        let is_used = |entry: &&Entry| entry.is_used_at(timeline, revision);
         self.candidates.iter().rfind(is_used)
     }
 }

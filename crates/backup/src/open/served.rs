@@ -183,7 +183,7 @@ impl IndexedPoint {
     }
 
     fn has(&self, entry: &Entry) -> bool {
-        entry.uses.iter().any(|range| range.meets(self.timeline, self.revision, self.revision))
+        entry.is_used_at(self.timeline, self.revision)
     }
 }
 

@@ -102,6 +102,6 @@ impl PointObjects {
 
     fn has(&self, entry: &Entry) -> bool {
         let Verdict { timeline, revision, .. } = self.verdict;
-        entry.uses.iter().any(|one| one.meets(timeline, revision, revision))
+        entry.is_used_at(timeline, revision)
     }
 }

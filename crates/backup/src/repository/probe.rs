@@ -133,7 +133,7 @@ async fn choose_objects(bucket: &Bucket, catalog: &Catalog, choice: usize) -> Re
 
     let (index, line) = (Lookup::new(bucket, catalog).sample(choice).await?, catalog.current());
     let revision = line.newest_revision().unwrap_or_default();
-    let is_needed = |entry: &Entry| entry.uses.iter().any(|one| one.meets(line.id, revision, revision));
+    let is_needed = |entry: &Entry| entry.is_used_at(line.id, revision);
     let (mut oldest, mut newest, mut largest) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
     for (number, entry) in index.chosen_entries().filter(is_needed).enumerate() {
         keep_first(&mut oldest, (entry.lived_ms, number), &entry);

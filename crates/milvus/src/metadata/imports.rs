@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::broadcast::{Broadcast, BroadcastKind, list_deliveries};
 use super::wire::{put_bytes, remove_fields, set_number};
-use crate::ids::{CollectionId, HybridTs, SegmentId, TaskId};
+use crate::ids::{CollectionId, HybridTs, SegmentId, TaskId, physical_of};
 use crate::limits::FAILED_IMPORT_KEPT_MS;
 use crate::{Error, Key, proto};
 
@@ -185,9 +185,4 @@ pub(crate) fn fail_job(value: &[u8], at: HybridTs) -> Result<Vec<u8>, Error> {
 
 fn is_open(state: i32) -> bool {
     !matches!(state, FAILED | COMPLETED)
-}
-
-/// The name of a virtual channel is that of its physical one, with a suffix.
-fn physical_of(channel: &str) -> &str {
-    channel.rsplit_once('_').map_or(channel, |(physical, _)| physical)
 }

@@ -57,9 +57,7 @@ impl ObjectTracker {
 
     /// Whether `index` has the witnesses for revision `at`. It does not if the settings now give objects other names.
     pub fn is_confirmed_by(witnesses: &[String], index: &Index, catalog: &Catalog, at: Revision) -> bool {
-        let is_used = |path: &String| {
-            index.get(path).is_some_and(|entry| entry.uses.iter().any(|one| one.meets(catalog.current().id, at, at)))
-        };
+        let is_used = |path: &String| index.get(path).is_some_and(|entry| entry.is_used_at(catalog.current().id, at));
         !witnesses.is_empty() && witnesses.iter().all(is_used)
     }
 

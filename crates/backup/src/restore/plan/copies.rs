@@ -264,7 +264,7 @@ impl Comparison<'_> {
 impl ArchivedObjects<'_> {
     /// Whether the content was archived for this revision. A name can have other bytes at another time.
     pub(super) fn is_of_revision(&self, entry: &Entry) -> bool {
-        entry.uses.iter().any(|range| range.meets(self.line.id, self.point.revision, self.point.revision))
+        entry.is_used_at(self.line.id, self.point.revision)
     }
 }
 

@@ -119,8 +119,7 @@ impl Planner<'_> {
     }
 
     fn is_in_use(&self, entry: &Entry) -> bool {
-        let revision = revision_of(self.point);
-        entry.uses.iter().any(|range| range.meets(self.point.timeline, revision, revision))
+        entry.is_used_at(self.point.timeline, revision_of(self.point))
     }
 
     /// Refuses a prefix in the address of the target bucket, which the paths in the keys would not have.

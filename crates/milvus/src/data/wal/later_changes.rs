@@ -10,7 +10,7 @@ use prost::Message;
 use super::streaming::{CONFIRMED_ID, Properties, SHARD};
 use super::{Body, LogMessage, Replay};
 use crate::broadcast::{Broadcast, BroadcastKind, collection_of_channel, drops_fields, encode_delivered_task};
-use crate::ids::{CollectionId, HybridTs};
+use crate::ids::{CollectionId, HybridTs, physical_of};
 use crate::imports::{fail_job, is_uncommitted};
 use crate::{Key, QueueKind, proto};
 
@@ -186,8 +186,7 @@ impl LaterChange {
 
     /// When it reached a virtual channel.
     pub(super) fn time_in(&self, channel: &str) -> HybridTs {
-        let own = channel.rsplit_once('_').and_then(|(physical, _)| self.times.get(physical));
-        own.copied().unwrap_or(self.time())
+        self.times.get(physical_of(channel)).copied().unwrap_or(self.time())
     }
 
     /// When it reached its first channel.

@@ -7,7 +7,7 @@ use prost::Message;
 use super::streaming::parse_id;
 use super::switch::NamedQueue;
 use super::woodpecker::{Log, WoodpeckerFormat, WoodpeckerLogs, WoodpeckerSegments, read_seeds};
-use crate::ids::{CollectionId, HybridTs};
+use crate::ids::{CollectionId, HybridTs, physical_of};
 use crate::metadata::key::{Key, WalKey};
 use crate::metadata::queue::QueueKind;
 use crate::metadata::roots::{Part, Roots};
@@ -361,8 +361,7 @@ impl LogPositions {
 
         let created = HybridTs(info.create_time);
         for channel in info.virtual_channel_names {
-            // the name of a virtual channel is that of its physical one, and `_<collection>v<shard>`
-            let physical = channel.rsplit_once('_').map_or(&*channel, |(physical, _)| physical).to_owned();
+            let physical = physical_of(&channel).to_owned();
             let start = info.start_positions.iter().find(|start| start.key == physical);
             let start_id = start.map(|start| start.data.clone());
             let checkpoint_id = start_id.clone();

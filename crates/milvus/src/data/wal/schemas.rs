@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::LogMessage;
+use crate::data::long_texts::TEXT;
 use crate::ids::{CollectionId, FieldId};
 use crate::metadata::wire::{has_field, read_bytes, read_number};
 
@@ -15,8 +16,6 @@ const TYPE_OF_FIELD: u32 = 5;
 const DEFAULT_OF_FIELD: u32 = 11;
 const NULLABLE_OF_FIELD: u32 = 15;
 const COMPUTED_OF_FIELD: u32 = 16;
-/// Protobuf number of the type TEXT.
-const TEXT: u64 = 25;
 /// Lower IDs are those of Milvus's own fields.
 const FIRST_USER_FIELD: FieldId = FieldId(100);
 
@@ -42,7 +41,7 @@ impl Schemas {
     /// Takes the encoded schema of a field, or of a member of a struct.
     pub(super) fn add_field(&mut self, collection: CollectionId, field: &[u8]) {
         let schema = self.0.entry(collection).or_default();
-        schema.has_text |= read_number(field, TYPE_OF_FIELD) == TEXT;
+        schema.has_text |= read_number(field, TYPE_OF_FIELD) == TEXT as u64;
 
         let id = FieldId(read_number(field, ID_OF_FIELD).cast_signed());
         let is_optional = has_field(field, DEFAULT_OF_FIELD)
