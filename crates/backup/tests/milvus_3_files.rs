@@ -9,7 +9,8 @@ use eyrie_backup::live::{self, BucketVerdict};
 use eyrie_backup::objects::read_index;
 use eyrie_backup::restore::{Changes, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, prepare};
 use eyrie_milvus::local_storage::{DEFAULT_SUBFOLDER, MIGRATION_LOCK};
-use eyrie_milvus::proto::{Binlog, CollectionInfo, CollectionSchema, FieldBinlog, SegmentInfo};
+use eyrie_milvus::proto::{Binlog, CollectionInfo, CollectionSchema, FieldBinlog, JsonKeyStats, SegmentInfo};
+use eyrie_milvus::transform::ChangeReason;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
@@ -20,6 +21,7 @@ use crate::common::manifest::Manifest;
 use crate::common::{Etcd, backup, open_without_keys, take, verbatim};
 
 const FLUSHED: i32 = 4;
+const SEGMENT: &str = "by-dev/meta/datacoord-meta/s/100/101/200";
 const INSERT_LOG: &str = "insert_log/100/101/200/0/7";
 const STATS_LOG: &str = "stats_log/100/101/200/102/8";
 const MANIFEST_FOLDER: &str = "files/insert_log/100/101/200";
@@ -54,17 +56,7 @@ impl Local {
     }
 
     async fn put_segment(&mut self, storage_version: i64, manifest_path: String) {
-        let info = SegmentInfo {
-            id: 200,
-            collection_id: 100,
-            partition_id: 101,
-            num_of_rows: 10,
-            state: FLUSHED,
-            storage_version,
-            manifest_path,
-            ..SegmentInfo::default()
-        };
-        self.etcd.put("by-dev/meta/datacoord-meta/s/100/101/200", info.encode_to_vec()).await;
+        self.etcd.put(SEGMENT, describe_segment(storage_version, manifest_path).encode_to_vec()).await;
     }
 
     /// Adds a segment of storage version 2, as a container of Milvus 3.0.0 writes it.
@@ -82,6 +74,14 @@ impl Local {
             self.etcd.put(key, logs.encode_to_vec()).await;
         }
         self.put_segment(2, String::new()).await;
+    }
+
+    async fn add_json_statistics(&mut self) {
+        self.write("json_stats/3/9/1/100/101/200/102/meta.json", "{}");
+        let files = vec!["meta.json".into()];
+        let json = JsonKeyStats { field_id: 102, version: 1, build_id: 9, data_format: 3, files, ..Default::default() };
+        let info = SegmentInfo { json_key_stats: [(102, json)].into(), ..describe_segment(2, String::new()) };
+        self.etcd.put(SEGMENT, info.encode_to_vec()).await;
     }
 
     async fn add_segment_with_manifest(&mut self) {
@@ -134,6 +134,19 @@ impl Local {
     }
 }
 
+fn describe_segment(storage_version: i64, manifest_path: String) -> SegmentInfo {
+    SegmentInfo {
+        id: 200,
+        collection_id: 100,
+        partition_id: 101,
+        num_of_rows: 10,
+        state: FLUSHED,
+        storage_version,
+        manifest_path,
+        ..SegmentInfo::default()
+    }
+}
+
 fn describe_folder(path: &Path) -> BucketConfig {
     BucketConfig::new(BucketUrl::File(path.to_owned()))
 }
@@ -178,6 +191,26 @@ async fn a_restore_puts_local_files_where_the_release_looks_for_them() {
         expected.sort();
         assert!(!done.lacks_objects, "{done}");
         assert_eq!(list_logs(&target).await, expected, "{release}");
+    }
+}
+
+#[tokio::test]
+async fn statistics_that_the_release_cannot_load_from_local_storage_are_left_out() {
+    for (release, is_left_out) in [("3.0.0", true), ("3.0.2", false)] {
+        let mut local = Local::start(release).await;
+        local.add_nested_segment().await;
+        local.add_json_statistics().await;
+        let job = local.take_backup().await;
+
+        let target = local.path("target");
+        std::fs::create_dir(&target).unwrap();
+        let bucket = Bucket::open(&describe_folder(&target)).unwrap();
+        let request = local.request_restore(bucket, ObjectRoot::folder(&target.display().to_string()));
+        let prepared = prepare(&open_without_keys(&job.archive), request, &Reporter::none()).await.unwrap();
+
+        let plan = prepared.plan();
+        assert_eq!(plan.changes[0].counts.contains_key(&ChangeReason::Rebuild), is_left_out, "{plan}");
+        assert_eq!(plan.to_string().contains("common.enabledJSONShredding: false"), is_left_out, "{plan}");
     }
 }
 

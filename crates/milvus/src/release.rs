@@ -26,6 +26,8 @@ pub enum ReleaseFault {
     MergesNewReaders,
     /// With local storage, it keeps some files [in a subfolder](crate::local_storage).
     NestsLocalFiles,
+    /// With local storage, it looks for text indexes and JSON statistics below `minio.rootPath`, and fails the load.
+    MissesLocalStatistics,
 }
 
 /// Major, minor and patch version.
@@ -108,6 +110,8 @@ impl ReleaseFault {
             Self::MergesNewReaders => &[(2, 3, 0)..(2, 4, 6)],
             // Pull request 53530
             Self::NestsLocalFiles => &[(3, 0, 0)..(3, 0, 2)],
+            // Later releases were not examined.
+            Self::MissesLocalStatistics => &[(3, 0, 0)..(3, 0, 1)],
         }
     }
 }

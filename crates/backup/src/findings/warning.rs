@@ -45,6 +45,8 @@ pub enum Warning {
     Change(ChangeWarning),
     /// These collections lack files of indexes or statistics. Milvus builds them again if the restore adapts the keys.
     IndexesMissing { collections: Vec<String>, is_rebuilt: bool },
+    /// The text indexes and JSON statistics of these collections are left out, because Milvus could not load them.
+    StatisticsUnloadable(Vec<String>),
     /// Milvus cannot restore this one of its own snapshots, because files such as the example are missing.
     SnapshotIncomplete { name: String, example: String },
     /// Milvus was restoring one of its own snapshots.

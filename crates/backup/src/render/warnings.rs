@@ -2,6 +2,7 @@
 
 use eyrie_archive::catalog::Outage;
 use eyrie_archive::{Revision, SourceLoss, TimelineId, Verdict};
+use eyrie_milvus::local_storage;
 use eyrie_text::printable;
 
 use super::{Finding, Renderer};
@@ -57,6 +58,7 @@ impl Finding for Warning {
                  and create a new one",
                 printable(example)
             ),
+            Self::StatisticsUnloadable(collections) => describe_unloadable_statistics(collections),
             Self::SnapshotRestoreUnfinished(restore) => restore.to_string(),
             Self::Incomplete(names) => format!(
                 "this restore is incomplete. These collections lack objects and cannot be loaded: {}",
@@ -138,6 +140,16 @@ fn describe_missing_indexes(collections: &[String], is_rebuilt: bool) -> String 
     format!(
         "files of indexes or statistics of {} are not restored, which loses no row. {next}",
         list_names(collections)
+    )
+}
+
+fn describe_unloadable_statistics(collections: &[String]) -> String {
+    format!(
+        "{}. So those of {} are left out, which loses no row. Milvus builds them again, and then cannot load these \
+         collections after its next start. {}",
+        local_storage::STATISTICS_FAULT,
+        list_names(collections),
+        local_storage::STATISTICS_REMEDY
     )
 }
 

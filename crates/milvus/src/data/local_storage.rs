@@ -21,6 +21,11 @@ use crate::release::{Release, ReleaseFault};
 pub const DEFAULT_SUBFOLDER: &str = "var/lib/milvus/data/";
 /// The releases that move nested files leave this file in `localStorage.path`.
 pub const MIGRATION_LOCK: &str = ".milvus-local-layout.lock";
+/// [`ReleaseFault::MissesLocalStatistics`] in words.
+pub const STATISTICS_FAULT: &str = "Milvus 3.0.0 cannot load text indexes and JSON statistics from local storage";
+/// What its user can do.
+pub const STATISTICS_REMEDY: &str =
+    "To prevent that, give Milvus `common.enabledJSONShredding: false`, and use no text match (docs/support.md)";
 
 /// The folders of the files that may be nested.
 const NESTED_FOLDERS: [&str; 5] = ["insert_log", "text_log", "json_stats", "index_files", "index_v1"];

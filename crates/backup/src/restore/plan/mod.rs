@@ -33,6 +33,7 @@ mod replica_plan;
 mod revisions;
 mod rows;
 mod rpo;
+mod statistics;
 mod unchecked;
 
 use std::fmt;

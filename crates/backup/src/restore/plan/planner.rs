@@ -76,6 +76,7 @@ impl<'p> Planner<'p> {
         let PlannedReplay { rows, keys: replay_keys } = replay.await?;
         self.warn_of_hidden_deletes(&read.keys, &found, rows.as_ref());
         self.warn_of_smaller_replay(replay_keys.as_ref());
+        self.omit_unloadable_statistics(&found, &mut objects);
         let (keys, mut changes) = self.change_keys(read.keys, removals, &found, &mut objects, replay_keys.as_ref())?;
         if let Some(rows) = &rows {
             rows::deduct_replayed(rows, &mut changes, &mut rpo);

@@ -110,7 +110,7 @@ impl<'p> Planner<'p> {
     }
 
     /// Whether the release that will start on these keys may have a fault.
-    fn may_have_fault(&self, layout: &Layout, fault: ReleaseFault) -> bool {
+    pub(super) fn may_have_fault(&self, layout: &Layout, fault: ReleaseFault) -> bool {
         let downgrade = self.request.changes.as_ref().filter(|changes| changes.is_downgrade(layout));
         match downgrade.and_then(|changes| changes.release) {
             Some(older) => fault.may_affect_line(older),

@@ -18,7 +18,7 @@ use eyrie_milvus::census::Census;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 
 use super::inside::{CONNECTION_LIMIT, Checks, Findings};
-use super::untested::warn_of_untested_parts;
+use super::untested::warn_of_parts;
 
 /// Attempts of a request to a bucket. A wrong address should be reported in seconds.
 const ATTEMPTS: u32 = 3;
@@ -76,7 +76,7 @@ pub(super) async fn run_checks(config: &Config, checks: Checks) -> Result<Findin
     let objects = check_objects(milvus).await?;
     check_queue(config, &mut findings).await?;
     findings.warnings.extend(compare_places(config, milvus, &archive, &objects)?);
-    findings.warnings.extend(warn_of_untested_parts(config, &roots).await?);
+    findings.warnings.extend(warn_of_parts(config, &roots).await?);
     findings.api = Some(check_api(milvus).await);
     findings.running = RunningMilvus(milvus).read_running_settings().await;
     if checks.tests_notices {

@@ -1,9 +1,10 @@
-//! Names the parts of a Milvus that Eyrie knows only from their source, and has never run with.
+//! Names the parts of a Milvus that Eyrie knows only from their source, and has never run with, or knows to be faulty.
 
 use eyrie_backup::Result;
 use eyrie_backup::config::Config;
 use eyrie_backup::source::Source;
-use eyrie_milvus::{Catalog, Key, Roots};
+use eyrie_milvus::local_storage::{STATISTICS_FAULT, STATISTICS_REMEDY};
+use eyrie_milvus::{Catalog, Key, ReleaseFault, Roots};
 use eyrie_text::printable;
 
 /// The only release of its line that was run.
@@ -14,8 +15,8 @@ const PREFIXES: [&str; 4] =
 
 type Pair = (Vec<u8>, Vec<u8>);
 
-/// A warning, if the Milvus at `roots` has such parts.
-pub(super) async fn warn_of_untested_parts(config: &Config, roots: &Roots) -> Result<Option<String>> {
+/// Warnings, if the Milvus at `roots` has such parts.
+pub(super) async fn warn_of_parts(config: &Config, roots: &Roots) -> Result<Vec<String>> {
     let source = Source::connect(&config.source()?).await?;
     let mut pairs = Vec::new();
     for prefix in PREFIXES {
@@ -24,18 +25,31 @@ pub(super) async fn warn_of_untested_parts(config: &Config, roots: &Roots) -> Re
     }
 
     let parts = list_untested_parts(roots, &pairs);
-    Ok((!parts.is_empty()).then(|| {
+    let untested = (!parts.is_empty()).then(|| {
         format!(
             "Eyrie has not been tested with {}. Test a restore with your own Milvus: eyrie backup drill --milvus COMMAND",
             parts.join(", or with ")
         )
-    }))
+    });
+    let is_local = config.milvus.as_ref().is_some_and(|milvus| milvus.objects_at().is_folder());
+    Ok(untested.into_iter().chain(warn_of_statistics(&read_release(roots, &pairs), is_local)).collect())
+}
+
+fn read_release(roots: &Roots, pairs: &[Pair]) -> String {
+    let stored = pairs.iter().find(|(key, _)| matches!(Key::parse(roots, key), Ok(Key::Release)));
+    stored.map(|(_, value)| String::from_utf8_lossy(value).into_owned()).unwrap_or_default()
+}
+
+fn warn_of_statistics(release: &str, is_local: bool) -> Option<String> {
+    let is_affected = is_local && ReleaseFault::MissesLocalStatistics.affects_version(release);
+    is_affected.then(|| {
+        format!("{STATISTICS_FAULT}, so a collection with them fails after any restart of Milvus. {STATISTICS_REMEDY}")
+    })
 }
 
 fn list_untested_parts(roots: &Roots, pairs: &[Pair]) -> Vec<String> {
     let mut parts = Vec::new();
-    let stored = pairs.iter().find(|(key, _)| matches!(Key::parse(roots, key), Ok(Key::Release)));
-    let release = stored.map(|(_, value)| String::from_utf8_lossy(value)).unwrap_or_default();
+    let release = read_release(roots, pairs);
     if release.starts_with("3.0.") && release != TESTED_RELEASE_OF_3_0 {
         parts.push(format!("Milvus {}", printable(release.as_bytes())));
     }
@@ -72,6 +86,14 @@ mod tests {
         ];
         let pairs = pairs.map(|(key, value)| (format!("by-dev/meta/{key}").into_bytes(), value));
         list_untested_parts(&Roots::new("by-dev"), &pairs)
+    }
+
+    #[test]
+    fn only_local_storage_on_the_faulty_release_gets_a_warning_of_statistics() {
+        assert!(warn_of_statistics("3.0.0", true).unwrap().contains("common.enabledJSONShredding: false"));
+        for (release, is_local) in [("3.0.0", false), ("2.6.20", true), ("", true)] {
+            assert_eq!(warn_of_statistics(release, is_local), None, "{release}");
+        }
     }
 
     #[test]
