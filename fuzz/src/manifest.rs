@@ -28,12 +28,14 @@ fn run(input: &[u8]) -> bool {
     accepted
 }
 
-/// The first format, without a container: nothing in it, and a file of rows, deletes and a long text.
+/// The first format, without a container: nothing in it, and a file of rows, deletes and a long text. The last one is
+/// of Milvus 3.0.0.
 fn corpus() -> Vec<Vec<u8>> {
     const MAGIC_AND_FORMAT: [u8; 6] = [0xac, 0xb1, 0xca, 0xd4, 0x09, 10];
     let rows = b"\x02\x02\x06100\x00\x02\x12a.parquet\x00\x14\x00\x00\x0eparquet\x00";
     let deletes = b"\x02\x0441\x00\x02\x00";
     let texts = b"\x02\x1c102/_data/a.vx\xcc\x01\x02\x02\x12\x00";
     let full = [&MAGIC_AND_FORMAT[..], rows, deletes, b"\x00\x00", texts].concat();
-    vec![[&MAGIC_AND_FORMAT[..], &[0; 5]].concat(), full]
+    let recorded = include_bytes!("../../crates/milvus/tests/version_3/sorted/200/_metadata/manifest-3.avro");
+    vec![[&MAGIC_AND_FORMAT[..], &[0; 5]].concat(), full, recorded.to_vec()]
 }

@@ -1,9 +1,10 @@
 //! Milvus 3.0: segments with a manifest and shared long texts, names written again after a restore, and unknown kinds
-//! of keys.
+//! of keys. The manifests and snapshots are recorded; see `crates/milvus/tests/version_3/README.md`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 
+use bytes::Bytes;
 use eyrie_archive::limits::INDEX_PIECES_MAX;
 use eyrie_archive::{PointInTime, Revision, TimelineId};
 use eyrie_backup::capture::snapshot::{BackupJob, MilvusBucket};
@@ -12,7 +13,7 @@ use eyrie_backup::restore::OldQueueUse;
 use eyrie_backup::restore::{
     Changes, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, RestoreReport, prepare,
 };
-use eyrie_milvus::proto::{Binlog, FieldBinlog, SegmentInfo, SnapshotInfo};
+use eyrie_milvus::proto::{SegmentInfo, SnapshotInfo};
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
 use eyrie_object_storage::progress::Reporter;
@@ -20,17 +21,20 @@ use eyrie_object_storage::testing::faults::FaultInjector;
 use futures::TryStreamExt;
 use prost::Message;
 
-use crate::common::manifest::Manifest;
-use crate::common::snapshot::{Lists, SegmentFile, description};
+use crate::common::segment::{read_folder, read_segment};
 use crate::common::{Etcd, Segment, backup, live_pairs, must_be_whole, take, verbatim};
 use crate::common::{open_archive, open_without_keys};
 
 const SEGMENT: &str = "by-dev/meta/datacoord-meta/s/100/101/200";
 const FOLDER: &str = "files/insert_log/100/101/200";
 const FLUSHED: i32 = 4;
-const DROPPED: i32 = 6;
-const SNAPSHOT: &str = "by-dev/meta/datacoord-meta/snapshot/100/7";
-const COMMITTED: i32 = 2;
+/// The snapshot of the collection `mixed`: its key, its JSON file, and the file of its dropped segment.
+const SNAPSHOT: &str = "by-dev/meta/datacoord-meta/snapshot/471553860739793135/471553860739973233";
+const JSON: &str = "snapshots/471553860739793135/metadata/471553860739973233.json";
+const AVRO: &str = "snapshots/471553860739793135/manifests/471553860739973233/471553860739893166.avro";
+
+/// Contents by path.
+type Files = BTreeMap<String, Bytes>;
 
 /// Makes this version of the manifest current in etcd.
 async fn commit(etcd: &mut Etcd, version: u32) -> i64 {
@@ -47,15 +51,30 @@ async fn commit(etcd: &mut Etcd, version: u32) -> i64 {
     etcd.put(SEGMENT, info.encode_to_vec()).await
 }
 
-/// Writes a version of the segment: its own rows, those of earlier versions, and a long text.
-async fn write(milvus: &Bucket, version: u32, rows: &[&str]) {
-    let rows: Vec<String> = rows.iter().map(|name| format!("{name}.parquet")).collect();
-    for file in &rows {
-        milvus.put(&format!("{FOLDER}/_data/{file}"), file.clone()).await.unwrap();
+/// A version of a segment, of which each adds rows, a Bloom filter and a file of long texts.
+fn read_version(version: u32) -> Files {
+    read_segment(&["stories"], version)
+}
+
+async fn write(milvus: &Bucket, files: &Files) {
+    for (path, content) in files {
+        milvus.put(path, content.clone()).await.unwrap();
     }
-    milvus.put("files/insert_log/100/101/lobs/102/_data/a.vx", "long text").await.unwrap();
-    let manifest = Manifest { rows: &rows, has_filter: false, texts: &["102/_data/a.vx".into()] };
-    milvus.put(&format!("{FOLDER}/_metadata/manifest-{version}.avro"), manifest.encode()).await.unwrap();
+}
+
+/// The same files below another root than `files`.
+fn move_to(root: &str, files: Files) -> Files {
+    files.into_iter().map(|(path, content)| (path.replacen("files", root, 1), content)).collect()
+}
+
+async fn read_all(bucket: &Bucket) -> Files {
+    let names: Vec<String> = bucket.list("").map_ok(|entry| entry.key).try_collect().await.unwrap();
+    let mut all = Files::new();
+    for name in names {
+        let content = bucket.read(&name).await.unwrap();
+        all.insert(name, content);
+    }
+    all
 }
 
 async fn of_bucket(etcd: &Etcd, milvus: &Bucket, archive: &Bucket) -> BackupJob {
@@ -65,13 +84,7 @@ async fn of_bucket(etcd: &Etcd, milvus: &Bucket, archive: &Bucket) -> BackupJob 
 }
 
 /// Restores the objects of a point in time, and the keys to a file; returns the objects with their contents.
-async fn restored(
-    archive: &Bucket,
-    keys: &Identities,
-    timeline: Option<u32>,
-    root: &str,
-    dir: &Path,
-) -> BTreeMap<String, Vec<u8>> {
+async fn restored(archive: &Bucket, keys: &Identities, timeline: Option<u32>, root: &str, dir: &Path) -> Files {
     let bucket = Bucket::memory();
     let at = Some(ObjectRoot::bucket(root));
     let objects = ObjectMode::Restore(ObjectsTarget { bucket: bucket.clone(), at, from: None, into_existing: false });
@@ -88,37 +101,26 @@ async fn restored(
         .run(&Reporter::none())
         .await
         .unwrap();
-    let names: Vec<String> = bucket.list("").map_ok(|entry| entry.key).try_collect().await.unwrap();
-    let mut all = BTreeMap::new();
-    for name in names {
-        let content = bucket.read(&name).await.unwrap().to_vec();
-        all.insert(name, content);
-    }
-    all
+    read_all(&bucket).await
 }
 
 #[tokio::test]
 async fn a_segment_is_restored_with_what_its_manifest_lists_below_another_root() {
     let mut etcd = Etcd::start().await;
     let (milvus, archive, dir) = (Bucket::memory(), Bucket::memory(), tempfile::tempdir().unwrap());
-    write(&milvus, 1, &["a"]).await;
-    write(&milvus, 2, &["a", "b"]).await;
-    // an interrupted change
-    write(&milvus, 3, &["a", "b", "c"]).await;
+    // the third is an interrupted change
+    for version in 1..=3 {
+        write(&milvus, &read_version(version)).await;
+    }
     commit(&mut etcd, 2).await;
     let key = dir.path().join("mine.key");
     let seal_to = Recipients::parse([keygen(&key, "today").unwrap().to_string().as_str()]).unwrap();
     take(&BackupJob { seal_to, ..of_bucket(&etcd, &milvus, &archive).await }).await.unwrap();
     let keys = Identities::parse(&std::fs::read_to_string(key).unwrap()).unwrap();
     let back = restored(&archive, &keys, None, "other", dir.path()).await;
-    let names: BTreeSet<&str> = back.keys().map(String::as_str).collect();
-    let expected = [
-        "other/insert_log/100/101/200/_data/a.parquet",
-        "other/insert_log/100/101/200/_data/b.parquet",
-        "other/insert_log/100/101/200/_metadata/manifest-2.avro",
-        "other/insert_log/100/101/lobs/102/_data/a.vx",
-    ];
-    assert_eq!(names, BTreeSet::from(expected));
+    // the manifest, and twice three column groups, a Bloom filter and long texts
+    assert_eq!(back.len(), 11);
+    assert_eq!(back, move_to("other", read_version(2)));
 }
 
 /// The stored content is the one that was parsed.
@@ -126,7 +128,7 @@ async fn a_segment_is_restored_with_what_its_manifest_lists_below_another_root()
 async fn a_manifest_is_asked_for_once() {
     let mut etcd = Etcd::start().await;
     let (milvus, faults) = FaultInjector::over(&Bucket::memory());
-    write(&milvus, 1, &["a"]).await;
+    write(&milvus, &read_version(1)).await;
     commit(&mut etcd, 1).await;
     let key = tempfile::tempdir().unwrap();
     let sealed = Recipients::parse([keygen(&key.path().join("key"), "today").unwrap().to_string().as_str()]).unwrap();
@@ -144,20 +146,18 @@ async fn a_manifest_is_asked_for_once() {
 #[tokio::test]
 async fn a_manifest_that_another_history_wrote_again_is_kept_for_each() {
     let (archive, dir) = (Bucket::memory(), tempfile::tempdir().unwrap());
-    for rows in ["first", "second"] {
+    let histories = [read_version(2), read_segment(&["sorted", "flushed"], 2)];
+    for files in &histories {
         // the second etcd is a different one, as after a restore of version 1
         let (mut etcd, milvus) = (Etcd::start().await, Bucket::memory());
-        write(&milvus, 2, &["common", rows]).await;
+        write(&milvus, files).await;
         commit(&mut etcd, 2).await;
         take(&of_bucket(&etcd, &milvus, &archive).await).await.unwrap();
     }
-    for (timeline, rows, other) in [(1, "first", "second"), (2, "second", "first")] {
-        let back =
-            restored(&archive, &Identities::default(), Some(timeline), &format!("t{timeline}"), dir.path()).await;
-        let file = |rows: &str| format!("t{timeline}/insert_log/100/101/200/_data/{rows}.parquet");
-        assert!(back.contains_key(&file(rows)) && !back.contains_key(&file(other)), "{timeline}: {:?}", back.keys());
-        let manifest = &back[&format!("t{timeline}/insert_log/100/101/200/_metadata/manifest-2.avro")];
-        assert!(manifest.windows(rows.len()).any(|part| part == rows.as_bytes()));
+    for (timeline, files) in (1..).zip(histories) {
+        let root = format!("t{timeline}");
+        let back = restored(&archive, &Identities::default(), Some(timeline), &root, dir.path()).await;
+        assert_eq!(back, move_to(&root, files), "{timeline}");
     }
 }
 
@@ -310,38 +310,8 @@ async fn an_older_milvus_gets_only_what_it_can_read() {
 
 /// Writes a snapshot with a segment in an older manifest version, and a dropped segment without a manifest.
 async fn write_snapshot(etcd: &mut Etcd, milvus: &Bucket) {
-    write(milvus, 1, &["a"]).await;
-    write(milvus, 2, &["a", "b"]).await;
-    commit(etcd, 2).await;
-    let dropped = SegmentInfo { id: 201, state: DROPPED, storage_version: 2, ..SegmentInfo::default() };
-    etcd.put("by-dev/meta/datacoord-meta/s/100/101/201", dropped.encode_to_vec()).await;
-    let binlogs = vec![Binlog { log_id: 7, entries_num: 10, ..Binlog::default() }];
-    let logs = FieldBinlog { binlogs, ..FieldBinlog::default() };
-    etcd.put("by-dev/meta/datacoord-meta/binlog/100/101/201/0", logs.encode_to_vec()).await;
-    milvus.put("files/insert_log/100/101/201/0/7", "rows").await.unwrap();
-    for (name, content) in snapshot_files("files", Lists::Sized) {
-        milvus.put(&name, content).await.unwrap();
-    }
-    let location = "files/snapshots/100/metadata/7.json".into();
-    let info = SnapshotInfo { id: 7, collection_id: 100, location, state: COMMITTED, ..SnapshotInfo::default() };
-    etcd.put(SNAPSHOT, info.encode_to_vec()).await;
-}
-
-/// The files that describe the snapshot, below a root.
-fn snapshot_files(root: &str, lists: Lists) -> BTreeMap<String, Vec<u8>> {
-    let folder = format!("{root}/insert_log/100/101");
-    let (rows, log) = (format!("{folder}/200/_data/a.parquet"), format!("{folder}/201/0/7"));
-    let manifest = format!(r#"{{"base_path":"{folder}/200","ver":1}}"#);
-    let segment = |id, storage_version, log: &str| {
-        let name = format!("{root}/snapshots/100/manifests/7/{id}.avro");
-        (name, SegmentFile { id, storage_version, log }.encode(lists))
-    };
-    let json = description(root, &[200, 201], &manifest).into_bytes();
-    BTreeMap::from([
-        (format!("{root}/snapshots/100/metadata/7.json"), json),
-        segment(200, 3, &rows),
-        segment(201, 2, &log),
-    ])
+    write(milvus, &read_folder("mixed")).await;
+    etcd.put_recorded(include_str!("../../milvus/tests/version_3/mixed.txt")).await;
 }
 
 #[tokio::test]
@@ -352,10 +322,11 @@ async fn a_snapshot_of_milvus_moves_with_all_paths_in_its_files() {
     take(&of_bucket(&etcd, &milvus, &archive).await).await.unwrap();
     let (bucket, at) = (Bucket::memory(), Some(ObjectRoot::bucket("other/root")));
     let to = ObjectsTarget { bucket: bucket.clone(), at, from: None, into_existing: false };
-    let expected = snapshot_files("other/root", Lists::Plain);
+    let mut expected = move_to("other/root", read_folder("mixed"));
+    expected.extend(read_folder("moved").into_iter().filter(|(path, _)| path.starts_with("other/root/")));
     // the second restore finds the objects of the first, the third only checks them
     for (file, objects, copied) in [
-        ("first.db", ObjectMode::Restore(to.clone()), 9),
+        ("first.db", ObjectMode::Restore(to.clone()), 12),
         ("again.db", ObjectMode::Restore(to.clone()), 0),
         ("check.db", ObjectMode::Check(to), 0),
     ] {
@@ -374,14 +345,43 @@ async fn a_snapshot_of_milvus_moves_with_all_paths_in_its_files() {
             .unwrap();
         assert_eq!(done.objects_copied, copied, "{file:?}");
         let key = &live_pairs(&file)[SNAPSHOT];
-        assert_eq!(SnapshotInfo::decode(&key[..]).unwrap().location, "other/root/snapshots/100/metadata/7.json");
+        assert_eq!(SnapshotInfo::decode(&key[..]).unwrap().location, format!("other/root/{JSON}"));
     }
-    for (name, content) in &expected {
-        assert_eq!(bucket.read(name).await.unwrap(), content, "{name}");
-    }
-    let named = ["200/_data/a.parquet", "200/_metadata/manifest-1.avro", "201/0/7"];
-    for name in named {
-        assert!(bucket.stat(&format!("other/root/insert_log/100/101/{name}")).await.unwrap().is_some(), "{name}");
+    assert_eq!(read_all(&bucket).await, expected);
+}
+
+#[tokio::test]
+async fn a_recorded_snapshot_of_local_storage_moves_to_a_folder_or_a_bucket() {
+    const KEY: &str = "by-dev/meta/datacoord-meta/snapshot/471553902142030908/471553902142281991";
+    const LOCAL_JSON: &str = "snapshots/471553902142030908/metadata/471553902142281991.json";
+    let mut etcd = Etcd::start().await;
+    etcd.put_recorded(include_str!("../../milvus/tests/version_3/local.txt")).await;
+    let (milvus, archive, recorded) = (Bucket::memory(), Bucket::memory(), read_folder("local"));
+    write(&milvus, &recorded).await;
+    take(&backup(&etcd, Some(&milvus), &archive).await).await.unwrap();
+
+    for (at, root, prefix) in
+        [(ObjectRoot::folder("/new"), "/new", ""), (ObjectRoot::bucket("files"), "files", "files/")]
+    {
+        let (bucket, dir) = (Bucket::memory(), tempfile::tempdir().unwrap());
+        let file = dir.path().join("restored.db");
+        let to = ObjectsTarget { bucket: bucket.clone(), at: Some(at), from: None, into_existing: false };
+        let request = Request {
+            metadata: Some(MetadataTarget::Snapshot(file.clone())),
+            objects: ObjectMode::Restore(to),
+            changes: Some(Changes::default()),
+            ..verbatim(dir.path())
+        };
+        let prepared = prepare(&open_without_keys(&archive), request, &Reporter::none()).await.unwrap();
+        let report = prepared.run(&Reporter::none()).await.unwrap().to_string();
+
+        let mut expected = recorded.clone();
+        expected.extend(read_folder(&format!("moved/{}", root.trim_start_matches('/'))));
+        for (path, content) in expected {
+            assert_eq!(bucket.read(&format!("{prefix}{path}")).await.unwrap(), content, "{root}: {path}");
+        }
+        assert_eq!(SnapshotInfo::decode(&live_pairs(&file)[KEY][..]).unwrap().location, format!("{root}/{LOCAL_JSON}"));
+        assert!(!report.contains("cannot restore its snapshot"), "{report}");
     }
 }
 
@@ -390,14 +390,14 @@ async fn a_snapshot_with_a_file_that_is_not_understood_loses_its_key_and_no_file
     let mut etcd = Etcd::start().await;
     let (milvus, archive, dir) = (Bucket::memory(), Bucket::memory(), tempfile::tempdir().unwrap());
     write_snapshot(&mut etcd, &milvus).await;
-    milvus.put("files/snapshots/100/manifests/7/201.avro", "of tomorrow").await.unwrap();
+    milvus.put(&format!("files/{AVRO}"), "of tomorrow").await.unwrap();
     take(&of_bucket(&etcd, &milvus, &archive).await).await.unwrap();
     let keys = Identities::default();
     for (root, is_there) in [("files", true), ("other", false)] {
         let back = restored(&archive, &keys, None, root, dir.path()).await;
         assert_eq!(back.keys().filter(|name| name.contains("/snapshots/")).count(), 3);
-        assert_eq!(back[&format!("{root}/snapshots/100/manifests/7/201.avro")], b"of tomorrow");
-        assert!(back.contains_key(&format!("{root}/insert_log/100/101/200/_data/b.parquet")));
+        assert_eq!(back[&format!("{root}/{AVRO}")], "of tomorrow");
+        assert_eq!(back.keys().filter(|name| name.ends_with(".parquet")).count(), 2);
         let file = dir.path().join(format!("{root}.db"));
         assert_eq!(live_pairs(&file).contains_key(SNAPSHOT), is_there, "{root}");
     }
@@ -407,8 +407,11 @@ async fn a_snapshot_with_a_file_that_is_not_understood_loses_its_key_and_no_file
 async fn a_series_of_short_backups_completes_the_merges_of_the_index() {
     let mut etcd = Etcd::start().await;
     let (milvus, archive) = (Bucket::memory(), Bucket::memory());
+    let files = read_version(1);
+    write(&milvus, &files).await;
+    let manifest = |version: u32| format!("{FOLDER}/_metadata/manifest-{version}.avro");
     for version in 1..=INDEX_PIECES_MAX as u32 + 2 {
-        write(&milvus, version, &[&version.to_string()]).await;
+        milvus.put(&manifest(version), files[&manifest(1)].clone()).await.unwrap();
         commit(&mut etcd, version).await;
         take(&of_bucket(&etcd, &milvus, &archive).await).await.unwrap();
 

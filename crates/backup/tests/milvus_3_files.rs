@@ -17,7 +17,7 @@ use eyrie_object_storage::progress::Reporter;
 use futures::TryStreamExt;
 use prost::Message;
 
-use crate::common::manifest::Manifest;
+use crate::common::segment::read_segment;
 use crate::common::{Etcd, backup, open_without_keys, take, verbatim};
 
 const FLUSHED: i32 = 4;
@@ -85,10 +85,9 @@ impl Local {
     }
 
     async fn add_segment_with_manifest(&mut self) {
-        let manifest = Manifest { rows: &["a.parquet".into()], has_filter: true, texts: &[] };
-        self.write(&format!("{MANIFEST_FOLDER}/_metadata/manifest-1.avro"), manifest.encode());
-        self.write(&format!("{MANIFEST_FOLDER}/_data/a.parquet"), "rows");
-        self.write(&format!("{MANIFEST_FOLDER}/_stats/bloom_filter.100/1"), "filter");
+        for (path, content) in read_segment(&["stories"], 1) {
+            self.write(&path, content);
+        }
         self.put_segment(3, format!(r#"{{"ver":1,"base_path":"{MANIFEST_FOLDER}"}}"#)).await;
     }
 

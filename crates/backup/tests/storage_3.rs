@@ -1,8 +1,5 @@
 //! Commands that need the files of a segment with storage version 3: the export of its collection, and a repair.
 
-#[path = "../../milvus/tests/version_3/segment.rs"]
-mod segment;
-
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -21,7 +18,7 @@ use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 use prost::Message;
 
-use self::segment::{LONG_TEXTS, MANIFEST, OF_VORTEX, SEGMENT_KEY, files, info};
+use crate::common::segment::{LONG_TEXTS, SEGMENT_KEY, backfilled_files, files, info, vortex_files};
 use crate::common::{Etcd, backup, open_without_keys, take};
 
 /// A Milvus with the collection `birds`, and its archive.
@@ -99,33 +96,35 @@ impl Archived {
 
 #[tokio::test]
 async fn an_export_has_every_file_that_the_rows_need() {
-    let archived = Archived::take("export", &files()).await;
+    for (name, files, objects) in [("export", files(), 8), ("backfilled", backfilled_files(), 10)] {
+        let archived = Archived::take(name, &files).await;
 
-    let prepared = archived.prepare_export().await.unwrap();
-    prepared.run(&Reporter::none()).await.unwrap();
+        let prepared = archived.prepare_export().await.unwrap();
+        prepared.run(&Reporter::none()).await.unwrap();
 
-    let planned = &prepared.plan().collections[0];
-    assert_eq!((planned.rows, planned.deletes, planned.live_rows, planned.objects), (6, 1, Some(5), 9));
-    let folder = archived.dir.path().join("one");
-    let exported = read_full(&std::fs::read(folder.join("meta/full_meta.json")).unwrap()).unwrap();
-    let collection = &exported.collection_backups[0];
-    for (path, len) in collection.segments().flat_map(|segment| layout::logs(segment, Grouping::Groups)) {
-        assert_eq!(folder.join(&path).metadata().unwrap().len(), len, "{path}");
+        let planned = &prepared.plan().collections[0];
+        assert_eq!((planned.rows, planned.deletes, planned.live_rows, planned.objects), (6, 1, Some(5), objects));
+        let folder = archived.dir.path().join("one");
+        let exported = read_full(&std::fs::read(folder.join("meta/full_meta.json")).unwrap()).unwrap();
+        let collection = &exported.collection_backups[0];
+        for (path, len) in collection.segments().flat_map(|segment| layout::logs(segment, Grouping::Groups)) {
+            assert_eq!(folder.join(&path).metadata().unwrap().len(), len, "{path}");
+        }
+
+        let fields = collection.schema.as_ref().unwrap().list_stored_fields();
+        assert_eq!(fields.iter().find(|field| field.is_dynamic).unwrap().field_id, 105);
     }
-
-    let fields = collection.schema.as_ref().unwrap().list_stored_fields();
-    assert_eq!(fields.iter().find(|field| field.is_dynamic).unwrap().field_id, 105);
 }
 
 #[tokio::test]
 async fn rows_that_only_milvus_can_read_are_refused_by_the_plan() {
-    let mut texts = files()[LONG_TEXTS].to_vec();
+    let mut renamed = files();
+    let mut texts = renamed[LONG_TEXTS].to_vec();
     let at = texts.windows(11).position(|name| name == b"vortex.fsst").unwrap();
     texts[at + 7..at + 11].copy_from_slice(b"zstd");
+    renamed.insert(LONG_TEXTS.into(), texts.into());
 
-    for (name, path, content) in [("vortex", MANIFEST, OF_VORTEX.to_vec()), ("vortex.zstd", LONG_TEXTS, texts)] {
-        let mut files = files();
-        files.insert(path.into(), content.into());
+    for (name, files) in [("vortex", vortex_files()), ("vortex.zstd", renamed)] {
         let archived = Archived::take(&name.replace('.', "-"), &files).await;
 
         let error = archived.prepare_export().await.unwrap_err();

@@ -11,7 +11,8 @@ use eyrie_milvus::logical::{Grouping, layout};
 use eyrie_milvus::long_texts::LongTextFile;
 use eyrie_milvus::proto::SegmentInfo;
 
-use self::segment::{DELETES, LONG_TEXTS, MANIFEST, OF_VORTEX, collection, files, info, noise, prose};
+use self::segment::{DELETES, LONG_TEXTS, MANIFEST, backfilled_files, collection, files, info, vortex_files};
+use self::segment::{noise, prose, read_folder};
 
 const TEXTS: &[u8] = include_bytes!("version_3/texts.vx");
 const PLAIN: &[u8] = include_bytes!("version_3/plain.vx");
@@ -25,6 +26,7 @@ fn read_texts(file: &[u8]) -> Result<Vec<String>, Error> {
     Ok(texts)
 }
 
+/// `make.py` writes these files.
 #[test]
 fn long_texts_are_read_in_every_encoding() {
     let mut expected: Vec<String> = (0..40).map(prose).collect();
@@ -45,6 +47,17 @@ fn the_long_texts_that_milvus_has_written_are_read() {
     let written: Vec<String> = (0..40).step_by(4).map(|key| format!("heron {key} ").repeat(10_000)).collect();
     assert!(texts.len() > 1 && texts.iter().all(|text| written.contains(text)));
     assert_eq!(texts.iter().collect::<BTreeSet<_>>().len(), texts.len());
+}
+
+#[test]
+fn different_equal_and_repeated_texts_of_milvus_are_read() {
+    let files = read_folder("stories/lobs");
+    let mut texts: Vec<Vec<String>> = files.values().map(|file| read_texts(file).unwrap()).collect();
+    texts.sort_by_key(Vec::len);
+
+    let different: Vec<String> = (0..40).map(prose).collect();
+    let repeated: Vec<String> = (0..60).map(|row| prose(noise(row) % 3)).collect();
+    assert_eq!(texts, [vec![prose(7); 3], different, repeated]);
 }
 
 #[test]
@@ -85,21 +98,22 @@ fn an_unknown_encoding_is_named_and_no_flipped_byte_ends_the_process() {
 
 #[test]
 fn a_manifest_gives_a_segment_its_column_groups_deletes_and_long_texts() {
-    let (collection, removed) = collection(&info(), &files());
+    for (mut needed, unaligned) in [(files(), vec![]), (backfilled_files(), vec![104])] {
+        let (collection, removed) = collection(&info(), &needed);
 
-    assert_eq!(removed, Removed::default());
-    let segment = collection.segments().next().unwrap();
-    assert_eq!((segment.num_of_rows, segment.list_unaligned_groups()), (6, vec![104]));
-    assert_eq!(
-        [100, 104, 105].map(|field| layout::groups_for(&collection, segment, field)),
-        [vec![0], vec![104], vec![]]
-    );
+        assert_eq!(removed, Removed::default());
+        let segment = collection.segments().next().unwrap();
+        assert_eq!((segment.num_of_rows, segment.list_unaligned_groups()), (6, unaligned));
+        assert_eq!(
+            [100, 104, 105].map(|field| layout::groups_for(&collection, segment, field)),
+            [vec![0], vec![104], vec![]]
+        );
 
-    let mut needed = files();
-    needed.retain(|path, _| collection_of_file(path).is_some() && path != MANIFEST);
-    let names: BTreeSet<_> = log_names(segment).into_iter().map(|(name, _)| name).collect();
-    assert_eq!(names, needed.keys().map(|path| name_in_folder(path)).collect::<BTreeSet<_>>());
-    assert_eq!(layout::logs(segment, Grouping::Groups).len(), needed.len());
+        needed.retain(|path, _| collection_of_file(path).is_some() && path != MANIFEST);
+        let names: BTreeSet<_> = log_names(segment).into_iter().map(|(name, _)| name).collect();
+        assert_eq!(names, needed.keys().map(|path| name_in_folder(path)).collect::<BTreeSet<_>>());
+        assert_eq!(layout::logs(segment, Grouping::Groups).len(), needed.len());
+    }
 }
 
 #[test]
@@ -120,9 +134,7 @@ fn rows_that_the_manifest_lacks_or_has_in_another_format_are_faults() {
     let (_, removed) = collection(&SegmentInfo { num_of_rows: 9, ..info() }, &files());
     assert_eq!(removed.faults, ["segment 200 has 9 rows, but its binlogs only 6"]);
 
-    let mut files = files();
-    files.insert(MANIFEST.into(), OF_VORTEX.into());
-    let (_, removed) = collection(&info(), &files);
+    let (_, removed) = collection(&info(), &vortex_files());
     assert_eq!(removed.faults, ["segment 200 cannot be read: its rows have the format `vortex`, and not Parquet"]);
     assert_eq!(removed.rows, 6);
 }
@@ -140,7 +152,7 @@ fn a_new_segment_needs_no_manifest_and_a_local_one_is_found_below_any_root() {
 
 #[test]
 fn only_nullable_fields_and_term_vectors_may_be_absent() {
-    let (mut collection, _) = collection(&info(), &files());
+    let (mut collection, _) = collection(&info(), &backfilled_files());
     assert_eq!(find_conversion_obstacle(&collection), None);
 
     collection.schema.as_mut().unwrap().functions.clear();

@@ -1,4 +1,5 @@
-//! Manifests as written by the first releases of milvus-storage: Avro without a container, format 5.
+//! Hand-built manifests for the simulated Milvus, which needs any number of different ones. They are written as by the
+//! first releases of milvus-storage: Avro without a container, format 5. `segment` has recorded ones.
 
 /// The files of a manifest, by their names in the segment's directories.
 #[derive(Default)]

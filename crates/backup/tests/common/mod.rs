@@ -30,6 +30,8 @@ use tonic::transport::{Channel, Endpoint};
 #[path = "../../../milvus/tests/common/escape.rs"]
 mod escape;
 pub(crate) mod manifest;
+#[path = "../../../milvus/tests/version_3/segment.rs"]
+pub(crate) mod segment;
 pub(crate) mod snapshot;
 
 use escape::unescape;
@@ -109,6 +111,13 @@ impl Etcd {
         let (key, value) = (key.as_ref().to_vec().into(), value.as_ref().to_vec().into());
         let put = self.kv.put(PutRequest { key, value, ..PutRequest::default() }).await.unwrap();
         put.into_inner().header.unwrap().revision
+    }
+
+    /// Writes recorded keys: one in each line, with its value after a blank.
+    pub(crate) async fn put_recorded(&mut self, lines: &str) {
+        for (key, value) in lines.lines().map(|line| line.split_once(' ').unwrap()) {
+            self.put(unescape(key), unescape(value)).await;
+        }
     }
 
     pub(crate) async fn delete(&mut self, key: impl AsRef<[u8]>) -> i64 {

@@ -1,4 +1,5 @@
-//! A snapshot of Milvus 3.0 as stored in the bucket: a JSON file, and a bare Avro record for each segment (format 4).
+//! A hand-built snapshot of Milvus 3.0 that can name any file, such as a missing one: a JSON file, and a bare Avro
+//! record for each segment (format 4). `milvus_3.rs` uses recorded ones.
 
 use super::manifest::Avro;
 

@@ -1,4 +1,4 @@
-"""Writes the files of this folder, in the formats of Milvus 3.0.0. No Milvus has written them.
+"""Writes the files of this folder that Milvus 3.0.0 cannot be made to write. `README.md` lists them.
 
     pip install vortex-data==0.56.0 substrait==0.23.0 typing_extensions flatbuffers fastavro
 
@@ -6,6 +6,7 @@ That is the release of Vortex in Milvus. It writes all of `plain.vx`. For the ot
 and writes the chunks, and this script puts them into the layout of milvus-storage. The tests compute the same values.
 """
 
+import os
 import struct
 
 import fastavro
@@ -144,71 +145,39 @@ def write(name, arrays):
         out.write(file + tree + footer + postscript + struct.pack("<HH", 1, len(postscript)) + b"VTXF")
 
 
-def write_group(name, ends, columns):
-    """One file for each end. `columns` has the type and the values of each field."""
-    fields = [
-        pa.field(str(id), kind, None in values, {"PARQUET:field_id": str(id)}) for id, (kind, values) in columns.items()
-    ]
-    rows = pa.table([values for _, values in columns.values()], schema=pa.schema(fields))
-    files = []
-    for start, end in zip([0] + ends, ends):
-        files.append({"path": f"{name}_{start}.parquet", "start_index": 0, "end_index": end - start, "properties": {}})
-        pyarrow.parquet.write_table(rows[start:end], files[-1]["path"], compression="zstd", store_schema=False)
-    return {"columns": [str(id) for id in columns], "files": files, "format": "parquet"}
+def read_manifest(path):
+    with open(path, "rb") as file:
+        reader = fastavro.reader(file)
+        return reader.writer_schema, next(reader)
 
 
-def write_manifest(name, manifest):
-    def record(name, **fields):
-        return {"type": "record", "name": name, "fields": [{"name": key, "type": of} for key, of in fields.items()]}
+def write_backfilled():
+    """Changes the recorded segment `flushed`: another program has replaced the field 104, and 103 has no values."""
+    schema, manifest = read_manifest("flushed/200/_metadata/manifest-2.avro")
+    keys, notes, vectors, bodies, _ = manifest["column_groups"]
+    for folder in "_data", "_metadata":
+        os.makedirs(f"backfilled/200/{folder}", exist_ok=True)
 
-    def array(items):
-        return {"type": "array", "items": items}
+    def write_rows(file, rows):
+        pyarrow.parquet.write_table(rows, f"backfilled/200/_data/{file['path']}", compression="zstd")
+        return file | {"end_index": len(rows), "properties": {}}
 
-    pairs = {"type": "map", "values": "string"}
-    file = record("ColumnGroupFile", path="string", start_index="long", end_index="long", properties=pairs)
-    counts = dict.fromkeys(["field_id", "total_rows", "valid_rows", "file_size_bytes"], "long")
-    schema = record(
-        "milvus_storage.Manifest",
-        column_groups=array(record("ColumnGroup", columns=array("string"), files=array(file), format="string")),
-        delta_logs=array(record("DeltaLog", path="string", type="int", num_entries="long")),
-        stats={"type": "map", "values": record("Statistics", paths=array("string"), metadata=pairs)},
-        indexes=array(record("Index", column_name="string", index_type="string", path="string", properties=pairs)),
-        lob_files=array(record("LobFileInfo", path="string", **counts)),
-    )
-    with open(name, "wb") as out:
+    # The outdated values share their files with the keys.
+    for at, files in enumerate(zip(keys["files"], notes["files"])):
+        rows, drafts = (pyarrow.parquet.read_table(f"flushed/200/_data/{file['path']}") for file in files)
+        keys["files"][at] = write_rows(files[0], rows.append_column(drafts.field(0), drafts[0]))
+    current = pa.table([[f"note {key}" for key in range(1, 7)]], schema=drafts.schema)
+    notes["files"] = [write_rows(notes["files"][0] | {"path": "notes.parquet"}, current)]
+
+    manifest["column_groups"] = [keys, vectors, bodies, notes]
+    manifest["delta_logs"] = read_manifest("sorted/200/_metadata/manifest-3.avro")[1]["delta_logs"]
+    # A compaction lists a shared file once for each input.
+    manifest["lob_files"] *= 2
+    with open("backfilled/200/_metadata/manifest-3.avro", "wb") as out:
         fastavro.writer(out, schema, [manifest], sync_marker=b"0123456789abcdef")
 
 
-def write_segment():
-    """Two flushes with the keys 1 to 6. The key 2 is deleted, and the field 104 was replaced afterwards."""
-
-    def refer(row):
-        return b"\1\0\0\0" + bytes(range(16)) + struct.pack("<i", row)
-
-    keys = list(range(1, 7))
-    system = {0: (pa.int64(), keys), 1: (pa.int64(), [10] * 6), 100: (pa.int64(), keys)}
-    groups = [
-        write_group("keys", [4, 6], system | {104: (pa.string(), ["outdated"] * 6)}) | {"columns": ["0", "1", "100"]},
-        write_group("vectors", [4, 6], {101: (pa.binary(16), [struct.pack("<4f", key, 0, 0, 0) for key in keys])}),
-        write_group("texts", [4, 6], {102: (pa.binary(), [b"\0short", refer(3), None, refer(41), b"\0", refer(0)])}),
-        write_group("notes", [6], {104: (pa.string(), [f"note {key}" for key in keys])}),
-    ]
-    write_group("deletes", [1], {0: (pa.int64(), [2]), 1: (pa.int64(), [50])})
-
-    path = "102/_data/00010203-0405-0607-0809-0a0b0c0d0e0f.vx"
-    long_texts = {"path": path, "field_id": 102, "total_rows": 206, "valid_rows": 0, "file_size_bytes": 0}
-    manifest = {
-        "column_groups": groups,
-        "delta_logs": [{"path": "7", "type": 0, "num_entries": 1}],
-        "stats": {"bloom_filter.100": {"paths": ["bloom_filter.100/1"], "metadata": {"memory_size": "2"}}},
-        "indexes": [],
-        "lob_files": [long_texts, long_texts],
-    }
-    write_manifest("manifest.avro", manifest)
-    write_manifest("of_vortex.avro", manifest | {"column_groups": [group | {"format": "vortex"} for group in groups]})
-
-
-write_segment()
+write_backfilled()
 write("texts.vx", [pa.array(texts) for texts in TEXTS])
 write("integers.vx", [pa.array(numbers, kind) for kind, numbers in INTEGERS])
 vortex.io.write(pa.table([TEXTS[0]], pa.schema([pa.field("text_data", pa.string(), False)])), "plain.vx")

@@ -1,8 +1,10 @@
-//! A collection with the segment of storage version 3 that `make.py` writes. Tests of other crates use it, too.
+//! Recorded segments of storage version 3, and a collection for them; see `README.md`. Tests of other crates use them,
+//! too.
 
 #![allow(dead_code, reason = "each test uses a part of it")]
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use bytes::Bytes;
 use eyrie_milvus::logical::folders::{apply_manifests, name_in_folder};
@@ -16,28 +18,52 @@ use prost::Message;
 
 pub(crate) const SEGMENT_KEY: &str = "by-dev/meta/datacoord-meta/s/100/101/200";
 pub(crate) const MANIFEST: &str = "files/insert_log/100/101/200/_metadata/manifest-3.avro";
-pub(crate) const LONG_TEXTS: &str = "files/insert_log/100/101/lobs/102/_data/00010203-0405-0607-0809-0a0b0c0d0e0f.vx";
-pub(crate) const DELETES: &str = "files/insert_log/100/101/200/_delta/7";
-/// A manifest whose column groups have the format Vortex.
-pub(crate) const OF_VORTEX: &[u8] = include_bytes!("of_vortex.avro");
+pub(crate) const LONG_TEXTS: &str = "files/insert_log/100/101/lobs/102/_data/4e91dadd-0d5a-4f13-949e-d5a928bee69f.vx";
+pub(crate) const DELETES: &str = "files/insert_log/100/101/200/_delta/471553860740113371";
+/// The folder of the partition. The paths in a manifest are relative, so its segment can have any IDs.
+const PARTITION: &str = "files/insert_log/100/101";
 
 /// The files in Milvus's bucket, by path.
 pub(crate) fn files() -> BTreeMap<String, Bytes> {
-    let rows = |name: &str| format!("files/insert_log/100/101/200/_data/{name}.parquet");
-    let file = |path: String, content: &'static [u8]| (path, Bytes::from_static(content));
-    BTreeMap::from([
-        file(MANIFEST.into(), include_bytes!("manifest.avro")),
-        file(LONG_TEXTS.into(), include_bytes!("texts.vx")),
-        file(DELETES.into(), include_bytes!("deletes_0.parquet")),
-        file("files/insert_log/100/101/200/_stats/bloom_filter.100/1".into(), b"[]"),
-        file(rows("keys_0"), include_bytes!("keys_0.parquet")),
-        file(rows("keys_4"), include_bytes!("keys_4.parquet")),
-        file(rows("vectors_0"), include_bytes!("vectors_0.parquet")),
-        file(rows("vectors_4"), include_bytes!("vectors_4.parquet")),
-        file(rows("texts_0"), include_bytes!("texts_0.parquet")),
-        file(rows("texts_4"), include_bytes!("texts_4.parquet")),
-        file(rows("notes_0"), include_bytes!("notes_0.parquet")),
-    ])
+    read_segment(&["sorted"], 3)
+}
+
+/// The same rows in two sets of files, without values of `terms`, and with replaced ones of `note`.
+pub(crate) fn backfilled_files() -> BTreeMap<String, Bytes> {
+    read_segment(&["sorted", "flushed", "backfilled"], 3)
+}
+
+/// Six rows in the format Vortex.
+pub(crate) fn vortex_files() -> BTreeMap<String, Bytes> {
+    read_segment(&["vortex"], 3)
+}
+
+/// A version of the manifest in these folders, and the files whose names it contains. The last folder has priority.
+pub(crate) fn read_segment(folders: &[&str], version: u32) -> BTreeMap<String, Bytes> {
+    let all = folders.iter().copied().flat_map(read_folder);
+    let mut files: BTreeMap<_, _> = all.map(|(name, content)| (format!("{PARTITION}/{name}"), content)).collect();
+
+    let manifest = format!("{PARTITION}/200/_metadata/manifest-{version}.avro");
+    let listed = String::from_utf8_lossy(&files[&manifest]).into_owned();
+    files.retain(|path, _| *path == manifest || listed.contains(path.rsplit('/').next().unwrap()));
+    files
+}
+
+/// All files below a folder of the recording, by their relative paths.
+#[allow(clippy::disallowed_methods, reason = "fixtures are files; the crate itself never opens one")]
+pub(crate) fn read_folder(name: &str) -> BTreeMap<String, Bytes> {
+    let top: PathBuf = [env!("CARGO_MANIFEST_DIR"), "../milvus/tests/version_3", name].iter().collect();
+    let mut files = BTreeMap::new();
+    let mut pending = vec![top.clone()];
+    while let Some(path) = pending.pop() {
+        if path.is_dir() {
+            pending.extend(std::fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()));
+        } else {
+            let relative = path.strip_prefix(&top).unwrap().to_str().unwrap().to_owned();
+            files.insert(relative, Bytes::from(std::fs::read(&path).unwrap()));
+        }
+    }
+    files
 }
 
 /// The value of the segment's key.
@@ -54,7 +80,7 @@ pub(crate) fn info() -> SegmentInfo {
     }
 }
 
-/// The segment has no values of `terms` and of `added`.
+/// The schema of the recorded collection `birds`, and a later field `added`.
 pub(crate) fn schema() -> CollectionSchema {
     let field = |field_id: i64, name: &str, data_type: i32| FieldSchema {
         field_id,
