@@ -15,7 +15,7 @@ use eyrie_milvus::salvage::PrimaryKey;
 use eyrie_milvus_backup::restore::Options;
 use futures::TryStreamExt;
 
-use self::segment::{collection, files, info, prose};
+use self::segment::{backfilled_files, collection, info, prose};
 use super::newer::world_of_version;
 use crate::environment::World;
 
@@ -27,7 +27,7 @@ async fn world_with_backup() -> World {
     let tokens = [("short".to_owned(), vec![1]), (prose(7), vec![7, 7]), (prose(0), vec![9])];
     world.fake_milvus.set_english_tokens(tokens.into());
 
-    let files = files();
+    let files = backfilled_files();
     let (collection, _) = collection(&info(), &files);
     let folder = world.clients.store.bucket().below("one").unwrap();
     for (name, path) in collection.segments().flat_map(log_names) {
@@ -70,7 +70,8 @@ async fn live_rows_get_their_texts_their_current_values_and_their_missing_fields
     let restored = world.restore("one", &Options::default()).await.unwrap();
 
     assert!(restored.failed.is_empty(), "{:?}", restored.failed);
-    assert_eq!(world.fake_milvus.came("birds"), [1, 3, 4, 5, 6].map(|key| (PrimaryKey::Number(key), 10)));
+    let time_of = |key: i64| if key <= 4 { 471_553_882_163_773_457_u64 } else { 471_553_883_002_634_257 };
+    assert_eq!(world.fake_milvus.came("birds"), [1, 3, 4, 5, 6].map(|key| (PrimaryKey::Number(key), time_of(key))));
     let fields = read_converted(&world).await;
     for (field, logs) in &fields {
         assert_eq!(logs.iter().map(|log| log.valid.len()).collect::<Vec<_>>(), [3, 2], "field {field}");
@@ -89,7 +90,7 @@ async fn live_rows_get_their_texts_their_current_values_and_their_missing_fields
 async fn a_missing_file_of_long_texts_is_found_before_anything_is_created() {
     let world = world_with_backup().await;
     let backups = world.clients.store.bucket();
-    backups.delete("one/binlogs/long_texts/100/101/102/00010203-0405-0607-0809-0a0b0c0d0e0f.vx").await.unwrap();
+    backups.delete("one/binlogs/long_texts/100/101/102/4e91dadd-0d5a-4f13-949e-d5a928bee69f.vx").await.unwrap();
 
     let error = world.restore("one", &Options::default()).await.unwrap_err();
 
