@@ -205,6 +205,12 @@ pub(crate) fn list_deliveries(task: &[u8]) -> Vec<(String, HybridTs)> {
     channels.zip(times).filter(|(_, time)| time.0 > 0).collect()
 }
 
+/// The header of the message of a task, if that message has this type.
+pub(crate) fn read_header(task: &[u8], message_type: &str) -> Option<Vec<u8>> {
+    let properties = read_properties(task);
+    (properties.get(TYPE)? == message_type).then(|| decode_property(&properties, HEADER))
+}
+
 /// Whether the message of a [`BroadcastKind::AlterCollection`] removes fields, as Milvus can since 3.0.
 pub(crate) fn drops_fields(properties: &Properties) -> bool {
     has_field(&decode_property(properties, HEADER), DROPPED_FIELDS_OF_HEADER)

@@ -9,19 +9,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use eyrie_text::printable;
 use prost::Message;
 use serde::Serialize;
 
-use super::broadcast::is_finished_task;
+use super::broadcast::{is_finished_task, read_header};
 use super::catalog::{Catalog, CollectionState};
 use super::key::{Key, SnapshotWork};
 use super::value::{SNAPSHOT_COMMITTED, SegmentState};
 use super::wire::{put_bytes, put_varint, read_bytes, read_number, read_packed, retain_bytes};
 use crate::ids::{CollectionId, SegmentId, TaskId};
-use crate::wal::streaming::{HEADER, TYPE};
 use crate::{Error, proto};
 
 /// The property with which Milvus creates the collection for a snapshot. The collection keeps it.
@@ -48,8 +45,6 @@ const PIN_OF_EXPIRY: u32 = 1;
 const RESTORE_SNAPSHOT: &str = "39";
 const BROADCAST_HEADER: RestoreFields = RestoreFields { collection: 2, snapshot: 1, source: 4, pin: 5 };
 const JOB_OF_HEADER: u32 = 3;
-const MESSAGE_OF_BROADCAST: u32 = 1;
-const PROPERTIES_OF_MESSAGE: u32 = 2;
 
 /// What the keys say about snapshots and their jobs.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -176,7 +171,7 @@ impl SnapshotJobs {
                 self.exports.insert(*id, (read_number(value, STATE_OF_EXPORT), read_number(value, PIN_OF_EXPORT)));
             }
             Key::BroadcastTask(_) if !is_finished_task(value) => {
-                if let Some(header) = read_restore_header(value) {
+                if let Some(header) = read_header(value, RESTORE_SNAPSHOT) {
                     let job = TaskId(read_number(&header, JOB_OF_HEADER).cast_signed());
                     self.broadcasts.insert(key.clone(), (job, BROADCAST_HEADER.read(&header)));
                 }
@@ -316,17 +311,6 @@ fn split_name(full: &str) -> (&str, &str) {
 /// The new segments in a list of mappings.
 fn read_targets(message: &[u8], field: u32) -> BTreeSet<SegmentId> {
     read_bytes(message, field).map(|mapping| SegmentId(read_number(mapping, TARGET_OF_MAPPING).cast_signed())).collect()
-}
-
-/// The header of a broadcast's message, if that restores a snapshot.
-fn read_restore_header(task: &[u8]) -> Option<Vec<u8>> {
-    let entries = read_bytes(task, MESSAGE_OF_BROADCAST).flat_map(|message| read_bytes(message, PROPERTIES_OF_MESSAGE));
-    let properties: BTreeMap<String, String> =
-        entries.flat_map(proto::KeyValuePair::decode).map(|entry| (entry.key, entry.value)).collect();
-    if properties.get(TYPE)? != RESTORE_SNAPSHOT {
-        return None;
-    }
-    STANDARD.decode(properties.get(HEADER)?).ok()
 }
 
 /// External collections can have the same property.
