@@ -16,7 +16,6 @@ use super::copies::ArchivedObjects;
 use super::documents::{self, DocumentSource};
 use super::milvus::{self, MilvusInstance};
 use super::objects::{self, ExistingObject, Listing, ObjectTarget};
-use super::placement::runs_release_3;
 use crate::capture::rows::has_checkpoints;
 use crate::findings::{ArchivedShare, Remedy};
 use crate::objects::misplaced;
@@ -211,7 +210,7 @@ async fn check_keys(
         documents::read(&mut references, &DocumentSource::Bucket(&target)).await?;
         let is_in_doubt = |object: &ObjectRef, len| object.size.is_some_and(|size| size != len);
         let cut = find_cut(&target, &usable, references.iter(), is_in_doubt).await?;
-        let lacks_packed = target.at.is_folder() && !runs_release_3(layout, None);
+        let lacks_packed = target.at.is_folder() && !milvus::runs_release_3(layout, None);
         for object in references.iter().filter(|object| !(lacks_packed && is_packed_index(&object.path))) {
             if let Some(why) = fault(&object, &usable, &cut) {
                 let owner = object.collection.map_or("Milvus".into(), |id| catalog.name_of(id));

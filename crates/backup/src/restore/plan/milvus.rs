@@ -9,8 +9,8 @@ use eyrie_milvus::layout::UnsupportedLayout;
 use eyrie_milvus::rebuild::is_packed_index;
 use eyrie_milvus::transform::{Options, Outcome, Queue};
 use eyrie_milvus::{
-    Catalog, Description, Layout, ObjectName, ObjectRef, ObjectRoot, QueueKind, References, Release, Roots, Transform,
-    TransformReport, clean_root,
+    Catalog, Description, Generation, Layout, ObjectName, ObjectRef, ObjectRoot, QueueKind, References, Release, Roots,
+    Transform, TransformReport, clean_root,
 };
 use eyrie_paged::PagedMap;
 use serde::{Deserialize, Serialize};
@@ -18,7 +18,6 @@ use serde::{Deserialize, Serialize};
 use super::copies::ArchivedObjects;
 use super::instances::is_without_objects;
 use super::milvus_snapshots::MilvusSnapshots;
-use super::placement::runs_release_3;
 use crate::findings::Remedy;
 use crate::limits::SAMPLED_OBJECTS;
 use crate::objects::elsewhere::expected_path;
@@ -125,6 +124,16 @@ pub(super) fn references_of(roots: &Roots, at: &ObjectRoot, pairs: impl Iterator
         references.put(&key, &value);
     }
     references
+}
+
+/// Whether Milvus 3.0 or a later release will start on these keys.
+pub(super) fn runs_release_3(layout: &Layout, changes: Option<&Changes>) -> bool {
+    layout.generation >= Generation::V3_0 && !changes.is_some_and(|changes| changes.is_downgrade(layout))
+}
+
+/// Whether a live segment has a manifest.
+pub(super) fn has_manifests(catalog: &Catalog) -> bool {
+    catalog.segments.values().any(|segment| segment.is_live() && segment.has_manifest)
 }
 
 /// The source's object root, derived from the names in the archive.

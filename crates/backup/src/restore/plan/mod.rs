@@ -7,6 +7,7 @@
 //! The result is a [`RestorePlan`] for the user, and a [`PreparedRestore`] for the next step, `execute`.
 
 mod bucket_check;
+mod bucket_prefix;
 mod copies;
 mod documents;
 mod downgrade;

@@ -2,11 +2,11 @@
 
 use eyrie_archive::{Entry, Index, UnixMillis};
 use eyrie_milvus::local_storage::{NestedFiles, subfolder_of};
-use eyrie_milvus::{Catalog, Generation, Layout, ObjectRoot};
+use eyrie_milvus::{Catalog, Layout, ObjectRoot};
 use eyrie_object_storage::bucket::BucketUrl;
 use eyrie_text::printable;
 
-use super::milvus::{MilvusInstance, root_of};
+use super::milvus::{has_manifests, root_of, runs_release_3};
 use super::object_choice::IndexAtPoint;
 use super::planner::Planner;
 use super::point::revision_of;
@@ -14,8 +14,7 @@ use crate::objects::elsewhere::INSERT_LOGS;
 use crate::objects::local_storage::{Nesting, subfolder_by_settings, with_nested_files};
 use crate::render::Operation;
 use crate::restore::live_keys::LiveKeys;
-use crate::restore::request::{Changes, ObjectMode, ObjectsTarget};
-use crate::{Error, ErrorKind, Result};
+use crate::restore::request::{ObjectMode, ObjectsTarget};
 
 impl Planner<'_> {
     /// The target as the restored Milvus sees it. Where it has the files of a local folder depends on its release.
@@ -121,32 +120,4 @@ impl Planner<'_> {
     fn is_in_use(&self, entry: &Entry) -> bool {
         entry.is_used_at(self.point.timeline, revision_of(self.point))
     }
-
-    /// Refuses a prefix in the address of the target bucket, which the paths in the keys would not have.
-    pub(super) fn refuse_prefix(&self, found: &[MilvusInstance]) -> Result<()> {
-        let request = self.request;
-        let ObjectMode::Restore(to) = &request.objects else { return Ok(()) };
-        let is_for_milvus = request.changes.is_some() && request.operation() == Operation::Restore;
-        if !is_for_milvus || to.bucket.prefix().is_empty() || !found.iter().any(|one| has_manifests(&one.catalog)) {
-            return Ok(());
-        }
-
-        let cause = format!(
-            "Milvus would not find its segments of storage version 3 in {}: their paths begin at the top of a bucket. \
-             Nothing was changed",
-            to.bucket
-        );
-        let next =
-            format!("end --to-bucket with the bucket's name, and add --to-bucket-root {}files", to.bucket.prefix());
-        Err(Error::new(ErrorKind::Request, cause).advise(next))
-    }
-}
-
-/// Whether Milvus 3.0 or a later release will start on these keys.
-pub(super) fn runs_release_3(layout: &Layout, changes: Option<&Changes>) -> bool {
-    layout.generation >= Generation::V3_0 && !changes.is_some_and(|changes| changes.is_downgrade(layout))
-}
-
-fn has_manifests(catalog: &Catalog) -> bool {
-    catalog.segments.values().any(|segment| segment.is_live() && segment.has_manifest)
 }
