@@ -95,6 +95,7 @@ async fn a_snapshot_of_local_storage_moves_to_a_folder_or_a_bucket() {
         assert_eq!(read(JSON).await, description(root, &[201], "").into_bytes());
         assert_eq!(read(AVRO).await, encode_segment(&format!("{root}/{LOG}"), Lists::Plain));
         assert_eq!(read(LOG).await, b"rows");
+        assert_eq!(report.contains("only with /new as its localStorage.path"), prefix.is_empty(), "{report}");
         assert!(!report.contains("cannot restore its snapshot"), "{report}");
     }
 }

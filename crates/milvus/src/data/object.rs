@@ -66,6 +66,11 @@ impl ObjectRoot {
         self.local.is_some()
     }
 
+    /// The `localStorage.path` that Milvus writes into values; `None` for a bucket.
+    pub fn local_path(&self) -> Option<String> {
+        self.local.as_ref().map(|local| format!("/{local}"))
+    }
+
     /// Whether a path is that of Woodpecker's logs, which are the message queue.
     pub fn is_of_queue(&self, path: &str) -> bool {
         path.strip_prefix(&self.prefix()).is_some_and(|below| below.starts_with("wp/"))

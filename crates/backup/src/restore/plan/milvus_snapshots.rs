@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use eyrie_archive::{Entry, Index, Line, Sha256, SourcePath};
 use eyrie_milvus::{Catalog, Key, ObjectRef, ObjectRoot, References, SnapshotPart};
 use eyrie_paged::PagedList;
+use eyrie_text::printable;
 use futures::{StreamExt, TryStreamExt};
 
 use super::documents::DocumentSource;
@@ -81,12 +82,12 @@ impl MilvusSnapshots {
             }
         }
 
-        if target.at.is_folder() && !all.moved.is_empty() {
-            notes.push(
-                "Milvus's snapshots now contain the path of the restored folder: use exactly this path as \
-                 localStorage.path, also in a container"
-                    .into(),
-            );
+        if let Some(path) = target.at.local_path().filter(|_| !all.moved.is_empty()) {
+            notes.push(format!(
+                "Milvus can restore its snapshots only with {} as its localStorage.path, since their files contain \
+                 that path. In a container, mount the restored folder there",
+                printable(&path)
+            ));
         }
         Ok(all)
     }
