@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use eyrie_backup::restore::{Changes, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, prepare};
 use eyrie_milvus::proto::{Binlog, CollectionInfo, CollectionSchema, FieldBinlog, SegmentInfo, SnapshotInfo};
+use eyrie_milvus::{LossImpact, ObjectName, References, Roots};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
 use prost::Message;
@@ -17,6 +18,8 @@ const SNAPSHOT: &str = "by-dev/meta/datacoord-meta/snapshot/100/7";
 const JSON: &str = "snapshots/100/metadata/7.json";
 const AVRO: &str = "snapshots/100/manifests/7/201.avro";
 const LOG: &str = "insert_log/100/101/201/0/7";
+/// A log that a backfill has replaced in the keys.
+const OLD_LOG: &str = "insert_log/100/101/201/0/6";
 const DROPPED: i32 = 6;
 const COMMITTED: i32 = 2;
 
@@ -112,14 +115,54 @@ async fn a_snapshot_stays_if_only_the_metadata_of_local_storage_is_restored() {
 }
 
 #[tokio::test]
+async fn rows_that_only_a_snapshot_names_are_restored() {
+    let source = Source::start(OLD_LOG).await;
+    source.folder.put(OLD_LOG, "old rows").await.unwrap();
+    let (archive, bucket) = (source.back_up().await, Bucket::memory());
+    let objects = ObjectMode::Restore(describe_target(&bucket, ObjectRoot::bucket("files")));
+
+    let (report, _) = restore(&archive, objects, false).await;
+
+    assert_eq!(bucket.read(&format!("files/{OLD_LOG}")).await.unwrap().to_vec(), b"old rows");
+    assert!(!report.contains("cannot restore its snapshot"), "{report}");
+}
+
+#[test]
+fn a_log_that_only_a_snapshot_names_is_required_but_not_by_the_segment() {
+    let (at, roots) = (ObjectRoot::folder(FOLDER), Roots::new("by-dev"));
+    let log = ObjectName::parse_log(LOG).unwrap();
+    let mut references = References::new(roots, at);
+    let segment = SegmentInfo { id: 201, state: DROPPED, storage_version: 2, ..SegmentInfo::default() };
+    references.put(b"by-dev/meta/datacoord-meta/s/100/101/201", &segment.encode_to_vec());
+    let binlogs = vec![Binlog { log_id: 7, log_size: 4, memory_size: 9, ..Binlog::default() }];
+    let key = b"by-dev/meta/datacoord-meta/binlog/100/101/201/0";
+    references.put(key, &FieldBinlog { binlogs, ..FieldBinlog::default() }.encode_to_vec());
+    let snapshot = SnapshotInfo { location: format!("{FOLDER}/{JSON}"), state: COMMITTED, ..SnapshotInfo::default() };
+    references.put(SNAPSHOT.as_bytes(), &snapshot.encode_to_vec());
+    let avro = encode_segment(&format!("{FOLDER}/{LOG}"), Lists::Sized);
+    for content in [description(FOLDER, &[201], "").into_bytes(), avro] {
+        let document = references.unread().next().unwrap();
+        references.read_document(&document.name, &content);
+    }
+    let of_both = references.get(&log).unwrap();
+    assert_eq!((of_both.size, of_both.segment), (Some(4), log.segment()));
+
+    references.delete(key);
+
+    let of_snapshot = references.get(&log).unwrap();
+    assert_eq!((of_snapshot.need, of_snapshot.segment), (LossImpact::Required, None));
+    assert!(references.delete(SNAPSHOT.as_bytes()).removed.contains(&log));
+}
+
+#[tokio::test]
 async fn a_snapshot_that_names_a_missing_file_is_reported() {
-    let archive = Source::start("insert_log/100/101/201/0/6").await.back_up().await;
+    let archive = Source::start("index_files/9/1/101/201/HNSW").await.back_up().await;
     let objects = ObjectMode::Restore(describe_target(&Bucket::memory(), ObjectRoot::folder(FOLDER)));
 
     let (report, keys) = restore(&archive, objects, false).await;
 
     assert!(report.contains("cannot restore its snapshot nightly of default.birds"), "{report}");
-    assert!(report.contains("insert_log/100/101/201/0/6") && keys.contains_key(SNAPSHOT), "{report}");
+    assert!(report.contains("index_files/9/1/101/201/HNSW") && keys.contains_key(SNAPSHOT), "{report}");
 }
 
 #[tokio::test]

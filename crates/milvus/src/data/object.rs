@@ -135,6 +135,8 @@ pub enum Document {
     Manifest,
     /// The metadata file of a snapshot.
     Snapshot,
+    /// A snapshot's file for a segment without a manifest, with the snapshot's format version.
+    SnapshotSegment(i32),
 }
 
 /// Kind of a file listed by a manifest.

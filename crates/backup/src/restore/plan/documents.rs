@@ -74,11 +74,16 @@ impl DocumentSource<'_> {
         }
     }
 
-    /// A snapshot description with the archive's paths. An earlier restore may have adapted it to its destination.
+    /// A file of a snapshot with the archive's paths. An earlier restore may have adapted it to its destination.
     fn with_old_paths(&self, name: &ObjectName, bytes: Bytes) -> Bytes {
-        match (self, name) {
-            (Self::Bucket(target), ObjectName::Document(Document::Snapshot, _)) if target.from != target.at => {
-                let old = SnapshotPart::Description.moved(&bytes, &target.at, &target.from);
+        let part = match name {
+            ObjectName::Document(Document::Snapshot, _) => SnapshotPart::Description,
+            ObjectName::Document(Document::SnapshotSegment(format), _) => SnapshotPart::Segment { format: *format },
+            _ => return bytes,
+        };
+        match self {
+            Self::Bucket(target) if target.from != target.at => {
+                let old = part.moved(&bytes, &target.at, &target.from);
                 old.ok().flatten().map_or(bytes, Bytes::from)
             }
             _ => bytes,

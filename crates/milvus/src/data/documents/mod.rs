@@ -1,4 +1,4 @@
-//! Objects that list other objects: the manifest of a segment with storage version 3, and the metadata file of a
+//! Objects that list other objects: the manifest of a segment with storage version 3, and the files of a
 //! snapshot.
 //!
 //! The metadata in etcd references only the document; the listed objects are known after it was read.
@@ -44,5 +44,6 @@ pub(crate) fn read(document: Document, path: &str, bytes: &[u8], at: &ObjectRoot
     match document {
         Document::Manifest => manifest::read(path, bytes, at),
         Document::Snapshot => snapshot::read(bytes, at),
+        Document::SnapshotSegment(format) => Ok(snapshot::read_segment(bytes, format, at)),
     }
 }

@@ -1,14 +1,19 @@
 //! The metadata file of a snapshot: JSON that lists the segment files and manifests.
 
+use std::collections::BTreeSet;
+
 use serde::Deserialize;
 
-use super::Contents;
-use crate::data::object::ObjectRoot;
+use super::{Contents, SnapshotPart};
+use crate::data::object::{Document, ObjectName, ObjectRoot};
 use crate::ids::{BuildId, SegmentId};
+use crate::metadata::key::LogKind;
 use crate::metadata::references::named::{manifest, written};
 
 #[derive(Deserialize)]
 struct Snapshot {
+    #[serde(default)]
+    format_version: i32,
     #[serde(default)]
     manifest_list: Vec<String>,
     #[serde(default)]
@@ -38,6 +43,7 @@ impl Id {
 
 #[derive(Deserialize)]
 struct OfSegment {
+    segment_id: Option<Id>,
     #[serde(default)]
     manifest: String,
 }
@@ -50,13 +56,32 @@ pub(super) fn read(bytes: &[u8], at: &ObjectRoot) -> Result<Contents, String> {
     contents.holds.segments =
         snapshot.segment_ids.iter().map(|id| id.number().map(SegmentId)).collect::<Result<_, _>>()?;
     contents.holds.builds = snapshot.build_ids.iter().map(|id| id.number().map(BuildId)).collect::<Result<_, _>>()?;
+
+    let with_manifest = snapshot.storagev2_manifest_list.iter().filter(|segment| !segment.manifest.is_empty());
+    let with_manifest = with_manifest.filter_map(|segment| segment.segment_id.as_ref()?.number().ok());
+    let with_manifest: BTreeSet<String> = with_manifest.map(|id| format!("{id}.avro")).collect();
     for path in &snapshot.manifest_list {
-        contents.objects.push(written(path, at)?);
+        let has_manifest = path.rsplit('/').next().is_some_and(|name| with_manifest.contains(name));
+        contents.objects.push(match written(path, at)? {
+            ObjectName::AsWritten(file) if !has_manifest => {
+                ObjectName::Document(Document::SnapshotSegment(snapshot.format_version), file)
+            }
+            other => other,
+        });
     }
     for segment in &snapshot.storagev2_manifest_list {
         contents.objects.extend(manifest(&segment.manifest, at)?);
     }
     Ok(contents)
+}
+
+/// The logs of rows in the file of a segment. A backfill replaces such logs in the keys, and Milvus keeps the old ones
+/// for the snapshot. A file that cannot be parsed lists nothing; the keys still name the segment's current logs.
+pub(super) fn read_segment(bytes: &[u8], format: i32, at: &ObjectRoot) -> Contents {
+    let files = SnapshotPart::Segment { format }.list_files(bytes, at);
+    let logs = files.iter().filter_map(|file| ObjectName::parse_log(file));
+    let objects = logs.filter(|log| matches!(log, ObjectName::Log(LogKind::Insert, ..))).collect();
+    Contents { objects, ..Contents::default() }
 }
 
 #[cfg(test)]
@@ -74,6 +99,7 @@ mod tests {
         let contents = read(json.as_bytes(), &at).unwrap();
         let paths: Vec<String> = contents.objects.iter().map(|name| name.path(&at)).collect();
         assert_eq!(paths, ["files/snapshots/1/manifests/7/3.avro", "files/insert_log/1/2/3/_metadata/manifest-5.avro"]);
+        assert!(!contents.objects[0].is_document(), "the manifest lists the rows of that segment");
         assert_eq!(contents.holds.segments, [3, 4].map(SegmentId).into());
         assert_eq!(contents.holds.builds, [BuildId(901)].into());
         assert!(read(b"not json", &at).is_err());

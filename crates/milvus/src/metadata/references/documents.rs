@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Change, LossImpact, ObjectRef, References, Referrer, UnparsedKey};
 use crate::data::documents::{self, Contents, Holds};
-use crate::data::object::ObjectName;
+use crate::data::object::{Document, ObjectName};
 use crate::ids::SegmentPath;
 use crate::metadata::key::Key;
 
@@ -106,7 +106,8 @@ impl References {
             let named = self.named.get(&Referrer::of(key)).into_iter().flatten();
             let description: Vec<ObjectRef> = named.filter_map(|(name, _)| self.get(&name)).collect();
             let listed = description.iter().flat_map(|one| self.listed(&one.name));
-            let of_segments: Vec<ObjectRef> = listed.filter(|one| !one.name.is_document()).collect();
+            let is_manifest = |one: &ObjectRef| matches!(one.name, ObjectName::Document(Document::Manifest, _));
+            let of_segments: Vec<ObjectRef> = listed.filter(|one| !is_manifest(one)).collect();
             description.into_iter().chain(of_segments).collect()
         };
         keys.map(|key| (key.clone(), files(&key))).collect()
@@ -129,7 +130,12 @@ impl References {
     fn contents(&self, name: &ObjectName, bytes: &[u8]) -> Result<Contents, UnparsedKey> {
         let ObjectName::Document(kind, path) = name else { return Ok(Contents::default()) };
         let read = documents::read(*kind, path, bytes, &self.objects_at);
-        read.map_err(|what| UnparsedKey::Document { path: path.to_string(), what })
+        let mut contents = read.map_err(|what| UnparsedKey::Document { path: path.to_string(), what })?;
+        if matches!(kind, Document::SnapshotSegment(_)) {
+            // Milvus restores a snapshot without the segments that have no key.
+            contents.objects.retain(|log| log.segment().is_some_and(|segment| self.segments.contains_key(&segment)));
+        }
+        Ok(contents)
     }
 
     /// When a segment references the next version of its manifest, that version inherits the references of the previous

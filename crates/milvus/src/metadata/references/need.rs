@@ -93,13 +93,17 @@ impl References {
     }
 
     pub(super) fn describe(&self, name: &ObjectName, namings: &[Reference]) -> ObjectRef {
-        let segment = name.segment().or_else(|| namings.iter().find_map(|naming| naming.segment));
+        // A snapshot states no sizes, and a log that only a snapshot names is not part of its segment any more.
+        let is_log = matches!(name, ObjectName::Log(..));
+        let mut own = namings.iter().filter(|naming| !is_log || naming.segment.is_some());
+        let first = own.next();
+        let segment = first.and(name.segment()).or_else(|| namings.iter().find_map(|naming| naming.segment));
         let collection = match name {
             ObjectName::PartitionStats(collection, ..) => Some(*collection),
             _ => segment.map(|segment| segment.collection),
         };
-        let size = namings.first().and_then(|naming| naming.size);
-        let size = if namings.iter().all(|naming| naming.size == size) { size } else { None };
+        let size = first.and_then(|naming| naming.size);
+        let size = if own.all(|naming| naming.size == size) { size } else { None };
         let (path, class) = (name.path(&self.objects_at), name.class());
         ObjectRef { name: name.clone(), path, class, collection, segment, size, need: self.need_of(name, namings) }
     }
