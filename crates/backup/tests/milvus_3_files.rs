@@ -374,3 +374,15 @@ async fn a_manifest_is_not_restored_below_a_prefix_that_its_path_lacks() {
 
     assert!(why.contains("--to-bucket-root second/files"), "{why}");
 }
+
+#[tokio::test]
+async fn a_manifest_is_not_restored_to_another_root_with_unchanged_keys() {
+    let mut local = Local::start("3.0.0").await;
+    local.add_segment_with_manifest().await;
+    let job = local.take_backup().await;
+
+    let request = Request { changes: None, ..local.request_restore(Bucket::memory(), ObjectRoot::bucket("other")) };
+    let why = prepare(&open_without_keys(&job.archive), request, &Reporter::none()).await.unwrap_err().to_string();
+
+    assert!(why.contains("add --for-milvus"), "{why}");
+}

@@ -46,7 +46,7 @@ pub(super) async fn read_manifests(
 
 /// The refusal of rows that the archive has, but only Milvus can read.
 pub(super) fn refuse_rows(name: &CollectionName, why: &str) -> Error {
-    let message = format!("{name}: {why}. The archive has these rows, and nothing was changed");
+    let message = format!("{name}: {why}. The archive has these rows");
     Error::new(ErrorKind::Request, message).advise(
         "start a second Milvus on `eyrie backup open`, and copy the rows from it, as \
          docs/runbooks/collection-dropped.md describes",

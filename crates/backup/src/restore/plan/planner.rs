@@ -217,6 +217,7 @@ impl<'p> Planner<'p> {
             self.notes.extend(downgrade::check(keys, &found, wanted, changes)?);
         }
         self.refuse_prefix(&found)?;
+        target.iter().try_for_each(|target| self.refuse_unadapted_root(&found, target))?;
 
         let moved = MovedFiles::of(found.iter().map(|one| &one.snapshots), &mut at_point.index);
         let objects = self.choose_objects(&found, &at_point, at_ms, target, reporter).await?;
