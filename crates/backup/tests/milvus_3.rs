@@ -79,7 +79,7 @@ async fn read_all(bucket: &Bucket) -> Files {
 
 async fn of_bucket(etcd: &Etcd, milvus: &Bucket, archive: &Bucket) -> BackupJob {
     let objects_at = ObjectRoot::bucket("files");
-    let milvus = Some(MilvusBucket { bucket: milvus.clone(), objects_at, root: None, parallel: 4 });
+    let milvus = Some(MilvusBucket { bucket: milvus.clone(), objects_at, root: None, parallel: 4, subfolder: None });
     BackupJob { milvus, ..backup(etcd, None, archive).await }
 }
 

@@ -49,6 +49,11 @@ impl Local {
         self.dir.path().join(name)
     }
 
+    /// The subfolder of a Milvus that sees its folder under the same path as Eyrie.
+    fn own_subfolder(&self) -> String {
+        format!("{}/", self.path("milvus").strip_prefix("/").unwrap().display())
+    }
+
     fn write(&self, name: &str, content: impl AsRef<[u8]>) {
         let file = self.path("milvus").join(name);
         std::fs::create_dir_all(file.parent().unwrap()).unwrap();
@@ -351,6 +356,18 @@ async fn a_file_where_another_release_reads_it_is_reported_and_moved() {
         expected.sort_unstable();
         assert_eq!(list_logs(&local.path("milvus")).await, expected, "{release}");
     }
+}
+
+#[tokio::test]
+async fn rows_in_another_subfolder_than_the_settings_name_leave_the_check_incomplete() {
+    let mut local = Local::start("3.0.0").await;
+    let nested = format!("{}{INSERT_LOG}", local.own_subfolder());
+    local.add_segment_with_rows_at(&nested).await;
+    std::fs::write(local.path("milvus.yaml"), "common:\n  storageType: local\n").unwrap();
+
+    let report = live::check_configured(&local.take_backup().await.config).await.unwrap();
+
+    assert_eq!(report.verdict, BucketVerdict::Incomplete, "{report:?}");
 }
 
 #[tokio::test]

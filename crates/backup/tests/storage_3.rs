@@ -68,7 +68,8 @@ impl Archived {
         }
 
         let objects_at = ObjectRoot::bucket("files");
-        let objects = Some(MilvusBucket { bucket: milvus.clone(), objects_at, root: None, parallel: 4 });
+        let objects =
+            Some(MilvusBucket { bucket: milvus.clone(), objects_at, root: None, parallel: 4, subfolder: None });
         let job = BackupJob { milvus: objects, ..backup(&etcd, None, &archive).await };
         take(&job).await.unwrap();
 

@@ -4,14 +4,14 @@ use std::path::Path;
 
 use eyrie_milvus::damage::{DamagedCollection, DamagedFile, Fault};
 use eyrie_milvus::instance::Instance;
-use eyrie_milvus::local_storage::{DEFAULT_SUBFOLDER, LocalLayout, MIGRATION_LOCK, is_nesting, may_be_nested};
+use eyrie_milvus::local_storage::{LocalLayout, MIGRATION_LOCK, is_nesting, may_be_nested};
 use eyrie_text::printable;
 use serde::Serialize;
 
 use super::archived::ArchivedFiles;
 use crate::Result;
 use crate::objects::elsewhere::INSERT_LOGS;
-use crate::objects::local_storage::{Nesting, first_subfolder};
+use crate::objects::local_storage::Nesting;
 use crate::objects::milvus::MilvusBucket;
 
 /// A file of a local storage that counts as missing, because it is where another release of Milvus reads it.
@@ -43,7 +43,7 @@ impl LocalView {
 
         let is_migrated = folder.join(MIGRATION_LOCK).exists();
         let layouts: Vec<_> = instances.iter().map(|one| LocalLayout::of(&one.layout, is_migrated)).collect();
-        let known = first_subfolder(anywhere);
+        let known = milvus.subfolder.clone();
         if layouts.iter().all(|layout| *layout == LocalLayout::Plain) {
             view.milvus.bucket = anywhere.without_subfolders();
         } else if layouts == [LocalLayout::Nested]
@@ -93,12 +93,13 @@ impl LocalView {
     }
 }
 
-/// The files are in the default subfolder, although Milvus's settings name another one.
+/// The files are in another subfolder than Milvus's settings name.
 fn describe_other_subfolder(nesting: &Nesting, known: &str) -> Option<String> {
-    (nesting.subfolder() == DEFAULT_SUBFOLDER && known != DEFAULT_SUBFOLDER).then(|| {
+    (nesting.subfolder() != known).then(|| {
         format!(
-            "Milvus's rows are in the subfolder {DEFAULT_SUBFOLDER}, but by its localStorage.path it reads them in {}: \
-             rename that subfolder, or correct milvus.settings",
+            "Milvus's rows are in the subfolder {}, but by its localStorage.path it reads them in {}: rename that \
+             subfolder, or correct milvus.settings",
+            printable(nesting.subfolder()),
             printable(known)
         )
     })

@@ -35,11 +35,6 @@ pub(crate) fn with_nested_files(bucket: &Bucket, known: Option<String>) -> Bucke
     bucket.with_subfolders(subfolders, may_be_nested)
 }
 
-/// The subfolder by Milvus's settings, or else the default one, of a bucket from [`with_nested_files`].
-pub(crate) fn first_subfolder(bucket: &Bucket) -> Option<String> {
-    bucket.subfolders().get(1).cloned()
-}
-
 /// The subfolder of a Milvus with these settings; `None` if they are unknown, or are not those of a local storage.
 pub(crate) fn subfolder_by_settings(settings: &EffectiveSettings) -> Option<String> {
     if settings.values.is_empty() || settings.get("common.storageType").is_some_and(|kind| kind != "local") {

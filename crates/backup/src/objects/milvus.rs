@@ -29,6 +29,8 @@ pub struct MilvusBucket {
     pub root: Option<String>,
     /// Number of parallel copies.
     pub parallel: usize,
+    /// The [subfolder](eyrie_milvus::local_storage) by Milvus's settings, if they are those of a local storage.
+    pub subfolder: Option<String>,
 }
 
 /// The Milvus instances in an etcd.
@@ -63,10 +65,11 @@ impl MilvusBucket {
     /// # Errors
     /// Invalid settings, or unreadable secrets.
     pub fn open(section: &MilvusSection) -> Result<Self> {
-        let bucket = with_nested_files(&Bucket::open(&section.bucket)?, configured_subfolder(section));
+        let subfolder = configured_subfolder(section);
+        let bucket = with_nested_files(&Bucket::open(&section.bucket)?, subfolder.clone());
         let objects_at = section.objects_at();
         let parallel = bucket.parallel();
-        Ok(Self { bucket, objects_at, root: section.root.clone(), parallel })
+        Ok(Self { bucket, objects_at, root: section.root.clone(), parallel, subfolder })
     }
 
     /// Whether the configuration includes the Milvus instance at this root.
@@ -195,7 +198,7 @@ mod tests {
 
     fn bucket(root: Option<&str>) -> MilvusBucket {
         let (bucket, root) = (Bucket::memory(), root.map(str::to_owned));
-        MilvusBucket { bucket, objects_at: ObjectRoot::bucket("files"), root, parallel: 1 }
+        MilvusBucket { bucket, objects_at: ObjectRoot::bucket("files"), root, parallel: 1, subfolder: None }
     }
 
     #[test]

@@ -46,8 +46,13 @@ mod tests {
     #[tokio::test]
     async fn a_repeated_attempt_keeps_the_first_content() {
         let bucket = Bucket::memory();
-        let milvus =
-            MilvusBucket { bucket: bucket.clone(), objects_at: ObjectRoot::bucket("files"), root: None, parallel: 2 };
+        let milvus = MilvusBucket {
+            bucket: bucket.clone(),
+            objects_at: ObjectRoot::bucket("files"),
+            root: None,
+            parallel: 2,
+            subfolder: None,
+        };
         assert_eq!(find(&milvus, "l").await.unwrap(), None);
 
         for content in ["first", "second"] {

@@ -228,6 +228,7 @@ pub(crate) async fn backup(etcd: &Etcd, milvus: Option<&Bucket>, archive: &Bucke
         objects_at: ObjectRoot::folder("/var/lib/milvus/data"),
         root: None,
         parallel: 4,
+        subfolder: None,
     });
     BackupJob {
         source: Source::connect(&config.source().unwrap()).await.unwrap(),

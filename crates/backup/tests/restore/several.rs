@@ -37,7 +37,7 @@ async fn install_segment(etcd: &mut Etcd, root: &str, bucket: &Bucket, root_path
 /// A backup with the settings `milvus.root` and `milvus.root-path`.
 async fn backup(etcd: &Etcd, bucket: &Bucket, archive: &Bucket, root: Option<&str>, root_path: &str) -> BackupJob {
     let (objects_at, root) = (ObjectRoot::bucket(root_path), root.map(str::to_owned));
-    let milvus = Some(MilvusBucket { bucket: bucket.clone(), objects_at, root, parallel: 4 });
+    let milvus = Some(MilvusBucket { bucket: bucket.clone(), objects_at, root, parallel: 4, subfolder: None });
     BackupJob { milvus, ..common::backup(etcd, None, archive).await }
 }
 
