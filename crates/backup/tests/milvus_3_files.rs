@@ -371,6 +371,20 @@ async fn rows_in_another_subfolder_than_the_settings_name_leave_the_check_incomp
 }
 
 #[tokio::test]
+async fn rows_are_not_moved_between_subfolders_without_the_settings() {
+    let mut local = Local::start("3.0.0").await;
+    let nested = format!("{}{INSERT_LOG}", local.own_subfolder());
+    local.add_segment_with_rows_at(&nested).await;
+    std::fs::create_dir_all(local.path("milvus").join(DEFAULT_SUBFOLDER)).unwrap();
+    let config = local.take_backup().await.config;
+
+    let prepared = heal::prepare(&config, &Identities::default(), HealRequest::default(), &Reporter::none()).await;
+
+    let why = prepared.unwrap_err().to_string();
+    assert!(why.contains("several subfolders"), "{why}");
+}
+
+#[tokio::test]
 async fn nested_files_that_a_later_release_has_not_moved_leave_the_check_incomplete() {
     let mut local = Local::start("3.0.2").await;
     local.add_nested_segment().await;

@@ -10,7 +10,7 @@ use eyrie_object_storage::owner::Owner;
 use serde::Serialize;
 
 use super::HealRequest;
-use crate::live::{Checked, DamagedCollection};
+use crate::live::{Checked, DamagedCollection, MisplacedFile};
 use crate::objects::local_storage::Nesting;
 use crate::{Error, ErrorKind, Result};
 
@@ -38,6 +38,15 @@ pub(super) fn plan(checked: &Checked, nesting: Option<&Nesting>, request: &HealR
     });
     let moves: Vec<PlannedMove> = moves.collect();
 
+    // Milvus may be reading a file that is in a subfolder already.
+    let is_nested = |file: &MisplacedFile| request.includes(&file.collection) && file.found_at != file.path;
+    let is_unconfirmed = nesting.is_some_and(|one| checked.milvus.subfolder.as_deref() != Some(one.subfolder()));
+    if is_unconfirmed && checked.report.misplaced.iter().any(is_nested) {
+        let cause = "Milvus's folder has several subfolders for the rows of Milvus 3.0.0 and 3.0.1, and it is not known \
+                     which of them Milvus reads. Nothing was changed";
+        return Err(Error::new(ErrorKind::Config, cause)
+            .advise("set milvus.settings to Milvus's present configuration; then try again"));
+    }
     if !moves.is_empty() && nesting.and_then(Nesting::describe_doubt).is_some() {
         let cause = "Milvus 3.0.0 and 3.0.1 read their rows in a subfolder that repeats localStorage.path, and that \
                      path is not known. Nothing was changed";
