@@ -385,6 +385,22 @@ async fn rows_are_not_moved_between_subfolders_without_the_settings() {
 }
 
 #[tokio::test]
+async fn a_moved_file_does_not_count_as_read() {
+    let mut local = Local::start("2.6.20").await;
+    local.add_nested_segment().await;
+    let config = local.take_backup().await.config;
+    local.write(&format!("{DEFAULT_SUBFOLDER}{INSERT_LOG}"), "ROWS");
+
+    for (is_healed, files_copied) in [(false, 0), (true, 1)] {
+        let request = HealRequest { read_data: true, ..HealRequest::default() };
+        let prepared = heal::prepare(&config, &Identities::default(), request, &Reporter::none()).await.unwrap();
+        let report = prepared.run(&Reporter::none()).await.unwrap();
+
+        assert_eq!((report.healed, report.files_copied), (is_healed, files_copied), "{report:?}");
+    }
+}
+
+#[tokio::test]
 async fn nested_files_that_a_later_release_has_not_moved_leave_the_check_incomplete() {
     let mut local = Local::start("3.0.2").await;
     local.add_nested_segment().await;

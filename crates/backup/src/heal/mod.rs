@@ -107,6 +107,9 @@ pub async fn prepare(
     let copies = finder.find(&damaged, &request).await?;
     let mut plan = HealPlan::of(&checked, &damaged, &copies, &request);
     plan.moves = moves::plan(&checked, find_nesting(config, &checked).as_ref(), &request)?;
+    if request.read_data && !plan.moves.is_empty() {
+        plan.unchecked.push("the content of files that move is not read; run the same command again".into());
+    }
     plan.check_request(&request)?;
     let changes = keys::plan_changes(&checked, &plan.losses, UnixMillis::now().unsigned())?;
     plan.keys = changes.iter().map(|change| change.key.clone()).collect();
