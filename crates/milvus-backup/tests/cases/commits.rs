@@ -86,7 +86,9 @@ async fn a_restore_commits_its_imports_where_milvus_does_not() {
 
 #[tokio::test]
 async fn a_backup_leaves_out_an_uncommitted_import_or_warns_that_it_cannot() {
-    for (path, row_count, warning) in [("", 3, "leaves out its hidden rows"), ("/absent", 7, "may have its rows")] {
+    for (path, row_count, warning) in
+        [("", 3, "leaves out its hidden rows"), ("/absent", 7, "may have its rows"), ("/other", 7, "another Milvus")]
+    {
         let mut world = world_of_version("v3.0.0").await;
         world.settings.milvus.management = format!("{}{path}", world.settings.milvus.rest);
         world.fake_milvus.add("birds", &[(4, 0), (3, 0)]).await;

@@ -28,6 +28,7 @@ impl FakeMilvus {
             .route("/v2/vectordb/jobs/import/describe", post(state))
             .route("/api/v1/_collection/desc", get(describe_birds))
             .route("/api/v1/_dc/segments", get(list_segments_of_birds))
+            .route("/other/api/v1/_dc/segments", get(|| async { "[]" }))
             .route("/v2/vectordb/jobs/import/commit", post(commit))
             .route("/v2/vectordb/jobs/import/list", post(list))
             .with_state(self.clone());
