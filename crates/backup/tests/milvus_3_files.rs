@@ -9,7 +9,9 @@ use eyrie_backup::live::{self, BucketVerdict};
 use eyrie_backup::objects::read_index;
 use eyrie_backup::restore::{Changes, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, prepare};
 use eyrie_milvus::local_storage::{DEFAULT_SUBFOLDER, MIGRATION_LOCK};
-use eyrie_milvus::proto::{Binlog, CollectionInfo, CollectionSchema, FieldBinlog, JsonKeyStats, SegmentInfo};
+use eyrie_milvus::proto::{
+    Binlog, CollectionInfo, CollectionSchema, FieldBinlog, JsonKeyStats, SegmentInfo, SnapshotInfo,
+};
 use eyrie_milvus::transform::ChangeReason;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::crypto::Identities;
@@ -18,6 +20,7 @@ use futures::TryStreamExt;
 use prost::Message;
 
 use crate::common::segment::read_segment;
+use crate::common::snapshot::{Lists, SegmentFile, description};
 use crate::common::{Etcd, backup, open_without_keys, take, verbatim};
 
 const FLUSHED: i32 = 4;
@@ -25,6 +28,10 @@ const SEGMENT: &str = "by-dev/meta/datacoord-meta/s/100/101/200";
 const INSERT_LOG: &str = "insert_log/100/101/200/0/7";
 const STATS_LOG: &str = "stats_log/100/101/200/102/8";
 const MANIFEST_FOLDER: &str = "files/insert_log/100/101/200";
+const SNAPSHOT_JSON: &str = "snapshots/100/metadata/7.json";
+const SNAPSHOT_AVRO: &str = "snapshots/100/manifests/7/200.avro";
+/// A log that only the snapshot names.
+const OLD_LOG: &str = "insert_log/100/101/200/0/6";
 
 /// A Milvus with local storage and one collection, and its archive.
 struct Local {
@@ -87,6 +94,18 @@ impl Local {
         let json = JsonKeyStats { field_id: 102, version: 1, build_id: 9, data_format: 3, files, ..Default::default() };
         let info = SegmentInfo { json_key_stats: [(102, json)].into(), ..describe_segment(2, String::new()) };
         self.etcd.put(SEGMENT, info.encode_to_vec()).await;
+    }
+
+    async fn add_snapshot(&mut self) {
+        let root = self.path("milvus").display().to_string();
+        let log = format!("{root}/{OLD_LOG}");
+        self.write(OLD_LOG, "old rows");
+        self.write(SNAPSHOT_AVRO, SegmentFile { id: 200, storage_version: 2, log: &log }.encode(Lists::Sized));
+        self.write(SNAPSHOT_JSON, description(&root, &[200], ""));
+
+        let location = format!("{root}/{SNAPSHOT_JSON}");
+        let snapshot = SnapshotInfo { name: "nightly".into(), id: 7, collection_id: 100, location, state: 2 };
+        self.etcd.put("by-dev/meta/datacoord-meta/snapshot/100/7", snapshot.encode_to_vec()).await;
     }
 
     async fn add_segment_with_manifest(&mut self) {
@@ -432,4 +451,19 @@ async fn a_manifest_is_not_restored_to_another_root_with_unchanged_keys() {
     let why = prepare(&open_without_keys(&job.archive), request, &Reporter::none()).await.unwrap_err().to_string();
 
     assert!(why.contains("add --for-milvus"), "{why}");
+}
+
+#[tokio::test]
+async fn one_repair_restores_a_snapshot_and_all_that_its_files_list() {
+    let mut local = Local::start("3.0.2").await;
+    local.add_segment_with_rows_at(INSERT_LOG).await;
+    local.add_snapshot().await;
+    let job = local.take_backup().await;
+    for name in [SNAPSHOT_JSON, SNAPSHOT_AVRO, OLD_LOG] {
+        std::fs::remove_file(local.path("milvus").join(name)).unwrap();
+    }
+
+    let report = run_heal(&job.config).await;
+
+    assert!(report.healed && report.files_copied == 3, "{:?}", report.lines());
 }

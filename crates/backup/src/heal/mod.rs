@@ -14,6 +14,7 @@ mod plan;
 mod report;
 mod undo;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use async_recursion::async_recursion as boxed;
@@ -144,13 +145,7 @@ impl PreparedHeal {
 
         let files_moved = self.move_files().await?;
         let mut copied = self.copy(&self.plan.copies, reporter).await?;
-        if self.plan.copies.iter().any(PlannedCopy::is_manifest) {
-            let listed = self.copy_listed_files(reporter).await?;
-            copied.files += listed.files;
-            copied.bytes += listed.bytes;
-            copied.damaged.extend(listed.damaged);
-            copied.unreadable.extend(listed.unreadable);
-        }
+        let later_losses = self.copy_listed_files(&mut copied, reporter).await?;
         for path in copied.damaged {
             self.copies.insert(path, Err(NoCopy::Damaged));
         }
@@ -169,8 +164,11 @@ impl PreparedHeal {
         // copies that turned out to be damaged are losses now
         let offered = HealPlan::of(&self.checked, &self.damaged, &self.copies, &HealRequest::default()).losses;
         let accepted: Vec<PlannedLoss> = self.plan.losses.into_iter().filter(|loss| loss.accepted).collect();
-        let left: Vec<PlannedLoss> =
-            offered.into_iter().filter(|loss| !accepted.iter().any(|one| one.covers(loss))).collect();
+        let left: Vec<PlannedLoss> = offered
+            .into_iter()
+            .chain(later_losses)
+            .filter(|loss| !accepted.iter().any(|one| one.covers(loss)))
+            .collect();
         let doubts = self.plan.unchecked.into_iter().filter(|why| !self.checked.report.unchecked.contains(why));
         let warnings: Vec<String> = copied.unreadable.into_iter().chain(doubts).collect();
         Ok(HealReport {
@@ -210,13 +208,32 @@ impl PreparedHeal {
         copier.copy_all(planned, &self.copies, reporter).await
     }
 
-    /// No check sees the files of a segment while its manifest is lost. Copies those that turn out to be missing; it
-    /// overwrites none, since the plan has not named them.
-    async fn copy_listed_files(&self, reporter: &Reporter) -> Result<files::Copied> {
-        let request = HealRequest { collection: self.request.collection.clone(), ..HealRequest::default() };
-        let next = prepare(&self.config, &self.identities, request, reporter).await?;
-        let missing: Vec<PlannedCopy> = next.plan.copies.iter().filter(|copy| !copy.replaces).cloned().collect();
-        next.copy(&missing, reporter).await
+    /// No check sees the files that a lost manifest or snapshot lists, and those may list others. Copies all that turn
+    /// out to be missing; it overwrites none, since the plan has not named them. Returns those without a copy.
+    async fn copy_listed_files(&mut self, copied: &mut files::Copied, reporter: &Reporter) -> Result<Vec<PlannedLoss>> {
+        let mut tried: BTreeSet<String> = self.plan.copies.iter().map(|copy| copy.path.clone()).collect();
+        let mut has_more = self.plan.copies.iter().any(|copy| copy.lists_files);
+        let mut losses = Vec::new();
+        while has_more {
+            let request = HealRequest { collection: self.request.collection.clone(), ..HealRequest::default() };
+            let next = prepare(&self.config, &self.identities, request, reporter).await?;
+            let mut missing = next.plan.copies.clone();
+            missing.retain(|copy| !copy.replaces && tried.insert(copy.path.clone()));
+            has_more = missing.iter().any(|copy| copy.lists_files);
+
+            let listed = next.copy(&missing, reporter).await?;
+            copied.files += listed.files;
+            copied.bytes += listed.bytes;
+            copied.damaged.extend(listed.damaged);
+            copied.unreadable.extend(listed.unreadable);
+
+            let is_new = |loss: &PlannedLoss| loss.files.iter().any(|file| !self.copies.contains_key(&file.path));
+            losses.extend(next.plan.losses.into_iter().filter(is_new));
+            for (path, copy) in next.copies {
+                self.copies.entry(path).or_insert(copy);
+            }
+        }
+        Ok(losses)
     }
 
     /// Saves and changes the keys, if there are any. Returns the file.

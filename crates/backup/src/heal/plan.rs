@@ -1,5 +1,6 @@
 //! The plan of a repair: which files are copied, and what is offered for the others. No I/O.
 
+use eyrie_milvus::ObjectClass;
 use eyrie_milvus::instance::Instance;
 use eyrie_milvus::remedy;
 pub use eyrie_milvus::remedy::Remedy;
@@ -50,6 +51,9 @@ pub struct PlannedCopy {
     pub replaces: bool,
     /// The size of that.
     pub found_bytes: Option<u64>,
+    /// Whether it is a manifest or a snapshot's file. What it lists is known only after the copy.
+    #[serde(skip)]
+    pub(super) lists_files: bool,
 }
 
 /// Files of one segment that have no copy, and what can be done about them.
@@ -130,8 +134,12 @@ impl HealPlan {
             let (name, files, bytes) = (&copies[0].collection, plural(files, "file"), byte_size(bytes));
             lines.push(format!("{name}: copy {files} ({bytes}) from the archive{replaced}."));
         }
-        if self.copies.iter().any(PlannedCopy::is_manifest) {
-            lines.push("Then copy the missing files that the restored manifests list.".into());
+        if self.copies.iter().any(|copy| copy.lists_files) {
+            lines.push(
+                "Then copy the missing files that the restored manifests and snapshots list. They are not counted \
+                 above, and only then is it known whether the archive has them all."
+                    .into(),
+            );
         }
         lines.extend(self.losses.iter().map(PlannedLoss::describe));
 
@@ -178,6 +186,7 @@ impl HealPlan {
                 bytes: entry.len,
                 replaces: file.found_bytes.is_some(),
                 found_bytes: file.found_bytes,
+                lists_files: file.class == ObjectClass::Document,
             });
         }
     }
@@ -230,13 +239,6 @@ impl HealPlan {
                 files: files.into_iter().cloned().collect(),
             });
         }
-    }
-}
-
-impl PlannedCopy {
-    /// Whether it lists the files of a segment with storage version 3.
-    pub(super) fn is_manifest(&self) -> bool {
-        self.path.contains("/_metadata/manifest-")
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::{PointInTime, SourceLoss};
-use eyrie_milvus::QueueKind;
+use eyrie_milvus::{ObjectClass, QueueKind};
 use eyrie_object_storage::bucket::BucketUrl;
 use eyrie_platform::limits::ARCHIVED_WITHIN;
 use eyrie_platform::recover::task::{Archive, Collection, Damage, Findings, Live, Loss, Point, Preview};
@@ -144,8 +144,11 @@ impl Worker {
             }
             Ok(BucketState::Checked(report)) if report.verdict == BucketVerdict::Damaged => {
                 let lacks_copies = report.files().any(|file| file.archived == Some(false));
-                live.damage =
-                    Some(Damage { lines: report.damaged.iter().map(ToString::to_string).collect(), lacks_copies });
+                let mut lines: Vec<String> = report.damaged.iter().map(ToString::to_string).collect();
+                if report.files().any(|file| file.class == ObjectClass::Document) {
+                    lines.push("The files that a lost manifest or snapshot lists are not counted".into());
+                }
+                live.damage = Some(Damage { lines, lacks_copies });
             }
             Ok(BucketState::Checked(report)) => live.unchecked.extend(report.unchecked),
             Err(error) => live.unchecked.push(format!("Milvus's bucket cannot be read: {}", error.what())),
