@@ -467,3 +467,17 @@ async fn one_repair_restores_a_snapshot_and_all_that_its_files_list() {
 
     assert!(report.healed && report.files_copied == 3, "{:?}", report.lines());
 }
+
+#[tokio::test]
+async fn a_snapshot_whose_file_has_no_copy_is_named_with_its_remedy() {
+    let mut local = Local::start("3.0.2").await;
+    local.add_segment_with_rows_at(INSERT_LOG).await;
+    let job = local.take_backup().await;
+    local.add_snapshot().await;
+    std::fs::remove_file(local.path("milvus").join(SNAPSHOT_AVRO)).unwrap();
+
+    let text = run_heal(&job.config).await.lines().join("\n");
+
+    assert!(text.contains("cannot restore the snapshot nightly of default.birds"), "{text}");
+    assert!(text.contains("drop the snapshot nightly of default.birds in Milvus"), "{text}");
+}

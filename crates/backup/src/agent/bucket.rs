@@ -78,11 +78,18 @@ async fn copy_back(config: &Config, reporter: &Reporter) -> Result<HealReport> {
 
 /// The names of collections are as secret as an encrypted archive, so its agent shows IDs.
 fn describe(report: &BucketReport, config: &Config) -> String {
-    let describe_one = |collection: &DamagedCollection| match collection.id {
-        Some(id) if !config.recipients.is_empty() => {
-            DamagedCollection { name: format!("collection {id}"), ..collection.clone() }.to_string()
+    let describe_one = |collection: &DamagedCollection| {
+        if config.recipients.is_empty() {
+            return collection.to_string();
         }
-        _ => collection.to_string(),
+        let mut hidden = collection.clone();
+        if let Some(id) = hidden.id {
+            hidden.name = format!("collection {id}");
+        }
+        for file in hidden.segments.iter_mut().flat_map(|segment| &mut segment.files) {
+            file.snapshots.fill("that `eyrie backup heal --dry-run` names".into());
+        }
+        hidden.to_string()
     };
     let named = report.damaged.iter().take(COLLECTIONS_NAMED).map(describe_one);
     let others = report.damaged.len().saturating_sub(COLLECTIONS_NAMED) as u64;

@@ -1,6 +1,7 @@
 //! The plan of a repair: which files are copied, and what is offered for the others. No I/O.
 
 use eyrie_milvus::ObjectClass;
+use eyrie_milvus::damage::advise_on_snapshots;
 use eyrie_milvus::instance::Instance;
 use eyrie_milvus::remedy;
 pub use eyrie_milvus::remedy::Remedy;
@@ -286,9 +287,10 @@ impl PlannedLoss {
                 let unflushed = if self.growing { " and those that it has not flushed" } else { "" };
                 format!("{segment} is given up, with its {}{unflushed}", count(self.rows, "row"))
             }
-            Remedy::None => "No remedy is known: create what it belongs to again in Milvus, or restore an earlier \
-                             point in time"
-                .into(),
+            Remedy::None => advise_on_snapshots(self.files.iter()).unwrap_or_else(|| {
+                "No remedy is known: create what it belongs to again in Milvus, or restore an earlier point in time"
+                    .into()
+            }),
         }
     }
 }

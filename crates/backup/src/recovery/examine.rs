@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::{PointInTime, SourceLoss};
+use eyrie_milvus::damage::advise_on_snapshots;
 use eyrie_milvus::{ObjectClass, QueueKind};
 use eyrie_object_storage::bucket::BucketUrl;
 use eyrie_platform::limits::ARCHIVED_WITHIN;
@@ -148,6 +149,7 @@ impl Worker {
                 if report.files().any(|file| file.class == ObjectClass::Document) {
                     lines.push("The files that a lost manifest or snapshot lists are not counted".into());
                 }
+                lines.extend(advise_on_snapshots(report.files().filter(|file| file.archived == Some(false))));
                 live.damage = Some(Damage { lines, lacks_copies });
             }
             Ok(BucketState::Checked(report)) => live.unchecked.extend(report.unchecked),

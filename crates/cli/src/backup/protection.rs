@@ -130,6 +130,14 @@ pub(super) fn advice(verdict: &Verdict, advisor: &Advisor) -> Option<String> {
                 "resolve that cause, then back up again: {again}. A restore with --partial gives all that is archived"
             )
         }
+        (None, Some(MissingData::Hole { objects, .. }))
+            if objects.iter().all(|path| is_of_snapshot(&path.to_string())) =>
+        {
+            "put the objects back into Milvus's bucket, and the backup copies them; until then, a restore with \
+             --partial gives all the others. If they are lost, drop the snapshot of Milvus that they belong to \
+             (drop_snapshot): `eyrie backup heal --dry-run` names it and its collection"
+                .into()
+        }
         (None, Some(MissingData::Hole { .. })) => {
             "put the objects back into Milvus's bucket, and the backup copies them; until then, a restore with \
              --partial gives all the others. If they are lost, `eyrie backup heal --dry-run` shows the smallest loss"
@@ -139,6 +147,12 @@ pub(super) fn advice(verdict: &Verdict, advisor: &Advisor) -> Option<String> {
             format!("run {}", advisor.command("verify --read-data --repair"))
         }
     })
+}
+
+/// Whether a path is below `snapshots/COLLECTION/metadata` or `snapshots/COLLECTION/manifests`.
+fn is_of_snapshot(path: &str) -> bool {
+    let parts: Vec<&str> = path.split('/').collect();
+    parts.windows(3).any(|three| matches!(three, ["snapshots", _, "metadata" | "manifests"]))
 }
 
 fn unflushed(protection: &Protection) -> String {

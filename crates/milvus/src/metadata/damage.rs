@@ -1,6 +1,6 @@
 //! Finds the files that a Milvus needs and its bucket lacks, and says what follows for each collection.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::Serialize;
@@ -72,6 +72,10 @@ pub struct DamagedFile {
     /// The reference.
     #[serde(skip)]
     pub object: ObjectRef,
+    /// The snapshots that need it, each as `NAME of COLLECTION`; empty if a live segment does, too. Set by
+    /// [`Instance::group_damage`].
+    #[serde(skip)]
+    pub snapshots: Vec<String>,
     /// It has the statistics of one flush, and the segment also has merged ones, which Milvus reads instead.
     #[serde(skip)]
     pub(crate) is_superseded: bool,
@@ -132,11 +136,22 @@ impl Instance {
             _ => false,
         };
         let (path, class, expected_bytes) = (object.path.clone(), object.class, object.size);
-        DamagedFile { path, class, fault, expected_bytes, found_bytes, archived: None, object, is_superseded }
+        DamagedFile {
+            path,
+            class,
+            fault,
+            expected_bytes,
+            found_bytes,
+            archived: None,
+            object,
+            snapshots: Vec::new(),
+            is_superseded,
+        }
     }
 
     /// Groups files by collection and segment.
-    pub fn group_damage(&self, files: Vec<DamagedFile>) -> Vec<DamagedCollection> {
+    pub fn group_damage(&self, mut files: Vec<DamagedFile>) -> Vec<DamagedCollection> {
+        self.name_snapshots(&mut files);
         let mut grouped: BTreeMap<Option<CollectionId>, BTreeMap<Option<SegmentPath>, Vec<_>>> = BTreeMap::new();
         for file in files {
             grouped.entry(file.object.collection).or_default().entry(file.object.segment).or_default().push(file);
@@ -155,6 +170,23 @@ impl Instance {
             }
         });
         collections.collect()
+    }
+
+    fn name_snapshots(&self, files: &mut [DamagedFile]) {
+        let is_dropped = |path: SegmentPath| self.catalog.segments.state_of(&path) == Some(SegmentState::Dropped);
+        let mut unowned: Vec<_> = files.iter_mut().filter(|file| file.object.segment.is_none_or(is_dropped)).collect();
+        if unowned.is_empty() {
+            return;
+        }
+
+        for (key, needs) in self.references.list_snapshot_needs() {
+            let name = self.catalog.name_of_snapshot(&key);
+            for file in &mut unowned {
+                if needs(&file.object) && !file.snapshots.contains(&name) {
+                    file.snapshots.push(name.clone());
+                }
+            }
+        }
     }
 
     fn damaged_segment(&self, path: Option<SegmentPath>, files: Vec<DamagedFile>) -> DamagedSegment {
@@ -210,10 +242,12 @@ impl DamagedCollection {
 /// Formats one sentence without a full stop.
 impl fmt::Display for DamagedCollection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let effect = match (self.cannot_load, self.id) {
-            (true, _) => "cannot load",
-            (false, Some(_)) => "can load, but is incomplete",
-            (false, None) => "cannot use a snapshot or a file resource",
+        let effect = match (self.cannot_load, self.id, describe_snapshots(self.files())) {
+            (true, ..) => "cannot load".into(),
+            (false, Some(_), Some(snapshots)) => format!("can load, but Milvus cannot restore {snapshots}"),
+            (false, Some(_), None) => "can load, but is incomplete".into(),
+            (false, None, Some(snapshots)) => format!("cannot restore {snapshots}"),
+            (false, None, None) => "cannot use a snapshot or a file resource".into(),
         };
         let count = self.files().count();
         let (files, are) = if count == 1 { ("file", "is") } else { ("files", "are") };
@@ -241,6 +275,27 @@ impl fmt::Display for DamagedFile {
             (Fault::OtherContent, ..) => f.write_str("differs from the archived content"),
         }
     }
+}
+
+/// The remedy for files without a copy, as a sentence without a full stop; `None` unless only snapshots need them.
+pub fn advise_on_snapshots<'f>(files: impl Iterator<Item = &'f DamagedFile>) -> Option<String> {
+    let snapshots = describe_snapshots(files)?;
+    Some(format!("If no other copy exists, drop {snapshots} in Milvus (drop_snapshot); no collection loses a row"))
+}
+
+/// Names the snapshots that need these files; `None` if something else needs one of them.
+fn describe_snapshots<'f>(files: impl Iterator<Item = &'f DamagedFile>) -> Option<String> {
+    let mut names = BTreeSet::new();
+    for file in files {
+        if file.snapshots.is_empty() {
+            return None;
+        }
+        names.extend(file.snapshots.iter().map(String::as_str));
+    }
+
+    let names: Vec<&str> = names.into_iter().collect();
+    let noun = if names.len() == 1 { "snapshot" } else { "snapshots" };
+    (!names.is_empty()).then(|| format!("the {noun} {}", names.join(", ")))
 }
 
 /// What files of a class contain.

@@ -36,10 +36,7 @@ impl Attempt<'_> {
             return Ok(());
         }
 
-        let lack = match partial.findings.has_lost() {
-            true => partial.findings.describe_lost(),
-            false => "the backup has recorded missing objects, but no collection is known to need them".into(),
-        };
+        let lack = describe_lack(&partial);
         let cause = format!(
             "the newest point in time is incomplete: {lack}. The last complete one, revision {} ({}), would take the other \
              collections back, too. Nothing was changed",
@@ -64,6 +61,23 @@ impl Attempt<'_> {
             _ => None,
         })
     }
+}
+
+/// What a partial restore of the newest point in time is missing.
+fn describe_lack(partial: &PreparedRestore) -> String {
+    let of_snapshots = partial.plan.warnings.iter().filter_map(|warning| match warning {
+        Warning::SnapshotIncomplete { name, .. } => Some(format!(
+            "files of the snapshot {name} are missing (if Milvus still runs, drop that snapshot, and later points in \
+             time do not need them)"
+        )),
+        _ => None,
+    });
+    let of_collections = partial.findings.has_lost().then(|| partial.findings.describe_lost());
+    let lacks: Vec<String> = of_collections.into_iter().chain(of_snapshots).collect();
+    if lacks.is_empty() {
+        return "the backup has recorded missing objects, but no collection is known to need them".into();
+    }
+    lacks.join("; ")
 }
 
 /// Whether only writes have followed the planned revision, and the plan replays them all.

@@ -98,9 +98,15 @@ impl Recover {
             Ok(healed) => healed,
             Err(error) => return Ok(crate::backup::print_error(self.output, &error, FAILED)),
         };
-        let next = match report.healed {
-            true => "1. Restart Milvus, so that it loads the files again.",
-            false => "1. To go back to the newest complete point in time, stop Milvus and run this with --at latest.",
+        let lost = report.after.damaged.iter().flat_map(|collection| collection.files());
+        let next = match eyrie_milvus::damage::advise_on_snapshots(lost.filter(|file| file.archived == Some(false))) {
+            _ if report.healed => "1. Restart Milvus, so that it loads the files again.".into(),
+            Some(advice) => {
+                format!("1. Restart Milvus, so that it loads the files again.\n2. {advice}.\n3. Run this again.")
+            }
+            None => {
+                "1. To go back to the newest complete point in time, stop Milvus and run this with --at latest.".into()
+            }
         };
         self.print(
             &json!({"event": "done", "done": report}),

@@ -1,5 +1,7 @@
 //! The consequence of losing a referenced object, computed from the keys on which it depends.
 
+use std::collections::BTreeSet;
+
 use super::{Change, InFolder, LossImpact, ObjectRef, Reference, References, Referrer, Wanted};
 use crate::data::documents::Holds;
 use crate::data::object::ObjectName;
@@ -75,6 +77,19 @@ impl References {
             _ => Vec::new(),
         };
         self.named_by(keys.iter().map(Referrer::of))
+    }
+
+    /// For each complete snapshot, its key and a test of whether it names an object, or retains the object's segment.
+    pub(crate) fn list_snapshot_needs(&self) -> impl Iterator<Item = (Key, impl Fn(&ObjectRef) -> bool)> {
+        self.snapshots.iter().map(move |((collection, id), holds)| {
+            let key = Key::Snapshot(*collection, *id);
+            let names: BTreeSet<ObjectName> = self.named_by(std::iter::once(Referrer::of(&key))).into_iter().collect();
+            let needs = move |object: &ObjectRef| {
+                names.contains(&object.name)
+                    || object.segment.is_some_and(|path| holds.segments.contains(&path.segment))
+            };
+            (key, needs)
+        })
     }
 
     /// The objects referenced by these sources, including those listed by referenced documents.
