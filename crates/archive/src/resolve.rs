@@ -86,6 +86,9 @@ pub struct RecoveryPoint {
     pub gives_up: Option<DiscardedRevisions>,
     /// Time at which the archive was last up to date; later changes of the source are not in it.
     pub known_until_ms: Option<UnixMillis>,
+    /// The archive's newest timeline, if that is a later one.
+    #[serde(skip)]
+    pub later_timeline: Option<TimelineId>,
     /// The outage of the backup that contains the requested time. The point is the state before it.
     pub outage: Option<Outage>,
     /// Notes for the user.
@@ -401,6 +404,7 @@ impl Catalog {
                 Some(known) if known > last.revision => last.at_ms,
                 _ => line.seen.map(|seen| seen.at_ms),
             },
+            later_timeline: Some(self.current().id).filter(|newest| *newest != line.id),
             outage: None,
         })
     }

@@ -129,7 +129,17 @@ fn lost_by_time(target: &RecoveryPoint) -> Vec<String> {
         lost.push(format!("revisions {} to {}{until}: {why}", given.from, given.to.revision));
     }
     if let Some(known) = target.known_until_ms {
-        lost.push(format!("changes after {known}: the archive is complete only up to that time"));
+        let why = match target.later_timeline {
+            Some(_) => format!("timeline {} is complete only up to that time", target.timeline),
+            None => "the archive is complete only up to that time".into(),
+        };
+        lost.push(format!("changes after {known}: {why}"));
+    }
+    if let Some(newest) = target.later_timeline {
+        lost.push(format!(
+            "all changes on later timelines, up to timeline {newest}: they stay in the archive, and `eyrie backup list` \
+             shows them"
+        ));
     }
     if let Some(lack) = &target.lacks {
         lost.push(lack.to_string());
