@@ -165,6 +165,9 @@ impl fmt::Display for DrillReport {
         let secs = |ms: Option<u64>| ms.map_or("-".into(), |ms| format!("{:.1} s", ms as f64 / 1000.0));
         write!(f, "{}", self.warnings)?;
         let verdict = match (self.ok, self.lacks_key) {
+            (true, _) if self.comparison.as_ref().is_some_and(ComparisonReport::has_compared_none) => {
+                "The drill succeeded, but NO COLLECTION WAS COMPARED with the running Milvus."
+            }
             (true, _) => "The drill succeeded.",
             (false, true) => "NOTHING WAS TESTED.",
             (false, false) => "THE DRILL FAILED.",

@@ -92,6 +92,12 @@ impl ComparisonReport {
         }
     }
 
+    /// Whether no collection was compared, although there may be some.
+    pub(crate) fn has_compared_none(&self) -> bool {
+        (self.obstacle.is_some() || self.all_collections > 0)
+            && self.collections.iter().all(|one| one.outcome.rows().is_none())
+    }
+
     /// One line without names.
     pub(crate) fn summarize(&self) -> String {
         if let Some(obstacle) = &self.obstacle {
