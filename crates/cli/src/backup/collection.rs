@@ -2,9 +2,10 @@
 
 use std::path::PathBuf;
 
-use eyrie_backup::collection::{CollectionRequest, Selection, prepare};
+use eyrie_backup::collection::{CollectionReport, CollectionRequest, PreparedCollections, Selection, prepare};
 use eyrie_backup::config::Config;
 use eyrie_backup::repository::Archive;
+use eyrie_object_storage::progress::{Event, Reporter};
 use serde_json::json;
 
 use super::{DONE, FAILED, Output, REFUSED, print_error};
@@ -104,7 +105,7 @@ impl CollectionRestore {
             return DONE;
         }
 
-        let restored = prepared.run(&reporter).await;
+        let restored = run_holding_warnings(prepared, &reporter, output).await;
         progress.finish();
         let code = if restored.as_ref().is_ok_and(|report| report.is_complete()) { DONE } else { FAILED };
         match (restored, output) {
@@ -114,4 +115,24 @@ impl CollectionRestore {
         }
         code
     }
+}
+
+/// The report has the warnings of a run, so as text they are shown separately only if there is no report.
+async fn run_holding_warnings(
+    prepared: PreparedCollections,
+    reporter: &Reporter,
+    output: Output,
+) -> eyrie_backup::Result<CollectionReport> {
+    let (held, warnings) = std::sync::mpsc::channel();
+    let shown = reporter.clone();
+    let holding = Reporter::new(move |event: Event| match event {
+        Event::Warning(_) if output == Output::Text => drop(held.send(event)),
+        _ => shown.report(event),
+    });
+
+    let restored = prepared.run(&holding).await;
+    if restored.is_err() {
+        warnings.try_iter().for_each(|warning| reporter.report(warning));
+    }
+    restored
 }
