@@ -130,9 +130,7 @@ pub(super) fn advice(verdict: &Verdict, advisor: &Advisor) -> Option<String> {
                 "resolve that cause, then back up again: {again}. A restore with --partial gives all that is archived"
             )
         }
-        (None, Some(MissingData::Hole { objects, .. }))
-            if objects.iter().all(|path| is_of_snapshot(&path.to_string())) =>
-        {
+        (None, Some(MissingData::Hole { objects, .. })) if objects.iter().all(|path| is_of_snapshot(path.as_str())) => {
             "put the objects back into Milvus's bucket, and the backup copies them; until then, a restore with \
              --partial gives all the others. If they are lost, drop the snapshot of Milvus that they belong to \
              (drop_snapshot): `eyrie backup heal --dry-run` names it and its collection"

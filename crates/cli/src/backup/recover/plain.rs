@@ -98,7 +98,7 @@ impl Recover {
             Ok(healed) => healed,
             Err(error) => return Ok(crate::backup::print_error(self.output, &error, FAILED)),
         };
-        let lost = report.after.damaged.iter().flat_map(|collection| collection.files());
+        let lost = report.after.files();
         let next = match eyrie_milvus::damage::advise_on_snapshots(lost.filter(|file| file.archived == Some(false))) {
             _ if report.healed => "1. Restart Milvus, so that it loads the files again.".into(),
             Some(advice) => {
