@@ -270,6 +270,9 @@ impl Planner<'_> {
         }
 
         self.reader.warn(target, CollectionWarning::Replaced(rows));
+        if self.milvus.supports_snapshots() {
+            self.reader.warn(target, CollectionWarning::SnapshotsStay);
+        }
         for field in self.milvus.adapt_replacement(job).await.map_err(refusal)? {
             self.reader
                 .notes

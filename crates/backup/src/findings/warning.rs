@@ -206,6 +206,8 @@ pub enum CollectionWarning {
     AlreadyRestored,
     /// The existing one, with so many flushed rows, gets another name.
     Replaced(u64),
+    /// Milvus's snapshots of the existing one stay with that.
+    SnapshotsStay,
 
     /// Only Eyrie can restore its export.
     LacksTermVectors,

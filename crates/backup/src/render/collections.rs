@@ -84,6 +84,10 @@ impl Renderer {
                  written to it after this point in time is only there",
                 plural(*rows, "flushed row")
             ),
+            Warning::SnapshotsStay => format!(
+                "if Milvus has snapshots of the existing {name}, they stay with the replaced collection, and dropping \
+                 that deletes them. Before you drop it, check with list_snapshots, and restore those that you need"
+            ),
 
             Warning::LacksTermVectors => format!(
                 "{name}: only `eyrie milvus-backup restore` can restore it, because Milvus must analyze the texts of its \

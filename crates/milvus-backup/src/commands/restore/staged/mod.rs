@@ -93,6 +93,11 @@ impl RunningMilvus {
         self.clients.milvus.version() >= grants::MOVES_GRANTS
     }
 
+    /// Whether this release has snapshots of collections.
+    pub fn supports_snapshots(&self) -> bool {
+        self.clients.milvus.version().0 >= 3
+    }
+
     /// The IDs of the collections of a database, by name; none if it does not exist.
     ///
     /// # Errors
