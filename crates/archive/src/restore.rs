@@ -137,8 +137,8 @@ fn lost_by_time(target: &RecoveryPoint) -> Vec<String> {
     }
     if let Some(newest) = target.later_timeline {
         lost.push(format!(
-            "all changes on later timelines, up to timeline {newest}: they stay in the archive, and `eyrie backup list` \
-             shows them"
+            "all changes on later timelines, up to timeline {newest}: they stay in the archive, and \
+             `eyrie backup list` shows them"
         ));
     }
     if let Some(lack) = &target.lacks {

@@ -86,6 +86,18 @@ fn a_restore_reads_the_full_the_tail_and_the_objects_that_are_not_there() {
 }
 
 #[test]
+fn a_restore_of_an_earlier_timeline_does_not_say_that_the_archive_ends_there() {
+    let ask = RestoreRequest { at: PointInTime::Revision(Revision(25)), timeline: None, scope: Scope::Everything };
+    let mut target = archive().catalog.resolve(ask).unwrap();
+    assert_eq!(target.later_timeline, None);
+    target.later_timeline = Some(TimelineId(6));
+
+    let lost = RestoreSteps::new(&target, &[]).lost.join("; ");
+
+    assert!(lost.contains("up to timeline 6") && !lost.contains("the archive is complete"), "{lost}");
+}
+
+#[test]
 fn a_verification_looks_at_each_file_once_and_tells_each_chain() {
     let archive = archive();
     let fulls: Vec<_> = archive.catalog.fulls().iter().map(|(_, full)| full.seq).collect();
