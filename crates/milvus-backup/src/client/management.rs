@@ -13,7 +13,8 @@ use crate::limits::MILVUS_CALL_LIMIT;
 /// The segments that Milvus hides, since their import is not committed, of a collection that has segments. The error is
 /// the reason.
 pub(crate) async fn list_hidden_segments(milvus: &MilvusSettings, collection_id: i64) -> Result<BTreeSet<i64>, String> {
-    let listed = get(milvus, &format!("_dc/segments?collection_id={collection_id}")).await?;
+    // Without `in`, Milvus lists the segments that its data nodes are writing.
+    let listed = get(milvus, &format!("_dc/segments?in=dc&collection_id={collection_id}")).await?;
     let segments = listed.as_array().ok_or("the response is not a list")?;
     if segments.is_empty() {
         return Err("it does not know the collection, so it may be that of another Milvus".to_owned());

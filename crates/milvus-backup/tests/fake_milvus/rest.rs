@@ -1,7 +1,7 @@
 //! The REST API of the fake Milvus: binlog lists of segments, and imports as in 2.4 and newer.
 
 use axum::Router;
-use axum::extract::State;
+use axum::extract::{RawQuery, State};
 use axum::routing::{get, post};
 use eyrie_milvus::salvage::PrimaryKey;
 use futures::TryStreamExt;
@@ -64,7 +64,11 @@ async fn describe_birds(State(fake_milvus): State<FakeMilvus>) -> String {
 }
 
 /// The management API's list of the segments of `birds`. The first one belongs to an uncommitted import.
-async fn list_segments_of_birds(State(fake_milvus): State<FakeMilvus>) -> String {
+async fn list_segments_of_birds(State(fake_milvus): State<FakeMilvus>, RawQuery(query): RawQuery) -> String {
+    if !query.unwrap_or_default().split('&').any(|pair| pair == "in=dc") {
+        return "[]".to_owned();
+    }
+
     let segments = fake_milvus.stored("birds").2.into_iter().enumerate();
     let listed = segments.map(|(n, one)| json!({ "segment_id": one.segment_id.to_string(), "is_importing": n == 0 }));
     Value::Array(listed.collect()).to_string()

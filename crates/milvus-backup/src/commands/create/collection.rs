@@ -51,7 +51,9 @@ impl Run<'_> {
         if self.is_export {
             return self.export(name, backup).await;
         }
-        self.await_commits(name).await?;
+        if self.options.strategy != Strategy::SkipFlush {
+            self.await_commits(name).await?;
+        }
         let mut attempt = 1;
         loop {
             self.reporter.step(format!("{name}: copying"));
