@@ -8,6 +8,7 @@ use eyrie_milvus::logical::meta_files::FULL;
 use eyrie_milvus::logical::{BackupName, MetaFiles};
 use eyrie_milvus_backup::ErrorKind;
 use eyrie_milvus_backup::config::Provider;
+use eyrie_milvus_backup::restore;
 use eyrie_milvus_backup::restore::Options;
 use futures::TryStreamExt;
 
@@ -120,6 +121,9 @@ async fn a_dropped_json_field_is_not_restored_as_the_dynamic_one() {
     let failure = world.restore("one", &suffix("_r")).await.unwrap_err();
 
     assert!(failure.what.contains("field IDs [102, 103]"), "{failure}");
+    let name = BackupName::parse("one").unwrap();
+    let dry_run = restore::plan(&world.clients, &world.settings, &name, &suffix("_r")).await;
+    assert_eq!(dry_run.err().map(|failure| failure.what), Some(failure.what));
     assert!(!world.fake_milvus.rows().contains_key("birds_r"));
 }
 

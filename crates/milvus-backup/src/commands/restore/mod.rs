@@ -169,12 +169,15 @@ pub async fn plan(clients: &Clients, settings: &Settings, name: &BackupName, opt
     let backup = clients.store.read(name).await?;
     let folder = clients.store.folder(name)?;
     export::check(&clients.milvus, settings, &backup.info, options)?;
-    let items = decided(&clients.milvus, &folder, plan::items(&backup.info, options)?, options).await?.0;
+    let mut items = decided(&clients.milvus, &folder, plan::items(&backup.info, options)?, options).await?.0;
     if !options.meta_only {
         integrity::check_binlogs(&clients.store, name, &backup, &items, &Reporter::none()).await?;
         known::check(&clients.milvus, &items)?;
         known::check_encrypted(&clients.milvus, settings, &items)?;
     }
+
+    let (origin, reporter) = (Origin::Backup(name, backup.manifest.as_ref()), Reporter::none());
+    Run::new(clients, settings, options, origin, folder, &reporter).identify_dynamic_fields(&mut items).await?;
     Ok(items)
 }
 
