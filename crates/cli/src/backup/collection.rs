@@ -1,6 +1,7 @@
 //! `restore --collection` and `restore --database`: restore into a running Milvus.
 
 use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use eyrie_backup::collection::{CollectionReport, CollectionRequest, PreparedCollections, Selection, prepare};
 use eyrie_backup::config::Config;
@@ -123,16 +124,17 @@ async fn run_holding_warnings(
     reporter: &Reporter,
     output: Output,
 ) -> eyrie_backup::Result<CollectionReport> {
-    let (held, warnings) = std::sync::mpsc::channel();
-    let shown = reporter.clone();
+    let warnings = Arc::new(Mutex::new(Vec::new()));
+    let (held, shown) = (Arc::clone(&warnings), reporter.clone());
     let holding = Reporter::new(move |event: Event| match event {
-        Event::Warning(_) if output == Output::Text => drop(held.send(event)),
+        Event::Warning(_) if output == Output::Text => held.lock().unwrap_or_else(PoisonError::into_inner).push(event),
         _ => shown.report(event),
     });
 
     let restored = prepared.run(&holding).await;
     if restored.is_err() {
-        warnings.try_iter().for_each(|warning| reporter.report(warning));
+        let mut warnings = warnings.lock().unwrap_or_else(PoisonError::into_inner);
+        warnings.drain(..).for_each(|warning| reporter.report(warning));
     }
     restored
 }

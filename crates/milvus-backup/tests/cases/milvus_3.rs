@@ -8,8 +8,7 @@ use eyrie_milvus::logical::meta_files::FULL;
 use eyrie_milvus::logical::{BackupName, MetaFiles};
 use eyrie_milvus_backup::ErrorKind;
 use eyrie_milvus_backup::config::Provider;
-use eyrie_milvus_backup::restore;
-use eyrie_milvus_backup::restore::Options;
+use eyrie_milvus_backup::restore::{self, Options};
 use futures::TryStreamExt;
 
 use super::newer::world_of_version;
