@@ -220,12 +220,12 @@ fn archive_and_restore(name: &str) -> Result<()> {
     let plan = scene.plan("--move-queue-aside")?;
     let writes = |name| json!({"collection": name, "inserts": 15, "deletes": 8});
     ensure!(plan["rows"]["collections"] == json!([writes("default.birds"), writes("default.texts")]), "{plan}");
-    let warnings = plan["warnings"].as_array().context("warnings")?;
-    // Only rows and deletes are searched for in other folders.
-    let expected = if is_nested { "Milvus rebuilds them" } else { "can lose the replayed rows" };
-    let is_expected = |warning: &Value| warning.as_str().is_some_and(|text| text.contains(expected));
+    let warnings = plan["warnings"].as_array().context("warnings")?.iter().filter_map(Value::as_str);
+    // Only rows and deletes are searched for in other folders, so a nested text index may be missing.
+    let warnings: Vec<&str> = warnings.filter(|text| !(is_nested && text.contains("Milvus rebuilds them"))).collect();
+    let expected = if is_nested { "those of default.texts are left out" } else { "can lose the replayed rows" };
     let count = usize::from(is_nested || name.starts_with("2.6"));
-    ensure!(warnings.len() == count && warnings.iter().all(is_expected), "{warnings:?}");
+    ensure!(warnings.len() == count && warnings.iter().all(|text| text.contains(expected)), "{warnings:?}");
 
     let exported = scene.backup("export --to exported --name all")?;
     ensure!(exported.contains("from the row log") && !exported.contains("only the writes"), "{exported}");
