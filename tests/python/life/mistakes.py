@@ -29,6 +29,7 @@ def drop_collection(app: Application, operator: Operator) -> None:
     app.call(collection, "drop_collection")
 
     operator.follow(ask_history(f"--since {since} --collection {collection} --kind collection.dropped"))
+    drop_revived_aliases(app, collection)
     compare(app, catalog, [collection])
     if app.release >= known_faults.SWEEPS_GRANTS_BY_NAME_SINCE:
         app.rename(collection, collection.database)
@@ -116,6 +117,14 @@ def protect(app: Application, operator: Operator) -> None:
     time.sleep(0.5)
     app.insert(app.collections[0], 1)
     operator.wait_until_protected(since_ms)
+
+
+def drop_revived_aliases(app: Application, collection: Collection) -> None:
+    """An alias that was dropped within ten minutes before its collection comes back with it."""
+    client = app.connect(collection.database)
+    for alias in collection.dropped_aliases:
+        # Milvus accepts the drop of an alias that does not exist.
+        client.drop_alias(alias)
 
 
 def choose_victim(app: Application, fits: Callable[[Collection], bool] = lambda _: True) -> Collection:

@@ -31,6 +31,7 @@ class Collection:
     is_isolated: bool = False
     has_embedding_function: bool = False
     aliases: list[str] = field(default_factory=list)
+    dropped_aliases: list[str] = field(default_factory=list)
     # The type of each index, which is named after its field.
     indexes: dict[str, str] = field(default_factory=dict)
     altered_indexes: set[str] = field(default_factory=set)

@@ -232,7 +232,8 @@ def alter_alias(app: Application) -> object:
 @call()
 def drop_alias(app: Application) -> object:
     collection = app.choose_collection(lambda one: one.aliases)
-    app.connect(collection.database).drop_alias(collection.aliases.pop())
+    collection.dropped_aliases.append(collection.aliases.pop())
+    app.connect(collection.database).drop_alias(collection.dropped_aliases[-1])
     return collection
 
 
