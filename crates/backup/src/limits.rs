@@ -444,6 +444,8 @@ pub const ROWS_FAILING_MAX: Duration = Duration::from_secs(10);
 pub const ROWS_STALLED_MAX: Duration = Duration::from_secs(45);
 /// Readings that wait for a time tick. Beyond this, some are forgotten, and later ones stand for them.
 pub const ROWS_ROUNDS_MAX: usize = 64;
+/// The messages of a channel among which a resent one is recognized. Pulsar's client has at most 1,000 without a response.
+pub const RESENT_MESSAGES_MAX: usize = 4_096;
 /// Channels of Kafka or Woodpecker that are read at the same time, each up to [`ROWS_BATCH_LEN`]. Milvus has 16.
 pub const ROWS_CHANNELS_AT_ONCE: usize = 16;
 /// How much later than a checkpoint the write at its position may be. Ticks lag only while a request is slow.

@@ -116,6 +116,8 @@ pub enum QueueWarning {
     RebuiltBefore,
     /// It is kept, although it is newer than the point in time.
     KeptButNewer,
+    /// It is kept, and has inserts into these collections twice.
+    KeptWithResends { collections: Vec<String> },
     /// It is kept, but cannot be examined.
     KeptUnchecked { cause: String },
     /// Woodpecker's keys are kept, but the bucket lacks its files.

@@ -45,6 +45,12 @@ impl Finding for QueueWarning {
                  that time, Milvus replays later rows and loses them again at its next restart"
                     .into()
             }
+            Self::KeptWithResends { collections } => format!(
+                "the kept message queue has inserts into {} twice, because Milvus has sent them again. Milvus will store \
+                 those rows twice, as it would after a crash. A rebuilt queue has them once: name another broker with \
+                 --to-queue, or use --to-queue woodpecker",
+                list_names(collections)
+            ),
             Self::KeptUnchecked { cause } => format!("it is not known whether the kept message queue is intact: {cause}"),
             Self::KeptWithoutFiles => {
                 "the keys of Woodpecker are kept, but this bucket does not have its files, and the archive has none. Unless \

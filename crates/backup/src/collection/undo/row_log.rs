@@ -16,7 +16,7 @@ use crate::limits::{MILVUS_CLOCK_LEAD_MAX_MS, UNDO_MARK_AGE_MAX_MS, UNDO_POLL, U
 use crate::maintenance::requests::files::request_renewal;
 use crate::repository::rows::{PartReader, last_of, millis_of};
 use crate::repository::{Archive, download};
-use crate::restore::{decode_all, is_damage};
+use crate::restore::{Resends, decode_all, is_damage};
 use crate::{Error, ErrorKind, Result};
 
 /// The end of the row log, wherever that is.
@@ -49,7 +49,7 @@ pub(in crate::collection) struct RowLogReader {
 #[derive(Debug, Default)]
 struct Cursor {
     next_part: u64,
-    channels: BTreeMap<String, Transactions<Message>>,
+    channels: BTreeMap<String, (Resends, Transactions<Message>)>,
 }
 
 impl RowLogReader {
@@ -249,7 +249,10 @@ impl RowLogReader {
             return Err(gap(&format!("the collection was truncated at {}", millis_of(decoded.time))));
         }
 
-        let transactions = cursor.channels.entry(physical.to_owned()).or_default();
+        let (resends, transactions) = cursor.channels.entry(physical.to_owned()).or_default();
+        if resends.is_resent(&decoded) {
+            return Ok(());
+        }
         let Some(request) = transactions.push(&decoded, message.clone()) else { return Ok(()) };
         if request.time < shard.checkpoint && !self.includes_flushed || millis_of(request.time) < from_ms {
             return Ok(());

@@ -90,6 +90,8 @@ pub(crate) struct ArchivedRows {
     pub(super) largest_message_bytes: usize,
     /// The changes after the revision of which the user must know, once the messages are counted.
     pub(super) later_changes: Vec<(LaterChange, ChangeOutcome)>,
+    /// The collections with inserts that the queue has twice, once the messages are counted. They are replayed once.
+    pub(super) resent: BTreeSet<CollectionId>,
     /// What the user must know before using the result.
     pub(crate) warnings: Vec<RowWarning>,
 }
@@ -213,6 +215,7 @@ impl RowSource<'_> {
             is_overtaken,
             largest_message_bytes: 0,
             later_changes: Vec::new(),
+            resent: BTreeSet::new(),
             warnings,
         }))
     }
@@ -320,6 +323,7 @@ impl RowSource<'_> {
             rows.warnings.push(RowWarning::UnknownReplayed(unknown));
         }
         rows.warnings.extend(requests.left_out.list_unusable());
+        rows.resent = requests.left_out.resent;
         Ok(None)
     }
 

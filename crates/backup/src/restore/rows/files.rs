@@ -126,6 +126,7 @@ impl ArchivedRows {
             is_overtaken: false,
             largest_message_bytes: 0,
             later_changes: Vec::new(),
+            resent: BTreeSet::new(),
             warnings: Vec::new(),
         };
         rows.append(rescued);

@@ -20,6 +20,7 @@ mod plan;
 mod rebuild;
 mod replay_keys;
 mod requests;
+mod resends;
 mod step_back;
 mod woodpecker;
 
@@ -42,6 +43,7 @@ pub(super) use self::old_queue::{QueueSurvey, Surveyor};
 pub(super) use self::plan::{PreparedRows, RowPlanner, refusal, warn_of_hidden_deletes};
 pub use self::replay_keys::ReplayKeys;
 pub(crate) use self::requests::{Requests, decode_all};
+pub(crate) use self::resends::Resends;
 pub(crate) use self::step_back::step_back;
 use crate::limits::NAMES_SHOWN_MAX;
 use crate::wording::plural;

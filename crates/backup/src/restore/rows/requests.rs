@@ -10,8 +10,8 @@ use eyrie_milvus::ids::{CollectionId, HybridTs};
 use eyrie_milvus::wal::LaterChanges;
 use eyrie_milvus::wal::{Body, LogMessage, Request, Transactions};
 
-use super::ArchivedRows;
 use super::files::Origin;
+use super::{ArchivedRows, Resends};
 use crate::findings::RowWarning;
 use crate::repository::rows::millis_of;
 
@@ -29,6 +29,7 @@ pub(crate) struct Requests {
 struct ChannelState {
     last_id: Option<Bytes>,
     newest: HybridTs,
+    resends: Resends,
     transactions: Transactions<Message>,
 }
 
@@ -39,6 +40,8 @@ pub(crate) struct LeftOut {
     pub(crate) later_rows: BTreeMap<CollectionId, u64>,
     /// Changes after the revision, and the writes that depend on them.
     pub(crate) changes: LaterChanges,
+    /// The collections with inserts that the queue has twice.
+    pub(super) resent: BTreeSet<CollectionId>,
     unreadable: u64,
     /// Commits whose transaction began in a file that is not there.
     broken: u64,
@@ -53,27 +56,33 @@ impl Requests {
         channel: &str,
         message: Message,
     ) -> Option<Request<Message>> {
-        // after a gap, IDs may begin again
-        if std::mem::replace(&mut self.origin, origin) == Origin::BeforeGap && origin != Origin::BeforeGap {
-            self.channels.clear();
-        }
+        self.enter(origin);
         let state = self.channels.entry(channel.to_owned()).or_default();
         if rows.is_streaming && state.is_repeated(&rows.read_kinds, &message) {
             return None;
         }
-        let request = state.transactions.push(&decode(&message), message.clone())?;
+        let decoded = decode(&message);
+        if state.resends.is_resent(&decoded) {
+            if let Body::Insert(insert) = decoded.body
+                && rows.replay.accepts(channel, &decoded)
+            {
+                self.left_out.resent.insert(insert.path.collection);
+            }
+            return None;
+        }
+        let request = state.transactions.push(&decoded, message.clone())?;
         if rows.seam.as_ref().is_some_and(|seam| !seam.takes(origin, channel, request.time)) {
             return None;
         }
 
         if !request.is_whole {
             let is_wanted = rows.replay.may_lack(channel, request.time);
-            self.left_out.broken += u64::from(is_wanted && decode(&message).body == Body::Commit);
+            self.left_out.broken += u64::from(is_wanted && decoded.body == Body::Commit);
             return None;
         }
-        self.left_out.unreadable += u64::from(decode(&message).body == Body::Unreadable);
+        self.left_out.unreadable += u64::from(decoded.body == Body::Unreadable);
 
-        self.left_out.changes.observe(&rows.replay, channel, &decode(&message), &message.properties);
+        self.left_out.changes.observe(&rows.replay, channel, &decoded, &message.properties);
 
         // The delete of an upsert must not be replayed without its insert.
         let is_later = millis_of(request.time) >= rows.revision_ms && request.time <= rows.cut;
@@ -86,6 +95,16 @@ impl Requests {
         let changes = &mut self.left_out.changes;
         let ended = decode_all(&request).filter(|message| changes.leave_out(&rows.replay, channel, message)).count();
         (ended == 0).then_some(request)
+    }
+
+    /// Two origins may have the same messages, and the seam decides between them.
+    fn enter(&mut self, origin: Origin) {
+        match std::mem::replace(&mut self.origin, origin) {
+            last if last == origin => {}
+            // after a gap, IDs may begin again
+            Origin::BeforeGap => self.channels.clear(),
+            _ => self.channels.values_mut().for_each(|state| state.resends = Resends::default()),
+        }
     }
 }
 

@@ -53,6 +53,23 @@ fn a_transaction_without_its_beginning_is_left_out_with_a_warning() {
 }
 
 #[test]
+fn a_message_that_milvus_has_sent_again_is_replayed_once() {
+    for resent in 0..4 {
+        let mut messages = upsert(160, 20);
+        messages.insert(resent + 1, messages[resent].clone());
+        for (id, message) in (0_u64..).zip(&mut messages) {
+            message.id = id.to_le_bytes().to_vec().into();
+        }
+
+        let (replayed, left_out) = rebuild(&messages);
+
+        assert_eq!(replayed, [160, 161, 162, 163], "message {resent}");
+        assert!(left_out.list_unusable().is_empty(), "message {resent}");
+        assert_eq!(left_out.resent.contains(&CollectionId(10)), resent == 2, "message {resent}");
+    }
+}
+
+#[test]
 fn after_a_crash_milvus_reads_the_new_channel_from_its_first_message() {
     let mut channel = NewChannel::new(QueueKind::Kafka, true);
     for (at_ms, name) in [(160, "_lc"), (170, "_lcs"), (180, "_lc")] {
@@ -114,6 +131,7 @@ fn archived_rows() -> ArchivedRows {
         is_overtaken: false,
         largest_message_bytes: 0,
         later_changes: Vec::new(),
+        resent: BTreeSet::new(),
         warnings: Vec::new(),
     }
 }
