@@ -234,4 +234,5 @@ fn a_file_of_two_manifests_is_needed_by_the_living_segment() {
     assert_eq!(seen(&first.added), [(path.to_owned(), LossImpact::DroppedSegment)]);
     let second = references.read_document(living, long_text);
     assert_eq!((seen(&second.added), seen(&second.needed)), (vec![], vec![(path.to_owned(), LossImpact::Required)]));
+    assert_eq!(second.needed[0].segment.map(|owner| owner.segment.0), Some(201), "its loss is that segment's");
 }

@@ -112,7 +112,10 @@ impl References {
         let is_log = matches!(name, ObjectName::Log(..));
         let mut own = namings.iter().filter(|naming| !is_log || naming.segment.is_some());
         let first = own.next();
-        let segment = first.and(name.segment()).or_else(|| namings.iter().find_map(|naming| naming.segment));
+        // Segments share files of long texts, whose loss must count for a live one.
+        let is_gone = |path: &SegmentPath| self.segments.get(path).is_none_or(|state| state == SegmentState::Dropped);
+        let owner = || namings.iter().filter_map(|naming| naming.segment).min_by_key(is_gone);
+        let segment = first.and(name.segment()).or_else(owner);
         let collection = match name {
             ObjectName::PartitionStats(collection, ..) => Some(*collection),
             _ => segment.map(|segment| segment.collection),
