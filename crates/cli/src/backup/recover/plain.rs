@@ -98,8 +98,7 @@ impl Recover {
             Ok(healed) => healed,
             Err(error) => return Ok(crate::backup::print_error(self.output, &error, FAILED)),
         };
-        let lost = report.after.files();
-        let next = match eyrie_milvus::damage::advise_on_snapshots(lost.filter(|file| file.archived == Some(false))) {
+        let next = match eyrie_milvus::damage::advise_on_snapshots(report.after.files()) {
             _ if report.healed => "1. Restart Milvus, so that it loads the files again.".into(),
             Some(advice) => {
                 format!("1. Restart Milvus, so that it loads the files again.\n2. {advice}.\n3. Run this again.")
