@@ -56,7 +56,10 @@ impl Requests {
         channel: &str,
         message: Message,
     ) -> Option<Request<Message>> {
-        self.enter(origin);
+        // after a gap, IDs may begin again
+        if std::mem::replace(&mut self.origin, origin) == Origin::BeforeGap && origin != Origin::BeforeGap {
+            self.channels.clear();
+        }
         let state = self.channels.entry(channel.to_owned()).or_default();
         if rows.is_streaming && state.is_repeated(&rows.read_kinds, &message) {
             return None;
@@ -95,16 +98,6 @@ impl Requests {
         let changes = &mut self.left_out.changes;
         let ended = decode_all(&request).filter(|message| changes.leave_out(&rows.replay, channel, message)).count();
         (ended == 0).then_some(request)
-    }
-
-    /// Two origins may have the same messages, and the seam decides between them.
-    fn enter(&mut self, origin: Origin) {
-        match std::mem::replace(&mut self.origin, origin) {
-            last if last == origin => {}
-            // after a gap, IDs may begin again
-            Origin::BeforeGap => self.channels.clear(),
-            _ => self.channels.values_mut().for_each(|state| state.resends = Resends::default()),
-        }
     }
 }
 
