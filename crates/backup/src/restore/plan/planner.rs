@@ -76,7 +76,6 @@ impl<'p> Planner<'p> {
         let PlannedReplay { rows, keys: replay_keys } = replay.await?;
         self.warn_of_hidden_deletes(&read.keys, &found, rows.as_ref());
         self.warn_of_smaller_replay(replay_keys.as_ref());
-        self.omit_unloadable_statistics(&found, &mut objects);
         let (keys, mut changes) = self.change_keys(read.keys, removals, &found, &mut objects, replay_keys.as_ref())?;
         if let Some(rows) = &rows {
             rows::deduct_replayed(rows, &mut changes, &mut rpo);
@@ -200,7 +199,8 @@ impl<'p> Planner<'p> {
         if request.metadata.is_some() {
             self.notes.extend(division.notes(timeline));
         }
-        if let Some((found, objects)) = self.select_unchecked(keys, &division.wanted).await? {
+        if let Some((found, mut objects)) = self.select_unchecked(keys, &division.wanted).await? {
+            self.omit_unloadable_statistics(&found, &mut objects);
             let moved = MovedFiles::default();
             return Ok(Selection { found, left_out, removals, moved, objects, is_unchecked: true });
         }
@@ -220,7 +220,8 @@ impl<'p> Planner<'p> {
         target.iter().try_for_each(|target| self.refuse_unadapted_root(&found, target))?;
 
         let moved = MovedFiles::of(found.iter().map(|one| &one.snapshots), &mut at_point.index);
-        let objects = self.choose_objects(&found, &at_point, at_ms, target, reporter).await?;
+        let mut objects = self.choose_objects(&found, &at_point, at_ms, target, reporter).await?;
+        self.omit_unloadable_statistics(&found, &mut objects);
         let left_out = if request.metadata.is_some() { left_out } else { Vec::new() };
         Ok(Selection { found, left_out, removals, moved, objects, is_unchecked: false })
     }

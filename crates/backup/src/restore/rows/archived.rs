@@ -187,8 +187,7 @@ impl RowSource<'_> {
         warnings.extend(end.filter(|_| !is_complete).into_iter().chain(seam.as_ref().map(Seam::to_warning)));
         warnings.extend(warn_of_skipped(&reach.skipped));
         files.extend(LogFile::all_of(&reach, Origin::Archive));
-        let has_skipped = !reach.skipped.is_empty();
-        let is_to_end = wanted_ms == END && reach.gap.is_none() && unread.is_empty() && !has_skipped;
+        let is_to_end = wanted_ms == END && reach.gap.is_none() && unread.is_empty() && reach.skipped.is_empty();
         let queue = choose_queue_type(reach.log, &positions);
         Ok(Some(ArchivedRows {
             earlier_files: list_earlier_files(&reach, &replay, checkpoint_ms),
@@ -211,7 +210,7 @@ impl RowSource<'_> {
             unread,
             consistent_revision: Some(reach.log.mark.revision)
                 .filter(|_| is_overtaken && is_recent(&reach) && !self.promises_more()),
-            is_damaged: has_skipped || !is_complete && matches!(reach.gap, Some(RowGap::Damaged { .. })),
+            is_damaged: !reach.skipped.is_empty() || !is_complete && matches!(reach.gap, Some(RowGap::Damaged { .. })),
             is_overtaken,
             largest_message_bytes: 0,
             later_changes: Vec::new(),
