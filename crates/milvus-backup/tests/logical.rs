@@ -117,19 +117,6 @@ async fn logs_that_milvus_does_not_count_are_not_backed_up_as_rows() {
     assert!(why.what.contains("have 13 rows, but Milvus counts 10"), "{why}");
 }
 
-/// Milvus reports a flush as complete a moment before its segments have that state.
-#[tokio::test]
-async fn segments_whose_flush_is_being_completed_are_not_left_out() {
-    let world = world().await;
-    world.fake_milvus.add("birds", &[(10, 0), (7, 0)]).await;
-    for (times, name) in [(2, "one"), (3, "two"), (6, "three")] {
-        world.fake_milvus.is_flushing(times);
-        let created = world.create(name).await.unwrap();
-        let segments = &created.info.collection_backups[0].partition_backups[0].segment_backups;
-        assert_eq!(segments.len(), 2, "listed {times} times as being flushed");
-    }
-}
-
 /// Binlogs are copied while Milvus still flushes. Copies of a segment that is compacted afterwards are removed from the
 /// backup.
 #[tokio::test]

@@ -15,6 +15,7 @@ mod newer;
 mod recorded;
 mod replacement;
 mod sealed;
+mod segment_lists;
 mod staged;
 mod storage;
 mod version_3;

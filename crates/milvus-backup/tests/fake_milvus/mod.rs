@@ -11,7 +11,7 @@ mod rbac;
 mod rest;
 mod service;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 
 use eyrie_api::milvus as pb;
@@ -53,6 +53,16 @@ pub(crate) enum Held {
     After,
 }
 
+/// What one list of segments says.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum SegmentList {
+    Complete,
+    /// The segment at this place is being flushed.
+    Flushing(usize),
+    /// The segment at this place is left out, as during the end of its compaction.
+    Without(usize),
+}
+
 /// How imports apply a delete to rows with its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Deleted {
@@ -80,8 +90,8 @@ struct State {
     stuck: Vec<String>,
     /// Collections whose flush never completes.
     slow: Vec<String>,
-    /// How many times segments are still listed as being flushed.
-    flushing: usize,
+    /// The next lists of segments.
+    lists: VecDeque<SegmentList>,
     /// The call that never gets a response.
     held: Option<(usize, Held)>,
     version: String,
@@ -268,9 +278,9 @@ impl FakeMilvus {
         self.state.lock().unwrap().collections[name].schema.description.clone()
     }
 
-    /// Lists segments as being flushed this many times, though their flush is complete.
-    pub(crate) fn is_flushing(&self, times: usize) {
-        self.state.lock().unwrap().flushing = times;
+    /// Decides what the next lists of segments say.
+    pub(crate) fn list_segments_as(&self, lists: &[SegmentList]) {
+        self.state.lock().unwrap().lists = lists.iter().copied().collect();
     }
 
     /// Drops a collection.

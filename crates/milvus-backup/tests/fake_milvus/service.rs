@@ -6,7 +6,7 @@ use eyrie_api::milvus as pb;
 use eyrie_api::milvus::milvus_service_server::MilvusService;
 use tonic::{Request, Response};
 
-use super::{Answer, Collection, Deleted, FakeMilvus, ok};
+use super::{Answer, Collection, Deleted, FakeMilvus, SegmentList, ok};
 
 /// Time of the FlushAll, in base 36 as in Milvus's WAL.
 const FLUSHED_AT: &str = "zik0zk";
@@ -150,10 +150,11 @@ impl MilvusService for FakeMilvus {
         self.meet().await?;
         let collection = found!(self, &request.get_ref().collection_name, GetPersistentSegmentInfoResponse);
         let mut infos = collection.segments;
-        let state = &mut self.state.lock().unwrap();
-        if let Some(left) = state.flushing.checked_sub(1) {
-            state.flushing = left;
-            infos.iter_mut().for_each(|info| info.state = 5);
+        let list = self.state.lock().unwrap().lists.pop_front();
+        match list {
+            None | Some(SegmentList::Complete) => {}
+            Some(SegmentList::Flushing(place)) => infos[place].state = 5,
+            Some(SegmentList::Without(place)) => _ = infos.remove(place),
         }
         Ok(Response::new(pb::GetPersistentSegmentInfoResponse { status: Some(ok()), infos }))
     }

@@ -1,6 +1,6 @@
 //! Backup of one collection: metadata and segments.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use eyrie_api::milvus as pb;
 use eyrie_milvus::logical::manifest::Object;
@@ -26,10 +26,6 @@ pub(super) struct CopiedCollection {
     pub(super) held: u64,
 }
 
-/// State of a segment whose rows are in object storage.
-const FLUSHED: i32 = 4;
-/// States that a segment soon leaves: its flush is being completed, or compaction replaced it.
-const PASSING: [i32; 2] = [5, 6];
 /// Level of a segment that contains only deletes.
 const LEVEL_ZERO: i32 = 1;
 
@@ -173,39 +169,14 @@ impl Run<'_> {
         if self.is_export {
             return;
         }
-        if let Ok(flushed) = self.flushed_segments(name).await {
+        if let Ok(flushed) = self.list_some_flushed(name).await {
             let _ = self.segments(name, before, &flushed).await;
         }
     }
 
-    /// Segments whose rows are in object storage, according to Milvus.
-    ///
-    /// Milvus may report a flush as complete before its segments have that state. So this waits for segments in a
-    /// [`PASSING`] state; later ones have only later rows.
-    async fn flushed_segments(&self, name: &CollectionName) -> Result<Vec<pb::PersistentSegmentInfo>> {
-        let mut infos = self.listed_segments(name).await?;
-        let passing = |info: &pb::PersistentSegmentInfo| PASSING.contains(&info.state);
-        let awaited: BTreeSet<i64> = infos.iter().filter(|info| passing(info)).map(|info| info.segment_id).collect();
-        if !awaited.is_empty() {
-            let left = || async {
-                let infos = self.listed_segments(name).await?;
-                Ok(!infos.iter().any(|info| passing(info) && awaited.contains(&info.segment_id)))
-            };
-            self.until_flushed(&name.to_string(), left).await?;
-            infos = self.listed_segments(name).await?;
-        }
-        Ok(infos.into_iter().filter(|info| info.state == FLUSHED).collect())
-    }
-
-    async fn listed_segments(&self, name: &CollectionName) -> Result<Vec<pb::PersistentSegmentInfo>> {
-        let request =
-            pb::GetPersistentSegmentInfoRequest { db_name: name.database.clone(), collection_name: name.name.clone() };
-        Ok(self.milvus.get_persistent_segment_info(request).await?.infos)
-    }
-
     /// Lists the segments, copies their binlogs and adds them to the metadata.
     async fn data(&self, name: &CollectionName, backup: &mut CollectionBackup) -> Result<Copied> {
-        let mut flushed = self.flushed_segments(name).await?;
+        let mut flushed = self.list_all_flushed(name).await?;
         self.leave_out_uncommitted(name, &mut flushed).await;
         // List partitions after segments: a segment whose partition is missing was dropped with it.
         backup.partition_backups = self.partitions(name).await?;

@@ -18,6 +18,7 @@ mod imports;
 mod index_extra;
 mod listed;
 mod metadata;
+mod segment_list;
 mod segments;
 mod selection;
 

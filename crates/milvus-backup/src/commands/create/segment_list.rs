@@ -1,0 +1,68 @@
+//! Asks Milvus for the segments of a collection, until its list has all rows.
+//!
+//! Milvus makes that list in several steps. If a compaction ends between them, the list has neither the old segments
+//! nor the new one, and nothing in it tells so.
+
+use std::collections::BTreeSet;
+
+use eyrie_api::milvus::{GetPersistentSegmentInfoRequest, PersistentSegmentInfo};
+use eyrie_milvus::logical::CollectionName;
+use tokio::time::Instant;
+
+use super::Run;
+use crate::client::milvus::poll_backoff;
+use crate::limits::FLUSH_LIMIT;
+use crate::{Error, ErrorKind, Result};
+
+/// State of a segment whose rows are in object storage.
+const FLUSHED: i32 = 4;
+/// States that a segment soon leaves: its flush or compaction is being completed, or a compaction has replaced it.
+const PASSING: [i32; 2] = [5, 6];
+
+impl Run<'_> {
+    /// The segments that together have all flushed rows.
+    pub(super) async fn list_all_flushed(&self, name: &CollectionName) -> Result<Vec<PersistentSegmentInfo>> {
+        let began = Instant::now();
+        let mut backoff = poll_backoff();
+        let mut earlier = self.list_segments(name).await?;
+        loop {
+            let later = self.list_segments(name).await?;
+            if is_complete(&earlier, &later) {
+                return Ok(keep_flushed(later));
+            }
+
+            if began.elapsed() > FLUSH_LIMIT {
+                let seconds = FLUSH_LIMIT.as_secs();
+                let what = format!("for {seconds} s, Milvus was always flushing or compacting a segment of {name}");
+                let next = "check Milvus's data nodes, then run again; or back up everything with eyrie backup";
+                return Err(Error::new(ErrorKind::Unavailable, what).advise(next));
+            }
+            tokio::time::sleep(backoff.next_pause()).await;
+            earlier = later;
+        }
+    }
+
+    /// The flushed segments of one list, which may lack some.
+    pub(super) async fn list_some_flushed(&self, name: &CollectionName) -> Result<Vec<PersistentSegmentInfo>> {
+        Ok(keep_flushed(self.list_segments(name).await?))
+    }
+
+    async fn list_segments(&self, name: &CollectionName) -> Result<Vec<PersistentSegmentInfo>> {
+        let request =
+            GetPersistentSegmentInfoRequest { db_name: name.database.clone(), collection_name: name.name.clone() };
+        Ok(self.milvus.get_persistent_segment_info(request).await?.infos)
+    }
+}
+
+/// Whether the later of two lists has all rows: no segment is between two states, and no compaction has removed one.
+/// New segments do not matter, so a collection that takes writes all the time can be listed.
+fn is_complete(earlier: &[PersistentSegmentInfo], later: &[PersistentSegmentInfo]) -> bool {
+    let listed: BTreeSet<i64> = later.iter().map(|info| info.segment_id).collect();
+    earlier.iter().all(|info| listed.contains(&info.segment_id))
+        && !later.iter().any(|info| PASSING.contains(&info.state))
+}
+
+fn keep_flushed(mut infos: Vec<PersistentSegmentInfo>) -> Vec<PersistentSegmentInfo> {
+    infos.retain(|info| info.state == FLUSHED);
+    infos
+}
