@@ -75,6 +75,10 @@ fn an_agent_without_permission_to_delete_backs_up_and_copies_while_another_host_
     milvus.backup_ok("verify --read-data")?;
     milvus.backup_ok("copy")?;
     milvus.backup_ok("verify --read-data --record --replica far")?;
+    // The agent may take further snapshots, so their number says nothing.
+    let oldest =
+        minio.etags("far")?.into_keys().filter(|name| name.starts_with("full/")).min().context("a snapshot")?;
+    ensure!(minio.etags("near")?.contains_key(&oldest));
 
     let _agent = Agent::start(&milvus)?;
     let log = || fs::read_to_string(milvus.path("agent.log")).unwrap_or_default();
@@ -86,13 +90,13 @@ fn an_agent_without_permission_to_delete_backs_up_and_copies_while_another_host_
         Ok(())
     };
     flush_and_wait(3)?;
-    let before = [snapshots(&minio, "near")?, snapshots(&minio, "far")?];
 
     configure_as("root", "")?;
     std::thread::sleep(Duration::from_millis(1200));
-    milvus.backup_ok("expire")?;
-    milvus.backup_ok("expire --replica far")?;
-    ensure!(snapshots(&minio, "near")? < before[0] && snapshots(&minio, "far")? < before[1], "{before:?}");
+    for (name, flags) in [("near", ""), ("far", "--replica far")] {
+        let output = milvus.backup_ok(&format!("expire {flags}"))?;
+        ensure!(!minio.etags(name)?.contains_key(&oldest), "{name} still has {oldest}:\n{output}\n{}", log());
+    }
 
     flush_and_wait(4)?;
     for flags in ["", "--replica far"] {
