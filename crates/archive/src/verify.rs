@@ -3,6 +3,7 @@
 mod coverage;
 mod plan;
 mod shards;
+mod slices;
 
 use serde::{Deserialize, Serialize};
 
@@ -10,6 +11,7 @@ pub use self::{
     coverage::Coverage,
     plan::{Chain, Listing, VerifyPlan, verify_plan},
     shards::{ShardResult, ShardsDone},
+    slices::{PassProgress, Position, SlicePlan, file_of},
 };
 use crate::{
     catalog::{Catalog, Timeline},

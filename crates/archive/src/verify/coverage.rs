@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use super::{Listing, Part, ShardsDone, shards::shard_of};
+use super::{Listing, Part, PassProgress, ShardsDone, file_of, shards::shard_of};
 use crate::{
     catalog::Catalog,
-    ids::Seq,
+    ids::{Seq, StoredPath},
     index::Entry,
     limits::ROWS_SAMPLED,
     names::PackId,
@@ -32,15 +32,19 @@ pub enum Coverage {
     Shard(Shard),
     /// Read what the shards have not found intact, and check the length of the rest.
     AfterShards(ShardsDone),
+    /// Read these files and packs, and check the length of the rest.
+    Suspects(BTreeSet<StoredPath>),
+    /// Read what the slices have not found intact, and check the length of the rest.
+    AfterSlices(PassProgress),
 }
 
 impl Coverage {
     /// The corresponding value in catalog records.
     pub fn depth(&self) -> Depth {
         match self {
-            Self::Structure => Depth::Structure,
+            Self::Structure | Self::Suspects(_) => Depth::Structure,
             Self::Sample { .. } => Depth::Sample,
-            Self::Data | Self::Shard(_) | Self::AfterShards(_) => Depth::Data,
+            Self::Data | Self::Shard(_) | Self::AfterShards(_) | Self::AfterSlices(_) => Depth::Data,
         }
     }
 
@@ -64,6 +68,8 @@ impl Coverage {
             }
             Self::Data | Self::Shard(_) => true,
             Self::AfterShards(done) => is_damaged || seq > done.head || done.suspects(stored),
+            Self::Suspects(files) => is_damaged || files.contains(&stored.path),
+            Self::AfterSlices(done) => !is_rows || is_damaged || !done.has_confirmed_rows(stored),
         }
     }
 }
@@ -103,10 +109,12 @@ impl<'a> ObjectSelection<'a> {
                 .map_or(is_drawn, |pack| self.sampled_packs.contains(&pack) || !listing.packs.contains_key(&pack)),
             Coverage::Data | Coverage::Shard(_) => true,
             Coverage::AfterShards(done) => done.suspects(&entry.stored) || self.may_have_unnamed_damage(entry),
+            Coverage::Suspects(files) => files.contains(&file_of(&entry.stored)),
+            Coverage::AfterSlices(done) => !done.has_confirmed_object(entry) || self.may_have_unnamed_damage(entry),
         }
     }
 
-    /// A result with the depth `data` withdraws such reports, which may be newer than the shards.
+    /// A result with the depth `data` withdraws such reports, which may be newer than the shards or slices.
     fn may_have_unnamed_damage(&self, entry: &Entry) -> bool {
         self.catalog.damaged_unnamed.values().flatten().any(|range| {
             let to = range.to.unwrap_or(crate::Revision(i64::MAX));
