@@ -145,7 +145,7 @@ async function jobs() {
   await sees("Runs agent.drill-command against that store");
   await press("Start the drill", dialog);
   await sees("running the command");
-  await Promise.all(["Every Sunday at 03:40", "Reads every byte of the archive"].map(sees));
+  await Promise.all(["At 03:40, on day 1", "Reads every byte of the archive"].map(sees));
   await inspect("jobs");
   await press("Cancel the action");
   await press("Cancel the action", dialog);

@@ -24,6 +24,16 @@ pub const DOCUMENT_BYTES_MAX: u64 = 64 << 20;
 pub const HASHED_AT_ONCE_BYTES: usize = 64 << 10;
 /// Damaged files that a verification lists individually; all are counted.
 pub const FINDINGS_LISTED_MAX: usize = 1000;
+/// A slice of a verification of all data begins no further file after this time, and the other jobs get their turn.
+pub const VERIFY_SLICE: Duration = Duration::from_secs(60);
+/// Interval at which a slice stores its progress on this machine: the work that a restart repeats.
+pub const PASS_SAVED_EVERY: Duration = Duration::from_secs(3);
+/// After a longer pause, a verification of all data begins again, since what it has read may have been damaged since.
+pub const PASS_PAUSE_MAX_MS: u64 = 7 * 24 * 3600 * 1000;
+/// When a verification has held up the other jobs for this long, full snapshots are taken beside it.
+pub const SNAPSHOT_WAIT_MAX: Duration = Duration::from_secs(120);
+/// A scheduled expiry reads the object index at least this often, even if the same revisions are kept.
+pub const EXPIRY_SKIPPED_MAX_MS: u64 = 24 * 3600 * 1000;
 /// Pending notifications; further ones are dropped.
 pub const NOTICES_WAITING: usize = 64;
 /// Attempts to deliver a notification.

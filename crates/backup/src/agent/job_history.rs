@@ -95,6 +95,17 @@ struct Written {
     /// Files that retention could not delete in the last run.
     #[serde(default)]
     locked_files: u64,
+    /// Set while `verify-data` has slices left.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pass: Option<UnfinishedPass>,
+}
+
+/// A run of `verify-data` that has begun.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct UnfinishedPass {
+    began_ms: u64,
+    /// Since when its next slice is due.
+    due_ms: u64,
 }
 
 impl Written {
@@ -137,6 +148,7 @@ impl JobHistory {
         let results = self.written.jobs.iter_mut().flat_map(BTreeMap::values_mut);
         let times = results.flat_map(|job| job.last_run_ms.iter_mut().chain(&mut job.last_success_ms));
         let times = times.chain(self.written.ran_at_ms.values_mut()).chain(self.failed.values_mut().map(|(_, at)| at));
+        let times = times.chain(self.written.pass.iter_mut().flat_map(|pass| [&mut pass.began_ms, &mut pass.due_ms]));
 
         let mut has_changed = false;
         for time in times.filter(|time| **time > now.unsigned()) {
@@ -164,7 +176,10 @@ impl JobHistory {
         let signed = |millis: u64| i64::try_from(millis).unwrap_or(i64::MAX);
         let due = |job: Job| {
             let last = self.written.ran_at_ms.get(job.name()).copied().unwrap_or_default();
-            let scheduled = job.when(section).due(signed(last), now.0, section.time_zone)?;
+            let scheduled = match self.written.pass.filter(|_| job == Job::VerifyData) {
+                Some(pass) => signed(pass.due_ms),
+                None => job.when(section).due(signed(last), now.0, section.time_zone)?,
+            };
             let retry = self.failed.get(&job).map_or(0, |(times, at)| at.saturating_add(pause(*times)));
             let recheck = self.state(job).bucket_damage.map_or(u64::MAX, |_| last + DAMAGED_BUCKET_RECHECK_MS);
             Some((job, u64::try_from(scheduled).ok()?.min(recheck).max(retry)))
@@ -175,8 +190,35 @@ impl JobHistory {
     /// Records a completed run that started at `began`; the job is next due at its first scheduled time after that.
     pub(super) fn ended(&mut self, job: Job, began: UnixMillis, state: JobState) {
         self.failed.remove(&job);
-        self.written.ran_at_ms.insert(job.name().into(), began.unsigned());
+        let pass = self.written.pass.take_if(|_| job == Job::VerifyData);
+        self.written.ran_at_ms.insert(job.name().into(), pass.map_or(began.unsigned(), |pass| pass.began_ms));
         self.remember(job, state);
+    }
+
+    /// Whether `verify-data` has slices left.
+    pub(super) fn has_pass(&self) -> bool {
+        self.written.pass.is_some()
+    }
+
+    /// Keeps `verify-data` due, after the jobs that are due by `now`.
+    pub(super) fn continue_pass(&mut self, now: UnixMillis) {
+        let began_ms = self.written.pass.map_or(now.unsigned(), |pass| pass.began_ms);
+        self.written.pass = Some(UnfinishedPass { began_ms, due_ms: now.unsigned() });
+        self.write();
+    }
+
+    /// Records a slice that was not the last.
+    pub(super) fn slice_ended(&mut self, now: UnixMillis, state: JobState) {
+        self.failed.remove(&Job::VerifyData);
+        self.continue_pass(now);
+        self.remember(Job::VerifyData, state);
+    }
+
+    /// Leaves `verify-data` to its schedule.
+    pub(super) fn abandon_pass(&mut self) {
+        if self.written.pass.take().is_some() {
+            self.write();
+        }
     }
 
     /// Records a failed run; the job stays due and is retried after a pause.
@@ -286,6 +328,26 @@ mod tests {
         assert_eq!(history.due(&section, later), Some(Job::Bucket));
         history.failed(Job::Bucket, later, damaged.after(JobResult::Failed, None, later));
         assert!(JobHistory::open(path, later).state(Job::Bucket).bucket_damage.is_some());
+    }
+
+    #[test]
+    fn a_pass_lets_due_jobs_go_first_and_continues_after_a_restart() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("diary.json");
+        let section = AgentSection { full: When::parse("0 * * * *").unwrap(), ..only("0 0 1 1 *") };
+        let mut history = JobHistory::open(path.clone(), BEGIN);
+        history.continue_pass(BEGIN);
+        assert_eq!(history.due(&section, BEGIN), Some(Job::VerifyData));
+
+        let later = UnixMillis::from_unsigned(BEGIN.unsigned() + HOUR + 1);
+        history.slice_ended(later, JobState::default());
+        assert_eq!(history.due(&section, later), Some(Job::Full));
+        history.ended(Job::Full, later, JobState::default());
+
+        let mut history = JobHistory::open(path, later);
+        assert_eq!(history.due(&section, later), Some(Job::VerifyData));
+        history.ended(Job::VerifyData, later, JobState::default());
+        assert_eq!(history.due(&section, later), None);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The agent's scheduled jobs. One runs at a time.
+//! The agent's scheduled jobs. One runs at a time; `verify-data` does so in slices.
 
 use std::time::{Duration, Instant};
 
@@ -6,21 +6,23 @@ use eyrie_archive::record::Drilled;
 use eyrie_archive::{Policy, names};
 use eyrie_basics::UnixMillis;
 use eyrie_milvus_backup::scheduled::{self, ScheduledRun};
+use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 
-use super::AgentHandle;
 use super::bucket::{self, BucketOutcome};
 use super::job_history::JobResult;
 use super::status::{Status, drill_result};
+use super::{AgentHandle, state_file};
 use crate::capture::snapshot::BackupJob;
 use crate::capture::tail::commands::TailHandle;
-use crate::config::AgentSection;
-use crate::config::When;
+use crate::config::{AgentSection, Config, When};
 use crate::drill::{self, DrillRequest};
-use crate::maintenance::expire::{CHOOSE_POLICY, ExpiryResult, Survey};
+use crate::limits::VERIFY_SLICE;
+use crate::maintenance::expire::{CHOOSE_POLICY, ExpiryResult, SettledExpiry, Survey};
 use crate::maintenance::locks;
 use crate::maintenance::repair_from::repair_pack_contents;
+use crate::maintenance::verify::slices::Pass;
 use crate::maintenance::verify::{self, CheckDepth, Options, Report};
 use crate::repository::Archive;
 
@@ -100,12 +102,37 @@ impl Job {
     }
 }
 
+/// What a run of a job leaves for the next one.
+pub(super) struct JobMemory {
+    pub(super) pass: Pass,
+    pub(super) expiry: Option<SettledExpiry>,
+}
+
+impl JobMemory {
+    pub(super) fn new(config: &Config, archive: &Bucket) -> Self {
+        Self { pass: Pass::new(state_file::path(config, "verify", archive)), expiry: None }
+    }
+
+    /// Whether the last expiry still holds. If not, it is forgotten.
+    pub(super) async fn has_nothing_to_expire(&mut self, archive: &Bucket, policy: &Policy) -> Result<bool, String> {
+        let Some(settled) = self.expiry.take() else { return Ok(false) };
+        let holds = settled.still_holds(archive, policy).await.map_err(|error| error.to_string())?;
+        self.expiry = holds.then_some(settled);
+        Ok(holds)
+    }
+}
+
 /// Outcome of a job that ran to completion.
 #[derive(Debug)]
 pub(super) enum JobReport {
     Nothing,
     /// The job needs the source, which does not respond. It stays due.
     Postponed,
+    /// A slice of `verify-data` that is not the last, with its findings if it has any. The job stays due.
+    Slice {
+        report: Option<Box<Report>>,
+        files_left: u64,
+    },
     Verified(Box<Report>),
     Expired(Box<ExpiryResult>),
     Drilled(Box<Drilled>),
@@ -117,7 +144,9 @@ impl JobReport {
     /// The result, and a description of what is wrong.
     pub(super) fn result(&self) -> (JobResult, Option<String>) {
         match self {
-            Self::Verified(report) if report.is_damaged() => (JobResult::Damaged, Some(damage(report))),
+            Self::Verified(report) | Self::Slice { report: Some(report), .. } if report.is_damaged() => {
+                (JobResult::Damaged, Some(damage(report)))
+            }
             Self::Drilled(drilled) => drill_result(drilled),
             Self::Logical(ran) if !ran.failed.is_empty() => (
                 JobResult::Damaged,
@@ -156,16 +185,17 @@ pub(super) async fn run(
     backup: &BackupJob,
     tail: &TailHandle,
     agent: &AgentHandle,
+    memory: &mut JobMemory,
 ) -> Result<JobReport, String> {
     let reporter = agent.jobs.reporter(backup.reporter.clone());
     let seed = UnixMillis::now().unsigned();
-    let percent = f64::from(backup.config.agent.sample_percent);
+    let percent = f64::from(backup.config.agent.sampled_percent());
     match job {
         Job::Full => full(tail, &agent.status).await,
         Job::Reconcile => reconcile(backup, tail, &reporter).await,
         Job::Verify => verify(backup, tail, CheckDepth::Sample { percent, seed }).await,
-        Job::VerifyData => verify(backup, tail, CheckDepth::Data).await,
-        Job::Expire => expire(backup, tail).await,
+        Job::VerifyData => verify_slice(backup, tail, &agent.status, &mut memory.pass).await,
+        Job::Expire => expire(backup, tail, memory).await,
         Job::Drill => drill(backup, tail, &agent.status, reporter).await,
         Job::Logical => logical(backup, reporter).await,
         Job::Bucket => check_bucket(backup, &agent.status, reporter).await,
@@ -173,7 +203,7 @@ pub(super) async fn run(
 }
 
 /// Requests a full snapshot and waits until it is in the archive.
-async fn full(tail: &TailHandle, status: &Status) -> Result<JobReport, String> {
+pub(super) async fn full(tail: &TailHandle, status: &Status) -> Result<JobReport, String> {
     let (before, failed) = (status.fulls(), status.full_failures());
     tail.full().await;
     let mut followed_at = Instant::now();
@@ -212,27 +242,59 @@ async fn verify(backup: &BackupJob, tail: &TailHandle, check_depth: CheckDepth) 
     let archive = Archive::in_bucket(&backup.config, backup.archive.clone(), &Identities::default());
     let options = Options { check_depth, ..Options::default() };
     let report = verify::verify(&archive, &options, &backup.reporter).await.map_err(|error| error.to_string())?;
+    record_and_repair(backup, tail, &archive, &report).await?;
+    match report.describe_unseen() {
+        Some(why) if !report.is_damaged() => Err(why),
+        _ => Ok(JobReport::Verified(Box::new(report))),
+    }
+}
+
+async fn verify_slice(
+    backup: &BackupJob,
+    tail: &TailHandle,
+    status: &Status,
+    pass: &mut Pass,
+) -> Result<JobReport, String> {
+    let archive = Archive::in_bucket(&backup.config, backup.archive.clone(), &Identities::default());
+    let slice = pass.read_slice(&archive, VERIFY_SLICE, &backup.reporter).await.map_err(|error| error.to_string())?;
+    status.count_verified(slice.bytes);
+    if let Some(report) = &slice.report {
+        record_and_repair(backup, tail, &archive, report).await?;
+    }
+    if let Some(why) = &slice.failure {
+        return Err(why.clone());
+    }
+    let (is_last, files_left) = (slice.is_last, slice.files_left);
+    Ok(match pass.commit(&backup.archive, slice).await.map(Box::new) {
+        Some(report) if is_last => JobReport::Verified(report),
+        report => JobReport::Slice { report, files_left },
+    })
+}
+
+async fn record_and_repair(
+    backup: &BackupJob,
+    tail: &TailHandle,
+    archive: &Archive,
+    report: &Report,
+) -> Result<(), String> {
     tail.record(report.records()).await.map_err(|error| error.to_string())?;
     if report.is_index_damaged() {
         tail.rebuild_index().await;
     }
     if report.has_damaged_key_files {
-        crate::maintenance::keys::repair(&archive).await.map_err(|error| error.to_string())?;
+        crate::maintenance::keys::repair(archive).await.map_err(|error| error.to_string())?;
     }
     let damaged = report.damaged_objects();
     if !damaged.is_empty() {
         tail.repair(damaged).await;
     }
-    if let Err(error) = repair_pack_contents(&archive, &report).await {
+    if let Err(error) = repair_pack_contents(archive, report).await {
         backup.reporter.warn(format!("cannot repair the table of contents of a pack: {error}"));
     }
-    if !report.is_damaged() && !report.unseen.is_empty() {
-        return Err(format!("{} files could not be checked; first: {}", report.unseen_files, report.unseen[0]));
-    }
-    Ok(JobReport::Verified(Box::new(report)))
+    Ok(())
 }
 
-async fn expire(backup: &BackupJob, tail: &TailHandle) -> Result<JobReport, String> {
+async fn expire(backup: &BackupJob, tail: &TailHandle, memory: &mut JobMemory) -> Result<JobReport, String> {
     let reading = Archive::of(&backup.archive).read_recent_catalog().await.map_err(|error| error.to_string())?;
     let policy = backup.config.policy_for(&reading.catalog);
     if policy == Policy::keeping_all() {
@@ -240,9 +302,13 @@ async fn expire(backup: &BackupJob, tail: &TailHandle) -> Result<JobReport, Stri
             .reporter
             .warn(format!("no point in time expires, because no retention policy was chosen. Next: {CHOOSE_POLICY}"));
     }
+    if memory.has_nothing_to_expire(&backup.archive, &policy).await? {
+        return Ok(JobReport::Nothing);
+    }
     let survey = Survey::read(&backup.archive, policy).await;
     let outcome = tail.expire(survey.map_err(|error| error.to_string())?).await;
     let outcome = outcome.map_err(|error| error.to_string())?;
+    memory.expiry = SettledExpiry::of(&outcome);
     match &outcome.unfinished {
         Some(why) => Err(why.clone()),
         None => Ok(JobReport::Expired(Box::new(outcome))),

@@ -15,14 +15,17 @@ use tokio::sync::Mutex;
 
 use super::alarms::{ReplicaFacts, ReplicaFailure};
 use super::clock::Now;
-use super::jobs::{Job, first_damage};
+use super::jobs::{Job, JobMemory, first_damage};
 use super::status::Status;
 use super::{Stopped, state_file};
 use crate::config::{Config, ReplicaSection};
+use crate::limits::VERIFY_SLICE;
+use crate::maintenance::expire::SettledExpiry;
 use crate::maintenance::locks;
 use crate::maintenance::repair_from::repair_pack_contents;
 use crate::maintenance::replica::{Copier, CopyReport};
-use crate::maintenance::verify::{self, CheckDepth, Options};
+use crate::maintenance::verify::slices::Pass;
+use crate::maintenance::verify::{self, CheckDepth, Options, Report};
 use crate::progress::Reporter;
 use crate::repository::Archive;
 use crate::repository::catalog::OpenOptions;
@@ -86,13 +89,14 @@ impl ReplicaKeeper {
             tokio::time::sleep(self.interval()).await;
         };
         let path = state_file::path(&self.config, "replicas", &replica);
+        let memory = JobMemory::new(&self.config, &replica);
         let options = OpenOptions { pin: Some(self.config.pin(&replica)), ..OpenOptions::default() };
         let origin = Archive::in_bucket(&self.config, origin, &Identities::default());
         let copier = Mutex::new(Copier::new(origin, replica, options));
 
         tokio::select! {
             never = self.copy_regularly(&copier) => never,
-            never = self.run_jobs(&copier, path) => never,
+            never = self.run_jobs(&copier, path, memory) => never,
         }
     }
 
@@ -169,7 +173,7 @@ impl ReplicaKeeper {
     }
 
     /// `path` is the file with the time of each job's last success.
-    async fn run_jobs(&self, copier: &Mutex<Copier>, path: PathBuf) -> Infallible {
+    async fn run_jobs(&self, copier: &Mutex<Copier>, path: PathBuf, mut memory: JobMemory) -> Infallible {
         let agent = &self.config.agent;
         let mut succeeded_at: BTreeMap<String, i64> = state_file::read(&path);
         let mut failed_at: BTreeMap<Job, u64> = BTreeMap::new();
@@ -191,11 +195,11 @@ impl ReplicaKeeper {
                     continue;
                 }
 
-                let outcome = self.run_job(job, copier).await;
-                if outcome.is_ok() {
-                    *last = now.wall.0;
-                } else {
+                let outcome = self.run_job(job, copier, &mut memory).await;
+                if outcome.is_err() {
                     failed_at.insert(job, Now::read().steady_ms);
+                } else if job != Job::VerifyData || !memory.pass.has_slices_left() {
+                    *last = now.wall.0;
                 }
                 self.note_job(job, outcome.err());
                 if let Err(why) = state_file::write(&path, &succeeded_at) {
@@ -215,8 +219,8 @@ impl ReplicaKeeper {
         });
     }
 
-    async fn run_job(&self, job: Job, copier: &Mutex<Copier>) -> Result<(), String> {
-        let percent = f64::from(self.config.agent.sample_percent);
+    async fn run_job(&self, job: Job, copier: &Mutex<Copier>, memory: &mut JobMemory) -> Result<(), String> {
+        let percent = f64::from(self.config.agent.sampled_percent());
         match job {
             Job::Reconcile => {
                 let verified = self.verify(CheckDepth::Structure, copier).await;
@@ -226,13 +230,17 @@ impl ReplicaKeeper {
                 verified.and(extended.map_err(|error| error.to_string()))
             }
             Job::Verify => self.verify(CheckDepth::Sample { percent, seed: Now::read().wall.unsigned() }, copier).await,
-            Job::VerifyData => self.verify(CheckDepth::Data, copier).await,
+            Job::VerifyData => self.verify_slice(copier, &mut memory.pass).await,
             _ => {
                 let mut copier = copier.lock().await;
                 let reading =
                     Archive::of(copier.bucket()).read_recent_catalog().await.map_err(|error| error.to_string())?;
                 let policy = self.config.of_replica(&self.section).policy_for(&reading.catalog);
+                if memory.has_nothing_to_expire(copier.bucket(), &policy).await? {
+                    return Ok(());
+                }
                 let outcome = copier.expire(&policy).await.map_err(|error| error.to_string())?;
+                memory.expiry = SettledExpiry::of(&outcome);
                 outcome.unfinished.map_or(Ok(()), Err)
             }
         }
@@ -244,19 +252,44 @@ impl ReplicaKeeper {
         let replica = Archive::in_bucket(&self.config, bucket, &Identities::default());
         let options = Options { check_depth, ..Options::default() };
         let report = verify::verify(&replica, &options, &Reporter::none()).await.map_err(|error| error.to_string())?;
+        self.record(&replica, &report, copier).await?;
+        check_complete(&report)
+    }
 
+    async fn verify_slice(&self, copier: &Mutex<Copier>, pass: &mut Pass) -> Result<(), String> {
+        let bucket = copier.lock().await.bucket().clone();
+        let replica = Archive::in_bucket(&self.config, bucket, &Identities::default());
+        let slice =
+            pass.read_slice(&replica, VERIFY_SLICE, &Reporter::none()).await.map_err(|error| error.to_string())?;
+        if let Some(report) = &slice.report {
+            self.record(&replica, report, copier).await?;
+            if slice.is_last {
+                check_complete(report)?;
+            }
+        }
+        if let Some(why) = &slice.failure {
+            return Err(why.clone());
+        }
+        pass.commit(&replica.bucket, slice).await;
+        Ok(())
+    }
+
+    async fn record(&self, replica: &Archive, report: &Report, copier: &Mutex<Copier>) -> Result<(), String> {
         // the catalog can't record its own damage
-        let unrecorded = (!report.catalog.is_empty() || !report.notes.is_empty()).then(|| first_damage(&report));
+        let unrecorded = (!report.catalog.is_empty() || !report.notes.is_empty()).then(|| first_damage(report));
         self.update(|facts| facts.unrecorded_damage = unrecorded);
 
         let mut copier = copier.lock().await;
         copier.record(report.records()).await.map_err(|error| error.to_string())?;
         self.update(|facts| facts.note_catalog(copier.catalog()));
-        repair_pack_contents(&replica, &report).await.map_err(|error| error.to_string())?;
-        match report.unseen.first() {
-            Some(first) => Err(format!("{} files could not be checked; first: {first}", report.unseen_files)),
-            None if report.verdicts.is_empty() => Err("no snapshot chain could be checked completely".into()),
-            None => Ok(()),
-        }
+        repair_pack_contents(replica, report).await.map(drop).map_err(|error| error.to_string())
+    }
+}
+
+fn check_complete(report: &Report) -> Result<(), String> {
+    match report.describe_unseen() {
+        Some(why) => Err(why),
+        None if report.verdicts.is_empty() => Err("no snapshot chain could be checked completely".into()),
+        None => Ok(()),
     }
 }

@@ -9,7 +9,7 @@ use eyrie_milvus_backup::scheduled::ScheduledRun;
 use super::alarms::Phase;
 use super::flushes::Flushes;
 use super::job_history::{JobHistory, JobResult, JobState};
-use super::jobs::{self, Job, JobReport};
+use super::jobs::{self, Job, JobMemory, JobReport};
 use super::notify::{Notifications, Severity};
 use super::{AgentHandle, StartOptions, Stopped};
 use crate::capture::snapshot::BackupJob;
@@ -17,7 +17,7 @@ use crate::capture::tail::commands::{self, TailHandle};
 use crate::capture::tail::retry_policy::RetryPolicy;
 use crate::capture::tail::run::Until;
 use crate::config::Config;
-use crate::limits::{SCHEDULE_TICK, STANDBY_EVERY};
+use crate::limits::{SCHEDULE_TICK, SNAPSHOT_WAIT_MAX, STANDBY_EVERY};
 use crate::progress::Reporter;
 use crate::repository::catalog::OpenOptions;
 use crate::wording::plural;
@@ -96,24 +96,74 @@ impl Supervisor {
 
     async fn run_jobs(&self, backup: &BackupJob, handle: &TailHandle, history: &mut JobHistory) -> Infallible {
         let control = &self.agent.jobs;
+        let mut memory = JobMemory::new(&backup.config, &backup.archive);
         history.retry_now();
+        if self.config.agent.verify_data.is_never() {
+            history.abandon_pass();
+        } else if !history.has_pass() && memory.pass.is_unfinished(&backup.archive).await {
+            history.continue_pass(UnixMillis::now());
+        }
         loop {
             tokio::time::sleep(SCHEDULE_TICK).await;
             let began = UnixMillis::now();
             let Some(job) = self.next_job(history, began) else { continue };
+            self.prepare_job(job, backup, &mut memory, history).await;
 
-            match control.run(job, jobs::run(job, backup, handle, &self.agent)).await {
+            let outcome = tokio::select! {
+                outcome = control.run(job, jobs::run(job, backup, handle, &self.agent, &mut memory)) => outcome,
+                never = self.take_snapshots_beside(job, handle, history) => match never {},
+            };
+            match outcome {
                 Some(Ok(JobReport::Postponed)) => control.ended("postponed, because the source does not respond"),
-                Some(outcome) => self.record_job(job, began, outcome, history),
+                Some(Ok(slice @ JobReport::Slice { files_left, .. })) => {
+                    self.record_slice(&slice, history);
+                    control.ended(&format!("continues; {} left to read", plural(files_left, "file")));
+                }
+                Some(outcome) => control.ended(self.record_job(job, began, outcome, history).word()),
                 None => {
                     if job == Job::Full {
                         handle.cancel_full().await;
+                    } else if job == Job::VerifyData {
+                        memory.pass.discard(&backup.archive).await;
                     }
                     history.ended(job, began, self.agent.status.job(job));
                     control.ended("cancelled");
                 }
             }
             self.agent.monitor.refresh();
+        }
+    }
+
+    /// A job that an operator has requested relies on no earlier run, unless that is still going on.
+    async fn prepare_job(&self, job: Job, backup: &BackupJob, memory: &mut JobMemory, history: &mut JobHistory) {
+        let is_requested = self.agent.jobs.now().requested.contains(&job);
+        if job == Job::Expire && is_requested {
+            memory.expiry = None;
+        } else if job == Job::VerifyData && !history.has_pass() {
+            if is_requested {
+                memory.pass.discard(&backup.archive).await;
+            }
+            history.continue_pass(UnixMillis::now());
+        }
+    }
+
+    /// Keeps the schedule of full snapshots while a verification takes long: a large sample, or a slice that hangs.
+    async fn take_snapshots_beside(&self, running: Job, handle: &TailHandle, history: &mut JobHistory) -> Infallible {
+        if !matches!(running, Job::Reconcile | Job::Verify | Job::VerifyData) {
+            return std::future::pending().await;
+        }
+        tokio::time::sleep(SNAPSHOT_WAIT_MAX).await;
+        loop {
+            let began = UnixMillis::now();
+            self.next_job(history, began);
+            let is_due = self.agent.jobs.now().due(began).any(|(job, _)| job == Job::Full);
+            if is_due {
+                match jobs::full(handle, &self.agent.status).await {
+                    Ok(JobReport::Postponed) => {}
+                    outcome => _ = self.record_job(Job::Full, began, outcome, history),
+                }
+            }
+            tokio::time::sleep(SCHEDULE_TICK).await;
         }
     }
 
@@ -136,7 +186,26 @@ impl Supervisor {
         if state.running { next } else { None }
     }
 
-    fn record_job(&self, job: Job, began: UnixMillis, outcome: Result<JobReport, String>, history: &mut JobHistory) {
+    /// Damage becomes the job's result at once. Only the last slice can make it a success.
+    fn record_slice(&self, slice: &JobReport, history: &mut JobHistory) {
+        let (job, now) = (Job::VerifyData, UnixMillis::now());
+        let before = self.agent.status.job(job);
+        let state = match slice.result() {
+            (JobResult::Ok, _) => JobState { is_retried: false, ..before },
+            (result, detail) => before.after(result, detail, now),
+        };
+        history.slice_ended(now, state.clone());
+        self.report_job(job, slice);
+        self.agent.status.set_job(job, state);
+    }
+
+    fn record_job(
+        &self,
+        job: Job,
+        began: UnixMillis,
+        outcome: Result<JobReport, String>,
+        history: &mut JobHistory,
+    ) -> JobResult {
         let before = self.agent.status.job(job);
         let state = match outcome {
             Ok(report) => {
@@ -158,6 +227,9 @@ impl Supervisor {
                 self.reporter.warn(format!("{} failed: {why}", job.name()));
                 let state =
                     JobState { is_retried: true, ..before.after(JobResult::Failed, Some(why), UnixMillis::now()) };
+                if job == Job::VerifyData && self.config.agent.verify_data.is_never() {
+                    history.abandon_pass();
+                }
                 history.failed(job, UnixMillis::now(), state.clone());
                 state
             }
@@ -165,7 +237,7 @@ impl Supervisor {
 
         self.notify_without_alarm(job, &before, &state);
         self.agent.status.ended(job, &state);
-        self.agent.jobs.ended(state.result.word());
+        state.result
     }
 
     /// Notifies the results of a job that no alarm reports.
@@ -194,8 +266,8 @@ impl Supervisor {
     fn report_job(&self, job: Job, report: &JobReport) {
         let status = &self.agent.status;
         match report {
-            JobReport::Nothing | JobReport::Postponed => {}
-            JobReport::Verified(verified) => {
+            JobReport::Nothing | JobReport::Postponed | JobReport::Slice { report: None, .. } => {}
+            JobReport::Verified(verified) | JobReport::Slice { report: Some(verified), .. } => {
                 status.verified(verified);
                 if let (JobResult::Damaged, Some(found)) = report.result() {
                     self.reporter.warn(format!("{} {found}", job.name()));

@@ -27,7 +27,7 @@ pub struct AgentSection {
     /// `reconcile`, and reads all metadata and a sample of the objects.
     #[serde(deserialize_with = "verify")]
     pub verify: When,
-    /// `reconcile`, and reads every byte.
+    /// `reconcile`, and reads every byte, in slices between the other jobs.
     #[serde(deserialize_with = "verify_data")]
     pub verify_data: When,
     /// Applies the retention policy.
@@ -58,8 +58,9 @@ pub struct AgentSection {
     /// Default: 1 GiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drill_compare_bytes: Option<u64>,
-    /// Percentage of objects that `verify` reads.
-    pub sample_percent: u8,
+    /// Percentage of objects that `verify` reads; see [`AgentSection::sampled_percent`] for the default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sample_percent: Option<u8>,
     /// The agent reports itself unhealthy when the archive lags behind the source by more than this.
     pub healthy_lag_secs: u64,
     /// Receivers of notifications about alarms and their ends.
@@ -124,7 +125,7 @@ impl Default for AgentSection {
             full: when("0 */6 * * *"),
             reconcile: when("20 1-23/6 * * *"),
             verify: when("40 2 * * *"),
-            verify_data: when("40 3 * * 0"),
+            verify_data: when("40 3 1 * *"),
             expire: when("50 * * * *"),
             drill: when("never"),
             logical: when("never"),
@@ -134,7 +135,7 @@ impl Default for AgentSection {
             drill_command: None,
             drill_scratch: None,
             drill_compare_bytes: None,
-            sample_percent: 5,
+            sample_percent: None,
             healthy_lag_secs: 120,
             notify: Vec::new(),
         }
@@ -142,12 +143,20 @@ impl Default for AgentSection {
 }
 
 impl AgentSection {
+    /// The percentage of objects that `verify` reads. By default 1, which adds a third to the monthly reading of all
+    /// data; 5 if either verification has another schedule, since the sample may then be all that is read.
+    pub fn sampled_percent(&self) -> u8 {
+        let default = Self::default();
+        let has_default_schedules = self.verify == default.verify && self.verify_data == default.verify_data;
+        self.sample_percent.unwrap_or(if has_default_schedules { 1 } else { 5 })
+    }
+
     /// Validates the settings.
     ///
     /// # Errors
     /// [`ErrorKind::Config`](crate::ErrorKind::Config), with the name of the invalid setting.
     pub fn check(&self) -> Result<()> {
-        if self.sample_percent > 100 {
+        if self.sampled_percent() > 100 {
             return Err(invalid("`agent.sample-percent` is more than 100"));
         }
         if self.healthy_lag_secs < 5 {

@@ -18,5 +18,6 @@ mod replica_rows;
 mod requests;
 mod sample;
 mod shards;
+mod slices;
 mod tampering;
 mod unconditional;

@@ -466,7 +466,7 @@ fn bucket_damaged(known: &JobFacts) -> Option<Alarm> {
     Some(Alarm::new(AlarmKind::BucketDamaged, sentence, advice).with_command("backup heal --dry-run"))
 }
 
-/// Whether a verification runs and makes progress. One of all data can take days.
+/// Whether a verification runs and makes progress. That of a large sample can take hours.
 fn is_verifying(facts: &Facts) -> bool {
     matches!(facts.queue.running, Some(Job::Verify | Job::VerifyData)) && facts.queue.idle_ms <= JOB_WAIT_MAX_MS
 }

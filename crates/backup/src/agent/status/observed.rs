@@ -126,6 +126,11 @@ impl Status {
         self.metrics.healed_files.inc_by(files);
     }
 
+    /// Counts bytes that a slice of a verification has read.
+    pub(in crate::agent) fn count_verified(&self, bytes: u64) {
+        self.metrics.verified_bytes.inc_by(bytes);
+    }
+
     pub(in crate::agent) fn verified(&self, report: &Report) {
         let files = report.damaged_files + report.catalog.len() as u64;
         // errors of the catalog can't be recorded in it

@@ -14,6 +14,7 @@ mod kept;
 pub(crate) mod marker;
 mod orphans;
 mod repack;
+mod settled;
 mod survey;
 mod sweep;
 
@@ -31,6 +32,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::background::{Background, Repacking};
 use self::repack::Moves;
 pub use self::repack::RepackCount;
+pub use self::settled::SettledExpiry;
 pub use self::survey::Survey;
 use self::sweep::batches;
 pub use self::sweep::{Deleted, Sweep, delete};

@@ -13,9 +13,11 @@ mod check;
 mod findings;
 mod listing;
 mod packs;
+mod progress;
 mod records;
 mod report;
 pub mod shards;
+pub mod slices;
 
 use std::time::Instant;
 
@@ -106,8 +108,9 @@ async fn verify_state(
     let Reading { catalog, mut damage } = archive.read_catalog().await?;
     let mut seen = Findings::default();
     seen.known.extend(catalog.damaged().map(|(path, _)| path.clone()));
-    let reads_all =
-        coverage.as_ref().map_or(options.check_depth == CheckDepth::Data, |of| !matches!(of, Coverage::Shard(_)));
+    let reads_all = coverage.as_ref().map_or(options.check_depth == CheckDepth::Data, |of| {
+        !matches!(of, Coverage::Shard(_) | Coverage::Suspects(_))
+    });
     let older = if reads_all { OlderRecords::Read } else { OlderRecords::Listed };
     for one in (RecordCheck { bucket, catalog: &catalog, seen: &mut seen }).run(archive.pinned(), older).await? {
         if !damage.contains(&one) {
@@ -152,6 +155,8 @@ async fn verify_state(
     report.checked = (is_index_known && report.unseen.is_empty()).then(|| CheckedState::of(&catalog, &plan));
     (report.verdicts, report.addenda) = results(&catalog, &plan, &seen, is_index_known, report.took_ms);
     if let Coverage::AfterShards(done) = &coverage {
+        report.verdicts = report.verdicts.into_iter().map(|result| done.limit(result)).collect();
+    } else if let Coverage::AfterSlices(done) = &coverage {
         report.verdicts = report.verdicts.into_iter().map(|result| done.limit(result)).collect();
     }
     report.add_verdict(&catalog.with_results(&report.verdicts).with_results(&report.addenda));

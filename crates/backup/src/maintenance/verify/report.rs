@@ -175,6 +175,11 @@ impl Report {
         !self.catalog.is_empty() || self.damaged_files > 0 || !self.notes.is_empty()
     }
 
+    /// Describes the files that could not be checked; `None` if there are none.
+    pub fn describe_unseen(&self) -> Option<String> {
+        self.unseen.first().map(|first| format!("{} files could not be checked; first: {first}", self.unseen_files))
+    }
+
     /// Damaged objects, by their names at the source; at most as many as one repair copies.
     pub fn damaged_objects(&self) -> Vec<String> {
         let source = |(check, _): (Check, String)| match check.is {
