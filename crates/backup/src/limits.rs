@@ -186,6 +186,15 @@ pub(crate) const RECORDS_APPENDED_AT_ONCE: usize = 32;
 pub(crate) const PREFETCHED_FILE_LEN_MAX: u64 = 1 << 20;
 /// Bytes that are read ahead at once.
 pub(crate) const PREFETCHED_LEN_MAX: u64 = 32 << 20;
+/// Bytes of the row log that wait in the temporary folder. Further files are downloaded for each reading.
+pub(crate) const ROWS_CACHE_LEN_MAX: u64 = 4 << 30;
+/// They take at most a quarter of its free space, since the command needs the rest for what it makes of them.
+pub(crate) const ROWS_CACHE_SPACE_DIVISOR: u64 = 4;
+/// Largest file of the row log whose download counts as a small read.
+pub(crate) const ROWS_SMALL_FILE_LEN_MAX: u64 = 64 << 10;
+/// Larger ones that are downloaded at once, for each of a bucket's `parallel` calls. The connection of each keeps a buffer
+/// of up to 400 kB.
+pub(crate) const ROWS_LARGE_FETCHES_PER_CALL: usize = 4;
 /// Time for which the steps of one command share their reading of the catalog; replaced files last longer.
 pub(crate) const READING_SHARED_FOR: Duration = Duration::from_secs(10);
 /// Files of each kind that `check` and `take` look up: segments, files of the row log, and the oldest, the newest and

@@ -127,6 +127,7 @@ impl Reader<'_> {
                 Some((_, error)) => return Err(refuse_damage(&error.what())),
             }
         };
+        self.archive.row_cache.clear();
         self.used_ids = conversion.builder.used_ids();
         if let Until::Point(at) = until {
             self.warn_of_later_changes(instance, at, &conversion.requests, collections)?;
@@ -264,6 +265,8 @@ impl Reader<'_> {
         let source = RowSource {
             archive: &self.archive.bucket,
             identities: &self.archive.identities,
+            cache: &self.archive.row_cache,
+            scratch: &self.archive.scratch,
             catalog,
             line: catalog.required_timeline(instance.timeline)?,
             point: point_at(cut.required)?,
@@ -350,7 +353,9 @@ fn refuse_damage(what: &str) -> Error {
 }
 
 impl<'a> Conversion<'a> {
-    fn new(archive: &'a Archive, rows: ArchivedRows, cut: Cut, builder: SegmentBuilder) -> Self {
+    fn new(archive: &'a Archive, mut rows: ArchivedRows, cut: Cut, builder: SegmentBuilder) -> Self {
+        // only a replay repeats deletes
+        rows.earlier_files.clear();
         let shards = rows.positions.shards.iter();
         let channels =
             shards.map(|shard| ((shard.physical.clone(), shard.collection), shard.channel.clone())).collect();
@@ -360,6 +365,8 @@ impl<'a> Conversion<'a> {
 
     /// Converts all messages. Returns the first damaged file, if there is one; the result is useless then.
     async fn read(&mut self) -> Result<Option<(RowFile, Error)>> {
+        let archive = self.archive;
+        self.rows.fetch(&archive.row_cache, &archive.bucket, &archive.scratch).await;
         for file in self.rows.files.clone() {
             match self.read_file(&file).await {
                 Err(error) if is_damage(&error) => return Ok(Some((file.file, error))),

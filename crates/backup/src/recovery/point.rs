@@ -20,6 +20,7 @@ use super::verify::await_time;
 use crate::config::Config;
 use crate::limits::BUMP_REVISION;
 use crate::repository::archive_reader::{nameless, temporary_fault};
+use crate::repository::rows::RowCache;
 use crate::repository::{Archive, RequestedPoint, When};
 use crate::restore::{
     Changes, ClusterTarget, Invocation, MetadataTarget, ObjectMode, ObjectsTarget, OldQueue, OldQueueUse,
@@ -55,6 +56,8 @@ pub(super) struct RecoveredPoint<'a> {
     pub invocation: Invocation,
     /// Receives the progress.
     pub reporter: &'a Reporter,
+    /// The files of the row log, which all its plans share.
+    pub row_cache: RowCache,
 }
 
 /// What a part of a restore has done.
@@ -338,7 +341,8 @@ impl RecoveredPoint<'_> {
     }
 
     fn open_archive(&self) -> Result<Archive> {
-        Ok(Archive::open(self.config, self.identities)?.reporting_to(self.reporter.clone()))
+        let archive = Archive::open(self.config, self.identities)?.with_row_cache(self.row_cache.clone());
+        Ok(archive.reporting_to(self.reporter.clone()))
     }
 
     /// Without `cluster`, the metadata goes to a temporary file.

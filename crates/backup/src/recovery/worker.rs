@@ -27,6 +27,7 @@ use crate::findings::Loss;
 use crate::render::{Operation, Renderer};
 use crate::repository::point_in_time::parse_at_or_label;
 use crate::repository::readers::{hold_for_recovery, release_for_recovery};
+use crate::repository::rows::RowCache;
 use crate::repository::{Archive, RequestedPoint, When};
 use crate::restore::{ClusterTarget, Invocation, RestorePlan, Shard, probe_bucket};
 use crate::{Error, ErrorKind, Result};
@@ -133,6 +134,7 @@ impl Worker {
             is_in_bucket: point.is_in_bucket,
             invocation: Invocation { accepts_loss: true, ..Invocation::new(&self.config, renderer) },
             reporter: &self.reporter,
+            row_cache: RowCache::default(),
         })
     }
 

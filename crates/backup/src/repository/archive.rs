@@ -16,6 +16,7 @@ use super::catalog::{self, OpenOptions};
 use super::copies::OtherCopies;
 use super::pin::PinFile;
 use super::readers::ReaderLease;
+use super::rows::RowCache;
 use super::{download, key_rings};
 use crate::config::Config;
 use crate::limits::READING_SHARED_FOR;
@@ -30,6 +31,8 @@ pub struct Archive {
     pub identities: Identities,
     /// A folder for temporary files.
     pub scratch: PathBuf,
+    /// The files of the row log that its readers have downloaded.
+    pub(crate) row_cache: RowCache,
     pin: Option<PinFile>,
     /// A record that it must have, instead of the pin's.
     expected: Option<Link>,
@@ -78,6 +81,7 @@ impl Archive {
             identities: key_rings::attach(identities, &bucket),
             bucket,
             scratch: std::env::temp_dir(),
+            row_cache: RowCache::default(),
             pin: None,
             expected: None,
             takes_over: false,
@@ -120,7 +124,7 @@ impl Archive {
 
     /// The same archive for a test of it: damage is an error, even if other files have the same data.
     pub(crate) fn as_it_is(&self) -> Self {
-        Self { copies: Arc::default(), avoids_damage: false, ..self.clone() }
+        Self { copies: Arc::default(), avoids_damage: false, row_cache: RowCache::default(), ..self.clone() }
     }
 
     /// Lets the steps of a command that only reads share one reading of the catalog, for some seconds.
@@ -129,6 +133,11 @@ impl Archive {
         let shared = SharedReading::default();
         let identities = key_rings::attach_shared(&self.identities, &self.bucket, shared.clone());
         Self { identities, shared: Some(shared), ..self }
+    }
+
+    /// Keeps the downloaded files of the row log in this cache.
+    pub(crate) fn with_row_cache(self, row_cache: RowCache) -> Self {
+        Self { row_cache, ..self }
     }
 
     /// Whether readers use other files in the place of damaged ones.

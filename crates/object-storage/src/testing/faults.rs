@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -103,6 +104,7 @@ struct State {
     dead: bool,
     newest: Vec<String>,
     deleted: Vec<Entry>,
+    transfer_delay: Option<Duration>,
 }
 
 impl FaultInjector {
@@ -131,6 +133,11 @@ impl FaultInjector {
     /// Injects transient faults into `per_mille` of 1000 calls on average. The seed determines calls and faults.
     pub fn by_chance(&self, seed: u64, per_mille: u32) {
         self.state().chance = Some((seed, per_mille));
+    }
+
+    /// Lets each read and each put take this long. With a paused clock, the elapsed time counts those in a row.
+    pub fn delay_transfers(&self, delay: Duration) {
+        self.state().transfer_delay = Some(delay);
     }
 
     /// Removes all faults and restarts a killed process.
@@ -176,6 +183,13 @@ impl FaultInjector {
         };
         state.dead |= matches!(fault, Some(Fault::Kill | Fault::KillAfter));
         fault
+    }
+
+    async fn wait_for_transfer(&self) {
+        let delay = self.state().transfer_delay;
+        if let Some(delay) = delay {
+            tokio::time::sleep(delay).await;
+        }
     }
 
     fn wrote(&self, key: &Key) {
@@ -259,6 +273,7 @@ impl ObjectStore for FaultBody {
         async move {
             let fault = self.faults.meet(Action::Read, key.as_str());
             before(fault).await?;
+            self.faults.wait_for_transfer().await;
             let opened = self.inner.read(key, range).await?;
             after(fault)?;
             let half = range.within(opened.stat.len);
@@ -286,6 +301,7 @@ impl ObjectStore for FaultBody {
         async move {
             let fault = self.faults.meet(Action::Write, key.as_str());
             before(fault).await?;
+            self.faults.wait_for_transfer().await;
             self.inner.put(key, bytes).await?;
             self.faults.wrote(key);
             after(fault)

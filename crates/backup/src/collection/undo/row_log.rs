@@ -9,13 +9,12 @@ use eyrie_message_queue::Message;
 use eyrie_milvus::broadcast::{Broadcast, BroadcastKind};
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::wal::{Body, LogMessage, Shard, Transactions, truncates_shard};
-use eyrie_object_storage::bucket::Bucket;
 
 use crate::findings::Remedy;
 use crate::limits::{MILVUS_CLOCK_LEAD_MAX_MS, UNDO_MARK_AGE_MAX_MS, UNDO_POLL, UNDO_SILENCE_MAX, UNDO_WAIT_MAX};
 use crate::maintenance::requests::files::request_renewal;
-use crate::repository::rows::{PartReader, last_of, millis_of};
-use crate::repository::{Archive, download};
+use crate::repository::Archive;
+use crate::repository::rows::{FetchedRows, RowCache, last_of, millis_of};
 use crate::restore::{Resends, decode_all, is_damage};
 use crate::{Error, ErrorKind, Result};
 
@@ -60,7 +59,8 @@ impl RowLogReader {
         shards: Vec<Shard>,
     ) -> Result<Self> {
         let mut log = Self {
-            archive: archive.clone(),
+            // its downloads end with it, also in a process that keeps the archive
+            archive: archive.clone().with_row_cache(RowCache::default()),
             reading,
             point,
             shards,
@@ -188,10 +188,10 @@ impl RowLogReader {
             let mut files = self.select(from_ms, to_ms)?.0;
             files.retain(|file| file.last >= cursor.next_part);
             let stored = files.iter().map(|file| file.stored.clone()).collect();
-            let bucket = download::prefetch(&self.archive.bucket, stored).await;
+            let fetched = self.archive.row_cache.fetch(&self.archive.bucket, &self.archive.scratch, stored).await;
 
             for file in &files {
-                match self.read_file(&bucket, file, (cursor, from_ms), visit).await {
+                match self.read_file(&fetched, file, (cursor, from_ms), visit).await {
                     Ok(()) => {}
                     // the backup may have merged it with others
                     Err(error)
@@ -212,12 +212,12 @@ impl RowLogReader {
 
     async fn read_file(
         &self,
-        bucket: &Bucket,
+        fetched: &FetchedRows,
         file: &RowFile,
         (cursor, from_ms): (&mut Cursor, UnixMillis),
         visit: &mut Visitor<'_>,
     ) -> Result<()> {
-        let mut parts = PartReader::open(bucket, &self.archive.identities, file).await?;
+        let mut parts = fetched.open(&self.archive.identities, file).await?;
         let mut number = file.first;
         while let Some(messages) = parts.next().await? {
             number += 1;

@@ -5,6 +5,7 @@
 //! ```
 //! So files are merged without a private key, and the history reads only their heads.
 
+mod cache;
 mod format;
 
 use bytes::{Bytes, BytesMut};
@@ -18,6 +19,7 @@ use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, TryStreamExt};
 use sha2::Digest;
 
+pub(crate) use self::cache::{FetchedRows, RowCache};
 use self::format::FRAME_LEN;
 pub(crate) use self::format::{RowCount, decode_messages, encode_message};
 use crate::limits::{PACK_BLOCK_LEN, ROWS_PART_LEN_MAX, TAIL_FETCHES};
@@ -106,13 +108,23 @@ pub(crate) async fn read_counts(archive: &Bucket, file: &RowFile) -> Result<Vec<
 
 impl<'a> PartReader<'a> {
     pub(crate) async fn open(archive: &Bucket, identities: &'a Identities, file: &'a RowFile) -> Result<Self> {
-        let Stored { path, len, sha256, .. } = &file.stored;
+        let Stored { path, len, .. } = &file.stored;
         let reading = archive.read_stream(path.as_str(), ByteRange::ALL).await?;
         if reading.len != *len {
             return Err(Error::damaged(path, "size mismatch"));
         }
+        Self::over(reading.bytes.map_err(Error::from).boxed(), identities, file).await
+    }
+
+    /// Reads the file from its stored bytes.
+    async fn over(
+        bytes: BoxStream<'static, Result<Bytes>>,
+        identities: &'a Identities,
+        file: &'a RowFile,
+    ) -> Result<Self> {
+        let Stored { path, sha256, .. } = &file.stored;
         let check = Check::Hash(*sha256, sha2::Sha256::new());
-        let stored = download::verified(reading.bytes.map_err(Error::from).boxed(), path.to_string(), check);
+        let stored = download::verified(bytes, path.to_string(), check);
 
         let mut reader = Self { file, identities, stored, buffer: BytesMut::new() };
         let head = reader.take(file.head.len).await?;

@@ -93,6 +93,8 @@ impl PreparedRestore {
             let has_queue = rows.is_some() || changes.old_queue.is_some() && !plan.milvus.is_empty();
             has_queue && changes.queue_use != OldQueueUse::Untouched && !changes.queue.is_private()
         });
+        // the rebuild is the last reader, and its files go with it
+        archive.row_cache.clear();
         let mut marker = None;
         if let Some(to) = request.metadata {
             let guard = to.write_marker(&plan)?;

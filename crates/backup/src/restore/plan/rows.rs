@@ -89,8 +89,10 @@ impl<'p> Planner<'p> {
     }
 
     fn row_source(&self, at_ms: UnixMillis, clock_ms: Option<u64>) -> RowSource<'p> {
-        let Self { archive: Archive { bucket: archive, identities, .. }, catalog, chosen: point, .. } = *self;
-        RowSource { archive, identities, catalog, line: self.timeline(), point, at_ms, clock_ms }
+        let Self { archive, request, catalog, chosen: point, .. } = *self;
+        let Archive { bucket: archive, identities, row_cache: cache, .. } = archive;
+        let scratch = request.scratch.as_path();
+        RowSource { archive, identities, cache, scratch, catalog, line: self.timeline(), point, at_ms, clock_ms }
     }
 
     /// Flushed deletes can hide each other without any replay. The replay in `rows` has its own warning.

@@ -1,6 +1,7 @@
 //! Finds what the row log has for a point in time.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
 
 use eyrie_archive::limits::ROWS_CURRENT_MS;
@@ -22,8 +23,8 @@ use crate::capture::rows::RescuedRows;
 use crate::findings::ChangeOutcome;
 use crate::findings::RowWarning;
 use crate::limits::MILVUS_CLOCK_LEAD_MAX_MS;
-use crate::repository::rows::{last_of, millis_of};
-use crate::repository::{Point, WritesEnd, archive_reader, download};
+use crate::repository::rows::{FetchedRows, RowCache, last_of, millis_of};
+use crate::repository::{Point, WritesEnd, archive_reader};
 use crate::restore::is_damage;
 use crate::{Error, ErrorKind, Result};
 
@@ -35,6 +36,9 @@ const END: UnixMillis = UnixMillis(i64::MAX);
 pub(crate) struct RowSource<'a> {
     pub(crate) archive: &'a Bucket,
     pub(crate) identities: &'a Identities,
+    pub(crate) cache: &'a RowCache,
+    /// A folder for temporary files.
+    pub(crate) scratch: &'a Path,
     pub(crate) catalog: &'a Catalog,
     pub(crate) line: &'a Timeline,
     pub(crate) point: Point,
@@ -52,9 +56,9 @@ pub(crate) struct ArchivedRows {
     pub(crate) replay: Replay,
     pub(crate) files: Vec<LogFile>,
     /// Those before them that may have deletes to repeat. Nothing is lost without them.
-    pub(super) earlier_files: Vec<LogFile>,
-    /// The archive with the small ones of these files in memory.
-    pub(super) prefetched: Option<Bucket>,
+    pub(crate) earlier_files: Vec<LogFile>,
+    /// The downloads of all these files.
+    pub(super) prefetched: Option<FetchedRows>,
     /// What the old queue has beyond the archive.
     pub(super) rescued: Option<Arc<RescuedRows>>,
     /// Where the log ends in each channel, if these files reach that end and have all messages before it.
@@ -280,9 +284,7 @@ impl RowSource<'_> {
 
     /// Returns the first damaged file, if there is one.
     pub(super) async fn count(&self, rows: &mut ArchivedRows) -> Result<Option<(StoredPath, Error)>> {
-        let archived = rows.files.iter().chain(&rows.earlier_files).filter(|file| file.origin != Origin::Rescued);
-        let files = archived.map(|file| file.file.stored.clone()).collect();
-        rows.prefetched = Some(download::prefetch(rows.prefetched.as_ref().unwrap_or(self.archive), files).await);
+        rows.fetch(self.cache, self.archive, self.scratch).await;
 
         let (requests, unknown) = loop {
             let mut uncounted = rows.replay.clone();

@@ -5,6 +5,7 @@
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::Arc;
 
 use eyrie_archive::UnixMillis;
@@ -23,7 +24,7 @@ use crate::Result;
 use crate::capture::rows::RescuedRows;
 use crate::findings::RowWarning;
 use crate::limits::RESCUE_UNNOTICED_MS;
-use crate::repository::rows::{PartReader, millis_of};
+use crate::repository::rows::{PartReader, RowCache, millis_of};
 
 /// A file with messages.
 #[derive(Debug, Clone)]
@@ -154,6 +155,13 @@ impl ArchivedRows {
         self.rescued = Some(rescued);
     }
 
+    /// Downloads its files into the folder `scratch`, so that no reading waits for the archive.
+    pub(crate) async fn fetch(&mut self, cache: &RowCache, archive: &Bucket, scratch: &Path) {
+        let all = self.files.iter().chain(&self.earlier_files);
+        let files = all.filter(|file| file.origin != Origin::Rescued).map(|file| file.file.stored.clone()).collect();
+        self.prefetched = Some(cache.fetch(archive, scratch, files).await);
+    }
+
     /// Opens one of its files.
     pub(crate) async fn open<'f>(
         &self,
@@ -161,11 +169,11 @@ impl ArchivedRows {
         archive: &Bucket,
         identities: &'f Identities,
     ) -> Result<PartReader<'f>> {
-        let (bucket, identities) = match (file.origin, &self.rescued) {
-            (Origin::Rescued, Some(rescued)) => (&rescued.bucket, rescued.key),
-            _ => (self.prefetched.as_ref().unwrap_or(archive), identities),
-        };
-        PartReader::open(bucket, identities, &file.file).await
+        match (file.origin, &self.rescued, &self.prefetched) {
+            (Origin::Rescued, Some(rescued), _) => PartReader::open(&rescued.bucket, rescued.key, &file.file).await,
+            (_, _, Some(fetched)) => fetched.open(identities, &file.file).await,
+            _ => PartReader::open(archive, identities, &file.file).await,
+        }
     }
 }
 

@@ -2,6 +2,7 @@ use eyrie_archive::RecordBody;
 use eyrie_archive::record::{self, ChannelMark, Opened, RowLogStart, RowStop, RowsCut, RowsMerged, RowsStopped};
 use eyrie_milvus::wal::{LogPositions, describe_tick};
 use eyrie_milvus::{Roots, proto};
+use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
 
 use super::*;
