@@ -54,7 +54,15 @@ pub trait QueueWriter: Send {
     /// # Errors
     /// [`ErrorKind::NotEmpty`](crate::ErrorKind::NotEmpty) if the channel has other messages. After any error, the
     /// writer refuses all calls.
-    async fn append(&mut self, channel: &Channel, messages: Vec<Message>) -> Result<()>;
+    async fn append(&mut self, channel: &Channel, messages: Vec<Message>) -> Result<()> {
+        self.append_all(vec![(channel.clone(), messages)]).await
+    }
+
+    /// Appends to several channels. Woodpecker's objects of one call are uploaded side by side.
+    ///
+    /// # Errors
+    /// As [`QueueWriter::append`].
+    async fn append_all(&mut self, batches: Vec<(Channel, Vec<Message>)>) -> Result<()>;
 
     /// Makes all messages durable, reads them back and compares them.
     ///

@@ -20,6 +20,11 @@ pub(crate) trait Sink: Send {
     /// already.
     async fn write(&mut self, channel: &Channel, messages: Vec<Message>, present: usize) -> Result<()>;
 
+    /// Stores what it has held back of the writes since the last call.
+    async fn flush(&mut self) -> Result<()> {
+        Ok(())
+    }
+
     /// Makes all messages durable and visible.
     async fn commit(&mut self) -> Result<Rebuilt>;
 }
@@ -67,14 +72,9 @@ impl Rebuilder {
         }
         Ok(())
     }
-}
 
-#[async_trait]
-impl QueueWriter for Rebuilder {
-    async fn append(&mut self, channel: &Channel, mut messages: Vec<Message>) -> Result<()> {
-        self.check_complete()?;
-        self.is_incomplete = true;
-
+    /// Compares the messages with those that the queue has, and gives them to the sink.
+    async fn write(&mut self, channel: &Channel, mut messages: Vec<Message>) -> Result<()> {
         let kind = self.queue.kind();
         let unknown = || Error::config(format!("the writer was not opened for the channel {}", channel.name));
         let progress = self.channels.get_mut(channel).ok_or_else(unknown)?;
@@ -105,7 +105,20 @@ impl QueueWriter for Rebuilder {
         if let Some(last) = messages.last() {
             progress.last_id = Some(last.id.clone());
         }
-        self.sink.write(channel, messages, if self.is_dry { 0 } else { present }).await?;
+        self.sink.write(channel, messages, if self.is_dry { 0 } else { present }).await
+    }
+}
+
+#[async_trait]
+impl QueueWriter for Rebuilder {
+    async fn append_all(&mut self, batches: Vec<(Channel, Vec<Message>)>) -> Result<()> {
+        self.check_complete()?;
+        self.is_incomplete = true;
+
+        for (channel, messages) in batches {
+            self.write(&channel, messages).await?;
+        }
+        self.sink.flush().await?;
         self.is_incomplete = false;
         Ok(())
     }

@@ -9,3 +9,4 @@ mod peer_rocksdb;
 mod peer_woodpecker;
 mod rocksmq;
 mod woodpecker;
+mod woodpecker_uploads;

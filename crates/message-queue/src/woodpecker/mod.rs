@@ -10,6 +10,7 @@ mod reader;
 mod servers;
 mod service_reader;
 mod store;
+mod uploads;
 mod writer;
 
 use std::path::PathBuf;

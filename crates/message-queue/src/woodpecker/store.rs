@@ -1,6 +1,6 @@
 //! What a writer does with a log, in a bucket or on a volume.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -11,6 +11,7 @@ use tokio::sync::Mutex;
 use super::format::{BlockIndex, FileEnd, Footer, Placement, encode_header};
 use super::local_log::LocalLog;
 use super::log::{FOOTER_NAME, Log, Slot, block_name, find_missing_block};
+use super::uploads::Uploads;
 use crate::Result;
 use crate::files::run_blocking;
 
@@ -32,7 +33,24 @@ pub(super) enum StoredLog {
 /// A log that keeps no messages, but only the sizes of the blocks of its completed segments.
 pub(super) type DryLog = Arc<Mutex<BTreeMap<i64, Vec<BlockIndex>>>>;
 
+/// What an earlier writer left in a segment without a footer.
+#[derive(Default)]
+pub(super) struct OpenSegment {
+    /// The blocks up to the first missing one.
+    pub(super) blocks: Vec<BlockIndex>,
+    /// The names of all other objects.
+    pub(super) strays: BTreeSet<String>,
+}
+
 impl Store {
+    /// How many blocks are stored at once.
+    pub(super) fn parallel_writes(&self) -> usize {
+        match self {
+            Self::Bucket(bucket) => bucket.parallel(),
+            Self::Folder(_) => 1,
+        }
+    }
+
     pub(super) fn open(&self, id: u64) -> Result<StoredLog> {
         Ok(match self {
             Self::Bucket(bucket) => StoredLog::Objects(Log::new(bucket, id)?),
@@ -68,20 +86,39 @@ impl StoredLog {
         .await
     }
 
-    /// The blocks that an earlier writer left in a segment. `None` if it has anything else, and so cannot be continued.
-    pub(super) async fn read_open_blocks(&self, segment: i64) -> Result<Option<Vec<BlockIndex>>> {
+    /// What an earlier writer left in a segment. `None` if it cannot be continued.
+    pub(super) async fn read_open_segment(&self, segment: i64) -> Result<Option<OpenSegment>> {
         match self.clone() {
             Self::Objects(log) => read_open_objects(&log, segment).await,
-            Self::Files(log) => run_blocking(move || read_open_file(&log, segment)).await,
-            Self::Dry(_) => Ok(Some(Vec::new())),
+            Self::Files(log) => {
+                let blocks = run_blocking(move || read_open_file(&log, segment)).await?;
+                Ok(blocks.map(|blocks| OpenSegment { blocks, strays: BTreeSet::new() }))
+            }
+            Self::Dry(_) => Ok(Some(OpenSegment::default())),
         }
     }
 
-    /// Adds a block after the `earlier` ones.
-    pub(super) async fn append(&self, segment: i64, earlier: &[BlockIndex], block: Vec<u8>) -> Result<()> {
+    /// Whether the bucket has this block, with these entries.
+    pub(super) async fn has_block(&self, segment: i64, index: BlockIndex, entries: &[Vec<u8>]) -> Result<bool> {
+        let Self::Objects(log) = self else { return Ok(false) };
+        let Slot::Block(block) = log.read_block(segment, &block_name(index.number)).await? else { return Ok(false) };
+        Ok(block.index == index && block.entries == entries)
+    }
+
+    /// Adds a block after the `earlier` ones. A bucket has it once `uploads` is flushed.
+    pub(super) async fn append(
+        &self,
+        segment: i64,
+        earlier: &[BlockIndex],
+        block: Vec<u8>,
+        uploads: &mut Uploads,
+    ) -> Result<()> {
         let (number, offset) = (next_number(earlier), len_of(earlier));
         match self.clone() {
-            Self::Objects(log) => log.write(segment, &block_name(number), block).await,
+            Self::Objects(log) => {
+                uploads.add(log, segment, number, block);
+                Ok(())
+            }
             Self::Files(log) => run_blocking(move || log.write_at(segment, offset, &block)).await,
             Self::Dry(_) => Ok(()),
         }
@@ -115,15 +152,16 @@ fn len_of(blocks: &[BlockIndex]) -> u64 {
     blocks.iter().map(|block| u64::from(block.size)).sum()
 }
 
-async fn read_open_objects(log: &Log, segment: i64) -> Result<Option<Vec<BlockIndex>>> {
-    let names = log.list(segment).await?;
+async fn read_open_objects(log: &Log, segment: i64) -> Result<Option<OpenSegment>> {
+    let mut strays = log.list(segment).await?;
     let mut blocks = Vec::new();
-    for number in 0..find_missing_block(&names, 0) {
-        if let Slot::Block(block) = log.read_block(segment, &block_name(number)).await? {
-            blocks.push(block.index);
-        }
+    for number in 0..find_missing_block(&strays, 0) {
+        let name = block_name(number);
+        let Slot::Block(block) = log.read_block(segment, &name).await? else { return Ok(None) };
+        blocks.push(block.index);
+        strays.remove(&name);
     }
-    Ok((blocks.len() == names.len()).then_some(blocks))
+    Ok(Some(OpenSegment { blocks, strays }))
 }
 
 fn read_open_file(log: &LocalLog, segment: i64) -> Result<Option<Vec<BlockIndex>>> {

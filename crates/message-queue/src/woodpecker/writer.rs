@@ -9,8 +9,10 @@ use eyrie_milvus::wal::{EMBEDDED_NODE, LogMessage, WoodpeckerFormat};
 use prost::Message as _;
 
 use super::Position;
-use super::format::{BlockIndex, Footer, encode_block};
-use super::store::{DryLog, Store, StoredLog, next_number};
+use super::format::{Footer, encode_block};
+use super::log::block_name;
+use super::store::{DryLog, OpenSegment, Store, StoredLog, next_number};
+use super::uploads::Uploads;
 use crate::message::write_groups;
 use crate::rebuild::{Sink, other_messages};
 use crate::{Channel, Error, Message, Needs, Rebuilt, Result, limits};
@@ -28,14 +30,15 @@ pub(crate) struct Writer {
     store: Option<Store>,
     needs: Needs,
     logs: BTreeMap<Channel, NewLog>,
+    uploads: Uploads,
 }
 
 #[derive(Default)]
 struct NewLog {
     /// The first and the last message so far, including those that the bucket had.
     extent: Option<(Position, Position)>,
-    /// The blocks of the last message's segment, once this writer has added one.
-    blocks: Option<Vec<BlockIndex>>,
+    /// The last message's segment, once this writer has added a block to it.
+    segment: Option<OpenSegment>,
     /// The time of the newest message. Keys get it instead of the present, so that every restore writes the same ones.
     newest_ms: u64,
     dry: DryLog,
@@ -92,7 +95,8 @@ struct Quorum {
 impl Writer {
     pub(crate) fn new(store: Option<Store>, needs: &Needs, channels: &[Channel]) -> Self {
         let logs = channels.iter().map(|channel| (channel.clone(), NewLog::default())).collect();
-        Self { store, needs: needs.clone(), logs }
+        let uploads = Uploads::new(store.as_ref().map_or(1, Store::parallel_writes));
+        Self { store, needs: needs.clone(), logs, uploads }
     }
 }
 
@@ -113,10 +117,19 @@ impl Sink for Writer {
         let runs: Vec<_> = messages[present..].chunk_by(|a, b| segment_of(a) == segment_of(b)).collect();
         for run in runs {
             for group in write_groups(run, crate::limits::WRITE_BYTES) {
-                new_log.write_block(&log, self.needs.woodpecker_format, channel, group).await?;
+                new_log.write_block(&log, self.needs.woodpecker_format, channel, group, &mut self.uploads).await?;
             }
         }
+
+        // An interrupted writer leaves a gap only among the blocks of one call. No block is uploaded beside foreign ones.
+        if new_log.segment.as_ref().is_some_and(|open| !open.strays.is_empty()) {
+            return Err(other_messages(channel));
+        }
         Ok(())
+    }
+
+    async fn flush(&mut self) -> Result<()> {
+        self.uploads.flush().await
     }
 
     async fn commit(&mut self) -> Result<Rebuilt> {
@@ -133,7 +146,9 @@ impl Sink for Writer {
             if self.needs.seals_woodpecker
                 && let Some((_, last)) = new_log.extent
             {
-                new_log.complete_segment(&log, self.needs.woodpecker_format, channel, last.segment).await?;
+                new_log
+                    .complete_segment(&log, self.needs.woodpecker_format, channel, last.segment, &mut self.uploads)
+                    .await?;
             }
 
             keys.push((format!("logs/{}", channel.name), Some(new_log.describe(id).encode_to_vec())));
@@ -179,6 +194,7 @@ impl NewLog {
         format: WoodpeckerFormat,
         channel: &Channel,
         messages: &[Message],
+        uploads: &mut Uploads,
     ) -> Result<()> {
         let previous_segment = self.extent.map(|(_, last)| last.segment);
         let first = self.advance(channel, &messages[0])?;
@@ -187,37 +203,46 @@ impl NewLog {
         }
 
         for segment in previous_segment.unwrap_or(first.segment)..first.segment {
-            self.complete_segment(log, format, channel, segment).await?;
+            self.complete_segment(log, format, channel, segment, uploads).await?;
         }
 
-        let mut blocks = match self.blocks.take() {
-            Some(blocks) => blocks,
-            None => read_blocks(log, channel, first.segment).await?,
+        let mut open = match self.segment.take() {
+            Some(open) => open,
+            None => read_open_segment(log, channel, first.segment).await?,
         };
         let entries: Vec<_> = messages.iter().map(|message| message.envelope().encode_to_vec()).collect();
-        let (index, object) = encode_block(format, next_number(&blocks), first.entry, &entries)?;
-        drop(entries);
-        log.append(first.segment, &blocks, object).await?;
+        let (index, object) = encode_block(format, next_number(&open.blocks), first.entry, &entries)?;
+        if !open.strays.remove(&block_name(index.number)) {
+            drop(entries);
+            log.append(first.segment, &open.blocks, object, uploads).await?;
+        } else if !log.has_block(first.segment, index, &entries).await? {
+            return Err(other_messages(channel));
+        }
 
-        blocks.push(index);
-        self.blocks = Some(blocks);
+        open.blocks.push(index);
+        self.segment = Some(open);
         Ok(())
     }
 
-    /// Writes the footer of a segment, unless an earlier writer has.
+    /// Writes the footer of a segment after all its blocks, unless an earlier writer has.
     async fn complete_segment(
         &mut self,
         log: &StoredLog,
         format: WoodpeckerFormat,
         channel: &Channel,
         segment: i64,
+        uploads: &mut Uploads,
     ) -> Result<()> {
-        let blocks = match self.blocks.take() {
-            Some(blocks) => blocks,
+        let open = match self.segment.take() {
+            Some(open) => open,
             None if log.read_footer(segment).await?.is_some() => return Ok(()),
-            None => read_blocks(log, channel, segment).await?,
+            None => read_open_segment(log, channel, segment).await?,
         };
-        log.complete(segment, blocks, format).await
+        if !open.strays.is_empty() {
+            return Err(other_messages(channel));
+        }
+        uploads.flush().await?;
+        log.complete(segment, open.blocks, format).await
     }
 
     /// The log is truncated just before its first message, where a reader from the start then begins.
@@ -231,8 +256,8 @@ impl NewLog {
     }
 }
 
-async fn read_blocks(log: &StoredLog, channel: &Channel, segment: i64) -> Result<Vec<BlockIndex>> {
-    log.read_open_blocks(segment).await?.ok_or_else(|| other_messages(channel))
+async fn read_open_segment(log: &StoredLog, channel: &Channel, segment: i64) -> Result<OpenSegment> {
+    log.read_open_segment(segment).await?.ok_or_else(|| other_messages(channel))
 }
 
 fn describe_quorum(servers: &[String]) -> Quorum {

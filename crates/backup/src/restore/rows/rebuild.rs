@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use eyrie_message_queue::{Message, Numbering, Queue, QueueWriter, Rebuilt};
+use eyrie_message_queue::{Channel, Message, Numbering, Queue, QueueWriter, Rebuilt};
 use eyrie_milvus::QueueKind;
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::wal::{Body, LogMessage, Replay, Request, confirm_from, describe_tick};
@@ -12,6 +12,7 @@ use eyrie_object_storage::crypto::Identities;
 
 use super::{PreparedRows, Requests, decode_all};
 use crate::Result;
+use crate::limits::{ROWS_MESSAGE_OVERHEAD_LEN, ROWS_REBUILD_BATCH_LEN};
 
 /// Gives the messages of one channel their places in the new queue.
 struct NewChannel {
@@ -48,35 +49,47 @@ impl PreparedRows {
             .map(|channel| (channel.name.as_str(), NewChannel::new(self.config.kind(), rows.is_streaming)))
             .collect();
         let mut requests = Requests::default();
+        // Messages that are left out count too, since a pending one keeps its whole part in memory.
+        let mut batch_len = 0;
 
         for file in rows.earlier_files.iter().chain(&rows.files) {
             let mut parts = rows.open(file, archive, identities).await?;
             while let Some(messages) = parts.next().await? {
                 for (name, message) in messages {
+                    batch_len += message.payload.len() + ROWS_MESSAGE_OVERHEAD_LEN;
                     let Some(channel) = new.get_mut(name.as_str()) else { continue };
                     let Some(request) = requests.push(rows, file.origin, &name, message) else { continue };
                     select(&rows.replay, &name, &request)
                         .for_each(|message| channel.add(message.clone(), request.time));
                 }
-                for channel in &self.channels {
-                    let pending = new.get_mut(channel.name.as_str()).map(|new| std::mem::take(&mut new.pending));
-                    if let Some(messages) = pending.filter(|messages| !messages.is_empty()) {
-                        writer.append(channel, messages).await?;
-                    }
+                if batch_len >= ROWS_REBUILD_BATCH_LEN {
+                    writer.append_all(self.take_pending(&mut new)).await?;
+                    batch_len = 0;
                 }
             }
         }
+        writer.append_all(self.take_pending(&mut new)).await?;
 
         // The backup of the restored Milvus needs a tick after the last write, also before that Milvus has started.
         let time = HybridTs::from_unix_ms(rows.cut.unix_ms() + 1);
-        for channel in &self.channels {
-            let Some(mut new) = new.remove(channel.name.as_str()) else { continue };
+        for channel in new.values_mut() {
             let properties = if rows.is_streaming { describe_tick(time) } else { BTreeMap::new() };
             let payload = LogMessage::encode_closing_tick(time).into();
-            new.add(Message { id: Bytes::new(), properties, payload }, time);
-            writer.append(channel, new.pending).await?;
+            channel.add(Message { id: Bytes::new(), properties, payload }, time);
         }
+        writer.append_all(self.take_pending(&mut new)).await?;
         Ok(writer.finish().await?)
+    }
+
+    /// Takes the messages that are not written yet, by channel.
+    fn take_pending(&self, new: &mut BTreeMap<&str, NewChannel>) -> Vec<(Channel, Vec<Message>)> {
+        let mut batches = Vec::new();
+        for channel in &self.channels {
+            if let Some(one) = new.get_mut(channel.name.as_str()).filter(|one| !one.pending.is_empty()) {
+                batches.push((channel.clone(), std::mem::take(&mut one.pending)));
+            }
+        }
+        batches
     }
 }
 
