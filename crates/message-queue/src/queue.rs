@@ -108,6 +108,16 @@ impl Queue {
         Self { needs, ..self }
     }
 
+    /// The same queue, with Woodpecker's objects under the same names in another bucket. Other queues stay as they are.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Config`](crate::ErrorKind::Config) if these names are invalid.
+    pub fn with_logs_in(&self, bucket: &Bucket) -> Result<Self> {
+        let Some(logs) = &self.logs else { return Ok(self.clone()) };
+        let moved = bucket.below(logs.prefix())?;
+        Ok(Self { backend: Arc::new(Store::Bucket(moved.clone())), logs: Some(moved), ..self.clone() })
+    }
+
     /// Returns a reader. Keep it: it remembers connections and positions.
     pub fn reader(&self) -> Box<dyn QueueReader> {
         self.backend.reader()

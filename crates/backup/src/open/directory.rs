@@ -9,6 +9,7 @@ use eyrie_archive::{Line, Revision, Sha256, TimelineId, UnixMillis};
 use eyrie_disk::atomic;
 use eyrie_milvus::Description;
 use eyrie_milvus::QueueKind;
+use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use serde::{Deserialize, Serialize};
 use sha2::Digest;
 
@@ -26,6 +27,8 @@ const OBJECTS: &str = "objects.index";
 const OBJECTS_UNFINISHED: &str = "objects.index.new";
 const STORE: &str = "store";
 const BUCKET: &str = "bucket";
+/// The objects of a rebuilt Woodpecker, until they are moved to the bucket.
+const NEW_LOGS: &str = "logs.new";
 /// The local files of a Milvus on it.
 pub(super) const MILVUS: &str = "milvus";
 /// Exists until the state is written. Nothing was served then, so the other files can be deleted.
@@ -168,6 +171,18 @@ impl OpenedDirectory {
         marked.map_err(|cause| Error::local("write", &self.path, cause))
     }
 
+    /// Creates the folder in which Woodpecker's logs are rebuilt, since they may not fit into memory.
+    pub(super) fn create_new_logs(&self) -> Result<Bucket> {
+        let path = self.path.join(NEW_LOGS);
+        atomic::create_dir(&path).map_err(|cause| Error::local("write", &path, cause))?;
+        Ok(Bucket::open(&BucketConfig::new(BucketUrl::File(path)))?)
+    }
+
+    pub(super) fn remove_new_logs(&self) -> Result<()> {
+        let path = self.path.join(NEW_LOGS);
+        absent(std::fs::remove_dir_all(&path)).map_err(|cause| Error::local("delete", &path, cause))
+    }
+
     pub(super) fn write_state(&self, state: &OpenedState) -> Result<()> {
         self.write(STATE, &serde_json::to_vec_pretty(state).expect("the state can always be serialized"))?;
         absent(atomic::remove(&self.path.join(INCOMPLETE))).map_err(|cause| Error::local("write", &self.path, cause))
@@ -233,6 +248,7 @@ impl OpenedDirectory {
     fn clear(&self) -> io::Result<()> {
         absent(std::fs::remove_dir_all(self.store()))?;
         absent(std::fs::remove_dir_all(self.bucket()))?;
+        absent(std::fs::remove_dir_all(self.path.join(NEW_LOGS)))?;
         absent(std::fs::remove_dir_all(self.path.join(MILVUS)))?;
         absent(std::fs::remove_file(crate::restore::beside(&self.store(), "json")))
     }

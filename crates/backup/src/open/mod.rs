@@ -154,15 +154,21 @@ impl PreparedOpen {
         let unchecked = restore.unchecked_prefix().map(|prefix| Unchecked { prefix, objects });
         let rebuilt = plan.rows.as_ref().map(|rows| rows.kind);
         into.begin()?;
+        let new_logs = into.create_new_logs()?;
+        restore.redirect_logs(&new_logs)?;
         let report = restore.run_without_lease(reporter).await?;
         let failed = |cause| Error::local("write", &into.bucket(), cause);
         LayeredBucket::create(&into.bucket()).map_err(failed)?;
         let nothing = ArchivedObjects::new(archive, ServedObjects::complete(archive, EntryTable::default()), 0);
         let bucket = LayeredBucket::open(&into.bucket(), Arc::new(nothing), 0).map_err(failed)?;
-        for object in self.rewritten.list("").try_collect::<Vec<_>>().await? {
-            let content = self.rewritten.read_max(&object.key, object.stat.len).await?;
-            bucket.put(object.key, content).await.map_err(failed)?;
+        for written in [&self.rewritten, &new_logs] {
+            for object in written.list_if_any("").try_collect::<Vec<_>>().await? {
+                let content = written.read_max(&object.key, object.stat.len).await?;
+                bucket.put(object.key.clone(), content).await.map_err(failed)?;
+                written.delete(&object.key).await?;
+            }
         }
+        into.remove_new_logs()?;
         into.write_state(&OpenedState {
             version: directory::FORMAT,
             archive: plan.archive,

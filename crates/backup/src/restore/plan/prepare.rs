@@ -7,6 +7,7 @@ use eyrie_archive::{
     Catalog, Damage, Entry, KeysNeeded, PointInTime, RecoveryPoint, RestoreRequest, Revision, Scope, Seq, UnixMillis,
 };
 use eyrie_message_queue::Queue;
+use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
 
 use super::fallback::Attempt;
@@ -127,6 +128,11 @@ impl PreparedRestore {
         unchanged.into_iter().filter_map(move |(source, object)| {
             Some((object.entry, ObjectTarget::of_resolved(target.as_ref()?).name(&source)))
         })
+    }
+
+    /// Lets the objects of a rebuilt Woodpecker go to this bucket instead of the target, under the same names.
+    pub(crate) fn redirect_logs(&mut self, bucket: &Bucket) -> Result<()> {
+        self.rows.as_mut().map_or(Ok(()), |rows| rows.redirect_logs(bucket))
     }
 
     /// Removes all object copies from the plan.

@@ -31,6 +31,12 @@ impl PreparedRows {
         self.moves_aside.then(|| self.queue.clone())
     }
 
+    /// Lets the objects of a Woodpecker go to this bucket instead of Milvus's.
+    pub(in crate::restore) fn redirect_logs(&mut self, bucket: &Bucket) -> Result<()> {
+        self.queue = self.queue.with_logs_in(bucket)?;
+        Ok(())
+    }
+
     /// Rebuilds the queue, and reads it back. After an interruption, it continues.
     pub(in crate::restore) async fn rebuild(&self, archive: &Bucket, identities: &Identities) -> Result<()> {
         self.write_to(self.queue.writer(&self.channels).await?, archive, identities).await.map(drop)
