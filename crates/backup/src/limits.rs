@@ -337,8 +337,10 @@ pub const HASHED_BATCHES: (usize, usize) = (256 << 10, 8);
 pub const MERGE_READ_LEN: usize = 256 << 10;
 /// Most bytes that are read at once from all of them.
 pub const MERGE_READS_LEN: usize = 32 << 20;
-/// Change-log segments that the history downloads at once.
+/// Change-log segments that the history decodes at once, and large ones that it downloads at once.
 pub const HISTORY_FETCHES: usize = 4;
+/// Bytes of the heads of row files that the history reads ahead. A week has 29 MB for a collection that is always written.
+pub(crate) const HISTORY_HEADS_LEN_MAX: u64 = 32 << 20;
 /// Interval at which a reader that follows the archive looks for new records.
 pub const FOLLOW_EVERY: Duration = Duration::from_secs(1);
 /// Keys that `diff` prints of each kind of difference.

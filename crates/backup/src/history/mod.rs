@@ -10,6 +10,8 @@ mod diff;
 mod entry;
 mod query;
 mod rows;
+#[cfg(test)]
+mod tests;
 mod write_runs;
 
 use std::collections::BTreeSet;
@@ -33,8 +35,7 @@ use crate::Result;
 use crate::change::Event;
 use crate::change::RevisionChanges;
 use crate::limits::HISTORY_FETCHES;
-use crate::repository::Archive;
-use crate::repository::archive_reader::{self};
+use crate::repository::{Archive, archive_reader, download};
 pub use crate::without_milvus::WithoutMilvus;
 
 /// Receives the entries, oldest first.
@@ -141,18 +142,12 @@ impl History {
                 wanted.push(segment);
             }
         }
-        let Archive { bucket, identities, .. } = self.archive.clone();
-        let fetches: Vec<_> =
-            wanted.into_iter().map(|one| archive_reader::change_log_segment(&bucket, one, &identities)).collect();
-        let mut fetched = futures::stream::iter(fetches).buffered(HISTORY_FETCHES);
-        while let Some((segment, _)) = fetched.try_next().await? {
-            let received = segment.revisions.iter().map(|changes| changes.received_at.0);
-            self.read_rows(timeline, UnixMillis(received.max().unwrap_or_default())).await?;
-            for changes in segment.revisions.iter().filter(|changes| changes.revision.0 > from.0) {
-                let at_ms = changes.received_at;
-                self.report_rows(timeline, at_ms, sink);
-                self.apply(timeline, at(changes.revision, at_ms), changes, sink);
-            }
+        let mut rest = &wanted[..];
+        while !rest.is_empty() {
+            let count = download::count_prefetchable(rest.iter().map(|segment| &segment.stored));
+            let (segments, later) = rest.split_at(count);
+            self.replay_segments(timeline, from, segments, sink).await?;
+            rest = later;
         }
 
         // writes after the last revision that was read; later ones may be of a collection that it does not have yet
@@ -160,20 +155,49 @@ impl History {
             let next_ms = timeline.chain_after(now.revision).next().map(|piece| piece.segment.first_at_ms);
             let is_known = timeline.rows.logs.last().is_some_and(|log| log.mark.needs <= now.revision);
             let end_ms = next_ms.unwrap_or(if is_known { UnixMillis(i64::MAX) } else { now.at_ms });
-            self.read_rows(timeline, end_ms).await?;
+            self.read_rows(timeline, end_ms, end_ms).await?;
             self.report_rows(timeline, end_ms, sink);
         }
         Ok(is_beyond || self.position.is_some_and(|now| self.bounds.is_after(now)))
     }
 
-    async fn read_rows(&mut self, timeline: &Timeline, until_ms: UnixMillis) -> Result<()> {
+    /// Reports the revisions after `from` of consecutive segments, whose small files are downloaded together.
+    async fn replay_segments(
+        &mut self,
+        timeline: &Timeline,
+        from: Revision,
+        segments: &[&Segment],
+        sink: &mut dyn Sink,
+    ) -> Result<()> {
+        let Archive { bucket, identities, .. } = self.archive.clone();
+        let files = segments.iter().filter(|one| one.inline.is_none()).map(|one| one.stored.clone()).collect();
+        let bucket = download::prefetch(&bucket, files).await;
+        let ahead_ms = segments.iter().map(|one| one.last_at_ms).max().unwrap_or_default();
+
+        let fetches: Vec<_> =
+            segments.iter().copied().map(|one| archive_reader::change_log_segment(&bucket, one, &identities)).collect();
+        let mut fetched = futures::stream::iter(fetches).buffered(HISTORY_FETCHES);
+        while let Some((segment, _)) = fetched.try_next().await? {
+            let received = segment.revisions.iter().map(|changes| changes.received_at.0);
+            self.read_rows(timeline, UnixMillis(received.max().unwrap_or_default()), ahead_ms).await?;
+            for changes in segment.revisions.iter().filter(|changes| changes.revision.0 > from.0) {
+                let now = Position { timeline: timeline.id, revision: changes.revision, at_ms: changes.received_at };
+                self.report_rows(timeline, now.at_ms, sink);
+                self.apply(timeline, now, changes, sink);
+            }
+        }
+        Ok(())
+    }
+
+    /// As [`RowHistory::read_until`], if rows are wanted.
+    async fn read_rows(&mut self, timeline: &Timeline, until_ms: UnixMillis, ahead_ms: UnixMillis) -> Result<()> {
         let kinds = &self.query.kinds;
         let is_wanted = |action: Action| kinds.is_empty() || kinds.iter().any(|kind| kind.has(["rows", action.name()]));
         let has_wanted = [Action::Inserted, Action::Deleted, Action::Upserted].into_iter().any(is_wanted);
         if self.query.keys.is_some() || !has_wanted {
             return Ok(());
         }
-        self.rows.read_until(&self.archive.bucket, timeline, until_ms).await
+        self.rows.read_until(&self.archive.bucket, timeline, until_ms, ahead_ms).await
     }
 
     /// Reports the inserts and deletes before a time, with the revision that was the newest then.

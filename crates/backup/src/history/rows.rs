@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_archive::record::RowFile;
-use eyrie_archive::{Timeline, TimelineId, UnixMillis};
+use eyrie_archive::rows::RowLogFile;
+use eyrie_archive::{StoredPath, Timeline, TimelineId, UnixMillis};
 use eyrie_milvus::history::Action;
 use eyrie_milvus::ids::CollectionId;
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
 use futures::StreamExt;
 
-use crate::limits::TAIL_FETCHES;
+use crate::limits::HISTORY_HEADS_LEN_MAX;
 use crate::repository::rows::{self, RowCount};
 use crate::{Error, ErrorKind, Result};
 
@@ -28,6 +28,8 @@ pub(super) struct RowHistory {
     since_ms: UnixMillis,
     /// The log, and the next part to read in it.
     next: (UnixMillis, u64),
+    /// The heads that were read ahead, or why they could not be.
+    heads: BTreeMap<StoredPath, Result<Vec<RowCount>>>,
     /// Counts that were read and not reported yet, by second and collection.
     counts: BTreeMap<(i64, CollectionId), RowCount>,
     /// The files that could not be read, by the time of their oldest message.
@@ -42,8 +44,15 @@ impl RowHistory {
         }
     }
 
-    /// Reads the files that have writes up to a time. After an error, it continues at the same place.
-    pub(super) async fn read_until(&mut self, archive: &Bucket, line: &Timeline, until_ms: UnixMillis) -> Result<()> {
+    /// Reads the files that have writes up to a time. After an error, it continues at the same place. Those up to
+    /// `ahead_ms` are requested with them, for the next calls.
+    pub(super) async fn read_until(
+        &mut self,
+        archive: &Bucket,
+        line: &Timeline,
+        until_ms: UnixMillis,
+        ahead_ms: UnixMillis,
+    ) -> Result<()> {
         let mut known_ms = UnixMillis(0);
         for log in &line.rows.logs {
             // a new log begins at the checkpoints, so it repeats messages of the one before
@@ -53,13 +62,14 @@ impl RowHistory {
             let began_ms = log.start.began_ms;
             let start =
                 log.files.partition_point(|one| (began_ms, one.file.last) < self.next || one.file.newest_ms < since_ms);
-            let files: Vec<&RowFile> =
-                log.files[start..].iter().map(|one| &one.file).take_while(|file| file.oldest_ms <= until_ms).collect();
-            let heads: Vec<_> = files.iter().map(|file| rows::read_counts(archive, file)).collect();
-            let mut heads = futures::stream::iter(heads).buffered(TAIL_FETCHES);
+            let unread = &log.files[start..];
+            let count = unread.iter().take_while(|one| one.file.oldest_ms <= until_ms).count();
 
-            for file in &files {
-                let Some(head) = heads.next().await else { break };
+            for (number, RowLogFile { file, .. }) in unread[..count].iter().enumerate() {
+                if !self.heads.contains_key(&file.stored.path) {
+                    self.read_heads(archive, &unread[number..], ahead_ms.max(until_ms)).await;
+                }
+                let head = self.heads.remove(&file.stored.path).expect("the first head is always read");
                 let first = if self.next.0 == began_ms { self.next.1 } else { 0 };
                 match head {
                     Ok(counts) => counts
@@ -75,7 +85,7 @@ impl RowHistory {
                 }
                 self.next = (began_ms, file.last + 1);
             }
-            if start + files.len() < log.files.len() {
+            if count < unread.len() {
                 break;
             }
         }
@@ -96,6 +106,29 @@ impl RowHistory {
         }
         changes.sort_by_key(|(at_ms, _)| *at_ms);
         changes
+    }
+
+    /// Reads the head of the first file, and side by side those of the next ones up to a time, as far as there is room.
+    async fn read_heads(&mut self, archive: &Bucket, files: &[RowLogFile], until_ms: UnixMillis) {
+        self.heads.clear();
+        let (mut reads, mut len) = (Vec::new(), 0u64);
+        for RowLogFile { file, .. } in files {
+            len = len.saturating_add(file.head.len);
+            if !reads.is_empty() && (file.oldest_ms > until_ms || len > HISTORY_HEADS_LEN_MAX) {
+                break;
+            }
+            reads.push(rows::read_counts(archive, file));
+        }
+
+        let mut heads = futures::stream::iter(reads).buffered(archive.parallel_small_reads());
+        for RowLogFile { file, .. } in files {
+            let Some(head) = heads.next().await else { break };
+            let ends_history = head.as_ref().is_err_and(|error| !is_lost(error));
+            self.heads.insert(file.stored.path.clone(), head);
+            if ends_history {
+                break;
+            }
+        }
     }
 
     fn add(&mut self, count: RowCount) {

@@ -49,6 +49,13 @@ pub(crate) async fn prefetch(bucket: &Bucket, files: Vec<Stored>) -> Bucket {
     prefetched
 }
 
+/// How many of these files, from the first on, one [`prefetch`] has room for; at least one if there are any.
+pub(crate) fn count_prefetchable<'f>(files: impl Iterator<Item = &'f Stored>) -> usize {
+    let mut room = PREFETCHED_LEN_MAX;
+    let lens = files.map(|file| if file.len <= PREFETCHED_FILE_LEN_MAX { file.len } else { 0 });
+    lens.take_while(|len| room.checked_sub(*len).map(|left| room = left).is_some()).count()
+}
+
 /// Reads a file or a packed object, and returns why it can't be used; `None` if it is intact.
 ///
 /// # Errors
