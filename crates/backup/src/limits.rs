@@ -192,8 +192,8 @@ pub(crate) const ROWS_CACHE_LEN_MAX: u64 = 4 << 30;
 pub(crate) const ROWS_CACHE_SPACE_DIVISOR: u64 = 4;
 /// Largest file of the row log whose download counts as a small read.
 pub(crate) const ROWS_SMALL_FILE_LEN_MAX: u64 = 64 << 10;
-/// Larger ones that are downloaded at once, for each of a bucket's `parallel` calls. The connection of each keeps a buffer
-/// of up to 400 kB.
+/// Larger ones that are downloaded at once, for each of a bucket's `parallel` calls. The connection of each keeps a
+/// buffer of up to 400 kB.
 pub(crate) const ROWS_LARGE_FETCHES_PER_CALL: usize = 4;
 /// Time for which the steps of one command share their reading of the catalog; replaced files last longer.
 pub(crate) const READING_SHARED_FOR: Duration = Duration::from_secs(10);
@@ -339,7 +339,7 @@ pub const MERGE_READ_LEN: usize = 256 << 10;
 pub const MERGE_READS_LEN: usize = 32 << 20;
 /// Change-log segments that the history decodes at once, and large ones that it downloads at once.
 pub const HISTORY_FETCHES: usize = 4;
-/// Bytes of the heads of row files that the history reads ahead. A week has 29 MB for a collection that is always written.
+/// Bytes of the heads of row files that the history reads ahead. A week of writes to one collection has 29 MB.
 pub(crate) const HISTORY_HEADS_LEN_MAX: u64 = 32 << 20;
 /// Interval at which a reader that follows the archive looks for new records.
 pub const FOLLOW_EVERY: Duration = Duration::from_secs(1);
@@ -451,8 +451,8 @@ pub const ROWS_RETRY_PAUSE: Duration = Duration::from_secs(1);
 pub const ROWS_BATCH_LEN: usize = 2 << 20;
 /// A part of the row log is closed at this size. It is in memory three times while it is stored.
 pub const ROWS_PART_LEN: usize = 8 << 20;
-/// Bytes of the row log that a rebuild reads before it writes their messages together: a block of Woodpecker for each of a
-/// bucket's calls. They are in memory twice.
+/// Bytes of the row log that a rebuild reads before it writes their messages together: about one block of Woodpecker
+/// for each of a bucket's calls. They are in memory twice.
 pub(crate) const ROWS_REBUILD_BATCH_LEN: usize = 16 << 20;
 /// What a message counts there beside its payload, so that a batch of time ticks is bounded too.
 pub(crate) const ROWS_MESSAGE_OVERHEAD_LEN: usize = 1024;

@@ -31,7 +31,7 @@ impl Uploads {
         self.blocks.push(NewBlock { log, segment, number, object });
     }
 
-    /// Stores all blocks. The first of a segment precede the others, since a log without one looks as if it began later.
+    /// Stores all blocks. Those that begin a segment come first: without one, a log looks as if it began later.
     pub(super) async fn flush(&mut self) -> Result<()> {
         let (first, later): (Vec<_>, Vec<_>) = self.blocks.drain(..).partition(|block| block.number == 0);
         for blocks in [first, later] {

@@ -121,7 +121,7 @@ impl Sink for Writer {
             }
         }
 
-        // An interrupted writer leaves a gap only among the blocks of one call. No block is uploaded beside foreign ones.
+        // An interrupted writer leaves a gap only among the blocks of one call, so any others are foreign.
         if new_log.segment.as_ref().is_some_and(|open| !open.strays.is_empty()) {
             return Err(other_messages(channel));
         }

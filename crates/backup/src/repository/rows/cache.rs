@@ -10,21 +10,20 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use eyrie_archive::StoredPath;
 use eyrie_archive::record::{RowFile, Stored};
-use eyrie_archive::{Sha256, StoredPath};
-use eyrie_object_storage::bucket::{Bucket, ByteRange};
+use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
-use sha2::Digest;
 
-use super::PartReader;
+use super::{PartReader, request, verify};
 use crate::limits::{
     PACK_BLOCK_LEN, ROWS_CACHE_LEN_MAX, ROWS_CACHE_SPACE_DIVISOR, ROWS_LARGE_FETCHES_PER_CALL, ROWS_SMALL_FILE_LEN_MAX,
 };
 use crate::repository::archive_reader::{create_temporary, temporary_fault};
 use crate::repository::download;
-use crate::{Error, ErrorKind, Result};
+use crate::{ErrorKind, Result};
 
 /// The files that a command has downloaded. Clones share them.
 #[derive(Debug, Clone, Default)]
@@ -43,11 +42,9 @@ struct CacheState {
     spool: Option<Arc<Spool>>,
     /// The bytes of the spool that are given out.
     used_len: u64,
-    files: BTreeMap<CacheKey, Extent>,
+    /// By the address that each was read from, since a replica's copy must not hide the damage of the archive's own.
+    files: BTreeMap<String, Extent>,
 }
-
-/// The address that a file was read from, and its hash. A replica's copy must not hide the damage of the archive's own.
-type CacheKey = (String, Sha256);
 
 /// The temporary file.
 #[derive(Debug)]
@@ -65,8 +62,8 @@ struct Extent {
 }
 
 impl RowCache {
-    /// Downloads those of these files that it does not have yet into `folder`, as far as there is room. A failure is left
-    /// to the reader of the file.
+    /// Downloads those of these files that it does not have yet into `folder`, as far as there is room. A failure
+    /// is left to the reader of the file.
     pub(crate) async fn fetch(&self, archive: &Bucket, folder: &Path, files: Vec<Stored>) -> FetchedRows {
         self.fetch_within(archive, folder, files, ROWS_CACHE_LEN_MAX).await
     }
@@ -181,20 +178,12 @@ impl Spool {
 impl Extent {
     /// Downloads a file into it, and verifies that.
     async fn fill(&self, archive: &Bucket, file: &Stored) -> Result<()> {
-        let mut reading = archive.read_stream(file.path.as_str(), ByteRange::ALL).await?;
-        if reading.len != self.len {
-            return Err(Error::damaged(&file.path, "size mismatch"));
-        }
-
-        let (mut hash, mut offset) = (sha2::Sha256::new(), self.offset);
-        while let Some(chunk) = reading.bytes.try_next().await? {
-            hash.update(&chunk);
+        let mut bytes = verify(request(archive, file).await?, file);
+        let mut offset = self.offset;
+        while let Some(chunk) = bytes.try_next().await? {
             let written = self.spool.file.write_all_at(&chunk, offset);
             written.map_err(|cause| temporary_fault(&self.spool.folder, &cause))?;
             offset += chunk.len() as u64;
-        }
-        if Sha256(hash.finalize().into()) != file.sha256 {
-            return Err(Error::damaged(&file.path, "checksum mismatch"));
         }
         Ok(())
     }
@@ -211,10 +200,10 @@ impl Extent {
     }
 }
 
-fn key_of(archive: &Bucket, file: &Stored) -> CacheKey {
+fn key_of(archive: &Bucket, file: &Stored) -> String {
     let path = file.path.as_str();
     let (bucket, name) = archive.find_substitute(path).unwrap_or((archive, path));
-    (format!("{} {bucket}/{name}", bucket.server()), file.sha256)
+    format!("{} {bucket}/{name}", bucket.server())
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use bytes::{Bytes, BytesMut};
 use eyrie_archive::record::{Plain, RowFile, Stored};
 use eyrie_archive::{Sha256, StoredPath, TimelineId, UnixMillis, names};
 use eyrie_message_queue::Message;
-use eyrie_object_storage::bucket::{Bucket, ByteRange};
+use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::{Compress, Identities, Recipients, open, seal};
 use eyrie_object_storage::ids;
 use futures::stream::BoxStream;
@@ -108,12 +108,7 @@ pub(crate) async fn read_counts(archive: &Bucket, file: &RowFile) -> Result<Vec<
 
 impl<'a> PartReader<'a> {
     pub(crate) async fn open(archive: &Bucket, identities: &'a Identities, file: &'a RowFile) -> Result<Self> {
-        let Stored { path, len, .. } = &file.stored;
-        let reading = archive.read_stream(path.as_str(), ByteRange::ALL).await?;
-        if reading.len != *len {
-            return Err(Error::damaged(path, "size mismatch"));
-        }
-        Self::over(reading.bytes.map_err(Error::from).boxed(), identities, file).await
+        Self::over(request(archive, &file.stored).await?, identities, file).await
     }
 
     /// Reads the file from its stored bytes.
@@ -122,10 +117,8 @@ impl<'a> PartReader<'a> {
         identities: &'a Identities,
         file: &'a RowFile,
     ) -> Result<Self> {
-        let Stored { path, sha256, .. } = &file.stored;
-        let check = Check::Hash(*sha256, sha2::Sha256::new());
-        let stored = download::verified(bytes, path.to_string(), check);
-
+        let path = &file.stored.path;
+        let stored = verify(bytes, &file.stored);
         let mut reader = Self { file, identities, stored, buffer: BytesMut::new() };
         let head = reader.take(file.head.len).await?;
         if Sha256::of(&head) != file.head.sha256 {
@@ -177,6 +170,16 @@ impl<'a> PartReader<'a> {
         }
         Ok(true)
     }
+}
+
+/// The stored bytes of a file. Only their length is checked.
+async fn request(archive: &Bucket, file: &Stored) -> Result<BoxStream<'static, Result<Bytes>>> {
+    Ok(download::open_stored(archive, file).await?.bytes.map_err(Error::from).boxed())
+}
+
+/// Ends these bytes with an error if they are not those of the file.
+fn verify(bytes: BoxStream<'static, Result<Bytes>>, file: &Stored) -> BoxStream<'static, Result<Bytes>> {
+    download::verified(bytes, file.path.to_string(), Check::Hash(file.sha256, sha2::Sha256::new()))
 }
 
 async fn upload(
