@@ -18,6 +18,11 @@ const ROUND_TRIPS_MAX: u64 = 40;
 const ROUND_TRIP: Duration = Duration::from_millis(300);
 /// Nearly two checkpoints apart, which is the most that a reader has to fetch.
 const RECORDS: usize = 1000;
+/// Rows that are too large for what a reader keeps in memory. One after another, their files would take too long.
+const LARGE_ROWS: usize = 16;
+const LARGE_ROW_LEN: usize = 1_100_000;
+/// Writes from one of them to the next, so that they get files of their own.
+const LARGE_ROW_EVERY: usize = 10;
 
 #[test]
 fn heavy_open_and_restore_begin_after_a_bounded_number_of_round_trips() -> Result<()> {
@@ -60,7 +65,8 @@ fn write_for_long(queue: &mut SmallQueue) -> Result<Vec<String>> {
 
     let (mut writes, mut last_write_ms) = (Vec::new(), 0);
     while paths_below(&queue.milvus.path("archive/catalog"))?.len() < RECORDS {
-        writes.push(queue.insert(1)?);
+        let is_large = writes.len().is_multiple_of(LARGE_ROW_EVERY) && writes.len() < LARGE_ROWS * LARGE_ROW_EVERY;
+        writes.push(if is_large { queue.insert_large(LARGE_ROW_LEN)? } else { queue.insert(1)? });
         last_write_ms = now_ms()?;
         queue.tick()?;
         if writes.len() % 200 == 0 {

@@ -1,7 +1,7 @@
 //! A small Milvus 2.3 whose rocksmq is written by the real RocksDB, message by message.
 
 use std::fmt::Write as _;
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -77,6 +77,14 @@ impl SmallQueue {
         self.append(INSERT, |request| {
             request.number(7, 1).number(8, 2).number(9, 3).bytes(13, columns).number(14, rows)
         })
+    }
+
+    /// Inserts a row of so many bytes, which no compression shrinks. Returns the payload in hex.
+    pub(super) fn insert_large(&mut self, len: usize) -> Result<String> {
+        let mut column = vec![0; len];
+        std::fs::File::open("/dev/urandom")?.read_exact(&mut column)?;
+        let columns = Message::default().bytes(2, column).0;
+        self.append(INSERT, |request| request.number(7, 1).number(8, 2).number(9, 3).bytes(13, columns).number(14, 1))
     }
 
     /// Inserts into a collection that the keys do not have, in a channel of its own.
