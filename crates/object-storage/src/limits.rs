@@ -92,6 +92,8 @@ pub const SEAL_BLOCK_BYTES: usize = 256 << 10;
 pub const SEAL_BLOCKS_AHEAD: usize = 1;
 /// Bytes at the start of a file that are compressed to see whether compression pays off.
 pub const SEAL_SAMPLE_BYTES: usize = 64 << 10;
+/// Compression and encryption add less than this part of the plain bytes, beside a header: zstd 1/256, age 1/4096.
+pub const SEAL_GROWTH_DIVISOR: u64 = 128;
 /// Longest header of an encrypted file, in bytes: enough for about 500 recipients.
 pub const SEAL_HEADER_BYTES_MAX: u64 = 128 << 10;
 /// How long key rings are not read again, although no key matches a file.

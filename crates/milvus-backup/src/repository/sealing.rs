@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use eyrie_basics::hex;
 use eyrie_milvus::logical::manifest::Object;
 use eyrie_object_storage::bucket::{Bucket, ByteRange};
-use eyrie_object_storage::crypto::{Compress, Encoding, Identities, Recipients, open, seal};
+use eyrie_object_storage::crypto::{Compress, Encoding, Identities, Recipients, open, seal_hashed};
 use eyrie_object_storage::limits::COPY_ATTEMPTS;
 use futures::{Stream, TryStreamExt};
 
@@ -50,7 +50,7 @@ impl Stored {
 pub(crate) async fn copy_in(source: &Bucket, from: &str, to: &Bucket, key: &str, keys: &Recipients) -> Result<Stored> {
     again(async || {
         let reading = source.read_stream(from, ByteRange::ALL).await?;
-        let stored = put_stream(to, key, reading.bytes.map_err(Error::from), keys).await?;
+        let stored = put_stream(to, key, reading.bytes.map_err(Error::from), reading.len, keys).await?;
         if stored.plain_len != reading.len {
             let what = format!("{from} in {source} has {} bytes, but {} were received", reading.len, stored.plain_len);
             return Err(Error::new(ErrorKind::Store, what));
@@ -66,16 +66,17 @@ pub(crate) async fn copy_in(source: &Bucket, from: &str, to: &Bucket, key: &str,
 /// # Errors
 /// The storage failed.
 pub(crate) async fn put(to: &Bucket, key: &str, bytes: Bytes, keys: &Recipients) -> Result<Stored> {
-    put_stream(to, key, futures::stream::iter([Ok(bytes)]), keys).await
+    let len = bytes.len() as u64;
+    put_stream(to, key, futures::stream::iter([Ok(bytes)]), len, keys).await
 }
 
-async fn put_stream<S>(to: &Bucket, key: &str, plain: S, keys: &Recipients) -> Result<Stored>
+async fn put_stream<S>(to: &Bucket, key: &str, plain: S, expected_len: u64, keys: &Recipients) -> Result<Stored>
 where
     S: Stream<Item = Result<Bytes>> + Send + 'static,
 {
-    let sealed = seal(plain, keys, Compress::Never).await?;
+    let sealed = seal_hashed(plain, keys, Compress::Never, None).await?;
     let digest = sealed.plain();
-    let written = to.write_hashed::<_, Error>(key, sealed.bytes, None, HASH).await?;
+    let written = to.write_sealed::<_, Error>(key, sealed.bytes, expected_len, HASH).await?;
     let unfinished = || Error::new(ErrorKind::Store, format!("the stream that is stored as {key} in {to} ended early"));
     let (plain_len, _) = digest().ok_or_else(unfinished)?;
     match to.stat(key).await? {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::index::Blocks;
+use eyrie_archive::{FileHash, HashKind};
 use futures::TryStreamExt;
 
 use super::Bucket;
@@ -34,7 +35,7 @@ pub struct Copied {
     pub hash: Option<[u8; 32]>,
     /// CRC-32C of the content, if it was hashed with [`Hash::Sha256WithBlocks`].
     pub crc32c: Option<u32>,
-    /// Hashes of its blocks, if it was hashed with [`Hash::Sha256WithBlocks`].
+    /// Hashes of its blocks, if it was hashed with a hash that has them.
     pub blocks: Option<Blocks>,
     /// Whether the store copied the object itself.
     pub server_side: bool,
@@ -96,6 +97,15 @@ impl Bucket {
     #[boxed]
     pub async fn hash(&self, key: &str, hash: Hash) -> Result<(u64, [u8; 32])> {
         self.read_back(key, hash).await.map(|read| (read.len, read.hash))
+    }
+
+    /// The same, for a comparison with a recorded hash of this kind.
+    ///
+    /// # Errors
+    /// See [`Bucket::read_stream`].
+    #[boxed]
+    pub async fn file_hash(&self, key: &str, kind: HashKind) -> Result<(u64, FileHash)> {
+        self.hash(key, kind.into()).await.map(|(len, hash)| (len, FileHash::new(kind, hash)))
     }
 
     async fn read_back(&self, key: &str, hash: Hash) -> Result<Written> {

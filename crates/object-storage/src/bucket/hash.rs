@@ -1,8 +1,9 @@
 //! Content hashes.
 
+use eyrie_archive::HashKind;
 use sha2::Digest;
 
-use super::blocks::BlockHasher;
+use super::blocks::{BlockHasher, TreeHasher};
 use super::write::Written;
 
 /// Hash function for object contents. All produce 32 bytes.
@@ -14,20 +15,45 @@ pub enum Hash {
     Sha256WithBlocks(u64),
     /// BLAKE3, several times faster on processors without SHA-256 instructions.
     Blake3,
+    /// BLAKE3, and from the same pass the hashes of blocks of this many bytes, rounded up to a power of two.
+    Blake3WithBlocks(u64),
+}
+
+impl From<HashKind> for Hash {
+    fn from(kind: HashKind) -> Self {
+        match kind {
+            HashKind::Sha256 => Self::Sha256,
+            HashKind::Blake3 => Self::Blake3,
+        }
+    }
 }
 
 impl Hash {
     /// Hashes `bytes`.
     pub fn of(self, bytes: &[u8]) -> [u8; 32] {
+        self.describe(bytes).hash
+    }
+
+    /// What a write of `bytes` with this hash would return.
+    pub fn describe(self, bytes: &[u8]) -> Written {
         let mut hasher = self.hasher();
         hasher.update(bytes);
-        hasher.finish().hash
+        hasher.finish()
+    }
+
+    /// The function for the whole content.
+    pub fn kind(self) -> HashKind {
+        match self {
+            Self::Sha256 | Self::Sha256WithBlocks(_) => HashKind::Sha256,
+            Self::Blake3 | Self::Blake3WithBlocks(_) => HashKind::Blake3,
+        }
     }
 
     pub(crate) fn hasher(self) -> Hasher {
         let state = match self {
             Self::Sha256 | Self::Sha256WithBlocks(_) => State::Sha256(sha2::Sha256::new()),
             Self::Blake3 => State::Blake3(Box::default()),
+            Self::Blake3WithBlocks(len) => State::Tree(TreeHasher::new(len)),
         };
         let blocks = if let Self::Sha256WithBlocks(len) = self { Some(BlockHasher::new(len)) } else { None };
         Hasher { state, len: 0, crc32c: blocks.is_some().then_some(0), blocks }
@@ -54,6 +80,7 @@ pub(crate) struct Hasher {
 enum State {
     Sha256(sha2::Sha256),
     Blake3(Box<blake3::Hasher>),
+    Tree(TreeHasher),
     None,
 }
 
@@ -70,16 +97,22 @@ impl Hasher {
         match &mut self.state {
             State::Sha256(hasher) => hasher.update(bytes),
             State::Blake3(hasher) => drop(hasher.update(bytes)),
+            State::Tree(hasher) => hasher.update(bytes),
             State::None => {}
         }
     }
 
     pub(crate) fn finish(self) -> Written {
-        let hash = match self.state {
-            State::Sha256(hasher) => hasher.finalize().into(),
-            State::Blake3(hasher) => hasher.finalize().into(),
-            State::None => [0; 32],
+        let blocks = self.blocks.map(BlockHasher::finish);
+        let (hash, blocks): ([u8; 32], _) = match self.state {
+            State::Sha256(hasher) => (hasher.finalize().into(), blocks),
+            State::Blake3(hasher) => (hasher.finalize().into(), None),
+            State::Tree(hasher) => {
+                let (hash, blocks) = hasher.finish();
+                (hash, Some(blocks))
+            }
+            State::None => ([0; 32], None),
         };
-        Written { len: self.len, hash, crc32c: self.crc32c, blocks: self.blocks.map(BlockHasher::finish) }
+        Written { len: self.len, hash, crc32c: self.crc32c, blocks }
     }
 }

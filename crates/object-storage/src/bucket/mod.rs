@@ -19,7 +19,7 @@ mod copy;
 mod delete;
 pub(crate) mod hash;
 mod missing;
-mod part_buffers;
+pub(crate) mod part_buffers;
 mod rate_limit;
 mod read;
 pub(crate) mod retry;
@@ -39,7 +39,7 @@ use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use tokio::sync::OnceCell;
 
-pub use self::blocks::BlockHasher;
+pub use self::blocks::{BlockHasher, TreeHasher};
 pub use self::copy::{Copied, CopyCheck};
 pub use self::hash::{Hash, crc32c_append};
 pub use self::rate_limit::RateLimiter;

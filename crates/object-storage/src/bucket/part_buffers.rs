@@ -1,11 +1,11 @@
 //! The memory of parts is used again for as long as any streamed write is under way. The kernel would clear each page of
-//! new memory, which takes about as long as the cipher.
+//! new memory, which takes about as long as the cipher. Each encryption and decryption does the same with its blocks.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bytes::Bytes;
 
-use crate::limits::{BUFFER_BYTES, FREE_PARTS_MAX};
+use crate::limits::{BUFFER_BYTES, FREE_PARTS_MAX, SEAL_BLOCK_BYTES};
 
 type FreeList = Mutex<Vec<Vec<u8>>>;
 
@@ -13,28 +13,37 @@ type FreeList = Mutex<Vec<Vec<u8>>>;
 static CURRENT: Mutex<Weak<FreeList>> = Mutex::new(Weak::new());
 
 /// A share in the free buffers, which are released with the last share.
-pub(super) struct PartBuffers(Arc<FreeList>);
+pub(crate) struct PartBuffers {
+    free: Arc<FreeList>,
+    /// Smaller buffers are not kept.
+    capacity_min: usize,
+}
 
 impl PartBuffers {
     pub(super) fn join() -> Self {
         let mut current = lock(&CURRENT);
         let free = current.upgrade().unwrap_or_default();
         *current = Arc::downgrade(&free);
-        Self(free)
+        Self { free, capacity_min: 2 * BUFFER_BYTES + 1 }
+    }
+
+    /// Buffers for the blocks of one stream that is encrypted or decrypted.
+    pub(crate) fn for_blocks() -> Self {
+        Self { free: Arc::default(), capacity_min: SEAL_BLOCK_BYTES }
     }
 
     /// An empty buffer with room for `len` bytes.
-    pub(super) fn take(&self, len: usize) -> Vec<u8> {
-        let reused = lock(&self.0).pop().filter(|buffer| buffer.capacity() >= len);
+    pub(crate) fn take(&self, len: usize) -> Vec<u8> {
+        let reused = lock(&self.free).pop().filter(|buffer| buffer.capacity() >= len);
         reused.unwrap_or_else(|| Vec::with_capacity(len))
     }
 
     /// The content of a buffer. A large one is free again when nobody uses the result any more.
-    pub(super) fn lend(&self, buffer: Vec<u8>) -> Bytes {
-        if buffer.capacity() <= 2 * BUFFER_BYTES {
+    pub(crate) fn lend(&self, buffer: Vec<u8>) -> Bytes {
+        if buffer.capacity() < self.capacity_min {
             return buffer.into();
         }
-        Bytes::from_owner(Lent { buffer, free: Arc::downgrade(&self.0) })
+        Bytes::from_owner(Lent { buffer, free: Arc::downgrade(&self.free) })
     }
 }
 
@@ -71,7 +80,7 @@ mod tests {
 
     #[test]
     fn a_buffer_is_used_again_only_after_its_last_reader_and_is_empty_then() {
-        let buffers = PartBuffers(Arc::default());
+        let buffers = PartBuffers::for_blocks();
         let mut first = buffers.take(PART_BYTES);
         first.extend_from_slice(b"part");
         let address = first.as_ptr();

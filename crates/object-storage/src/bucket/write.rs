@@ -13,7 +13,9 @@ use super::part_buffers::PartBuffers;
 use super::retry::{Budget, within};
 use crate::ids;
 use crate::key::Key;
-use crate::limits::{BUFFER_BYTES, CREATE_BYTES_MAX, HASHED_APART_BYTES, PARTS_AT_ONCE, PARTS_MAX};
+use crate::limits::{
+    BUFFER_BYTES, CREATE_BYTES_MAX, HASHED_APART_BYTES, PARTS_AT_ONCE, PARTS_MAX, SEAL_GROWTH_DIVISOR,
+};
 use crate::object_store::{ByteRange, Conditional, Parts};
 use crate::store_error::{Action, StoreError};
 use crate::{Error, ErrorKind, Result};
@@ -41,7 +43,7 @@ pub struct Written {
     pub hash: [u8; 32],
     /// CRC-32C of the content, with [`Hash::Sha256WithBlocks`].
     pub crc32c: Option<u32>,
-    /// Hashes of its blocks, with [`Hash::Sha256WithBlocks`].
+    /// Hashes of its blocks, with [`Hash::Sha256WithBlocks`] or [`Hash::Blake3WithBlocks`].
     pub blocks: Option<Blocks>,
 }
 
@@ -183,7 +185,20 @@ impl Bucket {
         S: Stream<Item = Result<Bytes, E>> + Send,
         E: From<Error>,
     {
-        self.write_with(key, stream, expected, hash.hasher()).await
+        self.write_with(key, stream, expected.map_or(Length::Unknown, Length::Exact), hash.hasher()).await
+    }
+
+    /// Like [`Bucket::write_hashed`], for the compressed or encrypted form of `plain_len` bytes. Its own length is not
+    /// known in advance, but the parts are large enough for it.
+    ///
+    /// # Errors
+    /// See [`Bucket::write_stream`].
+    pub async fn write_sealed<S, E>(&self, key: &str, stream: S, plain_len: u64, hash: Hash) -> Result<Written, E>
+    where
+        S: Stream<Item = Result<Bytes, E>> + Send,
+        E: From<Error>,
+    {
+        self.write_with(key, stream, Length::Sealed { plain_len }, hash.hasher()).await
     }
 
     /// Like [`Bucket::write_stream`] without a hash, for a stream of `len` bytes that checks its own content.
@@ -195,17 +210,17 @@ impl Bucket {
         S: Stream<Item = Result<Bytes, E>> + Send,
         E: From<Error>,
     {
-        self.write_with(key, stream, Some(len), Hasher::without_hash()).await.map(drop)
+        self.write_with(key, stream, Length::Exact(len), Hasher::without_hash()).await.map(drop)
     }
 
-    async fn write_with<S, E>(&self, key: &str, stream: S, expected: Option<u64>, hash: Hasher) -> Result<Written, E>
+    async fn write_with<S, E>(&self, key: &str, stream: S, length: Length, hash: Hasher) -> Result<Written, E>
     where
         S: Stream<Item = Result<Bytes, E>> + Send,
         E: From<Error>,
     {
         let full = self.key(key, Action::Write)?;
         let mut stream = std::pin::pin!(stream);
-        let mut writer = StreamWriter::new(self, key, full, expected, hash);
+        let mut writer = StreamWriter::new(self, key, full, length, hash);
         loop {
             match stream.next().await {
                 None => break,
@@ -259,9 +274,27 @@ impl Bucket {
     }
 }
 
-/// Part size for an object of `expected` bytes: `usual`, or more if the object would exceed [`PARTS_MAX`] parts.
-fn part_len(usual: usize, expected: Option<u64>) -> usize {
-    let least = expected.unwrap_or(0).div_ceil(PARTS_MAX - 1);
+/// What is known of the length of a stream.
+#[derive(Debug, Clone, Copy)]
+enum Length {
+    Exact(u64),
+    /// It is the compressed or encrypted form of so many bytes.
+    Sealed {
+        plain_len: u64,
+    },
+    /// It must fit into [`PARTS_MAX`] parts of the usual size.
+    Unknown,
+}
+
+/// Part size for an object: `usual`, or more if the object would exceed [`PARTS_MAX`] parts. It can't grow on the way,
+/// since some stores require parts of equal size.
+fn part_len(usual: usize, length: Length) -> usize {
+    let len_max = match length {
+        Length::Exact(len) => len,
+        Length::Sealed { plain_len } => plain_len.saturating_add(plain_len / SEAL_GROWTH_DIVISOR),
+        Length::Unknown => 0,
+    };
+    let least = len_max.div_ceil(PARTS_MAX - 1);
     usual.max(usize::try_from(least).unwrap_or(usual).next_multiple_of(1 << 20))
 }
 
@@ -280,8 +313,9 @@ struct StreamWriter<'a> {
 }
 
 impl<'a> StreamWriter<'a> {
-    fn new(bucket: &'a Bucket, shown: &'a str, key: Key, expected: Option<u64>, hash: Hasher) -> Self {
-        let part_len = part_len(bucket.shared.body.part_len(), expected);
+    fn new(bucket: &'a Bucket, shown: &'a str, key: Key, length: Length, hash: Hasher) -> Self {
+        let part_len = part_len(bucket.shared.body.part_len(), length);
+        let expected = if let Length::Exact(len) = length { Some(len) } else { None };
         let small_len = expected.and_then(|len| usize::try_from(len).ok()).filter(|len| *len <= BUFFER_BYTES);
         let (buffers, gathered) = (PartBuffers::join(), Vec::with_capacity(small_len.unwrap_or(0)));
         Self { bucket, shown, key, expected, part_len, buffers, gathered, parts: None, hash, len: 0 }
@@ -412,4 +446,21 @@ async fn hashed(mut hash: Hasher, bytes: Bytes) -> Result<Hasher, StoreError> {
     apart.await.map_err(|error| {
         StoreError::permanent(ErrorKind::Unavailable, format!("internal error: the hashing task failed: {error}"))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::limits::{PART_BYTES, SEAL_HEADER_BYTES_MAX};
+
+    #[test]
+    fn an_encrypted_object_of_any_size_fits_into_the_allowed_parts() {
+        for plain_len in [0, 78 << 30, (PARTS_MAX - 1) * PART_BYTES as u64, 100 << 30, 5 << 40] {
+            let compressed = zstd::zstd_safe::compress_bound(plain_len as usize) as u64;
+            let stored = SEAL_HEADER_BYTES_MAX + compressed + 16 * compressed.div_ceil(64 << 10);
+            let part_len = part_len(PART_BYTES, Length::Sealed { plain_len });
+            assert!(stored.div_ceil(part_len as u64) <= PARTS_MAX, "{plain_len}");
+        }
+        assert_eq!(part_len(PART_BYTES, Length::Sealed { plain_len: 1 << 30 }), PART_BYTES);
+    }
 }

@@ -14,6 +14,7 @@ use zstd::stream::raw::DParameter;
 
 use super::payload::{self, Payload};
 use super::{Encoding, Identities};
+use crate::bucket::part_buffers::PartBuffers;
 use crate::limits::{SEAL_BLOCK_BYTES, SEAL_BLOCKS_AHEAD, ZSTD_WINDOW_LOG_MAX};
 use crate::{Error, ErrorKind, Result};
 
@@ -114,9 +115,8 @@ impl<E: Send + 'static> Content<E> {
         Ok(Self::Reader(Box::new(decoder)))
     }
 
-    /// The next `len` bytes, rounded up to a whole chunk; fewer only at the end.
-    fn read_block(&mut self, len: usize) -> io::Result<Vec<u8>> {
-        let mut block = Vec::new();
+    /// The next `len` bytes, rounded up to a whole chunk; fewer only at the end. `block` is an empty buffer for them.
+    fn read_block(&mut self, len: usize, mut block: Vec<u8>) -> io::Result<Vec<u8>> {
         match self {
             Self::Chunks(payload) => payload.append_chunks(&mut block, len)?,
             Self::Reader(reader) => {
@@ -137,18 +137,19 @@ fn send_blocks<E: Send + 'static>(
     limit: u64,
     blocks: &mpsc::Sender<Result<Bytes, E>>,
 ) -> Result<()> {
+    let buffers = PartBuffers::for_blocks();
     let mut total = 0;
     loop {
         // one byte beyond the limit shows that the data is too long
         let room = (limit - total).saturating_add(1).min(SEAL_BLOCK_BYTES as u64);
-        let block = plain.read_block(room as usize).map_err(damaged)?;
+        let block = plain.read_block(room as usize, buffers.take(0)).map_err(damaged)?;
 
         total += block.len() as u64;
         if total > limit {
             let what = format!("decrypted data is larger than the {limit} bytes recorded in the catalog");
             return Err(Error::new(ErrorKind::Undecodable, what));
         }
-        if block.is_empty() || blocks.blocking_send(Ok(block.into())).is_err() {
+        if block.is_empty() || blocks.blocking_send(Ok(buffers.lend(block))).is_err() {
             return Ok(());
         }
     }

@@ -67,10 +67,11 @@ impl Chunks {
         self.bytes.reserve_exact(len + (len / PLAIN_LEN + 2) * TAG_LEN);
     }
 
-    /// Removes the bytes that are ready to be stored.
-    pub(super) fn take(&mut self) -> Vec<u8> {
-        let open = self.bytes.split_off(std::mem::take(&mut self.start));
-        std::mem::replace(&mut self.bytes, open)
+    /// Removes the bytes that are ready to be stored, and continues in the empty buffer `next`.
+    pub(super) fn take(&mut self, mut next: Vec<u8>) -> Vec<u8> {
+        next.extend_from_slice(&self.bytes[self.start..]);
+        self.bytes.truncate(std::mem::take(&mut self.start));
+        std::mem::replace(&mut self.bytes, next)
     }
 
     /// Ends the file, and returns the rest of it.
@@ -255,7 +256,7 @@ mod tests {
                 let (mut chunks, mut file) = (Chunks::begin(&to).unwrap(), Vec::new());
                 for piece in plain.chunks(step) {
                     chunks.push(piece);
-                    file.extend(chunks.take());
+                    file.extend(chunks.take(Vec::new()));
                 }
                 file.extend(chunks.finish());
                 assert!(age::decrypt(&identity, &file).unwrap() == plain, "{len} in steps of {step}");

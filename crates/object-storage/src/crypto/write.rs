@@ -6,10 +6,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::{Bytes, BytesMut};
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
-use sha2::Digest;
 
 use super::payload::Chunks;
 use super::{Encoding, Recipients};
+use crate::bucket::Written;
+use crate::bucket::hash::{Hash, Hasher};
+use crate::bucket::part_buffers::PartBuffers;
 use crate::limits::{HASHED_APART_BYTES, SEAL_BLOCK_BYTES, SEAL_SAMPLE_BYTES, ZSTD_LEVEL};
 use crate::{Error, ErrorKind, Result};
 
@@ -28,24 +30,47 @@ pub struct Sealed<E> {
     pub encoding: Encoding,
     /// The bytes to store.
     pub bytes: BoxStream<'static, Result<Bytes, E>>,
-    plain: Arc<Mutex<Option<(u64, [u8; 32])>>>,
+    plain: Arc<Mutex<Option<Written>>>,
 }
 
 impl<E> Sealed<E> {
-    /// Returns length and SHA-256 of the plain bytes, or `None` until `bytes` has ended without an error.
+    /// Returns length and hash of the plain bytes, or `None` until `bytes` has ended without an error.
     pub fn plain(&self) -> impl Fn() -> Option<(u64, [u8; 32])> + Send + 'static {
         let plain = self.plain.clone();
-        move || *plain.lock().unwrap_or_else(PoisonError::into_inner)
+        move || plain.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(|plain| (plain.len, plain.hash))
+    }
+
+    /// The same with all that the chosen hash computes.
+    pub fn content(&self) -> impl Fn() -> Option<Written> + Send + 'static {
+        let plain = self.plain.clone();
+        move || plain.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
-/// Compresses a stream, if useful, and encrypts it for the recipients `to`, if there are any.
+/// Compresses a stream, if useful, and encrypts it for the recipients `to`, if there are any. Computes its SHA-256.
 ///
 /// Reads the beginning of the stream to decide about compression.
 ///
 /// # Errors
 /// [`ErrorKind::Encryption`] and errors of the stream.
 pub async fn seal<S, E>(plain: S, to: &Recipients, compress: Compress) -> Result<Sealed<E>, E>
+where
+    S: Stream<Item = Result<Bytes, E>> + Send + 'static,
+    E: From<Error> + Send + 'static,
+{
+    seal_hashed(plain, to, compress, Some(Hash::Sha256)).await
+}
+
+/// Like [`seal`], with a choice of hash. Without one, the hash of the plain bytes is zeros.
+///
+/// # Errors
+/// See [`seal`].
+pub async fn seal_hashed<S, E>(
+    plain: S,
+    to: &Recipients,
+    compress: Compress,
+    hash: Option<Hash>,
+) -> Result<Sealed<E>, E>
 where
     S: Stream<Item = Result<Bytes, E>> + Send + 'static,
     E: From<Error> + Send + 'static,
@@ -59,10 +84,11 @@ where
         }
     }
     let encoding = Encoding { zstd: compress == Compress::IfItPays && pays(&sample), age: !to.is_empty() };
-    let encoder = Some(Encoder { layers: Layers::new(encoding, to)?, hash: sha2::Sha256::new(), len: 0 });
+    let hash = hash.map_or_else(Hasher::without_hash, Hash::hasher);
+    let encoder = Some(Encoder { layers: Layers::new(encoding, to)?, hash });
     let digest = Arc::new(Mutex::new(None));
     let plain = futures::stream::iter([Ok(sample.freeze())]).chain(plain).boxed();
-    let state = State { plain, encoder, digest: digest.clone() };
+    let state = State { plain, encoder, digest: digest.clone(), buffers: PartBuffers::for_blocks() };
     let bytes = futures::stream::try_unfold(state, State::step).boxed();
     Ok(Sealed { encoding, bytes, plain: digest })
 }
@@ -77,8 +103,9 @@ struct State<E> {
     plain: BoxStream<'static, Result<Bytes, E>>,
     /// `None` after the last block.
     encoder: Option<Encoder>,
-    /// Length and SHA-256 of the plain bytes, once all were read.
-    digest: Arc<Mutex<Option<(u64, [u8; 32])>>>,
+    /// Length and hash of the plain bytes, once all were read.
+    digest: Arc<Mutex<Option<Written>>>,
+    buffers: PartBuffers,
 }
 
 impl<E: From<Error> + Send + 'static> State<E> {
@@ -106,15 +133,15 @@ impl<E: From<Error> + Send + 'static> State<E> {
             }
 
             let stored = if len >= SEAL_BLOCK_BYTES {
-                self.encoder.insert(encoder).layers.output().take()
+                self.encoder.insert(encoder).layers.output().take(self.buffers.take(0))
             } else {
                 let rest = encoder.layers.finish().map_err(failed)?;
-                let digest = (encoder.len, encoder.hash.finalize().into());
-                *self.digest.lock().unwrap_or_else(PoisonError::into_inner) = Some(digest);
+                *self.digest.lock().unwrap_or_else(PoisonError::into_inner) = Some(encoder.hash.finish());
                 rest
             };
             if !stored.is_empty() {
-                return Ok(Some((stored.into(), self)));
+                let stored = self.buffers.lend(stored);
+                return Ok(Some((stored, self)));
             }
         }
         Ok(None)
@@ -128,14 +155,12 @@ pub(super) fn failed(why: impl std::fmt::Display) -> Error {
 /// Hashes and encodes plain bytes.
 struct Encoder {
     layers: Layers,
-    hash: sha2::Sha256,
-    len: u64,
+    hash: Hasher,
 }
 
 impl Encoder {
     fn push(&mut self, block: &[Bytes]) -> io::Result<()> {
         for piece in block {
-            self.len += piece.len() as u64;
             self.hash.update(piece);
             match &mut self.layers {
                 Layers::Plain(output) => output.write_all(piece)?,
@@ -190,10 +215,11 @@ enum Output {
 }
 
 impl Output {
-    fn take(&mut self) -> Vec<u8> {
+    /// Removes them, and continues in the empty buffer `next`.
+    fn take(&mut self, next: Vec<u8>) -> Vec<u8> {
         match self {
-            Self::Clear(bytes) => std::mem::take(bytes),
-            Self::Age(chunks) => chunks.take(),
+            Self::Clear(bytes) => std::mem::replace(bytes, next),
+            Self::Age(chunks) => chunks.take(next),
         }
     }
 }
