@@ -78,7 +78,7 @@ fn heavy_store_and_backup_of_the_earlier_release_are_upgraded() -> Result<()> {
     machine.run("etcdctl put after upgrade")?;
     machine.start_backup()?;
     machine.run(&page.block("Check the result")?)?;
-    machine.run(&page.block("## Archive format 2")?)?;
+    machine.run(&page.block("## Archive formats")?)?;
     machine.run("etcdctl put after migration")?;
     machine.wait_for_backup()?;
     machine.run(&page.block("Check the result")?).map(drop)

@@ -101,12 +101,7 @@ impl std::str::FromStr for Sha256 {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
-        let mut hash = [0; 32];
-        let has_form = text.len() == 2 * hash.len() && !has_byte(text, |byte| byte.is_ascii_uppercase());
-        if !has_form || hex_simd::decode(text.as_bytes(), hex_simd::Out::from_slice(&mut hash)).is_err() {
-            return Err(Error::invalid_text("a sha256", &shorten(text), "not 64 lower-case hex digits"));
-        }
-        Ok(Self(hash))
+        parse_hash("a sha256", text).map(Self)
     }
 }
 
@@ -116,6 +111,40 @@ impl TryFrom<String> for Sha256 {
     fn try_from(text: String) -> Result<Self, Error> {
         text.parse()
     }
+}
+
+/// A BLAKE3 hash; serialized like [`Sha256`].
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Blake3(pub [u8; 32]);
+
+impl fmt::Debug for Blake3 {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&String::from(*self))
+    }
+}
+
+impl From<Blake3> for String {
+    fn from(hash: Blake3) -> Self {
+        hex(&hash.0)
+    }
+}
+
+impl TryFrom<String> for Blake3 {
+    type Error = Error;
+
+    fn try_from(text: String) -> Result<Self, Error> {
+        parse_hash("a blake3", &text).map(Self)
+    }
+}
+
+fn parse_hash(what: &'static str, text: &str) -> Result<[u8; 32], Error> {
+    let mut hash = [0; 32];
+    let has_form = text.len() == 2 * hash.len() && !has_byte(text, |byte| byte.is_ascii_uppercase());
+    if !has_form || hex_simd::decode(text.as_bytes(), hex_simd::Out::from_slice(&mut hash)).is_err() {
+        return Err(Error::invalid_text(what, &shorten(text), "not 64 lower-case hex digits"));
+    }
+    Ok(hash)
 }
 
 /// Declares a string newtype that is validated whenever it is created or deserialized.

@@ -26,8 +26,9 @@ pub use self::parts::{Part, PartList, split_into_parts};
 pub use self::table::{Index, apply_line};
 use crate::{
     Error, ErrorKind,
-    ids::{LivedMillis, Revision, Sha256, SourcePath, TimelineId},
-    limits::{FIRST_INDEX_FORMAT, INDEX_FORMAT},
+    hash::{FileHash, HashKind},
+    ids::{LivedMillis, Revision, SourcePath, TimelineId},
+    limits::{FIRST_INDEX_FORMAT, INDEX_FORMAT, VERSIONED_INDEX_FORMAT},
     names::{self, Version},
     record::Stored,
 };
@@ -40,11 +41,12 @@ pub struct Entry {
     /// Its size at the source in bytes.
     pub len: u64,
     /// Hash of its content at the source.
-    pub sha256: Sha256,
-    /// CRC-32C of the same, which is quicker to check. Absent for small objects, and from some writers.
+    #[serde(flatten)]
+    pub hash: FileHash,
+    /// CRC-32C of the same, for earlier releases. Absent for small objects, beside a BLAKE3, and from some writers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub crc32c: Option<u32>,
-    /// Hashes of the blocks of the same, to verify a part of it. Absent like the CRC.
+    /// Hashes of the blocks of the same, to verify a part of it. Absent for small objects, and from some writers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocks: Option<Blocks>,
     /// The file in the archive.
@@ -110,6 +112,22 @@ impl Line {
         }
     }
 
+    /// The lowest format of an index file that may have it.
+    fn format(&self) -> u32 {
+        let hash = match self {
+            Self::Mirrored(entry) => Some(entry.hash),
+            Self::Removed { stored, .. } => stored.as_ref().map(|stored| stored.hash),
+            Self::Used { .. } | Self::Released { .. } => None,
+        };
+        if hash.is_some_and(|hash| hash.kind() == HashKind::Blake3) {
+            INDEX_FORMAT
+        } else if self.version().is_some() {
+            VERSIONED_INDEX_FORMAT
+        } else {
+            FIRST_INDEX_FORMAT
+        }
+    }
+
     fn version(&self) -> Option<Version> {
         match self {
             Self::Mirrored(entry) => entry.version(),
@@ -130,15 +148,15 @@ struct Header {
 }
 
 impl Header {
-    fn of(has_versions: bool) -> Self {
-        Self { index: if has_versions { INDEX_FORMAT } else { FIRST_INDEX_FORMAT } }
+    fn of(line_formats: impl Iterator<Item = u32>) -> Self {
+        Self { index: line_formats.max().unwrap_or(FIRST_INDEX_FORMAT) }
     }
 }
 
 /// Encodes sorted lines as one index file, in small portions. `lines` is called twice.
 pub fn encode_sorted<I: Iterator<Item = Line>>(lines: impl Fn() -> I) -> impl Iterator<Item = Vec<u8>> {
     let mut header = Vec::new();
-    write_line(&mut header, &Header::of(lines().any(|line| line.version().is_some())));
+    write_line(&mut header, &Header::of(lines().map(|line| line.format())));
 
     let mut lines = lines();
     let portions = std::iter::from_fn(move || {
@@ -158,7 +176,7 @@ pub fn encode_piece(lines: &[Line]) -> Vec<u8> {
     let mut sorted: Vec<&Line> = lines.iter().collect();
     sorted.sort_by_key(|line| line.source());
     let mut bytes = Vec::new();
-    write_line(&mut bytes, &Header::of(lines.iter().any(|line| line.version().is_some())));
+    write_line(&mut bytes, &Header::of(lines.iter().map(Line::format)));
     for line in sorted {
         write_line(&mut bytes, line);
     }

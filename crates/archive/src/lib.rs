@@ -14,6 +14,7 @@ pub mod catalog;
 pub mod codec;
 pub mod encryption;
 mod error;
+mod hash;
 pub mod holds;
 pub mod ids;
 pub mod index;
@@ -42,6 +43,7 @@ pub use self::{
     catalog::{Catalog, Damage, Draft, Fault, Reading, Start, Timeline},
     encryption::KeysNeeded,
     error::{Error, ErrorKind},
+    hash::{FileHash, FileHasher, HashKind},
     ids::{ArchiveId, LivedMillis, Revision, Seq, Sha256, SourcePath, StoredPath, TimelineId, UnixMillis, WriterId},
     index::{Entry, Index, Line, ReferencedRange},
     installations::{Archived, Installation, Installations},

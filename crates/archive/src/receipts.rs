@@ -11,6 +11,7 @@ use crate::{
     codec,
     ids::{Sha256, StoredPath},
     index::Entry,
+    limits::{BLAKE3_FORMAT, FIRST_RECEIPT_FORMAT},
     names,
     shard::Shard,
 };
@@ -65,7 +66,9 @@ pub struct ReceiptName {
 impl Receipt {
     /// Its file, before compression.
     pub fn encode(&self) -> Vec<u8> {
-        codec::encode_state(crate::limits::FORMAT, self)
+        let is_readable = |copy: &ShardCopy| copy.entry.hash.kind().is_allowed_in(FIRST_RECEIPT_FORMAT);
+        let format = if self.copies.iter().all(is_readable) { FIRST_RECEIPT_FORMAT } else { BLAKE3_FORMAT };
+        codec::encode_state(format, self)
     }
 
     /// Decodes a file.

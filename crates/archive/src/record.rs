@@ -30,6 +30,7 @@ pub use self::rows::{
     UnseenRows,
 };
 pub use self::write_check::{CheckState, CheckedWrites, MissingWrites, NamedPoint, WriteCheck};
+use crate::hash::FileHash;
 use crate::holds::{Held, Released};
 use crate::ids::{ArchiveId, Revision, Seq, Sha256, SourcePath, StoredPath, TimelineId, UnixMillis, WriterId};
 use crate::keys::KeysChanged;
@@ -184,8 +185,9 @@ pub struct Stored {
     pub path: StoredPath,
     /// Stored length in bytes.
     pub len: u64,
-    /// Hash of the stored bytes, so that verification needs no decryption key.
-    pub sha256: Sha256,
+    /// Hash of the stored bytes, so that verification needs no decryption key. Only an object may have a BLAKE3.
+    #[serde(flatten)]
+    pub hash: FileHash,
     /// End of the object lock, if the store enforces one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub locked_until_ms: Option<UnixMillis>,

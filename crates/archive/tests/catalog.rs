@@ -234,7 +234,7 @@ fn a_newer_version_is_refused_with_a_message() {
     let mut archive = Archive::open();
     archive.full(10);
     let text = String::from_utf8(archive.files["catalog/000000000002.json"].clone()).unwrap();
-    for (old, new) in [("\"full_taken\"", "\"full_folded\""), ("{\"v\":2,", "{\"v\":3,")] {
+    for (old, new) in [("\"full_taken\"", "\"full_folded\""), ("{\"v\":3,", "{\"v\":4,")] {
         assert!(text.contains(old), "{text}");
         archive.put_reframed(2, &text.replace(old, new));
         let error = archive.load(None).unwrap_err();
@@ -242,7 +242,7 @@ fn a_newer_version_is_refused_with_a_message() {
         assert!(error.to_string().contains("newer version"), "{error}");
     }
     // Unknown fields are ignored.
-    archive.put_reframed(2, &text.replace("{\"v\":2,", "{\"v\":2,\"mood\":\"fine\","));
+    archive.put_reframed(2, &text.replace("{\"v\":3,", "{\"v\":3,\"mood\":\"fine\","));
     assert_eq!(archive.load(None).unwrap().damage, []);
 }
 

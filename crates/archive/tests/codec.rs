@@ -47,7 +47,7 @@ fn stored() -> impl Strategy<Value = Stored> {
     (path, any::<u64>(), sha(), option::of(any::<i64>())).prop_map(|(path, len, sha256, locked)| Stored {
         path: StoredPath::new(path.join("/")).unwrap(),
         len,
-        sha256,
+        hash: sha256.into(),
         locked_until_ms: locked.map(UnixMillis),
     })
 }

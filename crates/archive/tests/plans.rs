@@ -30,7 +30,7 @@ fn entry(source: &str, len: u64, uses: &[(i64, Option<i64>)]) -> Entry {
     };
     let uses = uses.iter().map(one).collect();
     Entry {
-        sha256: hash(source.as_str()),
+        hash: hash(source.as_str()).into(),
         source,
         len,
         crc32c: None,
@@ -237,12 +237,30 @@ fn only_a_piece_with_several_contents_of_a_path_is_of_the_new_format() {
 }
 
 #[test]
+fn a_blake3_is_stored_under_its_own_name_and_raises_the_format_of_its_index_file() {
+    let old = entry("files/a", 1, &[]);
+    let hash = eyrie_archive::HashKind::Blake3.of(b"content");
+    let mut new = entry("files/b", 1, &[]);
+    (new.hash, new.stored.hash) = (hash, hash);
+    let removal = Line::Removed { source: new.source.clone(), stored: Some(new.stored.clone()) };
+
+    for (line, count) in [(Line::Mirrored(new), 2), (removal, 1)] {
+        let lines = vec![Line::Mirrored(old.clone()), line];
+        let text = String::from_utf8(encode_piece(&lines)).unwrap();
+        assert!(text.starts_with("{\"index\":3}\n"), "{text}");
+        assert_eq!(text.matches(&format!("\"blake3\":\"{hash}\"")).count(), count, "{text}");
+        assert_eq!(text.matches("\"sha256\"").count(), 2, "{text}");
+        assert_eq!(decode_piece(text.as_bytes()).unwrap(), lines);
+    }
+}
+
+#[test]
 fn a_piece_that_is_not_what_was_written_is_refused() {
     let good = encode_piece(&[Line::Mirrored(entry("files/b", 1, &[])), Line::Mirrored(entry("files/a", 1, &[]))]);
     assert_eq!(decode_piece(&good).unwrap().len(), 2);
     let text = String::from_utf8(good).unwrap();
     let refused = |text: &str| decode_piece(text.as_bytes()).unwrap_err().to_string();
-    assert!(refused(&text.replace("{\"index\":1}", "{\"index\":3}")).contains("newer version"));
+    assert!(refused(&text.replace("{\"index\":1}", "{\"index\":4}")).contains("newer version"));
     assert!(refused(text.trim_end()).contains("end of the file is missing"));
     assert!(refused(&text.replace("files/b", "../../etc/passwd")).contains("not a source path"));
     assert!(

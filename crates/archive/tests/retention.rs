@@ -170,7 +170,7 @@ fn a_list_computed_for_other_revisions_frees_nothing() {
     let entry = Entry {
         source,
         len: 1,
-        sha256: hash("a"),
+        hash: hash("a").into(),
         crc32c: None,
         blocks: None,
         stored,

@@ -369,7 +369,7 @@ pub(crate) const CHECKSUMMED_LEN_MIN: u64 = 256 << 10;
 pub(crate) const BLOCKS_WANTED: u64 = 16;
 /// Smallest block, and the unit of larger ones: it takes about as long as the request for it.
 pub(crate) const BLOCK_LEN_MIN: u64 = 1 << 20;
-/// Largest block. Each download holds one in memory until it is verified.
+/// Largest block, and a power of two. Each download holds one in memory until it is verified.
 pub(crate) const BLOCK_LEN_MAX: u64 = 8 << 20;
 /// Encrypted objects whose keys `open` keeps, so that a further block costs one request.
 pub(crate) const CHUNK_KEYS_KEPT: usize = 256;

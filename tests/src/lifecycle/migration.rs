@@ -28,7 +28,7 @@ impl World {
         let complete = self.oracle.listing.points_with(Claim::Complete);
         let outcome = self.shell.run("backup migrate --config eyrie.yaml")?;
         require!(outcome.code == 0, "migrate fails", "{}", outcome.summary);
-        require!(self.newest_record().contains("\"v\":2"), "migrate has no effect", "{}", outcome.summary);
+        require!(self.newest_record().contains("\"v\":3"), "migrate has no effect", "{}", outcome.summary);
         self.has_format_1 = false;
 
         self.refresh_listing()?;

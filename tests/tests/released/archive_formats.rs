@@ -1,8 +1,8 @@
-//! Archives of format 1 work before and after `backup migrate`, and the earlier release refuses format 2. The fixture of
-//! format 2 is written by:
+//! Archives of earlier formats work before and after `backup migrate`, and the earlier release refuses the newest one.
+//! The fixture of the newest format is written by:
 //!
 //! ```sh
-//! EYRIE_BLESS=1 scripts/test the_fixture_of_format_2
+//! EYRIE_BLESS=1 scripts/test the_fixture_of_format_3
 //! ```
 
 use std::collections::BTreeMap;
@@ -16,14 +16,13 @@ use eyrie_tests::backup::Backup;
 use eyrie_tests::binaries::{Program, source_dir};
 use eyrie_tests::files::files;
 use eyrie_tests::place::{Place, wait_until};
-use eyrie_tests::small_milvus::SmallMilvus;
+use eyrie_tests::small_milvus::{FLUSHED, SmallMilvus, log_name};
 use eyrie_tests::store::bounded;
 use serde_json::Value;
 
 use super::{FILES, Known, PATIENCE, newest, releases, start, tar, text};
 use crate::replicas::{Agent, agent_settings, keygen, restore};
 
-const FIXTURE: &str = "released/archive-2.tar.zst";
 /// Segments of two objects each, so that the objects are packed.
 const FIXTURE_SEGMENTS: u64 = 60;
 
@@ -33,10 +32,10 @@ fn released_archives_work_before_and_after_their_migration() -> Result<()> {
 }
 
 #[test]
-fn heavy_the_earlier_release_uses_format_1_and_refuses_format_2_by_name() -> Result<()> {
+fn heavy_the_earlier_release_uses_format_1_and_refuses_format_3_by_name() -> Result<()> {
     let milvus = SmallMilvus::start()?;
     milvus.flush(1)?;
-    create_in_format_1(&milvus, "")?;
+    create_in_format(&milvus, 1, "")?;
     milvus.flush(2)?;
     for line in ["take", "verify --read-data"] {
         let (code, said) = run_earlier(&milvus, line)?;
@@ -51,7 +50,7 @@ fn heavy_the_earlier_release_uses_format_1_and_refuses_format_2_by_name() -> Res
     let writers = ["take", "take --take-over --accept-damage", "tail", "verify --repair", "expire", "drill"];
     for line in readers.into_iter().chain(writers).chain([restore_line]) {
         let (code, said) = run_earlier(&milvus, line)?;
-        ensure!(code > 0 && said.contains("format 2; this version supports up to 1"), "{line}: {code}: {said}");
+        ensure!(code > 0 && said.contains("format 3; this version supports up to 1"), "{line}: {code}: {said}");
     }
     ensure!(files(&milvus.path("archive"))? == before, "the earlier release has changed the archive");
     restore(&milvus, "--at latest", &[1, 2])
@@ -62,7 +61,7 @@ fn a_running_agent_migrates_its_archive_and_its_replica() -> Result<()> {
     let milvus = SmallMilvus::start()?;
     milvus.flush(1)?;
     let replica = format!("replicas: [{{name: near, every: 1s, archive: {}}}]", milvus.path("replica").display());
-    create_in_format_1(&milvus, &format!("{replica}\n{}", agent_settings()?.1))?;
+    create_in_format(&milvus, 1, &format!("{replica}\n{}", agent_settings()?.1))?;
     let list = |flags: &str| -> Value {
         let listed = milvus.backup(&format!("list -w json {flags}"));
         listed.ok().and_then(|listed| serde_json::from_str(&listed.stdout).ok()).unwrap_or_default()
@@ -74,13 +73,13 @@ fn a_running_agent_migrates_its_archive_and_its_replica() -> Result<()> {
     let plan = milvus.backup_ok("migrate --dry-run")?;
     ensure!(plan.contains("cannot be undone") && plan.contains("near") && list("")["format"] == 1, "{plan}");
     milvus.backup_ok("migrate")?;
-    ensure!(list("")["format"] == 2 && list("")["writer"] == writer, "the agent was replaced");
+    ensure!(list("")["format"] == 3 && list("")["writer"] == writer, "the agent was replaced");
     ensure!(milvus.backup_ok("migrate")?.contains("already"));
 
     milvus.flush(2)?;
     let revision = milvus.store.revision()?;
     ensure!(wait_until(PATIENCE, || list("--replica near")["protection"]["restorable"]["revision"] == revision));
-    ensure!(list("--replica near")["format"] == 2);
+    ensure!(list("--replica near")["format"] == 3);
     restore(&milvus, "--replica near --at latest", &[1, 2])
 }
 
@@ -102,16 +101,78 @@ fn heavy_a_running_earlier_release_is_not_migrated() -> Result<()> {
 
 #[test]
 fn the_fixture_of_format_2_is_restored_and_continued() -> Result<()> {
-    let fixture = source_dir().join(FIXTURE);
+    use_fixture(&source_dir().join("released/archive-2.tar.zst"), 2)
+}
+
+#[test]
+fn the_fixture_of_format_3_is_restored_and_continued() -> Result<()> {
+    let fixture = source_dir().join("released/archive-3.tar.zst");
     if std::env::var_os("EYRIE_BLESS").is_some() {
         write_fixture(&fixture)?;
     }
+    use_fixture(&fixture, 3)
+}
+
+#[test]
+fn objects_with_hashes_of_both_kinds_are_verified_repaired_and_restored() -> Result<()> {
+    for is_encrypted in [false, true] {
+        let milvus = SmallMilvus::start()?;
+        let recipients = if is_encrypted { format!("recipients: [{}]", keygen(&milvus)?) } else { String::new() };
+        let point = if is_encrypted { "--identity key --at latest" } else { "--at latest" };
+        milvus.configure(&recipients)?;
+        flush_large(&milvus, 1)?;
+        create_in_format(&milvus, 2, &recipients)?;
+        milvus.backup_ok("migrate")?;
+        flush_large(&milvus, 2)?;
+        milvus.backup_ok("take")?;
+        ensure!(count_hashes(&milvus, point)? == [2, 2]);
+        milvus.backup_ok("verify --read-data")?;
+        restore(&milvus, point, &[1, 2])?;
+
+        let objects = files(&milvus.path("archive/objects"))?;
+        ensure!(objects.len() == 4, "an object was copied again: {:?}", objects.keys());
+        for (name, mut bytes) in objects {
+            let middle = bytes.len() / 2;
+            bytes[middle] ^= 1;
+            fs::write(milvus.path("archive/objects").join(name), bytes)?;
+        }
+        let refused = milvus.backup(&format!("restore {point} --data-dir refused --to-bucket ./refused-objects"))?;
+        ensure!(refused.code != 0, "{refused:?}");
+        let damaged = milvus.backup("verify --read-data")?;
+        ensure!(damaged.code != 0 && damaged.text.contains("its BLAKE3 is"), "{damaged:?}");
+
+        milvus.backup("verify --read-data --repair")?;
+        milvus.backup_ok("verify --read-data")?;
+        ensure!(count_hashes(&milvus, point)? == [2, 2]);
+        restore(&milvus, point, &[1, 2])?;
+    }
+    Ok(())
+}
+
+/// A segment with an object that is copied through memory, and one that is streamed.
+fn flush_large(milvus: &SmallMilvus, segment: u64) -> Result<()> {
+    for (log, lines) in [(1000, 20_000), (1001, 250_000)] {
+        milvus.write_object(&log_name(segment, log), format!("rows of {segment}, log {log}\n").repeat(lines))?;
+    }
+    milvus.put_segment(segment, FLUSHED)
+}
+
+/// How many objects of a point in time have a SHA-256, and how many a BLAKE3.
+fn count_hashes(milvus: &SmallMilvus, point: &str) -> Result<[usize; 2]> {
+    let listed = milvus.backup_ok(&format!("ls -w json {point}"))?;
+    let events: Vec<Value> = listed.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
+    Ok(["sha256", "blake3"].map(|kind| events.iter().filter(|event| event[kind].is_string()).count()))
+}
+
+fn use_fixture(fixture: &Path, format: u32) -> Result<()> {
     let milvus = SmallMilvus::start()?;
-    eyrie_tests::files::unpack(&fixture, &milvus.path(""))?;
+    eyrie_tests::files::unpack(fixture, &milvus.path(""))?;
     let recipient = fs::read_to_string(milvus.path("recipient"))?;
     milvus.configure(&format!("recipients: [{recipient}]"))?;
     let segments: Vec<u64> = (1..=FIXTURE_SEGMENTS + 1).collect();
 
+    let blake3_count = if format == 3 { 2 } else { 0 };
+    ensure!(count_hashes(&milvus, "--identity key --at latest")?[1] == blake3_count);
     milvus.backup_ok("verify --read-data")?;
     restore(&milvus, "--identity key --at first", &segments[..segments.len() - 1])?;
     restore(&milvus, "--identity key --at latest", &segments)?;
@@ -121,17 +182,19 @@ fn the_fixture_of_format_2_is_restored_and_continued() -> Result<()> {
     // another store, so a new timeline
     milvus.flush(1)?;
     milvus.backup_ok("take --take-over")?;
+    ensure!(serde_json::from_str::<Value>(&milvus.backup("list -w json")?.stdout)?["format"] == format);
     restore(&milvus, "--identity key --at latest", &[1])?;
     restore(&milvus, "--identity key --timeline 1 --at latest", &segments)
 }
 
-/// An encrypted archive with packs, a hold, and segments in files and in records.
+/// An encrypted archive with packs, two large objects, a hold, and segments in files and in records.
 fn write_fixture(to: &Path) -> Result<()> {
     let milvus = SmallMilvus::start()?;
     let recipient = keygen(&milvus)?;
     fs::write(milvus.path("recipient"), &recipient)?;
     milvus.configure(&format!("recipients: [{recipient}]\ntail: {{segment-age-ms: 50}}"))?;
-    (1..=FIXTURE_SEGMENTS).try_for_each(|segment| milvus.flush(segment))?;
+    (1..FIXTURE_SEGMENTS).try_for_each(|segment| milvus.flush(segment))?;
+    flush_large(&milvus, FIXTURE_SEGMENTS)?;
     milvus.backup_ok("take")?;
     milvus.backup_ok("hold first")?;
 
@@ -150,10 +213,10 @@ fn write_fixture(to: &Path) -> Result<()> {
     tar(&["-I", "zstd -19", "-cf", text(to), "-C", text(&milvus.path("")), "archive", "bucket", "key", "recipient"])
 }
 
-/// Takes a first backup in format 1, and leaves a configuration with these further lines.
-fn create_in_format_1(milvus: &SmallMilvus, more: &str) -> Result<()> {
+/// Takes a first backup in this format, and leaves a configuration with these further lines.
+fn create_in_format(milvus: &SmallMilvus, format: u32, more: &str) -> Result<()> {
     let (config, archive) = (milvus.path("eyrie.yaml"), milvus.path("archive"));
-    let with_format = format!("archive: {{url: {}, format: 1}}", archive.display());
+    let with_format = format!("archive: {{url: {}, format: {format}}}", archive.display());
     fs::write(&config, fs::read_to_string(&config)?.replace(&format!("archive: {}", archive.display()), &with_format))?;
     milvus.backup_ok("take")?;
     milvus.configure(more)
@@ -186,7 +249,7 @@ fn use_and_migrate(file: &Path) -> Result<()> {
     backup(&["restore", "--objects-only", "--to-bucket", text(&objects)])?;
     let store = start(root.path(), &dir.join("store"), &place)?;
     let (first, mut restored) = (known.revision.to_string(), Vec::new());
-    for format in [1, 2] {
+    for format in [1, 3] {
         let name = format!("format-{format}");
         store.etcdctl_ok(&["put", &name, "x"])?;
         backup(&["take"])?;

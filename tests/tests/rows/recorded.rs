@@ -163,7 +163,7 @@ fn heavy_an_archive_of_an_earlier_release_that_did_not_know_one_key_is_complete(
     ensure!(said.contains("meta/idTimestamp"), "{said}");
 
     let restore = "restore -v --data-dir restored --to-bucket ./objects";
-    ensure!(scene.backup(restore)?.contains("objects exist with the correct size and SHA-256"));
+    ensure!(scene.backup(restore)?.contains("objects exist with the correct size and hash"));
     scene.backup("take")?;
     ensure!(!scene.backup("list")?.contains("idTimestamp"));
     Ok(())

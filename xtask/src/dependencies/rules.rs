@@ -83,6 +83,7 @@ pub(super) const RULES: &[Rule] = &[
         package: "eyrie-archive",
         may_use: &[
             "base64",
+            "blake3",
             "eyrie-basics",
             "eyrie-paged",
             "eyrie-text",

@@ -18,7 +18,7 @@ pub use self::closing::Closing;
 use super::{Catalog, Fault, TailPiece, parse_segment_name};
 use crate::{
     codec,
-    ids::{Revision, Seq, Sha256, StoredPath, TimelineId, UnixMillis},
+    ids::{Revision, Seq, StoredPath, TimelineId, UnixMillis},
     names,
     record::{HistoryClosed, HistorySummary, RecordBody, Stored},
     resolve::{PointInTime, RestoreRequest, Scope},
@@ -197,7 +197,7 @@ impl Catalog {
 
     fn load_entries(&mut self, closed: &HistoryClosed, content: Option<&[u8]>) -> Result<(), String> {
         let content = content.ok_or("it is missing")?;
-        if Sha256::of(content) != closed.file().sha256 {
+        if !closed.file().hash.matches(content) {
             return Err("checksum mismatch".into());
         }
         let line = self.timelines.get_mut(&closed.timeline).ok_or("its timeline does not exist")?;

@@ -2,7 +2,7 @@
 
 use super::{Catalog, Fault, TailPiece};
 use crate::{
-    ids::{Sha256, StoredPath},
+    ids::StoredPath,
     record::{Inline, Segment, Stored, TailCut, TailStored},
 };
 
@@ -20,7 +20,7 @@ impl Catalog {
         if (inline.is_some() || cut.rows.is_some()) && !self.is_format_2() {
             return Err(Fault::InvalidValues("in format 1, a record contains neither a segment nor a mark"));
         }
-        let differs = |bytes: &[u8]| bytes.len() as u64 != stored.len || Sha256::of(bytes) != stored.sha256;
+        let differs = |bytes: &[u8]| bytes.len() as u64 != stored.len || !stored.hash.matches(bytes);
         if inline.as_ref().is_some_and(|inline| differs(inline.bytes())) {
             return Err(Fault::InvalidValues("an inline segment does not match its size and hash"));
         }

@@ -7,7 +7,7 @@ use super::replay::{decode_all, distrust, note_missing};
 use super::{Catalog, Damage, Start};
 use crate::{
     Error, ErrorKind, codec,
-    ids::{Seq, Sha256, StoredPath},
+    ids::{Seq, StoredPath},
     names,
     record::{Link, RecordBody},
 };
@@ -130,7 +130,7 @@ fn check_checkpoint(
     let RecordBody::Checkpoint(said) = record.what else { return Some("the record is not a checkpoint record".into()) };
     match files.get(&said.stored.path) {
         None => is_needed.then(|| "the checkpoint file is missing".into()),
-        Some(file) if file.len() as u64 != said.stored.len || Sha256::of(file) != said.stored.sha256 => {
+        Some(file) if file.len() as u64 != said.stored.len || !said.stored.hash.matches(file) => {
             Some("the checkpoint file does not match the size and hash in the record".into())
         }
         Some(_) => None,

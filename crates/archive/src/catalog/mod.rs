@@ -365,7 +365,7 @@ impl Catalog {
         let stored = Stored {
             path: names::checkpoint(self.head.seq.next()),
             len: bytes.len() as u64,
-            sha256: Sha256::of(bytes),
+            hash: Sha256::of(bytes).into(),
             locked_until_ms: None,
         };
         let history = self.history.closed_files().map(|file| file.path.clone()).collect();

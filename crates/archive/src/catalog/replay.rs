@@ -390,7 +390,7 @@ impl Catalog {
         let RecordBody::Checkpoint(checkpoint) = &record.what else {
             return Err("the record is not a checkpoint record".into());
         };
-        if file.len() as u64 != checkpoint.stored.len || Sha256::of(file) != checkpoint.stored.sha256 {
+        if file.len() as u64 != checkpoint.stored.len || !checkpoint.stored.hash.matches(file) {
             return Err("the checkpoint file does not match the size and hash in the record".into());
         }
         let mut state: Self = codec::decode_state(file).map_err(|error| error.to_string())?;

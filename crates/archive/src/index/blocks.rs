@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 pub struct Blocks {
     /// Size of a block in bytes. Only the last one may be shorter.
     pub len: u64,
-    /// For each block, the first [`Blocks::HASH_DIGITS`] hex digits of its BLAKE3.
+    /// For each block, the first [`Blocks::HASH_DIGITS`] hex digits of its BLAKE3. If the object's own hash is a
+    /// BLAKE3, they are those of the block's node in that tree.
     pub blake3: String,
 }
 

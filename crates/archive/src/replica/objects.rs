@@ -242,7 +242,7 @@ fn find_partners(theirs: &[&Entry], own: &[&Entry]) -> Vec<Option<usize>> {
 
     let mut partners = Vec::new();
     for entry in theirs {
-        let is_free = |at: &usize| own[*at].sha256 == entry.sha256 && !partners.contains(&Some(*at));
+        let is_free = |at: &usize| own[*at].hash == entry.hash && !partners.contains(&Some(*at));
         let partner = (0..own.len()).filter(is_free).find(|at| share_revision(entry, own[*at]));
         // the origin has expired the object and archived it again
         let again = || own.len().checked_sub(1).filter(|at| theirs.len() == 1 && is_free(at));

@@ -64,7 +64,7 @@ impl Coverage {
             Self::Structure => is_damaged,
             // files of a row log are as large as the objects, so a sample has only some of them
             Self::Sample { seed, .. } => {
-                !is_rows || is_damaged || (stored.sha256.0[0] ^ seed.to_le_bytes()[0]).is_multiple_of(ROWS_SAMPLED)
+                !is_rows || is_damaged || (stored.hash.bytes()[0] ^ seed.to_le_bytes()[0]).is_multiple_of(ROWS_SAMPLED)
             }
             Self::Data | Self::Shard(_) => true,
             Self::AfterShards(done) => is_damaged || seq > done.head || done.suspects(stored),

@@ -24,7 +24,7 @@ pub(crate) fn hash(text: &str) -> Sha256 {
 }
 
 pub(crate) fn stored(path: StoredPath) -> Stored {
-    Stored { len: 1000, sha256: hash(path.as_str()), path, locked_until_ms: None }
+    Stored { len: 1000, hash: hash(path.as_str()).into(), path, locked_until_ms: None }
 }
 
 pub(crate) fn plain() -> Plain {

@@ -169,7 +169,7 @@ impl RandomHistory {
             lines.push(Line::Mirrored(Entry {
                 source,
                 len: 7,
-                sha256: hash("7"),
+                hash: hash("7").into(),
                 crc32c: None,
                 blocks: None,
                 stored,

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
-use eyrie_archive::{Entry, Sha256};
+use eyrie_archive::{Entry, FileHash};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
 use futures::{StreamExt, TryStreamExt};
@@ -25,10 +25,10 @@ pub(super) enum Binlog {
 
 impl Binlog {
     /// Its size in bytes, and its checksum.
-    pub(super) fn content(&self) -> (u64, Sha256) {
+    pub(super) fn content(&self) -> (u64, FileHash) {
         match self {
-            Self::Archived(entry) => (entry.len, entry.sha256),
-            Self::Replayed(log) => (log.len, log.sha256),
+            Self::Archived(entry) => (entry.len, entry.hash),
+            Self::Replayed(log) => (log.len, log.sha256.into()),
         }
     }
 }
@@ -52,8 +52,8 @@ pub(super) async fn copy_binlogs(
     let (has_failed, index) = (Cell::new(false), &CurrentIndex::new(archive));
     let copies =
         futures::stream::iter(binlogs.iter().take_while(|_| !has_failed.get())).map(|(path, binlog)| async move {
-            let (len, sha256) = binlog.content();
-            let is_intact = existing.get(path) == Some(&len) && Sha256(folder.sha256(path).await?.1) == sha256;
+            let (len, hash) = binlog.content();
+            let is_intact = existing.get(path) == Some(&len) && folder.file_hash(path, hash.kind()).await?.1 == hash;
             if !is_intact {
                 if existing.contains_key(path) {
                     folder.delete(path).await?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::TimelineId;
+use eyrie_archive::{HashKind, TimelineId};
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::logical::BackupName;
 use eyrie_milvus::logical::manifest::{FailedCollection, Object};
@@ -159,8 +159,9 @@ impl PreparedExport {
         copied.map_err(advise_on_archive)?;
 
         let objects = binlogs.into_iter().map(|(path, binlog)| {
-            let (len, sha256) = binlog.content();
-            (path, Object { len, sha256: Some(sha256.to_string()), ..Object::default() })
+            let (len, hash) = binlog.content();
+            let (sha256, blake3) = (hash.hex_if(HashKind::Sha256), hash.hex_if(HashKind::Blake3));
+            (path, Object { len, sha256, blake3, ..Object::default() })
         });
         writer.finish(self.info(), objects.collect(), self.incomplete()).await.map_err(failed)
     }

@@ -229,7 +229,7 @@ impl Config {
 
     fn check_format(&self) -> Result<()> {
         if self.archive.format.is_some_and(|format| !(1..=eyrie_archive::limits::FORMAT).contains(&format)) {
-            return Err(invalid("`archive.format` must be 1 or 2"));
+            return Err(invalid("`archive.format` must be 1, 2 or 3"));
         }
         let replicas = self.replicas.iter().map(|replica| &replica.archive);
         let mut others = replicas.chain(self.milvus.iter().map(|milvus| &milvus.bucket));

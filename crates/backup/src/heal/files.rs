@@ -5,7 +5,7 @@ use std::fs::Permissions;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use eyrie_archive::{Entry, Sha256};
+use eyrie_archive::Entry;
 use eyrie_basics::UnixMillis;
 use eyrie_milvus::ObjectRef;
 use eyrie_object_storage::bucket::{BucketUrl, CopyCheck};
@@ -220,10 +220,10 @@ async fn compare(
     entry: Entry,
     reporter: &Reporter,
 ) -> Result<Option<(ObjectRef, u64)>> {
-    match milvus.bucket.sha256(&object.path).await {
+    match milvus.bucket.file_hash(&object.path, entry.hash.kind()).await {
         Ok((bytes, hash)) => {
             reporter.done(1, bytes);
-            Ok((Sha256(hash) != entry.sha256).then_some((object, bytes)))
+            Ok((hash != entry.hash).then_some((object, bytes)))
         }
         // collected since the check; otherwise the check after the repair finds it
         Err(error) if error.is_not_found() => Ok(None),

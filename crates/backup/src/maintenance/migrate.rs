@@ -10,8 +10,8 @@ use crate::Result;
 use crate::repository::Archive;
 use crate::repository::catalog::Writer;
 
-/// How a running backup of an earlier release responds to the record.
-const UNKNOWN_TO_WRITER: &str = "unknown variant `migrated`";
+/// How a running backup of an earlier release responds to the record, if it knows only format 1, or also later ones.
+const UNKNOWN_TO_WRITER: [&str; 2] = ["unknown variant `migrated`", "the archive cannot move to this format"];
 
 /// Writes the record, or has the running backup write it.
 ///
@@ -21,7 +21,7 @@ const UNKNOWN_TO_WRITER: &str = "unknown variant `migrated`";
 pub async fn migrate(archive: &Archive) -> Result<()> {
     let record = RecordBody::Migrated(Migrated { format: FORMAT });
     requests::record(archive, vec![record]).await.map_err(|mut error| {
-        if !error.cause.contains(UNKNOWN_TO_WRITER) {
+        if !UNKNOWN_TO_WRITER.iter().any(|words| error.cause.contains(words)) {
             return error;
         }
         error.kind = crate::ErrorKind::Request;

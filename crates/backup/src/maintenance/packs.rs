@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use eyrie_archive::names::{self, PackId};
 use eyrie_archive::record::Stored;
-use eyrie_archive::{Entry, Sha256};
+use eyrie_archive::{Entry, FileHash};
 use eyrie_object_storage::bucket::Bucket;
 
 use crate::Result;
@@ -37,7 +37,7 @@ pub(super) fn bytes_of<'a>(pack: &'a [u8], stored: &Stored) -> Option<&'a [u8]> 
 
 /// The same, if they have the recorded hash.
 pub(super) fn intact_bytes<'a>(pack: &'a [u8], stored: &Stored) -> Option<&'a [u8]> {
-    bytes_of(pack, stored).filter(|bytes| Sha256::of(bytes) == stored.sha256)
+    bytes_of(pack, stored).filter(|bytes| stored.hash.matches(bytes))
 }
 
 /// What is wrong with the table of contents of a pack that must have these objects.
@@ -55,11 +55,11 @@ pub(super) fn find_contents_damage<'a>(
 }
 
 /// What identifies these objects in a pack. Their names may have another version in a replica.
-pub(super) fn places(entries: &[Entry]) -> BTreeSet<(u64, Sha256)> {
+pub(super) fn places(entries: &[Entry]) -> BTreeSet<(u64, FileHash)> {
     entries.iter().map(|entry| place(&entry.stored)).collect()
 }
 
 /// See [`places`].
-pub(super) fn place(stored: &Stored) -> (u64, Sha256) {
-    (start_of(stored), stored.sha256)
+pub(super) fn place(stored: &Stored) -> (u64, FileHash) {
+    (start_of(stored), stored.hash)
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{RecordBody, Seq, Sha256, names};
+use eyrie_archive::{RecordBody, Seq, names};
 use eyrie_object_storage::bucket::Bucket;
 use futures::{StreamExt, TryStreamExt};
 
@@ -142,11 +142,13 @@ async fn await_repairs(archive: &Archive, from: &Bucket, mut seen: Seq, damaged:
 async fn without_content(archive: &Archive, from: &Bucket, objects: &[String]) -> Result<Vec<String>> {
     let index = read_index(&archive.bucket, &archive.read_catalog().await?.catalog).await?;
     let checks = objects.iter().map(async |object| {
-        let sha256 = match from.sha256(object).await {
-            Err(error) if error.is_not_found() => None,
-            hashed => Some(Sha256(hashed?.1)),
+        let is_there = match index.get(object) {
+            Some(entry) => match from.file_hash(object, entry.hash.kind()).await {
+                Err(error) if error.is_not_found() => false,
+                hashed => hashed?.1 == entry.hash,
+            },
+            None => false,
         };
-        let is_there = index.get(object).is_some_and(|entry| Some(entry.sha256) == sha256);
         Ok::<_, Error>((!is_there).then(|| object.clone()))
     });
     let results: Vec<Option<String>> = futures::stream::iter(checks).buffered(from.parallel()).try_collect().await?;

@@ -12,7 +12,7 @@ use eyrie_archive::names::PackId;
 use eyrie_archive::packs::pack_of;
 use eyrie_archive::record::ObjectsMirrored;
 use eyrie_archive::replica::{CopyCollector, FileCopy, ObjectCopies};
-use eyrie_archive::{Catalog, Entry, Index, RecordBody, Sha256, StoredPath, names};
+use eyrie_archive::{Catalog, Entry, FileHash, Index, RecordBody, StoredPath, names};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_object_storage::ids;
@@ -42,10 +42,10 @@ pub async fn repair_from(archive: &Archive, other: &Bucket, report: &Report) -> 
     }
 
     let theirs = Archive::without_pin(other.clone(), &archive.identities).read_catalog().await?.catalog;
-    let equal: BTreeMap<Sha256, &StoredPath> = theirs.metadata_files().map(|file| (file.sha256, &file.path)).collect();
+    let equal: BTreeMap<FileHash, &StoredPath> = theirs.metadata_files().map(|file| (file.hash, &file.path)).collect();
     let files = own.metadata_files().filter(|file| paths.contains(&file.path)).map(|file| {
         // a file that the other catalog no longer names may still exist
-        FileCopy { from: equal.get(&file.sha256).copied().unwrap_or(&file.path).clone(), to: file.clone() }
+        FileCopy { from: equal.get(&file.hash).copied().unwrap_or(&file.path).clone(), to: file.clone() }
     });
     let objects = plan_objects(&readable_index(bucket, &own).await?, &readable_index(other, &theirs).await?, &paths);
 
@@ -95,7 +95,7 @@ fn plan_objects(own: &Index, theirs: &Index, damaged: &PagedSet<StoredPath>) -> 
 
     let mut copies = CopyCollector::default();
     for entry in own.entries().filter(is_wanted) {
-        let equal = theirs.versions(&entry.source).find(|other| other.stored.sha256 == entry.stored.sha256);
+        let equal = theirs.versions(&entry.source).find(|other| other.stored.hash == entry.stored.hash);
         copies.add(equal.map_or_else(|| entry.stored.path.clone(), |other| other.stored.path), &entry);
     }
     copies.finish()

@@ -3,23 +3,21 @@
 //! No copy changes an existing file, which another writer may have recorded. A small object is created under its plain
 //! name if that is free; every other copy gets a name of its own.
 
-use std::sync::{Arc, Mutex, PoisonError};
-
 use bytes::Bytes;
 use eyrie_archive::index::Blocks;
 use eyrie_archive::names::{self, Encoding, Nonce, PackId, Packed, Version};
 use eyrie_archive::record::Stored;
-use eyrie_archive::{Entry, LivedMillis, ReferencedRange, Sha256, SourcePath};
+use eyrie_archive::{Entry, FileHash, HashKind, LivedMillis, ReferencedRange, SourcePath, StoredPath};
 use eyrie_milvus::file_ends::{END_LEN, FileEnd, is_zeroed, parse_log_path};
 use eyrie_milvus::rebuild::is_derived;
 use eyrie_object_storage as storage;
-use eyrie_object_storage::bucket::{BlockHasher, Bucket, ByteRange, CopyCheck, Created, Hash, Reading, crc32c_append};
-use eyrie_object_storage::crypto::{Compress, Recipients, seal};
+use eyrie_object_storage::bucket::{Bucket, ByteRange, CopyCheck, Created, Reading, Written};
+use eyrie_object_storage::crypto::{Compress, Recipients, seal_hashed};
 use eyrie_object_storage::ids;
 use futures::{StreamExt, TryStreamExt};
 
 use super::tracker::{Content, Miss, Wanted, What};
-use crate::limits::{CHECKSUMMED_LEN_MIN, DOCUMENT_BYTES_MAX, PACKED_LEN_MAX, SMALL_OBJECT_LEN_MAX};
+use crate::limits::{DOCUMENT_BYTES_MAX, PACKED_LEN_MAX, SMALL_OBJECT_LEN_MAX};
 use crate::repository::cut_files::examine_in_bucket;
 use crate::repository::download::{self, Check};
 use crate::repository::{blocks, upload};
@@ -30,16 +28,28 @@ use crate::{Error, ErrorKind};
 pub(super) struct Copied {
     pub(super) source: SourcePath,
     pub(super) len: u64,
-    pub(super) sha256: Sha256,
+    pub(super) hash: FileHash,
     crc32c: Option<u32>,
     blocks: Option<Blocks>,
     pub(super) stored: Stored,
 }
 
 impl Copied {
+    /// An object whose `content` was hashed with a function of this kind.
+    fn new(source: SourcePath, kind: HashKind, content: Written, stored: Stored) -> Self {
+        let Written { len, hash, crc32c, blocks } = content;
+        Self { source, len, hash: FileHash::new(kind, hash), crc32c, blocks, stored }
+    }
+
+    /// The same, if it is stored as it is under `path`.
+    fn unencoded(source: SourcePath, kind: HashKind, content: Written, path: StoredPath) -> Self {
+        let stored = Stored { path, len: content.len, hash: FileHash::new(kind, content.hash), locked_until_ms: None };
+        Self::new(source, kind, content, stored)
+    }
+
     /// The object of an index entry.
-    pub(super) fn of(Entry { source, len, sha256, crc32c, blocks, stored, .. }: Entry) -> Self {
-        Self { source, len, sha256, crc32c, blocks, stored }
+    pub(super) fn of(Entry { source, len, hash, crc32c, blocks, stored, .. }: Entry) -> Self {
+        Self { source, len, hash, crc32c, blocks, stored }
     }
 
     /// The same object in another place.
@@ -49,9 +59,8 @@ impl Copied {
 
     /// Its entry in the object index.
     pub(super) fn entry(&self, lived_ms: LivedMillis, uses: Vec<ReferencedRange>) -> Entry {
-        let Self { source, len, sha256, crc32c, blocks, stored } = self.clone();
-        let (crc32c, blocks) = if len >= CHECKSUMMED_LEN_MIN { (crc32c, blocks) } else { (None, None) };
-        Entry { source, len, sha256, crc32c, blocks, stored, lived_ms, uses }
+        let Self { source, len, hash, crc32c, blocks, stored } = self.clone();
+        Entry { source, len, hash, crc32c, blocks, stored, lived_ms, uses }
     }
 }
 
@@ -92,6 +101,8 @@ pub(super) struct Copier {
     pub(super) from: Bucket,
     pub(super) to: Bucket,
     pub(super) seal_to: Recipients,
+    /// The format of the archive, which decides the hashes of new objects.
+    pub(super) format: u32,
     /// Whether every copy gets a name of its own, since a replaced writer may still delete files.
     pub(super) avoids_plain_names: bool,
     /// Where the source has the one object that is copied, if that is not under its name.
@@ -105,7 +116,7 @@ impl Copier {
         if *what == What::Folder {
             return Ok(CopyResult { copied: self.copy_folder(path).await?, ..CopyResult::default() });
         }
-        let archived = before.as_ref().and_then(|before| before.sha256);
+        let archived = before.as_ref().and_then(|before| before.hash);
         let version = before.as_ref().map(|before| before.next);
 
         let mut reading = self.open(path).await?;
@@ -132,11 +143,10 @@ impl Copier {
             let bytes = download::joined(reading.bytes).await.map_err(|error| self.classify(path, error))?;
             let is_cut = is_examined && accept(FileEnd::examine(path, found_len, &bytes, &bytes))?;
             let document = is_document.then(|| bytes.clone());
-            let sha256 = Sha256::of(&bytes);
-            if archived == Some(sha256) {
+            if archived.is_some_and(|hash| hash.matches(&bytes)) {
                 return Ok(CopyResult { document, ..CopyResult::default() });
             }
-            let (copied, file) = self.encode(path, bytes, sha256, version).await?;
+            let (copied, file) = self.encode(path, bytes, version).await?;
             if small == SmallObjects::LeaveForPack && !is_document && !is_cut && fits_pack(&copied) {
                 return Ok(CopyResult { copied: vec![copied], document, unstored: Some(file), is_cut });
             }
@@ -145,16 +155,18 @@ impl Copier {
 
         let is_cut = is_examined && accept(self.examine(path, found_len).await?)?;
         let document = is_document.then(Bytes::new);
-        let reading = if archived.is_some() {
+        let reading = if let Some(archived) = archived {
             drop(reading);
-            if archived == Some(self.hash(path).await?) {
+            if self.has_hash(path, archived).await? {
                 return Ok(CopyResult { document, ..CopyResult::default() });
             }
             self.open(path).await?
         } else {
             reading
         };
-        Ok(CopyResult { copied: vec![self.stream(path, reading, version).await?], document, unstored: None, is_cut })
+        let kind = HashKind::for_object(self.format, reading.len);
+        let copied = self.stream(path, reading, version, kind).await?;
+        Ok(CopyResult { copied: vec![copied], document, unstored: None, is_cut })
     }
 
     /// An archived file of the stated size is trusted, so a log of zeros must not become one.
@@ -174,38 +186,32 @@ impl Copier {
         Ok(Reading { bytes: futures::stream::iter(parts).chain(reading.bytes).boxed(), ..reading })
     }
 
-    /// Copies an object again whose file in the archive is damaged. Accepts only the recorded content.
+    /// Copies an object again whose file in the archive is damaged. Accepts only the recorded content, and keeps
+    /// its kind of hash.
     pub(super) async fn repair(&self, path: &str, content: &Content) -> Result<Copied, CopyFault> {
         let other_content = CopyFault::Missed(Miss::OtherContent);
-        if self.hash(path).await? != content.sha256 {
+        if !self.has_hash(path, content.hash).await? {
             return Err(other_content);
         }
         let source = SourcePath::new(path).map_err(invalid_name)?;
         let damaged = content.stored.clone();
+        let kind = content.hash.kind();
         let reading = self.open(path).await?;
 
         // Encryption never gives the same bytes twice, so such a file can't take the place of the recorded one. Nor
         // can a part of a pack be replaced.
         let is_packed = names::packed_at(&damaged).is_some();
         if is_packed || !self.seal_to.is_empty() || Encoding::of(&damaged) != Encoding::default() {
-            let copied = self.stream(path, reading, content.version).await?;
-            return if copied.sha256 == content.sha256 { Ok(copied) } else { Err(other_content) };
+            let copied = self.stream(path, reading, content.version, kind).await?;
+            return if copied.hash == content.hash { Ok(copied) } else { Err(other_content) };
         }
         // The source may have changed since it was hashed. The stream then fails before the file is replaced.
-        let check = Check::Hash(content.sha256, sha2::Digest::new());
+        let check = Check::of(content.hash);
         let bytes = download::verified(Box::pin(reading.bytes.map_err(Error::from)), path.to_owned(), check);
-        let hash = Hash::Sha256WithBlocks(blocks::block_len(content.len));
+        let hash = blocks::choose_hash(kind, content.len);
         let written =
             self.to.write_hashed(damaged.as_str(), bytes, Some(content.len), hash).await.map_err(of_upload)?;
-        let stored = Stored { path: damaged, len: written.len, sha256: content.sha256, locked_until_ms: None };
-        Ok(Copied {
-            source,
-            len: written.len,
-            sha256: content.sha256,
-            crc32c: written.crc32c,
-            blocks: written.blocks,
-            stored,
-        })
+        Ok(Copied::unencoded(source, kind, written, damaged))
     }
 
     /// Copies everything below a path. The content is known from a listing only, so an object in it never counts as
@@ -227,30 +233,22 @@ impl Copier {
     }
 
     /// Compresses and encrypts an object in memory. Returns it under its plain name, with the bytes to store.
-    async fn encode(
-        &self,
-        path: &str,
-        bytes: Bytes,
-        sha256: Sha256,
-        version: Option<Version>,
-    ) -> Result<(Copied, Bytes), CopyFault> {
+    async fn encode(&self, path: &str, bytes: Bytes, version: Option<Version>) -> Result<(Copied, Bytes), CopyFault> {
         let source = SourcePath::new(path).map_err(invalid_name)?;
         let len = bytes.len() as u64;
-        let (crc32c, blocks) = (Some(crc32c_append(0, &bytes)), blocks::of_content(&bytes));
-        let (file, encoding, file_sha256) = if self.seal_to.is_empty() {
-            (bytes, Encoding::default(), sha256)
-        } else {
-            let plain = futures::stream::iter([Ok::<_, Error>(bytes)]);
-            let sealed = seal(plain, &self.seal_to, Compress::IfItPays).await.map_err(of_upload)?;
-            let encoding = sealed.encoding;
-            let file = download::joined(sealed.bytes).await.map_err(of_upload)?;
-            let file_sha256 = Sha256::of(&file);
-            (file, encoding, file_sha256)
-        };
+        let kind = HashKind::for_object(self.format, len);
+        let content = blocks::choose_hash(kind, len).describe(&bytes);
+        if self.seal_to.is_empty() {
+            let path = names::object_file(&source, None, version, Encoding::default()).map_err(invalid_name)?;
+            return Ok((Copied::unencoded(source, kind, content, path), bytes));
+        }
 
-        let path = names::object_file(&source, None, version, encoding).map_err(invalid_name)?;
-        let stored = Stored { path, len: file.len() as u64, sha256: file_sha256, locked_until_ms: None };
-        Ok((Copied { source, len, sha256, crc32c, blocks, stored }, file))
+        let plain = futures::stream::iter([Ok::<_, Error>(bytes)]);
+        let sealed = seal_hashed(plain, &self.seal_to, Compress::IfItPays, None).await.map_err(of_upload)?;
+        let path = names::object_file(&source, None, version, sealed.encoding).map_err(invalid_name)?;
+        let file = download::joined(sealed.bytes).await.map_err(of_upload)?;
+        let stored = Stored { path, len: file.len() as u64, hash: kind.of(&file), locked_until_ms: None };
+        Ok((Copied::new(source, kind, content, stored), file))
     }
 
     /// Stores an encoded object in a file of its own.
@@ -278,46 +276,37 @@ impl Copier {
     }
 
     /// Copies an opened object of any size under a name of its own.
-    async fn stream(&self, path: &str, reading: Reading, version: Option<Version>) -> Result<Copied, CopyFault> {
+    async fn stream(
+        &self,
+        path: &str,
+        reading: Reading,
+        version: Option<Version>,
+        kind: HashKind,
+    ) -> Result<Copied, CopyFault> {
         let source = SourcePath::new(path).map_err(invalid_name)?;
-        let (nonce, block_len) = (Some(new_nonce()), blocks::block_len(reading.len));
+        let nonce = Some(new_nonce());
+        let len = reading.len;
+        let hash = blocks::choose_hash(kind, len);
         if self.seal_to.is_empty() {
             // the store may copy it by itself
             drop(reading);
             let target = names::object_file(&source, nonce, version, Encoding::default()).map_err(invalid_name)?;
-            let hash = Hash::Sha256WithBlocks(block_len);
             let copied =
                 self.to.copy_hashed(&self.from, self.locate(path), target.as_str(), CopyCheck::Hash, hash).await;
             let copied = copied.map_err(|error| self.classify(path, error))?;
-            let sha256 = copied.hash.map(Sha256).ok_or_else(|| inconsistent(format!("{path} has no checksum")))?;
-            let stored = Stored { path: target, len: copied.len, sha256, locked_until_ms: None };
-            return Ok(Copied {
-                source,
-                len: copied.len,
-                sha256,
-                crc32c: copied.crc32c,
-                blocks: copied.blocks,
-                stored,
-            });
+            let hash = copied.hash.ok_or_else(|| inconsistent(format!("{path} has no checksum")))?;
+            let content = Written { len: copied.len, hash, crc32c: copied.crc32c, blocks: copied.blocks };
+            return Ok(Copied::unencoded(source, kind, content, target));
         }
 
-        let len = reading.len;
-        let checksums = Arc::new(Mutex::new((0, BlockHasher::new(block_len))));
-        let sums = checksums.clone();
-        let add = move |chunk: &Bytes| {
-            let mut sums = sums.lock().unwrap_or_else(PoisonError::into_inner);
-            sums.0 = crc32c_append(sums.0, chunk);
-            sums.1.update(chunk);
-        };
-        let bytes = reading.bytes.map_err(Error::from).inspect_ok(add);
+        let bytes = reading.bytes.map_err(Error::from);
         let name = |encoding| names::object_file(&source, nonce, version, encoding);
-        let packed = upload::stream(&self.to, &self.seal_to, name, bytes).await.map_err(of_upload)?;
-        if packed.plain.len != len {
-            return Err(inconsistent(format!("{path} has {len} bytes, but {} were received", packed.plain.len)));
+        let uploaded = upload::hashed(&self.to, &self.seal_to, name, bytes, Some(len), hash).await;
+        let (content, stored) = uploaded.map_err(of_upload)?;
+        if content.len != len {
+            return Err(inconsistent(format!("{path} has {len} bytes, but {} were received", content.len)));
         }
-        let (crc32c, hasher) = checksums.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let (crc32c, blocks) = (Some(crc32c), Some(hasher.finish()));
-        Ok(Copied { source, len, sha256: packed.plain.sha256, crc32c, blocks, stored: packed.stored })
+        Ok(Copied::new(source, kind, content, stored))
     }
 
     fn locate<'a>(&'a self, path: &'a str) -> &'a str {
@@ -332,9 +321,10 @@ impl Copier {
         examine_in_bucket(&self.from, self.locate(path), len).await.map_err(|error| self.classify(path, error))
     }
 
-    async fn hash(&self, path: &str) -> Result<Sha256, CopyFault> {
-        let (_, hash) = self.from.sha256(self.locate(path)).await.map_err(|error| self.classify(path, error))?;
-        Ok(Sha256(hash))
+    /// Reads an object of the source, and returns whether it has this hash.
+    async fn has_hash(&self, path: &str, hash: FileHash) -> Result<bool, CopyFault> {
+        let found = self.from.file_hash(self.locate(path), hash.kind()).await;
+        Ok(found.map_err(|error| self.classify(path, error))?.1 == hash)
     }
 
     /// Classifies an error of a copy from the source. Only a "not found" of the *source* means that the object is gone.

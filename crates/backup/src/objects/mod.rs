@@ -123,7 +123,7 @@ impl Mirror {
         let now = Instant::now();
         Self {
             tracker,
-            copier: Copier { from, to, seal_to, avoids_plain_names: false, real_path: None },
+            copier: Copier { from, to, seal_to, format: 1, avoids_plain_names: false, real_path: None },
             jobs: JoinSet::new(),
             parallel,
             packing: Packing::default(),

@@ -38,8 +38,15 @@ pub struct Repaired {
 #[boxed(?Send)]
 pub async fn objects(writer: &mut Writer, from: &Bucket, parallel: usize, files: &[String]) -> Result<Repaired> {
     let seal_to = Recipients::parse(writer.catalog().sealed_to().iter().map(String::as_str))?;
-    let copier =
-        Copier { from: from.clone(), to: writer.bucket().clone(), seal_to, avoids_plain_names: true, real_path: None };
+    let format = writer.catalog().format();
+    let copier = Copier {
+        from: from.clone(),
+        to: writer.bucket().clone(),
+        seal_to,
+        format,
+        avoids_plain_names: true,
+        real_path: None,
+    };
     let index = read_index(&copier.to, writer.catalog()).await?;
 
     // the versions that are known to be damaged, or else the newest one

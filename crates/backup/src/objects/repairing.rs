@@ -40,7 +40,7 @@ impl Mirror {
         match outcome {
             Ok(copied) => {
                 // retention may have removed it meanwhile, or a newer version may have replaced it
-                let is_same = |content: &Content| content.sha256 == copied.sha256 && content.is_damaged;
+                let is_same = |content: &Content| content.hash == copied.hash && content.is_damaged;
                 let content = self.tracker.content(path).filter(is_same);
                 self.repaired.extend(content.map(|content| (content.stored, copied)));
                 self.done_since.get_or_insert_with(Instant::now);

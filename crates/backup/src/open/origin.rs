@@ -127,7 +127,7 @@ impl ArchivedObjects {
             Some(blocks) => Verification::InBlocks(blocks.len),
         };
         // in the form of a multipart upload, which clients don't take for an MD5
-        let etag = format!("{}-1", &entry.sha256.to_string()[..32]);
+        let etag = format!("{}-1", &entry.hash.to_string()[..32]);
         OriginObject { key: entry.source.into(), len: entry.len, etag, modified_ms: self.modified_ms, verification }
     }
 }

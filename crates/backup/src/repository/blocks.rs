@@ -3,42 +3,41 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use eyrie_archive::Entry;
 use eyrie_archive::index::Blocks;
-use eyrie_object_storage::bucket::BlockHasher;
+use eyrie_archive::{Entry, HashKind};
+use eyrie_object_storage::bucket::{BlockHasher, Hash, TreeHasher};
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 
 use crate::limits::{BLOCK_LEN_MAX, BLOCK_LEN_MIN, BLOCKS_WANTED, CHECKSUMMED_LEN_MIN};
 use crate::{Error, Result};
 
-/// The size of the blocks of an object of `len` bytes.
-pub(crate) fn block_len(len: u64) -> u64 {
-    len.div_ceil(BLOCKS_WANTED).next_multiple_of(BLOCK_LEN_MIN).clamp(BLOCK_LEN_MIN, BLOCK_LEN_MAX)
-}
-
-/// The hashes of a content in memory; `None` if it is so small that its SHA-256 is quick.
-pub(crate) fn of_content(content: &[u8]) -> Option<Blocks> {
-    let len = content.len() as u64;
-    (len >= CHECKSUMMED_LEN_MIN).then(|| {
-        let mut hasher = BlockHasher::new(block_len(len));
-        hasher.update(content);
-        hasher.finish()
-    })
+/// What to compute of an object of `len` bytes whose hash is of this kind. A small one needs no blocks.
+pub(crate) fn choose_hash(kind: HashKind, len: u64) -> Hash {
+    let block_len = len.div_ceil(BLOCKS_WANTED).next_multiple_of(BLOCK_LEN_MIN).clamp(BLOCK_LEN_MIN, BLOCK_LEN_MAX);
+    match kind {
+        _ if len < CHECKSUMMED_LEN_MIN => kind.into(),
+        HashKind::Sha256 => Hash::Sha256WithBlocks(block_len),
+        HashKind::Blake3 => Hash::Blake3WithBlocks(block_len),
+    }
 }
 
 /// The hashes of an entry, if they cover its content with blocks that fit into memory.
 pub(crate) fn of_entry(entry: &Entry) -> Option<&Blocks> {
-    entry.blocks.as_ref().filter(|blocks| blocks.covers(entry.len) && blocks.len <= BLOCK_LEN_MAX)
+    let fits_hash = |blocks: &Blocks| entry.hash.kind() == HashKind::Sha256 || TreeHasher::supports(blocks.len);
+    entry.blocks.as_ref().filter(|blocks| blocks.covers(entry.len) && blocks.len <= BLOCK_LEN_MAX && fits_hash(blocks))
 }
 
 /// Checks that `parts` together are this block of an object. `name` is the file that they were read from.
 pub(crate) fn verify(entry: &Entry, block: &Range<u64>, parts: &[Bytes], name: &str) -> Result<()> {
-    let is_intact = of_entry(entry).is_some_and(|blocks| {
-        let mut hasher = BlockHasher::new(blocks.len);
-        parts.iter().for_each(|part| hasher.update(part));
-        block.start.is_multiple_of(blocks.len)
-            && blocks.hash(block.start / blocks.len) == Some(&*hasher.finish().blake3)
+    let is_intact = of_entry(entry).is_some_and(|blocks| match entry.hash.kind() {
+        HashKind::Blake3 => TreeHasher::is_block(blocks, block.start, parts),
+        HashKind::Sha256 => {
+            let mut hasher = BlockHasher::new(blocks.len);
+            parts.iter().for_each(|part| hasher.update(part));
+            block.start.is_multiple_of(blocks.len)
+                && blocks.hash(block.start / blocks.len) == Some(&*hasher.finish().blake3)
+        }
     });
     if is_intact { Ok(()) } else { Err(Error::damaged(name, format!("checksum mismatch after byte {}", block.start))) }
 }

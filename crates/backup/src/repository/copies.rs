@@ -58,7 +58,7 @@ impl OtherCopy {
     /// Its intact file with the bytes of a snapshot, a segment or a file of a row log.
     pub(super) async fn find_file(&self, wanted: &Stored) -> Option<Stored> {
         // a file that its catalog no longer names may still exist
-        let file = self.reading.catalog.metadata_files().find(|file| file.sha256 == wanted.sha256).unwrap_or(wanted);
+        let file = self.reading.catalog.metadata_files().find(|file| file.hash == wanted.hash).unwrap_or(wanted);
         self.has_intact(file).await.then(|| file.clone())
     }
 
@@ -68,7 +68,7 @@ impl OtherCopy {
             Some(source) => self.lookup.versions(&source).await.unwrap_or_default(),
             None => Vec::new(),
         };
-        let equal = versions.into_iter().rfind(|other| other.sha256 == entry.sha256);
+        let equal = versions.into_iter().rfind(|other| other.hash == entry.hash);
         Entry { stored: equal.map_or_else(|| entry.stored.clone(), |other| other.stored), ..entry.clone() }
     }
 

@@ -7,13 +7,12 @@ use async_recursion::async_recursion as boxed;
 use bytes::{Bytes, BytesMut};
 use eyrie_archive::names::{self, Encoding};
 use eyrie_archive::record::Stored;
-use eyrie_archive::{Entry, Sha256, SourcePath};
+use eyrie_archive::{Entry, FileHash, FileHasher, SourcePath};
 use eyrie_milvus::file_ends::{END_LEN, is_zeroed};
 use eyrie_object_storage::bucket::{Bucket, ByteRange, Reading};
 use eyrie_object_storage::crypto::{Identities, open};
 use futures::stream::{BoxStream, poll_fn};
 use futures::{Stream, StreamExt, TryStreamExt};
-use sha2::Digest;
 
 use crate::limits::{PREFETCHED_FILE_LEN_MAX, PREFETCHED_LEN_MAX, UNPACK_LEN_MAX};
 use crate::{Error, Result};
@@ -63,7 +62,7 @@ pub(crate) fn count_prefetchable<'f>(files: impl Iterator<Item = &'f Stored>) ->
 pub(crate) async fn find_fault(bucket: &Bucket, stored: &Stored) -> Result<Option<String>> {
     let read = async {
         let content = open_stored(bucket, stored).await?.bytes.map_err(Error::from).boxed();
-        let check = Check::Hash(stored.sha256, sha2::Sha256::new());
+        let check = Check::of(stored.hash);
         verified(content, stored.path.to_string(), check).try_for_each(|_| std::future::ready(Ok(()))).await
     };
     match read.await {
@@ -120,7 +119,7 @@ async fn stored_bytes(bucket: &Bucket, stored: &Stored) -> Result<Bytes> {
     if file.len() as u64 != stored.len {
         return Err(Error::damaged(&stored.path, "size mismatch"));
     }
-    if Sha256::of(&file) != stored.sha256 {
+    if !stored.hash.matches(&file) {
         return Err(Error::damaged(&stored.path, "checksum mismatch"));
     }
     Ok(file)
@@ -188,7 +187,7 @@ pub(crate) async fn decoded(
     if !identities.is_empty() && opened.as_ref().is_err_and(is_for_other_keys) {
         let rest = std::mem::replace(&mut Rewindable::lock(&shared).rest, futures::stream::empty().boxed());
         let all = futures::stream::iter(head).map(Ok).chain(rest).boxed();
-        let check = Check::Hash(entry.stored.sha256, sha2::Sha256::new());
+        let check = Check::of(entry.stored.hash);
         verified(all, entry.stored.path.to_string(), check).try_for_each(|_| std::future::ready(Ok(()))).await?;
     }
     opened
@@ -221,15 +220,19 @@ pub(crate) fn is_for_other_keys(error: &Error) -> bool {
 
 /// What an object's content is compared with, and what was computed so far.
 pub(crate) enum Check {
-    Hash(Sha256, sha2::Sha256),
-    Object { expected: Sha256, hash: sha2::Sha256, source: SourcePath, head: Vec<u8> },
+    Hash(FileHash, FileHasher),
+    Object { expected: FileHash, hash: FileHasher, source: SourcePath, head: Vec<u8> },
 }
 
 impl Check {
+    pub(crate) fn of(expected: FileHash) -> Self {
+        Self::Hash(expected, expected.kind().hasher())
+    }
+
     pub(crate) fn hash(entry: &Entry) -> Self {
         Self::Object {
-            expected: entry.sha256,
-            hash: sha2::Sha256::new(),
+            expected: entry.hash,
+            hash: entry.hash.kind().hasher(),
             source: entry.source.clone(),
             head: Vec::new(),
         }
@@ -247,7 +250,7 @@ impl Check {
         let has_zeros =
             matches!(&self, Self::Object { source, head, .. } if !head.is_empty() && is_zeroed(source.as_str(), head));
         let (Self::Hash(expected, hash) | Self::Object { expected, hash, .. }) = self;
-        if Sha256(hash.finalize().into()) != expected {
+        if hash.finish() != expected {
             return Err(Error::damaged(name, "checksum mismatch"));
         }
         if has_zeros {

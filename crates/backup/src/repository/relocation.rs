@@ -123,7 +123,7 @@ impl CurrentIndex {
 /// The entry with another place of the same content. Its `source` may be any name.
 async fn find_in(lookup: &Lookup, entry: &Entry) -> Result<Option<Entry>> {
     let Some(source) = names::object_source(&entry.stored.path) else { return Ok(None) };
-    let is_moved = |other: &Entry| other.sha256 == entry.sha256 && other.stored.path != entry.stored.path;
+    let is_moved = |other: &Entry| other.hash == entry.hash && other.stored.path != entry.stored.path;
     let versions = lookup.versions(&source).await?;
     if versions.iter().any(|version| version.stored.path == entry.stored.path) {
         return Ok(None);

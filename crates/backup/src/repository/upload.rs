@@ -11,10 +11,10 @@ use std::io::Read;
 use bytes::Bytes;
 use eyrie_archive::names::Encoding;
 use eyrie_archive::record::{Plain, Stored};
-use eyrie_archive::{Sha256, StoredPath};
+use eyrie_archive::{FileHash, Sha256, StoredPath};
 use eyrie_object_storage as storage;
-use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::crypto::{Compress, Recipients, seal};
+use eyrie_object_storage::bucket::{Bucket, Hash, Written};
+use eyrie_object_storage::crypto::{Compress, Recipients, seal_hashed};
 use futures::Stream;
 
 use crate::limits::PACK_BLOCK_LEN;
@@ -29,6 +29,12 @@ pub struct Packed {
     pub stored: Stored,
 }
 
+impl Packed {
+    fn of_sha256((content, stored): (Written, Stored)) -> Self {
+        Self { plain: Plain { len: content.len, sha256: Sha256(content.hash) }, stored }
+    }
+}
+
 /// Uploads a stream, encrypted to `to`. `name` receives the encoding of the file.
 ///
 /// # Errors
@@ -39,17 +45,29 @@ pub async fn stream(
     name: impl FnOnce(Encoding) -> Result<StoredPath, eyrie_archive::Error>,
     plain: impl Stream<Item = Result<Bytes>> + Send + 'static,
 ) -> Result<Packed> {
-    let sealed = seal(plain, to, Compress::IfItPays).await?;
+    hashed(bucket, to, name, plain, None, Hash::Sha256).await.map(Packed::of_sha256)
+}
+
+/// Like [`stream`], with a choice of hash. Returns what was computed of the content, and the stored file, whose hash
+/// is of the same kind. Without `plain_len`, the file must fit into the parts of the usual size.
+pub(crate) async fn hashed(
+    bucket: &Bucket,
+    to: &Recipients,
+    name: impl FnOnce(Encoding) -> Result<StoredPath, eyrie_archive::Error>,
+    plain: impl Stream<Item = Result<Bytes>> + Send + 'static,
+    plain_len: Option<u64>,
+    hash: Hash,
+) -> Result<(Written, Stored)> {
+    let sealed = seal_hashed(plain, to, Compress::IfItPays, Some(hash)).await?;
     let path = name(sealed.encoding)?;
-    let digest = sealed.plain();
-    let written = bucket.write_stream(path.as_str(), sealed.bytes, None).await?;
+    let content = sealed.content();
+    let kind = hash.kind();
+    let written = bucket.write_sealed(path.as_str(), sealed.bytes, plain_len.unwrap_or(0), kind.into()).await?;
+
     let unfinished =
         || storage::Error::new(storage::ErrorKind::Encryption, "encryption failed: the stream ended without its hash");
-    let (len, sha256) = digest().ok_or_else(unfinished)?;
-    Ok(Packed {
-        plain: Plain { len, sha256: Sha256(sha256) },
-        stored: Stored { path, len: written.len, sha256: Sha256(written.hash), locked_until_ms: None },
-    })
+    let stored = Stored { path, len: written.len, hash: FileHash::new(kind, written.hash), locked_until_ms: None };
+    Ok((content().ok_or_else(unfinished)?, stored))
 }
 
 /// Uploads bytes.
@@ -80,6 +98,7 @@ pub async fn file(
     file: std::fs::File,
     sent: impl Fn(u64) + Send + 'static,
 ) -> Result<Packed> {
+    let len = file.metadata().ok().map(|metadata| metadata.len());
     let blocks = futures::stream::try_unfold((file, 0u64, sent), |(mut file, so_far, sent)| async move {
         let read = tokio::task::spawn_blocking(move || {
             let mut block = Vec::with_capacity(PACK_BLOCK_LEN);
@@ -93,5 +112,5 @@ pub async fn file(
         sent(so_far);
         Ok::<_, Error>((!block.is_empty()).then(|| (Bytes::from(block), (file, so_far, sent))))
     });
-    stream(bucket, to, name, blocks).await
+    hashed(bucket, to, name, blocks, len, Hash::Sha256).await.map(Packed::of_sha256)
 }

@@ -107,7 +107,7 @@ impl fmt::Display for RestoreReport {
         if self.objects_verified > 0 {
             let (verified, copied) = (self.objects_verified, self.objects_copied);
             let size = byte_size(self.bytes_copied);
-            writeln!(f, "{verified} objects exist with the correct size and SHA-256; {copied} were copied ({size}).")?;
+            writeln!(f, "{verified} objects exist with the correct size and hash; {copied} were copied ({size}).")?;
         }
         writeln!(f, "It took {:.1} s.", self.took_ms as f64 / 1000.0)?;
         write!(f, "{}", self.not_restored)?;

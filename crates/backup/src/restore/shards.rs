@@ -38,7 +38,7 @@ impl Receipt {
             if etag.is_none() && modified_ns.is_none() {
                 return None;
             }
-            hash.update(&serde_json::to_vec(&(&entry.source, entry.sha256, len, etag, modified_ns)).ok()?);
+            hash.update(&serde_json::to_vec(&(&entry.source, entry.hash.to_string(), len, etag, modified_ns)).ok()?);
             range.get_or_insert_with(|| (entry.source.clone(), entry.source.clone())).1 = entry.source.clone();
         }
         Some(Self { shard, range, blake3: hash.finalize().to_string() })

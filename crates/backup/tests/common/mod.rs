@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use eyrie_api::pb::kv_client::KvClient;
 use eyrie_api::pb::{CompactionRequest, DeleteRangeRequest, PutRequest};
-use eyrie_archive::{Catalog, PointInTime, RestoreRequest, Scope, Sha256};
+use eyrie_archive::{Catalog, PointInTime, RestoreRequest, Scope};
 use eyrie_backup::capture::snapshot::{BackupJob, MilvusBucket};
 use eyrie_backup::capture::tail::run::{RunSummary, Until};
 use eyrie_backup::config::{Config, SourceSection, TailSection};
@@ -331,7 +331,7 @@ pub(crate) async fn must_be_whole(archive: &Bucket) -> Catalog {
     for stored in named {
         let bytes = archive.read(stored.path.as_str()).await.unwrap();
         assert_eq!(bytes.len() as u64, stored.len, "{}", stored.path);
-        assert_eq!(Sha256::of(&bytes), stored.sha256, "{}", stored.path);
+        assert!(stored.hash.matches(&bytes), "{}", stored.path);
     }
     catalog
 }

@@ -224,7 +224,7 @@ async fn a_replaced_writer_deletes_nothing() {
     let object = Stored {
         path: StoredPath::new("objects/files/day-11").unwrap(),
         len: 0,
-        sha256: Sha256([0; 32]),
+        hash: Sha256([0; 32]).into(),
         locked_until_ms: None,
     };
     let mut fence = replaced.fence();
@@ -331,7 +331,7 @@ async fn a_marker_precedes_the_deletion_of_objects_and_stays_if_that_fails() {
     let (bucket, faults) = FaultInjector::over(&archive().await.bucket);
     let mut fence = Writer::join(&bucket, &OpenOptions::default()).await.unwrap().fence();
     let path = StoredPath::new("objects/files/orphan").unwrap();
-    let objects = [Stored { path, len: 0, sha256: Sha256([0; 32]), locked_until_ms: None }];
+    let objects = [Stored { path, len: 0, hash: Sha256([0; 32]).into(), locked_until_ms: None }];
 
     faults.restart_count();
     delete(&mut fence, &objects).await.unwrap();

@@ -51,8 +51,8 @@ async fn mended(bucket: &Bucket, keys: &Identities) -> eyrie_backup::Result<(Cat
 
 /// An entry without the revisions that need it.
 fn what(entry: &Entry) -> (String, u64, String, String) {
-    let stored = format!("{} {} {}", entry.stored.path, entry.stored.len, entry.stored.sha256);
-    (entry.source.to_string(), entry.len, entry.sha256.to_string(), stored)
+    let stored = format!("{} {} {}", entry.stored.path, entry.stored.len, entry.stored.hash);
+    (entry.source.to_string(), entry.len, entry.hash.to_string(), stored)
 }
 
 /// Checks that every retained revision needs at least the same objects as before.
@@ -202,7 +202,7 @@ async fn an_index_file_of_any_size_is_read() {
     let file = [frame("{\"index\":1}\n".into()), long_line.repeat(520)].concat();
 
     let path = StoredPath::new("index/000000000009-large.jsonl.zst").unwrap();
-    let piece = Stored { path, len: file.len() as u64, sha256: Sha256::of(&file), locked_until_ms: None };
+    let piece = Stored { path, len: file.len() as u64, hash: Sha256::of(&file).into(), locked_until_ms: None };
     sample.bucket.put(piece.path.as_str(), file).await.unwrap();
     let record =
         ObjectsMirrored { piece, objects: 0, bytes: 0, stored_bytes: 0, mirrored_to: None, repaired: Vec::new() };

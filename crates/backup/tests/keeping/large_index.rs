@@ -29,7 +29,7 @@ fn source(number: usize) -> SourcePath {
 fn mirrored(number: usize) -> Line {
     let (source, sha256) = (source(number), Sha256::of(&number.to_le_bytes()));
     let path = names::object(&source, Default::default()).unwrap();
-    let stored = Stored { path, len: 8, sha256, locked_until_ms: None };
+    let stored = Stored { path, len: 8, hash: sha256.into(), locked_until_ms: None };
     let uses = vec![ReferencedRange { timeline: TIMELINE, from: Revision(10), to: None }];
     let entry = serde_json::json!({
         "source": source, "len": 8, "sha256": sha256, "stored": stored, "lived_ms": 0, "uses": uses,

@@ -277,7 +277,8 @@ impl Aging {
 
         let (first, last, at) = (Revision(revision + 1), Revision(revision + 10), self.at);
         let stored = file(names::tail(LINE, first, last, "0a1b2c3d", Encoding::default()).unwrap());
-        let (plain, hash) = (Plain { len: 30_000, sha256: stored.sha256 }, Some(stored.sha256));
+        let sha256 = Sha256(stored.hash.bytes());
+        let (plain, hash) = (Plain { len: 30_000, sha256 }, Some(sha256));
         let segment = Segment {
             first,
             last,
@@ -363,7 +364,7 @@ fn opened() -> Opened {
 }
 
 fn file(path: StoredPath) -> Stored {
-    Stored { len: 4000, sha256: Sha256::of(path.as_str().as_bytes()), path, locked_until_ms: None }
+    Stored { len: 4000, hash: Sha256::of(path.as_str().as_bytes()).into(), path, locked_until_ms: None }
 }
 
 fn snapshot(revision: Revision, taken_at_ms: UnixMillis) -> RecordBody {
@@ -375,12 +376,12 @@ fn snapshot(revision: Revision, taken_at_ms: UnixMillis) -> RecordBody {
         raft_term: 2,
         keys: 300,
         milvus_roots: Some(vec!["by-dev".into()]),
-        end: Some(stored.sha256),
+        end: Some(Sha256(stored.hash.bytes())),
         milvus: None,
         auth: None,
         setup: None,
         members: Vec::new(),
-        plain: Plain { len: 100_000, sha256: stored.sha256 },
+        plain: Plain { len: 100_000, sha256: Sha256(stored.hash.bytes()) },
         stored,
     })
 }

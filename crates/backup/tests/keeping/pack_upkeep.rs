@@ -389,7 +389,7 @@ async fn add_pack(sample: &mut Sample, objects: &[(&str, i64, Option<i64>)]) -> 
         let content: Vec<u8> = name.bytes().cycle().take(LEN).collect();
         let (source, len, sha256) = (SourcePath::new(*name).unwrap(), LEN as u64, Sha256::of(&content));
         let path = names::object(&source, Encoding::default()).unwrap();
-        let stored = Stored { path, len, sha256, locked_until_ms: None };
+        let stored = Stored { path, len, hash: sha256.into(), locked_until_ms: None };
         let uses = vec![ReferencedRange { timeline: TimelineId(1), from: Revision(*from), to: to.map(Revision) }];
         let entry = entry(source, Plain { len, sha256 }, stored, sample.catalog.lived_at(sample.now), uses);
         lines.push(Line::Mirrored(pack.add(&entry, &content).unwrap()));
@@ -409,7 +409,7 @@ async fn add_pack(sample: &mut Sample, objects: &[(&str, i64, Option<i64>)]) -> 
 async fn merge_in_parts(sample: &mut Sample) -> (String, eyrie_archive::Seq) {
     let (all, up_to) = (read_index(&sample.bucket, &sample.catalog).await.unwrap(), sample.head().seq);
     let store = async |path: eyrie_archive::StoredPath, bytes: Vec<u8>| {
-        let stored = Stored { path, len: bytes.len() as u64, sha256: Sha256::of(&bytes), locked_until_ms: None };
+        let stored = Stored { path, len: bytes.len() as u64, hash: Sha256::of(&bytes).into(), locked_until_ms: None };
         sample.bucket.put(stored.path.as_str(), bytes).await.unwrap();
         stored
     };

@@ -442,7 +442,8 @@ impl World {
                         );
                     };
                     assert_eq!(
-                        entry.sha256, *content,
+                        entry.hash,
+                        eyrie_archive::FileHash::from(*content),
                         "revision {revision} would get {path} of another one: {entry:?}"
                     );
                     let uses = entry.uses.iter().any(|one| one.meets(line, Revision(revision), Revision(revision)));

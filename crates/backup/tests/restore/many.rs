@@ -46,6 +46,11 @@ pub(super) fn small(count: usize) -> Vec<Vec<u8>> {
 impl Archived {
     /// With these contents; encrypted if there is a folder for the key.
     pub(super) async fn of(logs: Vec<Vec<u8>>, key_folder: Option<&Path>) -> Self {
+        Self::in_format(None, logs, key_folder).await
+    }
+
+    /// The same with a choice of the archive's format.
+    pub(super) async fn in_format(format: Option<u32>, logs: Vec<Vec<u8>>, key_folder: Option<&Path>) -> Self {
         let (mut etcd, milvus, archive) = (Etcd::start().await, Bucket::memory(), Bucket::memory());
         let binlogs = (1000..).take(logs.len()).map(|log_id| Binlog { log_id, entries_num: 1, ..Binlog::default() });
         let field = FieldBinlog { field_id: 100, binlogs: binlogs.collect(), ..FieldBinlog::default() };
@@ -62,7 +67,9 @@ impl Archived {
             seal_to = Recipients::parse([keygen(&file, "today").unwrap().to_string().as_str()]).unwrap();
             keys = Identities::parse(&std::fs::read_to_string(file).unwrap()).unwrap();
         }
-        take(&BackupJob { seal_to, ..backup(&etcd, Some(&milvus), &archive).await }).await.unwrap();
+        let mut job = BackupJob { seal_to, ..backup(&etcd, Some(&milvus), &archive).await };
+        job.config.archive.format = format;
+        take(&job).await.unwrap();
         Self { archive, keys, revision, objects: contents(&milvus).await }
     }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use eyrie_api::listener::Listener;
 use eyrie_archive::limits::INDEX_PART_LINES;
-use eyrie_archive::{Entry, Line, SourcePath, names};
+use eyrie_archive::{Entry, HashKind, Line, SourcePath, names};
 use eyrie_backup::limits::OPEN_READS_INDEX_MAX;
 use eyrie_backup::open::{Access, OpenRequest, Opened, OpenedDirectory};
 use eyrie_backup::repository::Archive;
@@ -106,9 +106,14 @@ fn noise(len: u64) -> Vec<u8> {
 #[tokio::test]
 async fn a_range_of_a_large_object_costs_one_block_also_when_it_is_encrypted() {
     let logs = vec![noise(6 * MIB + 5), noise(3 * MIB)];
-    for is_encrypted in [false, true] {
+    for (format, is_encrypted) in [(2, false), (2, true), (3, false), (3, true)] {
         let dir = tempfile::tempdir().unwrap();
-        let archived = Archived::of(logs.clone(), is_encrypted.then(|| dir.path())).await;
+        let archived = Archived::in_format(Some(format), logs.clone(), is_encrypted.then(|| dir.path())).await;
+        let entry = first_entry(&archived).await;
+        let kind = if format == 2 { HashKind::Sha256 } else { HashKind::Blake3 };
+        assert_eq!((entry.hash, entry.stored.hash.kind()), (kind.of(&logs[0]), kind));
+        assert_eq!(entry.crc32c.is_some(), format == 2);
+
         let watched = Watched::open(&archived, dir.path()).await;
         watched
             .with_client(async |bucket| {
@@ -126,8 +131,14 @@ async fn a_range_of_a_large_object_costs_one_block_also_when_it_is_encrypted() {
 
 #[tokio::test]
 async fn no_forged_byte_is_served() {
+    for format in [2, 3] {
+        serve_forged_object(format).await;
+    }
+}
+
+async fn serve_forged_object(format: u32) {
     let (content, dir) = (noise(5 * MIB), tempfile::tempdir().unwrap());
-    let archived = Archived::of(vec![content.clone()], None).await;
+    let archived = Archived::in_format(Some(format), vec![content.clone()], None).await;
     let file = contents(&archived.archive).await.into_keys().find(|name| name.starts_with(names::OBJECTS)).unwrap();
     let mut forged = content.clone();
     for (byte, of_polynomial) in forged[2 * MIB as usize + 10..].iter_mut().zip([0xf1, 0x76, 0xec, 0x05, 0x01]) {
@@ -146,7 +157,7 @@ async fn no_forged_byte_is_served() {
         })
         .await;
 
-    // as archived by an earlier release
+    // as archived by an earlier release, or found by a rebuild
     let entry = first_entry(&archived).await;
     archived.record(vec![Line::Mirrored(Entry { blocks: None, ..entry })], 0).await;
     let other = tempfile::tempdir().unwrap();

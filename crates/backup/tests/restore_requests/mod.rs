@@ -137,7 +137,7 @@ pub(crate) async fn forge(archive: &Bucket, from: &str, to: &str) {
         let forged = text.replace(&format!("\"source\":\"{from}"), &format!("\"source\":\"{to}"));
         assert_ne!(text, forged);
         let forged = if packed { zstd::encode_all(forged.as_bytes(), 3).unwrap() } else { forged.into_bytes() };
-        hashes.insert(file.clone(), (forged.len() as u64, Sha256::of(&forged)));
+        hashes.insert(file.clone(), (forged.len() as u64, eyrie_archive::FileHash::from(Sha256::of(&forged))));
         archive.put(file, forged).await.unwrap();
     }
     let mut before: Option<Sha256> = None;
@@ -145,7 +145,7 @@ pub(crate) async fn forge(archive: &Bucket, from: &str, to: &str) {
         let mut record = codec::decode_record(&archive.read(file).await.unwrap()).unwrap();
         record.prev = before;
         if let RecordBody::ObjectsMirrored(mirrored) = &mut record.what {
-            (mirrored.piece.len, mirrored.piece.sha256) = hashes[mirrored.piece.path.as_str()];
+            (mirrored.piece.len, mirrored.piece.hash) = hashes[mirrored.piece.path.as_str()];
         }
         let bytes = codec::encode_record(&record).unwrap();
         before = Some(Sha256::of(&bytes));

@@ -180,8 +180,9 @@ fn text(bucket: &Bucket, reading: &Reading, installed: &BTreeMap<TimelineId, Ins
         let state = replica.position.map(|position| format!("as of {}", moment(position.at_ms.0)));
         page += &format!("  replica of archive {}, {}\n", replica.of, state.as_deref().unwrap_or("not copied yet"));
     }
-    if !catalog.is_format_2() {
-        page += "  format 1; `eyrie backup migrate --dry-run` describes the move to format 2\n";
+    let (format, newest) = (catalog.format(), eyrie_archive::limits::FORMAT);
+    if format < newest {
+        page += &format!("  format {format}; `eyrie backup migrate --dry-run` describes the move to format {newest}\n");
     }
     let totals = catalog.totals();
     page += &format!("  {} objects, {} stored\n", totals.objects, byte_size(totals.stored_bytes));

@@ -63,15 +63,15 @@ impl Migrate {
         if !self.dry_run {
             return format!(
                 "The archive in {archive} has format {FORMAT} now. No file was copied or changed.\n\
-                 Releases that know only format {from} refuse it: keep this release for restores.\n{replicas}"
+                 Releases that do not know that format refuse it: keep this release for restores.\n{replicas}"
             );
         }
 
         format!(
             "The archive in {archive} has format {from}. One record moves it to format {FORMAT}; no file is copied or \
              changed.\n\
-             This cannot be undone. Releases that know only format {from} then refuse the archive, also to restore its \
-             older points in time. After going back to such a release, you would have to start a new archive.\n\
+             This cannot be undone. Releases that do not know format {FORMAT} then refuse the archive, also to restore \
+             its older points in time. After going back to such a release, you would have to start a new archive.\n\
              Upgrade every host that backs up or restores first.\n{replicas}\
              Nothing was changed. To migrate, run {}\n",
             self.settings.advisor(None).command("migrate")

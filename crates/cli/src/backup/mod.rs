@@ -151,7 +151,7 @@ enum Command {
     Export(Box<export::Export>),
     /// Test a restore in a temporary directory and report RPO and RTO
     Drill(Box<drill::Drill>),
-    /// Move the archive to the newest format, which needs fewer requests; earlier releases then refuse it
+    /// Move the archive to the newest format, which is cheaper and faster; earlier releases then refuse it
     Migrate(migrate::Migrate),
     /// Build a lost catalog from the archive's other files
     Rebuild(rebuild::Rebuild),

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use eyrie_archive::{Completeness, Verdict};
+use eyrie_archive::{Completeness, HashKind, Verdict};
 use eyrie_backup::Result;
 use eyrie_backup::repository::Archive;
 use eyrie_backup::repository::point_objects::PointObjects;
@@ -58,9 +58,10 @@ impl Ls {
             count += 1;
             bytes += entry.len;
             match self.output {
-                Output::Json => progress::json(
-                    &json!({"event": "object", "name": entry.source, "len": entry.len, "sha256": entry.sha256}),
-                ),
+                Output::Json => progress::json(&json!({
+                    "event": "object", "name": entry.source, "len": entry.len,
+                    "sha256": entry.hash.hex_if(HashKind::Sha256), "blake3": entry.hash.hex_if(HashKind::Blake3),
+                })),
                 Output::Text => out(&format!("{:>12}  {}\n", entry.len, entry.source)),
             }
         }
@@ -101,7 +102,8 @@ impl Get {
 
         match self.output {
             Output::Json => progress::json(&json!({
-                "event": "saved", "name": entry.source, "len": entry.len, "sha256": entry.sha256,
+                "event": "saved", "name": entry.source, "len": entry.len,
+                "sha256": entry.hash.hex_if(HashKind::Sha256), "blake3": entry.hash.hex_if(HashKind::Blake3),
                 "timeline": timeline, "revision": revision,
             })),
             Output::Text => out(&format!(

@@ -126,7 +126,7 @@ fn choose_run<P, T>(runs: impl Iterator<Item = (P, Vec<T>)>) -> Option<(P, Vec<T
 }
 
 fn describe(path: &StoredPath, bytes: &[u8]) -> Stored {
-    Stored { path: path.clone(), len: bytes.len() as u64, sha256: Sha256::of(bytes), locked_until_ms: None }
+    Stored { path: path.clone(), len: bytes.len() as u64, hash: Sha256::of(bytes).into(), locked_until_ms: None }
 }
 
 fn record(timeline: TimelineId, sizes: impl ExactSizeIterator<Item = u64>, summary: HistorySummary) -> RecordBody {
@@ -142,7 +142,7 @@ fn summarize_segments(pieces: &[&TailPiece], stored: Stored) -> TailPiece {
         first_at_ms: first.segment.first_at_ms,
         events: pieces.iter().map(|piece| piece.segment.events).fold(0, u64::saturating_add),
         followed_as: Some(last.segment.followed_as.unwrap_or(last.segment.plain.sha256)),
-        plain: Plain { len: stored.len, sha256: stored.sha256 },
+        plain: Plain { len: stored.len, sha256: Sha256(stored.hash.bytes()) },
         stored,
         ..last.segment.clone()
     };

@@ -349,6 +349,7 @@ impl<'a> Run<'a> {
                 none.insert(Mirror::new(tracker, from, to, backup.seal_to.clone(), milvus.parallel))
             }
         };
+        mirror.follow_format(self.writer.catalog());
         if self.writer.catalog().is_format_2() {
             let configured = backup.config.milvus.as_ref().and_then(|section| section.pack_from);
             mirror.pack_from(configured.unwrap_or(PACK_FROM_DEFAULT));

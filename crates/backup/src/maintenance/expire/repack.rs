@@ -95,8 +95,8 @@ impl Moves {
                     std::mem::take(&mut new).store(bucket).await?;
                 }
             }
-            let (len, sha256) = (bytes.len() as u64, Sha256::of(&bytes));
-            old_packs.push(Stored { path: names::pack(pack), len, sha256, locked_until_ms: None });
+            let (len, hash) = (bytes.len() as u64, Sha256::of(&bytes).into());
+            old_packs.push(Stored { path: names::pack(pack), len, hash, locked_until_ms: None });
         }
 
         if !new.writer.is_empty() {
@@ -124,8 +124,7 @@ impl Moves {
             return Ok((RepackCount::default(), moves));
         }
         for (source, (former, packed)) in self.objects {
-            let is_unchanged =
-                |entry: &Entry| entry.stored.path == former && entry.stored.sha256 == packed.stored.sha256;
+            let is_unchanged = |entry: &Entry| entry.stored.path == former && entry.stored.hash == packed.stored.hash;
             if let Some(entry) = index.versions(&source).find(is_unchanged) {
                 moves.push((entry, Entry { uses: Vec::new(), ..packed }));
             }

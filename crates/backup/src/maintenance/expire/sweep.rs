@@ -171,7 +171,7 @@ fn every_encoding() -> impl Iterator<Item = Encoding> {
 
 /// A file of which only the name is known.
 pub(super) fn unknown(path: StoredPath) -> Stored {
-    Stored { path, len: 0, sha256: Sha256([0; 32]), locked_until_ms: None }
+    Stored { path, len: 0, hash: Sha256([0; 32]).into(), locked_until_ms: None }
 }
 
 /// Deletes files with one request where the store can, or else in parallel. A locked file is not an error; a store

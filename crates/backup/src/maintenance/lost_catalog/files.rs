@@ -123,7 +123,7 @@ async fn read_full(
         setup: None,
         members: Vec::new(),
         plain,
-        stored: Stored { path: path.clone(), len, sha256: sha(sha256), locked_until_ms: None },
+        stored: Stored { path: path.clone(), len, hash: sha(sha256).into(), locked_until_ms: None },
     })
 }
 
@@ -151,7 +151,7 @@ async fn read_segment(
 ) -> Result<FoundSegment> {
     let file: Bytes = archive.bucket.read_max(path.as_str(), UNPACK_LEN_MAX).await?;
     let stored =
-        Stored { path: path.clone(), len: file.len() as u64, sha256: Sha256::of(&file), locked_until_ms: None };
+        Stored { path: path.clone(), len: file.len() as u64, hash: Sha256::of(&file).into(), locked_until_ms: None };
     let file = futures::stream::iter([Ok::<_, Error>(file)]);
     let content = download::joined(open(file, Encoding::of(path), &archive.identities, UNPACK_LEN_MAX).await?).await?;
     let Segment { previous, revisions } = Segment::decode(&content)?;

@@ -6,11 +6,11 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use eyrie_archive::Entry;
 use eyrie_archive::names::{self, PackId};
 use eyrie_archive::packs::pack_of;
 use eyrie_archive::record::Stored;
 use eyrie_archive::replica::ObjectCopy;
-use eyrie_archive::{Entry, Sha256};
 use eyrie_object_storage::bucket::Bucket;
 
 use super::transfer::Transfer;
@@ -160,9 +160,5 @@ impl Source<'_> {
 
 async fn read_alone(bucket: &Bucket, stored: &Stored) -> Result<Bytes> {
     let content = download::joined(download::open_stored(bucket, stored).await?.bytes).await?;
-    if Sha256::of(&content) == stored.sha256 {
-        Ok(content)
-    } else {
-        Err(Error::damaged(&stored.path, "checksum mismatch"))
-    }
+    if stored.hash.matches(&content) { Ok(content) } else { Err(Error::damaged(&stored.path, "checksum mismatch")) }
 }

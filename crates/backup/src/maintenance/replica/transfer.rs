@@ -1,12 +1,10 @@
 //! Copies stored files and packed objects between archives, byte for byte.
 
-use eyrie_archive::Sha256;
 use eyrie_archive::packs::{each_pack, pack_of};
 use eyrie_archive::record::Stored;
 use eyrie_archive::replica::{FileCopy, ObjectCopies, ObjectCopy};
 use eyrie_object_storage::bucket::{Bucket, ByteRange};
 use futures::{StreamExt, TryStreamExt};
-use sha2::Digest;
 
 use super::pack_transfer::transfer_pack;
 use crate::limits::PACKS_READ_AT_ONCE;
@@ -83,9 +81,9 @@ async fn is_intact(bucket: &Bucket, stored: &Stored) -> Result<bool> {
     if bucket.stat(name).await?.is_none_or(|stat| stat.len != stored.len) {
         return Ok(false);
     }
-    match bucket.sha256(name).await {
+    match bucket.file_hash(name, stored.hash.kind()).await {
         Err(error) if error.is_not_found() => Ok(false),
-        hashed => Ok(Sha256(hashed?.1) == stored.sha256),
+        hashed => Ok(hashed?.1 == stored.hash),
     }
 }
 
@@ -106,10 +104,10 @@ async fn stream(from: &Bucket, to: &Bucket, file: &FileCopy) -> Result<Transfer>
         return Ok(Transfer::Unusable(format!("it has {} bytes, not {}", reading.len, file.to.len)));
     }
 
-    let check = Check::Hash(file.to.sha256, sha2::Sha256::new());
+    let check = Check::of(file.to.hash);
     let bytes = download::verified(reading.bytes.map_err(Error::from).boxed(), file.from.to_string(), check);
-    match to.write_stream(file.to.path.as_str(), bytes, Some(file.to.len)).await {
+    match to.write_unhashed(file.to.path.as_str(), bytes, file.to.len).await {
         Err(error) if error.kind == ErrorKind::Damaged => Ok(Transfer::Unusable(error.cause)),
-        written => written.map(|_| Transfer::Copied),
+        written => written.map(|()| Transfer::Copied),
     }
 }

@@ -3,11 +3,10 @@
 use eyrie_archive::packs::{each_pack, pack_of};
 use eyrie_archive::record::Stored;
 use eyrie_archive::verify::{Check, Listing, VerifyPlan};
-use eyrie_archive::{Catalog, Index, Sha256, names};
+use eyrie_archive::{Catalog, FileHash, FileHasher, Index, names};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::{Bucket, ByteRange};
 use futures::{StreamExt, TryStreamExt};
-use sha2::Digest;
 
 use super::findings::Findings;
 use super::packs::check_pack;
@@ -23,7 +22,7 @@ pub(super) enum CheckResult {
     Well,
     Wrong(String),
     /// The file has the recorded length, and this hash.
-    OtherHash(Sha256),
+    OtherHash(FileHash),
     /// The file must be thawed before it can be read.
     Frozen,
     /// The file could not be checked.
@@ -36,7 +35,9 @@ impl CheckResult {
         match self {
             Self::Wrong(what) => Some(what),
             Self::Frozen => Some(download::FROZEN.into()),
-            Self::OtherHash(found) => Some(format!("checksum mismatch: its SHA-256 is {found}, not {}", stored.sha256)),
+            Self::OtherHash(found) => {
+                Some(format!("checksum mismatch: its {} is {found}, not {}", found.kind(), stored.hash))
+            }
             Self::Well | Self::Nothing(_) => None,
         }
     }
@@ -130,13 +131,13 @@ pub(super) async fn read(bucket: &Bucket, stored: &Stored) -> CheckResult {
         Err(error) => return failed(error),
     };
 
-    let hash = reading.bytes.try_fold(sha2::Sha256::new(), async |mut hash, piece| {
+    let hash = reading.bytes.try_fold(stored.hash.kind().hasher(), async |mut hash, piece| {
         hash.update(&piece);
         Ok(hash)
     });
-    match hash.await.map(|hash| Sha256(hash.finalize().into())) {
+    match hash.await.map(FileHasher::finish) {
         Err(error) => failed(error.into()),
-        Ok(found) if found == stored.sha256 => CheckResult::Well,
+        Ok(found) if found == stored.hash => CheckResult::Well,
         Ok(found) => CheckResult::OtherHash(found),
     }
 }

@@ -6,7 +6,7 @@ use eyrie_archive::names::PackId;
 use eyrie_archive::packs::packs_in_use;
 use eyrie_archive::record::Stored;
 use eyrie_archive::verify::{Check, Part, VerifyPlan};
-use eyrie_archive::{Index, Sha256, StoredPath};
+use eyrie_archive::{FileHash, Index, StoredPath};
 use eyrie_paged::PagedList;
 
 use super::check::CheckResult;
@@ -36,7 +36,7 @@ pub(super) struct Findings {
     /// Whether every index file was read and is valid.
     pub(super) index_is_whole: bool,
     /// The hashes that the first files with another content have.
-    other_hashes: BTreeMap<StoredPath, Sha256>,
+    other_hashes: BTreeMap<StoredPath, FileHash>,
 }
 
 impl Findings {
@@ -106,10 +106,10 @@ impl Findings {
         if self.other_hashes.is_empty() {
             return;
         }
-        let hashes: BTreeSet<&Sha256> = self.other_hashes.values().collect();
+        let hashes: BTreeSet<&FileHash> = self.other_hashes.values().collect();
         let files = checks.iter().map(|check| check.stored.clone()).chain(index.entries().map(|entry| entry.stored));
         let mut owners = BTreeMap::new();
-        owners.extend(files.filter(|file| hashes.contains(&file.sha256)).map(|file| (file.sha256, file.path)));
+        owners.extend(files.filter(|file| hashes.contains(&file.hash)).map(|file| (file.hash, file.path)));
 
         let describe = |path: &StoredPath, what: String| {
             let owner = self.other_hashes.get(path).and_then(|hash| owners.get(hash));

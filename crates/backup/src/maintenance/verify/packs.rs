@@ -1,7 +1,6 @@
 //! Checks the objects of one pack, and its table of contents, with one request.
 
 use bytes::Bytes;
-use eyrie_archive::Sha256;
 use eyrie_archive::names::{self, PackId};
 use eyrie_archive::record::Stored;
 use eyrie_archive::verify::Check;
@@ -45,9 +44,9 @@ pub(super) async fn check_pack(bucket: &Bucket, pack: PackId, checks: Vec<Check>
 
 fn compare_hashes(pack: PackId, bytes: &Bytes, checks: Vec<Check>) -> PackResult {
     let contents = find_contents_damage(pack, bytes, checks.iter().map(|check| &check.stored));
-    let compare = |stored: &Stored| match bytes_of(bytes, stored).map(Sha256::of) {
+    let compare = |stored: &Stored| match bytes_of(bytes, stored).map(|bytes| stored.hash.kind().of(bytes)) {
         None => too_short(pack, bytes.len() as u64),
-        Some(found) if found == stored.sha256 => CheckResult::Well,
+        Some(found) if found == stored.hash => CheckResult::Well,
         Some(found) => CheckResult::OtherHash(found),
     };
     PackResult { pack, objects: with_results(checks, compare), contents }

@@ -12,11 +12,15 @@
 //!
 //! Retention never deletes an unconfirmed file: it may be the only copy of an object, or belong to somebody else.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use eyrie_archive::names::{self, Encoding};
 use eyrie_archive::record::Stored;
-use eyrie_archive::{Catalog, Entry, Index, Line, LivedMillis, ReferencedRange, Seq, Sha256, SourcePath, StoredPath};
+use eyrie_archive::{
+    Catalog, Entry, FileHash, FileHasher, HashKind, Index, Line, LivedMillis, ReferencedRange, Seq, SourcePath,
+    StoredPath,
+};
 use eyrie_basics::UnixMillis;
 use eyrie_milvus::object::is_written_again;
 use eyrie_object_storage as storage;
@@ -25,7 +29,6 @@ use eyrie_object_storage::crypto::{Identities, open};
 use eyrie_paged::{PagedList, PagedMap, PagedSet};
 use futures::{StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
-use sha2::Digest;
 
 use super::{Content, Reading, entry_of};
 use crate::limits::OBJECT_LEN_MAX;
@@ -231,10 +234,10 @@ impl Adoption<'_> {
         let has_checksum = entries.iter().any(|entry| {
             Encoding::of(&entry.stored.path) != Encoding::default() || names::packed_at(&entry.stored.path).is_some()
         });
-        let is_confirmed = has_checksum && entries.iter().all(|entry| entry.sha256 == first.sha256);
+        let is_confirmed = has_checksum && entries.iter().all(|entry| entry.hash == first.hash);
 
-        if !is_replaced && let Some((len, sha256)) = self.hash_at_source(&source).await? {
-            return Ok(match entries.into_iter().find(|entry| entry.sha256 == sha256) {
+        if !is_replaced && let Some((len, hashes)) = self.hash_at_source(&source, &entries).await? {
+            return Ok(match entries.into_iter().find(|entry| hashes.contains(&entry.hash)) {
                 Some(equal) => Judgement::Confirmed(equal),
                 // the damage may be in Milvus's bucket
                 None if !is_written_again(source.as_str()) && (is_confirmed || len < first.len) => {
@@ -252,12 +255,21 @@ impl Adoption<'_> {
         Ok(if is_confirmed { Judgement::Confirmed(first) } else { Judgement::Unconfirmed(first) })
     }
 
-    async fn hash_at_source(&self, source: &SourcePath) -> Result<Option<(u64, Sha256)>> {
+    /// The length of the object in Milvus's bucket, and its hash of each kind that the entries have.
+    async fn hash_at_source(&self, source: &SourcePath, entries: &[Entry]) -> Result<Option<(u64, Vec<FileHash>)>> {
         let Some(from) = self.from else { return Ok(None) };
-        match from.sha256(source.as_str()).await {
-            Err(error) if error.is_not_found() => Ok(None),
-            hashed => Ok(Some(hashed.map(|(len, hash)| (len, Sha256(hash)))?)),
+        let kinds: BTreeSet<HashKind> = entries.iter().map(|entry| entry.hash.kind()).collect();
+        let mut len = 0;
+        let mut hashes = Vec::new();
+        for kind in kinds {
+            let (found_len, hash) = match from.file_hash(source.as_str(), kind).await {
+                Err(error) if error.is_not_found() => return Ok(None),
+                hashed => hashed?,
+            };
+            len = found_len;
+            hashes.push(hash);
         }
+        Ok(Some((len, hashes)))
     }
 
     /// Compares an object in a pack with its table of contents, which needs no key. Returns `None` if they differ.
@@ -265,7 +277,7 @@ impl Adoption<'_> {
         let read =
             async { Ok(download::joined(download::open_stored(self.bucket, &entry.stored).await?.bytes).await?) };
         match read.await {
-            Ok(bytes) => Ok((Sha256::of(&bytes) == entry.stored.sha256).then_some(entry)),
+            Ok(bytes) => Ok(entry.stored.hash.matches(&bytes).then_some(entry)),
             Err(error) if is_damage(&error) => Ok(None),
             Err(error) => Err(error),
         }
@@ -273,7 +285,7 @@ impl Adoption<'_> {
 
     /// Reads a file. Returns `None` if it is gone or can't be decoded.
     async fn measure(&self, source: &SourcePath, path: StoredPath) -> Result<Option<Entry>> {
-        match read_entry(self.bucket, self.keys, source, &path).await {
+        match read_entry(self.bucket, self.keys, self.catalog.format(), source, &path).await {
             Ok(entry) => Ok(Some(entry)),
             Err(error)
                 if error.kind == ErrorKind::Storage(storage::ErrorKind::NoMatchingKey)
@@ -311,10 +323,16 @@ fn end_superseded_uses(index: &mut Index, source: &SourcePath) {
     index.take(std::iter::once(removal).chain(versions.into_iter().map(Line::Mirrored)));
 }
 
-/// The entry of a file, without its age and uses.
-async fn read_entry(bucket: &Bucket, keys: &Identities, source: &SourcePath, path: &StoredPath) -> Result<Entry> {
+/// The entry of a file, without its age and uses. It has the hashes that a copy gets in an archive of this format.
+async fn read_entry(
+    bucket: &Bucket,
+    keys: &Identities,
+    format: u32,
+    source: &SourcePath,
+    path: &StoredPath,
+) -> Result<Entry> {
     let reading = bucket.read_stream(path.as_str(), ByteRange::ALL).await?;
-    let stored_hash = Arc::new(Mutex::new(sha2::Sha256::new()));
+    let stored_hash = Arc::new(Mutex::new(BothHashers::new()));
     let shared_hash = stored_hash.clone();
     let stored = reading.bytes.map_err(Error::from).inspect_ok(move |part| {
         shared_hash.lock().unwrap_or_else(PoisonError::into_inner).update(part);
@@ -322,23 +340,48 @@ async fn read_entry(bucket: &Bucket, keys: &Identities, source: &SourcePath, pat
 
     let mut plain = open(stored, Encoding::of(path), keys, OBJECT_LEN_MAX).await?;
     let mut len = 0;
-    let mut hash = sha2::Sha256::new();
+    let mut hash = BothHashers::new();
     while let Some(part) = plain.try_next().await? {
         len += part.len() as u64;
         hash.update(&part);
     }
 
-    let stored_hash = Sha256(stored_hash.lock().unwrap_or_else(PoisonError::into_inner).clone().finalize().into());
+    let kind = HashKind::for_object(format, len);
+    let stored_hash = stored_hash.lock().unwrap_or_else(PoisonError::into_inner).finish(kind);
     Ok(Entry {
         source: source.clone(),
         len,
-        sha256: Sha256(hash.finalize().into()),
+        hash: hash.finish(kind),
         crc32c: None,
         blocks: None,
-        stored: Stored { path: path.clone(), len: reading.len, sha256: stored_hash, locked_until_ms: None },
+        stored: Stored { path: path.clone(), len: reading.len, hash: stored_hash, locked_until_ms: None },
         lived_ms: Default::default(),
         uses: Vec::new(),
     })
+}
+
+/// Only the end of a compressed file shows the length of its content, and so the kind of its hashes.
+struct BothHashers {
+    sha256: FileHasher,
+    blake3: FileHasher,
+}
+
+impl BothHashers {
+    fn new() -> Self {
+        Self { sha256: HashKind::Sha256.hasher(), blake3: HashKind::Blake3.hasher() }
+    }
+
+    fn update(&mut self, bytes: &[u8]) {
+        self.sha256.update(bytes);
+        self.blake3.update(bytes);
+    }
+
+    fn finish(&self, kind: HashKind) -> FileHash {
+        match kind {
+            HashKind::Sha256 => self.sha256.clone().finish(),
+            HashKind::Blake3 => self.blake3.clone().finish(),
+        }
+    }
 }
 
 const KEY_ADVICE: &str = "run `eyrie backup verify --repair --identity FILE` with each private key of the archive";

@@ -19,7 +19,7 @@ impl Reading {
                 continue;
             }
             let mut listed = files.into_iter().filter_map(|file| file.listed);
-            match listed.find(|other| other.stored.sha256 == entry.stored.sha256) {
+            match listed.find(|other| other.stored.hash == entry.stored.hash) {
                 Some(moved) => moves.push(Line::Mirrored(Entry { stored: moved.stored, uses: Vec::new(), ..entry })),
                 None => self.without_pack += 1,
             }

@@ -95,7 +95,7 @@ fn addition((index, so_far): (&Index, &Index), line: Line) -> Option<Line> {
     match line {
         Line::Mirrored(entry) => match entry_of(index, &(entry.source.clone(), entry.version())) {
             None => Some(Line::Mirrored(entry)),
-            Some(known) if known.sha256 != entry.sha256 || entry.uses.iter().all(|range| has(&known, range)) => None,
+            Some(known) if known.hash != entry.hash || entry.uses.iter().all(|range| has(&known, range)) => None,
             Some(known) => Some(Line::Mirrored(Entry { uses: entry.uses, ..known })),
         },
         Line::Used { source, timeline, from } => {

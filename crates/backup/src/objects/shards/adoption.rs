@@ -157,7 +157,10 @@ impl Mirror {
     fn adopt_with_pack(&mut self, path: &str) -> bool {
         let Some(Adoption { stage: Stage::Adopting(adoptable), .. }) = &mut self.adoption else { return false };
         let Some(copy) = adoptable.copies.remove(path) else { return false };
-        if !self.tracker.take_as_copied(path) {
+        // shards that ran before the archive was created may have expected a later format
+        let format = self.copier.format;
+        let fits_format = |copy: &ShardCopy| copy.entry.hash.kind().is_allowed_in(format);
+        if !fits_format(&copy) || !self.tracker.take_as_copied(path) {
             return false;
         }
 
@@ -169,7 +172,7 @@ impl Mirror {
             for member in members {
                 // one that is not waiting yet stays: a manifest that is being read may list it
                 let copy = adoptable.copies.get(&member.1);
-                if let Some(copy) = copy.filter(|_| self.tracker.take_as_copied(&member.1)) {
+                if let Some(copy) = copy.filter(|copy| fits_format(copy) && self.tracker.take_as_copied(&member.1)) {
                     adoptable.copies.remove(&member.1);
                     adoptable.by_pack.remove(&member);
                     copies.push(copy);

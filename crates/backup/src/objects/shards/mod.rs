@@ -50,7 +50,7 @@ pub(crate) async fn check_archive(opened: &Archive) -> Result<Option<Catalog>> {
         return Err(Error::new(ErrorKind::Request, cause).advise("run this command once, without --shard"));
     }
     if !catalog.is_format_2() {
-        let cause = format!("--shard needs an archive of format 2, and {archive} has format 1");
+        let cause = format!("--shard needs an archive of format 2 or later, and {archive} has format 1");
         return Err(Error::new(ErrorKind::Request, cause).advise("run `eyrie backup migrate` first"));
     }
     let next = "that backup copies the objects itself. To use shards, stop it, wait a minute, and run them again";

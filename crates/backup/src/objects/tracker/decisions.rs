@@ -1,7 +1,7 @@
 //! The decisions that the tracker returns: what to copy, what to update in the index, and what is missing.
 
 use eyrie_archive::names::Version;
-use eyrie_archive::{Revision, Sha256};
+use eyrie_archive::{FileHash, Revision};
 
 /// An object to copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub struct Wanted {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Before {
     /// Its hash; if it is unchanged, nothing is copied. `None` if its file is damaged.
-    pub sha256: Option<Sha256>,
+    pub hash: Option<FileHash>,
     /// The version number for a changed content.
     pub next: Version,
 }

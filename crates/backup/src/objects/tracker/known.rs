@@ -3,7 +3,7 @@
 use eyrie_archive::names::Version;
 use eyrie_archive::record::HoleFound;
 use eyrie_archive::{
-    Catalog, Entry, Index, ReferencedRange, Revision, Seq, Sha256, SourcePath, StoredPath, TimelineId,
+    Catalog, Entry, FileHash, Index, ReferencedRange, Revision, Seq, SourcePath, StoredPath, TimelineId,
 };
 use eyrie_milvus::object::is_written_again;
 use eyrie_milvus::rebuild::is_derived;
@@ -48,7 +48,7 @@ pub(super) struct Recorded {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Content {
     /// Its hash.
-    pub sha256: Sha256,
+    pub hash: FileHash,
     /// Its size in bytes.
     pub len: u64,
     /// Its version in the archive.
@@ -68,7 +68,7 @@ impl Content {
     pub fn of(entry: &Entry) -> Self {
         let stored = entry.stored.path.clone();
         Self {
-            sha256: entry.sha256,
+            hash: entry.hash,
             len: entry.len,
             version: entry.version(),
             is_damaged: false,

@@ -121,9 +121,8 @@ impl ObjectTracker {
             let content = self.recorded.get(&path).and_then(|known| known.content);
             // a damaged file that is in use is repaired; any other is not used again
             let is_usable = |had: &Content| !had.is_damaged || open.trust == Trust::Full;
-            let before = content
-                .as_ref()
-                .map(|had| Before { sha256: is_usable(had).then_some(had.sha256), next: had.next(now) });
+            let before =
+                content.as_ref().map(|had| Before { hash: is_usable(had).then_some(had.hash), next: had.next(now) });
             let is_last_attempt = open.is_holding && open.misses + 1 >= MISSES_UNTIL_LOST;
             let requires_len = open.requires_len(&path, content.as_ref());
             let takes_cut = is_last_attempt && open.was_needed && content.is_none();

@@ -60,7 +60,7 @@ async fn store_parts(
     let list = PartList { parts: uploads.buffered(INDEX_PARTS_AT_ONCE).try_collect().await? }.encode();
 
     let path = names::index_list(after, &nonce)?;
-    let stored = Stored { path, len: list.len() as u64, sha256: Sha256::of(&list), locked_until_ms: None };
+    let stored = Stored { path, len: list.len() as u64, hash: Sha256::of(&list).into(), locked_until_ms: None };
     bucket.put(stored.path.as_str(), list).await?;
     Ok(stored)
 }

@@ -17,7 +17,6 @@ use eyrie_object_storage::crypto::{Compress, Identities, Recipients, open, seal}
 use eyrie_object_storage::ids;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, TryStreamExt};
-use sha2::Digest;
 
 pub(crate) use self::cache::{FetchedRows, RowCache};
 use self::format::FRAME_LEN;
@@ -179,7 +178,7 @@ async fn request(archive: &Bucket, file: &Stored) -> Result<BoxStream<'static, R
 
 /// Ends these bytes with an error if they are not those of the file.
 fn verify(bytes: BoxStream<'static, Result<Bytes>>, file: &Stored) -> BoxStream<'static, Result<Bytes>> {
-    download::verified(bytes, file.path.to_string(), Check::Hash(file.sha256, sha2::Sha256::new()))
+    download::verified(bytes, file.path.to_string(), Check::of(file.hash))
 }
 
 async fn upload(
@@ -192,5 +191,5 @@ async fn upload(
     let described = Plain { len: head.len() as u64, sha256: Sha256::of(&head) };
     let content = futures::stream::iter([Ok(head)]).chain(parts).boxed();
     let written = archive.write_stream(path.as_str(), content, None).await?;
-    Ok((described, Stored { path, len: written.len, sha256: Sha256(written.hash), locked_until_ms: None }))
+    Ok((described, Stored { path, len: written.len, hash: Sha256(written.hash).into(), locked_until_ms: None }))
 }

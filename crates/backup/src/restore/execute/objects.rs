@@ -1,9 +1,9 @@
 //! Copies objects from the archive to a bucket. The content is verified before it becomes visible. Only a plain file
 //! whose name is free is copied within the store, then verified, and deleted if its hash is wrong.
 
+use eyrie_archive::Entry;
 use eyrie_archive::names::{self, Encoding};
 use eyrie_archive::record::Stored;
-use eyrie_archive::{Entry, Sha256};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::{Bucket, CopyCheck};
 use eyrie_object_storage::crypto::Identities;
@@ -74,8 +74,9 @@ pub(super) async fn confirm(to: &Bucket, name: &str, len: u64) -> Result<()> {
 
 /// Copies an object that is stored as it was at the source.
 async fn copy_plain(archive: &Bucket, entry: &Entry, to: &Bucket, name: &str) -> Result<()> {
-    let copied = to.copy_from(archive, entry.stored.path.as_str(), name, CopyCheck::Hash).await?;
-    if copied.len == entry.len && copied.hash.map(Sha256) == Some(entry.sha256) {
+    let hash = entry.hash.kind().into();
+    let copied = to.copy_hashed(archive, entry.stored.path.as_str(), name, CopyCheck::Hash, hash).await?;
+    if copied.len == entry.len && copied.hash == Some(entry.hash.bytes()) {
         return Ok(());
     }
     to.delete(name).await?;

@@ -359,12 +359,12 @@ mod tests {
         for path in paths {
             let source = SourcePath::new(*path).unwrap();
             let path = names::object(&source, names::Encoding::default()).unwrap();
-            let stored = Stored { path, len: 1, sha256: Sha256::of(b"x"), locked_until_ms: None };
-            let sha256 = Sha256::of(b"x");
+            let stored = Stored { path, len: 1, hash: Sha256::of(b"x").into(), locked_until_ms: None };
+            let hash = stored.hash;
             let entry = Entry {
                 source,
                 len: 1,
-                sha256,
+                hash,
                 crc32c: None,
                 blocks: None,
                 stored,

@@ -239,7 +239,7 @@ impl MovedFile {
     fn new(part: SnapshotPart, target: &ObjectTarget<'_>, archived: &Entry, moved: &[u8]) -> Self {
         let restored = Entry {
             len: moved.len() as u64,
-            sha256: Sha256::of(moved),
+            hash: Sha256::of(moved).into(),
             crc32c: None,
             blocks: None,
             ..archived.clone()
@@ -250,6 +250,6 @@ impl MovedFile {
     /// The restored content for the archived one; `None` if that is not what was planned.
     pub(in crate::restore) fn restored(&self, archived: &[u8]) -> Option<Vec<u8>> {
         let moved = self.part.moved(archived, &self.from, &self.to).ok()??;
-        (Sha256::of(&moved) == self.restored.sha256).then_some(moved)
+        self.restored.hash.matches(&moved).then_some(moved)
     }
 }

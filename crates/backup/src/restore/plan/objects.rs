@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use eyrie_archive::{Entry, Sha256, SourcePath};
+use eyrie_archive::{Entry, SourcePath};
 use eyrie_milvus::ObjectRoot;
 use eyrie_milvus::file_ends::FileEnd;
 use eyrie_object_storage::bucket::{Bucket, Stat};
@@ -139,8 +139,8 @@ pub(in crate::restore) async fn list_existing(to: &ObjectTarget<'_>) -> Result<L
 
 /// Reads an object of the bucket, and returns whether it has its archived content.
 pub(super) async fn has_content(to: &ObjectTarget<'_>, entry: &Entry) -> Result<bool> {
-    match to.bucket.sha256(&to.name(&entry.source)).await {
-        Ok((_, hash)) => Ok(Sha256(hash) == entry.sha256),
+    match to.bucket.file_hash(&to.name(&entry.source), entry.hash.kind()).await {
+        Ok((_, hash)) => Ok(hash == entry.hash),
         // deleted since the listing
         Err(error) if error.is_not_found() => Ok(false),
         Err(error) => Err(error.into()),
