@@ -2,7 +2,7 @@
 //!
 //! In each round, rclone copies the objects within the MinIO through the client. That is the work of a backup and of a
 //! restore, so its time counts for both. At a distance, the archive is behind a relay and Milvus's bucket is near, and
-//! rclone copies in both directions.
+//! rclone copies in both directions. `rclone crypt` does the same through an encrypting remote.
 
 use std::fs;
 use std::io::Read;
@@ -37,7 +37,7 @@ const LARGE_BYTES: u64 = 64 << 20;
 const SMALL_BYTES: u64 = 10_000;
 const TOUCHED_BYTES_MAX: usize = 2 << 30;
 const LOGS_PER_SEGMENT: u64 = 500;
-/// MinIO's user and password, and restic's password.
+/// MinIO's user and password, and the password of restic and of `rclone crypt`.
 const CREDENTIAL: &str = "benchbench";
 /// Time for a server to start.
 const START_MAX: Duration = Duration::from_secs(120);
@@ -75,6 +75,8 @@ struct Bench {
     /// The way to the archive, if it is at a distance.
     relay: Option<Relay>,
     recipient: String,
+    /// [`CREDENTIAL`] in the form that rclone wants in its settings.
+    crypt_password: String,
 }
 
 /// The objects of a stopped Milvus, and its metadata in a store.
@@ -107,7 +109,8 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
 
     let created = Command::new(&eyrie).args(["backup", "keygen", "key"]).current_dir(&dir).output()?;
     let recipient = String::from_utf8(created.stdout)?.lines().next().context("keygen printed no key")?.to_owned();
-    let mut bench = Bench { eyrie, dir, minio: free_address()?, relay: None, recipient };
+    let crypt_password = shell::output("rclone", &["obscure", CREDENTIAL])?.trim().to_owned();
+    let mut bench = Bench { eyrie, dir, minio: free_address()?, relay: None, recipient, crypt_password };
     let minio = bench.start_minio()?;
 
     let mut table = String::new();
@@ -213,13 +216,18 @@ impl Bench {
         let is_near = self.relay.is_none();
         let cases: Vec<&Case> = cases.iter().filter(|case| is_near || !case.is_inside_server).collect();
         let (mut rclone, mut restic, mut eyrie) = (Vec::new(), Vec::new(), vec![Vec::new(); cases.len()]);
+        let mut crypt = Vec::new();
+        let has_encrypted = cases.iter().any(|case| case.is_encrypted);
         for round in 1..=rounds {
             let name = format!("{}-{round_trip_ms}-{round}", objects.bytes);
             rclone.push(self.run_rclone(objects, &format!("rclone-{name}"))?);
             for (number, (case, results)) in cases.iter().zip(&mut eyrie).enumerate() {
                 results.push(self.run_eyrie(objects, case, &format!("eyrie-{name}-{number}"))?);
             }
-            if is_near && cases.iter().any(|case| case.is_encrypted) {
+            if has_encrypted {
+                crypt.push(self.run_rclone_crypt(objects, &format!("crypt-{name}"))?);
+            }
+            if is_near && has_encrypted {
                 restic.push(self.run_restic(objects, &format!("restic-{name}"))?);
             }
             eprintln!("{} objects, {round_trip_ms} ms: round {round} of {rounds}", objects.count);
@@ -231,6 +239,9 @@ impl Bench {
             let name = format!("{} of {} | {round_trip_ms} ms", objects.count, case.name);
             table += &rows(&name, rclone, results, Some(*case).filter(|case| is_near || case.is_encrypted));
         }
+        if !crypt.is_empty() {
+            table += &rows(&format!("the same with `rclone crypt` | {round_trip_ms} ms"), rclone, &crypt, None);
+        }
         if !restic.is_empty() {
             table += &rows("the same with restic | 0 ms", rclone, &restic, None);
         }
@@ -239,15 +250,24 @@ impl Bench {
 
     /// The seconds for the way to the archive, and for the way back.
     fn run_rclone(&self, objects: &Objects, name: &str) -> Result<[f64; 2]> {
-        let copy = |from: &str, to: &str| {
-            let line = format!("copy --transfers 16 --checkers 16 --disable copy {from} {to}");
-            self.time(objects, "rclone", &line).map(|usage| usage.seconds)
-        };
+        let copy = |from: &str, to: &str| self.copy_with_rclone(objects, from, to).map(|usage| usage.seconds);
         let archive = format!("far:bench/{name}/archive");
         let there = copy(&format!("minio:bench/source-{}", objects.bytes), &archive)?;
         let back = if self.relay.is_some() { copy(&archive, &format!("minio:bench/{name}/restored"))? } else { there };
         self.free(objects, name)?;
         Ok([there, back])
+    }
+
+    fn run_rclone_crypt(&self, objects: &Objects, name: &str) -> Result<[Usage; 2]> {
+        let archive = format!("crypt:{name}/archive");
+        let take = self.copy_with_rclone(objects, &format!("minio:bench/source-{}", objects.bytes), &archive)?;
+        let restore = self.copy_with_rclone(objects, &archive, &format!("minio:bench/{name}/restored"))?;
+        self.free(objects, name)?;
+        Ok([take, restore])
+    }
+
+    fn copy_with_rclone(&self, objects: &Objects, from: &str, to: &str) -> Result<Usage> {
+        self.time(objects, "rclone", &format!("copy --transfers 16 --checkers 16 --disable copy {from} {to}"))
     }
 
     fn archive_address(&self) -> SocketAddr {
@@ -332,6 +352,11 @@ impl Bench {
                 command.env(format!("RCLONE_CONFIG_{remote}_{name}"), value);
             }
         }
+
+        // names stay in clear, as in an archive
+        command.envs([("RCLONE_CONFIG_CRYPT_TYPE", "crypt"), ("RCLONE_CONFIG_CRYPT_REMOTE", "far:bench")]);
+        command.env("RCLONE_CONFIG_CRYPT_FILENAME_ENCRYPTION", "off");
+        command.env("RCLONE_CONFIG_CRYPT_PASSWORD", &self.crypt_password);
         command
     }
 }
