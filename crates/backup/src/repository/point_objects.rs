@@ -5,7 +5,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{Catalog, EndBound, Entry, Index, PointInTime, TimelineId, Verdict};
+use eyrie_archive::{Catalog, EndBound, Entry, FileHash, HashKind, Index, PointInTime, TimelineId, Verdict};
 use eyrie_object_storage::ids;
 use futures::TryStreamExt;
 
@@ -57,35 +57,41 @@ impl Archive {
         Ok(PointObjects { verdict, index })
     }
 
-    /// Writes the content of an object to a new file, which appears only after its hash was compared.
+    /// Writes the content of an object to a new file, which appears only after its hash was compared. Returns the
+    /// SHA-256 of the content, whichever hash the archive has.
     ///
     /// # Errors
     /// The file exists or can't be written, or the object is damaged or can't be decrypted.
     #[boxed]
-    pub async fn save_object(&self, entry: &Entry, to: &Path) -> Result<()> {
+    pub async fn save_object(&self, entry: &Entry, to: &Path) -> Result<FileHash> {
         if to.symlink_metadata().is_ok() {
             return Err(Error::new(ErrorKind::Request, format!("{} exists", to.display())).advise("choose a new file"));
         }
         let unfinished = to.with_file_name(format!(".eyrie-{}", ids::random_hex(4)));
         let outcome = self.write_object(entry, &unfinished).await;
-        let outcome =
-            outcome.and_then(|()| std::fs::rename(&unfinished, to).map_err(|cause| Error::local("write", to, cause)));
+        let outcome = outcome.and_then(|sha256| {
+            std::fs::rename(&unfinished, to).map_err(|cause| Error::local("write", to, cause))?;
+            Ok(sha256)
+        });
         if outcome.is_err() {
             let _ = std::fs::remove_file(&unfinished);
         }
         outcome
     }
 
-    async fn write_object(&self, entry: &Entry, path: &Path) -> Result<()> {
+    async fn write_object(&self, entry: &Entry, path: &Path) -> Result<FileHash> {
         let failed = |cause| Error::local("write", path, cause);
         let stored = download::open_object(&self.bucket, entry).await?;
         let mut content = download::object_stream(stored, entry, &self.identities).await?;
 
         let mut file = std::fs::File::options().write(true).create_new(true).mode(0o600).open(path).map_err(failed)?;
+        let mut sha256 = HashKind::Sha256.hasher();
         while let Some(part) = content.try_next().await? {
+            sha256.update(&part);
             file.write_all(&part).map_err(failed)?;
         }
-        file.sync_all().map_err(failed)
+        file.sync_all().map_err(failed)?;
+        Ok(sha256.finish())
     }
 }
 

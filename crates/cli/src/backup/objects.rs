@@ -98,12 +98,12 @@ impl Get {
                 invalid(cause).advise(format!("run {ls} to see its objects, or choose another point with --at"))
             );
         };
-        archive.save_object(&entry, &self.to).await?;
+        let sha256 = archive.save_object(&entry, &self.to).await?;
 
         match self.output {
             Output::Json => progress::json(&json!({
                 "event": "saved", "name": entry.source, "len": entry.len,
-                "sha256": entry.hash.hex_if(HashKind::Sha256), "blake3": entry.hash.hex_if(HashKind::Blake3),
+                "sha256": sha256.to_string(), "blake3": entry.hash.hex_if(HashKind::Blake3),
                 "timeline": timeline, "revision": revision,
             })),
             Output::Text => out(&format!(
