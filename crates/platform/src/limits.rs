@@ -38,12 +38,18 @@ pub const AGENT_CATCH_UP: Duration = Duration::from_secs(5);
 pub const WORKER_START_LIMIT: Duration = Duration::from_secs(600);
 /// Time after which Kubernetes deletes a finished Job that an interrupted command has left.
 pub const JOB_KEPT_SECS: u64 = 3600;
-/// Lines at the end of a worker's log that are searched for its reply.
-pub const LOG_TAIL_FLAG: &str = "--tail=50";
+/// Time for which the API server may fail while a worker runs on without a connection. A copy may take days.
+pub const API_OUTAGE_LIMIT: Duration = Duration::from_secs(900);
+/// Size of a field of the journal from which it gets `ConfigMap`s of its own. Fewer than ten fields can grow.
+pub const JOURNAL_FIELD_BYTES_MAX: usize = 64 << 10;
+/// Size of each of them. A `ConfigMap` holds 1 MiB.
+pub const JOURNAL_PART_BYTES_MAX: usize = 768 << 10;
+/// Interval at which the journal gets the present time while a worker runs.
+pub const HEARTBEAT_EVERY: Duration = Duration::from_secs(600);
 /// Age up to which a plan is continued that has not replaced data yet. Milvus may have been started and stopped meanwhile.
 pub const PLAN_VALID_SECS: u64 = 900;
 
-/// Time after the start of its last command for which any other recovery is continued. A restore may take hours.
+/// Time after a command last worked on it for which any other recovery is continued. It may wait overnight.
 pub const JOURNAL_VALID_SECS: u64 = 24 * 3600;
 /// Collections that a plan lists, so that it fits on a screen.
 pub const COLLECTIONS_SHOWN_MAX: usize = 20;
@@ -51,5 +57,5 @@ pub const COLLECTIONS_SHOWN_MAX: usize = 20;
 pub const WAIT_REPORTED_AFTER: Duration = Duration::from_secs(20);
 /// Time in which a running backup archives a revision. It collects the changes of an idle Milvus for 30 seconds.
 pub const ARCHIVED_WITHIN: Duration = Duration::from_secs(60);
-/// Maximum of `recover --workers`. Each worker has a `kubectl` process on the user's machine, and reads all metadata.
+/// Maximum of `--workers`. Each worker has a `kubectl` process on the user's machine, and reads all metadata.
 pub const WORKERS_MAX: u32 = 64;

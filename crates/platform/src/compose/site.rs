@@ -12,11 +12,11 @@ use super::inner_store::InnerStore;
 use super::{Compose, Project, Service, discover};
 use crate::init::Locations;
 use crate::json::{fields, items, remove_fields, text};
-use crate::limits::{AGENT_CATCH_UP, MILVUS_STOP_GRACE};
+use crate::limits::{AGENT_CATCH_UP, HEARTBEAT_EVERY, MILVUS_STOP_GRACE};
 use crate::recover::task::{Member, Order, RECEIVED, Reply, StoreFormat, Task, WORKER_COMMAND};
 use crate::recover::{
-    Access, Journal, Layout, Neighbor, Part, Progress, QueueLayout, Replicas, Site, StoreLayout, StoreProcess,
-    cluster_of,
+    Access, Heartbeat, Journal, Layout, Neighbor, Part, Progress, QueueLayout, Replicas, Site, StoreLayout,
+    StoreProcess, cluster_of,
 };
 use crate::settings::{Overrides, Queue, Storage};
 use crate::{Error, ErrorKind, Result};
@@ -38,6 +38,7 @@ pub struct ComposeSite {
     layout: Layout,
     members: Vec<MemberData>,
     is_dry_run: bool,
+    heartbeat: Heartbeat,
     /// Keeps other commands out, as long as it is open.
     _lock: File,
 }
@@ -106,7 +107,16 @@ impl ComposeSite {
                 false => compose.tool().command_line(&["logs", "--tail=20"]),
             },
         };
-        Ok(Self { compose, project, agent, layout, members, is_dry_run: false, _lock: lock })
+        Ok(Self {
+            compose,
+            project,
+            agent,
+            layout,
+            members,
+            is_dry_run: false,
+            heartbeat: Heartbeat::default(),
+            _lock: lock,
+        })
     }
 
     /// From now on, the examination starts no service. If one that Milvus depends on is stopped, returns how to start it.
@@ -182,7 +192,11 @@ impl ComposeSite {
             }
             has_order |= line == RECEIVED;
         };
-        let output = tool.stream(&args, format!("{}\n", json!(order)).as_bytes(), show);
+        let folder = self.compose.folder();
+        // a lasting failure shows at the end of the step
+        let store = |journal: &Journal| drop(write_atomically(folder, JOURNAL_FILE, &json!(journal)));
+        let run = || tool.stream(&args, format!("{}\n", json!(order)).as_bytes(), show);
+        let output = self.heartbeat.during(HEARTBEAT_EVERY, store, run);
         let _ = std::fs::remove_file(&path);
 
         let output = output?;
@@ -245,10 +259,13 @@ impl Site for ComposeSite {
     }
 
     fn write_journal(&mut self, journal: &Journal) -> Result<()> {
-        write_atomically(self.compose.folder(), JOURNAL_FILE, &json!(journal))
+        write_atomically(self.compose.folder(), JOURNAL_FILE, &json!(journal))?;
+        self.heartbeat = Heartbeat::of(journal);
+        Ok(())
     }
 
     fn delete_journal(&mut self) -> Result<()> {
+        self.heartbeat = Heartbeat::default();
         let path = self.compose.folder().join(JOURNAL_FILE);
         match std::fs::remove_file(&path) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(local("delete", &path, &error)),

@@ -5,7 +5,7 @@ use std::time::Instant;
 use base64::Engine;
 
 use super::manifests::{Manifests, SECRETS, pod_state};
-use super::{AgentFiles, AgentState, CONTAINER_STATE, Choices, Layout, Milvus, Record, Site, to_yaml};
+use super::{AgentFiles, AgentState, CONTAINER_STATE, Choices, Layout, Milvus, Record, Site};
 use crate::compose::Origin;
 use crate::json::text;
 use crate::kubernetes::{Kubectl, ReleaseName, discover_with, read_agent_secrets};
@@ -107,7 +107,7 @@ impl Site for KubernetesSite {
     }
 
     fn print(&self, files: &AgentFiles) -> String {
-        self.manifests.agent(files, 1).iter().map(to_yaml).collect::<Vec<_>>().join("---\n")
+        self.manifests.print(files)
     }
 
     fn read_files(&self) -> Result<AgentFiles> {

@@ -6,10 +6,11 @@ use base64::Engine;
 use serde_json::{Map, Value, json};
 
 use super::milvus::MilvusFiles;
-use super::{AgentFiles, AgentState, CONTAINER_STATE, Choices, Milvus};
+use super::{AgentFiles, AgentState, CONTAINER_STATE, Choices, Milvus, to_yaml};
 use crate::json::{fields, items, text};
-use crate::kubernetes::{Mount, Objects, Release, Workload, read_agent_secrets};
+use crate::kubernetes::{Mount, Objects, Release, Workload, draft_job, read_agent_secrets};
 use crate::limits::CHECK_POD_LIFE_SECS;
+use crate::settings::Storage;
 use crate::{AGENT_CONFIG, AGENT_LABEL, AGENT_NAME, Error, ErrorKind, Result};
 
 /// The folder of the agent's secrets.
@@ -46,6 +47,8 @@ pub(super) struct Manifests {
     front: Workload,
     /// The entries of `env`.
     variables: Vec<Value>,
+    /// See [`Choices::workers`].
+    workers: Option<u32>,
 }
 
 impl Manifests {
@@ -67,6 +70,12 @@ impl Manifests {
                 "in Kubernetes, the archive must be a bucket, not a folder",
             )
             .advise("pass --archive s3://BUCKET/FOLDER"));
+        }
+
+        if choices.workers.is_some() && matches!(release.settings.storage, Storage::Local { .. }) {
+            let cause = "several workers cannot copy the objects: Milvus has them on a volume, which one node has";
+            return Err(Error::new(ErrorKind::Unsupported, cause)
+                .advise("leave out --workers; the agent copies many objects at a time"));
         }
 
         let (front, namespace) = (release.milvus[0].clone(), objects.namespace());
@@ -93,7 +102,20 @@ impl Manifests {
             image: choices.image.as_deref().or(installed).unwrap_or(&choices.own_image).to_owned(),
             front,
             variables,
+            workers: choices.workers,
         })
+    }
+
+    /// The objects as YAML. With workers, the agent is stopped, and their Job is a comment: they need their orders.
+    pub(super) fn print(&self, files: &AgentFiles) -> String {
+        let objects = self.agent(files, u32::from(self.workers.is_none()));
+        let mut printed = objects.iter().map(to_yaml).collect::<Vec<_>>().join("---\n");
+        if let (Some(count), [.., deployment]) = (self.workers, &objects) {
+            let job = to_yaml(&draft_job(deployment, &self.release, count as usize));
+            printed += "# `eyrie backup init` runs this Job, and then starts the agent:\n";
+            printed.extend(job.lines().flat_map(|line| ["# ", line, "\n"]));
+        }
+        printed
     }
 
     /// The objects, in the order in which they are applied.

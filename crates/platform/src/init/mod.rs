@@ -57,6 +57,8 @@ pub struct Choices {
     pub replaces: bool,
     /// The archive, if it is a folder.
     pub archive_folder: Option<PathBuf>,
+    /// The number of workers that copy the objects before the agent starts, if there are several.
+    pub workers: Option<u32>,
 }
 
 /// Where the agent finds its files, and where it listens.

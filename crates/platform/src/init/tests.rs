@@ -186,3 +186,21 @@ fn the_users_changes_of_the_service_stay() {
         );
     }
 }
+
+#[test]
+fn workers_are_printed_as_an_indexed_job_beside_a_stopped_agent() {
+    let with_workers = Choices { workers: Some(8), ..Choices::default() };
+    let print = |choices: &Choices| plan(&release("a: b", claim()), choices).unwrap().print(&AgentFiles::default());
+
+    let printed = print(&with_workers);
+    for line in ["\n  replicas: 0\n", "\n#   completionMode: Indexed\n", "\n#   parallelism: 8\n"] {
+        assert!(printed.contains(line), "{line} in {printed}");
+    }
+    let (_, job) = printed.split_once("runs this Job").unwrap();
+    assert!(!job.contains("claimName"), "a volume would bind the workers to one node: {job}");
+    let printed = print(&Choices::default());
+    assert!(printed.contains("\n  replicas: 1\n") && !printed.contains("Job"), "{printed}");
+
+    let refused = plan(&release("common: {storageType: local}", claim()), &with_workers).err().unwrap();
+    assert!(refused.to_string().contains("leave out --workers"));
+}

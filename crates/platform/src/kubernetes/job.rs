@@ -63,7 +63,11 @@ impl WorkerPod {
         let selector = &agent.object["spec"]["selector"]["matchLabels"];
         let labels = fields(&template["labels"]).filter(|(name, _)| selector[name.as_str()].is_null());
         let labels: serde_json::Map<_, _> = labels.map(|(name, value)| (name.clone(), value.clone())).collect();
-        Self { spec, metadata: json!({"labels": labels, "annotations": template["annotations"]}) }
+        let mut metadata = json!({"labels": labels, "annotations": template["annotations"]});
+        // An eviction ends all workers, and a copy may take days.
+        metadata["annotations"]["cluster-autoscaler.kubernetes.io/safe-to-evict"] = "false".into();
+        metadata["annotations"]["karpenter.sh/do-not-disrupt"] = "true".into();
+        Self { spec, metadata }
     }
 
     /// Makes the container wait for `kubectl exec`, whose output goes to no log.
@@ -146,6 +150,11 @@ impl WorkerPod {
             },
         })
     }
+}
+
+/// The Job of `count` workers that need no volume, for the agent with this Deployment.
+pub(crate) fn draft_job(agent: &Value, release: &str, count: usize) -> Value {
+    WorkerPod::of_agent(&Workload::new(agent.clone()), |_, _| false).into_job(release, count)
 }
 
 /// The name of a volume's claim, if it has one.

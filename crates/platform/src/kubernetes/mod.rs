@@ -3,6 +3,7 @@
 mod bitnami;
 mod discover;
 mod job;
+mod journal;
 mod kubectl;
 mod layout;
 mod neighbors;
@@ -17,6 +18,7 @@ use std::str::FromStr;
 
 pub use discover::{Objects, discover};
 pub(crate) use discover::{discover_with, read_agent_secrets};
+pub(crate) use job::draft_job;
 pub use kubectl::Kubectl;
 pub use site::KubernetesSite;
 pub use workload::{Mount, Workload};

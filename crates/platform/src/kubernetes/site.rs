@@ -1,17 +1,20 @@
-//! Stops and starts the parts of a release, and keeps the journal of its recovery in a `ConfigMap`.
+//! Stops and starts the parts of a release, and runs its workers.
 
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::job::{RECOVERY_LABEL, WorkerPod, claim_of};
+use super::journal::StoredJournal;
 use super::layout::{self, MemberVolume, key_of};
 use super::stop::{self, Remains};
 use super::{Kubectl, Mount, Release, Workload, discover, neighbors, worker};
 use crate::json::text;
-use crate::limits::{AGENT_CATCH_UP, REQUEST_TIMEOUT_FLAG};
+use crate::limits::{AGENT_CATCH_UP, HEARTBEAT_EVERY, REQUEST_TIMEOUT_FLAG};
 use crate::recover::task::{Order, Reply};
-use crate::recover::{Access, Journal, Layout, Neighbor, Part, Progress, Replicas, Site, StoreLayout, wait_until};
+use crate::recover::{
+    Access, Heartbeat, Journal, Layout, Neighbor, Part, Progress, Replicas, Site, StoreLayout, wait_until,
+};
 use crate::settings::Storage;
 use crate::{Error, ErrorKind, Result};
 
@@ -27,8 +30,8 @@ pub struct KubernetesSite {
     layout: Layout,
     member_volumes: Vec<MemberVolume>,
     milvus_mounts: Vec<Mount>,
-    /// The journal's `ConfigMap` as it was last read or written.
-    journal_map: Option<Value>,
+    stored: StoredJournal,
+    heartbeat: Heartbeat,
     timeout: Duration,
 }
 
@@ -47,11 +50,10 @@ impl KubernetesSite {
             )));
         };
 
-        let journal_map = kubectl.get("configmap", &journal_name(name))?;
-        let journal = journal_map.as_ref().map(parse_journal).transpose()?;
+        let stored = StoredJournal::read(&kubectl, name)?;
         // what runs may have been scaled since the journal was written
         let size_before = |workload: &Workload| {
-            journal.as_ref().filter(|_| workload.replicas == 0)?.replicas.get(&key_of(workload)).copied()
+            stored.journal().filter(|_| workload.replicas == 0)?.replicas.get(&key_of(workload)).copied()
         };
         let store = layout::read_store(&kubectl, &release, release.store.as_ref().and_then(size_before));
         let member_volumes = store.as_ref().map(|(_, volumes)| volumes.clone()).unwrap_or_default();
@@ -76,7 +78,8 @@ impl KubernetesSite {
             status_command: kubectl.tool().command_line(&["get", "pods"]),
         };
         let milvus_mounts = layout::milvus_mounts(&release);
-        Ok(Self { kubectl, release, agent, layout, member_volumes, milvus_mounts, journal_map, timeout })
+        let heartbeat = Heartbeat::default();
+        Ok(Self { kubectl, release, agent, layout, member_volumes, milvus_mounts, stored, heartbeat, timeout })
     }
 
     fn workloads(&self, part: Part) -> &[Workload] {
@@ -156,6 +159,13 @@ impl KubernetesSite {
         pod.join_holders(&self.kubectl.list("pods", "")?);
         Ok(pod)
     }
+
+    fn run_job(&mut self, job: &Value, orders: &[Order], progress: Progress<'_>) -> Result<Vec<Reply>> {
+        let (kubectl, stored) = (&self.kubectl, &mut self.stored);
+        // a lasting failure shows at the end of the step
+        let store = move |journal: &Journal| drop(stored.write(kubectl, journal));
+        self.heartbeat.during(HEARTBEAT_EVERY, store, || worker::run(kubectl, job, orders, progress))
+    }
 }
 
 impl Site for KubernetesSite {
@@ -164,36 +174,18 @@ impl Site for KubernetesSite {
     }
 
     fn read_journal(&mut self) -> Result<Option<Journal>> {
-        self.journal_map.as_ref().map(parse_journal).transpose()
+        Ok(self.stored.journal().cloned())
     }
 
     fn write_journal(&mut self, journal: &Journal) -> Result<()> {
-        let name = &self.release.name;
-        let mut map = json!({
-            "apiVersion": "v1",
-            "kind": "ConfigMap",
-            "metadata": {"name": journal_name(name), "labels": {RECOVERY_LABEL: name}},
-            "data": {"journal.json": json!(journal).to_string()},
-        });
-        // Both requests fail if another command has written the journal meanwhile.
-        let written = match &self.journal_map {
-            None => self.kubectl.submit("create", &map),
-            Some(known) => {
-                map["metadata"]["resourceVersion"] = known["metadata"]["resourceVersion"].clone();
-                self.kubectl.submit("replace", &map)
-            }
-        };
-        let advice = "if another `eyrie backup recover` runs, let it finish; otherwise run this command again";
-        self.journal_map = Some(written.map_err(|error| error.advise(advice))?);
+        self.stored.write(&self.kubectl, journal)?;
+        self.heartbeat = Heartbeat::of(journal);
         Ok(())
     }
 
     fn delete_journal(&mut self) -> Result<()> {
-        if self.journal_map.take().is_none() {
-            return Ok(());
-        }
-        let name = journal_name(&self.release.name);
-        self.kubectl.tool().run(&["delete", "configmap", &name, "--ignore-not-found", REQUEST_TIMEOUT_FLAG]).map(drop)
+        self.heartbeat = Heartbeat::default();
+        self.stored.delete(&self.kubectl)
     }
 
     fn is_started(&self, part: Part) -> Result<bool> {
@@ -239,7 +231,7 @@ impl Site for KubernetesSite {
 
     fn run_workers(&mut self, orders: &[Order], progress: Progress<'_>) -> Result<Vec<Reply>> {
         let job = self.worker_pod(Access::Archive, None)?.into_job(&self.release.name, orders.len());
-        worker::run(&self.kubectl, &job, orders, progress)
+        self.run_job(&job, orders, progress)
     }
 
     fn run_worker(
@@ -257,21 +249,6 @@ impl Site for KubernetesSite {
             pod.wait_for_exec();
         }
         let job = pod.into_job(&self.release.name, 1);
-        Ok(worker::run(&self.kubectl, &job, std::slice::from_ref(order), progress)?.remove(0))
+        Ok(self.run_job(&job, std::slice::from_ref(order), progress)?.remove(0))
     }
-}
-
-fn journal_name(release: &str) -> String {
-    format!("eyrie-recovery-of-{release}")
-}
-
-fn parse_journal(map: &Value) -> Result<Journal> {
-    serde_json::from_str(text(&map["data"]["journal.json"])).map_err(|error| {
-        let name = text(&map["metadata"]["name"]);
-        Error::new(
-            ErrorKind::Unsupported,
-            format!("cannot read the unfinished recovery in the ConfigMap {name}: {error}"),
-        )
-        .advise("use the release of eyrie that began it; or delete that ConfigMap, and add --at latest")
-    })
 }

@@ -1,7 +1,7 @@
 //! Runs a Job of workers, and hands each its order through its standard input.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::mpsc;
+use std::sync::{Mutex, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 use super::Kubectl;
 use super::job::CONTAINER;
 use crate::json::{items, text};
-use crate::limits::{LOG_TAIL_FLAG, REQUEST_TIMEOUT_FLAG, WAIT_REPORTED_AFTER, WORKER_START_LIMIT};
+use crate::limits::{API_OUTAGE_LIMIT, REQUEST_TIMEOUT_FLAG, WAIT_REPORTED_AFTER, WORKER_START_LIMIT};
 use crate::recover::task::{Order, RECEIVED, Reply, WORKER_COMMAND};
-use crate::recover::{Progress, wait_until};
+use crate::recover::{Counts, Progress, wait_until};
 use crate::{Error, ErrorKind, Result};
 
 /// The annotation with the index of a pod in its Job, from 0.
@@ -22,14 +22,17 @@ pub(super) fn run(kubectl: &Kubectl, job: &Value, orders: &[Order], progress: Pr
     let created = kubectl.submit("create", job)?;
     let name = text(&created["metadata"]["name"]);
     let (sender, receiver) = mpsc::sync_channel(orders.len());
+    let log = JobLog::new(orders.len(), progress);
 
     std::thread::scope(|scope| {
         let begin = |index: usize, pod: String| {
-            let sender = sender.clone();
+            let (sender, log) = (sender.clone(), &log);
             scope.spawn(move || {
-                let prefix = if orders.len() > 1 { format!("  worker {}:", index + 1) } else { String::new() };
-                let show = |line: &str| progress(&format!("{prefix}{line}"));
-                let _ = sender.send((index, converse(kubectl, &pod, &orders[index], &show)));
+                let reply = converse(kubectl, &pod, &orders[index], &|line| log.show(index, line));
+                if reply.as_ref().is_ok_and(|reply| reply.eyrie_recover.is_ok()) {
+                    log.complete(index);
+                }
+                let _ = sender.send((index, reply));
             });
         };
         let workers = Workers { kubectl, job: name, receiver, begun: BTreeSet::new(), replies: BTreeMap::new() };
@@ -51,6 +54,37 @@ pub(super) fn end_all(kubectl: &Kubectl, selector: &str, timeout: Duration) -> R
             Err(format!("the pod {} of an earlier command still exists", text(&pod["metadata"]["name"])))
         }))
     })
+}
+
+/// Passes on the lines of a Job's workers, and in place of their [`Counts`] the sum of all.
+struct JobLog<'a> {
+    counts: Mutex<Vec<Counts>>,
+    progress: Progress<'a>,
+}
+
+impl<'a> JobLog<'a> {
+    fn new(workers: usize, progress: Progress<'a>) -> Self {
+        Self { counts: Mutex::new(vec![Counts::default(); workers]), progress }
+    }
+
+    fn show(&self, index: usize, line: &str) {
+        let mut all = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let line = match Counts::parse(line) {
+            Some(counts) => {
+                all[index] = counts;
+                format!("  {}", all.iter().copied().fold(Counts::default(), Counts::plus))
+            }
+            None if all.len() > 1 => format!("  worker {}:{line}", index + 1),
+            None => line.to_owned(),
+        };
+        (self.progress)(&line);
+    }
+
+    /// A worker ends between two lines of its counts.
+    fn complete(&self, index: usize) {
+        let mut all = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        all[index] = all[index].completed();
+    }
 }
 
 /// The pods of one Job, by their index.
@@ -147,22 +181,23 @@ fn converse(kubectl: &Kubectl, pod: &str, order: &Order, progress: Progress<'_>)
         return Ok(reply);
     }
 
-    let read_log = || kubectl.tool().run(&["logs", LOG_TAIL_FLAG, &container, pod, REQUEST_TIMEOUT_FLAG]);
-    let ended = wait_until(Duration::MAX, || {
+    let read_log = |lines: &str| kubectl.tool().run(&["logs", lines, &container, pod, REQUEST_TIMEOUT_FLAG]);
+    let ended = wait_through_outages(API_OUTAGE_LIMIT, || {
         let found = kubectl.get("pod", pod)?.unwrap_or_default();
         let state = state_of(&found);
         if state["running"].is_null() {
-            return Ok(Ok(state["terminated"]["reason"].as_str().unwrap_or("its pod was deleted").to_owned()));
+            return Ok(Some(state["terminated"]["reason"].as_str().unwrap_or("its pod was deleted").to_owned()));
         }
-        let has_order = attached.stderr.contains(RECEIVED) || !read_log()?.is_empty();
-        Ok(if has_order {
-            Err(String::new())
-        } else {
-            Ok(format!("cannot attach to it: {}", attached.error_summary()))
-        })
+        let last = read_log("--tail=1")?;
+        if let Some(counts) = Counts::parse(&last) {
+            show(&counts.to_string());
+        }
+        let has_order = attached.stderr.contains(RECEIVED) || !last.is_empty();
+        Ok((!has_order).then(|| format!("cannot attach to it: {}", attached.error_summary())))
     })?;
 
-    let log = read_log().unwrap_or_default();
+    // The node splits a long reply into lines of 16 KiB, and `--tail` counts those.
+    let log = read_log("--tail=-1").unwrap_or_default();
     Reply::find(&log).ok_or_else(|| {
         let last = crate::Output { stderr: log, ..crate::Output::default() }.error_summary();
         Error::new(ErrorKind::Failed, format!("the worker {pod} has no result ({ended}): {last}")).advise(
@@ -171,7 +206,56 @@ fn converse(kubectl: &Kubectl, pod: &str, order: &Order, progress: Progress<'_>)
     })
 }
 
+/// Polls until `check` returns a value. Its errors count only once it has not succeeded for `limit`.
+fn wait_through_outages<T>(limit: Duration, mut check: impl FnMut() -> Result<Option<T>>) -> Result<T> {
+    let mut responded_at = Instant::now();
+    wait_until(Duration::MAX, || match check() {
+        Ok(value) => {
+            responded_at = Instant::now();
+            Ok(value.ok_or_else(String::new))
+        }
+        Err(error) if responded_at.elapsed() >= limit => Err(error),
+        Err(_) => Ok(Err(String::new())),
+    })
+}
+
 fn state_of(pod: &Value) -> &Value {
     let status = items(&pod["status"]["containerStatuses"]).iter().find(|status| status["name"] == CONTAINER);
     status.map_or(&Value::Null, |status| &status["state"])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_counts_of_all_workers_are_shown_as_their_sum() {
+        let shown = Mutex::new(Vec::new());
+        let progress = |line: &str| shown.lock().unwrap().push(line.to_owned());
+        let counts = |objects| Counts { objects, objects_total: 10, bytes: objects * 100, bytes_total: 1000 };
+
+        let log = JobLog::new(2, &progress);
+        log.show(0, &format!("  {}", counts(1)));
+        log.show(1, &format!("  {}", counts(2)));
+        log.complete(0);
+        log.show(1, &format!("  {}", counts(5)));
+        log.show(1, "  copied 10 objects");
+        assert_eq!(
+            shown.lock().unwrap()[1..],
+            [
+                "  progress: 3 of 20 objects, 300 of 2000 bytes",
+                "  progress: 15 of 20 objects, 1500 of 2000 bytes",
+                "  worker 2:  copied 10 objects",
+            ]
+        );
+    }
+
+    #[test]
+    fn only_a_lasting_failure_of_the_api_server_ends_the_wait_for_a_worker() {
+        let wait = |limit| {
+            let mut responses = [Err(Error::new(ErrorKind::Tool, "no route")), Ok(Some(7))].into_iter();
+            wait_through_outages(limit, || responses.next().unwrap()).ok()
+        };
+        assert_eq!((wait(API_OUTAGE_LIMIT), wait(Duration::ZERO)), (Some(7), None));
+    }
 }

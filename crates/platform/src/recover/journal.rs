@@ -14,7 +14,7 @@ use crate::{Error, ErrorKind, Result};
 pub struct Journal {
     /// When its first attempt was planned, in seconds since the Unix epoch.
     pub began_secs: u64,
-    /// When the last command began to work on it.
+    /// When a command last worked on it.
     pub continued_secs: u64,
     /// The name of the Milvus.
     pub site: String,

@@ -5,9 +5,12 @@
 //! ```
 //! A *worker* is a container like the backup agent's that executes one [`Task`]. Only workers read the archive and
 //! write data. The [`Journal`] counts the completed steps, and each step can be repeated, so a recovery continues
-//! after any interruption. Only `run` and `hold` have I/O; they drive a [`Site`].
+//! after any interruption. Only `run`, `hold` and `first_backup` have I/O; they drive a [`Site`].
 
+mod counts;
 mod diagnosis;
+mod first_backup;
+mod heartbeat;
 mod hold;
 mod journal;
 mod member;
@@ -24,7 +27,9 @@ mod tests;
 
 use std::time::Duration;
 
+pub use counts::Counts;
 pub use diagnosis::{Diagnosis, parse_release};
+pub(crate) use heartbeat::Heartbeat;
 pub use journal::{Journal, Step};
 pub(crate) use member::{StoreProcess, cluster_of};
 pub use neighbors::Neighbor;

@@ -1,5 +1,7 @@
 //! Examines a site, and executes the steps of a journal on it.
 
+use std::time::Instant;
+
 use serde::de::DeserializeOwned;
 
 use super::diagnosis::{Case, refusal, unsupported_store};
@@ -114,6 +116,7 @@ impl Recovery<'_> {
     /// # Errors
     /// A step has failed; the same command repeats it.
     pub fn execute(&mut self, mut journal: Journal) -> Result<Report> {
+        let began = Instant::now();
         journal.runs += 1;
         journal.continued_secs = self.options.now_secs;
         self.site.write_journal(&journal)?;
@@ -151,6 +154,7 @@ impl Recovery<'_> {
                 }
             }
             journal.done += 1;
+            journal.continued_secs = self.options.now_secs + began.elapsed().as_secs();
             self.site.write_journal(&journal)?;
         }
     }
@@ -370,7 +374,7 @@ impl Recovery<'_> {
         self.site.run_worker(access, archive_folder, &order, self.progress)?.parse()
     }
 
-    fn order(&self, task: Task) -> Order {
+    pub(super) fn order(&self, task: Task) -> Order {
         let layout = self.site.layout();
         let needs_keys = !matches!(
             task,
@@ -380,6 +384,7 @@ impl Recovery<'_> {
                 | Task::Hold { .. }
                 | Task::Release { .. }
                 | Task::ArchiveRows
+                | Task::TakeShare { .. }
                 | Task::ClearQueue { .. }
                 | Task::AwaitStore { .. }
                 | Task::Verify(None)

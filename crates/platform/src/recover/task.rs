@@ -84,6 +84,13 @@ pub enum Task {
         /// The number of shares.
         count: u32,
     },
+    /// Copies a share of Milvus's objects into the archive, for its first backup. Replies with [`Taken`].
+    TakeShare {
+        /// The share, from 1 to `count`.
+        number: u32,
+        /// The number of shares.
+        count: u32,
+    },
     /// Deletes Milvus's topics if the archive has all their writes. Replies with null, or with why it has not.
     ClearQueue {
         /// What is restored.
@@ -364,6 +371,19 @@ pub struct Written {
     pub lost: Vec<String>,
     /// What the user must know.
     pub warnings: Vec<String>,
+}
+
+/// What workers have copied for a first backup.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Taken {
+    /// The objects.
+    pub objects: u64,
+    /// Their size.
+    pub bytes: u64,
+    /// The objects that earlier runs have copied.
+    pub copied_before: u64,
+    /// Why the archive takes no shares, so that the agent copies the objects itself.
+    pub skipped_because: Option<String>,
 }
 
 /// A snapshot of etcd.

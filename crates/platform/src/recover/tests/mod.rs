@@ -201,6 +201,11 @@ impl Site for FakeSite {
                 self.written.push(format!("{number}/{count}"));
                 json!(Written { objects_copied: 10, ..Written::default() })
             }
+            Task::TakeShare { number, count } => {
+                assert!(!self.started.contains(&Part::Agent) && order.keys.is_empty());
+                self.written.push(format!("{number}/{count}"));
+                json!(task::Taken { objects: 10, ..task::Taken::default() })
+            }
             Task::Heal { label } => {
                 assert!(self.started.contains(&Part::Milvus), "Milvus was stopped before its files are back");
                 self.written.push("objects".into());

@@ -54,3 +54,45 @@ fn workers_are_refused_where_one_machine_has_the_files() {
     site.findings.archive.folder = Some("/archive".into());
     assert!(site.refusal(&with_workers()).contains("the archive is a folder"));
 }
+
+fn take_shares(site: &mut FakeSite) -> Result<task::Taken> {
+    Recovery { site, options: &options(None), progress: &|_| {} }.take_shares(3)
+}
+
+#[test]
+fn the_shards_of_a_first_backup_are_repeated_after_a_kill_and_stop_nothing() {
+    for changes_left in 0..4 {
+        let started = [Part::Milvus, Part::Store].into();
+        let mut site = FakeSite { changes_left, started, ..FakeSite::new(Ok(healthy())) };
+        take_shares(&mut site).unwrap_err();
+
+        site.changes_left = usize::MAX;
+        site.written.clear();
+        assert_eq!(take_shares(&mut site).unwrap().objects, 30);
+        assert_eq!(site.written, ["1/3", "2/3", "3/3"]);
+        assert!(site.journal.is_none() && site.started.len() == 2);
+    }
+}
+
+#[test]
+fn shards_run_neither_beside_the_agent_nor_beside_a_recovery() {
+    for (mut site, cause) in [(FakeSite::new(Ok(healthy())), "the agent is running"), (killed_after(11), "unfinished")]
+    {
+        assert!(take_shares(&mut site).unwrap_err().to_string().contains(cause));
+        assert_eq!(site.changes_left, usize::MAX, "no worker was ended or started");
+    }
+}
+
+#[test]
+fn the_journal_gets_the_present_time_while_a_worker_runs() {
+    let journal = killed_after(11).journal.unwrap();
+    let heartbeat = Heartbeat::of(&journal).earlier_by(Duration::from_secs(2));
+    let (sender, receiver) = std::sync::mpsc::sync_channel(1);
+    let store = move |stored: &Journal| {
+        let _ = sender.try_send(stored.clone());
+    };
+
+    let stored = heartbeat.during(Duration::from_millis(1), store, || receiver.recv().unwrap());
+    assert!(stored.continued_secs >= journal.continued_secs + 2);
+    assert_eq!(Journal { continued_secs: journal.continued_secs, ..stored }, journal);
+}
