@@ -33,6 +33,7 @@ const BACKUP_ORDER: &[&[&str]] = &[
     &["repository"],
     &["source"],
     &["config"],
+    &["time_left"],
     &["progress", "change", "without_milvus", "error", "findings", "limits", "point", "ports", "scratch", "wording"],
 ];
 const SERVER_ORDER: &[&[&str]] = &[

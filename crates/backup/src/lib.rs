@@ -43,6 +43,7 @@ pub mod repository;
 pub mod restore;
 mod scratch;
 pub mod source;
+pub mod time_left;
 mod without_milvus;
 pub mod wording;
 

@@ -553,6 +553,16 @@ pub(crate) const RECOVERY_CLOCK_WAIT: Duration = Duration::from_secs(5);
 pub(crate) const RECOVERY_SILENCE_LIMIT: Duration = Duration::from_secs(3);
 /// Time limit of a request to Milvus's port for health checks, and of a connection to its API.
 pub(crate) const MILVUS_PROBE_LIMIT: Duration = Duration::from_secs(5);
+/// Time for which a backlog of objects must have been falling before the time left is estimated.
+pub(crate) const ESTIMATE_AFTER_MS: u64 = 10_000;
+/// That estimate follows the last one to two such periods: the sizes of objects change in the course of a copy.
+pub(crate) const ESTIMATE_WINDOW_MS: u64 = 600_000;
+/// Interval between the lines of a long copy in the agent's log.
+pub(crate) const COPY_LOGGED_EVERY_MS: u64 = 60_000;
+/// Interval at which the agent tells `check` how far a long copy has come.
+pub(crate) const BACKLOG_NOTE_EVERY: Duration = Duration::from_secs(10);
+/// Age at which that note is of a copy or an agent that has ended.
+pub(crate) const BACKLOG_NOTE_VALID_MS: u64 = 30_000;
 /// Pause between two comparisons of the running Milvus with what the agent follows. Milvus logs each request.
 pub(crate) const MILVUS_WATCH_PAUSE: Duration = Duration::from_secs(30);
 /// Age up to which `check` believes the agent's last finding that Milvus has moved.

@@ -63,6 +63,8 @@ pub enum Event {
     },
     /// The object mirror made progress.
     Objects(Count),
+    /// The copies of shards are compared with listings of both buckets, or that has ended. Nothing is copied meanwhile.
+    CheckingShards(bool),
     /// A verification made progress.
     Verifying {
         /// Files so far.

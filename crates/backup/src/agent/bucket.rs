@@ -1,13 +1,17 @@
 //! The job `bucket`: checks Milvus's bucket against its metadata, and heals it if `agent.heal` allows that.
 
+use std::sync::Mutex;
+
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 use serde::{Deserialize, Serialize};
 
+use super::clock::Now;
 use crate::Result;
 use crate::config::Config;
 use crate::heal::{self, HealReport, HealRequest};
 use crate::live::{self, BucketReport, BucketVerdict, DamagedCollection};
+use crate::time_left::CopyLog;
 use crate::wording::plural;
 
 /// Collections that an alarm names; the others are counted.
@@ -73,7 +77,19 @@ pub(super) async fn run(config: &Config, reporter: &Reporter) -> Result<BucketOu
 
 async fn copy_back(config: &Config, reporter: &Reporter) -> Result<HealReport> {
     let identities = Identities::load(config.agent.drill_identity.as_ref())?;
-    heal::prepare(config, &identities, HealRequest::default(), reporter).await?.run(reporter).await
+    let prepared = heal::prepare(config, &identities, HealRequest::default(), reporter).await?;
+    prepared.run(&with_log_lines(reporter.clone())).await
+}
+
+/// Also logs the progress of a long copy.
+fn with_log_lines(reporter: Reporter) -> Reporter {
+    let log = Mutex::new(CopyLog::default());
+    Reporter::new(move |event| {
+        if let Some(line) = log.lock().ok().and_then(|mut log| log.note(&event, Now::read().steady_ms)) {
+            reporter.info(format!("healing Milvus's bucket: copied {line}"));
+        }
+        reporter.report(event);
+    })
 }
 
 /// The names of collections are as secret as an encrypted archive, so its agent shows IDs.

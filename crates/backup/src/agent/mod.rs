@@ -11,6 +11,7 @@
 
 mod alarm_watch;
 pub mod alarms;
+mod backlog;
 mod bucket;
 mod clock;
 mod connections;
@@ -44,6 +45,7 @@ use tokio::sync::watch;
 
 use self::alarm_watch::AlarmWatch;
 use self::alarms::Phase;
+pub use self::backlog::describe_backlog;
 pub use self::bucket::BucketDamage;
 use self::clock::Now;
 pub use self::connections::serve_http;
@@ -188,6 +190,7 @@ impl Agent {
             outcome = supervisor.run(history) => outcome,
             never = watch.run() => match never {},
             never = milvus_watch::watch(&config, &status, &reporter) => match never {},
+            never = backlog::keep_note(&config, &status) => match never {},
             never = lock_keeper::keep_locks(&config, &reporter) => match never {},
             never = grant_keeper::keep_grants(&config, &monitor, &notices, &reporter) => match never {},
         };

@@ -29,6 +29,7 @@ use crate::maintenance::verify::{self, CheckDepth, Options, Report};
 use crate::progress::Reporter;
 use crate::repository::Archive;
 use crate::repository::catalog::OpenOptions;
+use crate::time_left::CopyLog;
 use crate::wording::plural;
 use crate::{Error, ErrorKind, Result};
 
@@ -113,24 +114,32 @@ impl ReplicaKeeper {
     }
 
     async fn copy_regularly(&self, copier: &Mutex<Copier>) -> Infallible {
-        let reporter = self.reporter.clone();
-        let warnings = CopyReporter::new(move |event| {
-            if matches!(event, eyrie_object_storage::progress::Event::Warning(_)) {
-                reporter.report(event);
-            }
-        });
         loop {
             while !self.status.keeps_replicas() {
                 tokio::time::sleep(TICK).await;
             }
-            self.copy(&mut *copier.lock().await, &warnings).await;
+            self.copy(&mut *copier.lock().await, &self.log_round()).await;
             tokio::time::sleep(self.interval()).await;
         }
     }
 
-    async fn copy(&self, copier: &mut Copier, warnings: &CopyReporter) {
+    /// Logs the warnings of one round, and its progress if it is long.
+    fn log_round(&self) -> CopyReporter {
+        let (reporter, name) = (self.reporter.clone(), self.section.name.clone());
+        let log = std::sync::Mutex::new(CopyLog::default());
+        CopyReporter::new(move |event| {
+            if let Some(line) = log.lock().ok().and_then(|mut log| log.note(&event, Now::read().steady_ms)) {
+                reporter.info(format!("replica {name}: copied {line}"));
+            }
+            if matches!(event, eyrie_object_storage::progress::Event::Warning(_)) {
+                reporter.report(event);
+            }
+        })
+    }
+
+    async fn copy(&self, copier: &mut Copier, reporter: &CopyReporter) {
         let began = Now::read();
-        match copier.copy(warnings).await {
+        match copier.copy(reporter).await {
             Ok(report) => {
                 self.log_copy(&report);
                 self.update(|facts| {

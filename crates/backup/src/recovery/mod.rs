@@ -7,6 +7,8 @@
 //! described the defaults of a restore without containers, from the archive
 //! live      what the store, the bucket, the queue and the archive have now
 //! point     one point in time: its preview, its objects and queue, and each member
+//! replay    what the members need to know of the queue
+//! first_backup  a shard of `init --workers`
 //! data_dir  replaces the content of a data directory, and keeps the old one
 //! replaced  keeps the content of objects that are replaced
 //! secrets   names the missing secrets of a configuration together
@@ -19,12 +21,14 @@
 mod data_dir;
 mod described;
 mod examine;
+mod first_backup;
 mod live;
 mod old_topics;
 mod own_bucket;
 mod plain;
 mod point;
 mod replaced;
+mod replay;
 mod secrets;
 mod signs_of_life;
 mod stopped;

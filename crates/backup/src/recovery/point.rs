@@ -4,18 +4,18 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{PointInTime, Revision};
+use eyrie_archive::PointInTime;
 use eyrie_message_queue::{Queue, QueueConfig};
 use eyrie_milvus::QueueKind;
 use eyrie_object_storage::ErrorKind::{Denied, Expired, Unavailable};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
-use serde::{Deserialize, Serialize};
 
 use super::data_dir::{Staging, labelled_in, unused_label};
 use super::live::open_bucket;
 use super::replaced;
+use super::replay::Replay;
 use super::verify::await_time;
 use crate::config::Config;
 use crate::limits::BUMP_REVISION;
@@ -24,7 +24,7 @@ use crate::repository::rows::RowCache;
 use crate::repository::{Archive, RequestedPoint, When};
 use crate::restore::{
     Changes, ClusterTarget, Invocation, MetadataTarget, ObjectMode, ObjectsTarget, OldQueue, OldQueueUse,
-    PreparedRestore, QueueTarget, ReplayKeys, Request, RestorePlan, RestoreReport, Shard, prepare,
+    PreparedRestore, QueueTarget, Request, RestorePlan, RestoreReport, Shard, prepare,
 };
 use crate::scratch::Scratch;
 use crate::{Error, ErrorKind, Result};
@@ -77,19 +77,6 @@ pub(super) struct Replaced {
     pub lost: Vec<String>,
     /// What the user must know.
     pub warnings: Vec<String>,
-}
-
-/// What the restore of the queue has found. The workers of the members cannot read the old queue.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Replay {
-    revision: Revision,
-    keys: ReplayKeys,
-}
-
-impl Replay {
-    fn of(prepared: &PreparedRestore) -> Option<Self> {
-        Some(Self { revision: prepared.plan().revision, keys: prepared.replay_keys()?.clone() })
-    }
 }
 
 /// What a restore does with Milvus's bucket.

@@ -90,7 +90,8 @@ impl Expected {
     }
 }
 
-/// Counts and searches each collection, until it passes or `limit` is over. Each gets at least one attempt.
+/// Counts and searches each collection, until it passes, or none has passed for `limit`: Milvus may need hours to load
+/// all of them. Each gets at least one attempt.
 ///
 /// # Errors
 /// Why Milvus does not respond.
@@ -101,7 +102,7 @@ pub(super) async fn check_collections(
     limit: Duration,
     reporter: &Reporter,
 ) -> Result<Vec<Result<Searched, String>>, String> {
-    let began = Instant::now();
+    let mut began = Instant::now();
     let section = config.milvus.as_ref().ok_or("the agent's configuration has no section `milvus`")?;
     let settings = section.connection().map_err(|error| error.what())?;
     let connect = async || match search::connect_ready(&settings).await {
@@ -123,7 +124,11 @@ pub(super) async fn check_collections(
                 reporter.info(format!("waiting for {}: {why}", collection.name));
             }
         };
-        results.push(retry(began, limit, async || collection.check(&milvus).await.inspect_err(show)).await);
+        let result = retry(began, limit, async || collection.check(&milvus).await.inspect_err(show)).await;
+        if result.is_ok() && began.elapsed() < limit {
+            began = Instant::now();
+        }
+        results.push(result);
     }
     Ok(results)
 }

@@ -1,5 +1,6 @@
 //! Executes one task of `recover`.
 
+use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -14,10 +15,12 @@ use eyrie_text::{plural, printable};
 use serde_json::{Value, json};
 
 use super::data_dir::has_store;
+use super::first_backup::take_share;
 use super::live::{
     BucketState, LiveStore, find_writer, find_wrong_rows, heal_bucket, heal_share, open_bucket, read_catalog,
 };
-use super::point::{RecoveredPoint, Replaced, Replay};
+use super::point::{RecoveredPoint, Replaced};
+use super::replay::Replay;
 use super::secrets::check_secrets;
 use super::stopped::prove_stopped;
 use super::topics::{Topics, find_archived_end};
@@ -26,7 +29,7 @@ use crate::config::Config;
 use crate::findings::Loss;
 use crate::render::{Operation, Renderer};
 use crate::repository::point_in_time::parse_at_or_label;
-use crate::repository::readers::{hold_for_recovery, release_for_recovery};
+use crate::repository::readers::{RENEW_EVERY, hold_for_recovery, release_for_recovery, renew_for_recovery};
 use crate::repository::rows::RowCache;
 use crate::repository::{Archive, RequestedPoint, When};
 use crate::restore::{ClusterTarget, Invocation, RestorePlan, Shard, probe_bucket};
@@ -56,6 +59,25 @@ impl Worker {
     /// The task has failed.
     #[boxed(?Send)]
     pub async fn execute(&self, cluster_target: MemberTargets) -> Result<Value> {
+        tokio::select! {
+            biased;
+            reply = self.execute_task(cluster_target) => reply,
+            never = self.renew_hold() => match never {},
+        }
+    }
+
+    /// A copy may take longer than the hold of [`Task::Hold`] lasts.
+    async fn renew_hold(&self) -> Infallible {
+        loop {
+            tokio::time::sleep(RENEW_EVERY).await;
+            if let Ok(archive) = Archive::open(&self.config, &Identities::default()) {
+                renew_for_recovery(&archive.bucket).await;
+            }
+        }
+    }
+
+    #[boxed(?Send)]
+    async fn execute_task(&self, cluster_target: MemberTargets) -> Result<Value> {
         prove_stopped(&self.config, &self.order.stopped).await?;
         Ok(match &self.order.task {
             Task::Examine(point) => {
@@ -84,7 +106,7 @@ impl Worker {
             }
             Task::Heal { label } => json!(self.heal(label).await?),
             Task::CopyShare { point, label, number, count } => {
-                let share: Shard = format!("{number}/{count}").parse().map_err(|cause: String| invalid(cause))?;
+                let share = parse_shard(*number, *count)?;
                 let objects_copied = match point {
                     Some(point) => self.point(point)?.restore_share(share, label).await?,
                     None => heal_share(&self.config, &self.identities, label, share, &self.reporter).await?,
@@ -92,13 +114,17 @@ impl Worker {
                 self.reporter.info(format!("copied {}", plural(objects_copied, "object")));
                 json!(Written { objects_copied, ..Written::default() })
             }
+            Task::TakeShare { number, count } => {
+                json!(take_share(&self.config, parse_shard(*number, *count)?, &self.reporter).await?)
+            }
             Task::ClearQueue { point, topic_prefix } => json!(self.clear_queue(point, topic_prefix).await?),
             Task::RestoreData { point, label, follows_shares } => {
-                json!(written(self.point(point)?.restore_data(label, *follows_shares).await?))
+                json!(written(self.point(point)?.restore_data(label, *follows_shares).await?)?)
             }
             Task::RestoreMember { point, label, member, cluster, format, replay } => {
                 let target = cluster_target(member, cluster, label, *format)?;
-                json!(written(self.point(point)?.restore_member(target, parse_replay(replay.as_ref())?, label).await?))
+                let replay = parse_replay(replay.as_ref())?;
+                json!(written(self.point(point)?.restore_member(target, replay, label).await?)?)
             }
             Task::WriteSnapshot { point, replay } => {
                 let (plan, file) = self.point(point)?.restore_snapshot(parse_replay(replay.as_ref())?).await?;
@@ -239,8 +265,11 @@ pub(super) fn invalid(cause: impl Into<String>) -> Error {
 }
 
 fn parse_replay(replay: Option<&Value>) -> Result<Option<Replay>> {
-    let replay = replay.cloned().map(serde_json::from_value).transpose();
-    replay.map_err(|cause| invalid(format!("the journal is damaged: {cause}")).advise("add --start-over"))
+    replay.map(Replay::unpack).transpose()
+}
+
+fn parse_shard(number: u32, count: u32) -> Result<Shard> {
+    format!("{number}/{count}").parse().map_err(|cause: String| invalid(cause))
 }
 
 fn identify(plan: RestorePlan) -> Restored {
@@ -253,17 +282,17 @@ fn identify(plan: RestorePlan) -> Restored {
     }
 }
 
-fn written(replaced: Replaced) -> Written {
+fn written(replaced: Replaced) -> Result<Written> {
     let Replaced { plan, replay, objects_copied, moved, kept_objects, lost, warnings } = replaced;
-    Written {
+    Ok(Written {
         metadata: Some(identify(plan)),
-        replay: replay.map(|replay| json!(replay)),
+        replay: replay.as_ref().map(Replay::pack).transpose()?,
         objects_copied,
         moved: moved.iter().map(|path| path.display().to_string()).collect(),
         kept_objects,
         lost,
         warnings,
-    }
+    })
 }
 
 fn describe(expected: &Expected, searched: &eyrie_milvus_backup::client::search::Searched) -> String {

@@ -21,7 +21,7 @@ use crate::{Error, ErrorKind, Result};
 
 pub(super) const FOLDER: &str = "readers/";
 /// Interval at which a lease is written again.
-const RENEW_EVERY: Duration = Duration::from_secs(300);
+pub(crate) const RENEW_EVERY: Duration = Duration::from_secs(300);
 /// Age at which a lease has ended: many renewals, and more than clocks differ.
 const LEASE_MS: u64 = 3600 * 1000;
 /// The end of the name of a recovery's lease, in the place of the nonce.
@@ -154,6 +154,17 @@ pub(crate) async fn hold_for_recovery(
     checked
 }
 
+/// Writes the leases of [`hold_for_recovery`] again, unless they have ended.
+/// After a failure, the next call is in time, too.
+pub(crate) async fn renew_for_recovery(bucket: &Bucket) {
+    let now = UnixMillis::now();
+    let leases = catalog::list(bucket, FOLDER).await.unwrap_or_default().into_iter();
+    let held = leases.filter(|lease| lease.key.ends_with(OF_RECOVERY) && lease.stat.len > 0);
+    let current = held.filter(|lease| modified_at(&lease.stat).is_some_and(|at| now.since(at) < RECOVERY_LEASE_MS));
+    let names: Vec<String> = current.map(|lease| lease.key).collect();
+    let _ = write(bucket, &names).await;
+}
+
 /// Ends the lease of [`hold_for_recovery`], if there is one.
 pub(crate) async fn release_for_recovery(archive: &Archive, point: (TimelineId, Revision)) {
     let name = name_of(point, OF_RECOVERY);
@@ -253,6 +264,22 @@ mod tests {
         }
         ReaderLease { names, renewal, ..ReaderLease::empty(&bucket) }.release().await;
         assert!(!file.exists());
+    }
+
+    #[tokio::test]
+    async fn a_worker_renews_the_lease_of_a_recovery_and_none_that_has_ended() {
+        let (folder, bucket) = open_folder();
+        let names = [name_of(POINT, OF_RECOVERY), name_of((POINT.0, Revision(3)), OF_RECOVERY), name_of(POINT, "00")];
+        write(&bucket, &names).await.unwrap();
+        let open = |name: &String| std::fs::File::open(folder.path().join(name)).unwrap();
+        for (name, hours) in names.iter().zip([23, 25, 2]) {
+            open(name).set_modified(SystemTime::now() - Duration::from_millis(hours * LEASE_MS)).unwrap();
+        }
+
+        renew_for_recovery(&bucket).await;
+        let an_hour_ago = SystemTime::now() - Duration::from_millis(LEASE_MS);
+        let is_new = |name: &String| open(name).metadata().unwrap().modified().unwrap() > an_hour_ago;
+        assert_eq!(names.each_ref().map(is_new), [true, false, false]);
     }
 
     #[tokio::test]

@@ -37,6 +37,8 @@ pub(in crate::agent) struct Facts {
     pub lag_ms: u64,
     /// Objects waiting to be copied.
     pub objects_open: u64,
+    /// The estimated time for them.
+    pub objects_left_ms: Option<u64>,
     /// The source has a Milvus, whatever the catalog says.
     pub has_seen_milvus: bool,
 

@@ -235,10 +235,11 @@ impl Rules<'_> {
             return None;
         }
         let is_running = facts.phase == Phase::Running;
+        let left = facts.objects_left_ms.map(|ms| format!(", in about {}", duration(ms)));
         let advice = match facts.objects_open {
             _ if facts.phase == Phase::Absent => "Read the log of the backup.".into(),
             0 => "Read the agent's log.".into(),
-            open => format!("Still to be copied: {}.", plural(open, "object")),
+            open => format!("Still to be copied: {}{}.", plural(open, "object"), left.unwrap_or_default()),
         };
 
         let alarm = match self.health.metadata_rpo_ms {

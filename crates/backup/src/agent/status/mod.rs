@@ -25,7 +25,8 @@ use crate::config::{AgentSection, Config};
 use crate::history::WithoutMilvus;
 use crate::limits::{BUSY_SOURCE_AFTER_MS, REVISIONS_REMEMBERED};
 use crate::maintenance::expire::ExpiryResult;
-use crate::progress::Event;
+use crate::progress::{Count, Event};
+use crate::time_left::Backlog;
 
 /// The agent's status.
 #[derive(Debug)]
@@ -56,6 +57,12 @@ pub struct State {
     pub responded_at_ms: u64,
     /// Objects waiting to be copied.
     pub objects_open: u64,
+    /// Objects copied since the tail last began.
+    pub objects_copied: u64,
+    /// The estimated time for the waiting objects, once their number has been falling for a while.
+    pub objects_left_ms: Option<u64>,
+    /// Whether the copies of shards are being checked. Nothing is copied meanwhile.
+    pub checking_shards: bool,
     /// Per job: its last success.
     pub succeeded_at_ms: BTreeMap<&'static str, u64>,
     /// Per job whose last run did not succeed: what it found, or why it failed.
@@ -96,6 +103,8 @@ pub struct State {
     /// Counters of the current run, to compute increments.
     #[serde(skip)]
     copied: (u64, u64, u64),
+    #[serde(skip)]
+    backlog: Backlog,
 }
 
 /// A restore drill and when it was recorded.
@@ -205,8 +214,9 @@ impl Status {
                 metrics.objects.inc_by(count.objects.saturating_sub(objects));
                 metrics.bytes.with_label_values(&["objects"]).inc_by(count.bytes.saturating_sub(bytes));
                 metrics.holes.inc_by(count.holes.saturating_sub(holes));
-                (state.copied, state.objects_open) = ((count.objects, count.bytes, count.holes), count.open);
+                state.note_objects(count, now);
             }
+            Event::CheckingShards(is_checking) => state.checking_shards = *is_checking,
             Event::Failed { what, .. } => {
                 state.fulls.1 += u64::from(*what == "full");
                 metrics.failures.with_label_values(&[what]).inc();
@@ -342,7 +352,14 @@ impl State {
         self.trouble = trouble;
         if !self.running {
             self.protection = None;
+            (self.backlog, self.objects_left_ms, self.checking_shards) = (Backlog::default(), None, false);
         }
+    }
+
+    fn note_objects(&mut self, count: &Count, now: Now) {
+        self.copied = (count.objects, count.bytes, count.holes);
+        (self.objects_copied, self.objects_open, self.checking_shards) = (count.objects, count.open, false);
+        self.objects_left_ms = self.backlog.update(count.open, now.steady_ms);
     }
 
     fn note_response(&mut self, now: Now) {

@@ -176,6 +176,7 @@ impl Status {
             is_disconnected: state.is_disconnected,
             lag_ms: state.lag_ms(now),
             objects_open: state.objects_open,
+            objects_left_ms: state.objects_left_ms,
             has_seen_milvus: observed.has_seen_milvus,
             protection: state.protection.clone().or_else(|| archive?.protection.clone()),
             is_archive_checked: observed.is_archive_checked,

@@ -108,3 +108,16 @@ fn unknown_figures_are_not_zero() {
         assert!(page.contains(&format!("{series} NaN")), "{series}: {page}");
     }
 }
+
+#[test]
+fn a_long_copy_has_its_time_left_until_the_tail_fails() {
+    let status = Status::default();
+    report(&status, Event::Begun { revision: Revision(1) }, 0);
+    for (objects, at_ms) in [(0, 0), (100, 60_000)] {
+        report(&status, Event::Objects(Count { objects, open: 1000 - objects, ..Count::default() }), at_ms);
+    }
+    assert_eq!((status.now().objects_copied, status.now().objects_left_ms), (100, Some(540_000)));
+
+    status.tail_failed("the bucket is gone".into(), Phase::Failed);
+    assert_eq!(status.now().objects_left_ms, None);
+}

@@ -21,7 +21,7 @@ use crate::limits::{RECEIPT_COPIES, SHARDS_NAMED_MAX};
 use crate::objects::copy::{Copied, Copier};
 use crate::objects::tracker::{RecordedFiles, Wanted};
 use crate::objects::{Finished, Mirror};
-use crate::progress::Reporter;
+use crate::progress::{Event, Reporter};
 use crate::{ErrorKind, Result};
 
 /// What a backup has found of the shards, and adopted from them.
@@ -80,7 +80,13 @@ impl Mirror {
     ) {
         let (copier, recorded) = (self.copier.clone(), self.tracker.recorded_files());
         let reading = read(copier, files.clone(), prefix, catalog, recorded, reporter.clone());
-        self.jobs.spawn(async move { Finished::Receipts(reading.await.map(Box::new)) });
+        let checking = reporter.clone();
+        self.jobs.spawn(async move {
+            checking.report(Event::CheckingShards(true));
+            let outcome = reading.await;
+            checking.report(Event::CheckingShards(false));
+            Finished::Receipts(outcome.map(Box::new))
+        });
         self.adoption = Some(Adoption { files, until, may_delete, reporter, stage: Stage::Reading });
     }
 
