@@ -62,6 +62,7 @@ impl Check {
         let advisor = self.settings.advisor(Some(&reading.catalog));
         // the verdict is only that of the catalog
         let mut text = if unusable.is_some() { String::new() } else { protection::text(&verdict, now, &advisor) };
+        text.extend(explain_delay(&config, &found, now));
         let command = |words: &str| advisor.command(words);
         text.extend(found.iter().filter_map(|problem| advise(problem, command)).map(|next| format!("Next: {next}.\n")));
         let mut lost_writes = WrongRows::list(&verdict);
@@ -106,6 +107,12 @@ impl Check {
         }
         if problems.is_empty() { DONE } else { FAILED }
     }
+}
+
+/// A line on the agent's progress, if a long copy is why the archive is not current.
+fn explain_delay(config: &Config, found: &[Problem], now: UnixMillis) -> Option<String> {
+    found.iter().find(|problem| matches!(problem, Problem::NeverBackedUp | Problem::Behind { .. }))?;
+    eyrie_backup::agent::describe_backlog(config, now).map(|sentence| format!("{sentence}\n"))
 }
 
 /// Adds the problem of a restore that no backup has followed. Returns whether such a restore would have shown.

@@ -3,10 +3,12 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use eyrie_backup::progress::{Event, Reporter};
+use eyrie_backup::time_left::Backlog;
+use eyrie_backup::wording::duration;
 use eyrie_text::byte_size;
 use serde_json::{Value, json};
 
-use super::{BYTES, ITEMS, Progress};
+use super::{BYTES, Display, ITEMS, Progress};
 
 /// Returns a reporter whose events are shown in `progress`.
 pub(crate) fn reporter(progress: &Arc<Progress>) -> Reporter {
@@ -32,6 +34,9 @@ struct State {
     objects: u64,
     bytes: u64,
     open: u64,
+    backlog: Backlog,
+    /// The estimated time for the open objects.
+    left_ms: Option<u64>,
     /// Whether a log says that this run has reached the source.
     is_logged: bool,
 }
@@ -80,10 +85,14 @@ impl State {
             }
             Event::Objects(count) => {
                 (self.objects, self.bytes, self.open) = (count.objects, count.bytes, count.open);
+                let now_ms = u64::try_from(progress.began.elapsed().as_millis()).unwrap_or(u64::MAX);
+                // a bar has its own estimate
+                let has_bar = matches!(progress.display, Display::Terminal(_));
+                self.left_ms = self.backlog.update(count.open, now_ms).filter(|_| !has_bar);
                 self.show_status(progress);
             }
             Event::Restored { message } => progress.line(message),
-            Event::Protection(_) => {}
+            Event::Protection(_) | Event::CheckingShards(_) => {}
             Event::Recoverable { revision } => {
                 self.recoverable = revision.0;
                 self.show_status(progress);
@@ -118,6 +127,9 @@ impl State {
         }
         if objects + open > 0 {
             line += &format!(", {objects} objects copied ({}), {open} remaining", byte_size(bytes));
+        }
+        if let Some(left_ms) = self.left_ms {
+            line += &format!(", about {} left", duration(left_ms));
         }
         line
     }
@@ -155,6 +167,7 @@ fn machine(event: &Event) -> Option<Value> {
         Event::Restored { message } => json!({"event": "source_restored", "words": message}),
         Event::Progress(_)
         | Event::Protection(_)
+        | Event::CheckingShards(_)
         | Event::Received { .. }
         | Event::Begun { .. }
         | Event::Behind { .. }

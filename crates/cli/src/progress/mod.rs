@@ -4,14 +4,16 @@
 
 pub(crate) mod backup;
 pub(crate) mod log;
+pub(crate) mod workers;
 
 use std::io::IsTerminal;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use eyrie_basics::UnixMillis;
 use eyrie_object_storage::progress::{Event, Reporter};
+use eyrie_platform::recover::Counts;
 use eyrie_text::{byte_size, safe_text};
 use indicatif::{HumanDuration, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
@@ -45,6 +47,10 @@ pub(crate) struct Progress {
     began: Instant,
     objects: Counter,
     bytes: Counter,
+    /// When the present work began, and what was done by then. The time of a plan before it is not part of the rate.
+    rate_start: Mutex<(Instant, Counts)>,
+    /// Lines have exact [`Counts`], which the command that runs this worker adds up.
+    is_worker: bool,
     /// When the next line is due in a pipe or as JSON.
     line_due: Mutex<Instant>,
     /// Lines have time and level, unless they go to a terminal.
@@ -86,6 +92,11 @@ impl Progress {
         Arc::new(Self::start(verb, output, BYTES, Some(0), first_line))
     }
 
+    /// The same for a worker of `recover` or `init`.
+    pub(crate) fn of_worker() -> Arc<Self> {
+        Arc::new(Self { is_worker: true, ..Self::start("", Output::Text, BYTES, Some(0), LINE_EVERY) })
+    }
+
     /// Shows the current step only, for commands without a known total.
     pub(crate) fn status(output: Output) -> Arc<Self> {
         Arc::new(Self::start("", output, STATUS, None, Duration::ZERO))
@@ -109,6 +120,8 @@ impl Progress {
             began,
             objects,
             bytes,
+            rate_start: Mutex::new((began, Counts::default())),
+            is_worker: false,
             line_due: Mutex::new(began + first_line),
             is_log: false,
             last_step: Mutex::default(),
@@ -128,6 +141,7 @@ impl Progress {
             Event::Info(message) => self.message("said", &message, &message),
             Event::Warning(message) => self.message("warned", &message, &format!("Warning: {message}")),
             Event::Found { objects, bytes } => {
+                self.start_rate_if_idle();
                 self.objects.total.fetch_add(objects, Ordering::Relaxed);
                 let before = self.bytes.total.fetch_add(bytes, Ordering::Relaxed);
                 if let Display::Terminal(bar) = &self.display {
@@ -140,6 +154,44 @@ impl Progress {
                 self.update();
             }
         }
+    }
+
+    /// Shows work that other processes have counted.
+    fn set(&self, counts: Counts) {
+        let before = self.read_counts();
+        self.objects.done.store(counts.objects, Ordering::Relaxed);
+        self.objects.total.store(counts.objects_total, Ordering::Relaxed);
+        self.bytes.done.store(counts.bytes, Ordering::Relaxed);
+        self.bytes.total.store(counts.bytes_total, Ordering::Relaxed);
+
+        // a worker has joined, or has gone on from its plan to its copies
+        let is_other_work = (before.objects_total, before.bytes_total) != (counts.objects_total, counts.bytes_total);
+        if is_other_work {
+            *self.lock_start() = (Instant::now(), counts);
+        }
+        let Display::Terminal(bar) = &self.display else { return self.update() };
+        let (template, done, total) = match counts.bytes_total {
+            0 => (ITEMS, counts.objects, counts.objects_total),
+            total => (BYTES, counts.bytes, total),
+        };
+        set_style(bar, template);
+        bar.set_length(total);
+        bar.set_position(done);
+        bar.set_message(format!("{} of {} objects", counts.objects, counts.objects_total));
+        if is_other_work {
+            bar.reset_eta();
+        }
+    }
+
+    fn start_rate_if_idle(&self) {
+        let counts = self.read_counts();
+        if counts.objects >= counts.objects_total && counts.bytes >= counts.bytes_total {
+            *self.lock_start() = (Instant::now(), counts);
+        }
+    }
+
+    fn lock_start(&self) -> MutexGuard<'_, (Instant, Counts)> {
+        self.rate_start.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Shows the current step. Not part of JSON output.
@@ -207,7 +259,9 @@ impl Progress {
                     (self.objects.done.load(Ordering::Relaxed), self.objects.total.load(Ordering::Relaxed));
                 bar.set_message(format!("{done} of {total} objects"));
             }
-            Display::Lines if self.is_due(LINE_EVERY) => eprintln!("{}", self.sentence()),
+            Display::Lines if self.is_due(LINE_EVERY) => {
+                eprintln!("{}", if self.is_worker { self.read_counts().to_string() } else { self.sentence() });
+            }
             Display::Json if self.is_due(JSON_EVERY) => json(&self.counts()),
             Display::Lines | Display::Json => {}
         }
@@ -233,24 +287,41 @@ impl Progress {
         true
     }
 
+    fn read_counts(&self) -> Counts {
+        Counts {
+            objects: self.objects.done.load(Ordering::Relaxed),
+            objects_total: self.objects.total.load(Ordering::Relaxed),
+            bytes: self.bytes.done.load(Ordering::Relaxed),
+            bytes_total: self.bytes.total.load(Ordering::Relaxed),
+        }
+    }
+
     fn counts(&self) -> Line<'_> {
-        let (done, total) = (self.bytes.done.load(Ordering::Relaxed), self.bytes.total.load(Ordering::Relaxed));
-        let seconds = self.began.elapsed().as_secs_f64();
+        let Counts { objects, objects_total, bytes, bytes_total } = self.read_counts();
+        let (since, before) = *self.lock_start();
+        // without a known size, the number of objects decides
+        let (before, done, total) = match bytes_total {
+            0 => (before.objects, objects, objects_total),
+            _ => (before.bytes, bytes, bytes_total),
+        };
+        let elapsed = since.elapsed().as_secs_f64();
         Line {
             event: "progress",
             verb: self.verb,
-            objects: self.objects.done.load(Ordering::Relaxed),
-            objects_total: self.objects.total.load(Ordering::Relaxed),
-            bytes: done,
-            bytes_total: total,
-            seconds,
-            seconds_left: seconds_left(done, total, seconds),
+            objects,
+            objects_total,
+            bytes,
+            bytes_total,
+            seconds: self.began.elapsed().as_secs_f64(),
+            seconds_left: seconds_left(done.saturating_sub(before), total.saturating_sub(before), elapsed),
         }
     }
 
     fn sentence(&self) -> String {
         let line = self.counts();
-        let rate = byte_size((line.bytes as f64 / line.seconds.max(0.001)) as u64);
+        let (since, before) = *self.lock_start();
+        let seconds = since.elapsed().as_secs_f64().max(0.001);
+        let rate = byte_size((line.bytes.saturating_sub(before.bytes) as f64 / seconds) as u64);
         let left = line
             .seconds_left
             .map_or(String::new(), |secs| format!(", {} left", HumanDuration(Duration::from_secs(secs))));
@@ -304,21 +375,25 @@ mod tests {
 
     #[test]
     fn a_line_has_objects_bytes_rate_and_time_left() {
-        let progress = Progress {
-            display: Display::Lines,
-            verb: "mirror",
-            began: Instant::now().checked_sub(Duration::from_secs(2)).unwrap(),
-            objects: Counter::default(),
-            bytes: Counter::default(),
-            line_due: Mutex::new(Instant::now() + LINE_EVERY),
-            is_log: false,
-            last_step: Mutex::default(),
-        };
+        let progress =
+            Progress { display: Display::Lines, ..Progress::start("mirror", Output::Json, BYTES, None, LINE_EVERY) };
         progress.show(Event::Found { objects: 4, bytes: 1 << 20 });
         progress.show(Event::Found { objects: 6, bytes: 3 << 20 });
         progress.show(Event::Done { objects: 3, bytes: 1 << 20 });
+        progress.lock_start().0 = Instant::now().checked_sub(Duration::from_secs(2)).unwrap();
         let line = progress.sentence();
         assert!(line.starts_with("mirror: 3 of 10 objects, 1.00 MiB of 4.00 MiB, "), "{line}");
         assert!(line.ends_with("s left") || line.ends_with("seconds left"), "{line}");
+    }
+
+    #[test]
+    fn earlier_work_is_not_part_of_the_rate() {
+        let progress = Progress::start("restore", Output::Json, BYTES, None, Duration::from_secs(3600));
+        progress.show(Event::Found { objects: 0, bytes: 1000 });
+        progress.show(Event::Done { objects: 0, bytes: 1000 });
+        progress.show(Event::Found { objects: 2, bytes: 10 });
+        assert_eq!(progress.counts().seconds_left, None);
+        progress.show(Event::Done { objects: 1, bytes: 5 });
+        assert!(progress.counts().seconds_left.is_some());
     }
 }

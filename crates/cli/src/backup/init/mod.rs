@@ -13,6 +13,7 @@ mod rehearsal;
 mod report;
 mod untested;
 mod verify;
+mod workers;
 
 use std::path::PathBuf;
 
@@ -21,6 +22,7 @@ use eyrie_platform::compose::Compose;
 use eyrie_platform::init::config::Archive;
 use eyrie_platform::init::{Choices, ComposeSite, HostSite, KubernetesSite, Record, Site};
 use eyrie_platform::kubernetes::ReleaseName;
+use eyrie_platform::limits::WORKERS_MAX;
 use eyrie_platform::settings::Overrides;
 use eyrie_platform::{Error, ErrorKind, Result};
 
@@ -94,6 +96,10 @@ pub(super) struct Init {
     /// Do not archive Milvus's message queue, until a --replace without this flag; the agent then makes Milvus flush every minute
     #[arg(long)]
     no_queue: bool,
+    /// Copy the objects of the first backup with this many pods at a time, before the agent starts; only in Kubernetes
+    #[arg(long, value_name = "N", conflicts_with_all = ["compose", "container", "from"])]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(WORKERS_MAX)))]
+    workers: Option<u32>,
     /// Print manifests and configuration, with their secrets, instead of applying them
     #[arg(long, conflicts_with_all = ["replace", "continue_archive"])]
     print: bool,
@@ -135,6 +141,12 @@ impl Init {
         eprintln!(
             "After applying it, run the same command without --print: it creates the bucket and tests the backup."
         );
+        if let Some(count) = self.count_workers() {
+            eprintln!(
+                "The agent has `replicas: 0`: that command first copies the objects with {count} workers, and then \
+                 starts it. Afterwards, set `replicas: 1` in your copy, or applying it again stops the backup."
+            );
+        }
         eprintln!("{advice}");
         Ok(())
     }
@@ -154,6 +166,7 @@ impl Init {
             line(&format!("\n{}", report::describe_awaited_recovery(prepared, self.from.is_some())));
             return Ok(FAILED);
         }
+        self.copy_with_workers(site.as_ref()).map_err(|error| error.safe(INCOMPLETE))?;
         if plan.starts {
             site.start().map_err(|error| error.safe(INCOMPLETE))?;
         }
@@ -181,6 +194,7 @@ impl Init {
             skips_queue: self.no_queue,
             replaces: self.replace,
             archive_folder,
+            workers: self.count_workers(),
         };
 
         let site: Box<dyn Site> = match (&self.kubernetes, &self.from) {

@@ -15,7 +15,7 @@ use super::{Init, find_project, inside};
 use crate::output::line;
 
 /// The limit of each wait of the worker.
-const WAIT_LIMIT: Duration = Duration::from_secs(60);
+pub(super) const WAIT_LIMIT: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub(super) struct Rehearsal {
@@ -84,7 +84,7 @@ impl Init {
     }
 }
 
-fn latest() -> Options {
+pub(super) fn latest() -> Options {
     Options {
         choice: Choice { at: Some("latest".to_owned()), ..Choice::default() },
         absolute_at: Some("latest".to_owned()),

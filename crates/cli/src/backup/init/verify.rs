@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use eyrie_backup::wording::duration;
 use eyrie_platform::init::config::IDENTITY;
 use eyrie_platform::init::{AgentFiles, AgentState, Site};
 use eyrie_platform::{Error, ErrorKind, Result};
@@ -30,6 +31,30 @@ pub(super) struct Outcome {
     pub(super) is_healthy: bool,
     pub(super) archives_queue: bool,
     pub(super) warnings: Vec<String>,
+}
+
+/// What the agent's status has said of its copies.
+#[derive(Default)]
+struct Copying {
+    copied: u64,
+    /// The fewest objects that were waiting.
+    least_open: Option<u64>,
+}
+
+impl Copying {
+    /// Also while Milvus writes objects faster than they are copied, and while large buckets are listed.
+    fn has_advanced(&mut self, status: &Value) -> bool {
+        let open = status["objects_open"].as_u64().filter(|open| *open > 0);
+        let has_fewer = open.is_some_and(|open| self.least_open.is_none_or(|least| open < least));
+        if has_fewer {
+            self.least_open = open;
+        }
+        let copied = status["objects_copied"].as_u64().unwrap_or(self.copied);
+        let has_copied = std::mem::replace(&mut self.copied, copied) < copied;
+        // later copies must not prolong the wait for something else, such as the queue
+        let is_first = status["protection"]["restorable"]["state"] != "complete";
+        has_fewer || (is_first && (has_copied || status["checking_shards"] == true))
+    }
 }
 
 /// An earlier drill counts only for an agent that was running already, and not for one that `is_new`.
@@ -85,7 +110,7 @@ fn warn_of_clear_data(status: &Value) -> Option<String> {
 /// Returns the agent's status, and the output of `check`.
 fn wait_for_point(site: &dyn Site, files: &AgentFiles) -> Result<(Value, String)> {
     let config = site.layout().config.to_string_lossy();
-    let (mut progress_at, mut objects_left, mut shown) = (Instant::now(), u64::MAX, String::new());
+    let (mut progress_at, mut copying, mut shown) = (Instant::now(), Copying::default(), String::new());
     let (mut alarm_at, mut shown_at): (Option<Instant>, Option<Instant>) = (None, None);
     loop {
         let mut status = Value::Null;
@@ -119,8 +144,8 @@ fn wait_for_point(site: &dyn Site, files: &AgentFiles) -> Result<(Value, String)
             },
         };
 
-        if let Some(left) = status["objects_open"].as_u64().filter(|left| (1..objects_left).contains(left)) {
-            (progress_at, objects_left) = (Instant::now(), left);
+        if copying.has_advanced(&status) {
+            progress_at = Instant::now();
         }
         alarm_at = has_lasting_alarm(&status).then(|| alarm_at.unwrap_or_else(Instant::now));
         if progress_at.elapsed() > STALL_LIMIT || alarm_at.is_some_and(|at| at.elapsed() > ALARM_LIMIT) {
@@ -146,9 +171,11 @@ fn find_pending(status: &Value) -> Option<String> {
     if status["running"] != true {
         Some(status["trouble"].as_str().unwrap_or("the agent is starting").to_owned())
     } else if protection["restorable"]["state"] != "complete" {
+        let left = status["objects_left_ms"].as_u64().map(|ms| format!(", about {} left", duration(ms)));
         Some(match open {
+            _ if status["checking_shards"] == true => "the agent checks the copies of the workers".to_owned(),
             0 => "no point in time is complete yet".to_owned(),
-            _ => format!("{} to copy", eyrie_text::plural(open, "object")),
+            _ => format!("{} to copy{}", eyrie_text::plural(open, "object"), left.unwrap_or_default()),
         })
     } else if status["has_queue"] == true && !has_rows {
         Some("the message queue is not archived yet".to_owned())
@@ -176,7 +203,13 @@ fn drill(site: &dyn Site) -> Result<()> {
     let layout = site.layout();
     let (config, identity) = (layout.config.display().to_string(), layout.secrets.join(IDENTITY).display().to_string());
     let args = ["backup", "drill", "--config", config.as_str(), "--identity", identity.as_str()];
-    let drilled = site.eyrie().output(&args, b"")?;
+    // its progress also keeps the connection of `exec` from being closed as idle
+    let show = |text: &str| {
+        if let Some(progress) = text.strip_prefix("drill: ") {
+            line(&format!("Waiting   the test of a restore: {progress}"));
+        }
+    };
+    let drilled = site.eyrie().stream(&args, b"", show)?;
     line(&indent("Drill", &drilled.stdout));
     if drilled.code == Some(0) {
         return Ok(());
@@ -238,6 +271,21 @@ mod tests {
         assert_eq!(with(&["cluster_critical"]), (true, false));
         assert_eq!(with(&["cluster_critical", "behind"]), (false, false));
         assert_eq!(with(&["cluster_critical", "drill_failed"]), (false, true));
+    }
+
+    #[test]
+    fn a_first_backup_advances_while_it_copies_or_checks_shards() {
+        let mut copying = Copying::default();
+        let mut advances = |copied: u64, open: u64, is_checking: bool| {
+            copying
+                .has_advanced(&json!({"objects_copied": copied, "objects_open": open, "checking_shards": is_checking}))
+        };
+        assert!(!advances(0, 0, false) && advances(0, 0, true) && advances(1, 100, false));
+        assert!(advances(2, 150, false), "Milvus writes faster");
+        assert!(!advances(2, 160, false));
+
+        let status = json!({"running": true, "objects_open": 5, "objects_left_ms": 600_000});
+        assert_eq!(find_pending(&status).as_deref(), Some("5 objects to copy, about 10 minutes left"));
     }
 
     #[test]

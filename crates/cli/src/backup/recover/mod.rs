@@ -26,6 +26,7 @@ use super::settings::{Settings, identities};
 use super::{DONE, FAILED, Output, REFUSED, print_error};
 use crate::output::out;
 use crate::progress;
+use crate::progress::workers::WorkerOutput;
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -147,14 +148,13 @@ impl Recover {
                 Box::new(site)
             }
         };
-        let output = self.output;
-        let show = move |line: &str| match output {
-            Output::Json => progress::json(&json!({"event": "said", "words": line.trim()})),
-            Output::Text => eprintln!("{line}"),
-        };
+        let output = WorkerOutput::new("recover", self.output);
+        let show = |line: &str| output.show(line);
         let mut recovery = Recovery { site: site.as_mut(), options: &options, progress: &show };
 
-        let journal = match recovery.prepare().map_err(|error| prepend_advice(error, start_advice.as_deref()))? {
+        let prepared = recovery.prepare();
+        output.finish();
+        let journal = match prepared.map_err(|error| prepend_advice(error, start_advice.as_deref()))? {
             Prepared::Plan(journal) => *journal,
             Prepared::Intact(count) => {
                 if !self.dry_run {
@@ -178,7 +178,7 @@ impl Recover {
             }
             return Err(error);
         }
-        Ok(self.execute(&mut recovery, journal))
+        Ok(self.execute(&mut recovery, journal, &output))
     }
 
     fn report_intact(&self, count: usize) -> i32 {
@@ -192,8 +192,10 @@ impl Recover {
         DONE
     }
 
-    fn execute(&self, recovery: &mut Recovery<'_>, journal: Journal) -> i32 {
-        let report = match recovery.execute(journal.clone()) {
+    fn execute(&self, recovery: &mut Recovery<'_>, journal: Journal, output: &WorkerOutput) -> i32 {
+        let executed = recovery.execute(journal.clone());
+        output.finish();
+        let report = match executed {
             Ok(report) => report,
             Err(error) => {
                 let safe =

@@ -1,4 +1,4 @@
-//! `recover-worker`: executes one task of `recover`, in a container like the agent's.
+//! `recover-worker`: executes one task of `recover` or of `init --workers`, in a container like the agent's.
 
 use eyrie_backup::Result;
 use eyrie_backup::recovery::{Worker, to_failure};
@@ -9,7 +9,7 @@ use eyrie_platform::limits::WORKER_START_LIMIT;
 use eyrie_platform::recover::task::{Member, Order, PROTOCOL, RECEIVED, Reply, StoreFormat};
 
 use crate::backup::settings::{Settings, or_found};
-use crate::backup::{DONE, Output, invalid};
+use crate::backup::{DONE, invalid};
 use crate::progress::{self, Progress};
 use crate::utl::cluster::Bootstrap;
 
@@ -42,13 +42,7 @@ impl RecoverWorker {
         }
         let given = if order.keys.is_empty() { Identities::default() } else { Identities::parse(&order.keys)? };
         let identities = or_found(given, &config);
-        Ok(Worker {
-            config,
-            identities,
-            order,
-            reporter: Progress::new("recover", Output::Text).reporter(),
-            can_stop_milvus: true,
-        })
+        Ok(Worker { config, identities, order, reporter: Progress::of_worker().reporter(), can_stop_milvus: true })
     }
 }
 

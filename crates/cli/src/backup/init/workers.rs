@@ -1,0 +1,46 @@
+//! `--workers`: copies the objects with several pods before the agent starts.
+
+use eyrie_platform::Result;
+use eyrie_platform::init::{AgentState, Site};
+use eyrie_platform::kubernetes::{Kubectl, KubernetesSite};
+use eyrie_platform::recover::Recovery;
+use eyrie_text::{byte_size, plural};
+
+use super::Init;
+use super::rehearsal::{WAIT_LIMIT, latest};
+use crate::output::line;
+use crate::progress::Output;
+use crate::progress::workers::WorkerOutput;
+
+impl Init {
+    /// Their number, if there are several.
+    pub(super) fn count_workers(&self) -> Option<u32> {
+        self.workers.filter(|count| *count > 1)
+    }
+
+    /// The agent must be installed, since the workers have its image, settings and secrets.
+    pub(super) fn copy_with_workers(&self, agent: &dyn Site) -> Result<()> {
+        let (Some(count), Some(release)) = (self.count_workers(), &self.kubernetes) else { return Ok(()) };
+        if agent.state()? != AgentState::Stopped {
+            line("Workers   none are started: the agent is running, and copies the objects itself");
+            return Ok(());
+        }
+        line(&format!("Workers   {count} pods copy the objects; after an interruption, the same command continues"));
+
+        let kubectl = Kubectl::new(&release.namespace, self.context.as_deref());
+        let mut site = KubernetesSite::open(kubectl, &release.name, WAIT_LIMIT)?;
+        let output = WorkerOutput::new("init", Output::Text);
+        let show = |text: &str| output.show(text);
+        let taken = Recovery { site: &mut site, options: &latest(), progress: &show }.take_shares(count);
+        output.finish();
+
+        let taken = taken.map_err(|error| error.or_advise("run the same command again"))?;
+        let copied = format!("{} ({})", plural(taken.objects, "object"), byte_size(taken.bytes));
+        line(&match (taken.skipped_because, taken.copied_before) {
+            (Some(why), _) => format!("Workers   were not used, so the agent copies what is missing: {why}"),
+            (None, 0) => format!("Copied    {copied}, which the agent adopts"),
+            (None, before) => format!("Copied    {copied}, which the agent adopts with {before} of earlier runs"),
+        });
+        Ok(())
+    }
+}

@@ -1,0 +1,67 @@
+//! Shows the lines of a command that runs workers, and their counts as progress.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use eyrie_platform::recover::Counts;
+use serde_json::json;
+
+use super::{Output, Progress};
+
+/// The output of `recover` and `init` while their workers run.
+pub(crate) struct WorkerOutput {
+    verb: &'static str,
+    output: Output,
+    /// That of the present step, from its first counts on.
+    progress: Mutex<Option<Arc<Progress>>>,
+}
+
+impl WorkerOutput {
+    pub(crate) fn new(verb: &'static str, output: Output) -> Self {
+        Self { verb, output, progress: Mutex::default() }
+    }
+
+    /// The lines of workers are indented. Any other begins a step.
+    pub(crate) fn show(&self, line: &str) {
+        if !line.starts_with(' ') {
+            self.finish();
+        }
+        let mut progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(counts) = Counts::parse(line) {
+            return progress.get_or_insert_with(|| Progress::new(self.verb, self.output)).set(counts);
+        }
+        match (self.output, progress.as_ref()) {
+            (Output::Json, _) => super::json(&json!({"event": "said", "words": line.trim()})),
+            (Output::Text, Some(progress)) => progress.line(line),
+            (Output::Text, None) => eprintln!("{line}"),
+        }
+    }
+
+    /// Removes the bar.
+    pub(crate) fn finish(&self) {
+        let progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(progress) = progress {
+            progress.finish();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_counts_of_workers_are_the_progress_of_their_step() {
+        let output = WorkerOutput::new("recover", Output::Text);
+        let counts = Counts { objects: 3, objects_total: 10, bytes: 1 << 20, bytes_total: 4 << 20 };
+        output.show(&format!("  {}", Counts { objects: 1, bytes: 0, ..counts }));
+        output.show(&format!("  {counts}"));
+
+        let line = output.progress.lock().unwrap().as_ref().unwrap().sentence();
+        assert!(
+            line.starts_with("recover: 3 of 10 objects, 1.00 MiB of 4.00 MiB, ") && line.ends_with(" left"),
+            "{line}"
+        );
+        output.show("step 2 of 9");
+        assert!(output.progress.lock().unwrap().is_none());
+    }
+}
