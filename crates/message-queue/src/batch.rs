@@ -17,6 +17,15 @@ pub struct Batch {
     pub warning: Option<String>,
 }
 
+/// A log of Woodpecker whose next block does not exist. See [`crate::QueueReader::read_idle`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IdleChannel {
+    /// The requested message alone.
+    pub batch: Batch,
+    /// The segment of that block.
+    pub segment: i64,
+}
+
 /// A batch that is being read.
 pub(crate) struct BatchBuilder {
     from: Bytes,

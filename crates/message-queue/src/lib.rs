@@ -21,7 +21,7 @@ mod rocksmq;
 mod woodpecker;
 
 pub use backend::{Needs, Preparation};
-pub use batch::Batch;
+pub use batch::{Batch, IdleChannel};
 pub use config::{LOCAL_WOODPECKER, QueueConfig, kind_of_type};
 pub use error::{Error, ErrorKind, Result};
 pub use kafka::{KafkaConfig, KafkaSasl, SaslMechanism};

@@ -8,7 +8,7 @@ pub(crate) const RECORD_BYTES_MAX: usize = 512 << 20;
 /// Memory that a message takes beside its content. It is counted, so that a batch of time ticks is bounded too.
 pub(crate) const MESSAGE_OVERHEAD_BYTES: usize = 128;
 
-/// Largest last message of a channel that a reader keeps. That is mostly a time tick; 256 channels take 4 MiB at most.
+/// Largest last message of a channel that a reader copies. That is mostly a time tick; 256 channels take 4 MiB at most.
 pub(crate) const CACHED_MESSAGE_BYTES_MAX: usize = 16 << 10;
 
 /// How much a writer reads at once to compare a queue with its messages.
@@ -57,8 +57,28 @@ pub(crate) const PULSAR_PRODUCER_LINGERS: Duration = Duration::from_secs(10);
 /// Compressed bytes per fetch. They are decompressed at once, so this bounds memory; a larger batch arrives alone.
 pub(crate) const KAFKA_FETCH_BYTES: i32 = 512 << 10;
 
-/// How long a reader of Woodpecker continues at its last block without listings, which cost 12 times as much as reads.
-pub(crate) const WOODPECKER_CURSOR_LIFETIME: Duration = Duration::from_secs(10);
+/// How often a reader of Woodpecker checks that an idle log still has its last message, and lists a log that grows. A
+/// listing costs 12 times as much as a read.
+pub(crate) const WOODPECKER_CHECK_EVERY: Duration = Duration::from_secs(10);
+
+/// How often it lists an idle log. That finds only what contradicts Woodpecker's keys, and holes before the last block.
+pub(crate) const WOODPECKER_IDLE_LISTING_EVERY: Duration = Duration::from_secs(600);
+
+/// What it downloads of one log at once, in bytes and in blocks. Milvus writes blocks of up to 2 MB.
+pub(crate) const WOODPECKER_READ_AHEAD_BYTES: usize = 4 << 20;
+pub(crate) const WOODPECKER_BLOCKS_AT_ONCE: u32 = 32;
+
+/// The blocks that one step of a search looks at. A segment has 1,000 by default, so three steps find any.
+pub(crate) const WOODPECKER_SEARCH_PROBES: u32 = 10;
+
+/// The logs in a bucket that are read at the same time. Milvus has 16 by default.
+pub(crate) const WOODPECKER_CHANNELS_AT_ONCE: usize = 16;
+
+/// The segments of one log that are compared with checkpoints at the same time.
+pub(crate) const WOODPECKER_SEGMENTS_AT_ONCE: usize = 8;
+
+/// Pause of a reader that has found again that a segment has no footer yet. Each attempt takes three listings.
+pub(crate) const WOODPECKER_FOOTER_PAUSE: Duration = Duration::from_millis(250);
 
 /// How long a segment of Woodpecker may lack its footer while a later one exists. It takes Milvus a few seconds.
 pub(crate) const WOODPECKER_FOOTER_TIMEOUT: Duration = Duration::from_secs(120);

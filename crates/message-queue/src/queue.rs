@@ -12,7 +12,7 @@ use crate::network::Retries;
 use crate::rebuild::{Discard, Rebuilder, Sink, other_messages, read_after};
 use crate::rocksmq::RocksMq;
 use crate::woodpecker::{self, Store};
-use crate::{Batch, Channel, Error, Message, Needs, Preparation, QueueConfig, Result, Retention};
+use crate::{Batch, Channel, Error, IdleChannel, Message, Needs, Preparation, QueueConfig, Result, Retention, limits};
 
 /// Milvus's queue.
 #[derive(Clone, Debug)]
@@ -37,6 +37,35 @@ pub trait QueueReader: Send {
     /// # Errors
     /// The queue cannot be reached, or is damaged. The reader remains usable.
     async fn read(&mut self, channel: &Channel, from: &[u8], max_bytes: usize) -> Result<Batch>;
+
+    /// The first message that [`QueueReader::read`] would return, as cheaply as the queue allows.
+    ///
+    /// # Errors
+    /// As [`QueueReader::read`].
+    async fn read_first(&mut self, channel: &Channel, from: &[u8]) -> Result<Option<Message>> {
+        Ok(self.read(channel, from, 1).await?.messages.into_iter().next())
+    }
+
+    /// Repeats a read that has reached the end of a Woodpecker in the bucket at the message `from`, mostly with one
+    /// request. `None` if a read is needed, and for other queues.
+    ///
+    /// The batch counts only if Woodpecker's keys show *afterwards* that [`IdleChannel::segment`] is not completed and
+    /// that no later segment exists. Otherwise the caller must read.
+    ///
+    /// # Errors
+    /// As [`QueueReader::read`].
+    async fn read_idle(&mut self, _channel: &Channel, _from: &[u8]) -> Result<Option<IdleChannel>> {
+        Ok(None)
+    }
+
+    /// The messages with the lowest and the highest of these IDs, if the queue has them and shows without reading the
+    /// others that it has those too. `None` proves nothing: the caller must look for each.
+    ///
+    /// # Errors
+    /// As [`QueueReader::read`].
+    async fn read_outermost(&mut self, _channel: &Channel, _ids: &[Vec<u8>]) -> Result<Option<Vec<Message>>> {
+        Ok(None)
+    }
 
     /// After a read has failed: whether the queue has shown that this is the last message of the channel, although it
     /// did not return it. Woodpecker's servers do that from their restart until Milvus's next write.
@@ -121,6 +150,12 @@ impl Queue {
     /// Returns a reader. Keep it: it remembers connections and positions.
     pub fn reader(&self) -> Box<dyn QueueReader> {
         self.backend.reader()
+    }
+
+    /// Returns a reader for each channel that is worth reading at the same time; at least one.
+    pub fn readers(&self) -> Vec<Box<dyn QueueReader>> {
+        let count = if self.logs.is_some() { limits::WOODPECKER_CHANNELS_AT_ONCE } else { 1 };
+        (0..count).map(|_| self.reader()).collect()
     }
 
     /// Whether the channels can be rebuilt without a deletion. Of rocksmq, which is rebuilt as a whole, all channels count.

@@ -142,9 +142,15 @@ impl QueueWriter for Rebuilder {
             return Ok(rebuilt);
         }
 
-        let mut reader = queue.reader();
-        for (channel, written) in channels {
-            verify(&mut *reader, kind, &channel, written).await?;
+        let mut readers = queue.readers();
+        let max_bytes = (limits::COMPARE_BYTES / readers.len()).max(limits::WRITE_BYTES);
+        let channels: Vec<(Channel, Progress)> = channels.into_iter().collect();
+        for group in channels.chunks(readers.len()) {
+            let mut checks = Vec::new();
+            for ((channel, written), reader) in group.iter().zip(&mut readers) {
+                checks.push(verify(&mut **reader, kind, channel, written, max_bytes));
+            }
+            futures::future::try_join_all(checks).await?;
         }
         Ok(rebuilt)
     }
@@ -191,10 +197,16 @@ impl Progress {
 }
 
 /// Reads a whole channel, and compares it with what was written.
-async fn verify(reader: &mut dyn QueueReader, kind: QueueKind, channel: &Channel, written: Progress) -> Result<()> {
+async fn verify(
+    reader: &mut dyn QueueReader,
+    kind: QueueKind,
+    channel: &Channel,
+    written: &Progress,
+    max_bytes: usize,
+) -> Result<()> {
     let mut read = Progress::default();
     while read.count <= written.count {
-        let messages = read_after(reader, kind, channel, read.last_id.as_ref(), limits::COMPARE_BYTES).await?;
+        let messages = read_after(reader, kind, channel, read.last_id.as_ref(), max_bytes).await?;
         if messages.is_empty() {
             break;
         }
@@ -203,7 +215,7 @@ async fn verify(reader: &mut dyn QueueReader, kind: QueueKind, channel: &Channel
         }
     }
 
-    if read.digest.finalize() != written.digest.finalize() {
+    if read.digest.finalize() != written.digest.clone().finalize() {
         return Err(Error::damaged(format!(
             "the rebuilt channel {} differs from what was written: {} messages were written, {} were read back",
             channel.name, written.count, read.count

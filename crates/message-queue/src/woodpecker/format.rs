@@ -53,8 +53,17 @@ pub(super) struct BlockIndex {
     pub(super) last_entry: i64,
 }
 
+/// What the first bytes of a block say. Blocks with the same head have the same entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct BlockHead {
+    pub(super) index: BlockIndex,
+    checksum: u32,
+}
+
+#[derive(Clone)]
 pub(super) struct Block {
     pub(super) index: BlockIndex,
+    checksum: u32,
     /// Encoded envelopes; at least one.
     pub(super) entries: Vec<Bytes>,
     /// See [`check_header`].
@@ -89,7 +98,21 @@ impl Block {
         if entries.is_empty() || usize::try_from(index.last_entry - index.first_entry + 1) != Ok(entries.len()) {
             return Err(Error::damaged("the block has other entries than its header says"));
         }
-        Ok(Self { index, entries, warning })
+        Ok(Self { index, checksum, entries, warning })
+    }
+
+    pub(super) fn head(&self) -> BlockHead {
+        BlockHead { index: self.index, checksum: self.checksum }
+    }
+}
+
+impl BlockHead {
+    /// The most bytes that it takes.
+    pub(super) const LEN_MAX: usize = HEADER_LEN + BLOCK_HEADER_LEN;
+
+    pub(super) fn decode(start: Bytes) -> Result<Self> {
+        let (index, checksum) = read_block_head(&mut Input::new(start))?;
+        Ok(Self { index, checksum })
     }
 }
 
@@ -246,6 +269,16 @@ impl Footer {
         }
         put_record(&mut object, FOOTER, &footer)?;
         Ok(object)
+    }
+
+    /// The place of the first block that does not end before an entry.
+    pub(super) fn find_block(&self, entry: i64) -> Option<usize> {
+        self.blocks.iter().position(|block| block.last_entry >= entry)
+    }
+
+    /// The name of the object with the block at this place.
+    pub(super) fn name_block(&self, place: usize) -> String {
+        format!("{}{}.blk", if self.is_compacted { "m_" } else { "" }, self.blocks[place].number)
     }
 
     /// -1 if the segment is empty.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use eyrie_object_storage::bucket::Bucket;
 use futures::TryStreamExt;
 
-use super::format::{Block, Footer};
+use super::format::{Block, BlockHead, Footer};
 use crate::{Error, Result, limits};
 
 pub(super) const FOOTER_NAME: &str = "footer.blk";
@@ -49,8 +49,22 @@ impl Log {
         Ok(entries.iter().filter_map(|entry| Some(entry.key.strip_prefix(&prefix)?.to_owned())).collect())
     }
 
-    pub(super) async fn has(&self, segment: i64, name: &str) -> Result<bool> {
-        Ok(self.0.stat(&format!("{segment}/{name}")).await?.is_some())
+    /// The size of an object, if it exists.
+    pub(super) async fn find_size(&self, segment: i64, name: &str) -> Result<Option<u64>> {
+        Ok(self.0.stat(&format!("{segment}/{name}")).await?.map(|stat| stat.len))
+    }
+
+    /// Downloads only the head of a block. `None` unless the object has one, and the length that it names.
+    pub(super) async fn read_head(&self, segment: i64, name: String) -> Result<Option<BlockHead>> {
+        let key = format!("{segment}/{name}");
+        let opened = self.0.read_stream(&key, 0..BlockHead::LEN_MAX as u64).await;
+        let Some(reading) = or_missing(opened)? else { return Ok(None) };
+        let len = reading.stat.len;
+
+        let Some(chunks) = or_missing(reading.bytes.try_collect::<Vec<Bytes>>().await)? else { return Ok(None) };
+        let start: Vec<u8> = chunks.concat();
+        let head = BlockHead::decode(start.into()).ok();
+        Ok(head.filter(|head| u64::from(head.index.size) == len))
     }
 
     pub(super) async fn read_footer(&self, segment: i64) -> Result<Option<Footer>> {

@@ -6,7 +6,10 @@ mod local_log;
 mod local_reader;
 mod log;
 mod members;
+mod positions;
+mod read_ahead;
 mod reader;
+mod scan;
 mod servers;
 mod service_reader;
 mod store;
@@ -28,7 +31,7 @@ pub(crate) use self::writer::Writer;
 use crate::backend::Backend;
 use crate::files::run_blocking;
 use crate::rebuild::Sink;
-use crate::{Channel, Error, Needs, Preparation, QueueReader, Result, Retention};
+use crate::{Channel, Error, Needs, Preparation, QueueReader, Result, Retention, limits};
 
 /// A decoded message ID. Entries count from 0 in each segment.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
@@ -55,6 +58,22 @@ impl Position {
     }
 }
 
+impl Store {
+    /// Even an empty segment would make Milvus lose what it writes under that number.
+    async fn is_log_empty(&self, channel: &Channel) -> Result<bool> {
+        let Some(id) = channel.log_id else { return Ok(true) };
+        if self.open(id)?.first_segment_from(0).await?.is_some() {
+            return Ok(false);
+        }
+        match self {
+            Self::Bucket(bucket) if channel.is_served() => {
+                Ok(!ServiceReader::new(bucket).has_recent_messages(id, Keys::of(channel)).await?)
+            }
+            Self::Bucket(_) | Self::Folder(_) => Ok(true),
+        }
+    }
+}
+
 #[async_trait]
 impl Backend for Store {
     fn reader(&self) -> Box<dyn QueueReader> {
@@ -68,18 +87,16 @@ impl Backend for Store {
         Ok(Box::new(Writer::new(Some(self.clone()), needs, channels)))
     }
 
-    /// Even an empty segment would make Milvus lose what it writes under that number.
     async fn is_empty(&self, channels: &[Channel]) -> Result<bool> {
-        for channel in channels {
-            let Some(id) = channel.log_id else { continue };
-            if self.open(id)?.first_segment_from(0).await?.is_some() {
-                return Ok(false);
+        for group in channels.chunks(limits::WOODPECKER_CHANNELS_AT_ONCE) {
+            let mut checks = Vec::new();
+            for channel in group {
+                checks.push(self.is_log_empty(channel));
             }
-            if let Self::Bucket(bucket) = self
-                && channel.is_served()
-                && ServiceReader::new(bucket).has_recent_messages(id, Keys::of(channel)).await?
-            {
-                return Ok(false);
+            for is_empty in futures::future::join_all(checks).await {
+                if !is_empty? {
+                    return Ok(false);
+                }
             }
         }
         Ok(true)

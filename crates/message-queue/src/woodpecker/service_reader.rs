@@ -14,7 +14,8 @@ use tokio::time::Instant;
 
 use super::Position;
 use super::log::Log;
-use super::reader::{Scan, SegmentEnd};
+use super::read_ahead::ReadAhead;
+use super::scan::{Scan, SegmentEnd};
 use super::servers::{Fetched, GrpcLogStore, LogStore, Servers, describe_withheld};
 use crate::message::Envelope;
 use crate::{Batch, Channel, Error, Message, Result, limits};
@@ -38,6 +39,8 @@ pub(super) struct ServiceReader {
     withheld: Option<Withheld>,
     /// The last message of a log, if the last read has failed because the servers withhold that.
     withheld_end: Option<(u64, Position)>,
+    /// The blocks that the last read has downloaded, for a read from this message of this log.
+    ahead: Option<((u64, Position), ReadAhead)>,
 }
 
 /// An entry that a server has stored, and that none returns.
@@ -86,6 +89,7 @@ impl ServiceReader {
             reached: BTreeMap::new(),
             withheld: None,
             withheld_end: None,
+            ahead: None,
         }
     }
 
@@ -93,10 +97,17 @@ impl ServiceReader {
     pub(super) async fn read(&mut self, id: u64, keys: Keys<'_>, from: Position, max_bytes: usize) -> Result<Batch> {
         self.withheld_end = None;
         let mut scan = Scan::new(Log::new(&self.bucket, id)?, from, max_bytes);
+        if let Some((_, ahead)) = self.ahead.take().filter(|(last, _)| *last == (id, from)) {
+            scan.ahead = ahead;
+        }
         let outcome = match keys.later_servers {
             None => self.follow(&mut scan, id, keys.segments).await,
             Some(known) => self.search(&mut scan, id, keys.segments, known).await,
         };
+
+        if matches!(outcome, Ok(false)) {
+            self.ahead = scan.last_position().map(|last| ((id, last), std::mem::take(&mut scan.ahead)));
+        }
 
         let has_advanced = scan.batch.last().is_some_and(|last| last.id != from.id());
         match outcome {

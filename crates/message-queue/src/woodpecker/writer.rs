@@ -134,15 +134,12 @@ impl Sink for Writer {
 
     async fn commit(&mut self) -> Result<Rebuilt> {
         let mut keys = Vec::new();
+        refuse_later_segments(self.store.as_ref(), &self.logs).await?;
         for (channel, new_log) in &mut self.logs {
             let Some(id) = channel.log_id else { continue };
             let log = new_log.open(self.store.as_ref(), id)?;
 
-            // Milvus would write its next segments into old objects, and lose them.
             let next_segment = new_log.extent.map_or(0, |(_, last)| last.segment + 1);
-            if log.first_segment_from(next_segment).await?.is_some() {
-                return Err(other_messages(channel));
-            }
             if self.needs.seals_woodpecker
                 && let Some((_, last)) = new_log.extent
             {
@@ -264,6 +261,20 @@ fn describe_quorum(servers: &[String]) -> Quorum {
     let nodes = if servers.is_empty() { vec![EMBEDDED_NODE.to_owned()] } else { servers.to_vec() };
     let count = i32::try_from(nodes.len()).unwrap_or(i32::MAX);
     Quorum { id: NONE, servers: count, writes: count, acknowledgments: count / 2 + 1, nodes }
+}
+
+/// Milvus would write its next segments into old objects, and lose them.
+async fn refuse_later_segments(store: Option<&Store>, logs: &BTreeMap<Channel, NewLog>) -> Result<()> {
+    let mut checks = Vec::new();
+    for (channel, new_log) in logs {
+        let Some(id) = channel.log_id else { continue };
+        let log = new_log.open(store, id)?;
+        let next_segment = new_log.extent.map_or(0, |(_, last)| last.segment + 1);
+        checks.push(async move {
+            if log.first_segment_from(next_segment).await?.is_some() { Err(other_messages(channel)) } else { Ok(()) }
+        });
+    }
+    futures::future::join_all(checks).await.into_iter().collect()
 }
 
 fn describe_segment(needs: &Needs, number: i64, footer: Option<&Footer>, at_ms: i64) -> SegmentMetadata {
