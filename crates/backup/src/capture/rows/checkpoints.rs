@@ -72,6 +72,11 @@ impl Follower {
             return Ok(Some("ends before"));
         }
 
+        let recalled = self.log.as_ref().and_then(|log| log.recall(&mark.name, &checkpoint.1));
+        if recalled.is_some_and(|message| message.fits(checkpoint.0)) {
+            return Ok(None);
+        }
+
         // The log has read on without a gap, so it has what retention has dropped since.
         let mut probe = self.probe(&mark.name, kind)?;
         let is_known =

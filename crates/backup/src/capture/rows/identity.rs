@@ -2,12 +2,13 @@
 //! topic has the same offsets, so known messages are looked up.
 
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 
 use eyrie_archive::record::ChannelMark;
 use eyrie_message_queue::{Channel, Message, Queue, QueueReader, Result, compare_ids};
 use eyrie_milvus::QueueKind;
 use eyrie_milvus::ids::HybridTs;
-use eyrie_milvus::wal::{Body, LogMessage, LogPositions};
+use eyrie_milvus::wal::{Body, LogMessage, LogPositions, PhysicalChannel};
 
 use crate::limits::{ROWS_BATCH_LEN, ROWS_CHECKPOINT_LEAD_MAX_MS};
 
@@ -18,25 +19,93 @@ pub(crate) fn list_used_channels(positions: &LogPositions, kind: QueueKind) -> V
 
 /// Whether a queue has the messages at all of Milvus's checkpoints.
 pub(crate) async fn has_checkpoints(queue: &Queue, kind: QueueKind, positions: &LogPositions) -> Result<bool> {
-    let mut reader = queue.reader();
-    for physical in positions.channels(kind) {
-        if physical.has_unreadable_progress || physical.queue.is_some_and(|named| named.kind != Some(kind)) {
-            return Ok(false);
+    let used = positions.channels(kind);
+    let mut readers = queue.readers();
+    for group in used.chunks(readers.len()) {
+        let mut checks = Vec::new();
+        for (physical, reader) in group.iter().zip(&mut readers) {
+            let channel = Channel::of(positions, &physical.name);
+            checks.push(has_positions(queue, Probe { reader: &mut **reader, kind, channel }, physical));
         }
-        let channel = Channel::of(positions, &physical.name);
-        // Milvus writes a tick at each start. A checkpoint at the start of the queue would fit an empty one, too.
-        if queue.is_empty(std::slice::from_ref(&channel)).await? {
-            return Ok(false);
-        }
-
-        let mut probe = Probe { reader: &mut *reader, kind, channel };
-        for checkpoint in physical.known_positions() {
-            if !probe.has_checkpoint(checkpoint).await? {
+        for has_all in futures::future::join_all(checks).await {
+            if !has_all? {
                 return Ok(false);
             }
         }
     }
     Ok(true)
+}
+
+async fn has_positions(queue: &Queue, mut probe: Probe<'_>, physical: &PhysicalChannel) -> Result<bool> {
+    let kind = probe.kind;
+    if physical.has_unreadable_progress || physical.queue.is_some_and(|named| named.kind != Some(kind)) {
+        return Ok(false);
+    }
+    // Milvus writes a tick at each start. A checkpoint at the start of the queue would fit an empty one, too.
+    if queue.is_empty(std::slice::from_ref(&probe.channel)).await? {
+        return Ok(false);
+    }
+
+    let mut unproven = list_distinct(physical);
+    let ids: Vec<Vec<u8>> = unproven.iter().map(|(_, id)| id.clone()).filter(|id| id != kind.start()).collect();
+    let are_valid = ids.iter().all(|id| compare_ids(kind, id, id).is_some());
+
+    // Only Woodpecker shows that. It gives no ID twice, so two messages of Milvus's log have no others between them.
+    if are_valid && let Some(outermost) = probe.reader.read_outermost(&probe.channel, &ids).await? {
+        let (starts, others): (Vec<_>, Vec<_>) = unproven.into_iter().partition(|(_, id)| id == kind.start());
+        if !outermost.iter().all(|message| fits_all(kind, message, &others)) {
+            return Ok(false);
+        }
+        unproven = starts;
+    }
+
+    for checkpoint in &unproven {
+        if !probe.has_checkpoint(checkpoint).await? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Each ID of a channel's positions with its earliest time, newest first: a queue mostly lacks its end.
+fn list_distinct(physical: &PhysicalChannel) -> Vec<(HybridTs, Vec<u8>)> {
+    let mut earliest: BTreeMap<&[u8], HybridTs> = BTreeMap::new();
+    for (time, id) in physical.known_positions() {
+        let known = earliest.entry(id.as_slice()).or_insert(*time);
+        *known = (*known).min(*time);
+    }
+
+    let mut distinct: Vec<_> = earliest.into_iter().map(|(id, time)| (time, id.to_vec())).collect();
+    distinct.sort();
+    distinct.reverse();
+    distinct
+}
+
+/// Whether a message fits those of the checkpoints that have its ID.
+fn fits_all(kind: QueueKind, message: &Message, checkpoints: &[(HybridTs, Vec<u8>)]) -> bool {
+    let found = MessageTime::of(&LogMessage::decode(&message.properties, &message.payload));
+    checkpoints
+        .iter()
+        .all(|(time, id)| compare_ids(kind, id, &message.id) != Some(Ordering::Equal) || found.fits(*time))
+}
+
+/// What a checkpoint must agree with, of the message at its position.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct MessageTime {
+    time: HybridTs,
+    is_tick: bool,
+}
+
+impl MessageTime {
+    pub(super) fn of(message: &LogMessage<'_>) -> Self {
+        Self { time: message.time, is_tick: message.body == Body::Tick }
+    }
+
+    /// Whether it is the checkpoint's tick or an earlier one, or a later write that had arrived before that tick.
+    pub(super) fn fits(self, checkpoint: HybridTs) -> bool {
+        let lead_ms = if self.is_tick { 0 } else { ROWS_CHECKPOINT_LEAD_MAX_MS };
+        self.time.unix_ms() <= checkpoint.unix_ms().saturating_add(lead_ms)
+    }
 }
 
 /// Looks up single messages of one channel.
@@ -54,11 +123,7 @@ impl Probe<'_> {
             return Ok(!self.kind.chooses_ids() || !self.reader.read(&self.channel, id, 1).await?.lacks_beginning);
         }
         let Some(message) = self.find(id).await? else { return Ok(false) };
-
-        // it is the checkpoint's tick or an earlier one, or a later write that had arrived before that tick
-        let found = LogMessage::decode(&message.properties, &message.payload);
-        let lead_ms = if found.body == Body::Tick { 0 } else { ROWS_CHECKPOINT_LEAD_MAX_MS };
-        Ok(found.time.unix_ms() <= time.unix_ms().saturating_add(lead_ms))
+        Ok(MessageTime::of(&LogMessage::decode(&message.properties, &message.payload)).fits(*time))
     }
 
     /// The last message that an earlier log has read, if the queue has it.
@@ -69,7 +134,7 @@ impl Probe<'_> {
 
     /// The oldest message of the channel, if retention may have dropped the one with this ID, because that is older.
     pub(super) async fn find_oldest_after(&mut self, id: &[u8]) -> Result<Option<Message>> {
-        let oldest = self.reader.read(&self.channel, self.kind.start(), 1).await?.messages.into_iter().next();
+        let oldest = self.reader.read_first(&self.channel, self.kind.start()).await?;
         Ok(oldest.filter(|oldest| compare_ids(self.kind, &oldest.id, id) == Some(Ordering::Greater)))
     }
 
@@ -94,7 +159,10 @@ impl Probe<'_> {
     }
 
     async fn find(&mut self, id: &[u8]) -> Result<Option<Message>> {
-        let first = self.reader.read(&self.channel, id, 1).await?.messages.into_iter().next();
+        let first = self.reader.read_first(&self.channel, id).await?;
         Ok(first.filter(|first| compare_ids(self.kind, &first.id, id) == Some(Ordering::Equal)))
     }
 }
+
+#[cfg(test)]
+mod tests;

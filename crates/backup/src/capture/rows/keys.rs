@@ -1,7 +1,8 @@
 //! Reads from the source where Milvus is in its queue.
 
+use bytes::Bytes;
 use eyrie_archive::Revision;
-use eyrie_milvus::wal::LogPositions;
+use eyrie_milvus::wal::{LogPositions, WoodpeckerSegment};
 use eyrie_milvus::{QueueKind, RootFinder, Roots};
 
 use crate::Result;
@@ -40,6 +41,31 @@ pub(super) async fn has_new_segment(source: &Source, positions: &LogPositions) -
         reads.push(has_key(source, key));
     }
     Ok(futures::future::try_join_all(reads).await?.contains(&true))
+}
+
+/// Whether the next message of a log of Woodpecker can only be in the next block of this segment. `prefix` is that of
+/// the keys of its segments. Woodpecker writes the key of a segment before its first entry.
+pub(super) async fn is_next_segment(source: &Source, prefix: &str, segment: i64) -> Result<bool> {
+    let name_key = |offset: i64| format!("{prefix}{}", segment.saturating_add(offset));
+    match read_value(source, name_key(0)).await? {
+        Some(value) if WoodpeckerSegment::is_active_and_embedded(&value) => {
+            Ok(read_value(source, name_key(1)).await?.is_none())
+        }
+        Some(_) => Ok(false),
+        // Milvus has completed the segment before, and not begun this one. Keys that have neither prove nothing.
+        None => Ok(read_value(source, name_key(-1)).await?.is_some()),
+    }
+}
+
+async fn read_value(source: &Source, key: String) -> Result<Option<Bytes>> {
+    let mut value = None;
+    let read = source.pairs_now(key.as_bytes(), |pair| {
+        if pair.key == key.as_bytes() {
+            value = Some(pair.value);
+        }
+    });
+    read.await?;
+    Ok(value)
 }
 
 async fn has_key(source: &Source, key: String) -> Result<bool> {

@@ -40,15 +40,15 @@ pub(crate) use self::identity::{has_checkpoints, list_used_channels};
 pub(super) use self::keys::read_positions;
 pub use self::locate::apply_queue_switch;
 pub(crate) use self::locate::locate_queue;
-use self::readers::read_on;
+use self::readers::poll;
 pub(crate) use self::rescue::{Rescue, RescuedRows};
 pub use self::retention::QueueRetention;
 pub(super) use self::state::earliest_id;
 use self::state::{LogState, Round};
 use crate::capture::snapshot::BackupJob;
 use crate::limits::{
-    ROWS_CHANNELS_AT_ONCE, ROWS_CHECKPOINTS_EVERY, ROWS_CLOCK_LIMIT, ROWS_FAILING_MAX, ROWS_IDLE_MARK_EVERY,
-    ROWS_PART_LEN, ROWS_READ_EVERY, ROWS_RETRY_PAUSE, ROWS_SERVICE_READ_EVERY, ROWS_STALLED_MAX,
+    ROWS_CHANGES_WAIT, ROWS_CHANNELS_AT_ONCE, ROWS_CHECKPOINTS_EVERY, ROWS_CLOCK_LIMIT, ROWS_FAILING_MAX,
+    ROWS_IDLE_MARK_EVERY, ROWS_PART_LEN, ROWS_READ_EVERY, ROWS_RETRY_PAUSE, ROWS_STALLED_MAX,
 };
 use crate::repository::rows::{self, millis_of};
 use crate::source::Source;
@@ -96,6 +96,10 @@ pub(super) struct Follower {
     awaited_ms: watch::Receiver<UnixMillis>,
     /// The pause between two marks without messages.
     idle_mark_every: Duration,
+    /// The time between two rounds.
+    interval: Duration,
+    /// When a channel last had a new message.
+    advanced_at: Instant,
 
     located: BTreeMap<QueueKind, QueueConfig>,
     readers: BTreeMap<(QueueKind, String), Box<dyn QueueReader>>,
@@ -221,6 +225,8 @@ impl Follower {
             records,
             awaited_ms,
             idle_mark_every: if is_brief { ROWS_READ_EVERY } else { ROWS_IDLE_MARK_EVERY },
+            interval: ROWS_READ_EVERY,
+            advanced_at: Instant::now(),
             located: BTreeMap::new(),
             readers: BTreeMap::new(),
             searched: BTreeMap::new(),
@@ -243,12 +249,8 @@ impl Follower {
         loop {
             let began = tokio::time::Instant::now();
             let outcome = self.read_round().await;
-            let is_service = self.positions.as_ref().is_some_and(Positions::is_in_service);
-            let pause = match outcome {
-                Ok(()) if is_service => ROWS_SERVICE_READ_EVERY,
-                Ok(()) => ROWS_READ_EVERY,
-                Err(_) => ROWS_RETRY_PAUSE,
-            };
+            self.interval = self.choose_interval();
+            let pause = if outcome.is_ok() { self.interval } else { self.interval.max(ROWS_RETRY_PAUSE) };
             if let Err(error) = self.record_outcome(outcome).await {
                 return error;
             }
@@ -268,7 +270,8 @@ impl Follower {
         }
         self.follow_new_channels().await?;
 
-        self.read_channels().await?;
+        let responding = round.map(|_| self.backup.source.clone());
+        self.read_channels(responding.as_ref()).await?;
         if self.follow_switches().await? {
             // the new queue is not read to its end yet
             return Ok(());
@@ -276,6 +279,12 @@ impl Follower {
         self.note_switched_queue()?;
 
         let checked = self.compare_with_milvus().await;
+        if let Some(round) = round
+            && self.interval > ROWS_READ_EVERY
+        {
+            let caught_up = self.followed.wait_for(|followed| followed.revision >= round.revision);
+            let _ = tokio::time::timeout(ROWS_CHANGES_WAIT, caught_up).await;
+        }
         if let (Some(log), Some(positions)) = (&mut self.log, &self.positions) {
             // a channel without collections is dropped once a record shows that it was read
             let recorded = self.recorded.as_ref().map(|(mark, _)| &mark.channels[..]).unwrap_or_default();
@@ -290,17 +299,21 @@ impl Follower {
         checked
     }
 
-    /// Reads each channel to its end, or to the announcement of a switch.
-    async fn read_channels(&mut self) -> Result<(), Failure> {
+    /// Reads each channel to its end, or to the announcement of a switch. `source` is absent while it does not respond.
+    async fn read_channels(&mut self, source: Option<&Source>) -> Result<(), Failure> {
         let Some(log) = &mut self.log else { return Ok(()) };
         log.announced.clear();
         let shares_files = log.mark.channels.iter().any(|mark| log.kind_of(mark).shares_files());
         let at_once = if shares_files { 1 } else { ROWS_CHANNELS_AT_ONCE };
 
-        let mut unread: Vec<usize> = (0..log.mark.channels.len()).collect();
-        while !unread.is_empty() {
-            for indexes in std::mem::take(&mut unread).chunks(at_once) {
-                unread.extend(self.read_batches(indexes).await?);
+        // a reader keeps what it has read ahead until it reaches the end, so only one group is under way
+        let all: Vec<usize> = (0..log.mark.channels.len()).collect();
+        for group in all.chunks(ROWS_CHANNELS_AT_ONCE) {
+            let mut unread = group.to_vec();
+            while !unread.is_empty() {
+                for indexes in std::mem::take(&mut unread).chunks(at_once) {
+                    unread.extend(self.read_batches(indexes, source).await?);
+                }
             }
         }
 
@@ -357,7 +370,7 @@ impl Follower {
     }
 
     /// Reads on in these channels. Returns those that are not at their end.
-    async fn read_batches(&mut self, indexes: &[usize]) -> Result<Vec<usize>, Failure> {
+    async fn read_batches(&mut self, indexes: &[usize], source: Option<&Source>) -> Result<Vec<usize>, Failure> {
         let Some(log) = &self.log else { return Ok(Vec::new()) };
         let marks = indexes.iter().map(|index| &log.mark.channels[*index]);
         let marks: Vec<_> = marks.map(|mark| (mark.clone(), log.kind_of(mark))).collect();
@@ -365,7 +378,9 @@ impl Follower {
         for (mark, kind) in &marks {
             let channel = self.channel(&mark.name);
             let mut reader = self.take_reader(&mark.name, *kind)?;
-            reads.push(async move { (read_on(&mut *reader, &channel, mark).await, reader) });
+            let prefix = self.positions.as_ref().and_then(|positions| positions.keys.segment_prefix(&mark.name));
+            let keys = source.zip(prefix.map(str::to_owned));
+            reads.push(async move { (poll(&mut *reader, &channel, mark, keys).await, reader) });
         }
 
         let mut unread = Vec::new();
@@ -373,6 +388,9 @@ impl Follower {
         for ((index, (mark, kind)), (batch, reader)) in indexes.iter().zip(&marks).zip(batches) {
             self.keep_reader(&mark.name, *kind, reader);
             let Some(batch) = batch? else { continue };
+            if batch.messages.len() > 1 {
+                self.advanced_at = Instant::now();
+            }
             let Some(log) = &mut self.log else { break };
             if batch.lacks_beginning || log.take(*index, batch.messages).is_err() {
                 return Err(Failure::lost_after(mark));
@@ -453,7 +471,7 @@ impl Follower {
             recorded.newest_ms > recorded.complete_ms || recorded.until_ms == UnixMillis(0) || self.reported.is_some();
 
         // a round that ends a little early must not wait for the next one
-        let age = at.elapsed() + ROWS_READ_EVERY / 2;
+        let age = at.elapsed() + self.interval / 2;
         let has_news = log.has_news() || is_later && (is_awaited || log.mark.needs != recorded.needs);
         has_news && age >= self.backup.config.tail.segment_age() || is_later && age >= self.idle_mark_every
     }

@@ -5,12 +5,13 @@ use std::sync::LazyLock;
 
 use eyrie_archive::record::{ChannelMark, RowFile, RowLogStart, RowMark};
 use eyrie_archive::{Revision, TimelineId, UnixMillis};
-use eyrie_message_queue::{Channel, Numbering, Queue, QueueConfig, QueueReader};
+use eyrie_message_queue::{Batch, Channel, Numbering, Queue, QueueConfig};
 use eyrie_milvus::QueueKind;
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::wal::{Body, LogMessage, LogPositions};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::crypto::Identities;
+use futures::future::join_all;
 
 use super::readers::read_on;
 use super::state::{LogState, begin_channel};
@@ -152,18 +153,29 @@ impl Rescue<'_> {
             kind @ (QueueKind::Kafka | QueueKind::Pulsar | QueueKind::Woodpecker) => kind.start().to_vec(),
         };
 
-        let mut reader = self.queue.reader();
-        for channel in channels {
-            let mut from = start.clone();
-            let mut is_first = true;
-            loop {
-                let batch = reader.read(&channel, &from, ROWS_BATCH_LEN).await?;
-                // a batch begins with the last message of the one before
-                let new = batch.messages.iter().filter(|message| is_first || message.id != from);
-                new.for_each(|message| visit(&LogMessage::decode(&message.properties, &message.payload)));
-                match batch.messages.last().filter(|_| !batch.is_at_end) {
-                    Some(last) => (from, is_first) = (last.id.to_vec(), false),
-                    None => break,
+        let channels: Vec<Channel> = channels.collect();
+        let mut readers = self.queue.readers();
+        for group in channels.chunks(readers.len()) {
+            // each with the ID of the last message that was visited
+            let mut unread: Vec<(usize, Option<Vec<u8>>)> = (0..group.len()).map(|place| (place, None)).collect();
+            while !unread.is_empty() {
+                let mut reads = Vec::new();
+                for (place, reader) in readers.iter_mut().enumerate() {
+                    if let Some((_, last_id)) = unread.iter().find(|(unread, _)| *unread == place) {
+                        let from = last_id.as_deref().unwrap_or(&start[..]);
+                        reads.push(reader.read(&group[place], from, ROWS_BATCH_LEN));
+                    }
+                }
+                let batches = join_all(reads).await;
+
+                for ((place, last_id), batch) in std::mem::take(&mut unread).into_iter().zip(batches) {
+                    let batch = batch?;
+                    // a batch begins with the last message of the one before
+                    let new = batch.messages.iter().filter(|message| last_id.as_deref() != Some(&message.id[..]));
+                    new.for_each(|message| visit(&LogMessage::decode(&message.properties, &message.payload)));
+                    if !batch.is_at_end {
+                        unread.extend(batch.messages.last().map(|last| (place, Some(last.id.to_vec()))));
+                    }
                 }
             }
         }
@@ -182,33 +194,8 @@ impl Rescue<'_> {
         };
         let mut log = LogState::new(start, from, self.config.kind());
 
-        let (mut reader, mut files) = (self.queue.reader(), Vec::new());
-        let mut interrupted = Vec::new();
-        for index in 0..log.mark.channels.len() {
-            let channel = Channel::of(self.positions, &log.mark.channels[index].name);
-            loop {
-                let read = read_batch(&mut *reader, &channel, &mut log, index).await;
-                let is_over = !matches!(read, Ok(false));
-                if (is_over || log.pending_len() >= ROWS_PART_LEN)
-                    && let Some(part) = log.cut()
-                {
-                    files.push(rows::write(&bucket, &KEY.to_recipients(), TimelineId(1), part).await?);
-                }
-
-                match read {
-                    Ok(_) => {}
-                    // each log of a service has its own servers, and a transaction is within one log
-                    Err(cause) if *self.config == QueueConfig::Woodpecker && channel.later_servers.is_some() => {
-                        interrupted.push((log.mark.channels[index].clone(), cause));
-                    }
-                    Err(Interruption::Gap) => return Ok(None),
-                    Err(Interruption::Failure(error)) => return Err(error),
-                }
-                if is_over {
-                    break;
-                }
-            }
-        }
+        let mut files = Vec::new();
+        let Some(interrupted) = self.read_channels(&mut log, &bucket, &mut files).await? else { return Ok(None) };
 
         let has_only_gaps = interrupted.iter().all(|(_, cause)| matches!(cause, Interruption::Gap));
         let shortfall = match Shortfall::of(interrupted) {
@@ -221,6 +208,53 @@ impl Rescue<'_> {
         let end = last_read.fold(last_of(log.mark.newest_ms), HybridTs::max);
         let from = self.config.clone();
         Ok(Some(RescuedRows { from, follows_log, bucket, key: &KEY, files, end, shortfall, _folder: folder }))
+    }
+
+    /// Reads the channels of a log to their ends, into `files` in `bucket`. Returns the channels of a service that end
+    /// early; `None` if any other has a gap.
+    async fn read_channels(
+        &self,
+        log: &mut LogState,
+        bucket: &Bucket,
+        files: &mut Vec<RowFile>,
+    ) -> Result<Option<Vec<(ChannelMark, Interruption)>>> {
+        let channels: Vec<Channel> =
+            log.mark.channels.iter().map(|mark| Channel::of(self.positions, &mark.name)).collect();
+        let indexes: Vec<usize> = (0..channels.len()).collect();
+        let mut readers = self.queue.readers();
+        let mut interrupted: Vec<(ChannelMark, Interruption)> = Vec::new();
+
+        for group in indexes.chunks(readers.len()) {
+            let mut unread = group.to_vec();
+            while !unread.is_empty() {
+                let mut reads = Vec::new();
+                for (index, reader) in group.iter().zip(&mut readers) {
+                    if unread.contains(index) {
+                        reads.push(read_on(&mut **reader, &channels[*index], &log.mark.channels[*index]));
+                    }
+                }
+                let batches = join_all(reads).await;
+
+                for (index, batch) in std::mem::take(&mut unread).into_iter().zip(batches) {
+                    // each log of a service has its own servers, and a transaction is within one log
+                    let is_served = *self.config == QueueConfig::Woodpecker && channels[index].later_servers.is_some();
+                    match take_batch(log, index, batch) {
+                        Ok(true) => {}
+                        Ok(false) => unread.push(index),
+                        Err(cause) if is_served => interrupted.push((log.mark.channels[index].clone(), cause)),
+                        Err(Interruption::Gap) => return Ok(None),
+                        Err(Interruption::Failure(error)) => return Err(error),
+                    }
+                    if log.pending_len() >= ROWS_PART_LEN {
+                        store_part(log, bucket, files).await?;
+                    }
+                }
+            }
+            store_part(log, bucket, files).await?;
+        }
+
+        interrupted.sort_by(|(one, _), (other, _)| one.name.cmp(&other.name));
+        Ok(Some(interrupted))
     }
 }
 
@@ -244,19 +278,24 @@ impl Shortfall {
     }
 }
 
-/// Adds the next messages of the channel with this index to the log. Returns whether they were the last ones.
-async fn read_batch(
-    reader: &mut dyn QueueReader,
-    channel: &Channel,
+async fn store_part(log: &mut LogState, bucket: &Bucket, files: &mut Vec<RowFile>) -> Result<()> {
+    if let Some(part) = log.cut() {
+        files.push(rows::write(bucket, &KEY.to_recipients(), TimelineId(1), part).await?);
+    }
+    Ok(())
+}
+
+/// Adds what was read of the channel with this index to the log. Returns whether those were its last messages.
+fn take_batch(
     log: &mut LogState,
     index: usize,
+    read: eyrie_message_queue::Result<Option<Batch>>,
 ) -> Result<bool, Interruption> {
-    let read = read_on(reader, channel, &log.mark.channels[index]).await;
     let Some(batch) = read.map_err(|error| Interruption::Failure(error.into()))? else { return Ok(true) };
     if batch.lacks_beginning || log.take(index, batch.messages).is_err() {
         return Err(Interruption::Gap);
     }
-    Ok(batch.is_at_end || log.announced.contains_key(&channel.name))
+    Ok(batch.is_at_end || log.announced.contains_key(&log.mark.channels[index].name))
 }
 
 #[cfg(test)]

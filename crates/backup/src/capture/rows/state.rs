@@ -7,6 +7,7 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 
+use bytes::Bytes;
 use eyrie_archive::record::{ChannelMark, RowLogStart, RowMark};
 use eyrie_archive::rows::RowLog;
 use eyrie_archive::{Revision, UnixMillis};
@@ -17,9 +18,10 @@ use eyrie_milvus::wal::{Body, LogMessage, NamedQueue, PendingInserts, Transactio
 
 use super::Followed;
 use super::claims::Claims;
+use super::identity::MessageTime;
 use super::part::PartBuilder;
 use super::seen_rows::SeenRows;
-use crate::limits::{MILVUS_CLOCK_LEAD_MAX_MS, ROWS_ROUNDS_MAX};
+use crate::limits::{MILVUS_CLOCK_LEAD_MAX_MS, ROWS_RECENT_MESSAGES, ROWS_ROUNDS_MAX};
 use crate::repository::rows::{Part, millis_of};
 
 /// A row log that is being written.
@@ -45,6 +47,8 @@ pub(super) struct LogState {
     before_ms: UnixMillis,
     /// The last message of each channel, if it is a tick. That precedes the next message in the archive.
     held: BTreeMap<String, Message>,
+    /// The IDs and times of the last messages of each channel in Woodpecker, which only returns entire blocks.
+    recent: BTreeMap<String, VecDeque<(Bytes, MessageTime)>>,
     /// The time of the last tick in each channel, since this process reads it.
     ticks: BTreeMap<String, HybridTs>,
     /// The time of the newest message that this process has read, not counting ticks.
@@ -100,6 +104,7 @@ impl LogState {
             part,
             before_ms,
             held,
+            recent: BTreeMap::new(),
             ticks,
             newest,
             was_cut_before_tick,
@@ -136,6 +141,7 @@ impl LogState {
             self.advance(index, &message, &decoded);
         }
         self.announced.remove(&name);
+        self.recent.remove(&name);
         self.set_queue(index, queue);
     }
 
@@ -149,6 +155,11 @@ impl LogState {
             self.mark.complete_ms = self.mark.complete_ms.min(after_ms);
             self.mark.complete_ts = None;
         }
+    }
+
+    /// The time of a message that was read recently, if that is remembered.
+    pub(super) fn recall(&self, channel: &str, id: &[u8]) -> Option<MessageTime> {
+        self.recent.get(channel)?.iter().rfind(|(known, _)| known[..] == *id).map(|(_, time)| *time)
     }
 
     /// The size of the messages that are not cut yet.
@@ -169,6 +180,9 @@ impl LogState {
                 self.add(&channel.name, &message, &decoded);
             }
             self.advance(index, &message, &decoded);
+            if kind == QueueKind::Woodpecker {
+                self.remember(&channel.name, &message, &decoded);
+            }
 
             // a queue that Milvus has returned to still has the announcement with which it was left
             if let Some(target) = NamedQueue::of_announcement(&message.properties, decoded.time)
@@ -186,6 +200,7 @@ impl LogState {
     pub(super) fn end_round(&mut self, round: Option<Round>, is_used: impl Fn(&str) -> bool) {
         self.mark.channels.retain(|channel| is_used(&channel.name));
         self.held.retain(|name, _| is_used(name));
+        self.recent.retain(|name, _| is_used(name));
         self.ticks.retain(|name, _| is_used(name));
         self.transactions.retain(|name, _| is_used(name));
 
@@ -258,6 +273,16 @@ impl LogState {
         let new = other.clone().filter(|other| !self.mark.other_queues.contains(other));
         self.mark.other_queues.extend(new);
         self.mark.channels[index].queue = other;
+    }
+
+    fn remember(&mut self, channel: &str, message: &Message, decoded: &LogMessage<'_>) {
+        let recent = self.recent.entry(channel.to_owned()).or_default();
+        if recent.back().is_none_or(|(last, _)| *last != message.id) {
+            recent.push_back((message.id.clone(), MessageTime::of(decoded)));
+        }
+        if recent.len() > ROWS_RECENT_MESSAGES {
+            recent.pop_front();
+        }
     }
 
     /// Moves the mark of a channel to a message.

@@ -252,6 +252,11 @@ impl LogPositions {
         self.woodpecker.get(physical)?.id
     }
 
+    /// What precedes the number in the keys of that log's segments.
+    pub fn segment_prefix(&self, physical: &str) -> Option<&str> {
+        self.woodpecker.get(physical)?.segment_prefix()
+    }
+
     /// The version of the files that this Milvus's Woodpecker writes, and so the one that it reads.
     pub fn woodpecker_format(&self) -> WoodpeckerFormat {
         self.own_logs().filter_map(Log::format).max().unwrap_or_default()

@@ -94,6 +94,14 @@ enum Writer {
     Service,
 }
 
+impl WoodpeckerSegment {
+    /// Whether this value of a segment's key says that the segment grows in the bucket or on the volume. Woodpecker
+    /// compacts a segment only after its key has ceased to say so.
+    pub fn is_active_and_embedded(value: &[u8]) -> bool {
+        read_segment(value).state == WoodpeckerState::Active && read_writer(value) != Writer::Service
+    }
+}
+
 impl NewWoodpecker {
     /// `None` for a release without Woodpecker. `prefix_setting` is Milvus's `woodpecker.meta.prefix`, if that is
     /// known. It counts since 3.0, unless Woodpecker has keys already.
@@ -184,6 +192,11 @@ impl Log {
     /// Its segments, whoever has written them.
     pub(super) fn segments(&self) -> &WoodpeckerSegments {
         &self.segments
+    }
+
+    /// What precedes the number in the keys of its segments.
+    pub(super) fn segment_prefix(&self) -> Option<&str> {
+        self.id.is_some().then_some(self.segment_prefix.as_str())
     }
 
     /// Whether a service may write its next segment.
