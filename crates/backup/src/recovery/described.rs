@@ -7,9 +7,8 @@ use eyrie_archive::{TimelineId, UnixMillis};
 use eyrie_disk::atomic;
 use eyrie_disk::datadir::{DataDir, DataDirFormat};
 
-use super::live::ArchiveState;
+use super::live::find_last_used;
 use crate::Result;
-use crate::config::Config;
 use crate::repository::Archive;
 use crate::repository::setup::Setup;
 use crate::restore::{MetadataTarget, can_create_in};
@@ -23,13 +22,9 @@ const DATA_DIR: &str = "restored-etcd";
 /// # Errors
 /// The archive cannot be read.
 #[boxed(?Send)]
-pub async fn read_last_setup(
-    config: &Config,
-    archive: &Archive,
-    timeline: Option<TimelineId>,
-) -> Result<Option<Setup>> {
-    let timeline = timeline.unwrap_or(ArchiveState::read(config).await?.last_used);
-    let catalog = archive.read_catalog().await?.catalog;
+pub async fn read_last_setup(archive: &Archive, timeline: Option<TimelineId>) -> Result<Option<Setup>> {
+    let catalog = archive.read_recent_catalog().await?.catalog;
+    let timeline = timeline.unwrap_or_else(|| find_last_used(&catalog).id);
     archive.read_setup(&catalog, timeline, UnixMillis(i64::MAX)).await
 }
 

@@ -16,7 +16,7 @@ use futures::TryStreamExt;
 use super::live::{
     ArchiveState, BucketState, LiveStore, find_wrong_rows, has_rows, is_missing, open_bucket, read_catalog,
 };
-use super::point::RecoveredPoint;
+use super::point::{CheckedPlan, RecoveredPoint};
 use super::signs_of_life::{find_follower, find_listener};
 use super::verify::{Expected, await_backup, check_collections};
 use super::worker::{Worker, invalid, to_failure};
@@ -31,22 +31,25 @@ use crate::{Error, ErrorKind, Result};
 impl Worker {
     #[boxed(?Send)]
     pub(super) async fn examine(&self, point: &Point) -> Result<Findings> {
-        // In this order, a store that is behind the archive has gone back.
-        let state = ArchiveState::read(&self.config).await?;
+        self.examine_with(&ArchiveState::read(&self.config).await?, point).await
+    }
 
+    /// The store is read after `state`, so one that is behind the archive has gone back.
+    #[boxed(?Send)]
+    pub(super) async fn examine_with(&self, state: &ArchiveState, point: &Point) -> Result<Findings> {
         let store = match LiveStore::read(&self.config, &self.order.root).await {
             // A store that rejects the agent may be intact.
             Err(error) if error.kind != ErrorKind::SourceUnavailable && point.at.is_none() => return Err(error),
             store => store,
         };
-        let signs_of_life = self.find_signs_of_life(store.as_ref().ok(), &state, point).await?;
+        let signs_of_life = self.find_signs_of_life(store.as_ref().ok(), state, point).await?;
         if let (Err(error), false) = (&store, self.can_stop_milvus) {
             refuse_rejecting_store(error, &signs_of_life)?;
         }
 
-        let setback = find_setback(store.as_ref().ok(), &state).filter(|_| !point.is_beside);
+        let setback = find_setback(store.as_ref().ok(), state).filter(|_| !point.is_beside);
         let mut live = match store {
-            Ok(store) => Ok(self.examine_live(&store, &state, point).await?),
+            Ok(store) => Ok(self.examine_live(&store, state, point).await?),
             Err(error) => Err(error.cause),
         };
         if let Ok(live) = &mut live {
@@ -56,7 +59,7 @@ impl Worker {
         let is_needed =
             point.at.is_some() || !live.as_ref().is_ok_and(|live| !live.collections.is_empty() && !live.lacks_queue);
         let preview =
-            if is_needed { Some(self.preview(point, &state).await.map_err(|error| to_failure(&error))) } else { None };
+            if is_needed { Some(self.preview(point, state).await.map_err(|error| to_failure(&error))) } else { None };
         let is_bucket_used = point.is_beside && has_rows(&self.config).await?;
         Ok(Findings { live, archive: self.describe_archive(state, setback), preview, is_bucket_used, signs_of_life })
     }
@@ -165,19 +168,13 @@ impl Worker {
 
         let mut recovered = self.choose_point(point, state)?;
 
-        // In this order, an archive that grows meanwhile does not look as if it lacked objects.
         let with_bucket = recovered.plan_with_bucket().await?;
-        let archived = recovered.plan().await;
         let has_objects = with_bucket.is_some();
-        // the workers of the members have no folder of Milvus
         let is_folder = self.find_object_folder().is_some();
-        let newer = with_bucket.filter(|plan| {
-            !is_folder && !point.is_beside && archived.as_ref().ok().is_none_or(|other| other.revision < plan.revision)
-        });
-        recovered.is_in_bucket = newer.is_some();
+        let planned = self.choose_plan(&mut recovered, with_bucket, point).await;
         recovered.check_kept_queue().await?;
 
-        let (mut plan, mut fixed_at) = (newer.map_or(archived, Ok)?, None);
+        let (mut plan, mut fixed_at) = (planned?, None);
         if point.at.is_none() && recovered.point.is_fixed() {
             fixed_at = Some(format_at(recovered.point.at()));
         }
@@ -225,6 +222,27 @@ impl Worker {
         })
     }
 
+    /// The plan with the archive's objects, unless those of the bucket give a later revision. It is made after the one with
+    /// the bucket, so that an archive that grows meanwhile does not look as if it lacked objects.
+    async fn choose_plan(
+        &self,
+        recovered: &mut RecoveredPoint<'_>,
+        with_bucket: Option<CheckedPlan>,
+        point: &Point,
+    ) -> Result<RestorePlan> {
+        let Some(CheckedPlan { plan, is_in_archive }) = with_bucket else { return recovered.plan().await };
+        // Without containers, the restore shows its own plan, so the number and size of the objects are not needed.
+        if is_in_archive && !self.can_stop_milvus && !point.is_rehearsal {
+            return Ok(plan);
+        }
+
+        let archived = recovered.plan().await;
+        let is_later = archived.as_ref().ok().is_none_or(|other| other.revision < plan.revision);
+        // the workers of the members have no folder of Milvus
+        recovered.is_in_bucket = is_later && !point.is_beside && self.find_object_folder().is_none();
+        if recovered.is_in_bucket { Ok(plan) } else { archived }
+    }
+
     fn choose_point(&self, point: &Point, state: &ArchiveState) -> Result<RecoveredPoint<'_>> {
         let mut recovered = self.point(point)?;
         recovered.invocation.accepts_loss = state.loss.is_none();
@@ -259,11 +277,12 @@ impl Worker {
         }
     }
 
-    fn describe_archive(&self, state: ArchiveState, setback: Option<Loss>) -> Archive {
+    fn describe_archive(&self, state: &ArchiveState, setback: Option<Loss>) -> Archive {
         let timeline = state.current.0;
         let is_clean_up = state.loss.as_ref().is_some_and(SourceLoss::is_clean_up);
-        let loss =
-            state.loss.map(|loss| Loss { what: loss.to_string(), timeline: loss.timeline.0, at: format_at(loss.at()) });
+        let describe =
+            |loss: &SourceLoss| Loss { what: loss.to_string(), timeline: loss.timeline.0, at: format_at(loss.at()) };
+        let queue_loss = state.queue_loss.clone();
         Archive {
             timeline,
             collection_count: state.collection_count,
@@ -272,10 +291,10 @@ impl Worker {
                 _ => None,
             },
             was_just_written: state.was_just_written,
-            loss,
+            loss: state.loss.as_ref().map(describe),
             is_clean_up,
             setback,
-            queue_loss: state.queue_loss.map(|(until_ms, what)| Loss { what, timeline, at: until_ms.to_string() }),
+            queue_loss: queue_loss.map(|(until_ms, what)| Loss { what, timeline, at: until_ms.to_string() }),
         }
     }
 }

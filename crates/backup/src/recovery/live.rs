@@ -1,8 +1,9 @@
 //! What the store, the bucket, the queue and the archive have now.
 
 use async_recursion::async_recursion as boxed;
+use eyrie_archive::record::MilvusSummary;
 use eyrie_archive::rows::RowLog;
-use eyrie_archive::{Catalog, Revision, SourceLoss, Timeline, TimelineId, UnixMillis};
+use eyrie_archive::{Catalog, Reading, Revision, SourceLoss, Timeline, TimelineId, UnixMillis};
 use eyrie_message_queue::{Queue, QueueConfig};
 use eyrie_milvus::census::{Census, WriteState};
 use eyrie_milvus::wal::LogPositions;
@@ -53,6 +54,8 @@ pub(super) enum BucketState {
 /// What the catalog says about losses.
 #[derive(Debug)]
 pub(super) struct ArchiveState {
+    /// The catalog, without the files of old revisions.
+    pub reading: Reading,
     /// The current timeline.
     pub current: TimelineId,
     /// The newest timeline that has had collections, or else the current one. Later ones are those of an emptied store.
@@ -164,20 +167,16 @@ impl ArchiveState {
     /// There is no archive, or it cannot be read.
     #[boxed]
     pub(super) async fn read(config: &Config) -> Result<Self> {
-        let catalog = read_catalog(config).await?;
-        let at_end = |line: &Timeline| Some(line.summary_at(line.newest_revision()?)?.summary);
-        let was_used = |line: &&Timeline| {
-            at_end(line).is_some_and(|summary| summary.collections > 0)
-                || line.peaks.iter().any(|peak| peak.collections > 0)
-        };
-        let last_used = catalog.timelines().rev().find(was_used).unwrap_or_else(|| catalog.current());
-        let summary = at_end(last_used);
+        let reading = Archive::open(config, &Identities::default())?.read_recent_catalog().await?;
+        let catalog = &reading.catalog;
+        let last_used = find_last_used(catalog);
+        let summary = summarize_end(last_used);
 
         // a restore by Eyrie raises the revision above all archived ones
         let current = catalog.current();
         let first = current.fulls.values().next().map(|full| full.taken.revision);
         let is_recent = UnixMillis::now().since(current.began_at_ms) < RECOVERY_LOSS_MS;
-        let earlier = catalog.timelines().rev().skip(1).find(was_used);
+        let earlier = catalog.timelines().rev().skip(1).find(|line| was_used(line));
         let earlier = earlier.filter(|line| is_recent && first < line.newest_revision());
         Ok(Self {
             newest_revision: current.newest_revision(),
@@ -189,9 +188,10 @@ impl ArchiveState {
             collection_count: summary.as_ref().map_or(0, |summary| summary.collections),
             collection_ids: summary.map(|summary| summary.ids).unwrap_or_default(),
             loss: if config.keeps_before_loss() { catalog.source_loss() } else { None },
-            queue_loss: find_queue_loss(&catalog),
+            queue_loss: find_queue_loss(catalog),
             has_row_log: catalog.protection().row_log.is_some_and(|log| log.gap.is_none() && log.until_ms.is_some()),
-            was_just_written: is_backup_running(&catalog),
+            was_just_written: is_backup_running(catalog),
+            reading,
         })
     }
 
@@ -211,6 +211,20 @@ impl ArchiveState {
     pub(super) fn is_served_by(&self, store: &LiveStore) -> bool {
         self.collection_ids.is_empty() || store.collections().iter().any(|one| self.collection_ids.contains(&one.id))
     }
+}
+
+/// See [`ArchiveState::last_used`].
+pub(super) fn find_last_used(catalog: &Catalog) -> &Timeline {
+    catalog.timelines().rev().find(|line| was_used(line)).unwrap_or_else(|| catalog.current())
+}
+
+fn was_used(line: &Timeline) -> bool {
+    summarize_end(line).is_some_and(|summary| summary.collections > 0)
+        || line.peaks.iter().any(|peak| peak.collections > 0)
+}
+
+fn summarize_end(line: &Timeline) -> Option<MilvusSummary> {
+    Some(line.summary_at(line.newest_revision()?)?.summary)
 }
 
 /// The end of a row log whose queue has lost messages within the last day, and the cause.

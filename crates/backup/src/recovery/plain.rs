@@ -68,7 +68,7 @@ pub async fn complete_config(
     if config.milvus.is_some() {
         return Ok(config);
     }
-    match super::read_last_setup(&config, archive, timeline).await? {
+    match super::read_last_setup(archive, timeline).await? {
         Some(setup) => setup.config_for_restore(&config.archive, ask),
         None => Err(invalid("neither a configuration nor the archive says where Milvus had its data").advise(
             "name the targets yourself: `eyrie backup restore --data-dir NEW --to-bucket ADDRESS`, with the same --archive",
@@ -92,9 +92,9 @@ pub async fn examine_plain(
     let host = Host::new(root, rocksmq_of(config), options);
     let asked = host.requested_point();
     let worker = create_worker(config, archive, root, (&options.flags, options.timeout), &asked);
-    let mut findings = Worker { reporter: reporter.clone(), ..worker }.examine(&asked).await?;
+    let mut findings = Worker { reporter: reporter.clone(), ..worker }.examine_with(&state, &asked).await?;
     if findings.live.is_err() && asked.at.is_none() {
-        findings.signs_of_life.data_dir = find_data_dir(config, archive).await;
+        findings.signs_of_life.data_dir = find_data_dir(&state, archive).await;
     }
 
     let (reason, preview, journal) = match host.plan(&findings, does_milvus_respond(config).await)? {

@@ -60,6 +60,14 @@ pub(super) struct RecoveredPoint<'a> {
     pub row_cache: RowCache,
 }
 
+/// A plan for which Milvus's bucket has all objects.
+#[derive(Debug)]
+pub(super) struct CheckedPlan {
+    pub plan: RestorePlan,
+    /// Whether the archive has them, too, as far as its catalog and its index show.
+    pub is_in_archive: bool,
+}
+
 /// What a part of a restore has done.
 #[derive(Debug)]
 pub(super) struct Replaced {
@@ -138,12 +146,15 @@ impl RecoveredPoint<'_> {
     /// # Errors
     /// A temporary file has failed; or, without a rollback, objects cannot be read, which does not show that they are lost.
     #[boxed(?Send)]
-    pub(super) async fn plan_with_bucket(&self) -> Result<Option<RestorePlan>> {
+    pub(super) async fn plan_with_bucket(&self) -> Result<Option<CheckedPlan>> {
         let scratch = self.scratch()?;
         let is_unreachable = |error: &Error| matches!(error.kind, ErrorKind::Storage(Denied | Expired | Unavailable));
         match self.prepare(&scratch, None, BucketUse::Check, self.private_queue(&scratch)).await {
             Err(error) if self.invocation.needs_proof_of_loss && is_unreachable(&error) => Err(error),
-            checked => Ok(checked.ok().map(|prepared| prepared.plan().clone())),
+            Err(_) => Ok(None),
+            Ok(checked) => {
+                Ok(Some(CheckedPlan { plan: checked.plan().clone(), is_in_archive: checked.is_in_archive() }))
+            }
         }
     }
 

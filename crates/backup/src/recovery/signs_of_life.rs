@@ -5,6 +5,7 @@ use std::io;
 use async_recursion::async_recursion as boxed;
 use eyrie_api::client::Address;
 use eyrie_archive::{Catalog, UnixMillis};
+use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::ids;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_platform::recover::SignsOfLife;
@@ -12,8 +13,7 @@ use futures::future::join_all;
 use tokio::net::{TcpStream, UnixStream};
 
 use super::data_dir::has_store;
-use super::described::read_last_setup;
-use super::live::{ArchiveState, LiveStore, read_catalog};
+use super::live::{ArchiveState, LiveStore};
 use super::worker::invalid;
 use crate::config::Config;
 use crate::limits::{RECOVERY_CLOCK_WAIT, RECOVERY_POLL, RECOVERY_SILENCE_LIMIT, WRITER_QUIET};
@@ -93,13 +93,14 @@ pub async fn check_store_is_reached_or_lost(
 
     let (Some(why), false) = (failure, is_rollback) else { return Ok(pending) };
     signs.check_no_listener(&why, "add --at latest once that store is stopped too")?;
-    SignsOfLife { data_dir: find_data_dir(config, archive).await, ..signs }.check_no_data(&why)?;
+    SignsOfLife { data_dir: find_data_dir(&state, archive).await, ..signs }.check_no_data(&why)?;
     Ok(pending)
 }
 
 /// The data directory that the archive describes, if this machine has a store in it.
-pub(super) async fn find_data_dir(config: &Config, archive: &Archive) -> Option<String> {
-    let dir = read_last_setup(config, archive, None).await.ok()??.local_store()?.data_dir;
+pub(super) async fn find_data_dir(state: &ArchiveState, archive: &Archive) -> Option<String> {
+    let setup = archive.read_setup(&state.reading.catalog, state.last_used, UnixMillis(i64::MAX)).await;
+    let dir = setup.ok()??.local_store()?.data_dir;
     (has_store(&dir) && !MetadataTarget::is_begun_at(&dir)).then(|| dir.display().to_string())
 }
 
@@ -128,9 +129,13 @@ pub(super) async fn find_follower(
     let began_ms = UnixMillis::now();
     let (mut known_ms, mut changed_at) = (state.seen_ms, None);
     let mut is_announced = false;
+    let (archive, mut reading) = (Archive::open(config, &Identities::default())?, state.reading.clone());
     loop {
-        let catalog = read_catalog(config).await?;
-        let Some(seen_ms) = find_last_contact(&catalog, state) else { return Ok(None) };
+        if let Some(newer) = archive.read_newer_catalog(&reading).await? {
+            reading = newer;
+        }
+        let catalog = &reading.catalog;
+        let Some(seen_ms) = find_last_contact(catalog, state) else { return Ok(None) };
         if Some(seen_ms) != known_ms {
             // One record with an earlier time may have the last changes of a lost store. With a second, the clocks differ.
             if seen_ms > began_ms || changed_at.is_some() {

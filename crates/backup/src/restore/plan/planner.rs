@@ -60,6 +60,7 @@ struct Selection {
     moved: MovedFiles,
     objects: ChosenObjects,
     is_unchecked: bool,
+    is_in_archive: bool,
 }
 
 impl<'p> Planner<'p> {
@@ -69,7 +70,7 @@ impl<'p> Planner<'p> {
         let at_ms = UnixMillis(read.at_ms);
         self.warnings.extend(read.open_tasks.into_iter().map(Warning::Change));
         let mut rpo = self.measure_rpo(&read.keys, at_ms);
-        let Selection { found, left_out, removals, moved, mut objects, is_unchecked } =
+        let Selection { found, left_out, removals, moved, mut objects, is_unchecked, is_in_archive } =
             self.select(&read.keys, at_ms, reporter).await?;
         let mut step_context = self.step_context(&found);
         let replay = self.plan_replay((&read.keys, at_ms), &found, objects.target.as_ref(), &mut step_context);
@@ -123,6 +124,7 @@ impl<'p> Planner<'p> {
             objects: objects.objects,
             moved,
             is_unchecked,
+            is_in_archive,
             existing: objects.existing,
             receipts: objects.receipts,
             findings: objects.findings,
@@ -202,7 +204,7 @@ impl<'p> Planner<'p> {
         if let Some((found, mut objects)) = self.select_unchecked(keys, &division.wanted).await? {
             self.omit_unloadable_statistics(&found, &mut objects);
             let moved = MovedFiles::default();
-            return Ok(Selection { found, left_out, removals, moved, objects, is_unchecked: true });
+            return Ok(Selection { found, left_out, removals, moved, objects, is_unchecked: true, is_in_archive: false });
         }
 
         let mut at_point = self.read_index().await?;
@@ -223,7 +225,16 @@ impl<'p> Planner<'p> {
         let mut objects = self.choose_objects(&found, &at_point, at_ms, target, reporter).await?;
         self.omit_unloadable_statistics(&found, &mut objects);
         let left_out = if request.metadata.is_some() { left_out } else { Vec::new() };
-        Ok(Selection { found, left_out, removals, moved, objects, is_unchecked: false })
+        let is_in_archive = at_point.unconfirmed.is_empty() && self.is_archive_complete();
+        Ok(Selection { found, left_out, removals, moved, objects, is_unchecked: false, is_in_archive })
+    }
+
+    /// What the catalog says to [`PreparedRestore::is_in_archive`].
+    fn is_archive_complete(&self) -> bool {
+        let (catalog, line) = (self.catalog, self.timeline());
+        let mut revisions = line.newest_revision().into_iter().chain([revision_of(self.point)]);
+        let is_intact = catalog.damaged().next().is_none() && catalog.lost_records().next().is_none();
+        is_intact && revisions.all(|revision| catalog.lack(line, revision).is_none())
     }
 
     /// Changes the keys so that Milvus can start with them, if requested.

@@ -42,6 +42,7 @@ pub struct PreparedRestore {
     pub(in crate::restore) moved: MovedFiles,
     /// Whether the object index was not read, so that `objects` is empty.
     pub(in crate::restore) is_unchecked: bool,
+    pub(super) is_in_archive: bool,
     /// Number of objects that the bucket has already.
     pub(in crate::restore) existing: u64,
     /// The receipts of shards in the bucket.
@@ -107,6 +108,11 @@ impl PreparedRestore {
     /// The prefix of the objects' names in the archive, if the plan was made without the object index.
     pub(crate) fn unchecked_prefix(&self) -> Option<String> {
         Some(self.target.as_ref().filter(|_| self.is_unchecked)?.from.as_ref()?.prefix())
+    }
+
+    /// Whether the archive has no known damage, and all objects of this revision and of the newest one of its timeline.
+    pub(crate) fn is_in_archive(&self) -> bool {
+        self.is_in_archive
     }
 
     /// Whether objects are known or suspected to be missing or wrong.

@@ -26,7 +26,7 @@ impl Recover {
         archive: &Archive,
     ) -> Result<(ClusterTarget, Invocation)> {
         // The newest one, whatever point in time is restored. The plan warns of settings that cannot be read.
-        let setup = recovery::read_last_setup(config, archive, None).await.ok().flatten();
+        let setup = recovery::read_last_setup(archive, None).await.ok().flatten();
         let store = setup.as_ref().and_then(Setup::local_store);
         let format = match self.store.as_deref() {
             Some("eyrie") => DataDirFormat::Eyrie,

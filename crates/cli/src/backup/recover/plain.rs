@@ -61,6 +61,8 @@ impl Recover {
             self.print(&json!({"event": "topics", "topics": topics.to_string()}), &format!("{topics}\n\n"));
         }
 
+        // The examination may have waited for the last records, and retention may delete the point during a question.
+        let archive = &if self.yes || self.dry_run { archive.clone().sharing_catalog() } else { archive.clone() };
         let (cluster, invocation) = self.choose_installation(config, archive).await?;
         let request = needed.into_request(config, cluster, invocation)?;
 
