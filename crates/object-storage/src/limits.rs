@@ -82,6 +82,10 @@ pub const RESPONSE_BYTES_MAX: usize = 8 << 20;
 pub const PARALLEL: usize = 16;
 /// Small reads that run at once for each of these calls. They hold little memory, and mostly wait.
 pub const SMALL_READS_PER_CALL: usize = 16;
+/// Expected names in a range of a listing: a page of 1,000 then also has a few others, and the first of the next range.
+pub const LISTED_RANGE_LEN: usize = 900;
+/// Names of one such range that are kept in memory ahead of their turn: about 2 MB.
+pub const LISTED_AHEAD_MAX: usize = 8000;
 /// Versions whose IDs are kept for the earlier state of a bucket: about 30 MB. Any other takes one more request.
 pub const VERSIONS_REMEMBERED_MAX: usize = 100_000;
 /// Most concurrent calls, to limit sockets and memory. Each may hold a part.

@@ -178,6 +178,10 @@ pub(crate) trait ObjectStore: Send + Sync + 'static {
         &'a self,
         prefix: &'a str,
     ) -> BoxFuture<'a, Result<BoxStream<'static, Result<Listed, StoreError>>, StoreError>>;
+    /// The same store, asked to begin its listings after this name. Returns `None` if there is no way to ask for that.
+    fn listing_after(&self, _name: &str) -> Option<Arc<dyn ObjectStore>> {
+        None
+    }
     /// Whether any name starts with `prefix`. Returns `None` if the store has no cheaper way than a listing.
     fn has_any<'a>(&'a self, _prefix: &'a str) -> StoreFuture<'a, Option<bool>> {
         Box::pin(async { Ok(None) })

@@ -71,7 +71,7 @@ impl PreparedRestore {
         let is_many = plan.copy >= CHECKED_BY_LISTING_MIN && plan.copy * LISTED_PER_REQUEST > self.existing;
         let copying = Copying {
             restore: self,
-            target: ObjectTarget::of_resolved(to),
+            target: ObjectTarget::of_resolved(to).expecting(self.objects.keys()),
             index: CurrentIndex::new(&self.archive),
             is_confirmed_by_listing: is_many || self.request.shard.is_some(),
         };

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use eyrie_archive::{Entry, SourcePath};
 use eyrie_milvus::ObjectRoot;
 use eyrie_milvus::file_ends::FileEnd;
-use eyrie_object_storage::bucket::{Bucket, Stat};
+use eyrie_object_storage::bucket::{Bucket, ListingBounds, Stat};
 use eyrie_paged::PagedMap;
 use futures::TryStreamExt;
 use serde::{Deserialize, Serialize};
@@ -26,6 +26,7 @@ pub(in crate::restore) struct ObjectTarget<'a> {
     pub(super) into_existing: bool,
     /// Whether no target root was given, so that the source's is used.
     keeps_root: bool,
+    bounds: ListingBounds,
 }
 
 impl<'a> ObjectTarget<'a> {
@@ -39,7 +40,16 @@ impl<'a> ObjectTarget<'a> {
             None => from.clone(),
         };
         let keeps_root = to.at.is_none() && !was_folder;
-        Self { bucket: &to.bucket, at, from, into_existing: to.into_existing, keeps_root }
+        let bounds = ListingBounds::default();
+        Self { bucket: &to.bucket, at, from, into_existing: to.into_existing, keeps_root, bounds }
+    }
+
+    /// Lets a server be listed in several ranges at once. `sources` are the objects that it may have, by name.
+    pub(in crate::restore) fn expecting(mut self, sources: impl Iterator<Item = SourcePath>) -> Self {
+        if !self.bucket.server().is_empty() {
+            self.bounds = ListingBounds::among(sources.map(|source| self.name(&source)));
+        }
+        self
     }
 
     /// The inverse of [`ObjectTarget::resolved`].
@@ -123,7 +133,7 @@ impl From<Stat> for ExistingObject {
 pub(in crate::restore) async fn list_existing(to: &ObjectTarget<'_>) -> Result<Listing> {
     let mut listing = Listing::default();
     let prefix = to.at.prefix();
-    let mut listed = to.bucket.list(&prefix);
+    let mut listed = to.bucket.list_ahead(&prefix, &to.bounds);
     loop {
         match listed.try_next().await {
             Ok(Some(entry)) if shards::is_receipt(&prefix, &entry.key) => listing.receipts.push(entry.key),

@@ -204,7 +204,15 @@ impl<'p> Planner<'p> {
         if let Some((found, mut objects)) = self.select_unchecked(keys, &division.wanted).await? {
             self.omit_unloadable_statistics(&found, &mut objects);
             let moved = MovedFiles::default();
-            return Ok(Selection { found, left_out, removals, moved, objects, is_unchecked: true, is_in_archive: false });
+            return Ok(Selection {
+                found,
+                left_out,
+                removals,
+                moved,
+                objects,
+                is_unchecked: true,
+                is_in_archive: false,
+            });
         }
 
         let mut at_point = self.read_index().await?;
@@ -222,6 +230,9 @@ impl<'p> Planner<'p> {
         target.iter().try_for_each(|target| self.refuse_unadapted_root(&found, target))?;
 
         let moved = MovedFiles::of(found.iter().map(|one| &one.snapshots), &mut at_point.index);
+        let revision = revision_of(self.point);
+        let used = at_point.index.entries().filter(|entry| entry.is_used_at(timeline.id, revision));
+        let target = target.map(|target| target.expecting(used.map(|entry| entry.source)));
         let mut objects = self.choose_objects(&found, &at_point, at_ms, target, reporter).await?;
         self.omit_unloadable_statistics(&found, &mut objects);
         let left_out = if request.metadata.is_some() { left_out } else { Vec::new() };

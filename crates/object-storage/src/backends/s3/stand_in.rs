@@ -302,7 +302,7 @@ impl Store {
 
     fn list(&self, bucket: &str, query: &BTreeMap<String, String>) -> Response {
         let prefix = query.get("prefix").map_or("", String::as_str);
-        let after = query.get("continuation-token").map_or("", String::as_str);
+        let after = query.get("continuation-token").or(query.get("start-after")).map_or("", String::as_str);
         let names = self
             .objects
             .iter()

@@ -1,6 +1,7 @@
 //! Implements [`ObjectStore`] for S3.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -30,6 +31,7 @@ use crate::store_error::{StoreError, lacks_conditions};
 use crate::write_settings::{ObjectLock, WriteSettings};
 
 /// A bucket at an S3 endpoint.
+#[derive(Clone)]
 pub(crate) struct S3 {
     client: Client,
     store: StoreId,
@@ -39,6 +41,8 @@ pub(crate) struct S3 {
     /// Objects larger than this are copied in parts of `copy_part` bytes.
     copy_whole_max: u64,
     copy_part: u64,
+    /// The name after which listings begin.
+    start_after: Option<String>,
 }
 
 impl S3 {
@@ -52,7 +56,8 @@ impl S3 {
             StoreId::S3 { endpoint: client.server(), bucket: bucket.to_owned(), access_key: client.identity()? };
         let attempts = Attempts::of(config);
         let (copy_whole_max, copy_part) = (SERVER_COPY_BYTES_MAX, SERVER_COPY_PART_BYTES);
-        Ok(Self { client, store, settings: WriteSettings::of(config), attempts, copy_whole_max, copy_part })
+        let settings = WriteSettings::of(config);
+        Ok(Self { client, store, settings, attempts, copy_whole_max, copy_part, start_after: None })
     }
 
     /// Sets smaller limits, to test multipart copies with small objects.
@@ -209,7 +214,8 @@ impl ObjectStore for S3 {
 
     fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, BoxStream<'static, Result<Listed, StoreError>>> {
         async move {
-            let mut first = page(&self.client, prefix, None, None).await?;
+            let start = self.start_after.as_deref().map(|name| ("start-after", name));
+            let mut first = page(&self.client, prefix, start, None).await?;
             let (client, prefix, attempts) = (self.client.clone(), prefix.to_owned(), self.attempts);
             let objects = |page: &mut Page| std::mem::take(&mut page.objects).into_iter().collect::<VecDeque<_>>();
             let state = (objects(&mut first), first.next);
@@ -232,6 +238,10 @@ impl ObjectStore for S3 {
             Ok(listed.boxed())
         }
         .boxed()
+    }
+
+    fn listing_after(&self, name: &str) -> Option<Arc<dyn ObjectStore>> {
+        Some(Arc::new(Self { start_after: Some(name.to_owned()), ..self.clone() }))
     }
 
     fn has_any<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Option<bool>> {

@@ -14,8 +14,10 @@ use super::S3;
 use super::identity::Machine;
 use super::stand_in::{Conditions, Crc, Quirks, StandIn};
 use crate::backends::http::local_client;
-use crate::bucket::{Bucket, BucketConfig, BucketUrl, CopyCheck, Created, Key, RetryConfig, Secret, SecretSource};
-use crate::limits::PART_BYTES;
+use crate::bucket::{
+    Bucket, BucketConfig, BucketUrl, CopyCheck, Created, Key, ListingBounds, RetryConfig, Secret, SecretSource,
+};
+use crate::limits::{LISTED_RANGE_LEN, PART_BYTES};
 use crate::object_store::{CopySource, ObjectStore};
 use crate::testing::conformance;
 use crate::{Error, ErrorKind};
@@ -63,6 +65,22 @@ async fn names_go_byte_for_byte() {
         assert_eq!(odd.delete(name).await.unwrap_err().kind, ErrorKind::Config);
     }
     assert!(server.paths().contains(&"birds/c".to_owned()));
+}
+
+#[tokio::test]
+async fn a_listing_in_ranges_begins_each_at_its_bound() {
+    let (server, bucket) = start(Quirks { page: Some(3), ..Quirks::default() }).await;
+    let bucket = bucket.below("nest").unwrap();
+    let names = ["a", "b", "c", "d", "e", "f"];
+    for name in names {
+        bucket.put(name, "x").await.unwrap();
+    }
+
+    let expected = ["b", "d"].into_iter().flat_map(|name| std::iter::repeat_n(name.to_owned(), LISTED_RANGE_LEN));
+    let (bounds, before) = (ListingBounds::among(expected), server.requests());
+    let listed: Vec<String> = bucket.list_ahead("", &bounds).map_ok(|entry| entry.key).try_collect().await.unwrap();
+    assert_eq!(listed, names);
+    assert_eq!(server.requests() - before, 3, "one page for each range");
 }
 
 #[tokio::test]
