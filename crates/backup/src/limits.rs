@@ -558,6 +558,8 @@ pub(crate) const RECOVERY_STORE_LIMIT: Duration = Duration::from_secs(20);
 pub(crate) const RECOVERY_CALL_LIMIT: Duration = Duration::from_secs(120);
 /// Pause between two such attempts. Each may read the catalog.
 pub(crate) const RECOVERY_POLL: Duration = Duration::from_secs(2);
+/// Collections that a recovery counts and searches at once. Milvus may still be loading others.
+pub(crate) const RECOVERY_CHECKS_AT_ONCE: usize = 8;
 /// Time in which a running Milvus saves its clock, which it does every three seconds.
 pub(crate) const RECOVERY_CLOCK_WAIT: Duration = Duration::from_secs(5);
 /// Time in which a store or a Milvus that should be stopped would respond.

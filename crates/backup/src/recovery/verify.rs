@@ -1,6 +1,7 @@
 //! Checks a Milvus that serves clients. Nothing is loaded or released.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
@@ -12,13 +13,14 @@ use eyrie_milvus::wal::Replayed;
 use eyrie_milvus_backup::Milvus;
 use eyrie_milvus_backup::client::search::{self, Searched};
 use eyrie_object_storage::progress::Reporter;
+use futures::StreamExt;
 
 use super::live::{LiveStore, connect, read_catalog};
 use super::worker::invalid;
 use crate::agent::alarms::WrongRows;
 use crate::config::Config;
 use crate::flush::FlushClient;
-use crate::limits::{RECOVERY_CALL_LIMIT, RECOVERY_FLUSH_LIMIT, RECOVERY_POLL};
+use crate::limits::{RECOVERY_CALL_LIMIT, RECOVERY_CHECKS_AT_ONCE, RECOVERY_FLUSH_LIMIT, RECOVERY_POLL};
 use crate::restore::Digest;
 use crate::restore::{ReplayedCollection, RestorePlan};
 
@@ -48,13 +50,13 @@ impl Expected {
 
     /// The collections of a Milvus after it has replayed these messages.
     pub(super) fn all_of(milvus: &Description, replayed: &[ReplayedCollection]) -> Vec<Self> {
+        let replayed: BTreeMap<_, _> = replayed.iter().map(|one| (one.id, &one.rows)).collect();
         let mut all = Vec::new();
         for database in &milvus.databases {
             let existing =
                 database.collections.iter().filter(|one| one.state == CollectionState::Created && !one.name.is_empty());
             for collection in existing {
-                let replayed =
-                    replayed.iter().find(|one| one.id == collection.id).map(|one| one.rows.clone()).unwrap_or_default();
+                let replayed = replayed.get(&collection.id).copied().cloned().unwrap_or_default();
                 all.push(Self {
                     id: collection.id.0,
                     name: CollectionName { database: database.name.clone(), name: collection.name.clone() },
@@ -102,7 +104,7 @@ pub(super) async fn check_collections(
     limit: Duration,
     reporter: &Reporter,
 ) -> Result<Vec<Result<Searched, String>>, String> {
-    let mut began = Instant::now();
+    let began = &Cell::new(Instant::now());
     let section = config.milvus.as_ref().ok_or("the agent's configuration has no section `milvus`")?;
     let settings = section.connection().map_err(|error| error.what())?;
     let connect = async || match search::connect_ready(&settings).await {
@@ -114,22 +116,22 @@ pub(super) async fn check_collections(
         ))),
         connected => connected.map(Ok).map_err(|error| format!("Milvus does not respond: {}", error.what)),
     };
-    let milvus = retry(began, limit, connect).await??;
+    let milvus = &retry(began.get(), limit, connect).await??;
 
-    let mut results = Vec::new();
-    for collection in collections {
+    let checks = collections.iter().map(|collection| async move {
         let shown = RefCell::new(String::new());
         let show = |why: &String| {
             if !limit.is_zero() && shown.replace(why.clone()) != *why {
                 reporter.info(format!("waiting for {}: {why}", collection.name));
             }
         };
-        let result = retry(began, limit, async || collection.check(&milvus).await.inspect_err(show)).await;
-        if result.is_ok() && began.elapsed() < limit {
-            began = Instant::now();
+        let result = retry(began.get(), limit, async || collection.check(milvus).await.inspect_err(show)).await;
+        if result.is_ok() && began.get().elapsed() < limit {
+            began.set(Instant::now());
         }
-        results.push(result);
-    }
+        result
+    });
+    let results = futures::stream::iter(checks).buffered(RECOVERY_CHECKS_AT_ONCE).collect().await;
     Ok(results)
 }
 

@@ -1,5 +1,6 @@
 //! Plan and report in about twenty lines: the time, collections and rows, then the steps.
 
+use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 
 use eyrie_archive::{Revision, TimelineId, UnixMillis};
@@ -162,9 +163,10 @@ pub(super) fn version_of(plan: &RestorePlan) -> Option<String> {
 
 /// The collections that exist, the largest first.
 pub(super) fn list_collections(plan: &RestorePlan) -> Vec<CollectionRows> {
-    let replayed = plan.rows.as_ref().map(|rows| &rows.collections[..]).unwrap_or_default();
+    let replayed = plan.rows.iter().flat_map(|rows| &rows.collections);
+    let replayed: BTreeMap<_, _> = replayed.map(|one| (one.id, &one.rows)).collect();
     let describe = |database: &str, collection: &CollectionDescription| {
-        let replayed = replayed.iter().find(|one| one.id == collection.id).map(|one| &one.rows);
+        let replayed = replayed.get(&collection.id);
         CollectionRows {
             name: if database == "default" {
                 collection.name.clone()

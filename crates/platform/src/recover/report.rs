@@ -1,5 +1,6 @@
 //! The plan and the report, in sentences.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use eyrie_text::{byte_size, plural, printable};
@@ -186,7 +187,8 @@ pub(super) fn list_losses(point: &Point, (time, rows_until): (&str, Option<&str>
 
 /// What the restored Milvus lacks, compared with the running one.
 pub(super) fn list_undone(case: &Case<'_>, preview: &Preview) -> Vec<String> {
-    let compare = |now: &Collection| match preview.collections.iter().find(|then| then.id == now.id) {
+    let restored: BTreeMap<_, _> = preview.collections.iter().map(|then| (then.id, then)).collect();
+    let compare = |now: &Collection| match restored.get(&now.id).copied() {
         Some(then) if then.rows.saturating_sub(then.deletes) >= now.rows.saturating_sub(now.deletes) => None,
         Some(then) => Some(format!("{} has {} now, and goes back to {}", printable(&now.name), rows(now), rows(then))),
         None => Some(format!("{} with its {} did not exist then", printable(&now.name), rows(now))),

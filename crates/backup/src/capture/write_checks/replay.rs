@@ -1,5 +1,7 @@
 //! Compares Milvus with the receipt of its restore.
 
+use std::collections::BTreeMap;
+
 use eyrie_archive::Revision;
 use eyrie_archive::record::{CheckState, Collection, MissingWrites};
 use eyrie_message_queue::Channel;
@@ -112,11 +114,10 @@ fn pair_with_checkpoints<'s>(
     shards: &'s [ReplayedShard],
     positions: &LogPositions,
 ) -> Vec<(&'s ReplayedShard, HybridTs)> {
-    let pairs = shards.iter().filter_map(|shard| {
-        let live = positions.shards.iter().find(|live| live.collection == shard.collection && live.physical == channel);
-        Some((shard, live?.checkpoint))
-    });
-    pairs.collect()
+    // of two shards of a collection, the first counts
+    let live = positions.shards.iter().rev().filter(|live| live.physical == channel);
+    let checkpoints: BTreeMap<_, _> = live.map(|live| (live.collection, live.checkpoint)).collect();
+    shards.iter().filter_map(|shard| Some((shard, *checkpoints.get(&shard.collection)?))).collect()
 }
 
 fn list_prefixes(roots: &Roots, shards: &[(&ReplayedShard, HybridTs)]) -> Vec<String> {

@@ -1,6 +1,7 @@
 //! Makes the plan from the keys of a recovery point: what is restored, what is changed, where objects go; and detects
 //! conflicts.
 
+use std::collections::BTreeMap;
 use std::time::Instant;
 
 use eyrie_archive::{Catalog, Index, RecoveryPoint, Revision, Timeline, UnixMillis};
@@ -283,10 +284,11 @@ impl<'p> Planner<'p> {
         if self.keeps_queue() {
             rpo.rows_ms = None;
         }
+        let behind: BTreeMap<_, _> = rpo.unflushed.iter().map(|one| (one.id, one.behind_ms)).collect();
         let windows = changes.iter().flat_map(TransformReport::lost_by_collection);
         let losses = windows.filter_map(|window| {
-            let unflushed = rpo.unflushed.iter().find(|unflushed| unflushed.id == window.collection_id)?;
-            Some(Loss::Unflushed { window: window.clone(), behind_ms: unflushed.behind_ms })
+            let behind_ms = *behind.get(&window.collection_id)?;
+            Some(Loss::Unflushed { window: window.clone(), behind_ms })
         });
         losses.collect()
     }
