@@ -69,6 +69,6 @@ pub mod surface;
 pub mod verdict;
 pub mod watching;
 
-pub use eyrie_test_support::{distance, object_servers, ports};
+pub use eyrie_test_support::{distance, invented_milvus, object_servers, ports};
 
 pub use eyrie_test_support::peers;

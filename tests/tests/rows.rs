@@ -5,6 +5,7 @@ mod busy_milvus;
 mod collections;
 mod format;
 mod hints;
+mod many_collections;
 mod mistakes;
 mod old_queue;
 mod real_milvus;

@@ -19,10 +19,21 @@ pub struct Relay {
     state: Arc<State>,
 }
 
+/// What has passed a relay.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Traffic {
+    /// How often a client has begun to send: on a new connection, or after a response.
+    pub requests: u64,
+    /// The bytes in both directions.
+    pub bytes: u64,
+}
+
 #[derive(Default)]
 struct State {
     /// The longest chain of answered requests in which each was sent after the response to the one before.
     round_trips: AtomicU64,
+    requests: AtomicU64,
+    bytes: AtomicU64,
     is_closed: AtomicBool,
     is_dropping: AtomicBool,
 }
@@ -51,6 +62,12 @@ impl Relay {
     pub fn take_round_trips(&self) -> u64 {
         self.state.round_trips.swap(0, Ordering::Relaxed)
     }
+
+    /// What has passed since the last call.
+    pub fn take_traffic(&self) -> Traffic {
+        let take = |counter: &AtomicU64| counter.swap(0, Ordering::Relaxed);
+        Traffic { requests: take(&self.state.requests), bytes: take(&self.state.bytes) }
+    }
 }
 
 impl Drop for Relay {
@@ -65,9 +82,11 @@ fn connect(client: TcpStream, server: SocketAddr, round_trip: Duration, state: A
     let delay = round_trip / 2;
     // the place of this connection's request in its chain
     let place = Arc::new(AtomicU64::new(0));
+    let is_answered = Arc::new(AtomicBool::new(true));
 
-    let (asked, counts) = (place.clone(), state.clone());
+    let (asked, was_answered, counts) = (place.clone(), is_answered.clone(), state.clone());
     let on_request = move || {
+        counts.requests.fetch_add(u64::from(was_answered.swap(false, Ordering::Relaxed)), Ordering::Relaxed);
         asked.store(counts.round_trips.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
         Instant::now().max(established) + delay
     };
@@ -75,6 +94,7 @@ fn connect(client: TcpStream, server: SocketAddr, round_trip: Duration, state: A
 
     let counts = state.clone();
     let on_delivery = move || {
+        is_answered.store(true, Ordering::Relaxed);
         counts.round_trips.fetch_max(place.load(Ordering::Relaxed), Ordering::Relaxed);
     };
     forward(server, client, state, move || Instant::now() + delay, on_delivery)
@@ -96,6 +116,7 @@ fn forward(
         loop {
             let mut piece = unused.try_recv().unwrap_or_else(|_| vec![0; PIECE_LEN]);
             let Ok(len @ 1..) = from.read(&mut piece) else { return };
+            state.bytes.fetch_add(len as u64, Ordering::Relaxed);
             if !state.is_dropping.load(Ordering::Relaxed) && sender.send((on_read(), piece, len)).is_err() {
                 return;
             }
@@ -133,5 +154,6 @@ mod tests {
             clients.iter_mut().for_each(|client| client.read_exact(&mut [0]).unwrap());
         }
         assert_eq!([relay.take_round_trips(), relay.take_round_trips()], [3, 0]);
+        assert_eq!(relay.take_traffic(), Traffic { requests: 12, bytes: 24 });
     }
 }

@@ -3,6 +3,7 @@
 pub mod brokers;
 pub mod distance;
 pub mod folders;
+pub mod invented_milvus;
 pub mod object_servers;
 pub mod peers;
 pub mod ports;

@@ -17,6 +17,7 @@ mod mirror;
 mod open;
 mod page;
 mod ports;
+mod recover;
 mod report;
 mod rounds;
 mod rows;
@@ -65,6 +66,7 @@ cargo xtask bench [options]
   mirror --help   instead: a folder to an S3 server, beside rclone
   logical --help  instead: logical backups of a real Milvus, beside a plain parallel copy
   open --help     instead: a Milvus on an opened point in time, beside a restore
+  recover --help  instead: from a lost etcd until a Milvus with many collections is protected again
   rows --help     instead: how far the archive of Milvus's message queue is behind, and what it costs
   rpo --help      instead: how far a backup's tail is behind, and what it costs
   scale --help    instead: a member, a backup and a restore with millions of keys
@@ -101,6 +103,7 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
             "failover" => return failover::main(rest),
             "mirror" => return mirror::main(rest),
             "open" => return open::main(rest),
+            "recover" => return recover::main(rest),
             "rows" => return rows::main(rest),
             "rpo" => return rpo::main(rest),
             "scale" => return scale::main(rest),
