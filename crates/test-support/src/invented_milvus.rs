@@ -240,8 +240,9 @@ fn encode_base64(bytes: &[u8]) -> String {
     const DIGITS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let mut text = String::new();
     for group in bytes.chunks(3) {
-        let bits = (0..3).fold(0_usize, |bits, at| (bits << 8) | usize::from(group.get(at).copied().unwrap_or(0)));
-        for at in 0..4 {
+        let bits =
+            (0..3_usize).fold(0_usize, |bits, at| (bits << 8) | usize::from(group.get(at).copied().unwrap_or(0)));
+        for at in 0..4_usize {
             text.push(if at <= group.len() { char::from(DIGITS[(bits >> (18 - 6 * at)) & 63]) } else { '=' });
         }
     }

@@ -131,7 +131,7 @@ pub(super) async fn check_collections(
         }
         result
     });
-    let results = futures::stream::iter(checks).buffered(RECOVERY_CHECKS_AT_ONCE).collect().await;
+    let results: Vec<_> = futures::stream::iter(checks).buffered(RECOVERY_CHECKS_AT_ONCE).collect().await;
     Ok(results)
 }
 
