@@ -145,8 +145,8 @@ pub fn save_clock() -> (String, Vec<u8>) {
     ("by-dev/kv/gid/timestamp".to_owned(), (now_ms() * 1_000_000).to_be_bytes().to_vec())
 }
 
-/// Writes the ticks with which Milvus opens the logs that a restore has rebuilt. `present` is a copy of `files/wp`, and the
-/// folder `added` gets the new files under their names in the bucket.
+/// Writes the ticks with which Milvus opens the logs that a restore has rebuilt. `present` is a copy of `files/wp`,
+/// and the folder `added` gets the new files under their names in the bucket.
 pub fn open_rebuilt_logs(present: &Path, added: &Path) -> Result<()> {
     let tick = encode_message(TICK, now_ms() << 18, &[], &[]);
     for log in list_numbers(present)?.into_iter().filter(|log| *log > CHANNELS) {

@@ -1,7 +1,7 @@
 //! `cargo xtask bench recover`: the time from a lost etcd until Milvus is protected again, with many collections.
 //!
-//! An invented Milvus 2.6 has its objects and its Woodpecker on a MinIO, and so has the encrypted archive. Both are behind
-//! one relay. Each build gets a new MinIO and takes its own backup.
+//! An invented Milvus 2.6 has its objects and its Woodpecker on a MinIO, and so has the encrypted archive. Both are
+//! behind one relay. Each build gets a new MinIO and takes its own backup.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -27,7 +27,8 @@ cargo xtask bench recover [options]
   --beside BINARY also measure another build of eyrie
   --limit SECS    a step that takes longer is ended, and reported as unfinished (600)
   --dir DIR       the data lies in its folder `recover` (<target>/bench)
-EYRIE_MINIO names another minio. EYRIE_BIN names another binary; without it, `cargo build --profile shipped -p eyrie` makes it.";
+EYRIE_MINIO names another minio. EYRIE_BIN names another binary; without it,
+`cargo build --profile shipped -p eyrie` makes it.";
 
 /// The most seconds for `recover` with the default options.
 const TARGET_SECS: f64 = 60.0;

@@ -222,8 +222,8 @@ impl Worker {
         })
     }
 
-    /// The plan with the archive's objects, unless those of the bucket give a later revision. It is made after the one with
-    /// the bucket, so that an archive that grows meanwhile does not look as if it lacked objects.
+    /// The plan with the archive's objects, unless those of the bucket give a later revision. It is made after the
+    /// one with the bucket, so that an archive that grows meanwhile does not look as if it lacked objects.
     async fn choose_plan(
         &self,
         recovered: &mut RecoveredPoint<'_>,

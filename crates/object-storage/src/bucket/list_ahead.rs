@@ -28,7 +28,7 @@ struct JoinedListing {
 }
 
 impl ListingBounds {
-    /// Chooses them among the names that the bucket is expected to have, in ascending order. Wrong names only cost time.
+    /// Chooses them among the names that are expected, in ascending order. Wrong names only cost time.
     pub fn among(names: impl Iterator<Item = String>) -> Self {
         Self(names.skip(LISTED_RANGE_LEN - 1).step_by(LISTED_RANGE_LEN).collect())
     }
