@@ -45,6 +45,22 @@ pub const RETRY_TOTAL: Duration = Duration::from_secs(120);
 pub const RETRY_PAUSE_FIRST: Duration = Duration::from_millis(100);
 /// Longest pause between two attempts.
 pub const RETRY_PAUSE_MAX: Duration = Duration::from_secs(10);
+/// How long one call of a long copy waits for a store that throttles it. After that, the store is of no use.
+pub const THROTTLED_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+/// Longest delay of a new call to a store that throttles. Records have it too, so it is short.
+pub const THROTTLED_DELAY_MAX: Duration = Duration::from_secs(1);
+/// Each throttled response doubles that delay, and this time halves it: the rate settles just below the store's limit.
+pub const THROTTLED_DELAY_HALF_LIFE: Duration = Duration::from_secs(5);
+/// Shorter throttling is usual, and is not reported.
+pub const THROTTLING_WARNING_AFTER: Duration = Duration::from_secs(5);
+/// Interval at which the warning is repeated.
+pub const THROTTLING_WARNING_EVERY: Duration = Duration::from_secs(60);
+/// Time without a throttled response after which throttling counts as over: longer than the pauses that stores ask for.
+pub const THROTTLING_ENDS_AFTER: Duration = Duration::from_secs(120);
+/// Under a rate limit, larger transfers of metadata wait for smaller ones: parts of snapshots for records and rows.
+pub const FIRST_LANE_BYTES_MAX: usize = 1 << 20;
+/// The share of a rate limit that urgent transfers get while others wait, so that those do not starve.
+pub const LANE_SHARE: f64 = 0.75;
 /// Attempts of a copy that failed midway because a store became unavailable. Each has its own retry budget.
 pub const COPY_ATTEMPTS: u32 = 3;
 /// In stores without conditional writes: how long after its claim a writer may still write the object. Allows for

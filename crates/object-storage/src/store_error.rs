@@ -56,6 +56,8 @@ pub(crate) struct StoreError {
     pub(crate) passing: bool,
     /// Minimum delay before the next attempt, as requested by the store.
     pub(crate) retry_after: Option<Duration>,
+    /// Whether the store has said that it works, and only limits the rate of requests.
+    pub(crate) is_throttled: bool,
     /// Overrides the advice of `kind`.
     pub(crate) advice: Option<&'static str>,
 }
@@ -63,12 +65,17 @@ pub(crate) struct StoreError {
 impl StoreError {
     /// Creates an error that a retry would not resolve.
     pub(crate) fn permanent(kind: ErrorKind, cause: impl Into<String>) -> Self {
-        Self { kind, cause: cause.into(), passing: false, retry_after: None, advice: None }
+        Self { kind, cause: cause.into(), passing: false, retry_after: None, is_throttled: false, advice: None }
     }
 
     /// Creates an error that a retry may resolve.
     pub(crate) fn transient(cause: impl Into<String>) -> Self {
         Self { passing: true, ..Self::permanent(ErrorKind::Unavailable, cause) }
+    }
+
+    /// Creates the error of a store that limits the rate of requests.
+    pub(crate) fn throttled(cause: impl Into<String>) -> Self {
+        Self { retry_after: Some(Duration::ZERO), is_throttled: true, ..Self::transient(cause) }
     }
 
     /// Sets specific advice.

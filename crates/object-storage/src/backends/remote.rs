@@ -3,6 +3,7 @@
 //! Single calls are attempted once; [`crate::bucket::Bucket`] retries them. Only parts of large objects and listing pages,
 //! which the caller can't repeat, are retried here.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use base64::Engine;
@@ -10,20 +11,23 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
-use opendal::layers::RetryLayer;
+use opendal::layers::{RetryEvent, RetryLayer};
 use opendal::options::{ListOptions, WriteOptions};
 use opendal::{HttpTransporter, Metadata, OperationContext, Operator, Writer, services};
 use opendal_http_transport_reqwest::ReqwestTransport;
+use tokio::sync::mpsc;
 
 use super::azure::{FROZEN, SharedKey};
 use super::http::{chain, client};
 use super::remote_names::{CONTAINER, Cloud, ExactNames, NO_GENERATION, passed, passed_prefix, true_name};
+use super::remote_traffic::Counting;
 use super::s3::no_address;
 use crate::ErrorKind;
+use crate::bucket::retry::Attempts;
 use crate::bucket::{BucketUrl, RetryConfig};
 use crate::config::BucketConfig;
 use crate::key::Key;
-use crate::limits::PARTS_AT_ONCE;
+use crate::limits::{PARTS_AT_ONCE, THROTTLED_MAX};
 use crate::object_store::{
     ByteRange, Conditional, CopySource, Entry, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreFuture, StoreId,
     empty,
@@ -34,8 +38,9 @@ use crate::store_error::{StoreError, THAW};
 pub(crate) struct Remote {
     /// For calls without retries.
     once: Operator,
-    /// For parts and listing pages, with retries.
+    /// For listing pages, with retries.
     again: Operator,
+    attempts: Attempts,
     store: StoreId,
 }
 
@@ -51,23 +56,52 @@ impl Remote {
             BucketUrl::Azure { bucket, .. } => azure(config, bucket)?,
             _ => return Err("internal error: wrong client for this address".into()),
         };
+        let attempts = Attempts::of(config);
+        let sender = Counting { sender, link: attempts.link };
         let transport = HttpTransporter::new(ExactNames { sender, cloud: built.cloud });
         let once = built.operator.with_context(OperationContext::new().with_http_transport(transport));
-        Ok(Self { again: once.clone().layer(retries(&config.retry)), once, store: built.store })
+        Ok(Self { again: with_retries(&once, attempts).0, once, attempts, store: built.store })
     }
 }
 
-/// Converts `total-secs` to a number of attempts, because the library limits attempts, not time.
+/// Adds retries. The library can't wait longer for throttling than for other failures, so for a long copy it retries
+/// all that long, and the receiver gets the failure at which the caller must give up. A listing has a timeout instead.
+fn with_retries(once: &Operator, attempts: Attempts) -> (Operator, mpsc::Receiver<StoreError>) {
+    let Attempts { retry, link, .. } = attempts;
+    let (failures, allowed) = (AtomicUsize::new(0), count_retries(&retry));
+    let (give_up, gave_up) = mpsc::channel(1);
+    let observe = move |event: RetryEvent<'_>| {
+        let failure = fault(event.err);
+        if failure.is_throttled || event.attempt == 1 {
+            failures.store(0, Ordering::Relaxed);
+        }
+        if failure.is_throttled {
+            link.throttling.note(&failure, &retry, event.retry_after);
+        } else if failures.fetch_add(1, Ordering::Relaxed) >= allowed {
+            let _ = give_up.try_send(failure);
+        }
+    };
+    let mut layer = retries(&retry);
+    if link.throttling.is_outlasted(&retry) {
+        layer = layer.with_max_times(allowed + THROTTLED_MAX.div_duration_f64(retry.pauses().1) as usize);
+    }
+    (once.clone().layer(layer.with_notify(observe)), gave_up)
+}
+
 fn retries(retry: &RetryConfig) -> RetryLayer {
+    let (first, longest) = retry.pauses();
+    RetryLayer::new().with_max_times(count_retries(retry)).with_jitter().with_min_delay(first).with_max_delay(longest)
+}
+
+/// Converts `total-secs` to a number of attempts, because the library limits attempts, not time.
+fn count_retries(retry: &RetryConfig) -> usize {
     let (mut backoff, limit) = (retry.backoff(), Duration::from_secs(retry.total_secs));
     let (mut times, mut total) = (0, Duration::ZERO);
     while total < limit && times < 1000 {
         total += backoff.next_pause();
         times += 1;
     }
-    let times = if retry.attempts == 1 { 0 } else { times };
-    let (first, longest) = retry.pauses();
-    RetryLayer::new().with_max_times(times).with_jitter().with_min_delay(first).with_max_delay(longest)
+    if retry.attempts == 1 { 0 } else { times }
 }
 
 struct Built {
@@ -216,8 +250,9 @@ impl ObjectStore for Remote {
             if matches!(self.store, StoreId::Other { scheme: "gs", .. }) {
                 options.if_version_not_match = Some(NO_GENERATION.into());
             }
-            let writer = self.again.writer_options(&path(key)?, options).await.map_err(|error| fault(&error))?;
-            Ok(Box::new(RemoteParts { writer }) as Box<dyn Parts>)
+            let (again, gave_up) = with_retries(&self.once, self.attempts);
+            let writer = again.writer_options(&path(key)?, options).await.map_err(|error| fault(&error))?;
+            Ok(Box::new(RemoteParts { writer, gave_up }) as Box<dyn Parts>)
         }
         .boxed()
     }
@@ -310,15 +345,26 @@ impl ObjectStore for Remote {
 
 struct RemoteParts {
     writer: Writer,
+    gave_up: mpsc::Receiver<StoreError>,
+}
+
+async fn until_given_up<T>(
+    gave_up: &mut mpsc::Receiver<StoreError>,
+    call: impl Future<Output = opendal::Result<T>>,
+) -> Result<(), StoreError> {
+    tokio::select! {
+        done = call => done.map(drop).map_err(|error| fault(&error)),
+        Some(failure) = gave_up.recv() => Err(failure),
+    }
 }
 
 impl Parts for RemoteParts {
     fn push(&mut self, part: Bytes) -> BoxFuture<'_, Result<(), StoreError>> {
-        async move { self.writer.write(part).await.map_err(|error| fault(&error)) }.boxed()
+        async move { until_given_up(&mut self.gave_up, self.writer.write(part)).await }.boxed()
     }
 
     fn finish(&mut self) -> BoxFuture<'_, Result<(), StoreError>> {
-        async move { self.writer.close().await.map(|_| ()).map_err(|error| fault(&error)) }.boxed()
+        async move { until_given_up(&mut self.gave_up, self.writer.close()).await }.boxed()
     }
 
     fn abort(&mut self) -> BoxFuture<'_, Result<(), StoreError>> {
@@ -360,12 +406,11 @@ fn fault(error: &opendal::Error) -> StoreError {
     if let Some(kind) = kind_of(&code, &text) {
         return StoreError::permanent(kind, text);
     }
-    let busy = |text: String| StoreError { retry_after: Some(Duration::ZERO), ..StoreError::transient(text) };
     let kind = match error.kind() {
         opendal::ErrorKind::NotFound => ErrorKind::NotFound,
         opendal::ErrorKind::PermissionDenied => ErrorKind::Denied,
-        opendal::ErrorKind::RateLimited => return busy(text),
-        opendal::ErrorKind::Unexpected if code == "ServerBusy" => return busy(text),
+        opendal::ErrorKind::RateLimited => return StoreError::throttled(text),
+        opendal::ErrorKind::Unexpected if code == "ServerBusy" => return StoreError::throttled(text),
         opendal::ErrorKind::Conflict => return StoreError::transient(text),
         opendal::ErrorKind::RangeNotSatisfied => ErrorKind::Damaged,
         opendal::ErrorKind::ConditionNotMatch | opendal::ErrorKind::AlreadyExists => ErrorKind::Conflict,

@@ -19,6 +19,7 @@ mod copy;
 mod delete;
 pub(crate) mod hash;
 mod list_ahead;
+pub(crate) mod link;
 mod missing;
 pub(crate) mod part_buffers;
 mod rate_limit;
@@ -26,6 +27,8 @@ mod read;
 pub(crate) mod retry;
 mod subfolders;
 mod substitutes;
+mod throttling;
+pub(crate) mod traffic;
 mod write;
 
 use std::collections::BTreeMap;
@@ -44,10 +47,13 @@ pub use self::blocks::{BlockHasher, TreeHasher};
 pub use self::copy::{Copied, CopyCheck};
 pub use self::hash::{Hash, crc32c_append};
 pub use self::list_ahead::ListingBounds;
-pub use self::rate_limit::RateLimiter;
+use self::link::{Link, Unit};
+pub use self::rate_limit::{Purpose, RateLimiter};
 pub use self::read::Reading;
+use self::retry::Attempts;
 pub use self::retry::RetryConfig;
-use self::retry::{Attempts, Budget, within};
+pub use self::throttling::{outlast_throttling, report_throttling};
+pub use self::traffic::{CountedTraffic, Traffic};
 pub use self::write::{Created, Written};
 pub use crate::backends::http::cause;
 use crate::backends::memory::Memory;
@@ -68,7 +74,8 @@ use crate::{Error, ErrorKind, Result, key, limits};
 /// The bytes of an object as a stream of chunks.
 pub type ByteStream = BoxStream<'static, Result<Bytes>>;
 
-/// A bucket, or a prefix in one. Clones share connections and the rate limit.
+/// A bucket, or a prefix in one. Clones share connections; all handles of a process with the same address and
+/// settings share the rate limits.
 #[derive(Clone)]
 pub struct Bucket {
     pub(crate) shared: Arc<Shared>,
@@ -76,6 +83,7 @@ pub struct Bucket {
     prefix: String,
     /// Whether objects may be written under names that not every store supports.
     any_name: bool,
+    purpose: Purpose,
     /// By full name: the objects that are read elsewhere, each with its bucket and its name there.
     substitutes: Arc<BTreeMap<String, (Bucket, String)>>,
 }
@@ -84,6 +92,7 @@ pub(crate) struct Shared {
     pub(crate) body: Arc<dyn ObjectStore>,
     /// The address without prefix and secrets, for messages.
     place: String,
+    link: &'static Link,
     retry: RetryConfig,
     timeout: Duration,
     parallel: usize,
@@ -100,7 +109,7 @@ pub(crate) struct Shared {
 impl Shared {
     /// Retry settings for calls that don't count against the request limit.
     fn attempts(&self) -> Attempts {
-        Attempts { retry: self.retry, timeout: self.timeout }
+        Attempts { retry: self.retry, timeout: self.timeout, link: self.link }
     }
 }
 
@@ -130,22 +139,30 @@ impl Bucket {
 
     /// Creates a bucket on top of `body`.
     pub(crate) fn over(body: Arc<dyn ObjectStore>, place: String, config: &BucketConfig) -> Self {
-        let pace = config.bytes_per_sec.map(RateLimiter::new);
+        let link = Link::of(config);
+        let pace = config.bytes_per_sec.map(|rate| link.limiter(Unit::Bytes, rate));
         let timeout = Duration::from_secs(config.timeout_secs.max(1));
         let parallel = config.parallel.clamp(1, limits::PARALLEL_MAX);
         let shared = Shared {
             body,
             place,
+            link,
             retry: config.retry,
             timeout,
             parallel,
             pace,
-            requests: config.requests_per_sec.map(RateLimiter::new),
+            requests: config.requests_per_sec.map(|rate| link.limiter(Unit::Requests, rate)),
             meter: None,
             conditional: OnceCell::new(),
             is_earlier_state: config.as_of.is_some(),
         };
-        Self { shared: Arc::new(shared), prefix: String::new(), any_name: false, substitutes: Arc::default() }
+        Self {
+            shared: Arc::new(shared),
+            prefix: String::new(),
+            any_name: false,
+            purpose: Purpose::default(),
+            substitutes: Arc::default(),
+        }
     }
 
     /// Whether it shows a versioned bucket as it was at an earlier time.
@@ -214,6 +231,7 @@ impl Bucket {
             is_earlier_state: s.is_earlier_state,
             body: s.body.clone(),
             place: s.place.clone(),
+            link: s.link,
             retry: s.retry,
             timeout: s.timeout,
             parallel: s.parallel,
@@ -364,9 +382,9 @@ impl Bucket {
         let stream = async move {
             let body = bucket.shared.body.clone();
             let listing = bucket.attempts(Action::List, &asked, || body.list(&wanted)).await?;
-            let silence = bucket.shared.timeout;
+            let (silence, link) = (bucket.shared.timeout, bucket.shared.link);
             let listing = futures::stream::try_unfold(listing, move |mut listing| async move {
-                let next = within(silence, async { listing.next().await.transpose() }).await?;
+                let next = link.throttling.within(silence, async { listing.next().await.transpose() }).await?;
                 Ok::<_, StoreError>(next.map(|item| (item, listing)))
             });
             Ok(listing.enumerate().map(move |(position, item)| match item {
@@ -434,13 +452,13 @@ impl Bucket {
         key: &str,
         attempt: impl Fn() -> futures::future::BoxFuture<'a, Result<T, StoreError>>,
     ) -> Result<T> {
-        let mut budget = Budget::new(self.shared.retry);
+        let throttling = &self.shared.link.throttling;
+        throttling.slow_down().await;
+        let mut budget = self.shared.attempts().budget();
         loop {
-            if let Some(requests) = &self.shared.requests {
-                requests.pass(1).await;
-            }
+            self.admit(action).await;
             let began = std::time::Instant::now();
-            let outcome = within(limit, attempt()).await;
+            let outcome = throttling.within(limit, attempt()).await;
             log::debug!(
                 "{}: {} after {} ms",
                 Operation { action, bucket: self.to_string(), key: key.to_owned() },

@@ -1,7 +1,5 @@
 //! Reads with a size limit that resume after interruptions and are never truncated.
 
-use std::sync::atomic::Ordering;
-
 use async_recursion::async_recursion as boxed;
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, TryStreamExt};
@@ -72,7 +70,7 @@ impl Bucket {
             next: span.start,
             end: span.end,
             body: Some(opened),
-            budget: Budget::new(self.shared.retry),
+            budget: self.shared.attempts().budget(),
         };
         let bytes = futures::stream::try_unfold(resume, Resume::step).boxed();
         Ok(Reading { stat, len: span.end - span.start, bytes })
@@ -102,12 +100,7 @@ impl Resume {
                 Ok(bytes) => {
                     self.next += bytes.len() as u64;
                     self.budget.refill();
-                    if let Some(meter) = &self.bucket.shared.meter {
-                        meter.fetch_add(bytes.len() as u64, Ordering::Relaxed);
-                    }
-                    if let Some(pace) = &self.bucket.shared.pace {
-                        pace.pass(bytes.len()).await;
-                    }
+                    self.bucket.receive(bytes.len()).await;
                     return Ok(Some((bytes, self)));
                 }
                 Err(fault) => {

@@ -11,6 +11,8 @@ use eyrie_api::backoff::Backoff;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::link::Link;
+use super::throttling::Throttling;
 use crate::config::BucketConfig;
 use crate::limits;
 use crate::store_error::StoreError;
@@ -21,7 +23,8 @@ use crate::store_error::StoreError;
 pub struct RetryConfig {
     /// Number of attempts, including the first. Throttled attempts don't count: only `total_secs` limits them.
     pub attempts: u32,
-    /// Maximum total duration of all attempts in seconds.
+    /// Maximum total duration of all attempts in seconds. With the default, [long copies](super::outlast_throttling)
+    /// wait longer for a store that throttles.
     pub total_secs: u64,
     /// Pause before the second attempt in milliseconds.
     pub pause_first_millis: u64,
@@ -61,7 +64,11 @@ impl RetryConfig {
 pub(crate) struct Budget {
     config: RetryConfig,
     backoff: Backoff,
+    /// Where throttled responses are noted.
+    throttling: Option<&'static Throttling>,
     began: Instant,
+    /// The time since `began` that does not count, because the store was throttling.
+    excused: Duration,
     failed: u32,
     /// Attempts that count against the limit.
     counted: u32,
@@ -69,12 +76,13 @@ pub(crate) struct Budget {
 
 impl Budget {
     pub(crate) fn new(config: RetryConfig) -> Self {
-        Self { config, backoff: config.backoff(), began: Instant::now(), failed: 0, counted: 0 }
+        let (backoff, began) = (config.backoff(), Instant::now());
+        Self { config, backoff, throttling: None, began, excused: Duration::ZERO, failed: 0, counted: 0 }
     }
 
     /// Resets the budget after progress.
     pub(crate) fn refill(&mut self) {
-        *self = Self::new(self.config);
+        *self = Self { throttling: self.throttling, ..Self::new(self.config) };
     }
 
     /// Waits until the next attempt is due. Returns the error if it is permanent or, with the number of attempts, if
@@ -88,8 +96,16 @@ impl Budget {
         let pause = self.backoff.next_with_jitter(RandomState::new().hash_one(self.failed));
         let pause = pause.max(fault.retry_after.unwrap_or_default());
         let spent = self.began.elapsed();
+        let due = spent.saturating_add(pause);
+        if let Some(throttling) = self.throttling.filter(|_| fault.is_throttled) {
+            throttling.note(&fault, &self.config, pause.min(limits::THROTTLED_MAX));
+            if throttling.is_outlasted(&self.config) && due <= limits::THROTTLED_MAX {
+                // the store works, so earlier failures do not count either
+                (self.excused, self.counted) = (due, 0);
+            }
+        }
         let is_once = self.config.attempts == 1;
-        let is_over = spent + pause > Duration::from_secs(self.config.total_secs);
+        let is_over = due.saturating_sub(self.excused) > Duration::from_secs(self.config.total_secs);
         if is_once || self.counted >= self.config.attempts || is_over {
             let cause = match self.failed {
                 1 => fault.cause,
@@ -108,11 +124,17 @@ pub(crate) struct Attempts {
     pub(crate) retry: RetryConfig,
     /// Timeout per attempt.
     pub(crate) timeout: Duration,
+    pub(crate) link: &'static Link,
 }
 
 impl Attempts {
     pub(crate) fn of(config: &BucketConfig) -> Self {
-        Self { retry: config.retry, timeout: Duration::from_secs(config.timeout_secs) }
+        Self { retry: config.retry, timeout: Duration::from_secs(config.timeout_secs), link: Link::of(config) }
+    }
+
+    /// The budget of one call.
+    pub(crate) fn budget(self) -> Budget {
+        Budget { throttling: Some(&self.link.throttling), ..Budget::new(self.retry) }
     }
 
     /// Extends the timeout for a call that sends `bytes` bytes over a slow connection.
@@ -130,9 +152,10 @@ impl Attempts {
     where
         F: Future<Output = Result<T, StoreError>>,
     {
-        let mut budget = Budget::new(self.retry);
+        self.link.throttling.slow_down().await;
+        let mut budget = self.budget();
         loop {
-            match within(self.timeout, attempt()).await {
+            match self.link.throttling.within(self.timeout, attempt()).await {
                 Ok(answer) => return Ok(answer),
                 Err(fault) => budget.again(fault).await?,
             }

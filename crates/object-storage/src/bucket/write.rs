@@ -234,13 +234,6 @@ impl Bucket {
         Ok(writer.finish().await?)
     }
 
-    /// Waits until the rate limit admits `bytes` bytes.
-    pub(super) async fn pay(&self, bytes: usize) {
-        if let Some(pace) = &self.shared.pace {
-            pace.pass(bytes).await;
-        }
-    }
-
     /// Whether the object has exactly this content.
     pub(super) async fn holds(&self, key: &str, bytes: &Bytes) -> Result<bool> {
         let reading = self.read_stream(key, ByteRange::ALL).await?;
@@ -365,7 +358,7 @@ impl<'a> StreamWriter<'a> {
                 self.parts = Some(self.bucket.shared.attempts().run(|| body.write(key, self.part_len)).await?);
             }
             match &mut self.parts {
-                Some(parts) => within(time_limit, parts.push(part)).await,
+                Some(parts) => self.bucket.shared.link.throttling.within(time_limit, parts.push(part)).await,
                 None => Ok(()),
             }
         };
@@ -398,7 +391,7 @@ impl<'a> StreamWriter<'a> {
         }
         let time_limit = self.time_limit();
         if let Some(parts) = &mut self.parts
-            && let Err(fault) = within(time_limit, parts.finish()).await
+            && let Err(fault) = self.bucket.shared.link.throttling.within(time_limit, parts.finish()).await
         {
             return Err(self.fail(fault).await);
         }

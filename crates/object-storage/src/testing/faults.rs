@@ -29,6 +29,8 @@ const STALE_WRITES: usize = 3;
 pub enum Fault {
     /// The store responds with 503 and does nothing.
     Busy,
+    /// The store asks for fewer requests and does nothing.
+    Throttled,
     /// The call has no effect and never returns.
     Silence,
     /// The body of a read ends midway with an error.
@@ -233,6 +235,7 @@ fn scramble(number: u64) -> u64 {
 async fn before(fault: Option<Fault>) -> Result<(), StoreError> {
     match fault {
         Some(Fault::Busy) => Err(StoreError::transient("SlowDown: reduce your request rate")),
+        Some(Fault::Throttled) => Err(StoreError::throttled("SlowDown: reduce your request rate")),
         Some(Fault::Silence) => std::future::pending().await,
         Some(Fault::Expired) => Err(StoreError::permanent(ErrorKind::Expired, "ExpiredToken: the token has expired")),
         Some(Fault::Denied) => Err(StoreError::permanent(ErrorKind::Denied, "AccessDenied: access denied")),

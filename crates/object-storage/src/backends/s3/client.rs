@@ -16,6 +16,8 @@ use super::response::ErrorResponse;
 use crate::ErrorKind;
 use crate::backends::http::{broken, chain, client};
 use crate::bucket::BucketConfig;
+use crate::bucket::link::Link;
+use crate::bucket::traffic::Request;
 use crate::limits::RESPONSE_BYTES_MAX;
 use crate::store_error::StoreError;
 
@@ -58,6 +60,17 @@ impl<'a> Call<'a> {
     pub(super) fn new(method: Method, key: &'a str) -> Self {
         Self { method, key, query: Vec::new(), headers: Vec::new(), body: Bytes::new() }
     }
+
+    fn class(&self) -> Request {
+        let has = |wanted: &str| self.query.iter().any(|(name, _)| *name == wanted);
+        match self.method.as_str() {
+            "GET" if self.key.is_empty() || has("uploadId") => Request::Listing,
+            "GET" | "HEAD" => Request::Read,
+            "DELETE" => Request::Delete,
+            "POST" if has("delete") => Request::Delete,
+            _ => Request::Write,
+        }
+    }
 }
 
 /// Sends requests to one bucket. Clones share their state.
@@ -66,6 +79,7 @@ pub(super) struct Client(Arc<Shared>);
 
 struct Shared {
     http: reqwest::Client,
+    link: &'static Link,
     place: BucketAddress,
     /// The configured region, until the store names another one.
     region: RwLock<String>,
@@ -88,7 +102,7 @@ impl Client {
         let identity = Identity::of(config, &http)?;
         let region = RwLock::new(region.unwrap_or_else(|| "us-east-1".into()));
         let (is_minio, ignores_crc) = (AtomicBool::new(false), AtomicBool::new(false));
-        Ok(Self(Arc::new(Shared { http, place, region, identity, is_minio, ignores_crc })))
+        Ok(Self(Arc::new(Shared { http, link: Link::of(config), place, region, identity, is_minio, ignores_crc })))
     }
 
     /// Whether parts are sent with a CRC-32C. Only MinIO is known to check one that the upload has not announced.
@@ -186,7 +200,9 @@ impl Client {
             true => request.header("content-length", body.len()).body(body),
             false => request,
         };
-        request.send().await.map_err(|error| broken(&self.server(), error))
+        let response = request.send().await.map_err(|error| broken(&self.server(), error))?;
+        self.0.link.count_request(call.class(), call.body.len());
+        Ok(response)
     }
 
     /// Reads an error response. Responses to HEAD have no body, so only the status is known.
@@ -208,6 +224,7 @@ impl Client {
             if text.len() + piece.len() > RESPONSE_BYTES_MAX {
                 return Err(StoreError::permanent(ErrorKind::Damaged, "the store's response is too long"));
             }
+            self.0.link.count_received(piece.len());
             text.extend_from_slice(&piece);
         }
         Ok(String::from_utf8_lossy(&text).into_owned())

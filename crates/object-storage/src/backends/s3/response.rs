@@ -78,6 +78,13 @@ impl ErrorResponse {
         }
     }
 
+    /// A plain 503 is also what a proxy returns for a store that is down, and MinIO's `SlowDownRead` and
+    /// `SlowDownWrite` mean that too few of its disks work.
+    fn is_throttling(&self) -> bool {
+        let may_be_down = matches!(&*self.code, "ServiceUnavailable" | "SlowDownRead" | "SlowDownWrite");
+        self.status == 429 || is_busy(&self.code) && !may_be_down
+    }
+
     /// Classifies the error by its code, else by its status. Message text is not used where it may contain names.
     pub(super) fn fault(&self) -> StoreError {
         let cause = self.cause();
@@ -85,8 +92,8 @@ impl ErrorResponse {
             return StoreError::permanent(ErrorKind::Locked, cause);
         }
         let busy = |cause: String| StoreError {
-            // The store is available but throttles requests.
             retry_after: Some(self.retry_after.unwrap_or_default()),
+            is_throttled: self.is_throttling(),
             ..StoreError::transient(cause)
         };
         if is_busy(&self.code) {
@@ -311,6 +318,14 @@ mod tests {
         assert!(busy.passing && busy.cause.contains("<html>busy"), "{busy:?}");
         assert_eq!(busy.retry_after, Some(Duration::from_secs(7)));
         assert_eq!(refusal(500, "InternalError", "").fault().retry_after, None);
+    }
+
+    #[test]
+    fn a_store_that_may_be_down_does_not_count_as_throttling() {
+        let is_throttled = |status, code| refusal(status, code, "").fault().is_throttled;
+        assert!(is_throttled(503, "SlowDown") && is_throttled(429, ""));
+        assert!(!is_throttled(503, "") && !is_throttled(503, "ServiceUnavailable"));
+        assert!(!is_throttled(503, "SlowDownRead") && !is_throttled(500, "InternalError"));
     }
 
     #[test]

@@ -166,6 +166,14 @@ pub(super) async fn stat_version(
         Err(Failure::Refused(refusal)) if refusal.code.is_empty() && refusal.status < 500 => {
             client.send(&Call { method: Method::GET, headers: vec![("range", "bytes=0-0".into())], ..call }).await?
         }
+        // The same tells a store that throttles from one that is down.
+        Err(Failure::Refused(refusal)) if refusal.code.is_empty() && refusal.status == 503 => {
+            let get = Call { method: Method::GET, headers: vec![("range", "bytes=0-0".into())], ..call };
+            return Err(match client.send(&get).await {
+                Err(Failure::Refused(reason)) if reason.status == 503 => reason.fault(),
+                _ => refusal.fault(),
+            });
+        }
         response => response?,
     };
     stat(response.headers()).map(Some)

@@ -151,6 +151,38 @@ async fn a_throttling_store_is_waited_for_beyond_the_count_of_attempts() {
 }
 
 #[tokio::test]
+async fn a_throttled_head_is_recognized_although_its_response_has_no_code() {
+    let server = StandIn::start(Quirks { busy: 2, ..Quirks::default() }).await;
+    let s3 = S3::new(&config(&server, "s3://birds"), "birds").unwrap();
+    assert!(s3.stat(&Key::raw("a").unwrap()).await.unwrap_err().is_throttled);
+}
+
+#[tokio::test]
+async fn the_count_has_every_request_that_the_server_got() {
+    for objects in [3, 30] {
+        let server = StandIn::start(Quirks { busy: 2, page: Some(1), ..Quirks::default() }).await;
+        let config = config(&server, &format!("s3://counted-{objects}"));
+        let bucket = Bucket::open(&config).unwrap();
+        for n in 1..objects {
+            bucket.put(&n.to_string(), "x").await.unwrap();
+        }
+        let len = write_large(&bucket, "large").await.unwrap().len() as u64;
+        let again = Bucket::open(&config).unwrap();
+        again.read("large").await.unwrap();
+        assert!(again.stat("missing").await.unwrap().is_none());
+        again.list("").try_collect::<Vec<_>>().await.unwrap();
+        again.delete("1").await.unwrap();
+
+        let all = config.traffic().all;
+        assert_eq!(all.writes + all.listings + all.reads + all.deletes, server.requests() as u64);
+        // two retries; the start, three parts and the end of the upload
+        assert_eq!((all.writes, all.reads, all.deletes), (objects - 1 + 2 + 5, 2, 1));
+        assert!(all.listings >= objects, "{all:?}");
+        assert!([all.sent_bytes, all.received_bytes].iter().all(|bytes| (len..len + 50_000).contains(bytes)));
+    }
+}
+
+#[tokio::test]
 async fn an_upload_whose_completion_was_not_confirmed_is_complete() {
     let (server, bucket) = start(Quirks { lost_completions: 1, ..Quirks::default() }).await;
     let before = server.requests();
