@@ -73,6 +73,7 @@ impl BackupJob {
         let seal_to = Recipients::parse(config.recipients.iter().map(String::as_str))?;
         let archive = Bucket::open(&config.archive)?;
         let milvus = config.milvus.as_ref().map(MilvusBucket::open).transpose()?;
+        let milvus = milvus.map(|milvus| milvus.copied_to(&archive));
         let source = Source::connect(&config.source()?).await?;
         Ok(Self { source, archive, milvus, seal_to, config, reporter })
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use eyrie_archive::{Catalog, Index, Line, Revision, SourcePath};
 use eyrie_milvus::References;
-use eyrie_object_storage::bucket::Bucket;
+use eyrie_object_storage::bucket::{Bucket, Purpose};
 use tokio::task::{JoinError, JoinSet, spawn_blocking};
 use tokio::time::Instant;
 
@@ -146,7 +146,7 @@ impl Mirror {
         if reads.failed_at.take_if(|at| at.elapsed() >= COPY_RETRY_PAUSE).is_some() {
             // a merge may have replaced the files that were known
             reads.catalog = Arc::new(catalog.clone());
-            reads.lookup = Arc::new(Lookup::new(&self.copier.to, catalog));
+            reads.lookup = Arc::new(Lookup::new(&self.copier.to.with_purpose(Purpose::Metadata), catalog));
         }
         if reads.behind.len() > REVISIONS_BEHIND_MAX && reads.failed_at.is_some() {
             return Err(Error::new(ErrorKind::Internal, "the object index cannot be read, so no object is copied"));
@@ -158,7 +158,7 @@ impl Mirror {
 
         let is_due = Instant::now() >= reads.whole_due_at || reads.has_repairs() || self.tracker.needs_whole_index();
         if is_due && reads.whole.is_empty() && reads.failed_at.is_none() && !self.tracker.is_comparing() {
-            reads.whole.spawn(read_whole(self.copier.to.clone(), catalog.clone(), reads.basis));
+            reads.whole.spawn(read_whole(self.copier.to.with_purpose(Purpose::Metadata), catalog.clone(), reads.basis));
         }
         reads.track_behind(&mut self.tracker);
         let is_damaged = std::mem::take(&mut reads.is_damaged);

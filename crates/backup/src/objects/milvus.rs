@@ -7,6 +7,7 @@ use eyrie_archive::record::Source;
 use eyrie_milvus::census::Census;
 use eyrie_milvus::{Change, Layout, ObjectRoot, References, Roots, UnsupportedLayout, find_root};
 use eyrie_object_storage::bucket::{Bucket, BucketUrl};
+use eyrie_object_storage::limits::PARALLEL;
 use eyrie_paged::PagedMap;
 
 use super::local_storage::{configured_subfolder, with_nested_files};
@@ -70,6 +71,14 @@ impl MilvusBucket {
         let objects_at = section.objects_at();
         let parallel = bucket.parallel();
         Ok(Self { bucket, objects_at, root: section.root.clone(), parallel, subfolder })
+    }
+
+    /// Makes no more copies at once than the archive's `parallel` allows, unless that is the default.
+    pub(crate) fn copied_to(self, archive: &Bucket) -> Self {
+        match archive.parallel() {
+            PARALLEL => self,
+            chosen => Self { parallel: self.parallel.min(chosen), ..self },
+        }
     }
 
     /// Whether the configuration includes the Milvus instance at this root.

@@ -29,7 +29,7 @@ use std::time::{Duration, SystemTime};
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::names::PackId;
 use eyrie_archive::{Revision, StoredPath};
-use eyrie_object_storage::bucket::Bucket;
+use eyrie_object_storage::bucket::{Bucket, Purpose};
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_paged::PagedSet;
 use futures::TryStreamExt;
@@ -119,6 +119,7 @@ impl std::fmt::Debug for Mirror {
 impl Mirror {
     /// A mirror from one bucket to the archive's; `tracker` has the state of the history.
     pub fn new(tracker: ObjectTracker, from: Bucket, to: Bucket, seal_to: Recipients, parallel: usize) -> Self {
+        let (from, to) = (from.with_purpose(Purpose::Objects), to.with_purpose(Purpose::Objects));
         let to_repair = tracker.damaged().into();
         let now = Instant::now();
         Self {

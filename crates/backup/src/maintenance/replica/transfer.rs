@@ -3,7 +3,7 @@
 use eyrie_archive::packs::{each_pack, pack_of};
 use eyrie_archive::record::Stored;
 use eyrie_archive::replica::{FileCopy, ObjectCopies, ObjectCopy};
-use eyrie_object_storage::bucket::{Bucket, ByteRange};
+use eyrie_object_storage::bucket::{Bucket, ByteRange, Purpose};
 use futures::{StreamExt, TryStreamExt};
 
 use super::pack_transfer::transfer_pack;
@@ -36,6 +36,7 @@ pub(crate) async fn transfer_all(
     objects: &ObjectCopies,
     take: &mut dyn FnMut(FileCopy, Transfer),
 ) -> Result<Written> {
+    let from = &from.with_purpose(Purpose::Replica);
     let as_file = |object: ObjectCopy| FileCopy { from: object.from, to: object.to.stored };
     let mut written = Written::default();
 

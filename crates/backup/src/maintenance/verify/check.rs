@@ -5,7 +5,7 @@ use eyrie_archive::record::Stored;
 use eyrie_archive::verify::{Check, Listing, VerifyPlan};
 use eyrie_archive::{Catalog, FileHash, FileHasher, Index, names};
 use eyrie_object_storage as storage;
-use eyrie_object_storage::bucket::{Bucket, ByteRange};
+use eyrie_object_storage::bucket::{Bucket, ByteRange, Purpose};
 use futures::{StreamExt, TryStreamExt};
 
 use super::findings::Findings;
@@ -71,6 +71,7 @@ pub(super) async fn files(
     seen: &mut Findings,
     reporter: &Reporter,
 ) -> Result<()> {
+    let bucket = &bucket.with_purpose(Purpose::Verification);
     let metadata = plan.checks.iter().filter(|check| check.read || !listing.confirms(&check.stored));
     let requested = (metadata.clone().count() + plan.single.len() + plan.packed.len()) as u64;
     let (of_files, of_bytes) = (plan.files, plan.read_bytes);
