@@ -146,6 +146,7 @@ fn open(arguments: &Arguments) -> Result<(Bucket, Bucket), String> {
             source.url, target.url
         ));
     }
+    eyrie_object_storage::bucket::outlast_throttling();
     let open = |config: &BucketConfig| Bucket::open(config).map_err(|error| error.to_string());
     Ok((open(&source)?, open(&target)?))
 }

@@ -187,6 +187,9 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
         crate::memory::use_small_pages();
         crate::memory::release_early();
     }
+    if arguments.command.copies_much() {
+        eyrie_object_storage::bucket::outlast_throttling();
+    }
     let mut runtime = match arguments.command {
         // these serve many objects at once
         Command::Open(_) | Command::Drill(_) => tokio::runtime::Builder::new_multi_thread(),
@@ -246,6 +249,26 @@ fn parse(args: &[OsString]) -> Result<Arguments, i32> {
         crate::advice::remember(args);
     }
     Ok(arguments)
+}
+
+impl Command {
+    /// Whether it waits for a store that throttles. `tail` starts again by itself, and all others report the store.
+    fn copies_much(&self) -> bool {
+        matches!(
+            self,
+            Self::Take(_)
+                | Self::Restore(_)
+                | Self::Recover(_)
+                | Self::RecoverWorker(_)
+                | Self::Heal(_)
+                | Self::Open(_)
+                | Self::Copy(_)
+                | Self::Export(_)
+                | Self::Drill(_)
+                | Self::Verify(_)
+                | Self::Rebuild(_)
+        )
+    }
 }
 
 impl Keygen {

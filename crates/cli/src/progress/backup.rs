@@ -12,6 +12,7 @@ use super::{BYTES, Display, ITEMS, Progress};
 
 /// Returns a reporter whose events are shown in `progress`.
 pub(crate) fn reporter(progress: &Arc<Progress>) -> Reporter {
+    super::throttling::show_in(progress);
     let (progress, state) = (progress.clone(), Mutex::new(State::default()));
     Reporter::new(move |event| {
         if let Some(event) = machine(&event) {

@@ -4,6 +4,7 @@
 
 pub(crate) mod backup;
 pub(crate) mod log;
+mod throttling;
 pub(crate) mod workers;
 
 use std::io::IsTerminal;
@@ -130,6 +131,7 @@ impl Progress {
 
     /// Returns a reporter whose events are shown here.
     pub(crate) fn reporter(self: &Arc<Self>) -> Reporter {
+        throttling::show_in(self);
         let progress = self.clone();
         Reporter::new(move |event| progress.show(event))
     }
