@@ -1,5 +1,6 @@
 //! Maintains an archive: verification, repair, retention and replicas.
 
+pub mod cost;
 pub mod expire;
 pub mod forget;
 mod index_changes;
@@ -12,6 +13,7 @@ pub mod repair;
 pub mod repair_from;
 pub mod replica;
 pub mod requests;
+pub mod traffic;
 pub mod verify;
 
 /// Runs a pass over many objects on another thread, so that a backup on this one continues.

@@ -20,4 +20,5 @@ mod sample;
 mod shards;
 mod slices;
 mod tampering;
+mod traffic;
 mod unconditional;

@@ -1,38 +1,86 @@
-//! The estimate of requests and storage per month, for `show`.
+//! The requests, traffic and storage of a month, for `show`.
 
 use eyrie_archive::Catalog;
-use eyrie_backup::limits::REQUESTS_POLL_EVERY;
-use eyrie_backup::maintenance::requests::is_backup_running;
+use eyrie_backup::config::Config;
+use eyrie_backup::maintenance::cost::{BucketCost, monthly_costs, polls_per_month};
+use eyrie_backup::maintenance::traffic::{MILVUS, MeasuredTraffic};
 use eyrie_backup::wording::duration_at_least;
+use eyrie_basics::UnixMillis;
+use eyrie_object_storage::bucket::{Bucket, Traffic};
 use eyrie_text::byte_size;
 use serde_json::{Value, json};
 
-const MONTH_SECS: u64 = 30 * 24 * 3600;
-
-pub(super) fn machine(catalog: &Catalog) -> Value {
-    json!({
-        "stored_bytes": catalog.stored_bytes(), "per_month": catalog.monthly_traffic(),
-        "listings_per_month": count_listings(catalog),
-    })
+/// The cost of an archive and of the buckets beside it.
+pub(super) struct Cost<'a> {
+    catalog: &'a Catalog,
+    measured: MeasuredTraffic,
+    buckets: Vec<BucketCost>,
 }
 
-pub(super) fn text(catalog: &Catalog) -> String {
-    let page = format!("\nThe archive stores {} of data.\n", byte_size(catalog.stored_bytes()));
-    let Some(traffic) = catalog.monthly_traffic() else {
-        return page + "It has too few records after its first backup for an estimate of a month.\n";
+impl<'a> Cost<'a> {
+    pub(super) async fn read(config: &Config, archive: &Bucket, catalog: &'a Catalog) -> Self {
+        let measured = MeasuredTraffic::read(archive).await.unwrap_or_else(|error| {
+            eprintln!("warning: the requests of a month are only estimated: {}", error.what());
+            MeasuredTraffic::default()
+        });
+        Self { catalog, buckets: monthly_costs(config, catalog, &measured, UnixMillis::now()), measured }
+    }
+
+    pub(super) fn machine(&self) -> Value {
+        let measured_ms = self.measured.measured_ms();
+        json!({
+            "stored_bytes": self.catalog.stored_bytes(), "per_month": self.catalog.monthly_traffic(),
+            "listings_per_month": polls_per_month(self.catalog), "buckets": self.buckets,
+            "measured_ms": measured_ms, "measured_until_ms": (measured_ms > 0).then_some(self.measured.until_ms),
+        })
+    }
+
+    pub(super) fn text(&self) -> String {
+        let mut page = format!("\nThe archive stores {} of data.\n", byte_size(self.catalog.stored_bytes()));
+        page += &match self.catalog.monthly_traffic() {
+            Some(traffic) => format!(
+                "At the rate of the last {}, a month has about {} of new data, before retention deletes any.\n",
+                duration_at_least(traffic.measured_ms),
+                byte_size(traffic.added_bytes)
+            ),
+            None => "It has too few records after its first backup for an estimate of a month.\n".to_owned(),
+        };
+
+        page += "Requests and traffic of a month:\n";
+        page.extend(self.buckets.iter().map(describe_bucket));
+        if self.measured.measured_ms() > 0 {
+            page += &format!(
+                "The backup has measured for {}, until {}. That includes its polling, jobs and replicas.\n",
+                duration_at_least(self.measured.measured_ms()),
+                UnixMillis(self.measured.until_ms).to_readable()
+            );
+        }
+        if self.buckets.iter().any(|bucket| !bucket.is_measured) {
+            page += "Estimates omit most reads and the requests of jobs. The agent measures them within an hour of its \
+                     first backup.\n";
+        }
+        page
+    }
+}
+
+fn describe_bucket(bucket: &BucketCost) -> String {
+    let name = if bucket.name == MILVUS { "Milvus's bucket" } else { bucket.name.as_str() };
+    let mut lines = match &bucket.backup {
+        Some(traffic) if bucket.is_measured => format!("  {name} (measured): {}\n", describe_traffic(traffic)),
+        Some(traffic) => format!("  {name} (estimated): {}\n", describe_traffic(traffic)),
+        None => format!("  {name}: not known yet\n"),
     };
-
-    page + &format!(
-        "At the rate of the last {}, a month has\n  about {} PUT and {} LIST requests, without those of verification and \
-         retention\n  about {} of new data, before retention deletes any\n",
-        duration_at_least(traffic.measured_ms),
-        traffic.writes,
-        count_listings(catalog),
-        byte_size(traffic.added_bytes)
-    )
+    if let Some(Traffic { reads, received_bytes, .. }) = bucket.verification {
+        let downloaded = byte_size(received_bytes);
+        lines += &format!("    and to verify it (by the agent's schedule): {reads} GET; {downloaded} downloaded\n");
+    }
+    lines
 }
 
-/// Stores charge as much for a listing as for a PUT.
-fn count_listings(catalog: &Catalog) -> u64 {
-    if is_backup_running(catalog) { MONTH_SECS / REQUESTS_POLL_EVERY.as_secs() } else { 0 }
+fn describe_traffic(traffic: &Traffic) -> String {
+    let Traffic { writes, listings, reads, deletes, sent_bytes, received_bytes } = *traffic;
+    let (sent, received) = (byte_size(sent_bytes), byte_size(received_bytes));
+    format!(
+        "{writes} PUT, {listings} LIST, {reads} GET or HEAD, {deletes} DELETE; {sent} uploaded, {received} downloaded"
+    )
 }

@@ -12,9 +12,10 @@ use eyrie_milvus::Layout;
 use eyrie_text::{byte_size, plural};
 use serde_json::json;
 
+use super::cost::Cost;
 use super::locks::LockState;
 use super::settings::{Settings, identities};
-use super::{DONE, Output, cost, failed, protection, refused};
+use super::{DONE, Output, failed, protection, refused};
 use crate::output::out;
 
 #[derive(clap::Args)]
@@ -63,6 +64,7 @@ impl Show {
         let installed = Installed::of(&space, line);
         let mut verdict = reading.catalog.verdict(line, space.revision);
         protection::refine_keys(&archive.bucket, &reading.catalog, [&mut verdict]).await;
+        let cost = Cost::read(&config, &archive.bucket, &reading.catalog).await;
         match self.output {
             Output::Json => {
                 let (known, not): (Vec<_>, Vec<_>) = described.into_iter().partition(Result::is_ok);
@@ -71,7 +73,7 @@ impl Show {
                     "milvus": known.into_iter().filter_map(Result::ok).collect::<Vec<_>>(),
                     "not_understood": not.into_iter().filter_map(Result::err).collect::<Vec<_>>(),
                     "installations": installed.all, "other_keys": installed.other_keys,
-                    "notes": point.notes, "verdict": verdict, "cost": cost::machine(&reading.catalog),
+                    "notes": point.notes, "verdict": verdict, "cost": cost.machine(),
                     "object_lock": locks,
                 });
                 out(&format!("{value}\n"));
@@ -80,7 +82,7 @@ impl Show {
                 let mut page = contents_text(&reading.catalog, line, &space, &verdict, &described, &installed);
                 point.notes.iter().for_each(|note| page += &format!("\n{note}\n"));
                 page.extend(locks.as_ref().map(LockState::text));
-                out(&(page + &cost::text(&reading.catalog)));
+                out(&(page + &cost.text()));
             }
         }
         DONE

@@ -16,6 +16,7 @@ use crate::Result;
 use crate::limits::REQUESTS_POLL_EVERY;
 use crate::maintenance::expire;
 use crate::maintenance::requests::{Request, files};
+use crate::maintenance::traffic::TrafficMeter;
 
 /// Time after which the files of a request are removed, if its sender did not do that.
 const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
@@ -25,8 +26,9 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
 pub(super) struct Requests {
     /// Receives the commands of the polling task; `None` until that is started.
     commands: Option<CommandReceiver>,
-    /// Aborts the polling task on drop.
+    /// Aborts the polling task and that of the [`TrafficMeter`] on drop.
     poller: JoinSet<()>,
+    is_measuring: bool,
     pub(super) expiries: QueuedExpiries,
 }
 
@@ -41,9 +43,18 @@ impl Run<'_> {
         if let Some(command) = commands.try_next() {
             self.handle_command(command).await?;
         }
+        self.start_measuring_if_due();
         self.start_next_expiry().await?;
         self.clean_up_if_due().await?;
         self.restart_if_incomplete()
+    }
+
+    /// The first backup and a `take` say nothing about a month.
+    fn start_measuring_if_due(&mut self) {
+        if !self.requests.is_measuring && self.goal.is_none() && self.writer.catalog().monthly_traffic().is_some() {
+            self.requests.is_measuring = true;
+            self.requests.poller.spawn(TrafficMeter::begin(&self.backup.config, self.backup.archive.clone()).run());
+        }
     }
 }
 
