@@ -1,6 +1,7 @@
 //! An in-memory store, for tests and as the reference for the behavior of other stores.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
@@ -26,13 +27,13 @@ pub(crate) struct Memory {
 #[derive(Default)]
 struct Kept {
     objects: BTreeMap<String, (Stat, Bytes)>,
-    writes: u64,
 }
 
 impl Kept {
     fn put(&mut self, key: &Key, bytes: Bytes) {
-        self.writes += 1;
-        let etag = Some(format!("\"memory-{}\"", self.writes));
+        // no two stores have the same tag
+        static WRITES: AtomicU64 = AtomicU64::new(1);
+        let etag = Some(format!("\"memory-{}\"", WRITES.fetch_add(1, Ordering::Relaxed)));
         let stat = Stat { len: bytes.len() as u64, etag, modified: Some(SystemTime::now()), ..Stat::default() };
         self.objects.insert(key.as_str().to_owned(), (stat, bytes));
     }

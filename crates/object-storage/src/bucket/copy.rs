@@ -41,6 +41,8 @@ pub struct Copied {
     pub server_side: bool,
     /// Metadata of the copy.
     pub stat: Stat,
+    /// Metadata of the write of the source that was copied.
+    pub source_stat: Stat,
 }
 
 impl Bucket {
@@ -122,7 +124,8 @@ impl Bucket {
             CopyCheck::Streamed => None,
             CopyCheck::Length | CopyCheck::Hash => self.copy_within_store(source, from, to).await?,
         };
-        if let Some((len, stat)) = within {
+        if let Some((source_stat, stat)) = within {
+            let len = source_stat.len;
             let read = match check {
                 CopyCheck::Length | CopyCheck::Streamed => None,
                 CopyCheck::Hash => Some(self.read_back(to, hash).await?),
@@ -130,7 +133,7 @@ impl Bucket {
             let hash = read.as_ref().map(|read| read.hash);
             let crc32c = read.as_ref().and_then(|read| read.crc32c);
             let blocks = read.and_then(|read| read.blocks);
-            return Ok(Copied { len, hash, crc32c, blocks, server_side: true, stat });
+            return Ok(Copied { len, hash, crc32c, blocks, server_side: true, stat, source_stat });
         }
         let reading = source.read_stream(from, ByteRange::ALL).await?;
         let target = self.with_any_name();
@@ -143,11 +146,12 @@ impl Bucket {
             blocks: written.blocks,
             server_side: false,
             stat,
+            source_stat: reading.stat,
         })
     }
 
-    /// Copies server-side. Returns `None` if the store can't do this.
-    async fn copy_within_store(&self, source: &Bucket, from: &str, to: &str) -> Result<Option<(u64, Stat)>> {
+    /// Copies server-side, and returns the metadata of source and copy; `None` if the store can't do this.
+    async fn copy_within_store(&self, source: &Bucket, from: &str, to: &str) -> Result<Option<(Stat, Stat)>> {
         if self.shared.body.store() == crate::object_store::StoreId::Unique {
             return Ok(None);
         }
@@ -158,7 +162,7 @@ impl Bucket {
         };
         let stat = source.stat(from).await?.ok_or_else(gone)?;
         if same {
-            return Ok(Some((stat.len, stat)));
+            return Ok(Some((stat.clone(), stat)));
         }
         let body = &self.shared.body;
         let copy = || body.copy(CopySource { body: &*source.shared.body, key: &from_key, stat: &stat }, &to_key);
@@ -169,7 +173,8 @@ impl Bucket {
         }
         // The rate limit also applies to server-side copies, by delaying the next call.
         self.pay(usize::try_from(stat.len).unwrap_or(usize::MAX)).await;
-        Ok(Some((stat.len, self.compared(to, stat.len).await?)))
+        let copied = self.compared(to, stat.len).await?;
+        Ok(Some((stat, copied)))
     }
 
     /// Returns the metadata of the object just written, which must have length `len`.

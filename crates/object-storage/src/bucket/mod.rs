@@ -30,6 +30,7 @@ mod substitutes;
 mod throttling;
 pub(crate) mod traffic;
 mod write;
+mod write_id;
 
 use std::collections::BTreeMap;
 use std::fmt;
