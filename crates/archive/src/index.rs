@@ -15,6 +15,7 @@
 
 mod blocks;
 mod parts;
+mod proof;
 mod table;
 
 use std::io::BufRead;
@@ -23,6 +24,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::blocks::Blocks;
 pub use self::parts::{Part, PartList, split_into_parts};
+pub use self::proof::Proof;
 pub use self::table::{Index, apply_line};
 use crate::{
     Error, ErrorKind,
@@ -55,6 +57,9 @@ pub struct Entry {
     pub lived_ms: LivedMillis,
     /// The revisions that reference it.
     pub uses: Vec<ReferencedRange>,
+    /// The last write at the source that is known to have had this content.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proof: Option<Proof>,
 }
 
 /// A range of revisions of one timeline that reference an object.
@@ -92,6 +97,9 @@ pub enum Line {
         timeline: TimelineId,
         /// Last revision that references it.
         to: Revision,
+        /// A new proof for its newest version; see [`Line::proven`].
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        proof: Option<Proof>,
     },
     /// An object was removed from the mirror.
     Removed {
@@ -104,6 +112,12 @@ pub enum Line {
 }
 
 impl Line {
+    /// Gives the newest version of an object a new proof. Older readers refuse a new kind of line, so this one ends a
+    /// use in timeline 0, which does not exist.
+    pub fn proven(source: SourcePath, proof: Proof) -> Self {
+        Self::Released { source, timeline: TimelineId(0), to: Revision(0), proof: Some(proof) }
+    }
+
     /// The object that the line refers to.
     pub fn source(&self) -> &SourcePath {
         match self {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use eyrie_archive::{
     Entry, Index, Line, LivedMillis, PointInTime, ReferencedRange, RestoreRequest, Revision, Scope, SourcePath,
     StoredPath, TimelineId,
-    index::{decode_piece, encode_piece},
+    index::{Proof, decode_piece, encode_piece},
     limits::PLANNED_COPIES_LISTED_MAX,
     names,
     record::Depth,
@@ -38,6 +38,7 @@ fn entry(source: &str, len: u64, uses: &[(i64, Option<i64>)]) -> Entry {
         stored,
         lived_ms: LivedMillis(5),
         uses,
+        proof: None,
     }
 }
 
@@ -158,6 +159,19 @@ fn short_pieces_of_a_span_that_is_over_are_merged() {
 }
 
 #[test]
+fn a_new_proof_changes_no_use_and_survives_a_merge() {
+    let before = entry("files/a", 1, &[(5, None)]);
+    let proof = Proof::of(before.sha256, "a write");
+    assert_ne!(proof, Proof::of(hash("another content"), "a write"));
+
+    let file = encode_piece(&[Line::proven(path("files/a"), proof)]);
+    assert!(String::from_utf8_lossy(&file).contains(r#"{"released":{"source":"files/a","timeline":0,"to":0,"#));
+    let mut index = index(std::slice::from_ref(&before));
+    index.take(decode_piece(&file).unwrap());
+    assert_eq!(decode_piece(&index.merged()).unwrap(), [Line::Mirrored(Entry { proof: Some(proof), ..before })]);
+}
+
+#[test]
 fn the_index_keeps_one_truth_for_each_object() {
     let mut index = index(&[entry("files/a", 1, &[(5, None)])]);
     let same = path("files/a");
@@ -165,7 +179,7 @@ fn the_index_keeps_one_truth_for_each_object() {
     assert_eq!(index.get("files/b"), None);
 
     let (timeline, source) = (TimelineId(1), same.clone());
-    index.apply(&[Line::Released { source: source.clone(), timeline, to: Revision(8) }]);
+    index.apply(&[Line::Released { source: source.clone(), timeline, to: Revision(8), proof: None }]);
     index.apply(&[Line::Used { source: source.clone(), timeline, from: Revision(20) }]);
     index.apply(&[Line::Used { source: source.clone(), timeline: TimelineId(2), from: Revision(3) }]);
     let uses = &index.get("files/a").unwrap().uses;

@@ -176,6 +176,7 @@ fn a_list_computed_for_other_revisions_frees_nothing() {
         stored,
         lived_ms: LivedMillis(0),
         uses: Vec::new(),
+        proof: None,
     };
     let kept = |from, to| Kept { timeline: TimelineId(1), from: Revision(from), to: Revision(to) };
     let (looked, none) = ([kept(10, 20)], BTreeSet::new());

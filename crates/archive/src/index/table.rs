@@ -129,7 +129,10 @@ pub fn apply_line(versions: &mut Vec<Entry>, line: Line) {
                 newest.add(ReferencedRange { timeline, from, to: None });
             }
         }
-        Line::Released { timeline, to, .. } => {
+        Line::Released { timeline, to, proof, .. } => {
+            if let Some(newest) = versions.last_mut() {
+                newest.proof = proof.or(newest.proof);
+            }
             let open = |one: &&mut ReferencedRange| one.timeline == timeline && one.to.is_none();
             if let Some(one) = versions.last_mut().and_then(|newest| newest.uses.iter_mut().find(open)) {
                 one.to = Some(to.max(one.from));

@@ -166,7 +166,7 @@ impl ObjectPlanner<'_> {
     fn update(&mut self, own: &Entry, theirs: &Entry) -> Result<Entry, Error> {
         let uses = self.merge_uses(&own.uses, &theirs.uses);
         if !self.replica.is_damaged(&own.stored.path) {
-            return Ok(Entry { uses, ..own.clone() });
+            return Ok(Entry { uses, proof: theirs.proof.or(own.proof), ..own.clone() });
         }
         if self.scope.unusable.contains_key(&theirs.stored.path) {
             let uses = self.merge_uses(&own.uses, &self.limit_to_incomplete(&theirs.uses, &own.uses));

@@ -175,12 +175,13 @@ impl RandomHistory {
                 stored,
                 lived_ms,
                 uses,
+                proof: None,
             }));
         }
         let open = |entry: &Entry| entry.uses.iter().any(|one| one.timeline == timeline && one.to.is_none());
         let used: Vec<SourcePath> = self.index.entries().filter(open).map(|entry| entry.source.clone()).collect();
         if let Some(source) = self.chance.pick(&used) {
-            lines.push(Line::Released { source, timeline, to: Revision(head) });
+            lines.push(Line::Released { source, timeline, to: Revision(head), proof: None });
         }
         self.index.apply(&lines);
         let objects = lines.iter().filter(|line| matches!(line, Line::Mirrored(_))).count() as u64;
