@@ -13,10 +13,11 @@ pub fn commands(page: &str) -> Vec<String> {
     text.lines().map(str::trim).filter(|line| line.starts_with("eyrie ")).map(str::to_owned).collect()
 }
 
-/// All files below a folder, by their path in it.
+/// All files below a folder, by their path in it; without the records that a restore leaves beside its objects.
 pub fn files(folder: &Path) -> Result<BTreeMap<String, Vec<u8>>> {
     let with_content = |path: PathBuf| Ok((path.strip_prefix(folder)?.display().to_string(), std::fs::read(&path)?));
-    paths_below(folder)?.into_iter().map(with_content).collect()
+    let is_record = |path: &Path| path.parent().is_some_and(|parent| parent.ends_with("eyrie-restored"));
+    paths_below(folder)?.into_iter().filter(|path| !is_record(path)).map(with_content).collect()
 }
 
 /// The paths of all files below a folder.

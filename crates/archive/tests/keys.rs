@@ -119,7 +119,17 @@ fn write_one_file_per_period(periods: [&str; 4]) -> (Archive, Index) {
     let (source, lived_ms) = (SourcePath::new("object").unwrap(), archive.catalog.lived_at(archive.now));
     let (file, sha256) = (stored(names::object(&source, of_object).unwrap()), hash("object"));
     let uses = vec![ReferencedRange { timeline: TIMELINE, from: revision, to: Some(revision) }];
-    let entry = Entry { source, len: 1, hash: sha256.into(), crc32c: None, blocks: None, stored: file, lived_ms, uses, proof: None };
+    let entry = Entry {
+        source,
+        len: 1,
+        hash: sha256.into(),
+        crc32c: None,
+        blocks: None,
+        stored: file,
+        lived_ms,
+        uses,
+        proof: None,
+    };
     index.apply(&[Line::Mirrored(entry)]);
     let (piece, repaired) = (stored(names::index(Seq(1), "a", Encoding::default()).unwrap()), Vec::new());
     let mirrored = ObjectsMirrored { piece, objects: 1, bytes: 1, stored_bytes: 1, mirrored_to: None, repaired };

@@ -285,5 +285,15 @@ fn object(revision: i64) -> Entry {
     let source = SourcePath::new("files/a").unwrap();
     let stored = stored(names::object(&source, names::Encoding::default()).unwrap());
     let uses = vec![ReferencedRange { timeline: FIRST, from: Revision(revision), to: Some(Revision(revision)) }];
-    Entry { source, len: 1, hash: hash("a").into(), crc32c: None, blocks: None, stored, lived_ms: LivedMillis(0), uses, proof: None }
+    Entry {
+        source,
+        len: 1,
+        hash: hash("a").into(),
+        crc32c: None,
+        blocks: None,
+        stored,
+        lived_ms: LivedMillis(0),
+        uses,
+        proof: None,
+    }
 }

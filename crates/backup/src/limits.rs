@@ -250,6 +250,14 @@ pub const ABSENCES_CHECKED_ALWAYS: usize = 64;
 pub const HOLE_RECORDS_MAX: usize = 10;
 /// Largest object that is copied through memory, and created under its plain name.
 pub const SMALL_OBJECT_LEN_MAX: u64 = 4 << 20;
+/// How long a backup has run before it reads objects whose entries have no proof: its start has other work.
+pub(crate) const PROVING_AFTER: Duration = Duration::from_secs(10 * 60);
+/// The average rate of these reads, which Milvus must not notice: 20 TB take a month.
+pub(crate) const PROVING_BYTES_PER_SEC: u64 = 8_000_000;
+/// The pause before each of them, which limits the requests for small objects.
+pub(crate) const PROVING_PAUSE: Duration = Duration::from_millis(50);
+/// Bytes after which their proofs are recorded: what a restart causes to be read again.
+pub(crate) const PROVING_BATCH_BYTES: u64 = 1 << 30;
 /// After a gap, objects are compared that were written up to this long before it: clocks differ.
 pub const MODIFIED_MARGIN: Duration = Duration::from_secs(15 * 60);
 /// A source whose revision has grown by this much during a gap was restored: half of [`BUMP_REVISION`].
@@ -290,6 +298,18 @@ pub(crate) const PACK_READ_OBJECTS_MAX: usize = 4096;
 pub(crate) const CHECKED_BY_LISTING_MIN: u64 = 100;
 /// Names in a listing that cost as much as one request for an object.
 pub(crate) const LISTED_PER_REQUEST: u64 = 100;
+/// Reading a smaller object costs no more than a request for its entity tag.
+pub(crate) const PROVEN_BY_REQUEST_LEN_MIN: u64 = 16 << 10;
+/// A local file whose last so many bytes are zeros is read, whatever its proof says.
+pub(crate) const ZEROED_END_LEN: u64 = 32;
+/// A restore of fewer bytes leaves no records: reading its objects again costs less.
+pub(crate) const RESTORE_RECORDED_BYTES_MIN: u64 = 1 << 20;
+/// The bytes of objects after which a restore writes a record: what its next attempt may read again.
+pub(crate) const RESTORE_RECORD_BYTES: std::ops::RangeInclusive<u64> = (32 << 10)..=(8 << 30);
+/// Objects in such a record.
+pub(crate) const RESTORE_RECORD_OBJECTS_MAX: usize = 4096;
+/// Maximum size in bytes of such a record: twice that of a full one with the longest names.
+pub(crate) const RESTORE_RECORD_LEN_MAX: usize = 9 << 20;
 /// Documents whose contents are in memory at once while a restore is planned.
 pub(crate) const DOCUMENTS_AT_ONCE: usize = 256;
 /// Milvus's keys are read in blocks of this size, and this many of them stay in memory.

@@ -3,6 +3,7 @@
 
 mod many;
 mod opened;
+mod proofs;
 mod several;
 
 use std::path::Path;

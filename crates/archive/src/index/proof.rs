@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::hash::FileHash;
 use crate::ids::Sha256;
 
 /// Says that one write of an object had one content. It is a digest of both, so it fits no other content, whichever
@@ -12,7 +13,7 @@ pub struct Proof([u8; 16]);
 
 impl Proof {
     /// The proof that the write which the bucket identifies by `write_id` had this content.
-    pub fn of(content: Sha256, write_id: &str) -> Self {
+    pub fn of(content: FileHash, write_id: &str) -> Self {
         let digest = Sha256::of(format!("{content} {write_id}").as_bytes());
         Self(std::array::from_fn(|at| digest.0[at]))
     }

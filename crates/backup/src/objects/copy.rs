@@ -4,18 +4,19 @@
 //! name if that is free; every other copy gets a name of its own.
 
 use bytes::Bytes;
-use eyrie_archive::index::Blocks;
+use eyrie_archive::index::{Blocks, Proof};
 use eyrie_archive::names::{self, Encoding, Nonce, PackId, Packed, Version};
 use eyrie_archive::record::Stored;
 use eyrie_archive::{Entry, FileHash, HashKind, LivedMillis, ReferencedRange, SourcePath, StoredPath};
 use eyrie_milvus::file_ends::{END_LEN, FileEnd, is_zeroed, parse_log_path};
 use eyrie_milvus::rebuild::is_derived;
 use eyrie_object_storage as storage;
-use eyrie_object_storage::bucket::{Bucket, ByteRange, CopyCheck, Created, Reading, Written};
+use eyrie_object_storage::bucket::{Bucket, ByteRange, CopyCheck, Created, Reading, Stat, Written};
 use eyrie_object_storage::crypto::{Compress, Recipients, seal_hashed};
 use eyrie_object_storage::ids;
 use futures::{StreamExt, TryStreamExt};
 
+use super::proofs::prove;
 use super::tracker::{Content, Miss, Wanted, What};
 use crate::limits::{DOCUMENT_BYTES_MAX, PACKED_LEN_MAX, SMALL_OBJECT_LEN_MAX};
 use crate::repository::cut_files::examine_in_bucket;
@@ -32,13 +33,14 @@ pub(super) struct Copied {
     crc32c: Option<u32>,
     blocks: Option<Blocks>,
     pub(super) stored: Stored,
+    proof: Option<Proof>,
 }
 
 impl Copied {
     /// An object whose `content` was hashed with a function of this kind.
     fn new(source: SourcePath, kind: HashKind, content: Written, stored: Stored) -> Self {
         let Written { len, hash, crc32c, blocks } = content;
-        Self { source, len, hash: FileHash::new(kind, hash), crc32c, blocks, stored }
+        Self { source, len, hash: FileHash::new(kind, hash), crc32c, blocks, stored, proof: None }
     }
 
     /// The same, if it is stored as it is under `path`.
@@ -48,8 +50,13 @@ impl Copied {
     }
 
     /// The object of an index entry.
-    pub(super) fn of(Entry { source, len, hash, crc32c, blocks, stored, .. }: Entry) -> Self {
-        Self { source, len, hash, crc32c, blocks, stored }
+    pub(super) fn of(Entry { source, len, hash, crc32c, blocks, stored, proof, .. }: Entry) -> Self {
+        Self { source, len, hash, crc32c, blocks, stored, proof }
+    }
+
+    /// Adds the proof of the write that it was read from.
+    fn with_proof(self, source: &Bucket, read: &Stat) -> Self {
+        Self { proof: prove(source, read, self.hash), ..self }
     }
 
     /// The same object in another place.
@@ -59,8 +66,8 @@ impl Copied {
 
     /// Its entry in the object index.
     pub(super) fn entry(&self, lived_ms: LivedMillis, uses: Vec<ReferencedRange>) -> Entry {
-        let Self { source, len, hash, crc32c, blocks, stored } = self.clone();
-        Entry { source, len, hash, crc32c, blocks, stored, lived_ms, uses }
+        let Self { source, len, hash, crc32c, blocks, stored, proof } = self.clone();
+        Entry { source, len, hash, crc32c, blocks, stored, lived_ms, uses, proof }
     }
 }
 
@@ -147,6 +154,7 @@ impl Copier {
                 return Ok(CopyResult { document, ..CopyResult::default() });
             }
             let (copied, file) = self.encode(path, bytes, version).await?;
+            let copied = copied.with_proof(&self.from, &reading.stat);
             if small == SmallObjects::LeaveForPack && !is_document && !is_cut && fits_pack(&copied) {
                 return Ok(CopyResult { copied: vec![copied], document, unstored: Some(file), is_cut });
             }
@@ -211,7 +219,7 @@ impl Copier {
         let hash = blocks::choose_hash(kind, content.len);
         let written =
             self.to.write_hashed(damaged.as_str(), bytes, Some(content.len), hash).await.map_err(of_upload)?;
-        Ok(Copied::unencoded(source, kind, written, damaged))
+        Ok(Copied { proof: content.proof, ..Copied::unencoded(source, kind, written, damaged) })
     }
 
     /// Copies everything below a path. The content is known from a listing only, so an object in it never counts as
@@ -296,7 +304,7 @@ impl Copier {
             let copied = copied.map_err(|error| self.classify(path, error))?;
             let hash = copied.hash.ok_or_else(|| inconsistent(format!("{path} has no checksum")))?;
             let content = Written { len: copied.len, hash, crc32c: copied.crc32c, blocks: copied.blocks };
-            return Ok(Copied::unencoded(source, kind, content, target));
+            return Ok(Copied::unencoded(source, kind, content, target).with_proof(&self.from, &copied.source_stat));
         }
 
         let bytes = reading.bytes.map_err(Error::from);
@@ -306,10 +314,10 @@ impl Copier {
         if content.len != len {
             return Err(inconsistent(format!("{path} has {len} bytes, but {} were received", content.len)));
         }
-        Ok(Copied::new(source, kind, content, stored))
+        Ok(Copied::new(source, kind, content, stored).with_proof(&self.from, &reading.stat))
     }
 
-    fn locate<'a>(&'a self, path: &'a str) -> &'a str {
+    pub(super) fn locate<'a>(&'a self, path: &'a str) -> &'a str {
         self.real_path.as_deref().unwrap_or(path)
     }
 
@@ -322,7 +330,7 @@ impl Copier {
     }
 
     /// Reads an object of the source, and returns whether it has this hash.
-    async fn has_hash(&self, path: &str, hash: FileHash) -> Result<bool, CopyFault> {
+    pub(super) async fn has_hash(&self, path: &str, hash: FileHash) -> Result<bool, CopyFault> {
         let found = self.from.file_hash(self.locate(path), hash.kind()).await;
         Ok(found.map_err(|error| self.classify(path, error))?.1 == hash)
     }

@@ -15,6 +15,8 @@ pub mod milvus;
 pub mod misplaced;
 pub(crate) mod own_names;
 mod packing;
+pub(crate) mod proofs;
+mod proving;
 pub mod rebuild;
 mod recording;
 pub mod repair;
@@ -27,6 +29,7 @@ use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::time::{Duration, SystemTime};
 
 use async_recursion::async_recursion as boxed;
+use eyrie_archive::index::Proof;
 use eyrie_archive::names::PackId;
 use eyrie_archive::{Revision, StoredPath};
 use eyrie_object_storage::bucket::{Bucket, Purpose};
@@ -41,6 +44,7 @@ use self::full_listing::FullListings;
 pub use self::index_reads::IndexReads;
 use self::milvus::MilvusBucket;
 use self::packing::Packing;
+use self::proving::Proving;
 use self::shards::adoption::{Adoptable, Adoption, AdoptionSummary};
 use self::tracker::{FullListing, Miss, ObjectTracker, Recheck, Retry};
 use crate::change::RevisionChanges;
@@ -56,6 +60,7 @@ pub struct Mirror {
     jobs: JoinSet<Finished>,
     parallel: usize,
     packing: Packing,
+    proving: Proving,
     /// Set until the tracker knows the whole index.
     reads: Option<IndexReads>,
     /// Set while the copies of shards are adopted.
@@ -98,6 +103,8 @@ pub struct Mirror {
 /// The result of a background job.
 enum Finished {
     Copy(String, Result<CopyResult, CopyFault>),
+    /// The source has the archived content.
+    Proven(String, Proof),
     Repair(String, Result<Copied, CopyFault>),
     Pack(PackId, Vec<Copied>, Result<(), CopyFault>),
     /// The objects that were written at the source since some time.
@@ -128,6 +135,7 @@ impl Mirror {
             jobs: JoinSet::new(),
             parallel,
             packing: Packing::default(),
+            proving: Proving::new(),
             reads: None,
             adoption: None,
             adopted: None,
@@ -202,6 +210,7 @@ impl Mirror {
     pub fn restart(&mut self, mut tracker: ObjectTracker) {
         self.jobs = JoinSet::new();
         self.packing.reset();
+        self.proving = Proving::new();
         self.reads = None;
         self.adoption = None;
         self.later.clear();
@@ -251,13 +260,10 @@ impl Mirror {
                 self.later(wanted.path);
                 continue;
             }
-            let copier = Copier { real_path: self.tracker.real_path(&wanted.path), ..self.copier.clone() };
-            self.jobs.spawn(async move {
-                let outcome = copier.copy_wanted(&wanted, small).await;
-                Finished::Copy(wanted.path, outcome)
-            });
+            self.start_copy(wanted, small);
         }
         self.store_pack_if_due();
+        self.prove_in_background();
     }
 
     fn is_waiting_for_index(&self) -> bool {
@@ -347,6 +353,7 @@ impl Mirror {
                 copied.into_iter().try_for_each(|one| self.add_to_pack(one, &file))?;
             }
             Finished::Copy(path, Ok(result)) => self.take_in_copy(path, result),
+            Finished::Proven(path, proof) => self.take_in_proven(path, proof),
             Finished::Pack(id, objects, outcome) => self.take_in_pack(id, objects, outcome)?,
             Finished::Copy(path, Err(CopyFault::Missed(miss))) => self.take_in_miss(path, miss),
             Finished::Copy(path, Err(CopyFault::Transient(error))) => {

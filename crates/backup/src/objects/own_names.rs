@@ -6,5 +6,8 @@ pub(crate) const REPLACED: &str = "eyrie-replaced";
 /// How the name of a restore's receipt begins.
 pub(crate) const RECEIPT: &str = "eyrie-restore-shard-";
 
+/// The folder in which restores record the objects that they have written.
+pub(super) const RESTORED: &str = "eyrie-restored";
+
 /// How each of these names begins.
-pub(super) const OWN_NAMES: [&str; 2] = [REPLACED, RECEIPT];
+pub(super) const OWN_NAMES: [&str; 3] = [REPLACED, RECEIPT, RESTORED];

@@ -80,6 +80,7 @@ impl Mirror {
 
     pub(super) fn has_copies(&self) -> bool {
         !(self.done.is_empty() && self.wrong_size.is_empty() && self.repaired.is_empty())
+            || self.proving.has_unrecorded()
     }
 
     fn copied_to(&self, catalog: &Catalog, coming: Option<Revision>) -> Option<Revision> {
@@ -123,6 +124,8 @@ impl Mirror {
 
         // marks first: an object may have been released before it was copied again
         let mut lines: Vec<Line> = marks.iter().flat_map(|mark| mark_lines(mark, timeline, &self.tracker)).collect();
+        // before the entries: a proof concerns the version that was the newest until now
+        lines.extend(self.proving.take_lines());
         for entry in repairs.into_iter().chain(entries) {
             let content = Content { may_be_cut: suspects.contains(&entry.stored.path), ..Content::of(&entry) };
             self.tracker.has_content(entry.source.as_str(), content);
@@ -165,7 +168,7 @@ fn mark_lines(mark: &IndexUpdate, timeline: TimelineId, tracker: &ObjectTracker)
             sources(path).map(|source| Line::Used { source, timeline, from: *from }).collect()
         }
         IndexUpdate::Released { path, to } => {
-            sources(path).map(|source| Line::Released { source, timeline, to: *to }).collect()
+            sources(path).map(|source| Line::Released { source, timeline, to: *to, proof: None }).collect()
         }
     }
 }

@@ -219,7 +219,7 @@ impl RecoveredPoint<'_> {
         let scratch = self.scratch()?;
         let moved = self.move_queue_aside(label).await?;
 
-        // Filling a bucket reads every object without a receipt, and checking it every one that was written recently.
+        // Filling reads every object without a proof or a receipt; checking leaves out old ones that never had a proof.
         let checked = if follows_shares { None } else { self.prepare_checked(&scratch).await };
         let (prepared, of_member) = match checked {
             Some(checked) => checked,

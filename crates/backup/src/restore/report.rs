@@ -49,6 +49,8 @@ pub struct RestoreReport {
     /// Verified objects of this and earlier runs.
     #[serde(rename = "objects_whole")]
     pub objects_verified: u64,
+    /// Those of them that this run has not read, because the bucket lists them as unchanged.
+    pub objects_unread: u64,
     /// Whether objects are known or suspected to be missing or wrong.
     pub lacks_objects: bool,
     /// The writes that Milvus replays from the rebuilt queue.
@@ -108,6 +110,9 @@ impl fmt::Display for RestoreReport {
             let (verified, copied) = (self.objects_verified, self.objects_copied);
             let size = byte_size(self.bytes_copied);
             writeln!(f, "{verified} objects exist with the correct size and hash; {copied} were copied ({size}).")?;
+        }
+        if self.objects_unread > 0 {
+            writeln!(f, "{} of them were judged by the bucket's listing, and not read again.", self.objects_unread)?;
         }
         writeln!(f, "It took {:.1} s.", self.took_ms as f64 / 1000.0)?;
         write!(f, "{}", self.not_restored)?;

@@ -69,7 +69,7 @@ impl Scene {
         for step in 0..times {
             let (old, at) = (source(step / 2 * 50), Revision(20 + 2 * step as i64));
             let mark = match step % 2 {
-                0 => Line::Released { source: old, timeline: TIMELINE, to: at },
+                0 => Line::Released { source: old, timeline: TIMELINE, to: at, proof: None },
                 _ => Line::Used { source: old, timeline: TIMELINE, from: at },
             };
             self.record(vec![mark, mirrored(OBJECTS + step)]).await;

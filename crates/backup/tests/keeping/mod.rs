@@ -12,6 +12,7 @@ mod outages;
 mod pack_upkeep;
 mod packs;
 mod pair;
+mod proofs;
 mod recipients;
 mod replica;
 mod replica_rows;

@@ -33,7 +33,17 @@ pub(crate) fn entry(
     lived_ms: LivedMillis,
     uses: Vec<ReferencedRange>,
 ) -> Entry {
-    Entry { source, len: plain.len, hash: plain.sha256.into(), crc32c: None, blocks: None, stored, lived_ms, uses }
+    Entry {
+        source,
+        len: plain.len,
+        hash: plain.sha256.into(),
+        crc32c: None,
+        blocks: None,
+        stored,
+        lived_ms,
+        uses,
+        proof: None,
+    }
 }
 
 /// An in-memory bucket with short pauses between retries.

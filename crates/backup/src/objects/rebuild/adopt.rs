@@ -357,6 +357,7 @@ async fn read_entry(
         stored: Stored { path: path.clone(), len: reading.len, hash: stored_hash, locked_until_ms: None },
         lived_ms: Default::default(),
         uses: Vec::new(),
+        proof: None,
     })
 }
 

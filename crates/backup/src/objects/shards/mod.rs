@@ -21,6 +21,7 @@ pub use self::adoption::AdoptionSummary;
 pub(crate) use self::copying::ShardJob;
 pub use self::copying::ShardSummary;
 pub(crate) use self::receipts::ReceiptFile;
+pub(super) use self::receipts::{Listing, list_files};
 use crate::repository::Archive;
 use crate::repository::{catalog, traces};
 use crate::{Error, ErrorKind, Result};

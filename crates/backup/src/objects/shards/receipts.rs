@@ -19,7 +19,7 @@ use crate::{Error, ErrorKind, Result};
 const FOLDER: &str = "shards/";
 
 /// The files of a bucket, by name.
-pub(super) type Listing = PagedMap<String, ListedFile>;
+pub(in crate::objects) type Listing = PagedMap<String, ListedFile>;
 
 /// A receipt in a listing.
 #[derive(Debug, Clone)]
@@ -73,7 +73,7 @@ pub(super) async fn remove(archive: &Bucket, files: Vec<ReceiptFile>) -> Result<
 }
 
 /// Lists the files below these prefixes. A folder that does not exist is empty.
-pub(super) async fn list_files(bucket: &Bucket, prefixes: &[&str]) -> Result<Listing> {
+pub(in crate::objects) async fn list_files(bucket: &Bucket, prefixes: &[&str]) -> Result<Listing> {
     let mut files = Sorter::default();
     for prefix in prefixes {
         let mut entries = bucket.list(prefix);

@@ -1,5 +1,6 @@
 //! The archive's object index, prepared for the tracker.
 
+use eyrie_archive::index::Proof;
 use eyrie_archive::names::Version;
 use eyrie_archive::record::HoleFound;
 use eyrie_archive::{
@@ -61,6 +62,8 @@ pub struct Content {
     pub is_zeroed: bool,
     /// The name of its file.
     pub stored: StoredPath,
+    /// The last write at the source that is known to have had it.
+    pub proof: Option<Proof>,
 }
 
 impl Content {
@@ -75,6 +78,7 @@ impl Content {
             may_be_cut: false,
             is_zeroed: is_zeroed_log(entry),
             stored,
+            proof: entry.proof,
         }
     }
 

@@ -25,6 +25,7 @@ mod known;
 mod missing;
 mod partial;
 mod pending;
+mod proofs;
 mod recorded;
 mod revisions;
 mod unexplained;
@@ -319,6 +320,7 @@ impl ObjectTracker {
                 self.open_up(milvus, object, since)
             };
         };
+        open.named_at = open.named_at.max(since);
         if matches!(open.state, State::Copying | State::Copied) {
             self.hold(since);
             return self.rewritten.push((milvus, object, since));
@@ -362,6 +364,7 @@ impl ObjectTracker {
         };
 
         // referenced again: earlier revisions still need it
+        open.named_at = open.named_at.max(since);
         let was_queued = self.queue.remove(&open.turn(&path));
         (open.milvus, open.name, open.collection, open.len) = (milvus, name, collection, len);
         if was_queued {

@@ -22,6 +22,8 @@ pub(super) struct PendingObject {
     pub(super) len: Option<u64>,
     /// The first known revision that references it.
     pub(super) since: Revision,
+    /// The last revision that has written a reference to it.
+    pub(super) named_at: Revision,
     /// The last revision that references it, once known.
     pub(super) until: Option<Revision>,
     /// The last revision that needs it, if a later one has dropped its segment or index.
@@ -67,6 +69,7 @@ impl PendingObject {
             collection: None,
             len: None,
             since,
+            named_at: since,
             until: None,
             needed_until: None,
             was_needed: false,

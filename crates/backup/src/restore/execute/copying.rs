@@ -16,6 +16,7 @@ use eyrie_paged::{PagedList, PagedSet};
 use futures::{StreamExt, TryStreamExt};
 
 use super::objects::{self, is_damage};
+use super::recorder::Recorder;
 use crate::findings::Remedy;
 use crate::limits::{CHECKED_BY_LISTING_MIN, LISTED_PER_REQUEST, RESTORED_AT_ONCE_LEN_MAX};
 use crate::render::Operation;
@@ -75,10 +76,12 @@ impl PreparedRestore {
             index: CurrentIndex::new(&self.archive),
             is_confirmed_by_listing: is_many || self.request.shard.is_some(),
         };
+        let recorder = Recorder::new(self, &copying.target, copying.is_confirmed_by_listing, reporter);
+        recorder.add_compared().await;
         if plan.copy > 0 && !self.objects.is_empty() {
             reporter.step("copying objects");
             reporter.found(plan.copy, plan.copy_bytes);
-            copying.copy_all(&mut copied, reporter).await?;
+            copying.copy_all(&mut copied, &recorder, reporter).await?;
             copied.taken_elsewhere = copying.index.count_taken_elsewhere();
         }
         if copying.is_confirmed_by_listing && (copied.objects > 0 || self.request.shard.is_some()) {
@@ -86,22 +89,33 @@ impl PreparedRestore {
             let listing = list_existing(&copying.target).await?;
             copying.confirm(&listing, &copied.damaged).await?;
             copying.leave_receipt(&listing, &copied.damaged).await?;
+            recorder.add_listed(&listing, |entry| !copied.damaged.contains(&entry.source)).await;
         }
+        recorder.write().await;
         Ok(copied)
     }
 }
 
 impl Copying<'_> {
-    async fn copy_all(&self, copied: &mut Copied, reporter: &Reporter) -> Result<()> {
+    async fn copy_all(&self, copied: &mut Copied, recorder: &Recorder<'_>, reporter: &Reporter) -> Result<()> {
         let restore = self.restore;
         let planned = restore.objects.values().filter(|object| object.action != ObjectAction::Keep);
         let ordered = in_reading_order(planned.map(|object| (object.entry, (object.action, object.owner))));
         let copies = ordered.map(|(object, (action, owner))| async move {
             let outcome = self.copy_from_any_place(&object, action).await;
-            (object.entry, owner, outcome)
+            (object.entry, action, owner, outcome)
         });
 
-        let mut copies = futures::stream::iter(copies).buffer_unordered(self.target.bucket.parallel());
+        // a stage of its own, so that no copy waits for a record
+        let parallel = self.target.bucket.parallel();
+        let copies = futures::stream::iter(copies).buffer_unordered(parallel);
+        let recorded = copies.map(|(entry, action, owner, outcome)| async move {
+            if outcome.is_ok() {
+                recorder.add_written(&entry, action).await;
+            }
+            (entry, owner, outcome)
+        });
+        let mut copies = recorded.buffer_unordered(parallel);
         while let Some((entry, owner, outcome)) = copies.next().await {
             reporter.done(1, entry.len);
             match outcome {

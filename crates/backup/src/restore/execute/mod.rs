@@ -7,6 +7,7 @@
 mod copying;
 mod data_dirs;
 mod objects;
+mod recorder;
 mod snapshot_file;
 
 use std::fs::File;
@@ -130,6 +131,7 @@ impl PreparedRestore {
             objects_copied: copied.objects,
             bytes_copied: copied.bytes,
             objects_verified: wanted - copied.damaged.len() as u64,
+            objects_unread: plan.objects.as_ref().map_or(0, |objects| objects.unread),
             lacks_objects,
             rows: plan.rows,
             rpo: plan.rpo,

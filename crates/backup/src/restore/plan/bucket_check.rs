@@ -16,6 +16,7 @@ use super::copies::ArchivedObjects;
 use super::documents::{self, DocumentSource};
 use super::milvus::{self, MilvusInstance};
 use super::objects::{self, ExistingObject, Listing, ObjectTarget};
+use super::sameness::{ContentCheck, Sameness};
 use crate::capture::rows::has_checkpoints;
 use crate::findings::{ArchivedShare, Remedy};
 use crate::objects::misplaced;
@@ -103,20 +104,26 @@ impl BucketCheck<'_> {
             return Ok(PagedSet::new());
         }
 
+        let check = &ContentCheck::begin(self.target, listing).await;
         let references = self.instances.iter().filter_map(|instance| instance.references.as_ref());
-        let suspects = references.flat_map(References::iter).filter_map(|object| self.suspect(&object, listing));
+        let suspects = references.flat_map(References::iter).filter_map(|object| self.suspect(&object, listing, check));
         // all are known before the first request, which would otherwise wait for the search
-        let suspects: PagedList<Entry> = suspects.collect();
-        let comparisons = suspects.into_iter().map(|entry| async move {
-            let is_equal = objects::has_content(self.target, &entry).await?;
-            Ok::<_, Error>((!is_equal).then_some(entry.source))
+        let suspects: PagedList<(Entry, ExistingObject)> = suspects.collect();
+        let comparisons = suspects.into_iter().map(|(entry, existing)| async move {
+            let sameness = check.compare(&entry, &existing).await?;
+            Ok::<_, Error>((sameness == Sameness::Different).then_some(entry.source))
         });
         let compared = futures::stream::iter(comparisons).buffer_unordered(self.target.bucket.parallel());
         compared.try_filter_map(async |changed| Ok(changed)).try_collect().await
     }
 
     /// The archived content of an object that the bucket may have with another one.
-    fn suspect(&self, object: &ObjectRef, listing: &Listing) -> Option<Entry> {
+    fn suspect(
+        &self,
+        object: &ObjectRef,
+        listing: &Listing,
+        check: &ContentCheck<'_>,
+    ) -> Option<(Entry, ExistingObject)> {
         let archived = self.archived;
         let is_known = |entry: &Entry| archived.is_of_revision(entry) && !archived.unconfirmed.contains(&entry.source);
         let entry = archived.index.get(&object.path).filter(is_known)?;
@@ -127,10 +134,14 @@ impl BucketCheck<'_> {
         }
 
         let then_ns = self.at_ms.since(UnixMillis(0)).saturating_mul(1_000_000);
-        let may_differ = |existing: &ExistingObject| {
-            entry.len != existing.len || self.rewritten.contains(&entry.source) || existing.modified_ns > Some(then_ns)
-        };
-        listing.objects.read(&entry.source, may_differ)?.then_some(entry)
+        let existing = listing.objects.get(&entry.source)?;
+        // an older version that was brought back has an old time
+        let is_other_write = entry.proof.is_some() && !check.is_proven(&entry, &existing);
+        let may_differ = is_other_write
+            || entry.len != existing.len
+            || self.rewritten.contains(&entry.source)
+            || existing.modified_ns > Some(then_ns);
+        may_differ.then_some((entry, existing))
     }
 
     async fn refuse(&self, listing: &Listing, findings: &ObjectFindings) -> Error {

@@ -11,6 +11,7 @@
 
 use std::collections::BTreeSet;
 
+use eyrie_archive::index::Proof;
 use eyrie_archive::restore::RestoreSteps;
 use eyrie_archive::{Catalog, Entry, Index, SourcePath, Timeline};
 use eyrie_milvus::rebuild::is_derived;
@@ -21,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use super::milvus::{self, MilvusInstance, WantedObject, WantedObjects};
 use super::objects::{self, Listing, ObjectTarget};
+use super::sameness::{ContentCheck, Sameness, UNREAD_NOTE};
 use crate::findings::{ObjectDoubt, Remedy, Warning};
 use crate::objects::local_storage::Nesting;
 use crate::repository::Archive;
@@ -63,6 +65,8 @@ pub(in crate::restore) struct PlannedObject {
     pub(in crate::restore) entry: Entry,
     pub(in crate::restore) action: ObjectAction,
     pub(in crate::restore) owner: Owner,
+    /// Set if the plan had to read the existing object, and has found it intact.
+    pub(in crate::restore) new_proof: Option<Proof>,
 }
 
 /// How it gets that content.
@@ -84,6 +88,8 @@ pub(super) struct CopyPlan {
     pub(super) is_bucket_missing: bool,
     /// Number of objects that the bucket has already.
     pub(super) existing: u64,
+    /// Number of objects whose content the listing has shown.
+    pub(super) unread: u64,
     /// The receipts of shards in the bucket.
     pub(super) receipts: Vec<String>,
     pub(super) warnings: Vec<Warning>,
@@ -115,7 +121,7 @@ struct Candidate {
     /// Its size in the bucket.
     existing_len: Option<u64>,
     /// Whether the bucket has the archived content.
-    is_equal: bool,
+    sameness: Sameness,
     /// Whether the archived content is the one that the keys mean, and has its end.
     is_archived_usable: bool,
     /// Whether the bucket has another content, which could be used.
@@ -146,10 +152,15 @@ impl Comparison<'_> {
             reporter.step("comparing the existing objects");
         }
         let is_complete = self.archived.catalog.lack(self.archived.line, self.archived.point.revision).is_none();
-        let candidates = wanted.into_iter().map(|(path, wanted)| self.examine(path, wanted, &listing, &verified));
+        let check = ContentCheck::begin(self.target, &listing).await;
+        let candidates =
+            wanted.into_iter().map(|(path, wanted)| self.examine(path, wanted, &listing, &verified, &check));
         let mut candidates = futures::stream::iter(candidates).buffered(self.target.bucket.parallel());
         while let Some(candidate) = candidates.try_next().await? {
-            if !self.target.into_existing && candidate.existing_len.is_some() && !candidate.is_equal {
+            if !self.target.into_existing
+                && candidate.existing_len.is_some()
+                && candidate.sameness == Sameness::Different
+            {
                 let name = self.target.name(&candidate.path);
                 return Err(self.not_empty(&format!("{name} has different content, or is not in the archive")));
             }
@@ -233,26 +244,30 @@ impl Comparison<'_> {
         wanted: WantedObject,
         listing: &Listing,
         verified: &VerifiedRanges,
+        check: &ContentCheck<'_>,
     ) -> Result<Candidate> {
         let archived = self.archived.index.get(path.as_str());
-        let existing_len = listing.objects.read(&path, |existing| existing.len);
+        let existing = listing.objects.get(&path);
+        let existing_len = existing.as_ref().map(|existing| existing.len);
         let Archive { bucket, identities, .. } = self.archived.archive;
         let is_archived_usable = match &archived {
             Some(entry) => self.archived.suspects.is_usable(bucket, identities, entry, wanted.len).await?,
             None => false,
         };
 
-        let is_equal = match archived.as_ref().filter(|entry| is_archived_usable && existing_len == Some(entry.len)) {
-            Some(entry) => verified.contains(&path) || objects::has_content(self.target, entry).await?,
-            None => false,
+        let comparable = archived.as_ref().filter(|entry| is_archived_usable && existing_len == Some(entry.len));
+        let sameness = match comparable.zip(existing.as_ref()) {
+            Some(_) if verified.contains(&path) => Sameness::Unchanged,
+            Some((entry, existing)) => check.compare(entry, existing).await?,
+            None => Sameness::Different,
         };
         let is_existing_usable = match existing_len {
-            Some(len @ 1..) if !is_equal => {
+            Some(len @ 1..) if sameness == Sameness::Different => {
                 is_archived_usable && wanted.len == Some(len) || !self.target.is_cut(&path, len).await?
             }
             _ => false,
         };
-        Ok(Candidate { path, wanted, archived, existing_len, is_equal, is_archived_usable, is_existing_usable })
+        Ok(Candidate { path, wanted, archived, existing_len, sameness, is_archived_usable, is_existing_usable })
     }
 
     fn not_empty(&self, why: &str) -> Error {
@@ -295,9 +310,10 @@ impl CopyPlan {
         findings: &mut ObjectFindings,
     ) {
         let fault = candidate.describe_fault();
-        let Candidate { path, wanted, archived: entry, existing_len, is_equal, is_archived_usable, is_existing_usable } =
+        let Candidate { path, wanted, archived: entry, existing_len, sameness, is_archived_usable, is_existing_usable } =
             candidate;
         let owner = wanted.owner;
+        let is_equal = sameness != Sameness::Different;
         // nothing has verified an optional content of another revision, and Milvus can do without it
         let entry = entry.filter(|entry| is_archived_usable && (wanted.is_required || archived.is_of_revision(entry)));
         let is_of_other_revision = !is_complete && entry.as_ref().is_some_and(|entry| !archived.is_of_revision(entry));
@@ -337,7 +353,10 @@ impl CopyPlan {
             (&mut self.of_other_revision, is_of_other_revision && !is_unconfirmed),
         ];
         tallies.into_iter().filter(|(_, applies)| *applies).for_each(|(tally, _)| tally.add(&path, owner));
-        self.objects.insert(path, PlannedObject { entry, action, owner });
+
+        self.unread += u64::from(sameness == Sameness::Unchanged);
+        let new_proof = if let Sameness::Equal(proof) = sameness { proof } else { None };
+        self.objects.insert(path, PlannedObject { entry, action, owner, new_proof });
     }
 
     fn describe(&mut self, target: &ObjectTarget<'_>, findings: &mut ObjectFindings) {
@@ -354,6 +373,9 @@ impl CopyPlan {
                 example: first.clone(),
                 collections,
             });
+        }
+        if self.unread > 0 {
+            self.notes.push(UNREAD_NOTE.to_owned());
         }
         if let Some((first, _)) = self.kept.first() {
             self.notes.push(format!(

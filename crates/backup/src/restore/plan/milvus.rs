@@ -370,6 +370,7 @@ mod tests {
                 stored,
                 lived_ms: LivedMillis(0),
                 uses: Vec::new(),
+                proof: None,
             };
             index.apply(&[Line::Mirrored(entry)]);
         }

@@ -34,6 +34,7 @@ mod replica_plan;
 mod revisions;
 mod rows;
 mod rpo;
+mod sameness;
 mod statistics;
 mod unchecked;
 
@@ -151,6 +152,8 @@ pub struct ObjectsPlan {
     pub copy_bytes: u64,
     /// Objects that exist already with the same content.
     pub present: u64,
+    /// Those of them that were not read, because the bucket lists them as unchanged.
+    pub unread: u64,
     /// Whether the bucket does not exist, and is created.
     pub creates_bucket: bool,
 }

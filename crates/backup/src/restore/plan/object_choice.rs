@@ -218,6 +218,7 @@ impl Planner<'_> {
             copy: chosen.steps.objects,
             copy_bytes: chosen.steps.object_bytes,
             present: chosen.steps.present,
+            unread: plan.unread,
             creates_bucket: plan.is_bucket_missing,
         });
 

@@ -1,7 +1,8 @@
 //! The objects that the target bucket has, and the names that restored objects get there.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
+use eyrie_archive::index::Proof;
 use eyrie_archive::{Entry, SourcePath};
 use eyrie_milvus::ObjectRoot;
 use eyrie_milvus::file_ends::FileEnd;
@@ -11,6 +12,7 @@ use futures::TryStreamExt;
 use serde::{Deserialize, Serialize};
 
 use crate::Result;
+use crate::objects::proofs::{is_record, prove};
 use crate::repository::cut_files::examine_in_bucket;
 use crate::restore::request::ObjectsTarget;
 use crate::restore::shards;
@@ -109,6 +111,8 @@ pub(in crate::restore) struct Listing {
     pub(in crate::restore) objects: PagedMap<SourcePath, ExistingObject>,
     /// The names of the receipts that shards have left.
     pub(in crate::restore) receipts: Vec<String>,
+    /// The names of the records in which restores have left proofs.
+    pub(super) records: Vec<String>,
     pub(super) is_bucket_missing: bool,
 }
 
@@ -125,7 +129,28 @@ impl From<Stat> for ExistingObject {
     fn from(stat: Stat) -> Self {
         let since_epoch = stat.modified.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
         let modified_ns = since_epoch.map(|time| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX));
-        Self { len: stat.len, etag: stat.etag, modified_ns }
+        // Milvus can't read an object in an archive tier, so no proof may pass it
+        let etag = if stat.is_frozen { None } else { stat.etag };
+        Self { len: stat.len, etag, modified_ns }
+    }
+}
+
+impl ExistingObject {
+    /// The proof that this write has the content of `entry`. `None` if it can't have it, or `bucket` allows no proof.
+    pub(in crate::restore) fn prove(&self, bucket: &Bucket, entry: &Entry) -> Option<Proof> {
+        let modified = self.modified_ns.map(|ns| SystemTime::UNIX_EPOCH + Duration::from_nanos(ns));
+        let stat = Stat { len: self.len, etag: self.etag.clone(), modified, ..Stat::default() };
+        if self.len == entry.len { prove(bucket, &stat, entry.hash) } else { None }
+    }
+}
+
+impl Listing {
+    fn add(&mut self, path: SourcePath, mut existing: ExistingObject) {
+        // several subfolders have the name, and the listing does not say which of them counts
+        if self.objects.contains_key(&path) {
+            existing.etag = None;
+        }
+        self.objects.insert(path, existing);
     }
 }
 
@@ -137,7 +162,12 @@ pub(in crate::restore) async fn list_existing(to: &ObjectTarget<'_>) -> Result<L
     loop {
         match listed.try_next().await {
             Ok(Some(entry)) if shards::is_receipt(&prefix, &entry.key) => listing.receipts.push(entry.key),
-            Ok(Some(entry)) => listing.objects.extend(to.source(&entry.key).map(|path| (path, entry.stat.into()))),
+            Ok(Some(entry)) if is_record(&entry.key) => listing.records.push(entry.key),
+            Ok(Some(entry)) => {
+                if let Some(path) = to.source(&entry.key) {
+                    listing.add(path, entry.stat.into());
+                }
+            }
             Ok(None) => return Ok(listing),
             // a directory that does not exist yet is empty
             Err(error) if error.is_not_found() => return Ok(listing),

@@ -67,6 +67,7 @@ impl Planner<'_> {
                 copy: 0,
                 copy_bytes: 0,
                 present: 0,
+                unread: 0,
                 creates_bucket: false,
             });
             return Ok(Some((found, chosen)));
