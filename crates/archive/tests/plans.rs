@@ -161,8 +161,8 @@ fn short_pieces_of_a_span_that_is_over_are_merged() {
 #[test]
 fn a_new_proof_changes_no_use_and_survives_a_merge() {
     let before = entry("files/a", 1, &[(5, None)]);
-    let proof = Proof::of(before.sha256, "a write");
-    assert_ne!(proof, Proof::of(hash("another content"), "a write"));
+    let proof = Proof::of(before.hash, "a write");
+    assert_ne!(proof, Proof::of(hash("another content").into(), "a write"));
 
     let file = encode_piece(&[Line::proven(path("files/a"), proof)]);
     assert!(String::from_utf8_lossy(&file).contains(r#"{"released":{"source":"files/a","timeline":0,"to":0,"#));

@@ -180,8 +180,6 @@ pub const REQUESTS_POLL_EVERY: Duration = Duration::from_secs(2);
 pub const TRAFFIC_STORED_FIRST: Duration = Duration::from_secs(10 * 60);
 /// The longest such interval: each write leaves a version in a bucket that keeps them.
 pub const TRAFFIC_STORED_EVERY: Duration = Duration::from_secs(60 * 60);
-/// Runs of a schedule from which its rate is computed: a week of hourly ones, and whole weeks of daily ones.
-pub const SCHEDULE_SAMPLE_RUNS: usize = 168;
 /// Largest segment that is decoded: a revision is never split, and a request has at most some MiB.
 pub const SEGMENT_LEN_MAX: usize = 512 << 20;
 /// Records that are listed from the start, in two requests. With more, a search for the newest is quicker.

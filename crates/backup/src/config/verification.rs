@@ -7,6 +7,7 @@ use super::{AgentSection, When, Zone};
 /// Runs are counted from 1 January 2026 on, so that the result does not depend on the date.
 const YEAR_BEGINS_MS: i64 = 1_767_225_600_000;
 const YEAR_MS: i64 = 365 * 24 * 3600 * 1000;
+const MONTH_MS: f64 = 30.0 * 24.0 * 3600.0 * 1000.0;
 /// The rate of a more frequent schedule is taken from this many runs.
 const RUNS_COUNTED_MAX: u32 = 1000;
 
@@ -30,7 +31,7 @@ pub struct ArchiveVolume {
     pub metadata: Volume,
 }
 
-/// What the jobs `verify` and `verify-data` download in an average month, without listings and the catalog.
+/// What the jobs `verify` and `verify-data` download in 30 days, without listings and the catalog.
 pub fn verification_reads_per_month(agent: &AgentSection, archive: &ArchiveVolume) -> Volume {
     let (samples, passes) = (runs_per_month(&agent.verify), runs_per_month(&agent.verify_data));
     let parts = [
@@ -49,10 +50,10 @@ fn runs_per_month(when: &When) -> f64 {
     while let Some(next) = when.next(at, Zone::Utc).filter(|next| *next <= YEAR_BEGINS_MS + YEAR_MS) {
         (runs, at) = (runs + 1, next);
         if runs == RUNS_COUNTED_MAX {
-            return f64::from(runs) / 12.0 * YEAR_MS as f64 / (at - YEAR_BEGINS_MS) as f64;
+            return f64::from(runs) * MONTH_MS / (at - YEAR_BEGINS_MS) as f64;
         }
     }
-    f64::from(runs) / 12.0
+    f64::from(runs) * MONTH_MS / YEAR_MS as f64
 }
 
 #[cfg(test)]
@@ -66,11 +67,11 @@ mod tests {
 
     #[test]
     fn the_default_reads_the_archive_about_once_a_month_and_own_schedules_keep_their_meaning() {
-        assert_eq!(percent_read("{}"), 130);
-        assert_eq!(percent_read("{sample-percent: 0}"), 100);
-        assert_eq!(percent_read("{verify-data: '40 3 * * 0'}"), 585);
-        assert_eq!(percent_read("{verify-data: never}"), 152);
-        assert_eq!(percent_read("{verify: never, verify-data: '0 * * * *'}"), 73_000);
+        assert_eq!(percent_read("{}"), 129);
+        assert_eq!(percent_read("{sample-percent: 0}"), 99);
+        assert_eq!(percent_read("{verify-data: '40 3 * * 0'}"), 577);
+        assert_eq!(percent_read("{verify-data: never}"), 150);
+        assert_eq!(percent_read("{verify: never, verify-data: '0 * * * *'}"), 72_000);
         assert_eq!(percent_read("{verify: never, verify-data: never}"), 0);
     }
 }

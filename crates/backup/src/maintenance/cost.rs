@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use eyrie_archive::Catalog;
-use eyrie_basics::UnixMillis;
+use eyrie_archive::record::Stored;
 use eyrie_object_storage::bucket::Traffic;
 use serde::Serialize;
 
 use super::requests::is_backup_running;
 use super::traffic::{ARCHIVE, MILVUS, MeasuredTraffic, name_buckets};
-use crate::config::{AgentSection, Config, QueueConfig, When};
-use crate::limits::{REQUESTS_POLL_EVERY, SCHEDULE_SAMPLE_RUNS};
+use crate::config::{AgentSection, ArchiveVolume, Config, QueueConfig, Volume, verification_reads_per_month};
+use crate::limits::REQUESTS_POLL_EVERY;
 
 const MONTH_SECS: u64 = 30 * 24 * 3600;
 const MONTH_MS: u64 = MONTH_SECS * 1000;
@@ -31,16 +31,11 @@ pub struct BucketCost {
 }
 
 /// The cost of each bucket that is configured or was measured, the archive first.
-pub fn monthly_costs(
-    config: &Config,
-    catalog: &Catalog,
-    measured: &MeasuredTraffic,
-    now: UnixMillis,
-) -> Vec<BucketCost> {
+pub fn monthly_costs(config: &Config, catalog: &Catalog, measured: &MeasuredTraffic) -> Vec<BucketCost> {
     let measured: BTreeMap<String, Traffic> = measured.scaled_to(MONTH_MS);
     let configured = name_buckets(config).into_iter().map(|(name, _)| name);
     let names: BTreeSet<String> = configured.chain(measured.keys().cloned()).collect();
-    let verified = verification_per_month(&config.agent, catalog, now);
+    let verified = verification_per_month(&config.agent, catalog);
 
     let cost = |name: String| {
         let backup = measured.get(&name).copied().or_else(|| estimate(&name, config, catalog));
@@ -58,28 +53,20 @@ pub fn polls_per_month(catalog: &Catalog) -> u64 {
 
 /// The files and bytes that the scheduled verifications of one archive read in a month. Objects in a pack count as one
 /// file each.
-fn verification_per_month(agent: &AgentSection, catalog: &Catalog, now: UnixMillis) -> Traffic {
-    let (samples, complete) =
-        (runs_per_month(&agent.verify, agent, now), runs_per_month(&agent.verify_data, agent, now));
-    let of_objects = complete + samples * f64::from(agent.sample_percent) / 100.0;
-    let sum =
-        |objects: u64, metadata: u64| (objects as f64 * of_objects + metadata as f64 * (complete + samples)) as u64;
-
+fn verification_per_month(agent: &AgentSection, catalog: &Catalog) -> Traffic {
     let totals = catalog.totals();
-    Traffic {
-        reads: sum(totals.objects, catalog.metadata_files().count() as u64),
-        received_bytes: sum(totals.stored_bytes, catalog.stored_bytes().saturating_sub(totals.stored_bytes)),
-        ..Traffic::default()
-    }
+    let objects = Volume { files: totals.objects, bytes: totals.stored_bytes };
+    let rows = add_up(catalog.timelines().flat_map(|line| line.rows.files()).map(|one| &one.file.stored));
+    let with_rows = add_up(catalog.metadata_files());
+    let metadata = Volume { files: with_rows.files - rows.files, bytes: with_rows.bytes - rows.bytes };
+
+    let read = verification_reads_per_month(agent, &ArchiveVolume { objects, rows, metadata });
+    Traffic { reads: read.files, received_bytes: read.bytes, ..Traffic::default() }
 }
 
-fn runs_per_month(when: &When, agent: &AgentSection, now: UnixMillis) -> f64 {
-    let next = |after: &i64| when.next(*after, agent.time_zone);
-    let runs: Vec<i64> = std::iter::successors(next(&now.0), next).take(SCHEDULE_SAMPLE_RUNS + 1).collect();
-    match runs[..] {
-        [first, .., last] if last > first => (runs.len() - 1) as f64 * MONTH_MS as f64 / (last - first) as f64,
-        _ => 0.0,
-    }
+fn add_up<'a>(files: impl Iterator<Item = &'a Stored>) -> Volume {
+    files
+        .fold(Volume::default(), |sum, file| Volume { files: sum.files + 1, bytes: sum.bytes.saturating_add(file.len) })
 }
 
 /// What the catalog tells of a bucket that was not measured.

@@ -17,7 +17,7 @@ use eyrie_object_storage::testing::faults::FaultInjector;
 use tokio::time::Instant;
 
 use super::packs::references_to;
-use super::sample::{Sample, contents, hasty, now};
+use super::sample::{Sample, contents, hasty};
 
 fn memory(name: &str) -> BucketConfig {
     BucketConfig::new(BucketUrl::parse(&format!("memory:traffic-{name}")).unwrap())
@@ -87,7 +87,7 @@ async fn the_cost_of_a_month_has_the_requests_to_all_buckets_and_verification_on
         let made = calls.calls() as u64;
 
         let measured = MeasuredTraffic::read(&archive).await.unwrap();
-        let costs = monthly_costs(&config, &sample.catalog, &measured, now());
+        let costs = monthly_costs(&config, &sample.catalog, &measured);
         assert!(costs.iter().all(|cost| cost.is_measured), "{costs:?}");
         assert_eq!(costs[0].verification.unwrap().received_bytes, 30 * sample.catalog.stored_bytes());
         assert!(requests(costs[0].total).abs_diff(30 * made) < 30, "{made} a day: {costs:?}");

@@ -23,7 +23,7 @@ impl<'a> Cost<'a> {
             eprintln!("warning: the requests of a month are only estimated: {}", error.what());
             MeasuredTraffic::default()
         });
-        Self { catalog, buckets: monthly_costs(config, catalog, &measured, UnixMillis::now()), measured }
+        Self { catalog, buckets: monthly_costs(config, catalog, &measured), measured }
     }
 
     pub(super) fn machine(&self) -> Value {

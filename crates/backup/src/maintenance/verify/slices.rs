@@ -15,7 +15,7 @@ use async_recursion::async_recursion as boxed;
 use eyrie_archive::packs::pack_of;
 use eyrie_archive::verify::{Check, Coverage, PassProgress, Position, file_of};
 use eyrie_archive::{Catalog, Index, StoredPath, names};
-use eyrie_object_storage::bucket::Bucket;
+use eyrie_object_storage::bucket::{Bucket, Purpose};
 use futures::StreamExt;
 use tokio::sync::Semaphore;
 
@@ -111,7 +111,8 @@ impl Pass {
         };
 
         let bytes_before = queue.bytes;
-        let suspects = self.read_files(&archive.bucket, &mut progress, &mut queue, time, reporter).await?;
+        let bucket = archive.bucket.with_purpose(Purpose::Verification);
+        let suspects = self.read_files(&bucket, &mut progress, &mut queue, time, reporter).await?;
         let (bytes, files_left) = (bytes_before - queue.bytes, queue.files);
 
         let mut is_last = files_left == 0 && (is_plan_new || has_caught_up);
