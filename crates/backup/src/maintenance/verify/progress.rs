@@ -33,11 +33,11 @@ impl ProgressStore {
     /// The newer of the two, unless its pass has ended or was abandoned.
     pub(super) async fn load(&self, bucket: &Bucket) -> Option<PassProgress> {
         let files = [bucket.read(NAME).await.ok().map(|bytes| bytes.to_vec()), std::fs::read(&self.0).ok()];
-        let (address, now) = (bucket.to_string(), UnixMillis::now());
+        let address = bucket.to_string();
         let saved =
             files.iter().flatten().filter_map(|bytes| serde_json::from_slice::<Saved<PassProgress>>(bytes).ok());
         let newest = saved.filter(|saved| saved.address == address).max_by_key(|saved| saved.at_ms)?;
-        newest.progress.filter(|_| now.0.abs_diff(newest.at_ms.0) <= PASS_PAUSE_MAX_MS)
+        newest.progress.filter(|_| is_recent(newest.at_ms))
     }
 
     /// Writes the file on this machine; `None` ends the pass.
@@ -64,6 +64,11 @@ impl ProgressStore {
             log::debug!("cannot write {NAME}: {error}");
         }
     }
+}
+
+/// Whether a pass that has paused since then may continue.
+pub(super) fn is_recent(at_ms: UnixMillis) -> bool {
+    UnixMillis::now().0.abs_diff(at_ms.0) <= PASS_PAUSE_MAX_MS
 }
 
 /// Whether the progress is of this archive, and of a state that is still in its history.

@@ -15,6 +15,7 @@ use async_recursion::async_recursion as boxed;
 use eyrie_archive::packs::pack_of;
 use eyrie_archive::verify::{Check, Coverage, PassProgress, Position, file_of};
 use eyrie_archive::{Catalog, Index, StoredPath, names};
+use eyrie_basics::UnixMillis;
 use eyrie_object_storage::bucket::{Bucket, Purpose};
 use futures::StreamExt;
 use tokio::sync::Semaphore;
@@ -22,7 +23,7 @@ use tokio::sync::Semaphore;
 use super::check::{self, CheckResult};
 use super::findings::Findings;
 use super::packs::check_pack;
-use super::progress::{ProgressStore, is_of_history};
+use super::progress::{ProgressStore, is_of_history, is_recent};
 use super::{Options, Report, index_inconsistency, verify_state};
 use crate::limits::{FINDINGS_LISTED_MAX, PACKS_READ_AT_ONCE, PASS_SAVED_EVERY};
 use crate::maintenance::compute;
@@ -58,6 +59,8 @@ struct State {
     queue: Option<Queue>,
     /// A plan was read to its end, so what is left was added since.
     has_caught_up: bool,
+    /// The end of its slice.
+    at_ms: UnixMillis,
 }
 
 /// The rest of a plan.
@@ -100,7 +103,7 @@ impl Pass {
     /// As [`verify`](super::verify). The stored progress stays valid, also if the future is dropped.
     #[boxed(?Send)]
     pub async fn read_slice(&mut self, archive: &Archive, time: Duration, reporter: &Reporter) -> Result<Slice> {
-        let (known, queue, has_caught_up) = match self.state.take() {
+        let (known, queue, has_caught_up) = match self.take_recent_state() {
             Some(state) => (Some(state.progress), state.queue, state.has_caught_up),
             None => (self.store.load(&archive.bucket).await, None, false),
         };
@@ -133,7 +136,8 @@ impl Pass {
 
         // after a finding, the plan may be outdated
         let queue = (files_left > 0 && report.is_none()).then_some(queue);
-        let state = State { progress, queue, has_caught_up: has_caught_up || files_left == 0 };
+        let has_caught_up = has_caught_up || files_left == 0;
+        let state = State { progress, queue, has_caught_up, at_ms: UnixMillis::now() };
         Ok(Slice { report, is_last, failure, bytes, files_left, state })
     }
 
@@ -151,6 +155,11 @@ impl Pass {
     pub async fn discard(&mut self, bucket: &Bucket) {
         self.state = None;
         self.store.save(bucket, None).await;
+    }
+
+    /// An operator may have paused the job for long, while this process went on.
+    fn take_recent_state(&mut self) -> Option<State> {
+        self.state.take().filter(|state| is_recent(state.at_ms))
     }
 
     /// Returns the files that were not found intact.
@@ -269,4 +278,29 @@ async fn examine(
         progress.suspects.extend(suspects);
     }
     Ok(report)
+}
+
+#[cfg(test)]
+mod tests {
+    use eyrie_archive::record::{Opened, Source};
+    use eyrie_archive::{ArchiveId, WriterId};
+
+    use super::*;
+    use crate::limits::PASS_PAUSE_MAX_MS;
+
+    #[test]
+    fn a_pass_in_memory_is_not_continued_after_a_long_pause() {
+        let source = Source { cluster: "00000000000000aa".into(), milvus_roots: Vec::new(), objects: false };
+        let opened = Opened { source, sealed_to: Vec::new(), program: None };
+        let (id, writer) = (ArchiveId::new("archive").unwrap(), WriterId::new("writer").unwrap());
+        let catalog = Catalog::begin(Catalog::open(id, writer, UnixMillis::now(), opened).unwrap()).unwrap();
+
+        for (pause_ms, continues) in [(PASS_PAUSE_MAX_MS / 2, true), (PASS_PAUSE_MAX_MS * 2, false)] {
+            let at_ms = UnixMillis::from_unsigned(UnixMillis::now().unsigned() - pause_ms);
+            let mut pass = Pass::new(PathBuf::new());
+            pass.state =
+                Some(State { progress: PassProgress::begin(&catalog), queue: None, has_caught_up: false, at_ms });
+            assert_eq!(pass.take_recent_state().is_some(), continues, "{pause_ms} ms");
+        }
+    }
 }
