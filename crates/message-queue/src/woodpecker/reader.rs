@@ -156,13 +156,15 @@ impl Cursor {
     async fn resume(self, log: &Log, from: Position, max_bytes: usize) -> Result<Option<Scanned>> {
         let lists = self.listed_at.elapsed() >= limits::WOODPECKER_CHECK_EVERY;
         let listed_at = if lists { Instant::now() } else { self.listed_at };
+        // A read that has stopped before the end has not shown which segments follow.
+        let search = if lists || !self.is_at_end { Search::Listing } else { Search::NextSegment };
 
         let mut scan = Scan::new(log.clone(), from, max_bytes);
         scan.batch.push(self.message.clone());
         scan.next = self.next;
         scan.place = self.place;
         scan.ahead = self.ahead;
-        let end = scan.run(if lists { Search::Listing } else { Search::NextSegment }).await?;
+        let end = scan.run(search).await?;
 
         // This comes last, so that it also covers a loss during the scan.
         let mut is_intact = !scan.is_cut_short && has_block(log, &self.block).await?;

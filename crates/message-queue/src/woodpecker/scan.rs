@@ -69,7 +69,7 @@ pub(super) enum LogEnd {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Search {
     Listing,
-    /// The log was listed seconds ago, so a later segment would be the next one, and not compacted yet.
+    /// A listing has shown the end seconds ago, so a later segment would be the next one, and not compacted yet.
     NextSegment,
 }
 

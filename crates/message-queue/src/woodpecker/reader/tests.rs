@@ -144,6 +144,27 @@ async fn a_log_that_was_emptied_and_continued_does_not_return_the_remembered_mes
     assert!(batch.messages[..] == milvus.messages[5..]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn lost_segments_are_a_gap_and_not_the_end_of_the_log() {
+    for (lost_count, is_next_merged) in [(2, false), (1, true)] {
+        let mut milvus = Milvus::new();
+        milvus.append(3, 100).await;
+        milvus.complete().await;
+        milvus.segment += lost_count;
+        milvus.append(1, 100).await;
+        if is_next_merged {
+            milvus.complete().await;
+            milvus.merge(milvus.segment - 1).await;
+        }
+
+        let mut reader = Reader::new(&milvus.bucket);
+        let before = reader.read(&channel(), &[], BATCH_BYTES).await.unwrap();
+        assert!(before.messages[..] == milvus.messages[..3] && !before.is_at_end);
+        let after = reader.read(&channel(), &milvus.messages[2].id, BATCH_BYTES).await.unwrap();
+        assert!(after.messages[..] == milvus.messages[3..], "{lost_count} lost");
+    }
+}
+
 #[tokio::test]
 async fn a_lookup_downloads_one_block_and_keeps_the_cursor() {
     let mut milvus = Milvus::new();
