@@ -116,7 +116,7 @@ pub(super) async fn check_collections(
         ))),
         connected => connected.map(Ok).map_err(|error| format!("Milvus does not respond: {}", error.what)),
     };
-    let milvus = &retry(began.get(), limit, connect).await??;
+    let milvus = &retry(began, limit, connect).await??;
 
     let checks = collections.iter().map(|collection| async move {
         let shown = RefCell::new(String::new());
@@ -125,7 +125,7 @@ pub(super) async fn check_collections(
                 reporter.info(format!("waiting for {}: {why}", collection.name));
             }
         };
-        let result = retry(began.get(), limit, async || collection.check(milvus).await.inspect_err(show)).await;
+        let result = retry(began, limit, async || collection.check(milvus).await.inspect_err(show)).await;
         if result.is_ok() && began.get().elapsed() < limit {
             began.set(Instant::now());
         }
@@ -145,7 +145,7 @@ pub(super) async fn await_store(config: &Config, revision: Revision, limit: Dura
         let source = connect(config).await.map_err(|error| error.what())?;
         source.pairs_now(b"eyrie/no-such-key", drop).await.map_err(|error| error.what())
     };
-    let found = retry(Instant::now(), limit, read).await?;
+    let found = retry(&Cell::new(Instant::now()), limit, read).await?;
     if found.0 < revision.0 {
         return Err(format!("it is at revision {}, but was restored with {revision}, so it uses other data", found.0));
     }
@@ -191,7 +191,7 @@ pub(super) async fn await_backup(
         let waiting = WrongRows::list(&protection).into_iter().find(WrongRows::is_waiting);
         protection.row_log_problem().or(waiting.map(|wrong| wrong.to_string())).map_or(Ok(()), Err)
     };
-    retry(Instant::now(), limit, check).await
+    retry(&Cell::new(Instant::now()), limit, check).await
 }
 
 /// Makes Milvus flush every collection, and waits until the archive has all earlier writes.
@@ -200,7 +200,7 @@ pub(super) async fn await_backup(
 /// Why it does not.
 #[boxed(?Send)]
 pub(super) async fn archive_rows(config: &Config, root: &str, limit: Duration) -> Result<(), String> {
-    let (began, began_ms) = (Instant::now(), UnixMillis::now());
+    let (began, began_ms) = (&Cell::new(Instant::now()), UnixMillis::now());
     let section = config.milvus.as_ref().ok_or("the agent's configuration has no section `milvus`")?;
     let (client, limit) = (FlushClient::new(section), limit.min(RECOVERY_FLUSH_LIMIT));
     for collection in LiveStore::read(config, root).await.map_err(|error| error.what())?.write_states() {
@@ -232,14 +232,19 @@ pub(super) async fn await_time(
         let has_passed = catalog.current().id == timeline && protection.metadata_until_ms > Some(time) && has_rows;
         if has_passed { Ok(()) } else { Err(format!("the archive ends before {time}")) }
     };
-    retry(Instant::now(), limit, check).await
+    retry(&Cell::new(Instant::now()), limit, check).await
 }
 
-async fn retry<T>(began: Instant, limit: Duration, attempt: impl AsyncFn() -> Result<T, String>) -> Result<T, String> {
+/// Tries until `limit` has passed since `began`, which may advance meanwhile.
+async fn retry<T>(
+    began: &Cell<Instant>,
+    limit: Duration,
+    attempt: impl AsyncFn() -> Result<T, String>,
+) -> Result<T, String> {
     loop {
         let result = tokio::time::timeout(RECOVERY_CALL_LIMIT, attempt()).await;
         match result.unwrap_or_else(|_| Err(format!("no response within {} s", RECOVERY_CALL_LIMIT.as_secs()))) {
-            Err(_) if began.elapsed() < limit => tokio::time::sleep(RECOVERY_POLL).await,
+            Err(_) if began.get().elapsed() < limit => tokio::time::sleep(RECOVERY_POLL).await,
             result => return result,
         }
     }
