@@ -1,5 +1,6 @@
 //! A listing decides whether Milvus's bucket has the archived contents, and never passes another one.
 
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -148,12 +149,32 @@ async fn a_local_file_that_a_power_failure_has_zeroed_is_replaced() {
     let target = Bucket::at(folder.to_str().unwrap()).unwrap();
     restore(&archived.archive, whole(dir.path(), "a", &target)).await.unwrap();
 
-    let path = folder.join(log_name(2));
-    let modified = std::fs::metadata(&path).unwrap().modified().unwrap();
-    std::fs::write(&path, vec![0; 256 << 10]).unwrap();
-    std::fs::File::options().write(true).open(&path).unwrap().set_modified(modified).unwrap();
+    // one has zeros throughout, the other a hole before its end
+    for (number, offset, end) in [(2, 0, vec![0; 256 << 10]), (3, 192 << 10, vec![4; 64 << 10])] {
+        let file = std::fs::File::options().write(true).open(folder.join(log_name(number))).unwrap();
+        let modified = file.metadata().unwrap().modified().unwrap();
+        file.set_len(0).unwrap();
+        file.write_all_at(&end, offset).unwrap();
+        file.set_modified(modified).unwrap();
+    }
 
     let done = restore(&archived.archive, restore_onto(dir.path(), "b", &target, ObjectMode::Restore)).await.unwrap();
-    assert_eq!((done.objects_copied, done.objects_unread), (1, 4));
-    assert!(std::fs::read(&path).unwrap() == vec![3; 256 << 10]);
+    assert_eq!((done.objects_copied, done.objects_unread), (2, 3));
+    assert!(std::fs::read(folder.join(log_name(2))).unwrap() == vec![3; 256 << 10]);
+    assert!(std::fs::read(folder.join(log_name(3))).unwrap() == vec![4; 256 << 10]);
+}
+
+#[tokio::test]
+async fn a_repair_of_objects_alone_reads_those_that_the_listing_would_pass() {
+    let (mut etcd, dir, archive) = (Etcd::start().await, tempfile::tempdir().unwrap(), Bucket::memory());
+    let (milvus, calls) = FaultInjector::over(&bucket_with(logs(12, 100_000)).await);
+    back_up(&mut etcd, 12, &milvus, &archive).await;
+
+    // the second run has the record of the first, as after an interruption
+    for read_count in [12, 0] {
+        calls.restart_count();
+        let request = Request { metadata: None, ..restore_onto(dir.path(), "a", &milvus, ObjectMode::Restore) };
+        restore(&archive, request).await.unwrap();
+        assert_eq!(count_on_logs(&calls, Action::Read), read_count);
+    }
 }
