@@ -42,20 +42,20 @@ async fn an_idle_log_costs_less_than_one_read_a_second_and_shows_its_next_block(
         milvus.append(blocks, 100).await;
         milvus.append(1, 100_000).await;
         let mut follower = Follower::new(&milvus, Vec::new());
-        follower.poll().await;
+        follower.poll(&milvus).await;
 
         follower.requests.restart_count();
         let began = Instant::now();
         while began.elapsed() < Duration::from_secs(3600) {
             tokio::time::sleep(ROUND).await;
-            follower.poll().await;
+            follower.poll(&milvus).await;
         }
         let listings = follower.requests.log().iter().filter(|call| call.action == Action::List).count();
         let cost = follower.requests.calls() + listings * 23 / 2;
         assert!(cost <= 3600, "{cost} reads in an hour");
 
         milvus.append(1, 100).await;
-        follower.poll().await;
+        follower.poll(&milvus).await;
         assert!(follower.messages == milvus.messages);
     }
 }
@@ -73,7 +73,7 @@ async fn each_byte_is_read_once_across_rolls_merges_and_restarts() {
                 _ => {}
             }
             tokio::time::sleep(ROUND).await;
-            follower.poll().await;
+            follower.poll(&milvus).await;
             if round % 12 == 5 {
                 milvus.merge(milvus.segment - 1).await;
             }
@@ -89,7 +89,7 @@ async fn each_byte_is_read_once_after_a_pause_and_several_blocks_at_a_time() {
         let mut milvus = Milvus::new();
         milvus.append(5, 2_000).await;
         let mut running = Follower::new(&milvus, Vec::new());
-        running.poll().await;
+        running.poll(&milvus).await;
         let restarted = Follower::new(&milvus, milvus.messages.clone());
 
         for _ in 0..segments {
@@ -102,7 +102,7 @@ async fn each_byte_is_read_once_after_a_pause_and_several_blocks_at_a_time() {
         for mut follower in [running, restarted] {
             follower.requests.delay_transfers(Duration::from_millis(1));
             let began = Instant::now();
-            follower.poll().await;
+            follower.poll(&milvus).await;
 
             assert!(follower.messages == milvus.messages);
             assert!(follower.bytes() * 10 <= milvus.written_bytes * 12, "{} bytes", follower.bytes());
@@ -117,7 +117,7 @@ async fn an_idle_log_that_is_lost_or_replaced_is_noticed_within_ten_seconds() {
         let mut milvus = Milvus::new();
         milvus.append(5, 100).await;
         let mut follower = Follower::new(&milvus, Vec::new());
-        follower.poll().await;
+        follower.poll(&milvus).await;
 
         // its blocks have the same IDs and lengths, but other content
         milvus.delete(0, 0..5).await;
@@ -136,7 +136,7 @@ async fn a_log_that_was_emptied_and_continued_does_not_return_the_remembered_mes
     let mut milvus = Milvus::new();
     milvus.append(5, 100).await;
     let mut follower = Follower::new(&milvus, Vec::new());
-    follower.poll().await;
+    follower.poll(&milvus).await;
 
     milvus.delete(0, 0..5).await;
     milvus.append(1, 100).await;
@@ -170,7 +170,7 @@ async fn a_lookup_downloads_one_block_and_keeps_the_cursor() {
     let mut milvus = Milvus::new();
     milvus.append(130, 5_000).await;
     let mut follower = Follower::new(&milvus, Vec::new());
-    follower.poll().await;
+    follower.poll(&milvus).await;
 
     for message in &milvus.messages {
         let before = follower.bytes();
@@ -258,14 +258,14 @@ impl Follower {
         Self { reader: Reader::new(&bucket.with_meter(bytes.clone())), requests, bytes, messages }
     }
 
-    /// Reads to the end. No test completes a segment while the log is idle, so the keys would confirm each idle read.
-    async fn poll(&mut self) {
+    /// Reads to the end. An idle read counts only while its segment is the active one, as the keys would tell.
+    async fn poll(&mut self, milvus: &Milvus) {
         loop {
             let last = self.messages.pop();
             let from = last.as_ref().map(|last| last.id.clone()).unwrap_or_default();
             let batch = match self.reader.read_idle(&channel(), &from).await.unwrap() {
-                Some(idle) => idle.batch,
-                None => self.reader.read(&channel(), &from, BATCH_BYTES).await.unwrap(),
+                Some(idle) if idle.segment == milvus.segment => idle.batch,
+                _ => self.reader.read(&channel(), &from, BATCH_BYTES).await.unwrap(),
             };
             assert!(last.is_none() || batch.messages.first() == last.as_ref(), "a gap");
 
