@@ -486,9 +486,9 @@ pub const ROWS_RETRY_PAUSE: Duration = Duration::from_secs(1);
 pub const ROWS_BATCH_LEN: usize = 2 << 20;
 /// A part of the row log is closed at this size. It is in memory three times while it is stored.
 pub const ROWS_PART_LEN: usize = 8 << 20;
-/// Bytes of the row log that a rebuild reads before it writes their messages together: about one block of Woodpecker
-/// for each of a bucket's calls. They are in memory twice.
-pub(crate) const ROWS_REBUILD_BATCH_LEN: usize = 16 << 20;
+/// Bytes of the row log that a rebuild reads before it writes their messages together: several blocks of Woodpecker.
+/// They are in memory several times, and `open` must stay within 256 MB.
+pub(crate) const ROWS_REBUILD_BATCH_LEN: usize = 8 << 20;
 /// What a message counts there beside its payload, so that a batch of time ticks is bounded too.
 pub(crate) const ROWS_MESSAGE_OVERHEAD_LEN: usize = 1024;
 /// Largest part that is decoded: a message is never split, and Milvus limits a request to 512 MiB.
