@@ -51,7 +51,10 @@ fn heavy_calls_have_the_results_of_another_server_with_a_restore() -> Result<()>
     let (mut world, _) = recorded_with_large_objects()?;
     let other = world.s3(&["a-bucket"])?;
     world.run(&format!("take --recipient {}", world.keygen()?))?;
-    world.run("restore --identity key --objects-only --to-bucket s3://a-bucket")?;
+    // The other server must have Milvus's objects alone, without the records of the restore.
+    world.run("restore --identity key --objects-only --to-bucket ./restored")?;
+    std::fs::remove_dir_all(world.path("restored/eyrie-restored"))?;
+    world.run("eyrie mirror ./restored s3://a-bucket/files")?;
     let expected = ask(&world, "calls", &other.endpoint())?;
     has_all(&expected, &["412 PreconditionFailed", "404 NoSuchKey", "416 InvalidRange", "400 EntityTooSmall"])?;
     let before = (files(&world.path("archive"))?, files(&world.path("objects"))?);
