@@ -79,9 +79,7 @@ impl<'p> Planner<'p> {
         self.warn_of_hidden_deletes(&read.keys, &found, rows.as_ref());
         self.warn_of_smaller_replay(replay_keys.as_ref());
         let (keys, mut changes) = self.change_keys(read.keys, removals, &found, &mut objects, replay_keys.as_ref())?;
-        if let Some(rows) = &rows {
-            rows::deduct_replayed(rows, &mut changes, &mut rpo);
-        }
+        rows::deduct_replayed(rows.as_ref(), &mut changes, &mut rpo);
         let queue_to_move = self.choose_queue_to_move(rows.as_ref(), &found, &mut step_context).await?;
 
         let not_restored = self.list_losses(&objects, &left_out, &changes, &mut rpo, &step_context);

@@ -184,7 +184,8 @@ pub(super) fn describe(rows: &PreparedRows, found: &[MilvusInstance]) -> Option<
 }
 
 /// Removes what the replay brings back from the losses.
-pub(super) fn deduct_replayed(rows: &PreparedRows, changes: &mut [TransformReport], rpo: &mut Rpo) {
+pub(super) fn deduct_replayed(rows: Option<&PreparedRows>, changes: &mut [TransformReport], rpo: &mut Rpo) {
+    let Some(rows) = rows else { return };
     for report in changes.iter_mut().filter(|report| report.from_root == rows.keys.root) {
         report.lost.retain(|window| !rows.has(window.collection_id));
         report.queue_kept = false;
