@@ -469,13 +469,13 @@ pub const FULL_LISTING_PAUSE_FACTOR: u32 = 4;
 pub const ROWS_READ_EVERY: Duration = Duration::from_millis(200);
 /// The same for a Woodpecker service, where each channel takes a request to etcd and several to its servers.
 pub const ROWS_SERVICE_READ_EVERY: Duration = Duration::from_secs(1);
-/// The same for a Woodpecker in the bucket, where requests cost money. A channel without writes takes one in each round
-/// and a few checks, and must stay below one a second.
+/// The same for a Woodpecker in the bucket, where requests cost money, while all channels have messages.
 pub const ROWS_BUCKET_READ_EVERY: Duration = Duration::from_millis(1250);
-/// The same once no channel has had a message for [`ROWS_IDLE_AFTER`]. The next write must be archived within 3 s.
+/// The same while no channel has messages. Each takes one request in a round, and a second in every third round. It must
+/// stay below one request a second, and the next write must be archived within 3 s.
 pub const ROWS_BUCKET_IDLE_READ_EVERY: Duration = Duration::from_millis(1500);
-/// See [`ROWS_BUCKET_IDLE_READ_EVERY`].
-pub const ROWS_IDLE_AFTER: Duration = Duration::from_secs(10);
+/// The same while only some channels have messages. The others take two requests in each round.
+pub const ROWS_BUCKET_MIXED_READ_EVERY: Duration = Duration::from_millis(2100);
 /// The last messages of a log of Woodpecker that checkpoints are compared with. An older one is downloaded again.
 pub const ROWS_RECENT_MESSAGES: usize = 2048;
 /// How long a round of Woodpecker waits for the change log to reach its revision. Otherwise it counts a round later.

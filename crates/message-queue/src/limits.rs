@@ -57,9 +57,8 @@ pub(crate) const PULSAR_PRODUCER_LINGERS: Duration = Duration::from_secs(10);
 /// Compressed bytes per fetch. They are decompressed at once, so this bounds memory; a larger batch arrives alone.
 pub(crate) const KAFKA_FETCH_BYTES: i32 = 512 << 10;
 
-/// How often a reader of Woodpecker checks that an idle log still has its last message, and lists a log that grows. A
-/// listing costs 12 times as much as a read.
-pub(crate) const WOODPECKER_CHECK_EVERY: Duration = Duration::from_secs(10);
+/// How often a reader of Woodpecker lists a log that grows. A listing costs 12 times as much as a read.
+pub(crate) const WOODPECKER_LISTING_EVERY: Duration = Duration::from_secs(10);
 
 /// How often it lists an idle log. That finds only what contradicts Woodpecker's keys, and holes before the last block.
 pub(crate) const WOODPECKER_IDLE_LISTING_EVERY: Duration = Duration::from_secs(600);

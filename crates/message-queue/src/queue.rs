@@ -46,16 +46,26 @@ pub trait QueueReader: Send {
         Ok(self.read(channel, from, 1).await?.messages.into_iter().next())
     }
 
-    /// Repeats a read that has reached the end of a Woodpecker in the bucket at the message `from`, mostly with one
+    /// Repeats a read that has reached the end of a Woodpecker in the bucket at the message `from`, with one
     /// request. `None` if a read is needed, and for other queues.
     ///
     /// The batch counts only if Woodpecker's keys show *afterwards* that [`IdleChannel::segment`] is not completed and
-    /// that no later segment exists. Otherwise the caller must read.
+    /// that no later segment exists. Otherwise the caller must read. A deleted log looks idle too: only
+    /// [`QueueReader::confirm_idle`] proves that nothing was written.
     ///
     /// # Errors
     /// As [`QueueReader::read`].
     async fn read_idle(&mut self, _channel: &Channel, _from: &[u8]) -> Result<Option<IdleChannel>> {
         Ok(None)
+    }
+
+    /// After [`QueueReader::read_idle`]: whether the log still has the block of its last message. Otherwise the caller
+    /// must read.
+    ///
+    /// # Errors
+    /// As [`QueueReader::read`].
+    async fn confirm_idle(&mut self, _channel: &Channel) -> Result<bool> {
+        Ok(false)
     }
 
     /// The messages with the lowest and the highest of these IDs, if the queue has them and shows without reading the

@@ -102,6 +102,29 @@ fn heavy_a_restore_of_objects_notices_that_the_log_was_lost_with_the_bucket() ->
 }
 
 #[test]
+fn heavy_the_row_log_ends_before_its_queue_was_deleted() -> Result<()> {
+    let (mut scene, _peer) = Scene::start("v0.1.29", false)?;
+    scene.start_backup()?;
+    scene.wait_until_protected()?;
+
+    // to the backup, a write and the deletion of its log between two rounds look like the deletion alone
+    let minio = scene.minio.as_ref().context("a MinIO")?;
+    for block in minio.etags("a-bucket")?.keys().filter(|key| key.ends_with(".blk")) {
+        minio.request("DELETE", &format!("a-bucket/{block}"), &[])?;
+    }
+    let deleted_ms = now_ms()?;
+
+    let read_state = || -> Result<Value> {
+        let (_, check) = scene.machine.try_run("eyrie backup check --config eyrie.yaml -w json 2>/dev/null")?;
+        Ok(serde_json::from_str::<Value>(&check)?["row_log"].take())
+    };
+    scene.machine.poll("the loss is noticed", || Ok(read_state()?["gap"].is_object()))?;
+    let state = read_state()?;
+    ensure!(state["until_ms"].as_u64().is_some_and(|until_ms| until_ms <= deleted_ms), "{deleted_ms}: {state}");
+    Ok(())
+}
+
+#[test]
 fn heavy_a_woodpecker_service_whose_servers_do_not_respond_is_not_taken_for_protected() -> Result<()> {
     let (scene, _peer) = Scene::start("v0.1.29", false)?;
     // nothing listens there in the machine's own network

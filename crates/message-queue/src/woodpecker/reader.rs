@@ -36,9 +36,8 @@ struct Cursor {
     place: Place,
     ahead: ReadAhead,
     is_at_end: bool,
-    /// When the log was last listed, and when it last had the message.
+    /// When the log was last listed.
     listed_at: Instant,
-    checked_at: Instant,
 }
 
 /// A scan that has ended.
@@ -115,7 +114,7 @@ impl QueueReader for Reader {
     async fn read_idle(&mut self, channel: &Channel, from: &[u8]) -> Result<Option<IdleChannel>> {
         let from = Position::from_id(from)?.id();
         let Some(id) = find_stored_log(channel) else { return Ok(None) };
-        let Some(cursor) = self.cursors.get_mut(&id) else { return Ok(None) };
+        let Some(cursor) = self.cursors.get(&id) else { return Ok(None) };
         let Place::Block(number) = cursor.place else { return Ok(None) };
         let is_recent = cursor.listed_at.elapsed() < limits::WOODPECKER_IDLE_LISTING_EVERY;
         if cursor.message.id != from || !cursor.is_at_end || !is_recent {
@@ -127,16 +126,17 @@ impl QueueReader for Reader {
         if log.find_size(segment, &block_name(number)).await?.is_some() {
             return Ok(None);
         }
-        if cursor.checked_at.elapsed() >= limits::WOODPECKER_CHECK_EVERY {
-            if !has_block(&log, &cursor.block).await? {
-                return Ok(None);
-            }
-            cursor.checked_at = Instant::now();
-        }
 
         let mut batch = BatchBuilder::new(from, 0);
         batch.push(cursor.message.clone());
         Ok(Some(IdleChannel { batch: batch.finish_at_end(), segment }))
+    }
+
+    async fn confirm_idle(&mut self, channel: &Channel) -> Result<bool> {
+        let Some((id, cursor)) = find_stored_log(channel).and_then(|id| self.cursors.get_key_value(&id)) else {
+            return Ok(false);
+        };
+        has_block(&Log::new(&self.bucket, *id)?, &cursor.block).await
     }
 
     async fn read_outermost(&mut self, channel: &Channel, ids: &[Vec<u8>]) -> Result<Option<Vec<Message>>> {
@@ -154,7 +154,7 @@ impl QueueReader for Reader {
 impl Cursor {
     /// Reads on. `None` if the log no longer has the message.
     async fn resume(self, log: &Log, from: Position, max_bytes: usize) -> Result<Option<Scanned>> {
-        let lists = self.listed_at.elapsed() >= limits::WOODPECKER_CHECK_EVERY;
+        let lists = self.listed_at.elapsed() >= limits::WOODPECKER_LISTING_EVERY;
         let listed_at = if lists { Instant::now() } else { self.listed_at };
         // A read that has stopped before the end has not shown which segments follow.
         let search = if lists || !self.is_at_end { Search::Listing } else { Search::NextSegment };
@@ -198,7 +198,6 @@ impl Scanned {
             ahead,
             is_at_end,
             listed_at,
-            checked_at: Instant::now(),
         });
         (if is_at_end { batch.finish_at_end() } else { batch.finish_early() }, cursor)
     }

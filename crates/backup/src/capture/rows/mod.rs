@@ -11,10 +11,12 @@ mod claims;
 mod empty_channels;
 mod flushes;
 mod identity;
+mod idle;
 mod keys;
 mod locate;
 mod part;
 mod readers;
+mod reading;
 mod rescue;
 mod retention;
 mod seen_rows;
@@ -37,18 +39,18 @@ use tokio::sync::{mpsc, watch};
 use self::channels::{EarlierLogs, find_read_id, list_ends};
 pub(super) use self::identity::Probe;
 pub(crate) use self::identity::{has_checkpoints, list_used_channels};
+use self::idle::Activity;
 pub(super) use self::keys::read_positions;
 pub use self::locate::apply_queue_switch;
 pub(crate) use self::locate::locate_queue;
-use self::readers::poll;
 pub(crate) use self::rescue::{Rescue, RescuedRows};
 pub use self::retention::QueueRetention;
 pub(super) use self::state::earliest_id;
 use self::state::{LogState, Round};
 use crate::capture::snapshot::BackupJob;
 use crate::limits::{
-    ROWS_CHANGES_WAIT, ROWS_CHANNELS_AT_ONCE, ROWS_CHECKPOINTS_EVERY, ROWS_CLOCK_LIMIT, ROWS_FAILING_MAX,
-    ROWS_IDLE_MARK_EVERY, ROWS_PART_LEN, ROWS_READ_EVERY, ROWS_RETRY_PAUSE, ROWS_STALLED_MAX,
+    ROWS_CHANGES_WAIT, ROWS_CHECKPOINTS_EVERY, ROWS_CLOCK_LIMIT, ROWS_FAILING_MAX, ROWS_IDLE_MARK_EVERY,
+    ROWS_READ_EVERY, ROWS_RETRY_PAUSE, ROWS_STALLED_MAX,
 };
 use crate::repository::rows::{self, millis_of};
 use crate::source::Source;
@@ -98,8 +100,10 @@ pub(super) struct Follower {
     idle_mark_every: Duration,
     /// The time between two rounds.
     interval: Duration,
-    /// When a channel last had a new message.
-    advanced_at: Instant,
+    /// That of the last round.
+    activity: Activity,
+    /// When a round last had no idle channel that was not confirmed.
+    confirmed_at: Instant,
 
     located: BTreeMap<QueueKind, QueueConfig>,
     readers: BTreeMap<(QueueKind, String), Box<dyn QueueReader>>,
@@ -226,7 +230,8 @@ impl Follower {
             awaited_ms,
             idle_mark_every: if is_brief { ROWS_READ_EVERY } else { ROWS_IDLE_MARK_EVERY },
             interval: ROWS_READ_EVERY,
-            advanced_at: Instant::now(),
+            activity: Activity::default(),
+            confirmed_at: Instant::now(),
             located: BTreeMap::new(),
             readers: BTreeMap::new(),
             searched: BTreeMap::new(),
@@ -271,7 +276,8 @@ impl Follower {
         self.follow_new_channels().await?;
 
         let responding = round.map(|_| self.backup.source.clone());
-        self.read_channels(responding.as_ref()).await?;
+        let is_confirmed = self.read_channels(responding.as_ref()).await?;
+        let round = round.filter(|_| is_confirmed);
         if self.follow_switches().await? {
             // the new queue is not read to its end yet
             return Ok(());
@@ -297,33 +303,6 @@ impl Follower {
             }
         }
         checked
-    }
-
-    /// Reads each channel to its end, or to the announcement of a switch. `source` is absent while it does not respond.
-    async fn read_channels(&mut self, source: Option<&Source>) -> Result<(), Failure> {
-        let Some(log) = &mut self.log else { return Ok(()) };
-        log.announced.clear();
-        let shares_files = log.mark.channels.iter().any(|mark| log.kind_of(mark).shares_files());
-        let at_once = if shares_files { 1 } else { ROWS_CHANNELS_AT_ONCE };
-
-        // a reader keeps what it has read ahead until it reaches the end, so only one group is under way
-        let all: Vec<usize> = (0..log.mark.channels.len()).collect();
-        for group in all.chunks(ROWS_CHANNELS_AT_ONCE) {
-            let mut unread = group.to_vec();
-            while !unread.is_empty() {
-                for indexes in std::mem::take(&mut unread).chunks(at_once) {
-                    unread.extend(self.read_batches(indexes, source).await?);
-                }
-            }
-        }
-
-        if self.log.as_ref().is_some_and(|log| log.has_unreadable) {
-            self.warn_once(
-                "Milvus's queue has messages that this release cannot decode. They are archived, but a restore \
-                            leaves them out; upgrade Eyrie",
-            );
-        }
-        Ok(())
     }
 
     async fn compare_with_milvus(&mut self) -> Result<(), Failure> {
@@ -367,44 +346,6 @@ impl Follower {
         let _ = tokio::time::timeout(ROWS_CLOCK_LIMIT, caught_up).await;
         let clock_ms = UnixMillis((clock_ns / 1_000_000).cast_signed());
         Some(Round { began_ms, revision, clock_ms, channels_at: revisions.0, checkpoint_ms })
-    }
-
-    /// Reads on in these channels. Returns those that are not at their end.
-    async fn read_batches(&mut self, indexes: &[usize], source: Option<&Source>) -> Result<Vec<usize>, Failure> {
-        let Some(log) = &self.log else { return Ok(Vec::new()) };
-        let marks = indexes.iter().map(|index| &log.mark.channels[*index]);
-        let marks: Vec<_> = marks.map(|mark| (mark.clone(), log.kind_of(mark))).collect();
-        let mut reads = Vec::new();
-        for (mark, kind) in &marks {
-            let channel = self.channel(&mark.name);
-            let mut reader = self.take_reader(&mark.name, *kind)?;
-            let prefix = self.positions.as_ref().and_then(|positions| positions.keys.segment_prefix(&mark.name));
-            let keys = source.zip(prefix.map(str::to_owned));
-            reads.push(async move { (poll(&mut *reader, &channel, mark, keys).await, reader) });
-        }
-
-        let mut unread = Vec::new();
-        let batches = futures::future::join_all(reads).await;
-        for ((index, (mark, kind)), (batch, reader)) in indexes.iter().zip(&marks).zip(batches) {
-            self.keep_reader(&mark.name, *kind, reader);
-            let Some(batch) = batch? else { continue };
-            if batch.messages.len() > 1 {
-                self.advanced_at = Instant::now();
-            }
-            let Some(log) = &mut self.log else { break };
-            if batch.lacks_beginning || log.take(*index, batch.messages).is_err() {
-                return Err(Failure::lost_after(mark));
-            }
-
-            unread.extend((!batch.is_at_end && !log.announced.contains_key(&mark.name)).then_some(*index));
-            if log.pending_len() >= ROWS_PART_LEN {
-                self.cut().await.map_err(Failure::Fatal)?;
-            }
-            if let Some(warning) = batch.warning {
-                self.warn_once(&warning);
-            }
-        }
-        Ok(unread)
     }
 
     fn warn_once(&mut self, warning: &str) {

@@ -7,30 +7,22 @@ use eyrie_message_queue::{Batch, Channel, Queue, QueueConfig, QueueReader};
 use eyrie_milvus::QueueKind;
 
 use super::identity::Probe;
-use super::keys::is_next_segment;
 use super::{Failure, Follower, locate_queue};
-use crate::limits::{
-    ROWS_BATCH_LEN, ROWS_BUCKET_IDLE_READ_EVERY, ROWS_BUCKET_READ_EVERY, ROWS_CLOCK_LIMIT, ROWS_IDLE_AFTER,
-    ROWS_READ_EVERY, ROWS_SERVICE_READ_EVERY,
-};
+use crate::limits::{ROWS_BATCH_LEN, ROWS_READ_EVERY, ROWS_SERVICE_READ_EVERY};
 use crate::objects::milvus::MilvusBucket;
-use crate::source::Source;
 use crate::{Error, ErrorKind};
 
 impl Follower {
-    /// The time from the beginning of one round to that of the next. Every round reads all channels, so it claims no
-    /// time at which it has not looked at one.
+    /// The time from the beginning of one round to that of the next.
     pub(super) fn choose_interval(&self) -> Duration {
         let Some(positions) = &self.positions else { return ROWS_READ_EVERY };
         let is_in_bucket = self.located.get(&positions.kind) == Some(&QueueConfig::Woodpecker);
         if positions.is_in_service() {
             ROWS_SERVICE_READ_EVERY
-        } else if !is_in_bucket {
-            ROWS_READ_EVERY
-        } else if self.advanced_at.elapsed() < ROWS_IDLE_AFTER {
-            ROWS_BUCKET_READ_EVERY
+        } else if is_in_bucket {
+            self.activity.choose_interval()
         } else {
-            ROWS_BUCKET_IDLE_READ_EVERY
+            ROWS_READ_EVERY
         }
     }
 
@@ -76,25 +68,6 @@ impl Follower {
                     collections";
         Failure::Queue(Error::new(ErrorKind::SourceConfig, format!("the queue {queue} {what}")).advise(next))
     }
-}
-
-/// Like [`read_on`], but cheaper for an idle Woodpecker in the bucket, if the source shows that it has no new segment.
-/// `keys` are that source, and the prefix of the keys of the channel's segments.
-pub(super) async fn poll(
-    reader: &mut dyn QueueReader,
-    channel: &Channel,
-    mark: &ChannelMark,
-    keys: Option<(&Source, String)>,
-) -> eyrie_message_queue::Result<Option<Batch>> {
-    if let Some((source, prefix)) = keys
-        && let Some(idle) = reader.read_idle(channel, &mark.id).await?
-    {
-        let checked = tokio::time::timeout(ROWS_CLOCK_LIMIT, is_next_segment(source, &prefix, idle.segment)).await;
-        if matches!(checked, Ok(Ok(true))) {
-            return Ok(Some(idle.batch));
-        }
-    }
-    read_on(reader, channel, mark).await
 }
 
 /// Reads from a mark on. `None` if the queue withholds the last message that was read, but shows that none follows.

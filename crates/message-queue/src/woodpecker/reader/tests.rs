@@ -16,6 +16,8 @@ use super::*;
 const FORMAT: WoodpeckerFormat = WoodpeckerFormat::V6;
 /// The shortest time between two rounds of the backup.
 const ROUND: Duration = Duration::from_millis(1250);
+/// That of an idle Milvus. Every third round confirms the channels.
+const IDLE_ROUND: Duration = Duration::from_millis(1500);
 const BATCH_BYTES: usize = 64 << 10;
 
 /// The log 1, with one message in each block.
@@ -47,8 +49,11 @@ async fn an_idle_log_costs_less_than_one_read_a_second_and_shows_its_next_block(
         follower.requests.restart_count();
         let began = Instant::now();
         while began.elapsed() < Duration::from_secs(3600) {
-            tokio::time::sleep(ROUND).await;
-            follower.poll(&milvus).await;
+            for _ in 0..3 {
+                tokio::time::sleep(IDLE_ROUND).await;
+                follower.poll(&milvus).await;
+            }
+            assert!(follower.reader.confirm_idle(&channel()).await.unwrap());
         }
         let listings = follower.requests.log().iter().filter(|call| call.action == Action::List).count();
         let cost = follower.requests.calls() + listings * 23 / 2;
@@ -112,21 +117,22 @@ async fn each_byte_is_read_once_after_a_pause_and_several_blocks_at_a_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_idle_log_that_is_lost_or_replaced_is_noticed_within_ten_seconds() {
+async fn an_idle_log_that_is_lost_or_replaced_is_not_confirmed() {
     for replacement in [0, 4, 5] {
         let mut milvus = Milvus::new();
         milvus.append(5, 100).await;
         let mut follower = Follower::new(&milvus, Vec::new());
         follower.poll(&milvus).await;
 
+        assert!(follower.reader.confirm_idle(&channel()).await.unwrap());
+
         // its blocks have the same IDs and lengths, but other content
         milvus.delete(0, 0..5).await;
         let mut other = Milvus { bucket: milvus.bucket.clone(), written_bytes: 1, ..Milvus::new() };
         other.append(replacement, 100).await;
 
-        tokio::time::sleep(Duration::from_secs(10)).await;
         let last = &milvus.messages[4];
-        assert_eq!(follower.reader.read_idle(&channel(), &last.id).await.unwrap(), None);
+        assert!(!follower.reader.confirm_idle(&channel()).await.unwrap());
         assert_ne!(follower.reader.read(&channel(), &last.id, 1).await.unwrap().messages.first(), Some(last));
     }
 }
