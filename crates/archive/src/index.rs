@@ -29,7 +29,7 @@ pub use self::table::{Index, apply_line};
 use crate::{
     Error, ErrorKind,
     hash::{FileHash, HashKind},
-    ids::{LivedMillis, Revision, SourcePath, TimelineId},
+    ids::{LivedMillis, Revision, Sha256, SourcePath, TimelineId},
     limits::{FIRST_INDEX_FORMAT, INDEX_FORMAT, VERSIONED_INDEX_FORMAT},
     names::{self, Version},
     record::Stored,
@@ -45,6 +45,9 @@ pub struct Entry {
     /// Hash of its content at the source.
     #[serde(flatten)]
     pub hash: FileHash,
+    /// SHA-256 of the same, beside a BLAKE3; see [`Entry::sha256`]. No content is verified with it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub content_sha256: Option<Sha256>,
     /// CRC-32C of the same, for earlier releases. Absent for small objects, beside a BLAKE3, and from some writers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub crc32c: Option<u32>,
@@ -287,6 +290,14 @@ impl ReferencedRange {
 }
 
 impl Entry {
+    /// The SHA-256 of its content, if the writer has recorded one.
+    pub fn sha256(&self) -> Option<Sha256> {
+        match self.hash {
+            FileHash::Sha256(sha256) => Some(sha256),
+            FileHash::Blake3(_) => self.content_sha256,
+        }
+    }
+
     /// Whether a revision references this content. A name can have other bytes at another time.
     pub fn is_used_at(&self, timeline: TimelineId, revision: Revision) -> bool {
         self.uses.iter().any(|range| range.meets(timeline, revision, revision))

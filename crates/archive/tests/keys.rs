@@ -123,6 +123,7 @@ fn write_one_file_per_period(periods: [&str; 4]) -> (Archive, Index) {
         source,
         len: 1,
         hash: sha256.into(),
+        content_sha256: None,
         crc32c: None,
         blocks: None,
         stored: file,

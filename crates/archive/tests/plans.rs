@@ -33,6 +33,7 @@ fn entry(source: &str, len: u64, uses: &[(i64, Option<i64>)]) -> Entry {
         hash: hash(source.as_str()).into(),
         source,
         len,
+        content_sha256: None,
         crc32c: None,
         blocks: None,
         stored,
@@ -265,6 +266,18 @@ fn a_blake3_is_stored_under_its_own_name_and_raises_the_format_of_its_index_file
         assert_eq!(text.matches(&format!("\"blake3\":\"{hash}\"")).count(), count, "{text}");
         assert_eq!(text.matches("\"sha256\"").count(), 2, "{text}");
         assert_eq!(decode_piece(text.as_bytes()).unwrap(), lines);
+    }
+}
+
+#[test]
+fn a_sha256_beside_a_blake3_is_optional_and_survives_a_merge() {
+    for content_sha256 in [None, Some(hash("content"))] {
+        let blake3 = eyrie_archive::HashKind::Blake3.of(b"content");
+        let written = Entry { hash: blake3, content_sha256, ..entry("files/a", 7, &[]) };
+        assert_eq!(written.sha256(), content_sha256);
+
+        let merged = index(std::slice::from_ref(&written)).merged();
+        assert_eq!(decode_piece(&merged).unwrap(), [Line::Mirrored(written)]);
     }
 }
 

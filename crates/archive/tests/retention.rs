@@ -171,6 +171,7 @@ fn a_list_computed_for_other_revisions_frees_nothing() {
         source,
         len: 1,
         hash: hash("a").into(),
+        content_sha256: None,
         crc32c: None,
         blocks: None,
         stored,

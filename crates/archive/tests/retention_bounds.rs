@@ -289,6 +289,7 @@ fn object(revision: i64) -> Entry {
         source,
         len: 1,
         hash: hash("a").into(),
+        content_sha256: None,
         crc32c: None,
         blocks: None,
         stored,

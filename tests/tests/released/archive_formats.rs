@@ -125,7 +125,7 @@ fn objects_with_hashes_of_both_kinds_are_verified_repaired_and_restored() -> Res
         milvus.backup_ok("migrate")?;
         flush_large(&milvus, 2)?;
         milvus.backup_ok("take")?;
-        ensure!(count_hashes(&milvus, point)? == [2, 2]);
+        ensure!(count_hashes(&milvus, point)? == [4, 2]);
         milvus.backup_ok("verify --read-data")?;
         restore(&milvus, point, &[1, 2])?;
 
@@ -143,8 +143,26 @@ fn objects_with_hashes_of_both_kinds_are_verified_repaired_and_restored() -> Res
 
         milvus.backup("verify --read-data --repair")?;
         milvus.backup_ok("verify --read-data")?;
-        ensure!(count_hashes(&milvus, point)? == [2, 2]);
+        ensure!(count_hashes(&milvus, point)? == [4, 2]);
         restore(&milvus, point, &[1, 2])?;
+    }
+    Ok(())
+}
+
+#[test]
+fn ls_prints_what_sha256sum_gives_for_large_objects_of_a_new_encrypted_archive() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    milvus.configure(&format!("recipients: [{}]", keygen(&milvus)?))?;
+    flush_large(&milvus, 1)?;
+    milvus.backup_ok("take")?;
+
+    let listed = milvus.backup_ok("ls -w json --identity key --at latest")?;
+    let events: Vec<Value> = listed.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
+    for name in [log_name(1, 1000), log_name(1, 1001)] {
+        let event = events.iter().find(|event| event["name"] == name).with_context(|| format!("{name}: {listed}"))?;
+        let printed = Command::new("sha256sum").arg(milvus.path("bucket").join(&name)).output()?.stdout;
+        let sha256 = std::str::from_utf8(&printed)?.get(..64).context("sha256sum printed no hash")?;
+        ensure!(event["sha256"] == sha256 && event["blake3"].is_string(), "{event}");
     }
     Ok(())
 }

@@ -170,6 +170,7 @@ impl RandomHistory {
                 source,
                 len: 7,
                 hash: hash("7").into(),
+                content_sha256: None,
                 crc32c: None,
                 blocks: None,
                 stored,

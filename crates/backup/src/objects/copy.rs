@@ -7,7 +7,7 @@ use bytes::Bytes;
 use eyrie_archive::index::{Blocks, Proof};
 use eyrie_archive::names::{self, Encoding, Nonce, PackId, Packed, Version};
 use eyrie_archive::record::Stored;
-use eyrie_archive::{Entry, FileHash, HashKind, LivedMillis, ReferencedRange, SourcePath, StoredPath};
+use eyrie_archive::{Entry, FileHash, HashKind, LivedMillis, ReferencedRange, Sha256, SourcePath, StoredPath};
 use eyrie_milvus::file_ends::{END_LEN, FileEnd, is_zeroed, parse_log_path};
 use eyrie_milvus::rebuild::is_derived;
 use eyrie_object_storage as storage;
@@ -30,6 +30,7 @@ pub(super) struct Copied {
     pub(super) source: SourcePath,
     pub(super) len: u64,
     pub(super) hash: FileHash,
+    content_sha256: Option<Sha256>,
     crc32c: Option<u32>,
     blocks: Option<Blocks>,
     pub(super) stored: Stored,
@@ -39,8 +40,9 @@ pub(super) struct Copied {
 impl Copied {
     /// An object whose `content` was hashed with a function of this kind.
     fn new(source: SourcePath, kind: HashKind, content: Written, stored: Stored) -> Self {
-        let Written { len, hash, crc32c, blocks } = content;
-        Self { source, len, hash: FileHash::new(kind, hash), crc32c, blocks, stored, proof: None }
+        let Written { len, hash, sha256, crc32c, blocks } = content;
+        let content_sha256 = sha256.map(Sha256);
+        Self { source, len, hash: FileHash::new(kind, hash), content_sha256, crc32c, blocks, stored, proof: None }
     }
 
     /// The same, if it is stored as it is under `path`.
@@ -50,8 +52,8 @@ impl Copied {
     }
 
     /// The object of an index entry.
-    pub(super) fn of(Entry { source, len, hash, crc32c, blocks, stored, proof, .. }: Entry) -> Self {
-        Self { source, len, hash, crc32c, blocks, stored, proof }
+    pub(super) fn of(Entry { source, len, hash, content_sha256, crc32c, blocks, stored, proof, .. }: Entry) -> Self {
+        Self { source, len, hash, content_sha256, crc32c, blocks, stored, proof }
     }
 
     /// Adds the proof of the write that it was read from.
@@ -66,8 +68,8 @@ impl Copied {
 
     /// Its entry in the object index.
     pub(super) fn entry(&self, lived_ms: LivedMillis, uses: Vec<ReferencedRange>) -> Entry {
-        let Self { source, len, hash, crc32c, blocks, stored, proof } = self.clone();
-        Entry { source, len, hash, crc32c, blocks, stored, lived_ms, uses, proof }
+        let Self { source, len, hash, content_sha256, crc32c, blocks, stored, proof } = self.clone();
+        Entry { source, len, hash, content_sha256, crc32c, blocks, stored, lived_ms, uses, proof }
     }
 }
 
@@ -303,7 +305,8 @@ impl Copier {
                 self.to.copy_hashed(&self.from, self.locate(path), target.as_str(), CopyCheck::Hash, hash).await;
             let copied = copied.map_err(|error| self.classify(path, error))?;
             let hash = copied.hash.ok_or_else(|| inconsistent(format!("{path} has no checksum")))?;
-            let content = Written { len: copied.len, hash, crc32c: copied.crc32c, blocks: copied.blocks };
+            let content =
+                Written { len: copied.len, hash, sha256: copied.sha256, crc32c: copied.crc32c, blocks: copied.blocks };
             return Ok(Copied::unencoded(source, kind, content, target).with_proof(&self.from, &copied.source_stat));
         }
 

@@ -37,6 +37,7 @@ pub(crate) fn entry(
         source,
         len: plain.len,
         hash: plain.sha256.into(),
+        content_sha256: None,
         crc32c: None,
         blocks: None,
         stored,

@@ -60,7 +60,7 @@ impl Ls {
             match self.output {
                 Output::Json => progress::json(&json!({
                     "event": "object", "name": entry.source, "len": entry.len,
-                    "sha256": entry.hash.hex_if(HashKind::Sha256), "blake3": entry.hash.hex_if(HashKind::Blake3),
+                    "sha256": entry.sha256(), "blake3": entry.hash.hex_if(HashKind::Blake3),
                 })),
                 Output::Text => out(&format!("{:>12}  {}\n", entry.len, entry.source)),
             }

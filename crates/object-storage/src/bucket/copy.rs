@@ -33,6 +33,8 @@ pub struct Copied {
     pub len: u64,
     /// Hash of the content. `None` only for server-side copies with [`CopyCheck::Length`].
     pub hash: Option<[u8; 32]>,
+    /// SHA-256 of the content, if it was hashed with [`Hash::Blake3WithBlocks`].
+    pub sha256: Option<[u8; 32]>,
     /// CRC-32C of the content, if it was hashed with [`Hash::Sha256WithBlocks`].
     pub crc32c: Option<u32>,
     /// Hashes of its blocks, if it was hashed with a hash that has them.
@@ -131,9 +133,10 @@ impl Bucket {
                 CopyCheck::Hash => Some(self.read_back(to, hash).await?),
             };
             let hash = read.as_ref().map(|read| read.hash);
+            let sha256 = read.as_ref().and_then(|read| read.sha256);
             let crc32c = read.as_ref().and_then(|read| read.crc32c);
             let blocks = read.and_then(|read| read.blocks);
-            return Ok(Copied { len, hash, crc32c, blocks, server_side: true, stat, source_stat });
+            return Ok(Copied { len, hash, sha256, crc32c, blocks, server_side: true, stat, source_stat });
         }
         let reading = source.read_stream(from, ByteRange::ALL).await?;
         let target = self.with_any_name();
@@ -142,6 +145,7 @@ impl Bucket {
         Ok(Copied {
             len: written.len,
             hash: Some(written.hash),
+            sha256: written.sha256,
             crc32c: written.crc32c,
             blocks: written.blocks,
             server_side: false,

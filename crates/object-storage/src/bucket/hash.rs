@@ -1,7 +1,7 @@
 //! Content hashes.
 
 use eyrie_archive::HashKind;
-use sha2::Digest;
+use ring::digest::{Context, SHA256};
 
 use super::blocks::{BlockHasher, TreeHasher};
 use super::write::Written;
@@ -16,6 +16,7 @@ pub enum Hash {
     /// BLAKE3, several times faster on processors without SHA-256 instructions.
     Blake3,
     /// BLAKE3, and from the same pass the hashes of blocks of this many bytes, rounded up to a power of two.
+    /// Beside it a SHA-256.
     Blake3WithBlocks(u64),
 }
 
@@ -49,14 +50,16 @@ impl Hash {
         }
     }
 
-    pub(crate) fn hasher(self) -> Hasher {
+    /// Begins a hash.
+    pub fn hasher(self) -> Hasher {
         let state = match self {
-            Self::Sha256 | Self::Sha256WithBlocks(_) => State::Sha256(sha2::Sha256::new()),
+            Self::Sha256 | Self::Sha256WithBlocks(_) => State::Sha256(begin_sha256()),
             Self::Blake3 => State::Blake3(Box::default()),
             Self::Blake3WithBlocks(len) => State::Tree(TreeHasher::new(len)),
         };
         let blocks = if let Self::Sha256WithBlocks(len) = self { Some(BlockHasher::new(len)) } else { None };
-        Hasher { state, len: 0, crc32c: blocks.is_some().then_some(0), blocks }
+        let sha256 = matches!(self, Self::Blake3WithBlocks(_)).then(begin_sha256);
+        Hasher { state, len: 0, sha256, crc32c: blocks.is_some().then_some(0), blocks }
     }
 }
 
@@ -69,16 +72,17 @@ pub fn crc32c_append(sum: u32, bytes: &[u8]) -> u32 {
 
 /// Computes length, hash and checksum of a content.
 #[derive(Clone)]
-pub(crate) struct Hasher {
+pub struct Hasher {
     state: State,
     len: u64,
+    sha256: Option<Box<Context>>,
     crc32c: Option<u32>,
     blocks: Option<BlockHasher>,
 }
 
 #[derive(Clone)]
 enum State {
-    Sha256(sha2::Sha256),
+    Sha256(Box<Context>),
     Blake3(Box<blake3::Hasher>),
     Tree(TreeHasher),
     None,
@@ -87,11 +91,13 @@ enum State {
 impl Hasher {
     /// Computes only the length; the hash is zeros.
     pub(crate) fn without_hash() -> Self {
-        Self { state: State::None, len: 0, crc32c: None, blocks: None }
+        Self { state: State::None, len: 0, sha256: None, crc32c: None, blocks: None }
     }
 
-    pub(crate) fn update(&mut self, bytes: &[u8]) {
+    /// Adds the next bytes.
+    pub fn update(&mut self, bytes: &[u8]) {
         self.len += bytes.len() as u64;
+        self.sha256.iter_mut().for_each(|sha256| sha256.update(bytes));
         self.crc32c = self.crc32c.map(|sum| crc32c_append(sum, bytes));
         self.blocks.iter_mut().for_each(|blocks| blocks.update(bytes));
         match &mut self.state {
@@ -102,10 +108,11 @@ impl Hasher {
         }
     }
 
-    pub(crate) fn finish(self) -> Written {
+    /// What was computed of all bytes.
+    pub fn finish(self) -> Written {
         let blocks = self.blocks.map(BlockHasher::finish);
         let (hash, blocks): ([u8; 32], _) = match self.state {
-            State::Sha256(hasher) => (hasher.finalize().into(), blocks),
+            State::Sha256(hasher) => (finish_sha256(*hasher), blocks),
             State::Blake3(hasher) => (hasher.finalize().into(), None),
             State::Tree(hasher) => {
                 let (hash, blocks) = hasher.finish();
@@ -113,6 +120,16 @@ impl Hasher {
             }
             State::None => ([0; 32], None),
         };
-        Written { len: self.len, hash, crc32c: self.crc32c, blocks }
+        let sha256 = self.sha256.map(|hasher| finish_sha256(*hasher));
+        Written { len: self.len, hash, sha256, crc32c: self.crc32c, blocks }
     }
+}
+
+/// `ring` has vector code for processors without SHA instructions, and `sha2` has none.
+fn begin_sha256() -> Box<Context> {
+    Box::new(Context::new(&SHA256))
+}
+
+fn finish_sha256(hasher: Context) -> [u8; 32] {
+    hasher.finish().as_ref().try_into().expect("a SHA-256 has 32 bytes")
 }

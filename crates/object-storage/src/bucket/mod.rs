@@ -46,7 +46,7 @@ use tokio::sync::OnceCell;
 
 pub use self::blocks::{BlockHasher, TreeHasher};
 pub use self::copy::{Copied, CopyCheck};
-pub use self::hash::{Hash, crc32c_append};
+pub use self::hash::{Hash, Hasher, crc32c_append};
 use self::link::{Link, Unit};
 pub use self::list_ahead::ListingBounds;
 pub use self::rate_limit::{Purpose, RateLimiter};

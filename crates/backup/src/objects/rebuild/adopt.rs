@@ -18,13 +18,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use eyrie_archive::names::{self, Encoding};
 use eyrie_archive::record::Stored;
 use eyrie_archive::{
-    Catalog, Entry, FileHash, FileHasher, HashKind, Index, Line, LivedMillis, ReferencedRange, Seq, SourcePath,
-    StoredPath,
+    Catalog, Entry, FileHash, HashKind, Index, Line, LivedMillis, ReferencedRange, Seq, Sha256, SourcePath, StoredPath,
 };
 use eyrie_basics::UnixMillis;
 use eyrie_milvus::object::is_written_again;
 use eyrie_object_storage as storage;
-use eyrie_object_storage::bucket::{Bucket, ByteRange};
+use eyrie_object_storage::bucket::{Bucket, ByteRange, Hash, Hasher};
 use eyrie_object_storage::crypto::{Identities, open};
 use eyrie_paged::{PagedList, PagedMap, PagedSet};
 use futures::{StreamExt, TryStreamExt};
@@ -352,6 +351,7 @@ async fn read_entry(
         source: source.clone(),
         len,
         hash: hash.finish(kind),
+        content_sha256: (kind == HashKind::Blake3).then(|| Sha256(hash.finish(HashKind::Sha256).bytes())),
         crc32c: None,
         blocks: None,
         stored: Stored { path: path.clone(), len: reading.len, hash: stored_hash, locked_until_ms: None },
@@ -361,15 +361,16 @@ async fn read_entry(
     })
 }
 
-/// Only the end of a compressed file shows the length of its content, and so the kind of its hashes.
+/// A large content needs both hashes. The stored bytes need one, but only the end of a compressed file shows the length
+/// of its content, and so which.
 struct BothHashers {
-    sha256: FileHasher,
-    blake3: FileHasher,
+    sha256: Hasher,
+    blake3: Hasher,
 }
 
 impl BothHashers {
     fn new() -> Self {
-        Self { sha256: HashKind::Sha256.hasher(), blake3: HashKind::Blake3.hasher() }
+        Self { sha256: Hash::Sha256.hasher(), blake3: Hash::Blake3.hasher() }
     }
 
     fn update(&mut self, bytes: &[u8]) {
@@ -378,10 +379,11 @@ impl BothHashers {
     }
 
     fn finish(&self, kind: HashKind) -> FileHash {
-        match kind {
-            HashKind::Sha256 => self.sha256.clone().finish(),
-            HashKind::Blake3 => self.blake3.clone().finish(),
-        }
+        let hasher = match kind {
+            HashKind::Sha256 => &self.sha256,
+            HashKind::Blake3 => &self.blake3,
+        };
+        FileHash::new(kind, hasher.clone().finish().hash)
     }
 }
 

@@ -365,6 +365,7 @@ mod tests {
                 source,
                 len: 1,
                 hash,
+                content_sha256: None,
                 crc32c: None,
                 blocks: None,
                 stored,
