@@ -7,13 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use eyrie_archive::{
-    Entry, LivedMillis, RecordBody, Revision, SourcePath, TimelineId, UnixMillis, names,
+    RecordBody, Revision, TimelineId, UnixMillis,
     record::DeletionDone,
     retention::{Decision, KeepReason, Kept, Listed, LockPass, Period, Policy, RetainedItem, Rule, plan},
 };
 
-use crate::common;
-use crate::common::{Archive, hash};
+use crate::common::{Archive, unused_object};
 use crate::random_history::RandomHistory;
 
 const HISTORIES: [u64; 2] = [1000, 100_000];
@@ -165,20 +164,7 @@ fn a_policy_that_cannot_be_meant_is_refused() {
 
 #[test]
 fn a_list_computed_for_other_revisions_frees_nothing() {
-    let source = SourcePath::new("files/a").unwrap();
-    let stored = common::stored(names::object(&source, names::Encoding::default()).unwrap());
-    let entry = Entry {
-        source,
-        len: 1,
-        hash: hash("a").into(),
-        content_sha256: None,
-        crc32c: None,
-        blocks: None,
-        stored,
-        lived_ms: LivedMillis(0),
-        uses: Vec::new(),
-        proof: None,
-    };
+    let entry = unused_object();
     let kept = |from, to| Kept { timeline: TimelineId(1), from: Revision(from), to: Revision(to) };
     let (looked, none) = ([kept(10, 20)], BTreeSet::new());
     let listed = Listed { of: &looked, objects: &none };

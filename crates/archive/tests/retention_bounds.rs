@@ -8,10 +8,10 @@ use eyrie_archive::record::{
 use eyrie_archive::retention::{ByUse, Kept, Listed, ObjectPlan, Rule, plan, plan_forget};
 use eyrie_archive::{
     Catalog, Entry, ExpirePlan, LivedMillis, Period, Policy, RecordBody, ReferencedRange, References, Revision, Seq,
-    SourcePath, TimelineId, UnixMillis, names,
+    TimelineId, UnixMillis, names,
 };
 
-use crate::common::{Archive, full_record, hash, plain, segment, source, stored};
+use crate::common::{Archive, full_record, plain, segment, source, stored, unused_object};
 
 const HOUR: i64 = 3_600_000;
 const FIRST: TimelineId = TimelineId(1);
@@ -282,19 +282,6 @@ fn removed(plan: &ExpirePlan, versions: Vec<Entry>) -> usize {
 
 /// An old object that only this revision references.
 fn object(revision: i64) -> Entry {
-    let source = SourcePath::new("files/a").unwrap();
-    let stored = stored(names::object(&source, names::Encoding::default()).unwrap());
     let uses = vec![ReferencedRange { timeline: FIRST, from: Revision(revision), to: Some(Revision(revision)) }];
-    Entry {
-        source,
-        len: 1,
-        hash: hash("a").into(),
-        content_sha256: None,
-        crc32c: None,
-        blocks: None,
-        stored,
-        lived_ms: LivedMillis(0),
-        uses,
-        proof: None,
-    }
+    Entry { uses, ..unused_object() }
 }

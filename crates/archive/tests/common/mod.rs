@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use eyrie_archive::{
-    ArchiveId, Catalog, Error, Link, Load, Reading, RecordBody, Revision, Seq, Sha256, Start, Step, StoredPath,
-    TimelineId, UnixMillis, WriterId, names,
+    ArchiveId, Catalog, Entry, Error, Link, LivedMillis, Load, Reading, RecordBody, Revision, Seq, Sha256, SourcePath,
+    Start, Step, StoredPath, TimelineId, UnixMillis, WriterId, names,
     record::{
         Depth, FullTaken, GapCause, GapFound, Opened, Plain, Segment, Source, Stored, TailCut, TailMerged, Verified,
         WriterTookOver,
@@ -25,6 +25,24 @@ pub(crate) fn hash(text: &str) -> Sha256 {
 
 pub(crate) fn stored(path: StoredPath) -> Stored {
     Stored { len: 1000, hash: hash(path.as_str()).into(), path, locked_until_ms: None }
+}
+
+/// An old object that no revision references.
+pub(crate) fn unused_object() -> Entry {
+    let source = SourcePath::new("files/a").unwrap();
+    let stored = stored(names::object(&source, names::Encoding::default()).unwrap());
+    Entry {
+        source,
+        len: 1,
+        hash: hash("a").into(),
+        content_sha256: None,
+        crc32c: None,
+        blocks: None,
+        stored,
+        lived_ms: LivedMillis(0),
+        uses: Vec::new(),
+        proof: None,
+    }
 }
 
 pub(crate) fn plain() -> Plain {
