@@ -298,6 +298,14 @@ impl Entry {
         }
     }
 
+    /// Whether both are known to have the same content. A rebuild may have given one of them another kind of hash.
+    pub fn has_same_content(&self, other: &Self) -> bool {
+        if self.hash.kind() == other.hash.kind() {
+            return self.hash == other.hash;
+        }
+        self.sha256().is_some_and(|sha256| other.sha256() == Some(sha256))
+    }
+
     /// Whether a revision references this content. A name can have other bytes at another time.
     pub fn is_used_at(&self, timeline: TimelineId, revision: Revision) -> bool {
         self.uses.iter().any(|range| range.meets(timeline, revision, revision))

@@ -9,6 +9,7 @@ use eyrie_archive::{
     limits::PLANNED_COPIES_LISTED_MAX,
     names,
     record::Depth,
+    replica::{ObjectScope, Unusable, plan_objects},
     restore::{RestoreSteps, Step},
     verify::{Coverage, Listing, verify_plan},
 };
@@ -278,6 +279,21 @@ fn a_sha256_beside_a_blake3_is_optional_and_survives_a_merge() {
 
         let merged = index(std::slice::from_ref(&written)).merged();
         assert_eq!(decode_piece(&merged).unwrap(), [Line::Mirrored(written)]);
+    }
+}
+
+#[test]
+fn a_replica_keeps_its_file_when_a_rebuild_has_changed_the_kind_of_hash() {
+    let catalog = Archive::open().catalog;
+    let own = entry("files/a", 1, &[]);
+    let (unusable, copied) = (Unusable::new(), eyrie_paged::PagedSet::new());
+    let scope = ObjectScope { kept: &[], paths: None, unusable: &unusable, copied: &copied };
+
+    for (content_sha256, copies) in [(own.sha256(), 0), (Some(hash("other")), 1), (None, 1)] {
+        let rebuilt = Entry { hash: eyrie_archive::HashKind::Blake3.of(b"files/a"), content_sha256, ..own.clone() };
+        let (theirs, ours) = (index(&[rebuilt]), index(std::slice::from_ref(&own)));
+        let changes = plan_objects((&catalog, &theirs), (&catalog, &ours), scope).unwrap();
+        assert_eq!(changes.copies.count(), copies, "{content_sha256:?}");
     }
 }
 

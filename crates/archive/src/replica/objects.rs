@@ -166,7 +166,9 @@ impl ObjectPlanner<'_> {
     fn update(&mut self, own: &Entry, theirs: &Entry) -> Result<Entry, Error> {
         let uses = self.merge_uses(&own.uses, &theirs.uses);
         if !self.replica.is_damaged(&own.stored.path) {
-            return Ok(Entry { uses, proof: theirs.proof.or(own.proof), ..own.clone() });
+            // a proof holds only for the hash that it was made with
+            let proof = theirs.proof.filter(|_| theirs.hash == own.hash).or(own.proof);
+            return Ok(Entry { uses, proof, ..own.clone() });
         }
         if self.scope.unusable.contains_key(&theirs.stored.path) {
             let uses = self.merge_uses(&own.uses, &self.limit_to_incomplete(&theirs.uses, &own.uses));
@@ -242,7 +244,7 @@ fn find_partners(theirs: &[&Entry], own: &[&Entry]) -> Vec<Option<usize>> {
 
     let mut partners = Vec::new();
     for entry in theirs {
-        let is_free = |at: &usize| own[*at].hash == entry.hash && !partners.contains(&Some(*at));
+        let is_free = |at: &usize| own[*at].has_same_content(entry) && !partners.contains(&Some(*at));
         let partner = (0..own.len()).filter(is_free).find(|at| share_revision(entry, own[*at]));
         // the origin has expired the object and archived it again
         let again = || own.len().checked_sub(1).filter(|at| theirs.len() == 1 && is_free(at));

@@ -68,7 +68,7 @@ impl OtherCopy {
             Some(source) => self.lookup.versions(&source).await.unwrap_or_default(),
             None => Vec::new(),
         };
-        let equal = versions.into_iter().rfind(|other| other.hash == entry.hash);
+        let equal = versions.into_iter().rfind(|other| other.has_same_content(entry));
         Entry { stored: equal.map_or_else(|| entry.stored.clone(), |other| other.stored), ..entry.clone() }
     }
 
