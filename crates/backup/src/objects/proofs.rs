@@ -3,8 +3,11 @@
 //! The index has the proof from the read that was archived. A restore gives the object a new entity tag and time, and
 //! may have no right to write to the archive. So its proofs go to Milvus's bucket, for the next backup.
 
+use std::time::{Duration, UNIX_EPOCH};
+
 use eyrie_archive::FileHash;
 use eyrie_archive::index::Proof;
+use eyrie_archive::receipts::ListedFile;
 use eyrie_object_storage::bucket::{Bucket, Stat};
 use eyrie_object_storage::ids;
 use eyrie_paged::PagedSet;
@@ -31,6 +34,13 @@ struct Record {
 /// The proof that the object which `stat` describes has this content. `None` if its bucket allows none.
 pub(crate) fn prove(bucket: &Bucket, stat: &Stat, content: FileHash) -> Option<Proof> {
     Some(Proof::of(content, &bucket.write_id(stat)?))
+}
+
+/// The same for an object in a listing.
+pub(crate) fn prove_listed(bucket: &Bucket, listed: ListedFile, content: FileHash) -> Option<Proof> {
+    let ListedFile { len, etag, modified_ns } = listed;
+    let modified = modified_ns.map(|ns| UNIX_EPOCH + Duration::from_nanos(ns));
+    prove(bucket, &Stat { len, etag, modified, ..Stat::default() }, content)
 }
 
 /// The same for what the bucket has under a name now. `None` also if that has another length, or the request fails.

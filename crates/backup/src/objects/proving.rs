@@ -10,15 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eyrie_archive::index::Proof;
-use eyrie_archive::receipts::ListedFile;
 use eyrie_archive::{Line, SourcePath};
-use eyrie_object_storage::bucket::Stat;
 use tokio::sync::OnceCell;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::copy::{Copier, CopyResult, SmallObjects};
-use super::proofs::{RestoredProofs, prove, prove_current};
+use super::proofs::{RestoredProofs, prove_current, prove_listed};
 use super::shards::{Listing, list_files};
 use super::tracker::{Content, Wanted, What};
 use super::{Finished, Mirror};
@@ -143,7 +141,7 @@ impl Mirror {
 impl Comparison {
     /// Copies the object if it has another content.
     async fn run(self, copier: Copier, wanted: Wanted, small: SmallObjects) -> Finished {
-        if let Some(proof) = self.prove_listed(&copier, &wanted.path).await
+        if let Some(proof) = self.prove_by_listing(&copier, &wanted.path).await
             && self.is_known(&copier, &wanted.path, proof).await
         {
             return Finished::Proven(wanted.path, proof);
@@ -166,17 +164,15 @@ impl Comparison {
         Finished::Copy(wanted.path, outcome)
     }
 
-    async fn prove_listed(&self, copier: &Copier, path: &str) -> Option<Proof> {
+    async fn prove_by_listing(&self, copier: &Copier, path: &str) -> Option<Proof> {
         // a listing of subfolders may name an object twice
         if !copier.from.subfolders().is_empty() {
             return None;
         }
         // without a listing, each object is requested
         let list = async { list_files(&copier.from, &[self.prefix.as_str()]).await.unwrap_or_default() };
-        let ListedFile { len, etag, modified_ns } = self.listing.as_ref()?.get_or_init(move || list).await.get(path)?;
-
-        let modified = modified_ns.map(|ns| std::time::UNIX_EPOCH + Duration::from_nanos(ns));
-        prove(&copier.from, &Stat { len, etag, modified, ..Stat::default() }, self.content.hash)
+        let listed = self.listing.as_ref()?.get_or_init(move || list).await.get(path)?;
+        prove_listed(&copier.from, listed, self.content.hash)
     }
 
     async fn is_known(&self, copier: &Copier, path: &str, proof: Proof) -> bool {

@@ -1,8 +1,9 @@
 //! The objects that the target bucket has, and the names that restored objects get there.
 
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use eyrie_archive::index::Proof;
+use eyrie_archive::receipts::ListedFile;
 use eyrie_archive::{Entry, SourcePath};
 use eyrie_milvus::ObjectRoot;
 use eyrie_milvus::file_ends::FileEnd;
@@ -12,7 +13,7 @@ use futures::TryStreamExt;
 use serde::{Deserialize, Serialize};
 
 use crate::Result;
-use crate::objects::proofs::{is_record, prove};
+use crate::objects::proofs::{is_record, prove_listed};
 use crate::repository::cut_files::examine_in_bucket;
 use crate::restore::request::ObjectsTarget;
 use crate::restore::shards;
@@ -138,9 +139,8 @@ impl From<Stat> for ExistingObject {
 impl ExistingObject {
     /// The proof that this write has the content of `entry`. `None` if it can't have it, or `bucket` allows no proof.
     pub(in crate::restore) fn prove(&self, bucket: &Bucket, entry: &Entry) -> Option<Proof> {
-        let modified = self.modified_ns.map(|ns| SystemTime::UNIX_EPOCH + Duration::from_nanos(ns));
-        let stat = Stat { len: self.len, etag: self.etag.clone(), modified, ..Stat::default() };
-        if self.len == entry.len { prove(bucket, &stat, entry.hash) } else { None }
+        let listed = ListedFile { len: self.len, etag: self.etag.clone(), modified_ns: self.modified_ns };
+        if self.len == entry.len { prove_listed(bucket, listed, entry.hash) } else { None }
     }
 }
 
