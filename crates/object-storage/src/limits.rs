@@ -20,8 +20,9 @@ pub const PARTS_AT_ONCE: usize = 2;
 /// Parts that all writes of a process to S3 have in memory beyond one each: enough for one write at full speed. With
 /// more writes, one sends while another reads.
 pub const SPARE_PARTS: usize = 2;
-/// Buffers of parts that are kept for the next part: as many as are usually sent at about the same time.
-pub const FREE_PARTS_MAX: usize = 4;
+/// Buffers of parts that are kept for the next part: those of all concurrent writes, whose responses may come at once.
+/// A new one is allocated only if none is free, so this does not raise the peak.
+pub const FREE_PARTS_MAX: usize = PARALLEL + SPARE_PARTS;
 /// Largest object that S3 copies in one call, in bytes.
 pub const SERVER_COPY_BYTES_MAX: u64 = 5 << 30;
 /// Part size of a server-side copy of a larger object, in bytes.
