@@ -119,7 +119,7 @@ impl Copier<'_> {
         let replace =
             |from, entry| async move { replace_object(&from, self.identities, &entry, bucket, &copy.path).await };
         match self.archived.places.read_anywhere(entry, replace).await {
-            Ok(()) => Ok((copy, CopyOutcome::Written)),
+            Ok(_) => Ok((copy, CopyOutcome::Written)),
             Err(error) if is_damage(&error) => Ok((copy, CopyOutcome::Damaged)),
             Err(error) => Err(error),
         }

@@ -57,7 +57,7 @@ impl ArchivedObjects {
     pub(super) async fn copy(&self, key: &str, to: &Bucket) -> Result<()> {
         let identities = &self.archive.identities;
         self.at_current_place(key, |archive, entry| async move {
-            restore::copy_object(&archive, identities, &entry, to, key).await
+            restore::copy_object(&archive, identities, &entry, to, key).await.map(drop)
         })
         .await
     }

@@ -14,7 +14,7 @@ use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use prost::Message;
 
 use super::many::{Archived, log_name};
-use crate::common::{Etcd, backup, open_without_keys, take};
+use crate::common::{Etcd, backup, open_archive, open_without_keys, take};
 use crate::restore_requests::{contents, restore, whole};
 
 const FLUSHED: i32 = 4;
@@ -109,6 +109,22 @@ async fn another_content_of_the_same_length_never_passes() {
     back_up(&mut second, 120, &milvus, &archive).await;
     let catalog = open_without_keys(&archive).read_catalog().await.unwrap().catalog;
     assert!(read_index(&archive, &catalog).await.unwrap().get(&name).unwrap().hash.matches(&other));
+}
+
+#[tokio::test]
+async fn one_request_confirms_a_restored_object_and_gives_its_proof() {
+    let (dir, reporter) = (tempfile::tempdir().unwrap(), Reporter::none());
+    for (name, key_folder) in [("plain", None), ("encrypted", Some(dir.path()))] {
+        let archived = Archived::of([logs(1, 2 << 20), logs(1, 1000)].concat(), key_folder).await;
+        let opened = open_archive(&archived.archive, &archived.keys);
+        let (target, calls) = FaultInjector::over(&Bucket::memory());
+        let prepared = prepare(&opened, whole(dir.path(), name, &target), &reporter).await.unwrap();
+
+        calls.restart_count();
+        prepared.run(&reporter).await.unwrap();
+        assert_eq!(count_on_logs(&calls, Action::Stat), 2, "{name}");
+        assert!(calls.log().iter().any(|call| call.action == Action::Write && call.key.contains("eyrie-restored/")));
+    }
 }
 
 #[tokio::test]

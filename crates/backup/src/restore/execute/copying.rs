@@ -10,7 +10,7 @@
 
 use eyrie_archive::{Entry, SourcePath, names};
 use eyrie_milvus::rebuild::is_derived;
-use eyrie_object_storage::bucket::Bucket;
+use eyrie_object_storage::bucket::{Bucket, Stat};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_paged::{PagedList, PagedSet};
 use futures::{StreamExt, TryStreamExt};
@@ -110,10 +110,10 @@ impl Copying<'_> {
         let parallel = self.target.bucket.parallel();
         let copies = futures::stream::iter(copies).buffer_unordered(parallel);
         let recorded = copies.map(|(entry, action, owner, outcome)| async move {
-            if outcome.is_ok() {
-                recorder.add_written(&entry, action).await;
+            if let Ok(confirmed) = &outcome {
+                recorder.add_written(&entry, action, confirmed.as_ref()).await;
             }
-            (entry, owner, outcome)
+            (entry, owner, outcome.map(drop))
         });
         let mut copies = recorded.buffer_unordered(parallel);
         while let Some((entry, owner, outcome)) = copies.next().await {
@@ -133,30 +133,32 @@ impl Copying<'_> {
     }
 
     /// Retention may move an object into another pack at any time, and a replica may have one that is damaged.
-    async fn copy_from_any_place(&self, object: &StoredObject, action: ObjectAction) -> Result<()> {
+    async fn copy_from_any_place(&self, object: &StoredObject, action: ObjectAction) -> Result<Option<Stat>> {
         let outcome = self.copy(&self.restore.archive.bucket, object, action).await;
         let again =
             |archive: Bucket, entry| async move { self.copy(&archive, &StoredObject::alone(entry), action).await };
         self.index.follow(object.entry.clone(), outcome, again).await.1
     }
 
-    async fn copy(&self, archive: &Bucket, object: &StoredObject, action: ObjectAction) -> Result<()> {
+    /// Returns the metadata of the copy, if a request has confirmed it.
+    async fn copy(&self, archive: &Bucket, object: &StoredObject, action: ObjectAction) -> Result<Option<Stat>> {
         let PreparedRestore { archive: Archive { identities, .. }, moved, .. } = self.restore;
         let (entry, to) = (&object.entry, self.target.bucket);
         let name = self.target.name(&entry.source);
         if let Some(file) = moved.get(&entry.source) {
-            return objects::write_moved(archive, identities, (file, &entry.stored), to, &name).await;
+            return objects::write_moved(archive, identities, (file, &entry.stored), to, &name).await.map(|()| None);
         }
         if entry.len > RESTORED_AT_ONCE_LEN_MAX && names::packed_at(&entry.stored.path).is_none() {
-            return match action {
+            let copied = match action {
                 ObjectAction::Replace => objects::replace(archive, identities, entry, to, &name).await,
                 ObjectAction::Copy | ObjectAction::Keep => objects::copy(archive, identities, entry, to, &name).await,
             };
+            return copied.map(Some);
         }
 
         let content = download::object_stream(object.open(archive).await?, entry, identities).await?;
         to.with_any_name().put(&name, download::joined(content).await?).await?;
-        if self.is_confirmed_by_listing { Ok(()) } else { objects::confirm(to, &name, entry.len).await }
+        if self.is_confirmed_by_listing { Ok(None) } else { objects::confirm(to, &name, entry.len).await.map(Some) }
     }
 
     /// Checks that the bucket has all objects with their sizes. The listing may be stale.
@@ -165,7 +167,7 @@ impl Copying<'_> {
         let unlisted: PagedList<Entry> = self.restored(damaged).filter(|entry| !is_listed(entry)).collect();
 
         let checks = unlisted.into_iter().map(|entry| async move {
-            objects::confirm(self.target.bucket, &self.target.name(&entry.source), entry.len).await
+            objects::confirm(self.target.bucket, &self.target.name(&entry.source), entry.len).await.map(drop)
         });
         futures::stream::iter(checks).buffer_unordered(self.target.bucket.parallel()).try_collect().await
     }

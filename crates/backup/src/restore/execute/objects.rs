@@ -5,7 +5,7 @@ use eyrie_archive::Entry;
 use eyrie_archive::names::{self, Encoding};
 use eyrie_archive::record::Stored;
 use eyrie_object_storage as storage;
-use eyrie_object_storage::bucket::{Bucket, CopyCheck};
+use eyrie_object_storage::bucket::{Bucket, CopyCheck, Stat};
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::limits::COPY_ATTEMPTS;
 
@@ -15,14 +15,14 @@ use crate::repository::zeroed_logs::is_zeroed_log;
 use crate::restore::plan::MovedFile;
 use crate::{Error, ErrorKind, Result};
 
-/// Copies one object to a name that is free.
+/// Copies one object to a name that is free, and returns the metadata of the copy.
 pub(crate) async fn copy(
     archive: &Bucket,
     identities: &Identities,
     entry: &Entry,
     to: &Bucket,
     name: &str,
-) -> Result<()> {
+) -> Result<Stat> {
     let is_plain =
         Encoding::of(&entry.stored.path) == Encoding::default() && names::packed_at(&entry.stored.path).is_none();
     // only the verification of a stream refuses zeros
@@ -32,14 +32,14 @@ pub(crate) async fn copy(
     replace(archive, identities, entry, to, name).await
 }
 
-/// Copies one object. An existing one stays as it is unless the archived content is intact.
+/// The same for any name. An existing object stays as it is unless the archived content is intact.
 pub(crate) async fn replace(
     archive: &Bucket,
     identities: &Identities,
     entry: &Entry,
     to: &Bucket,
     name: &str,
-) -> Result<()> {
+) -> Result<Stat> {
     let to = &to.with_any_name();
     let mut attempt = 1;
     loop {
@@ -61,10 +61,10 @@ pub(crate) async fn replace(
     confirm(to, name, entry.len).await
 }
 
-/// Checks that the bucket has an object that was written.
-pub(super) async fn confirm(to: &Bucket, name: &str, len: u64) -> Result<()> {
+/// Checks that the bucket has an object that was written, and returns its metadata.
+pub(super) async fn confirm(to: &Bucket, name: &str, len: u64) -> Result<Stat> {
     match to.stat(name).await? {
-        Some(stat) if stat.len == len => Ok(()),
+        Some(stat) if stat.len == len => Ok(stat),
         _ => {
             let cause = format!("{to}/{name} was written without an error, but is missing or has the wrong size");
             Err(Error::new(ErrorKind::Unverified, cause).advise("run the same command again"))
@@ -73,11 +73,11 @@ pub(super) async fn confirm(to: &Bucket, name: &str, len: u64) -> Result<()> {
 }
 
 /// Copies an object that is stored as it was at the source.
-async fn copy_plain(archive: &Bucket, entry: &Entry, to: &Bucket, name: &str) -> Result<()> {
+async fn copy_plain(archive: &Bucket, entry: &Entry, to: &Bucket, name: &str) -> Result<Stat> {
     let hash = entry.hash.kind().into();
     let copied = to.copy_hashed(archive, entry.stored.path.as_str(), name, CopyCheck::Hash, hash).await?;
     if copied.len == entry.len && copied.hash == Some(entry.hash.bytes()) {
-        return Ok(());
+        return Ok(copied.stat);
     }
     to.delete(name).await?;
     Err(Error::damaged(&entry.stored.path, "checksum mismatch; the copy was deleted"))

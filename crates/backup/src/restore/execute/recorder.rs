@@ -9,10 +9,11 @@ use std::sync::{Mutex, PoisonError};
 use eyrie_archive::Entry;
 use eyrie_archive::index::Proof;
 use eyrie_milvus::object::is_written_again;
+use eyrie_object_storage::bucket::Stat;
 use eyrie_object_storage::progress::Reporter;
 
 use crate::limits::{RESTORE_RECORD_BYTES, RESTORE_RECORD_OBJECTS_MAX, RESTORE_RECORDED_BYTES_MIN};
-use crate::objects::proofs::{prove_current, write_record};
+use crate::objects::proofs::{prove, prove_current, write_record};
 use crate::render::Operation;
 use crate::restore::plan::{Listing, ObjectAction, ObjectTarget, PlannedObjects, PreparedRestore};
 
@@ -73,13 +74,18 @@ impl<'a> Recorder<'a> {
         self.write().await;
     }
 
-    /// Adds an object that was just written.
-    pub(super) async fn add_written(&self, entry: &Entry, action: ObjectAction) {
+    /// Adds an object that was just written. Its metadata is requested unless the copy has `confirmed` it: a proof needs
+    /// the time of the write, which the response to an upload does not have.
+    pub(super) async fn add_written(&self, entry: &Entry, action: ObjectAction, confirmed: Option<&Stat>) {
         if !self.is_on() || self.waits_for_listing(entry, action) {
             return;
         }
-        let name = self.target.name(&entry.source);
-        let Some(proof) = prove_current(self.target.bucket, &name, entry.len, entry.hash).await else { return };
+        let (bucket, name) = (self.target.bucket, self.target.name(&entry.source));
+        let proof = match confirmed {
+            Some(stat) => prove(bucket, stat, entry.hash),
+            None => prove_current(bucket, &name, entry.len, entry.hash).await,
+        };
+        let Some(proof) = proof else { return };
 
         let (count, bytes) = self.push(entry, proof);
         if count >= RESTORE_RECORD_OBJECTS_MAX || bytes >= self.due_bytes {
