@@ -41,6 +41,8 @@ pub(super) struct StoredJournal {
     known: Option<(Value, Journal)>,
     /// The parts that this command has written or found.
     parts: BTreeSet<String>,
+    /// The times in the heartbeats that have failed since. The server may have stored one of them.
+    unconfirmed_secs: BTreeSet<u64>,
 }
 
 /// A journal without its large fields.
@@ -53,7 +55,12 @@ struct Head {
 
 impl StoredJournal {
     pub(super) fn read(maps: &impl ConfigMaps, release: &str) -> Result<Self> {
-        let mut stored = Self { release: release.to_owned(), known: None, parts: BTreeSet::new() };
+        let mut stored = Self {
+            release: release.to_owned(),
+            known: None,
+            parts: BTreeSet::new(),
+            unconfirmed_secs: BTreeSet::new(),
+        };
         let Some(map) = maps.read(&stored.name())? else { return Ok(stored) };
 
         let journal = match map["data"][HEAD_ENTRY].as_str() {
@@ -80,16 +87,22 @@ impl StoredJournal {
         };
 
         let mut map = self.config_map(&self.name(), RECOVERY_LABEL, data);
-        let written = match &self.known {
-            None => maps.write("create", &map),
-            Some((version, _)) => {
-                map["metadata"]["resourceVersion"] = version.clone();
-                maps.write("replace", &map)
-            }
-        };
+        let mut written = self.submit(maps, &mut map);
+        if written.is_err() && self.adopt_heartbeat(maps).map_err(|error| error.advise(advice))? {
+            written = self.submit(maps, &mut map);
+        }
+
         let written = written.map_err(|error| error.advise(advice))?;
         self.known = Some((written["metadata"]["resourceVersion"].clone(), journal.clone()));
+        self.unconfirmed_secs.clear();
         Ok(())
+    }
+
+    /// Writes the last journal again with a later time. A lasting failure shows in the next [`StoredJournal::write`].
+    pub(super) fn write_heartbeat(&mut self, maps: &impl ConfigMaps, journal: &Journal) {
+        if self.write(maps, journal).is_err() {
+            self.unconfirmed_secs.insert(journal.continued_secs);
+        }
     }
 
     /// Also deletes the parts that interrupted commands have left.
@@ -100,6 +113,27 @@ impl StoredJournal {
         self.parts.clear();
         maps.delete(&self.name())?;
         maps.delete(&format!("--selector={PART_LABEL}={}", self.release))
+    }
+
+    fn submit(&self, maps: &impl ConfigMaps, map: &mut Value) -> Result<Value> {
+        let Some((version, _)) = &self.known else { return maps.write("create", map) };
+        map["metadata"]["resourceVersion"] = version.clone();
+        maps.write("replace", map)
+    }
+
+    /// Takes the stored version if it is a heartbeat of this command whose response was lost, and returns whether it is.
+    /// The journal of a command that has taken over differs at least in its number of runs.
+    fn adopt_heartbeat(&mut self, maps: &impl ConfigMaps) -> Result<bool> {
+        let Some(own) = self.journal().filter(|_| !self.unconfirmed_secs.is_empty()) else { return Ok(false) };
+        let found = Self::read(maps, &self.release)?;
+        let is_own = found.journal().is_some_and(|journal| {
+            let continued_secs = journal.continued_secs;
+            self.unconfirmed_secs.contains(&continued_secs) && *journal == Journal { continued_secs, ..own.clone() }
+        });
+        if is_own {
+            self.known = found.known;
+        }
+        Ok(is_own)
     }
 
     fn split(&mut self, maps: &impl ConfigMaps, journal: &Journal) -> Result<Head> {
@@ -198,6 +232,8 @@ mod tests {
         writes: Cell<usize>,
         /// The number of writes after which all fail.
         fails_after: Cell<Option<usize>>,
+        /// Whether a write is stored, but its response is lost.
+        times_out: Cell<bool>,
     }
 
     impl ConfigMaps for Server {
@@ -218,7 +254,7 @@ mod tests {
             let mut stored = map.clone();
             stored["metadata"]["resourceVersion"] = self.writes.get().to_string().into();
             self.maps.borrow_mut().insert(name.to_owned(), stored.clone());
-            Ok(stored)
+            if self.times_out.get() { Err(Error::new(ErrorKind::Tool, "timeout")) } else { Ok(stored) }
         }
 
         fn delete(&self, which: &str) -> Result<()> {
@@ -286,6 +322,28 @@ mod tests {
             server.fails_after.set(None);
             StoredJournal::read(&server, "r").unwrap().write(&server, &new).unwrap();
             assert!(read_back(&server).is_some_and(|read| read == new));
+        }
+    }
+
+    #[test]
+    fn heartbeats_that_time_out_do_not_end_a_step_but_a_takeover_does() {
+        for is_taken_over in [false, true] {
+            let (server, journal) = (Server::default(), journal_of(1));
+            let mut stored = StoredJournal::read(&server, "r").unwrap();
+            stored.write(&server, &journal).unwrap();
+
+            server.times_out.set(true);
+            for continued_secs in [601, 1201] {
+                stored.write_heartbeat(&server, &Journal { continued_secs, ..journal.clone() });
+            }
+            server.times_out.set(false);
+            let last = read_back(&server).unwrap();
+            assert_eq!(last.continued_secs, 1201);
+
+            if is_taken_over {
+                StoredJournal::read(&server, "r").unwrap().write(&server, &Journal { runs: 2, ..last }).unwrap();
+            }
+            assert_eq!(stored.write(&server, &Journal { done: 2, ..journal }).is_err(), is_taken_over);
         }
     }
 

@@ -162,8 +162,7 @@ impl KubernetesSite {
 
     fn run_job(&mut self, job: &Value, orders: &[Order], progress: Progress<'_>) -> Result<Vec<Reply>> {
         let (kubectl, stored) = (&self.kubectl, &mut self.stored);
-        // a lasting failure shows at the end of the step
-        let store = move |journal: &Journal| drop(stored.write(kubectl, journal));
+        let store = move |journal: &Journal| stored.write_heartbeat(kubectl, journal);
         self.heartbeat.during(HEARTBEAT_EVERY, store, || worker::run(kubectl, job, orders, progress))
     }
 }
