@@ -131,8 +131,13 @@ impl Workers<'_> {
 
     /// Returns why a pod has not started; none if all have.
     fn begin_started(&mut self, count: usize, begin: &impl Fn(usize, String)) -> Result<Option<String>> {
+        // other workers may copy for hours while one waits for room
+        let selector = format!("job-name={}", self.job);
+        let limit = if self.begun.is_empty() { Duration::ZERO } else { API_OUTAGE_LIMIT };
+        let pods = wait_through_outages(limit, || self.kubectl.list("pods", &selector).map(Some))?;
+
         let mut cause = "it has no pod".to_owned();
-        for pod in &self.kubectl.list("pods", &format!("job-name={}", self.job))? {
+        for pod in &pods {
             let index: usize = text(&pod["metadata"]["annotations"][INDEX_ANNOTATION]).parse().unwrap_or(0);
             let state = state_of(pod);
             if state["running"].is_object() || state["terminated"].is_object() {
