@@ -79,6 +79,21 @@ async fn damage_is_reported_by_its_slice_until_it_is_recorded_and_stays_reported
 }
 
 #[tokio::test]
+async fn a_damaged_object_that_a_chain_needs_only_after_its_slice_is_reported() {
+    let mut sample = days(0..1).await;
+    sample.objects(&[("files/early", 25, None), ("files/other", 10, None)]).await;
+    let bucket = sample.bucket.clone();
+    flip(&bucket, "objects/files/early", 5).await;
+    let folder = tempfile::tempdir().unwrap();
+    let mut pass = pass_in(folder.path());
+
+    assert!(slice(&mut pass, &bucket).await.is_none());
+    assert!(!slice(&mut pass, &bucket).await.unwrap().is_damaged(), "the only chain ends at revision 20");
+    add_day(&mut sample, 1).await;
+    assert_eq!(finish(&mut pass, &bucket).await.damaged_objects(), ["files/early"]);
+}
+
+#[tokio::test]
 async fn a_pass_reads_new_objects_too_and_claims_only_the_chains_of_its_beginning() {
     let mut sample = days(0..3).await;
     let (bucket, faults) = FaultInjector::over(&sample.bucket);

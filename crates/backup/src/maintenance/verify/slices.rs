@@ -276,8 +276,35 @@ async fn examine(
     progress.suspects.extend(report.damaged_packs().iter().map(|pack| names::pack(*pack)));
     if !report.unseen.is_empty() {
         progress.suspects.extend(suspects);
+        return Ok(report);
     }
+
+    // a file that no chain needs was not read again, and a chain may need it before the pass ends
+    let mut unreported = suspects;
+    for path in report.damaged_paths() {
+        unreported.remove(&path);
+    }
+    progress.suspects.extend(leave_out_expired(archive, unreported).await?);
     Ok(report)
+}
+
+/// Those of these files that the archive still has. An expiry may delete too many for the stored progress.
+async fn leave_out_expired(archive: &Archive, files: BTreeSet<StoredPath>) -> Result<BTreeSet<StoredPath>> {
+    if files.is_empty() {
+        return Ok(files);
+    }
+    let catalog = archive.read_catalog().await?.catalog;
+    let (index, is_index_whole) = readable_index(&archive.bucket, &catalog).await?;
+    if !is_index_whole {
+        return Ok(files);
+    }
+
+    compute(move || {
+        let rows = catalog.timelines().flat_map(|line| line.rows.files()).map(|one| one.file.stored.path.clone());
+        let objects = index.chosen_entries().map(|entry| file_of(&entry.stored));
+        rows.chain(objects).filter(|path| files.contains(path)).collect::<BTreeSet<_>>()
+    })
+    .await
 }
 
 #[cfg(test)]
