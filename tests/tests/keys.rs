@@ -184,7 +184,7 @@ fn a_rebuilt_catalog_still_asks_for_the_key_of_earlier_objects() -> Result<()> {
 }
 
 #[test]
-fn a_repaired_first_record_has_the_recipients_of_a_file_and_not_its_name() -> Result<()> {
+fn a_repaired_first_record_has_the_recipients_of_a_file_or_a_warning() -> Result<()> {
     let milvus = SmallMilvus::start()?;
     let (recipient, file) = (keygen(&milvus, "key")?, milvus.path("recipients"));
     fs::write(&file, &recipient)?;
@@ -193,10 +193,16 @@ fn a_repaired_first_record_has_the_recipients_of_a_file_and_not_its_name() -> Re
     milvus.backup_ok("take")?;
 
     let first = files(&milvus.path("archive/catalog"))?.into_keys().next().context("a record")?;
-    fs::remove_file(milvus.path("archive/catalog").join(first))?;
+    let first = milvus.path("archive/catalog").join(first);
+    fs::remove_file(&first)?;
     milvus.backup_ok("verify --repair")?;
     let listed = milvus.backup_ok("keys list")?;
     assert!(listed.contains(&recipient) && !listed.contains("file:"), "{listed}");
+
+    fs::remove_file(&first)?;
+    fs::remove_file(&file)?;
+    let repaired = milvus.backup_ok("verify --repair")?;
+    assert!(repaired.contains("names its recipients as unknown"), "{repaired}");
     Ok(())
 }
 

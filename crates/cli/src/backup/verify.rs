@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use eyrie_archive::Shard;
+use eyrie_archive::catalog::UNKNOWN_RECIPIENT;
 use eyrie_archive::limits::SHARDS_MAX;
 use eyrie_backup::capture::snapshot::MilvusBucket;
 use eyrie_backup::config::Config;
@@ -196,9 +197,7 @@ impl Verify {
         let with_keys = open_archive(job.config, &identities(&self.identity)?)?;
         let milvus = job.config.milvus.as_ref().map(MilvusBucket::open).transpose()?;
         let from = milvus.as_ref().map(|milvus| &milvus.bucket);
-        // a verification needs no recipients, so their files may be on another machine
-        let recipients = Recipients::parse(job.config.recipients.iter().map(String::as_str)).map(|all| all.texts());
-        repairs.has_first_record = repair::first_record(job.archive, recipients.unwrap_or_default()).await?;
+        repairs.has_first_record = job.repair_first_record().await?;
         let rebuilt = repair::index(&with_keys, from, &job.reporter).await;
         repairs.error = rebuilt.err().map(|error| error.to_string());
 
@@ -280,6 +279,27 @@ struct Repairs {
 }
 
 impl Job<'_> {
+    /// Returns whether the record had to be written again.
+    async fn repair_first_record(&self) -> Result<bool> {
+        // a verification needs no recipients, so their files may be on another machine
+        let parsed = Recipients::parse(self.config.recipients.iter().map(String::as_str));
+        let recipients = parsed.as_ref().map(Recipients::texts).unwrap_or_default();
+        if !repair::first_record(self.archive, recipients).await? {
+            return Ok(false);
+        }
+
+        if let Err(error) = parsed
+            && self.archive.read_catalog().await?.catalog.sealed_to() == [UNKNOWN_RECIPIENT]
+        {
+            self.reporter.warn(format!(
+                "the repaired first record names its recipients as unknown, because the configured ones cannot be \
+                 read: {}. The next backup records its own",
+                Error::from(error).what()
+            ));
+        }
+        Ok(true)
+    }
+
     async fn verify(&self) -> Result<Report> {
         verify::verify(self.archive, &self.options, &self.reporter).await
     }
