@@ -62,7 +62,10 @@ pub async fn prepare(
     reporter: &Reporter,
 ) -> Result<PreparedCollections> {
     let renderer = request.renderer.clone();
-    plan_all(config, archive, request, reporter).await.map_err(|error| renderer.complete(error))
+    let planned = plan_all(config, archive, request, reporter).await;
+    // the plan keeps the archive, but needs no file of the row log
+    archive.row_cache.clear();
+    planned.map_err(|error| renderer.complete(error))
 }
 
 async fn plan_all(
