@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use eyrie_api::listener::Listener;
-use eyrie_backup::agent::{AgentHandle, Monitor, serve_http, state_file};
+use eyrie_backup::agent::{AgentHandle, Monitor, serve_http};
 use eyrie_backup::config::{Config, ConsoleSection};
+use eyrie_backup::repository::state_file;
 use eyrie_backup::{Error, ErrorKind, Result};
 use futures::future::join_all;
 use tokio::sync::Semaphore;

@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 use super::alarms::{AlarmKind, JobQueue, NoticeTracker, WaitingJob};
 use super::clock::Now;
 use super::notify::{Notifications, Severity};
-use super::{AgentHandle, Job, state_file};
+use super::{AgentHandle, Job};
 use crate::config::AgentSection;
 use crate::progress::Reporter;
+use crate::repository::state_file;
 
 /// Interval of the evaluation: short enough to see a backup that is restarted after two seconds.
 const EVALUATE_EVERY: Duration = Duration::from_millis(500);

@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use eyrie_basics::UnixMillis;
 use serde::{Deserialize, Serialize};
 
-use super::state_file;
 use super::status::Status;
 use crate::config::Config;
 use crate::limits::{BACKLOG_NOTE_EVERY, BACKLOG_NOTE_VALID_MS};
+use crate::repository::state_file;
 use crate::wording::{duration, plural};
 
 #[derive(Serialize, Deserialize)]

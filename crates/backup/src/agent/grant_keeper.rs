@@ -12,12 +12,13 @@ use eyrie_milvus_backup::client::grants;
 use serde::{Deserialize, Serialize};
 
 use super::notify::Notifications;
-use super::{Monitor, Severity, state_file};
+use super::{Monitor, Severity};
 use crate::Result;
 use crate::config::{Config, MilvusSection};
 use crate::limits::{GRANTS_KNOWN_FOR_MS, GRANTS_NAMES_AGE_MAX, GRANTS_WATCH_PAUSE};
 use crate::live::names::{find_roots, read_root_keys};
 use crate::progress::Reporter;
+use crate::repository::state_file;
 use crate::source::Source;
 
 /// What outlasts a restart of the agent.

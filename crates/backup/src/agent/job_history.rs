@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use super::bucket::BucketDamage;
 use super::jobs::Job;
-use super::state_file;
 use crate::config::AgentSection;
 use crate::limits::{DAMAGED_BUCKET_RECHECK_MS, JOB_RETRY_FIRST, JOB_RETRY_MAX};
+use crate::repository::state_file;
 
 /// Result of a job's last run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]

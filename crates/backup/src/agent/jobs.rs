@@ -10,10 +10,10 @@ use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 
+use super::AgentHandle;
 use super::bucket::{self, BucketOutcome};
 use super::job_history::JobResult;
 use super::status::{Status, drill_result};
-use super::{AgentHandle, state_file};
 use crate::capture::snapshot::BackupJob;
 use crate::capture::tail::commands::TailHandle;
 use crate::config::{AgentSection, Config, When};
@@ -24,7 +24,7 @@ use crate::maintenance::locks;
 use crate::maintenance::repair_from::repair_pack_contents;
 use crate::maintenance::verify::slices::Pass;
 use crate::maintenance::verify::{self, CheckDepth, Options, Report};
-use crate::repository::Archive;
+use crate::repository::{Archive, state_file};
 
 /// A full snapshot waits this long for a source that does not respond; then the other jobs go first.
 const POSTPONE_AFTER: Duration = Duration::from_secs(10);

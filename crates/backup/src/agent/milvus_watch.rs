@@ -11,13 +11,14 @@ use eyrie_platform::init::{Difference, Locations};
 use eyrie_platform::settings::Mode;
 use serde::{Deserialize, Serialize};
 
-use super::{Status, state_file};
+use super::Status;
 use crate::config::{Config, MilvusSection};
 use crate::limits::{MILVUS_MOVE_VALID_MS, MILVUS_PROBE_LIMIT, MILVUS_WATCH_PAUSE};
 use crate::live::RunningMilvus;
 use crate::objects::milvus::ROOT_DEFAULT;
 use crate::progress::Reporter;
 use crate::repository::setup::{without_secrets, write_config};
+use crate::repository::state_file;
 use crate::source::Source;
 
 /// What the last agent of this configuration follows, and what it has seen of Milvus.

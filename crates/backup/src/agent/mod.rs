@@ -28,7 +28,6 @@ mod milvus_watch;
 mod monitor;
 mod notify;
 mod replicas;
-pub mod state_file;
 mod status;
 mod supervisor;
 
@@ -63,6 +62,7 @@ pub use self::status::{LastDrill, State, Status};
 use self::supervisor::Supervisor;
 use crate::config::{Config, When};
 use crate::progress::{Event, Reporter};
+use crate::repository::state_file;
 use crate::{Error, ErrorKind, Result};
 
 /// Time for pending notifications when the agent ends.

@@ -25,6 +25,7 @@ pub(crate) mod rows;
 pub mod secrets;
 pub mod segment;
 pub mod setup;
+pub mod state_file;
 pub mod traces;
 pub mod typed_time;
 pub mod upload;

@@ -18,8 +18,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use eyrie_archive::{Revision, Sha256, TimelineId};
-use eyrie_backup::agent::state_file;
 use eyrie_backup::config::Config;
+use eyrie_backup::repository::state_file;
 use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_basics::UnixMillis;
 use eyrie_object_storage::ids;

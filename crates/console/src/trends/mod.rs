@@ -4,7 +4,7 @@ mod history;
 
 use std::path::PathBuf;
 
-use eyrie_backup::agent::state_file;
+use eyrie_backup::repository::state_file;
 use eyrie_basics::UnixMillis;
 use parking_lot::Mutex;
 

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::Result;
 use crate::limits::PASS_PAUSE_MAX_MS;
 use crate::repository::catalog::read_file;
+use crate::repository::state_file;
 
 const NAME: &str = "verify/progress.json";
 
@@ -42,14 +43,8 @@ impl ProgressStore {
 
     /// Writes the file on this machine; `None` ends the pass.
     pub(super) fn save_here(&self, bucket: &Bucket, progress: Option<&PassProgress>) {
-        let write = || -> std::io::Result<()> {
-            self.0.parent().map_or(Ok(()), std::fs::create_dir_all)?;
-            let temporary = self.0.with_extension("new");
-            std::fs::write(&temporary, encode(bucket, progress))?;
-            std::fs::rename(&temporary, &self.0)
-        };
-        if let Err(error) = write() {
-            log::debug!("cannot write {}: {error}", self.0.display());
+        if let Err(why) = state_file::write(&self.0, &Saved::now(bucket, progress)) {
+            log::debug!("{why}");
         }
     }
 
@@ -60,9 +55,16 @@ impl ProgressStore {
             return;
         }
         // an append-only backup may not delete it
-        if let Err(error) = bucket.put(NAME, encode(bucket, progress)).await {
+        let content = serde_json::to_vec(&Saved::now(bucket, progress)).unwrap_or_default();
+        if let Err(error) = bucket.put(NAME, content).await {
             log::debug!("cannot write {NAME}: {error}");
         }
+    }
+}
+
+impl<P> Saved<P> {
+    fn now(bucket: &Bucket, progress: Option<P>) -> Self {
+        Self { address: bucket.to_string(), at_ms: UnixMillis::now(), progress }
     }
 }
 
@@ -79,8 +81,4 @@ pub(super) async fn is_of_history(progress: &PassProgress, bucket: &Bucket, cata
     }
     let record = read_file(bucket, &names::record(head.seq), RECORD_BYTES_MAX as u64).await?;
     Ok(record.map_or(head.seq < catalog.records_from(), |record| Sha256::of(&record) == head.sha256))
-}
-
-fn encode(bucket: &Bucket, progress: Option<&PassProgress>) -> Vec<u8> {
-    serde_json::to_vec(&Saved { address: bucket.to_string(), at_ms: UnixMillis::now(), progress }).unwrap_or_default()
 }

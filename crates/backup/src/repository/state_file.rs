@@ -7,8 +7,8 @@ use eyrie_disk::atomic;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::pin::state_folder;
 use crate::config::Config;
-use crate::repository::pin::state_folder;
 
 /// The file for this archive in a folder of the state directory.
 pub fn path(config: &Config, folder: &str, archive: &impl Display) -> PathBuf {
@@ -25,7 +25,7 @@ pub fn read<T: DeserializeOwned + Default>(path: &Path) -> T {
 ///
 /// # Errors
 /// A message with the path and the cause.
-pub(super) fn write(path: &Path, content: &impl Serialize) -> Result<(), String> {
+pub(crate) fn write(path: &Path, content: &impl Serialize) -> Result<(), String> {
     let replace = || -> std::io::Result<()> {
         if let Some(folder) = path.parent() {
             std::fs::create_dir_all(folder)?;
