@@ -22,8 +22,9 @@ use crate::limits::VERIFY_SLICE;
 use crate::maintenance::expire::{CHOOSE_POLICY, ExpiryResult, SettledExpiry, Survey};
 use crate::maintenance::locks;
 use crate::maintenance::repair_from::repair_pack_contents;
-use crate::maintenance::verify::slices::Pass;
+use crate::maintenance::verify::slices::{Pass, Slice};
 use crate::maintenance::verify::{self, CheckDepth, Options, Report};
+use crate::progress;
 use crate::repository::{Archive, state_file};
 
 /// A full snapshot waits this long for a source that does not respond; then the other jobs go first.
@@ -194,7 +195,7 @@ pub(super) async fn run(
         Job::Full => full(tail, &agent.status).await,
         Job::Reconcile => reconcile(backup, tail, &reporter).await,
         Job::Verify => verify(backup, tail, CheckDepth::Sample { percent, seed }).await,
-        Job::VerifyData => verify_slice(backup, tail, &agent.status, &mut memory.pass).await,
+        Job::VerifyData => verify_data(backup, tail, &agent.status, &mut memory.pass).await,
         Job::Expire => expire(backup, tail, memory).await,
         Job::Drill => drill(backup, tail, &agent.status, reporter).await,
         Job::Logical => logical(backup, reporter).await,
@@ -249,23 +250,35 @@ async fn verify(backup: &BackupJob, tail: &TailHandle, check_depth: CheckDepth) 
     }
 }
 
-async fn verify_slice(
+async fn verify_data(
     backup: &BackupJob,
     tail: &TailHandle,
     status: &Status,
     pass: &mut Pass,
 ) -> Result<JobReport, String> {
     let archive = Archive::in_bucket(&backup.config, backup.archive.clone(), &Identities::default());
-    let slice = pass.read_slice(&archive, VERIFY_SLICE, &backup.reporter).await.map_err(|error| error.to_string())?;
-    status.count_verified(slice.bytes);
-    if let Some(report) = &slice.report {
-        record_and_repair(backup, tail, &archive, report).await?;
-    }
+    let record = async |slice: &Slice| {
+        status.count_verified(slice.bytes);
+        let Some(report) = &slice.report else { return Ok(()) };
+        record_and_repair(backup, tail, &archive, report).await
+    };
+    verify_slice(&archive, pass, &backup.reporter, record).await
+}
+
+/// Reads the next slice of the archive or a replica, and commits it once `record` has stored its findings.
+pub(super) async fn verify_slice(
+    archive: &Archive,
+    pass: &mut Pass,
+    reporter: &progress::Reporter,
+    record: impl AsyncFnOnce(&Slice) -> Result<(), String>,
+) -> Result<JobReport, String> {
+    let slice = pass.read_slice(archive, VERIFY_SLICE, reporter).await.map_err(|error| error.to_string())?;
+    record(&slice).await?;
     if let Some(why) = &slice.failure {
         return Err(why.clone());
     }
     let (is_last, files_left) = (slice.is_last, slice.files_left);
-    Ok(match pass.commit(&backup.archive, slice).await.map(Box::new) {
+    Ok(match pass.commit(&archive.bucket, slice).await.map(Box::new) {
         Some(report) if is_last => JobReport::Verified(report),
         report => JobReport::Slice { report, files_left },
     })

@@ -16,15 +16,14 @@ use tokio::sync::Mutex;
 use super::Stopped;
 use super::alarms::{ReplicaFacts, ReplicaFailure};
 use super::clock::Now;
-use super::jobs::{Job, JobMemory, first_damage};
+use super::jobs::{Job, JobMemory, first_damage, verify_slice};
 use super::status::Status;
 use crate::config::{Config, ReplicaSection};
-use crate::limits::VERIFY_SLICE;
 use crate::maintenance::expire::SettledExpiry;
 use crate::maintenance::locks;
 use crate::maintenance::repair_from::repair_pack_contents;
 use crate::maintenance::replica::{Copier, CopyReport};
-use crate::maintenance::verify::slices::Pass;
+use crate::maintenance::verify::slices::{Pass, Slice};
 use crate::maintenance::verify::{self, CheckDepth, Options, Report};
 use crate::progress::Reporter;
 use crate::repository::catalog::OpenOptions;
@@ -239,7 +238,7 @@ impl ReplicaKeeper {
                 verified.and(extended.map_err(|error| error.to_string()))
             }
             Job::Verify => self.verify(CheckDepth::Sample { percent, seed: Now::read().wall.unsigned() }, copier).await,
-            Job::VerifyData => self.verify_slice(copier, &mut memory.pass).await,
+            Job::VerifyData => self.verify_data(copier, &mut memory.pass).await,
             _ => {
                 let mut copier = copier.lock().await;
                 let reading =
@@ -265,22 +264,15 @@ impl ReplicaKeeper {
         check_complete(&report)
     }
 
-    async fn verify_slice(&self, copier: &Mutex<Copier>, pass: &mut Pass) -> Result<(), String> {
+    async fn verify_data(&self, copier: &Mutex<Copier>, pass: &mut Pass) -> Result<(), String> {
         let bucket = copier.lock().await.bucket().clone();
         let replica = Archive::in_bucket(&self.config, bucket, &Identities::default());
-        let slice =
-            pass.read_slice(&replica, VERIFY_SLICE, &Reporter::none()).await.map_err(|error| error.to_string())?;
-        if let Some(report) = &slice.report {
+        let record = async |slice: &Slice| {
+            let Some(report) = &slice.report else { return Ok(()) };
             self.record(&replica, report, copier).await?;
-            if slice.is_last {
-                check_complete(report)?;
-            }
-        }
-        if let Some(why) = &slice.failure {
-            return Err(why.clone());
-        }
-        pass.commit(&replica.bucket, slice).await;
-        Ok(())
+            if slice.is_last { check_complete(report) } else { Ok(()) }
+        };
+        verify_slice(&replica, pass, &Reporter::none(), record).await.map(drop)
     }
 
     async fn record(&self, replica: &Archive, report: &Report, copier: &Mutex<Copier>) -> Result<(), String> {
