@@ -73,8 +73,8 @@ impl CopyLog {
     }
 }
 
-/// The time for `left`, if `done` has taken `elapsed_ms`.
-fn extrapolate(elapsed_ms: u64, done: u64, left: u64) -> Option<u64> {
+/// The milliseconds for `left`, if `done` has taken `elapsed_ms`. `None` if nothing is done.
+pub fn extrapolate(elapsed_ms: u64, done: u64, left: u64) -> Option<u64> {
     u64::try_from((u128::from(elapsed_ms) * u128::from(left)).checked_div(u128::from(done))?).ok()
 }
 
@@ -83,6 +83,13 @@ mod tests {
     use super::*;
 
     const MINUTE: u64 = 60_000;
+
+    #[test]
+    fn the_time_left_follows_the_rate_and_never_divides_by_nothing() {
+        assert_eq!(extrapolate(10_000, 0, 100), None);
+        assert_eq!(extrapolate(10_000, 25, 75), Some(30_000));
+        assert_eq!(extrapolate(10_000, 100, 0), Some(0));
+    }
 
     #[test]
     fn the_estimate_follows_the_recent_rate_and_needs_a_falling_backlog() {

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use eyrie_backup::time_left::extrapolate;
 use eyrie_basics::UnixMillis;
 use eyrie_object_storage::progress::{Event, Reporter};
 use eyrie_platform::recover::Counts;
@@ -306,7 +307,9 @@ impl Progress {
             0 => (before.objects, objects, objects_total),
             _ => (before.bytes, bytes, bytes_total),
         };
-        let elapsed = since.elapsed().as_secs_f64();
+        let elapsed_ms = u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let left_ms =
+            total.checked_sub(done).and_then(|left| extrapolate(elapsed_ms, done.saturating_sub(before), left));
         Line {
             event: "progress",
             verb: self.verb,
@@ -315,7 +318,7 @@ impl Progress {
             bytes,
             bytes_total,
             seconds: self.began.elapsed().as_secs_f64(),
-            seconds_left: seconds_left(done.saturating_sub(before), total.saturating_sub(before), elapsed),
+            seconds_left: left_ms.map(|ms| ms.div_ceil(1000)),
         }
     }
 
@@ -336,11 +339,6 @@ impl Progress {
             byte_size(line.bytes)
         )
     }
-}
-
-/// Estimates the remaining seconds from the average rate.
-fn seconds_left(done: u64, total: u64, seconds: f64) -> Option<u64> {
-    (done > 0 && total >= done).then(|| (seconds * (total - done) as f64 / done as f64).ceil() as u64)
 }
 
 fn bar(verb: &'static str, template: &str, total: Option<u64>) -> ProgressBar {
@@ -366,14 +364,6 @@ pub(crate) fn json(value: &impl Serialize) {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_time_left_follows_the_rate_and_never_divides_by_nothing() {
-        assert_eq!(seconds_left(0, 100, 10.0), None);
-        assert_eq!(seconds_left(25, 100, 10.0), Some(30));
-        assert_eq!(seconds_left(100, 100, 10.0), Some(0));
-        assert_eq!(seconds_left(120, 100, 10.0), None);
-    }
 
     #[test]
     fn a_line_has_objects_bytes_rate_and_time_left() {
