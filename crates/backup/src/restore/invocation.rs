@@ -49,6 +49,9 @@ pub struct Invocation {
     pub needs_proof_of_loss: bool,
     /// Whether the revision is raised from the newest one in the archive, instead of from the restored one.
     pub raises_above_archive: bool,
+    /// The user asks to replace the damaged objects of a bucket, and nothing else. Existing objects are then read even
+    /// if their listing is unchanged.
+    pub only_repairs_objects: bool,
 }
 
 impl Invocation {
@@ -75,6 +78,7 @@ impl Invocation {
             queue,
             needs_proof_of_loss: false,
             raises_above_archive: true,
+            only_repairs_objects: false,
         }
     }
 }

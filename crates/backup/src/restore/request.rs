@@ -54,12 +54,6 @@ impl Request {
     pub(super) fn operation(&self) -> Operation {
         self.invocation.renderer.operation()
     }
-
-    /// Whether the user asks to replace the damaged objects of a bucket, and nothing else.
-    pub(super) fn only_repairs_objects(&self) -> bool {
-        let is_into_existing = matches!(&self.objects, ObjectMode::Restore(to) if to.into_existing);
-        is_into_existing && self.metadata.is_none() && self.shard.is_none() && self.operation() == Operation::Restore
-    }
 }
 
 impl ObjectMode {

@@ -189,7 +189,8 @@ async fn a_repair_of_objects_alone_reads_those_that_the_listing_would_pass() {
     // the second run has the record of the first, as after an interruption
     for read_count in [12, 0] {
         calls.restart_count();
-        let request = Request { metadata: None, ..restore_onto(dir.path(), "a", &milvus, ObjectMode::Restore) };
+        let mut request = Request { metadata: None, ..restore_onto(dir.path(), "a", &milvus, ObjectMode::Restore) };
+        request.invocation.only_repairs_objects = true;
         restore(&archive, request).await.unwrap();
         assert_eq!(count_on_logs(&calls, Action::Read), read_count);
     }

@@ -434,6 +434,7 @@ impl Restore {
             disable_auth: false,
             invocation: Invocation {
                 borrows_server: self.objects.borrows_server(config),
+                only_repairs_objects: self.objects.only_repairs(),
                 raises_above_archive: flags.bump_revision.is_none() && is_raised,
                 ..whole::invocation(&self.settings, config, &self.moment.identity, Operation::Restore)
             },
@@ -502,6 +503,10 @@ fn no_target_bucket() -> Error {
 impl ObjectFlags {
     fn borrows_server(&self, config: &Config) -> bool {
         self.to_bucket.is_some() && self.to_bucket_config.is_none() && config.milvus.is_none()
+    }
+
+    fn only_repairs(&self) -> bool {
+        self.objects_only && self.into_existing && self.shard.is_none()
     }
 
     fn choose(&self, config: &Config, snapshot: bool) -> Result<ObjectMode> {

@@ -153,7 +153,7 @@ impl Comparison<'_> {
         }
         let is_complete = self.archived.catalog.lack(self.archived.line, self.archived.point.revision).is_none();
         let check = ContentCheck::begin(self.target, &listing).await;
-        let check = if self.request.only_repairs_objects() { check.with_records_only() } else { check };
+        let check = if self.request.invocation.only_repairs_objects { check.with_records_only() } else { check };
         let candidates =
             wanted.into_iter().map(|(path, wanted)| self.examine(path, wanted, &listing, &verified, &check));
         let mut candidates = futures::stream::iter(candidates).buffered(self.target.bucket.parallel());
