@@ -179,6 +179,7 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
         Command::Take(_)
             | Command::Tail(_)
             | Command::Restore(_)
+            | Command::Open(_)
             | Command::Undo(_)
             | Command::Verify(_)
             | Command::Expire(_)
@@ -195,8 +196,8 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
         Command::Open(_) | Command::Drill(_) => tokio::runtime::Builder::new_multi_thread(),
         _ => tokio::runtime::Builder::new_current_thread(),
     };
-    if matches!(arguments.command, Command::Undo(_)) {
-        // Reading the catalog starts dozens of threads. They would take turns with later reads, and each keep its buffers.
+    if matches!(arguments.command, Command::Open(_) | Command::Undo(_)) {
+        // Reading many files at once starts dozens of threads. They would take turns with later reads, and each keep its buffers.
         runtime.thread_keep_alive(std::time::Duration::from_millis(10));
     }
     let runtime = match runtime.enable_all().build() {
