@@ -493,6 +493,8 @@ pub(crate) const ROWS_REBUILD_BATCH_LEN: usize = 8 << 20;
 pub(crate) const ROWS_MESSAGE_OVERHEAD_LEN: usize = 1024;
 /// Largest part that is decoded: a message is never split, and Milvus limits a request to 512 MiB.
 pub const ROWS_PART_LEN_MAX: u64 = 1 << 30;
+/// Memory that is reserved for a part by the length in its frame, which is not verified yet.
+pub(crate) const ROWS_PART_RESERVED_LEN_MAX: u64 = 32 << 20;
 /// Without writes, the row log's mark is renewed this often. It costs one record.
 pub const ROWS_IDLE_MARK_EVERY: Duration = Duration::from_secs(5);
 /// Interval at which the channel checkpoints are read again. They only bound what retention keeps.

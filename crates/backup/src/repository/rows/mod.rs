@@ -9,6 +9,7 @@ mod cache;
 mod format;
 
 use bytes::{Bytes, BytesMut};
+use eyrie_archive::names::Encoding;
 use eyrie_archive::record::{Plain, RowFile, Stored};
 use eyrie_archive::{Sha256, StoredPath, TimelineId, UnixMillis, names};
 use eyrie_message_queue::Message;
@@ -21,7 +22,7 @@ use futures::{Stream, StreamExt, TryStreamExt};
 pub(crate) use self::cache::{FetchedRows, RowCache};
 use self::format::FRAME_LEN;
 pub(crate) use self::format::{RowCount, decode_messages, encode_message};
-use crate::limits::{PACK_BLOCK_LEN, ROWS_PART_LEN_MAX, TAIL_FETCHES};
+use crate::limits::{PACK_BLOCK_LEN, ROWS_PART_LEN_MAX, ROWS_PART_RESERVED_LEN_MAX, TAIL_FETCHES};
 pub(crate) use crate::point::{last_of, millis_of};
 use crate::repository::download::{self, Check};
 use crate::{Error, ErrorKind, Result};
@@ -138,10 +139,14 @@ impl<'a> PartReader<'a> {
             return Err(Error::damaged(path, "a part has an invalid frame"));
         }
 
-        let stored = futures::stream::iter([Ok::<_, Error>(self.take(len).await?)]);
-        let content =
-            async { download::joined(open(stored, encoding, self.identities, ROWS_PART_LEN_MAX).await?).await };
-        match content.await {
+        // Buffers that grow step by step would take several times the size of the part.
+        let expected_len = len.min(ROWS_PART_RESERVED_LEN_MAX) as usize;
+        if self.buffer.len() < expected_len {
+            self.buffer.reserve(expected_len + PACK_BLOCK_LEN - self.buffer.len());
+        }
+
+        let stored = self.take(len).await?;
+        match decode_part(stored, encoding, self.identities, expected_len).await {
             Ok(content) => {
                 decode_messages(content).map(Some).ok_or_else(|| Error::damaged(path, "a message is truncated"))
             }
@@ -169,6 +174,19 @@ impl<'a> PartReader<'a> {
         }
         Ok(true)
     }
+}
+
+/// Decrypts and decompresses a part into a buffer that begins with room for `expected_len` bytes.
+async fn decode_part(stored: Bytes, encoding: Encoding, identities: &Identities, expected_len: usize) -> Result<Bytes> {
+    let stored = futures::stream::iter([Ok::<_, Error>(stored)]);
+    let mut blocks = open(stored, encoding, identities, ROWS_PART_LEN_MAX).await?;
+
+    // vectors of floats compress by about a tenth
+    let mut content = BytesMut::with_capacity(expected_len + expected_len / 4);
+    while let Some(block) = blocks.try_next().await? {
+        content.extend_from_slice(&block);
+    }
+    Ok(content.freeze())
 }
 
 /// The stored bytes of a file. Only their length is checked.
