@@ -2,14 +2,14 @@
 
 use std::io;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::cache::Cache;
 use crate::origin::Origin;
-use crate::overlay::{Attributes, Object, Overlay};
+use crate::overlay::{Attributes, Blob, Object, Overlay};
 use crate::streams::ByteStream;
 
 /// A bucket whose changes are local. Clones share it.
@@ -56,8 +56,16 @@ impl LayeredBucket {
     /// The disk failed.
     pub async fn put(&self, key: String, content: Bytes) -> io::Result<()> {
         let blob = self.overlay.write_blob(futures::stream::iter([Ok(content)])).await?;
-        let object = Object::new(vec![blob.clone()], blob.etag(), Attributes::default());
-        self.overlay.change(move |writer| writer.put(&key, object, None)).await?.map(drop)
+        self.put_blob(key, blob).await
+    }
+
+    /// Moves a file into the overlay as an object, without a copy. It must be on the bucket's file system.
+    ///
+    /// # Errors
+    /// The disk failed. The file may be gone then.
+    pub async fn move_in(&self, key: String, file: PathBuf) -> io::Result<()> {
+        let blob = self.overlay.move_blob_in(file).await?;
+        self.put_blob(key, blob).await
     }
 
     /// The changes that are not exported now, then the origin's objects that are not when the iteration reaches them.
@@ -119,6 +127,11 @@ impl LayeredBucket {
             self.cache.read_ahead(following);
         }
         Ok(content)
+    }
+
+    async fn put_blob(&self, key: String, blob: Arc<Blob>) -> io::Result<()> {
+        let object = Object::new(vec![blob.clone()], blob.etag(), Attributes::default());
+        self.overlay.change(move |writer| writer.put(&key, object, None)).await?.map(drop)
     }
 }
 

@@ -207,6 +207,23 @@ async fn changes_survive_a_restart_and_unrecorded_files_do_not() {
 }
 
 #[tokio::test]
+async fn a_file_that_is_moved_in_equals_a_written_object_after_a_restart() {
+    let (dir, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let file = outside.path().join("file");
+    std::fs::write(&file, content(0..1_200_000)).unwrap();
+    let (bucket, _) = open(dir.path(), &[], 0);
+
+    bucket.move_in("moved".into(), file.clone()).await.unwrap();
+    bucket.put("written".into(), content(0..1_200_000).into()).await.unwrap();
+    drop(bucket);
+
+    let (bucket, _) = open(dir.path(), &[], 0);
+    assert!(!file.exists());
+    assert_eq!(read(&bucket, "moved", 1..1_200_000).await, (content(1..1_200_000), true));
+    assert_eq!(bucket.get("moved").unwrap().etag, bucket.get("written").unwrap().etag);
+}
+
+#[tokio::test]
 async fn damage_in_the_overlay_is_an_error_and_deletes_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let (bucket, archive) = open(dir.path(), &[], 0);

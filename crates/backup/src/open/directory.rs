@@ -173,13 +173,13 @@ impl OpenedDirectory {
 
     /// Creates the folder in which Woodpecker's logs are rebuilt, since they may not fit into memory.
     pub(super) fn create_new_logs(&self) -> Result<Bucket> {
-        let path = self.path.join(NEW_LOGS);
+        let path = self.new_logs();
         atomic::create_dir(&path).map_err(|cause| Error::local("write", &path, cause))?;
         Ok(Bucket::open(&BucketConfig::new(BucketUrl::File(path)))?)
     }
 
     pub(super) fn remove_new_logs(&self) -> Result<()> {
-        let path = self.path.join(NEW_LOGS);
+        let path = self.new_logs();
         absent(std::fs::remove_dir_all(&path)).map_err(|cause| Error::local("delete", &path, cause))
     }
 
@@ -240,6 +240,10 @@ impl OpenedDirectory {
         self.path.join(BUCKET)
     }
 
+    pub(super) fn new_logs(&self) -> PathBuf {
+        self.path.join(NEW_LOGS)
+    }
+
     pub(super) fn queue(&self) -> PathBuf {
         self.path.join(MILVUS).join("rocksmq")
     }
@@ -248,7 +252,7 @@ impl OpenedDirectory {
     fn clear(&self) -> io::Result<()> {
         absent(std::fs::remove_dir_all(self.store()))?;
         absent(std::fs::remove_dir_all(self.bucket()))?;
-        absent(std::fs::remove_dir_all(self.path.join(NEW_LOGS)))?;
+        absent(std::fs::remove_dir_all(self.new_logs()))?;
         absent(std::fs::remove_dir_all(self.path.join(MILVUS)))?;
         absent(std::fs::remove_file(crate::restore::beside(&self.store(), "json")))
     }

@@ -157,18 +157,22 @@ impl PreparedOpen {
         let new_logs = into.create_new_logs()?;
         restore.redirect_logs(&new_logs)?;
         let report = restore.run_without_lease(reporter).await?;
+
         let failed = |cause| Error::local("write", &into.bucket(), cause);
         LayeredBucket::create(&into.bucket()).map_err(failed)?;
         let nothing = ArchivedObjects::new(archive, ServedObjects::complete(archive, EntryTable::default()), 0);
         let bucket = LayeredBucket::open(&into.bucket(), Arc::new(nothing), 0).map_err(failed)?;
-        for written in [&self.rewritten, &new_logs] {
-            for object in written.list_if_any("").try_collect::<Vec<_>>().await? {
-                let content = written.read_max(&object.key, object.stat.len).await?;
-                bucket.put(object.key.clone(), content).await.map_err(failed)?;
-                written.delete(&object.key).await?;
-            }
+        for object in self.rewritten.list_if_any("").try_collect::<Vec<_>>().await? {
+            let content = self.rewritten.read_max(&object.key, object.stat.len).await?;
+            bucket.put(object.key.clone(), content).await.map_err(failed)?;
+            self.rewritten.delete(&object.key).await?;
+        }
+        for object in new_logs.list_if_any("").try_collect::<Vec<_>>().await? {
+            let file = into.new_logs().join(&object.key);
+            bucket.move_in(object.key, file).await.map_err(failed)?;
         }
         into.remove_new_logs()?;
+
         into.write_state(&OpenedState {
             version: directory::FORMAT,
             archive: plan.archive,

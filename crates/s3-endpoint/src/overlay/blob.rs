@@ -1,6 +1,7 @@
 //! Immutable files with the data of written objects and parts.
 
-use std::io::{self, Write};
+use std::fs::File;
+use std::io::{self, Read, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -74,6 +75,26 @@ impl Blob {
         blob.record.md5 = md5.finalize().into();
         let dir = dir.to_owned();
         blocking(move || file.sync_all().and_then(|()| atomic::sync_dir(&dir))).await?;
+        Ok(Arc::new(blob))
+    }
+
+    /// Moves a file of the same file system here, durably.
+    pub(super) fn move_in(dir: &Path, id: u64, from: &Path) -> io::Result<Arc<Self>> {
+        let mut blob = Self::recorded(dir, BlobRecord { id, len: 0, md5: [0; 16], checksums: Vec::new() });
+        blob.set_recorded(false);
+        let file = File::options().read(true).write(true).open(from)?;
+
+        let (mut md5, mut block) = (Md5::new(), Vec::with_capacity(CHECKED_LEN));
+        while (&file).take(CHECKED_LEN as u64).read_to_end(&mut block)? > 0 {
+            blob.record.len += block.len() as u64;
+            blob.record.checksums.push(crc32c::crc32c(&block));
+            md5.update(&block);
+            block.clear();
+        }
+        blob.record.md5 = md5.finalize().into();
+
+        file.sync_all()?;
+        atomic::rename(from, &blob.path)?;
         Ok(Arc::new(blob))
     }
 

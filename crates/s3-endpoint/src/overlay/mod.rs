@@ -151,6 +151,12 @@ impl Overlay {
         Blob::write(&self.blobs, self.next_number(), content).await
     }
 
+    /// Takes over an existing file for an object.
+    pub(crate) async fn move_blob_in(&self, from: PathBuf) -> io::Result<Arc<Blob>> {
+        let (dir, id) = (self.blobs.clone(), self.next_number());
+        blocking(move || Blob::move_in(&dir, id, &from)).await
+    }
+
     /// Runs `change` while no other change happens.
     pub(crate) async fn change<T: Send + 'static>(
         self: &Arc<Self>,
