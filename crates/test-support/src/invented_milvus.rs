@@ -8,6 +8,9 @@ use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use prost::encoding::{bytes, uint64};
 
 use crate::object_servers::{self, ObjectServer};
 
@@ -89,7 +92,7 @@ impl InventedMilvus {
         self.put(&format!("woodpecker/logs/{name}/segments/0"), Message::default().number(2, 1));
         let info = Message::default().bytes(1, name.as_str()).number(2, 2);
         self.put_meta(&format!("streamingcoord-meta/pchannel/{name}"), Message::default().bytes(1, info));
-        let id = Message::default().bytes(1, encode_base64(&Message::default().number(2, 1).0)).number(2, 4);
+        let id = Message::default().bytes(1, STANDARD.encode(Message::default().number(2, 1).0)).number(2, 4);
         let progress = Message::default().bytes(1, id).number(2, self.time(2)).number(3, 1);
         self.put_meta(&format!("streamingnode-meta/wal/{name}/consume-checkpoint"), progress);
     }
@@ -165,26 +168,15 @@ pub fn open_rebuilt_logs(present: &Path, added: &Path) -> Result<()> {
 }
 
 impl Message {
-    fn number(mut self, field: u64, value: u64) -> Self {
-        self.push_varint(field << 3);
-        self.push_varint(value);
+    fn number(mut self, field: u32, value: u64) -> Self {
+        uint64::encode(field, &value, &mut self.0);
         self
     }
 
-    fn bytes(mut self, field: u64, value: impl Into<Vec<u8>>) -> Self {
-        let value = value.into();
-        self.push_varint((field << 3) | 2);
-        self.push_varint(value.len() as u64);
-        self.0.extend(value);
+    fn bytes(mut self, field: u32, value: impl Into<Vec<u8>>) -> Self {
+        let value: Vec<u8> = value.into();
+        bytes::encode(field, &value, &mut self.0);
         self
-    }
-
-    fn push_varint(&mut self, mut number: u64) {
-        while number >= 0x80 {
-            self.0.push(number as u8 | 0x80);
-            number >>= 7;
-        }
-        self.0.push(number as u8);
     }
 }
 
@@ -199,7 +191,7 @@ fn name_channel(number: u64) -> String {
 }
 
 fn encode_message(kind: &str, time: u64, header: &[u8], payload: &[u8]) -> Vec<u8> {
-    let (time, header) = (encode_base36(time), encode_base64(header));
+    let (time, header) = (encode_base36(time), STANDARD.encode(header));
     let mut message = Message::default().bytes(1, payload);
     for (name, value) in [("_v", "1"), ("_t", kind), ("_tt", time.as_str()), ("_h", header.as_str())] {
         message = message.bytes(2, Message::default().bytes(1, name).bytes(2, value));
@@ -212,7 +204,7 @@ fn encode_block(number: u64, entry: u64, message: &[u8]) -> Vec<u8> {
     let data = encode_record(ENTRY, message);
     let mut header = (number as u32).to_le_bytes().to_vec();
     header.extend([entry, entry].into_iter().flat_map(u64::to_le_bytes));
-    header.extend([data.len() as u32, crc32(&data)].into_iter().flat_map(u32::to_le_bytes));
+    header.extend([data.len() as u32, crc32fast::hash(&data)].into_iter().flat_map(u32::to_le_bytes));
 
     let start = if number == 0 { encode_record(FILE_HEADER, SEGMENT_START) } else { Vec::new() };
     [start, encode_record(BLOCK_HEADER, &header), data].concat()
@@ -222,30 +214,12 @@ fn encode_record(kind: u8, content: &[u8]) -> Vec<u8> {
     let mut checked = vec![kind];
     checked.extend((content.len() as u32).to_le_bytes());
     checked.extend(content);
-    [crc32(&checked).to_le_bytes().to_vec(), checked].concat()
-}
-
-fn crc32(bytes: &[u8]) -> u32 {
-    let shift = |sum: u32, _| (sum >> 1) ^ ((sum & 1) * 0xedb8_8320);
-    !bytes.iter().fold(u32::MAX, |sum, byte| (0..8).fold(sum ^ u32::from(*byte), shift))
+    [crc32fast::hash(&checked).to_le_bytes().to_vec(), checked].concat()
 }
 
 fn encode_base36(number: u64) -> String {
     let mut text = if number >= 36 { encode_base36(number / 36) } else { String::new() };
     text.extend(char::from_digit((number % 36) as u32, 36));
-    text
-}
-
-fn encode_base64(bytes: &[u8]) -> String {
-    const DIGITS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut text = String::new();
-    for group in bytes.chunks(3) {
-        let bits =
-            (0..3_usize).fold(0_usize, |bits, at| (bits << 8) | usize::from(group.get(at).copied().unwrap_or(0)));
-        for at in 0..4_usize {
-            text.push(if at <= group.len() { char::from(DIGITS[(bits >> (18 - 6 * at)) & 63]) } else { '=' });
-        }
-    }
     text
 }
 
@@ -272,9 +246,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_encodings_are_the_standard_ones() {
-        assert_eq!(crc32(b"123456789"), 0xcbf4_3926);
-        assert_eq!([encode_base64(&[0x10, 1]), encode_base64(b"nest")], ["EAE=", "bmVzdA=="]);
+    fn base_36_begins_with_the_highest_digit() {
         assert_eq!(encode_base36(36 * 36 + 35), "10z");
     }
 }

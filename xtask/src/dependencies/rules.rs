@@ -459,7 +459,7 @@ pub(super) const RULES: &[Rule] = &[
     },
     Rule {
         package: "eyrie-test-support",
-        may_use: &["anyhow"],
+        may_use: &["anyhow", "base64", "crc32fast", "prost"],
         tools: &[],
         reason: "the tests of almost every crate wait for its build",
     },
