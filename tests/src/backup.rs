@@ -123,6 +123,13 @@ impl Tail {
         Ok(kill_process(Pid::from_raw(self.child.id() as i32).context("pid")?, signal)?)
     }
 
+    /// The most memory that it has had resident so far.
+    pub fn read_peak_memory_bytes(&self) -> Result<u64> {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id()))?;
+        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).context("VmHWM")?;
+        Ok(line.trim_end_matches("kB").trim().parse::<u64>()? * 1024)
+    }
+
     /// Ends it as a power cut does.
     pub fn kill(&mut self) {
         let _ = self.child.kill();

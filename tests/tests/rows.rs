@@ -23,6 +23,7 @@ mod sweep;
 mod switch;
 mod transcripts;
 mod undo;
+mod unflushed;
 mod unreachable;
 mod woodpecker;
 mod woodpecker_peer;

@@ -2,7 +2,8 @@
 //!
 //! The shards of a channel have differing checkpoints, and each channel ends with rows that are not flushed.
 
-use std::fs;
+use std::fs::{self, File};
+use std::io::Read;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -67,27 +68,35 @@ impl InventedMilvus {
         milvus
     }
 
+    /// Adds inserts of `len` random bytes that are not flushed, to the channels in turn.
+    pub fn with_large_inserts(mut self, count: u64, len: usize) -> Result<Self> {
+        let mut random = File::open("/dev/urandom")?;
+
+        // all logs end with a tick of the same time
+        for number in 0..(count.div_ceil(CHANNELS) + 1) * CHANNELS {
+            let (channel, entry) = (number % CHANNELS, TICKS + 2 + number / CHANNELS);
+            if number < count {
+                let mut column = vec![0; len];
+                random.read_exact(&mut column)?;
+                self.add_insert(channel, entry, column);
+            } else {
+                self.add_tick(channel, entry);
+            }
+        }
+        Ok(self)
+    }
+
     /// Writes the content of the bucket into a folder.
     pub fn write_files(&self, folder: &Path) -> Result<()> {
         self.files.iter().try_for_each(|(name, content)| write_file(&folder.join(name), content))
     }
 
     fn add_log(&mut self, channel: u64) {
-        let (name, log_id, collection) = (name_channel(channel), channel + 1, FIRST_COLLECTION + channel);
-        let segment = Message::default().number(1, collection * 10 + 1);
-        let partition = Message::default().number(1, collection * 10).number(2, 10).bytes(4, segment);
-        let header = Message::default().number(1, collection).bytes(2, partition);
-        let rows = Message::default().bytes(13, Message::default().bytes(4, vec![7_u8; ROWS_LEN]));
+        (0..TICKS).for_each(|entry| self.add_tick(channel, entry));
+        self.add_insert(channel, TICKS, vec![7; ROWS_LEN]);
+        self.add_tick(channel, TICKS + 1);
 
-        for entry in 0..TICKS + 2 {
-            let time = self.time(entry + 1);
-            let message = match entry {
-                TICKS => encode_message(INSERT, time, &header.0, &rows.0),
-                _ => encode_message(TICK, time, &[], &[]),
-            };
-            self.files.push((format!("files/wp/{log_id}/0/{entry}.blk"), encode_block(entry, entry, &message)));
-        }
-
+        let (name, log_id) = (name_channel(channel), channel + 1);
         self.put(&format!("woodpecker/logs/{name}"), Message::default().number(1, log_id));
         self.put(&format!("woodpecker/logs/{name}/segments/0"), Message::default().number(2, 1));
         let info = Message::default().bytes(1, name.as_str()).number(2, 2);
@@ -95,6 +104,27 @@ impl InventedMilvus {
         let id = Message::default().bytes(1, STANDARD.encode(Message::default().number(2, 1).0)).number(2, 4);
         let progress = Message::default().bytes(1, id).number(2, self.time(2)).number(3, 1);
         self.put_meta(&format!("streamingnode-meta/wal/{name}/consume-checkpoint"), progress);
+    }
+
+    /// Ten rows for the first collection of the channel.
+    fn add_insert(&mut self, channel: u64, entry: u64, column: Vec<u8>) {
+        let collection = FIRST_COLLECTION + channel;
+        let segment = Message::default().number(1, collection * 10 + 1);
+        let partition = Message::default().number(1, collection * 10).number(2, 10).bytes(4, segment);
+        let header = Message::default().number(1, collection).bytes(2, partition);
+        let rows = Message::default().bytes(13, Message::default().bytes(4, column));
+
+        let message = encode_message(INSERT, self.time(entry + 1), &header.0, &rows.0);
+        self.add_block(channel, entry, &message);
+    }
+
+    fn add_tick(&mut self, channel: u64, entry: u64) {
+        let message = encode_message(TICK, self.time(entry + 1), &[], &[]);
+        self.add_block(channel, entry, &message);
+    }
+
+    fn add_block(&mut self, channel: u64, entry: u64, message: &[u8]) {
+        self.files.push((format!("files/wp/{}/0/{entry}.blk", channel + 1), encode_block(entry, entry, message)));
     }
 
     fn add_collection(&mut self, id: u64, is_flushed: bool) {
