@@ -23,6 +23,8 @@ use crate::store_error::{Action, StoreError};
 
 /// How many of the newest writes are missing in a stale listing.
 const STALE_WRITES: usize = 3;
+/// Names in one response to a listing, as in S3.
+const PAGE_LEN: usize = 1000;
 
 /// A fault that is injected into a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,6 +109,7 @@ struct State {
     newest: Vec<String>,
     deleted: Vec<Entry>,
     transfer_delay: Option<Duration>,
+    listing_delay: Option<Duration>,
 }
 
 impl FaultInjector {
@@ -140,6 +143,11 @@ impl FaultInjector {
     /// Lets each read and each put take this long. With a paused clock, the elapsed time counts those in a row.
     pub fn delay_transfers(&self, delay: Duration) {
         self.state().transfer_delay = Some(delay);
+    }
+
+    /// Lets each page of a listing take this long.
+    pub fn delay_listings(&self, delay: Duration) {
+        self.state().listing_delay = Some(delay);
     }
 
     /// Removes all faults and restarts a killed process.
@@ -185,6 +193,21 @@ impl FaultInjector {
         };
         state.dead |= matches!(fault, Some(Fault::Kill | Fault::KillAfter));
         fault
+    }
+
+    /// Waits for the first page of a listing. The result waits for the further ones.
+    async fn wait_for_pages<T: Send + 'static>(&self, listed: BoxStream<'static, T>) -> BoxStream<'static, T> {
+        let delay = self.state().listing_delay;
+        let Some(delay) = delay else { return listed };
+        tokio::time::sleep(delay).await;
+
+        let delayed = listed.enumerate().then(move |(number, entry)| async move {
+            if number > 0 && number.is_multiple_of(PAGE_LEN) {
+                tokio::time::sleep(delay).await;
+            }
+            entry
+        });
+        delayed.boxed()
     }
 
     async fn wait_for_transfer(&self) {
@@ -342,6 +365,7 @@ impl ObjectStore for FaultBody {
             let fault = self.faults.meet(Action::List, prefix);
             before(fault).await?;
             let listed = self.inner.list(prefix).await?;
+            let listed = self.faults.wait_for_pages(listed).await;
             after(fault)?;
             Ok(match fault {
                 Some(Fault::StaleList) => self.stale(listed, prefix),
