@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{PointInTime, UnixMillis};
+use eyrie_archive::{PointInTime, Reading, UnixMillis};
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::wal::LogPositions;
 
@@ -39,9 +39,9 @@ pub struct UnusualRequests {
 }
 
 impl UnusualRequests {
-    /// Reads the requests of a run. Returns all of the run if that fails, or would take long.
+    /// Reads the requests of a run that was found in this catalog. Returns all of the run if that fails, or would take long.
     #[boxed(?Send)]
-    pub async fn find(archive: &Archive, run: &WriteRun) -> Self {
+    pub async fn find(archive: &Archive, reading: &Reading, run: &WriteRun) -> Self {
         let whole = Self {
             from_ms: UnixMillis(run.before_ms.0 + 1),
             to_ms: run.until_ms,
@@ -50,7 +50,7 @@ impl UnusualRequests {
             may_include_others: true,
             doubtful_rows: 0,
         };
-        let sizes = read_around(archive, run)
+        let sizes = read_around(archive, reading, run)
             .await
             .inspect_err(|error| log::debug!("the requests are unknown: {}", error.what()));
         whole.narrow(&sizes.unwrap_or_default(), run.is_upsert).unwrap_or(whole)
@@ -114,8 +114,7 @@ fn remove_everyday(requests: &mut Vec<(UnixMillis, u64)>, everyday: &[u64], ever
     doubtful_rows
 }
 
-async fn read_around(archive: &Archive, run: &WriteRun) -> Result<BTreeMap<HybridTs, RequestSize>> {
-    let reading = archive.read_catalog().await?;
+async fn read_around(archive: &Archive, reading: &Reading, run: &WriteRun) -> Result<BTreeMap<HybridTs, RequestSize>> {
     let point = archive.resolve(&reading.catalog, PointInTime::Latest, Some(run.timeline)).await?;
     let keys = archive.keys(&point).await?;
     let layouts = layouts_of(&keys, None);
@@ -123,7 +122,7 @@ async fn read_around(archive: &Archive, run: &WriteRun) -> Result<BTreeMap<Hybri
         layouts.iter().flat_map(|layout| LogPositions::read(&layout.roots, keys.iter()).shards).collect();
     shards.retain(|shard| Some(shard.collection) == run.collection_id);
 
-    let mut log = RowLogReader::open(archive, reading, (run.timeline, keys.revision), shards)?;
+    let mut log = RowLogReader::open(archive, reading.clone(), (run.timeline, keys.revision), shards)?;
     log.include_flushed();
     let period = (UnixMillis(run.before_ms.0 - UNUSUAL_CONTEXT_MS), UnixMillis(run.until_ms.0 + UNUSUAL_CONTEXT_MS));
     if log.measure(period)? > UNUSUAL_READ_LEN_MAX {

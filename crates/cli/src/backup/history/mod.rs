@@ -8,7 +8,7 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
-use eyrie_archive::{PointInTime, TimelineId, UnixMillis};
+use eyrie_archive::{PointInTime, Reading, TimelineId, UnixMillis};
 use eyrie_backup::collection::undo::{UnusualRequests, list_written_seconds};
 use eyrie_backup::history::{self, HistoryEntry, HistoryQuery, KeySelection, KindFilter, WriteRun, WriteRuns};
 use eyrie_backup::limits::FOLLOW_EVERY;
@@ -142,7 +142,7 @@ impl History {
             }
         }
         if !self.follow {
-            self.conclude(&archive, &printer).await;
+            self.conclude(&archive, &reading, &printer).await;
             return Ok(());
         }
         loop {
@@ -176,9 +176,9 @@ impl History {
         }
     }
 
-    async fn offer_undo(&self, archive: &Archive, run: &WriteRun) {
+    async fn offer_undo(&self, archive: &Archive, reading: &Reading, run: &WriteRun) {
         let UnusualRequests { from_ms, to_ms, rows, min_rows, may_include_others, doubtful_rows } =
-            UnusualRequests::find(archive, run).await;
+            UnusualRequests::find(archive, reading, run).await;
         let database = run.database.iter().filter(|database| *database != "default");
         let name = database.chain([&run.collection]).map(String::as_str).collect::<Vec<_>>().join(".");
         let write_time = |at_ms: UnixMillis| localize_times(&at_ms.to_rfc3339_millis());
@@ -208,7 +208,7 @@ impl History {
         }
     }
 
-    async fn conclude(&self, archive: &Archive, printer: &Printer) {
+    async fn conclude(&self, archive: &Archive, reading: &Reading, printer: &Printer) {
         if printer.count == 0 {
             eprintln!("No change matches. The history begins at the oldest full snapshot; see `eyrie backup list`.");
             if self.collection.is_some() {
@@ -221,7 +221,7 @@ impl History {
             // every application upserts, so those are offered only to a user who looks for something
             let upserts = runs.largest_upsert().filter(|_| self.collection.is_some() || !self.kind.is_empty());
             for run in runs.largest_delete().iter().chain(&upserts).filter(|run| run.timeline == printer.current) {
-                self.offer_undo(archive, run).await;
+                self.offer_undo(archive, reading, run).await;
             }
         }
         if let Some(WriteRun { timeline, before_ms, collection, .. }) =
