@@ -105,14 +105,14 @@ fn heavy_a_restore_of_objects_notices_that_the_log_was_lost_with_the_bucket() ->
 fn heavy_the_row_log_ends_before_its_queue_was_deleted() -> Result<()> {
     let (mut scene, _peer) = Scene::start("v0.1.29", false)?;
     scene.start_backup()?;
-    scene.wait_until_protected()?;
 
-    // to the backup, a write and the deletion of its log between two rounds look like the deletion alone
+    // To the backup, a write whose block is deleted before it is read looks like no write. The older blocks follow later.
+    let written_ms = now_ms()?;
+    scene.wait_until_protected()?;
     let minio = scene.minio.as_ref().context("a MinIO")?;
     for block in minio.etags("a-bucket")?.keys().filter(|key| key.ends_with(".blk")) {
         minio.request("DELETE", &format!("a-bucket/{block}"), &[])?;
     }
-    let deleted_ms = now_ms()?;
 
     let read_state = || -> Result<Value> {
         let (_, check) = scene.machine.try_run("eyrie backup check --config eyrie.yaml -w json 2>/dev/null")?;
@@ -120,7 +120,7 @@ fn heavy_the_row_log_ends_before_its_queue_was_deleted() -> Result<()> {
     };
     scene.machine.poll("the loss is noticed", || Ok(read_state()?["gap"].is_object()))?;
     let state = read_state()?;
-    ensure!(state["until_ms"].as_u64().is_some_and(|until_ms| until_ms <= deleted_ms), "{deleted_ms}: {state}");
+    ensure!(state["until_ms"].as_u64().is_some_and(|until_ms| until_ms <= written_ms), "{written_ms}: {state}");
     Ok(())
 }
 

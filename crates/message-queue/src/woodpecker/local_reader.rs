@@ -57,7 +57,7 @@ impl QueueReader for LocalReader {
 
         let cursor = self.cursors.get(&id).copied().unwrap_or_default();
         let mut scan = Scan { log: LocalLog::new(&self.folder, id), cursor, batch, next: from };
-        let (scan, is_at_end) = run_blocking(move || scan.run().map(|is_at_end| (scan, is_at_end))).await?;
+        let (scan, is_at_end) = run_blocking(move || scan.read().map(|is_at_end| (scan, is_at_end))).await?;
 
         self.cursors.insert(id, scan.cursor);
         Ok(if is_at_end { scan.batch.finish_at_end() } else { scan.batch.finish_early() })
@@ -65,7 +65,16 @@ impl QueueReader for LocalReader {
 }
 
 impl Scan {
-    /// Returns whether it has reached the end of the log.
+    /// Returns whether it has reached the end of the log. One that was deleted meanwhile only seems to end.
+    fn read(&mut self) -> Result<bool> {
+        if !self.run()? {
+            return Ok(false);
+        }
+        let Some(last) = self.batch.last() else { return Ok(true) };
+        Ok(self.log.open(Position::from_id(&last.id)?.segment)?.is_some())
+    }
+
+    /// Returns whether it has found nothing after the batch.
     fn run(&mut self) -> Result<bool> {
         loop {
             let segment = self.next.segment;

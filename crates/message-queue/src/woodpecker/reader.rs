@@ -85,12 +85,7 @@ impl QueueReader for Reader {
         };
         let scanned = match resumed {
             Some(scanned) => scanned,
-            None => {
-                let listed_at = Instant::now();
-                let mut scan = Scan::new(log, from, max_bytes);
-                let end = scan.run(Search::Listing).await?;
-                Scanned { scan, end, listed_at }
-            }
+            None => Scanned::read_anew(&log, from, max_bytes).await?,
         };
 
         if scanned.end == LogEnd::UnfinishedSegment {
@@ -183,6 +178,21 @@ impl Cursor {
 }
 
 impl Scanned {
+    /// Reads without a cursor.
+    async fn read_anew(log: &Log, from: Position, max_bytes: usize) -> Result<Self> {
+        let listed_at = Instant::now();
+        let mut scan = Scan::new(log.clone(), from, max_bytes);
+        let mut end = scan.run(Search::Listing).await?;
+
+        // A log that was deleted during the scan only seems to end. The next read finds out.
+        if let (LogEnd::Reached, Some(block)) = (end, &scan.last_block)
+            && !has_block(log, block).await?
+        {
+            end = LogEnd::BatchEnded;
+        }
+        Ok(Self { scan, end, listed_at })
+    }
+
     /// The batch, and the cursor for the read from its last message.
     fn finish(self) -> (Batch, Option<Cursor>) {
         let Scan { batch, next, place, ahead, last_block, .. } = self.scan;

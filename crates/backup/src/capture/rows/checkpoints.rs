@@ -85,7 +85,7 @@ impl Follower {
     }
 
     /// The rounds that found this channel silent have proved nothing. Before 2.6, ticks prove each round.
-    fn withdraw_claims(&mut self, mark: &ChannelMark, failure: Failure) -> Failure {
+    pub(super) fn withdraw_claims(&mut self, mark: &ChannelMark, failure: Failure) -> Failure {
         if self.reported.is_none()
             && let Some(log) = self.log.as_mut().filter(|log| log.start.is_streaming)
         {

@@ -86,7 +86,7 @@ impl Follower {
 
             let Some(log) = &mut self.log else { break };
             if batch.lacks_beginning || log.take(*index, batch.messages).is_err() {
-                return Err(Failure::lost_after(mark));
+                return Err(self.note_gap(mark, *kind));
             }
 
             unread.extend((!batch.is_at_end && !log.announced.contains_key(&mark.name)).then_some(*index));
@@ -98,6 +98,12 @@ impl Follower {
             }
         }
         Ok(unread)
+    }
+
+    /// Woodpecker's files are deleted one by one, so its log may have lost newer messages before the mark's.
+    fn note_gap(&mut self, mark: &ChannelMark, kind: QueueKind) -> Failure {
+        let failure = Failure::lost_after(mark);
+        if kind == QueueKind::Woodpecker { self.withdraw_claims(mark, failure) } else { failure }
     }
 }
 

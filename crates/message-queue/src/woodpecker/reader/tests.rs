@@ -151,6 +151,25 @@ async fn a_log_that_was_emptied_and_continued_does_not_return_the_remembered_mes
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_log_that_is_deleted_during_the_first_read_does_not_seem_to_end_early() {
+    for deleted_ms in (1..40).step_by(2) {
+        let mut milvus = Milvus::new();
+        milvus.append(100, 100).await;
+        let mut follower = Follower::new(&milvus, Vec::new());
+        follower.requests.delay_transfers(Duration::from_millis(2));
+
+        let delete = async {
+            tokio::time::sleep(Duration::from_millis(deleted_ms)).await;
+            milvus.delete(0, 0..100).await;
+        };
+        let channel = channel();
+        let (batch, ()) = tokio::join!(follower.reader.read(&channel, &[], BATCH_BYTES), delete);
+        let Batch { messages, is_at_end, .. } = batch.unwrap();
+        assert!(!is_at_end || [0, 100].contains(&messages.len()), "{} messages after {deleted_ms} ms", messages.len());
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn lost_segments_are_a_gap_and_not_the_end_of_the_log() {
     for (lost_count, is_next_merged) in [(2, false), (1, true)] {
         let mut milvus = Milvus::new();
