@@ -132,7 +132,9 @@ mod tests {
             &["eyrie-api", "eyrie-raft", "eyrie-state", "eyrie-archive", "eyrie-milvus", "eyrie-platform"],
             &["eyrie-cluster", "eyrie-disk", "eyrie-object-storage"],
             &["eyrie-server", "eyrie-milvus-backup", "eyrie-message-queue", "eyrie-ctl", "eyrie-s3-endpoint"],
-            &["eyrie-backup"],
+            &["eyrie-repository"],
+            &["eyrie-capture", "eyrie-restore"],
+            &["eyrie-agent"],
             &["eyrie-console"],
             &["eyrie"],
         ];

@@ -1,4 +1,4 @@
-//! Layer rules inside the server and the backup: no folder may import from a higher one.
+//! Layer rules inside the server and the crates of the backup: no folder may import from a higher one.
 
 use std::fs;
 use std::path::Path;
@@ -18,23 +18,81 @@ struct Layers {
 }
 
 const SERVER: Layers = Layers { source: "crates/server/src", order: SERVER_ORDER, exports: SERVER_EXPORTS };
-const BACKUP: Layers = Layers { source: "crates/backup/src", order: BACKUP_ORDER, exports: &[] };
+const REPOSITORY: Layers =
+    Layers { source: "crates/repository/src", order: REPOSITORY_ORDER, exports: &[("Archive", "archive")] };
+const CAPTURE: Layers =
+    Layers { source: "crates/capture/src", order: CAPTURE_ORDER, exports: &[("QueueRetention", "rows")] };
+const RESTORE: Layers = Layers { source: "crates/restore/src", order: RESTORE_ORDER, exports: &[] };
+const AGENT: Layers = Layers { source: "crates/agent/src", order: AGENT_ORDER, exports: &[] };
 
-const BACKUP_ORDER: &[&[&str]] = &[
+const REPOSITORY_ORDER: &[&[&str]] = &[
     &["lib"],
-    &["agent", "recovery"],
-    &["collection", "drill", "open", "heal"],
-    &["restore", "history", "live"],
-    &["flush"],
-    &["capture"],
-    &["maintenance"],
-    &["objects"],
-    &["render"],
-    &["repository"],
+    &["queue", "receipt"],
+    &["milvus_bucket"],
+    &["archive"],
     &["source"],
     &["config"],
-    &["time_left"],
-    &["progress", "change", "without_milvus", "error", "findings", "limits", "point", "ports", "scratch", "wording"],
+    &[
+        "progress",
+        "change",
+        "without_milvus",
+        "error",
+        "findings",
+        "limits",
+        "point",
+        "scratch",
+        "wording",
+        "write_checks",
+    ],
+];
+const CAPTURE_ORDER: &[&[&str]] = &[
+    &["lib"],
+    &["flush"],
+    &["tail", "snapshot", "shard", "rows", "write_checks"],
+    &["maintenance"],
+    &["objects"],
+    &["watch"],
+    &["limits"],
+];
+const RESTORE_ORDER: &[&[&str]] = &[
+    &["lib"],
+    &["collection"],
+    &["open", "heal"],
+    &["whole"],
+    &["history"],
+    &["live"],
+    &["render"],
+    &["limits", "ports"],
+];
+const AGENT_ORDER: &[&[&str]] = &[
+    &["lib"],
+    &["recovery"],
+    &[
+        "alarm_watch",
+        "alarms",
+        "backlog",
+        "bucket",
+        "clock",
+        "connections",
+        "control",
+        "descriptions",
+        "flushes",
+        "grant_keeper",
+        "http",
+        "job_history",
+        "jobs",
+        "lock_keeper",
+        "metrics",
+        "milvus_watch",
+        "monitor",
+        "notify",
+        "replicas",
+        "run",
+        "status",
+        "supervisor",
+    ],
+    &["drill"],
+    &["limits", "time_left"],
 ];
 const SERVER_ORDER: &[&[&str]] = &[
     &["lib", "server"],
@@ -61,12 +119,12 @@ const SERVER_EXPORTS: &[(&str, &str)] = &[
     ("ServeError", "errors"),
 ];
 
-/// Checks all imports of the server and the backup.
+/// Checks all imports of the server and the crates of the backup.
 ///
 /// # Errors
 /// Lists each import from a higher layer.
 pub(crate) fn check() -> Result<()> {
-    [SERVER, BACKUP].iter().try_for_each(check_crate)
+    [SERVER, REPOSITORY, CAPTURE, RESTORE, AGENT].iter().try_for_each(check_crate)
 }
 
 fn check_crate(layers: &Layers) -> Result<()> {

@@ -3,12 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use eyrie_backup::config::{Config, QueueConfig};
-use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_object_storage::bucket::{Secret, SecretSource};
 use eyrie_platform::init::Secrets;
 use eyrie_platform::init::config::fill_in;
 use eyrie_platform::settings::read_settings;
+use eyrie_repository::config::{Config, QueueConfig};
+use eyrie_repository::{Error, ErrorKind, Result};
 use yaml_serde::Value;
 
 /// The variable that names the configuration.

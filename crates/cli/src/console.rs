@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use clap::Parser;
-use eyrie_backup::Result;
-use eyrie_backup::agent::{AgentHandle, Monitor};
-use eyrie_backup::config::Config;
+use eyrie_agent::{AgentHandle, Monitor};
 use eyrie_console::{Console, Setup};
 use eyrie_object_storage::bucket::SecretSource;
+use eyrie_repository::Result;
+use eyrie_repository::config::Config;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use crate::{doctor, output};

@@ -3,17 +3,16 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use eyrie_agent::{KnownArchive, Monitor, Status};
 use eyrie_archive::catalog::Full;
 use eyrie_archive::{Catalog, PointInTime, Reading, UnixMillis};
-use eyrie_backup::agent::{KnownArchive, Monitor, Status};
-use eyrie_backup::config::Config;
-use eyrie_backup::history::{History, HistoryQuery};
-use eyrie_backup::live::names::CollectionNames;
-use eyrie_backup::repository::Archive;
-use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
+use eyrie_repository::config::Config;
+use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_restore::history::{History, HistoryQuery};
+use eyrie_restore::live::names::CollectionNames;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 

@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use eyrie_archive::{Completeness, KeysNeeded, PointInTime, Verdict};
-use eyrie_backup::config::Config;
-use eyrie_backup::repository::Point;
 use eyrie_milvus::history::CollectionSummary;
 use eyrie_object_storage::bucket::{BucketUrl, SecretSource};
+use eyrie_repository::Point;
+use eyrie_repository::config::Config;
 use eyrie_text::shell_word;
 use serde::Serialize;
 

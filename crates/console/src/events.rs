@@ -4,8 +4,8 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use eyrie_archive::{TimelineId, UnixMillis};
-use eyrie_backup::history::{HistoryEntry, KindFilter, Position};
-use eyrie_backup::{Error, Result};
+use eyrie_repository::{Error, Result};
+use eyrie_restore::history::{HistoryEntry, KindFilter, Position};
 use eyrie_text::printable;
 use serde::Serialize;
 
@@ -156,7 +156,7 @@ fn shared<S: serde::Serializer>(name: &Option<Arc<CollectionName>>, to: S) -> Re
 #[cfg(test)]
 mod tests {
     use eyrie_archive::Revision;
-    use eyrie_backup::history::EntryContent;
+    use eyrie_restore::history::EntryContent;
 
     use super::*;
 

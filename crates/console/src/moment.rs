@@ -1,12 +1,11 @@
 //! Reads the keys of the present from the source, and those of the past from the archive. Keeps nothing in memory.
 
 use eyrie_archive::{PointInTime, RecoveryPoint, TimelineId};
-use eyrie_backup::change::Event;
-use eyrie_backup::repository::Archive;
-use eyrie_backup::source::Source;
-use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_basics::UnixMillis;
 use eyrie_milvus::history::{Deployments, KeyChange};
+use eyrie_repository::change::Event;
+use eyrie_repository::source::Source;
+use eyrie_repository::{Archive, Error, ErrorKind, Result};
 use serde::Serialize;
 
 use crate::limits::RESPONSE_LIMIT;

@@ -1,10 +1,10 @@
 //! The banner: the worst alarm, or what is protected if there is none. No I/O.
 
+use eyrie_agent::alarms::{Alarm, Health, unflushed_collections};
 use eyrie_archive::Catalog;
 use eyrie_archive::limits::ROWS_CURRENT_MS;
 use eyrie_archive::rows::RowVerdict;
-use eyrie_backup::agent::alarms::{Alarm, Health, unflushed_collections};
-use eyrie_backup::wording::{duration, duration_at_least, plural};
+use eyrie_repository::wording::{duration, duration_at_least, plural};
 use serde::Serialize;
 
 use crate::ranges::{Range, RangeState};

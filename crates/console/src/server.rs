@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use eyrie_agent::{AgentHandle, Monitor, serve_http};
 use eyrie_api::listener::Listener;
-use eyrie_backup::agent::{AgentHandle, Monitor, serve_http};
-use eyrie_backup::config::{Config, ConsoleSection};
-use eyrie_backup::repository::state_file;
-use eyrie_backup::{Error, ErrorKind, Result};
+use eyrie_repository::archive::state_file;
+use eyrie_repository::config::{Config, ConsoleSection};
+use eyrie_repository::{Error, ErrorKind, Result};
 use futures::future::join_all;
 use tokio::sync::Semaphore;
 

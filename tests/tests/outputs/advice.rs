@@ -15,13 +15,16 @@ use regex::Regex;
 /// Fewer would mean that the collection is broken.
 const COMMANDS_MIN: usize = 200;
 /// Folders whose messages may name a flag without its command, and the commands that print them.
-const FLAGS_OF: [(&str, &[&str]); 7] = [
+const FLAGS_OF: [(&str, &[&str]); 10] = [
     ("crates/milvus-backup/", &["milvus-backup"]),
     ("crates/cli/src/milvus_backup/", &["milvus-backup"]),
     ("crates/cli/src/mirror.rs", &["mirror"]),
     ("crates/object-storage/", &["mirror", "backup"]),
     ("crates/archive/", &["backup"]),
-    ("crates/backup/", &["backup", "agent", "serve"]),
+    ("crates/repository/", &["backup", "agent", "serve"]),
+    ("crates/capture/", &["backup", "agent", "serve"]),
+    ("crates/restore/", &["backup", "agent", "serve"]),
+    ("crates/agent/", &["backup", "agent", "serve"]),
     ("crates/cli/src/backup/", &["backup", "serve"]),
 ];
 

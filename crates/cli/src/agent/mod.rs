@@ -4,10 +4,9 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::Parser;
-use eyrie_backup::ErrorKind;
-use eyrie_backup::agent::{Agent, StartOptions, send_test_notice};
-use eyrie_backup::config::Config;
-use eyrie_backup::config::ConsoleSection;
+use eyrie_agent::{Agent, StartOptions, send_test_notice};
+use eyrie_repository::ErrorKind;
+use eyrie_repository::config::{Config, ConsoleSection};
 
 use crate::backup::Output;
 use crate::backup::take::stop;

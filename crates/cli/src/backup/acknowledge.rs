@@ -1,10 +1,10 @@
 //! `acknowledge`: confirms that the source is meant to be without what it has lost.
 
+use eyrie_agent::alarms::{Problem, WrongRows};
 use eyrie_archive::record::{Acknowledged, CheckState};
 use eyrie_archive::{Protection, RecordBody};
-use eyrie_backup::Result;
-use eyrie_backup::agent::alarms::{Problem, WrongRows};
-use eyrie_backup::maintenance::requests;
+use eyrie_capture::maintenance::requests;
+use eyrie_repository::Result;
 use serde_json::json;
 
 use super::settings::Settings;

@@ -1,12 +1,12 @@
 //! `check`: the verdict on the newest point in time and its age, as an exit code for monitoring.
 
+use eyrie_agent::alarms::{CheckLimits, MOVED_ADVICE, Problem, UNNAMED_ADVICE, WrongRows, find_problems};
 use eyrie_archive::{Catalog, Period, UnixMillis};
-use eyrie_backup::agent::alarms::{CheckLimits, MOVED_ADVICE, Problem, UNNAMED_ADVICE, WrongRows, find_problems};
-use eyrie_backup::capture::{UnfollowedRestore, find_unfollowed_restore};
-use eyrie_backup::config::Config;
-use eyrie_backup::live::names::CollectionNames;
-use eyrie_backup::repository::Archive;
 use eyrie_object_storage::crypto::Identities;
+use eyrie_repository::Archive;
+use eyrie_repository::config::Config;
+use eyrie_repository::receipt::{UnfollowedRestore, find_unfollowed_restore};
+use eyrie_restore::live::names::CollectionNames;
 use serde_json::json;
 
 use super::settings::Settings;
@@ -70,7 +70,7 @@ impl Check {
         for lost in &lost_writes {
             text += &format!("WARNING: {lost}.\n  Next: {}.\n", lost.advise(command));
         }
-        let queue_loss = eyrie_backup::recovery::find_queue_loss(&reading.catalog);
+        let queue_loss = eyrie_agent::recovery::find_queue_loss(&reading.catalog);
         if let Some((until, cause)) = &queue_loss {
             text += &format!(
                 "Warning: the message queue lost messages after {until}: {cause}.\n  Next: check that Milvus has the rows that \
@@ -112,7 +112,7 @@ impl Check {
 /// A line on the agent's progress, if a long copy is why the archive is not current.
 fn explain_delay(config: &Config, found: &[Problem], now: UnixMillis) -> Option<String> {
     found.iter().find(|problem| matches!(problem, Problem::NeverBackedUp | Problem::Behind { .. }))?;
-    eyrie_backup::agent::describe_backlog(config, now).map(|sentence| format!("{sentence}\n"))
+    eyrie_agent::describe_backlog(config, now).map(|sentence| format!("{sentence}\n"))
 }
 
 /// Adds the problem of a restore that no backup has followed. Returns whether such a restore would have shown.

@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use eyrie_backup::collection::{CollectionReport, CollectionRequest, PreparedCollections, Selection, prepare};
-use eyrie_backup::config::Config;
-use eyrie_backup::repository::Archive;
 use eyrie_object_storage::progress::{Event, Reporter};
+use eyrie_repository::Archive;
+use eyrie_repository::config::Config;
+use eyrie_restore::collection::{CollectionReport, CollectionRequest, PreparedCollections, Selection, prepare};
 use serde_json::json;
 
 use super::{DONE, FAILED, Output, REFUSED, print_error};
@@ -123,7 +123,7 @@ async fn run_holding_warnings(
     prepared: PreparedCollections,
     reporter: &Reporter,
     output: Output,
-) -> eyrie_backup::Result<CollectionReport> {
+) -> eyrie_repository::Result<CollectionReport> {
     let warnings = Arc::new(Mutex::new(Vec::new()));
     let (held, shown) = (Arc::clone(&warnings), reporter.clone());
     let holding = Reporter::new(move |event: Event| match event {

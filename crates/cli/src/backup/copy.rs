@@ -2,15 +2,14 @@
 
 use std::path::PathBuf;
 
-use eyrie_backup::config::Config;
-use eyrie_backup::maintenance::replica::{Copier, CopyReport};
-use eyrie_backup::repository::Archive;
-use eyrie_backup::repository::catalog::OpenOptions;
-use eyrie_backup::wording::plural;
-use eyrie_backup::{ErrorKind, Result};
 use eyrie_basics::UnixMillis;
+use eyrie_capture::maintenance::replica::{Copier, CopyReport};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig};
 use eyrie_object_storage::crypto::Identities;
+use eyrie_repository::archive::catalog::OpenOptions;
+use eyrie_repository::config::Config;
+use eyrie_repository::wording::plural;
+use eyrie_repository::{Archive, ErrorKind, Result};
 use eyrie_text::byte_size;
 use serde_json::json;
 

@@ -1,13 +1,13 @@
 //! `diff`: what differs between two points in time, or between one and the source.
 
 use eyrie_archive::{PointInTime, TimelineId};
-use eyrie_backup::Result;
-use eyrie_backup::findings::Warning;
-use eyrie_backup::history::Differences;
-use eyrie_backup::render::{Finding, Renderer};
-use eyrie_backup::repository::archive_reader::KeySpace;
-use eyrie_backup::repository::point_in_time::parse_until;
-use eyrie_backup::source::Source;
+use eyrie_repository::Result;
+use eyrie_repository::archive::archive_reader::KeySpace;
+use eyrie_repository::archive::point_in_time::parse_until;
+use eyrie_repository::findings::Warning;
+use eyrie_repository::source::Source;
+use eyrie_restore::history::Differences;
+use eyrie_restore::render::{Finding, Renderer};
 use serde_json::json;
 
 use super::settings::{Moment, Settings};

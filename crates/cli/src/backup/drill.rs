@@ -3,16 +3,14 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use eyrie_agent::drill::{self, DrillReport, DrillRequest, MilvusCommand};
 use eyrie_archive::PointInTime;
-use eyrie_backup::Result;
-use eyrie_backup::capture::snapshot::MilvusBucket;
-use eyrie_backup::config::Config;
-use eyrie_backup::drill::{self, DrillReport, DrillRequest, MilvusCommand};
-use eyrie_backup::render::Operation;
-use eyrie_backup::repository::Archive;
-use eyrie_backup::restore::Invocation;
-use eyrie_backup::restore::{ObjectRoot, ObjectsTarget};
 use eyrie_object_storage::bucket::{Bucket, BucketUrl, SecretSource};
+use eyrie_repository::config::Config;
+use eyrie_repository::milvus_bucket::MilvusBucket;
+use eyrie_repository::{Archive, Result};
+use eyrie_restore::render::Operation;
+use eyrie_restore::whole::{Invocation, ObjectRoot, ObjectsTarget};
 use serde_json::json;
 
 use super::settings::open_archive;

@@ -1,12 +1,12 @@
 //! `expire`: deletes data according to the retention policy and shows the reasons. Extends the locks of what stays.
 
 use eyrie_archive::retention::{Decision, PlannedItem, Policy, RetainedItem};
-use eyrie_backup::maintenance::expire::{self, ExpiryResult, Prepared};
-use eyrie_backup::maintenance::locks;
-use eyrie_backup::wording::plural;
-use eyrie_backup::{Error, ErrorKind};
+use eyrie_capture::maintenance::expire::{self, ExpiryResult, Prepared};
+use eyrie_capture::maintenance::locks;
 use eyrie_object_storage::bucket::{Bucket, ObjectLock};
 use eyrie_object_storage::progress::Reporter;
+use eyrie_repository::wording::plural;
+use eyrie_repository::{Error, ErrorKind};
 use eyrie_text::byte_size;
 use serde_json::json;
 

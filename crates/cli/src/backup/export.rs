@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 
-use eyrie_backup::Result;
-use eyrie_backup::collection::{ExportPlan, ExportRequest, PreparedExport, RestorePoint, prepare_export};
-use eyrie_backup::render::Operation;
-use eyrie_backup::wording::plural;
 use eyrie_object_storage::progress::Reporter;
+use eyrie_repository::Result;
+use eyrie_repository::wording::plural;
+use eyrie_restore::collection::{ExportPlan, ExportRequest, PreparedExport, RestorePoint, prepare_export};
+use eyrie_restore::render::Operation;
 use serde_json::json;
 
 use super::collection::SelectionFlags;

@@ -2,10 +2,10 @@
 
 use eyrie_archive::retention::ForgetPlan;
 use eyrie_archive::{Revision, TimelineId};
-use eyrie_backup::Result;
-use eyrie_backup::maintenance::expire::Deleted;
-use eyrie_backup::maintenance::forget;
-use eyrie_backup::wording::plural;
+use eyrie_capture::maintenance::expire::Deleted;
+use eyrie_capture::maintenance::forget;
+use eyrie_repository::Result;
+use eyrie_repository::wording::plural;
 use serde_json::json;
 
 use super::settings::Settings;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use eyrie_backup::Result;
-use eyrie_backup::heal::{self, HealReport, HealRequest, PlannedLoss};
+use eyrie_repository::Result;
+use eyrie_restore::heal::{self, HealReport, HealRequest, PlannedLoss};
 use eyrie_text::shell_word;
 use serde::Serialize;
 

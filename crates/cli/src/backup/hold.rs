@@ -3,8 +3,8 @@
 use eyrie_archive::holds::{Held, Label, Released};
 use eyrie_archive::rows::RowVerdict;
 use eyrie_archive::{Catalog, PointInTime, RecordBody, Verdict};
-use eyrie_backup::maintenance::requests;
-use eyrie_backup::{Error, ErrorKind, Result};
+use eyrie_capture::maintenance::requests;
+use eyrie_repository::{Error, ErrorKind, Result};
 use serde_json::{Value, json};
 
 use super::settings::{Moment, Settings};

@@ -3,11 +3,10 @@
 use std::path::PathBuf;
 
 use eyrie_archive::keys::{KeyAccess, KeyPlan};
-use eyrie_backup::Result;
-use eyrie_backup::maintenance::keys::{self, KeyChange};
-use eyrie_backup::repository::Archive;
-use eyrie_backup::repository::key_rings;
+use eyrie_capture::maintenance::keys::{self, KeyChange};
 use eyrie_object_storage::crypto::Recipients;
+use eyrie_repository::archive::key_rings;
+use eyrie_repository::{Archive, Result};
 use serde_json::{Value, json};
 
 use super::settings::{Settings, identities};

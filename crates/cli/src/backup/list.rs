@@ -7,14 +7,14 @@ use eyrie_archive::{
     Catalog, Installation, Installations, MissingData, PointInTime, Reading, RecoveryPoint, RestoreRequest,
     RevisionPoint, RevisionRange, Scope, Timeline, TimelineId,
 };
-use eyrie_backup::config::Config;
-use eyrie_backup::repository::archive_reader;
 use eyrie_basics::UnixMillis;
 use eyrie_milvus::RootFinder;
 use eyrie_milvus_backup::scheduled::LogicalSection;
 use eyrie_milvus_backup::store::{Listed, Store};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
+use eyrie_repository::archive::archive_reader;
+use eyrie_repository::config::Config;
 use eyrie_text::byte_size;
 use serde_json::json;
 

@@ -1,10 +1,10 @@
 //! How long Object Lock protects the archive, for `show`.
 
 use eyrie_archive::UnixMillis;
-use eyrie_backup::Result;
-use eyrie_backup::maintenance::locks::read_last_pass;
-use eyrie_backup::wording::plural;
+use eyrie_capture::maintenance::locks::read_last_pass;
 use eyrie_object_storage::bucket::{Bucket, ObjectLock};
+use eyrie_repository::Result;
+use eyrie_repository::wording::plural;
 use serde::Serialize;
 
 /// The setting, and what is known to be locked.

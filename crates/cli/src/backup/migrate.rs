@@ -1,8 +1,8 @@
 //! `migrate`: moves an archive to the newest format.
 
 use eyrie_archive::limits::FORMAT;
-use eyrie_backup::Result;
-use eyrie_backup::maintenance::migrate::migrate;
+use eyrie_capture::maintenance::migrate::migrate;
+use eyrie_repository::Result;
 use serde_json::json;
 
 use super::settings::Settings;

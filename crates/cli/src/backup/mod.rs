@@ -35,10 +35,10 @@ mod whole;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use crate::output::describe_error;
 use clap::{Parser, Subcommand};
-use eyrie_backup::{Error, ErrorKind, Result};
+use eyrie_repository::{Error, ErrorKind, Result};
 
+use crate::output::describe_error;
 pub(crate) use crate::progress::Output;
 
 /// Success.

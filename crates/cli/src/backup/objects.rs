@@ -3,10 +3,9 @@
 use std::path::PathBuf;
 
 use eyrie_archive::{Completeness, HashKind, Verdict};
-use eyrie_backup::Result;
-use eyrie_backup::repository::Archive;
-use eyrie_backup::repository::point_objects::PointObjects;
-use eyrie_backup::wording::plural;
+use eyrie_repository::archive::point_objects::PointObjects;
+use eyrie_repository::wording::plural;
+use eyrie_repository::{Archive, Result};
 use eyrie_text::byte_size;
 use serde_json::json;
 

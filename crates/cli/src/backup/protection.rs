@@ -1,10 +1,10 @@
 //! Displays the verdict on the newest point in time, in the same words for every command.
 
 use eyrie_archive::{Catalog, Completeness, MissingData, Protection, UnixMillis, Verdict};
-use eyrie_backup::repository::index::read_index;
-use eyrie_backup::repository::point_in_time::format_at;
-use eyrie_backup::wording::duration;
 use eyrie_object_storage::bucket::Bucket;
+use eyrie_repository::archive::index::read_index;
+use eyrie_repository::archive::point_in_time::format_at;
+use eyrie_repository::wording::duration;
 use serde_json::{Value, json};
 
 /// Follows a list that has IDs in the place of names.

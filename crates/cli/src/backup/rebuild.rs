@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use eyrie_archive::{Catalog, Timeline};
-use eyrie_backup::Result;
-use eyrie_backup::maintenance::lost_catalog::{self, CatalogPlan};
-use eyrie_backup::progress::Reporter;
-use eyrie_backup::wording::plural;
+use eyrie_capture::maintenance::lost_catalog::{self, CatalogPlan};
+use eyrie_repository::Result;
+use eyrie_repository::progress::Reporter;
+use eyrie_repository::wording::plural;
 use serde_json::json;
 
 use super::settings::{Settings, identities};

@@ -2,21 +2,20 @@
 
 use std::path::{Path, PathBuf};
 
-use eyrie_backup::capture::apply_queue_switch;
-use eyrie_backup::capture::snapshot::MilvusBucket;
-use eyrie_backup::collection::{CollectionRequest, RestorePoint, Selection};
-use eyrie_backup::config::{Config, QueueConfig};
-use eyrie_backup::limits::BUMP_REVISION;
-use eyrie_backup::recovery::{PendingRefusal, check_store_is_reached_or_lost, find_store_of_bucket, is_own_bucket};
-use eyrie_backup::render::Operation;
-use eyrie_backup::repository::Archive;
-use eyrie_backup::restore::{
+use eyrie_agent::recovery::{PendingRefusal, check_store_is_reached_or_lost, find_store_of_bucket, is_own_bucket};
+use eyrie_disk::datadir::DataDirFormat;
+use eyrie_object_storage::bucket::{Bucket, BucketUrl};
+use eyrie_repository::config::{Config, QueueConfig};
+use eyrie_repository::milvus_bucket::MilvusBucket;
+use eyrie_repository::queue::apply_queue_switch;
+use eyrie_repository::{Archive, Error, Result};
+use eyrie_restore::collection::{CollectionRequest, RestorePoint, Selection};
+use eyrie_restore::limits::BUMP_REVISION;
+use eyrie_restore::render::Operation;
+use eyrie_restore::whole::{
     Changes, ClusterTarget, InstanceSelection, Invocation, MemberTarget, MetadataTarget, ObjectMode, ObjectRoot,
     ObjectsTarget, OldQueue, OldQueueUse, QueueTarget, Release, Request, Shard,
 };
-use eyrie_backup::{Error, Result};
-use eyrie_disk::datadir::DataDirFormat;
-use eyrie_object_storage::bucket::{Bucket, BucketUrl};
 
 use super::collection::{CollectionRestore, MilvusFlags, SelectionFlags};
 use super::settings::{Moment, Settings, target_bucket};

@@ -4,11 +4,10 @@ use std::path::PathBuf;
 
 use eyrie_archive::rows::RowVerdict;
 use eyrie_archive::{Archived, Catalog, Installation, PointInTime, RestoreRequest, Revision, Scope, Timeline, Verdict};
-use eyrie_backup::Error;
-use eyrie_backup::repository::archive_reader;
-use eyrie_backup::repository::archive_reader::{Description, KeySpace};
 use eyrie_basics::UnixMillis;
 use eyrie_milvus::Layout;
+use eyrie_repository::Error;
+use eyrie_repository::archive::archive_reader::{self, Description, KeySpace};
 use eyrie_text::{byte_size, plural};
 use serde_json::json;
 

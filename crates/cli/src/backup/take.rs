@@ -3,18 +3,17 @@
 use std::future::Future;
 
 use eyrie_archive::{Shard, Verdict};
-use eyrie_backup::ErrorKind;
-use eyrie_backup::capture::snapshot::BackupJob;
-use eyrie_backup::capture::tail::resume;
-use eyrie_backup::capture::tail::run::{RunSummary, Until};
-use eyrie_backup::config::Config;
-use eyrie_backup::flush::{self, FlushReport};
-use eyrie_backup::objects::shards::ShardSummary;
-use eyrie_backup::repository::Archive;
-use eyrie_backup::repository::catalog::OpenOptions;
-use eyrie_backup::wording::plural;
 use eyrie_basics::UnixMillis;
+use eyrie_capture::flush::{self, FlushReport};
+use eyrie_capture::objects::shards::ShardSummary;
+use eyrie_capture::snapshot::BackupJob;
+use eyrie_capture::tail::resume;
+use eyrie_capture::tail::run::{RunSummary, Until};
 use eyrie_object_storage::crypto::Identities;
+use eyrie_repository::archive::catalog::OpenOptions;
+use eyrie_repository::config::Config;
+use eyrie_repository::wording::plural;
+use eyrie_repository::{Archive, ErrorKind};
 use eyrie_text::byte_size;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -156,19 +155,19 @@ impl Writing {
     }
 
     /// A run copies only what the catalog lacks, so it does not notice files that the bucket has lost.
-    async fn check_files(&self, archive: &Archive, done: &RunSummary) -> eyrie_backup::Result<()> {
+    async fn check_files(&self, archive: &Archive, done: &RunSummary) -> eyrie_repository::Result<()> {
         if done.fulls.is_empty() {
             return Ok(());
         }
         let catalog = archive.read_recent_catalog().await?.catalog;
         let Some(files) = archive.probe(&catalog).await? else { return Ok(()) };
         let advisor = self.settings.advisor(None);
-        let error = eyrie_backup::Error::new(ErrorKind::Damaged, format!("a snapshot was taken, but {files}"));
+        let error = eyrie_repository::Error::new(ErrorKind::Damaged, format!("a snapshot was taken, but {files}"));
         Err(error.advise(files.advise(|words| advisor.command(words))))
     }
 
     /// Returns the exit code.
-    fn print_shard(&self, shard: Shard, done: eyrie_backup::Result<ShardSummary>) -> i32 {
+    fn print_shard(&self, shard: Shard, done: eyrie_repository::Result<ShardSummary>) -> i32 {
         use ErrorKind::{Config, Request, UnsupportedLayout, WriterActive};
         let done = match done {
             Ok(done) => done,

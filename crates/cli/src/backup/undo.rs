@@ -3,13 +3,12 @@
 use std::io::IsTerminal;
 use std::path::PathBuf;
 
-use eyrie_backup::collection::undo::{PreparedUndo, UndoRequest, describe_fate, prepare};
-use eyrie_backup::config::Config;
-use eyrie_backup::render::Operation;
-use eyrie_backup::repository::Archive;
-use eyrie_backup::repository::typed_time::{localize_times, parse_end, parse_start};
-use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_basics::UnixMillis;
+use eyrie_repository::archive::typed_time::{localize_times, parse_end, parse_start};
+use eyrie_repository::config::Config;
+use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_restore::collection::undo::{PreparedUndo, UndoRequest, describe_fate, prepare};
+use eyrie_restore::render::Operation;
 use eyrie_text::printable;
 use serde_json::json;
 

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_backup::Result;
-use eyrie_backup::live::{self, UsageReport};
-use eyrie_backup::wording::plural;
 use eyrie_milvus::ObjectClass;
 use eyrie_milvus::consistency::Sum;
 use eyrie_milvus::damage::describe_class;
 use eyrie_milvus::usage::CollectionUsage;
+use eyrie_repository::Result;
+use eyrie_repository::wording::plural;
+use eyrie_restore::live::{self, UsageReport};
 use eyrie_text::{byte_size, printable};
 
 use super::settings::Settings;

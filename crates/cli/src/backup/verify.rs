@@ -5,18 +5,17 @@ use std::path::PathBuf;
 use eyrie_archive::Shard;
 use eyrie_archive::catalog::UNKNOWN_RECIPIENT;
 use eyrie_archive::limits::SHARDS_MAX;
-use eyrie_backup::capture::snapshot::MilvusBucket;
-use eyrie_backup::config::Config;
-use eyrie_backup::maintenance::repair_from::{repair_from, repair_pack_contents};
-use eyrie_backup::maintenance::verify::{self, CheckDepth, Options, Report, shards};
-use eyrie_backup::maintenance::{repair, requests};
-use eyrie_backup::objects::repair::Repaired;
-use eyrie_backup::progress::Reporter;
-use eyrie_backup::repository::Archive;
-use eyrie_backup::wording::plural;
-use eyrie_backup::{Error, ErrorKind, Result};
+use eyrie_capture::maintenance::repair_from::{repair_from, repair_pack_contents};
+use eyrie_capture::maintenance::verify::{self, CheckDepth, Options, Report, shards};
+use eyrie_capture::maintenance::{repair, requests};
+use eyrie_capture::objects::repair::Repaired;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
+use eyrie_repository::config::Config;
+use eyrie_repository::milvus_bucket::MilvusBucket;
+use eyrie_repository::progress::Reporter;
+use eyrie_repository::wording::plural;
+use eyrie_repository::{Archive, Error, ErrorKind, Result};
 use eyrie_text::byte_size;
 use serde_json::json;
 
@@ -203,7 +202,7 @@ impl Verify {
 
         let mut report = job.verify().await?;
         if report.has_damaged_key_files {
-            eyrie_backup::maintenance::keys::repair(job.archive).await?;
+            eyrie_capture::maintenance::keys::repair(job.archive).await?;
             report = job.verify().await?;
         }
         self.repair_from_copies(job, &mut report, repairs).await?;

@@ -2,11 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use eyrie_backup::config::Config;
-use eyrie_backup::render::{Operation, Renderer};
-use eyrie_backup::repository::Archive;
-use eyrie_backup::restore::{Invocation, PreparedRestore, Request, RestorePlan, prepare};
-use eyrie_backup::{ErrorKind, Result};
+use eyrie_repository::config::Config;
+use eyrie_repository::{Archive, ErrorKind, Result};
+use eyrie_restore::render::{Operation, Renderer};
+use eyrie_restore::whole::{Invocation, PreparedRestore, Request, RestorePlan, prepare};
 use serde_json::json;
 
 use super::init::KEY_FILE;

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use eyrie_backup::agent::SourceCheck;
-use eyrie_backup::agent::alarms::{CriticalFinding, SourceReport};
-use eyrie_backup::config::Config;
+use eyrie_agent::SourceCheck;
+use eyrie_agent::alarms::{CriticalFinding, SourceReport};
+use eyrie_repository::config::Config;
 
 use super::collect::{Members, observe, source_flags};
 use super::model::Observations;

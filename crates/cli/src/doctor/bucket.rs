@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use eyrie_backup::config::{Config, MilvusSection};
-use eyrie_backup::live::{self, BucketReport, BucketVerdict, DamagedCollection};
-use eyrie_backup::objects::milvus::MilvusBucket;
-use eyrie_backup::source::{Source, SourceConfig};
-use eyrie_backup::{Error, Result};
+use eyrie_repository::config::{Config, MilvusSection};
+use eyrie_repository::milvus_bucket::MilvusBucket;
+use eyrie_repository::source::{Source, SourceConfig};
+use eyrie_repository::{Error, Result};
+use eyrie_restore::live::{self, BucketReport, BucketVerdict, DamagedCollection};
 
 use super::rules::{Finding, Severity};
 

@@ -18,10 +18,10 @@ use std::path::PathBuf;
 
 use clap::{Parser, ValueEnum};
 use eyrie_api::client::User;
-use eyrie_backup::ErrorKind;
-use eyrie_backup::config::{Config, MilvusSection};
-use eyrie_backup::source::SourceConfig;
 use eyrie_object_storage::bucket::{BucketConfig, BucketUrl};
+use eyrie_repository::ErrorKind;
+use eyrie_repository::config::{Config, MilvusSection};
+use eyrie_repository::source::SourceConfig;
 use eyrie_text::{byte_size, shell_word};
 
 pub(crate) use self::alarms::source_check;

@@ -9,8 +9,8 @@ mod quorum;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use eyrie_backup::wording::plural;
 use eyrie_milvus::UnsupportedLayout;
+use eyrie_repository::wording::plural;
 use eyrie_text::byte_size;
 use serde::Serialize;
 

@@ -1,6 +1,6 @@
 //! The note on writes that are only in Milvus's message queue, with the ways to protect them.
 
-use eyrie_backup::wording::{duration, plural};
+use eyrie_repository::wording::{duration, plural};
 
 use super::model::Metadata;
 use super::rules::{Finding, Severity};

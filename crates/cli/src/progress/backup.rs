@@ -2,9 +2,9 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use eyrie_backup::progress::{Event, Reporter};
-use eyrie_backup::time_left::Backlog;
-use eyrie_backup::wording::duration;
+use eyrie_agent::time_left::Backlog;
+use eyrie_repository::progress::{Event, Reporter};
+use eyrie_repository::wording::duration;
 use eyrie_text::byte_size;
 use serde_json::{Value, json};
 

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use eyrie_backup::time_left::extrapolate;
+use eyrie_agent::time_left::extrapolate;
 use eyrie_basics::UnixMillis;
 use eyrie_object_storage::progress::{Event, Reporter};
 use eyrie_platform::recover::Counts;

@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use eyrie_backup::repository::Archive;
-use eyrie_backup::repository::traces::has_backup;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
+use eyrie_repository::Archive;
+use eyrie_repository::archive::traces::has_backup;
 use eyrie_server::ArchiveCheck;
 
 /// A bucket is retried for minutes, and the member does not look for its peers meanwhile.
@@ -27,7 +27,7 @@ pub(super) fn check_of(config_file: PathBuf) -> Box<ArchiveCheck> {
     })
 }
 
-async fn describe_backups(config_file: &Path) -> eyrie_backup::Result<Option<String>> {
+async fn describe_backups(config_file: &Path) -> eyrie_repository::Result<Option<String>> {
     let config = crate::config::read(config_file)?;
     for archive in std::iter::once(&config.archive).chain(config.replicas.iter().map(|replica| &replica.archive)) {
         let bucket = Bucket::open(archive)?;

@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Duration;
 
-use eyrie_backup::agent::{Agent, StartOptions};
-use eyrie_backup::config::Config;
-use eyrie_backup::progress::{Event, Reporter};
+use eyrie_agent::{Agent, StartOptions};
 use eyrie_console::Console;
 use eyrie_object_storage::bucket::BucketUrl;
 use eyrie_object_storage::progress;
+use eyrie_repository::config::Config;
+use eyrie_repository::progress::{Event, Reporter};
 use eyrie_server::log;
 use tokio::sync::oneshot;
 use yaml_serde::Value;

@@ -1,14 +1,13 @@
 //! The action that tests a restore, with the settings of the agent's job.
 
+use eyrie_agent::drill::{self, DrillReport, DrillRequest};
+use eyrie_agent::limits::DRILL_OBJECTS_READ;
 use eyrie_archive::{Catalog, Completeness, EndBound, PointInTime, Revision, Scope, TimelineId};
-use eyrie_backup::config::Config;
-use eyrie_backup::drill::{self, DrillReport, DrillRequest};
-use eyrie_backup::findings::Warning;
-use eyrie_backup::limits::DRILL_OBJECTS_READ;
-use eyrie_backup::repository::{Archive, RequestedPoint};
-use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
+use eyrie_repository::config::Config;
+use eyrie_repository::findings::Warning;
+use eyrie_repository::{Archive, Error, ErrorKind, RequestedPoint, Result};
 
 use super::ledger::{Outcome, RunState};
 use super::{ActionKind, ActionPlan, ActionRequest, PreparedAction, hash_of};

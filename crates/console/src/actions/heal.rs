@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use eyrie_backup::Result;
-use eyrie_backup::agent::Job;
-use eyrie_backup::heal::{self, HealRequest};
-use eyrie_backup::wording::plural;
+use eyrie_agent::Job;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
+use eyrie_repository::Result;
+use eyrie_repository::wording::plural;
+use eyrie_restore::heal::{self, HealRequest};
 
 use super::ledger::{Outcome, RunState};
 use super::{ActionKind, ActionPlan, ActionRequest, PreparedAction, hash_of};

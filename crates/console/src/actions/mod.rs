@@ -18,12 +18,12 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use eyrie_archive::{Revision, Sha256, TimelineId};
-use eyrie_backup::config::Config;
-use eyrie_backup::repository::state_file;
-use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_basics::UnixMillis;
 use eyrie_object_storage::ids;
 use eyrie_object_storage::progress::Reporter;
+use eyrie_repository::archive::state_file;
+use eyrie_repository::config::Config;
+use eyrie_repository::{Error, ErrorKind, Result};
 use eyrie_text::safe_text;
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;

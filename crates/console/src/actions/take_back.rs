@@ -1,14 +1,13 @@
 //! The action that restores one collection into the running Milvus.
 
 use eyrie_archive::TimelineId;
-use eyrie_backup::Result;
-use eyrie_backup::collection::{
-    self, CollectionPlan, CollectionReport, CollectionRequest, PlannedCollection, RestorePoint, Selection, TargetAction,
-};
-use eyrie_backup::render::{Operation, Renderer};
-use eyrie_backup::repository::Archive;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
+use eyrie_repository::{Archive, Result};
+use eyrie_restore::collection::{
+    self, CollectionPlan, CollectionReport, CollectionRequest, PlannedCollection, RestorePoint, Selection, TargetAction,
+};
+use eyrie_restore::render::{Operation, Renderer};
 
 use super::ledger::{Outcome, RunState};
 use super::{ActionKind, ActionPlan, ActionRequest, PreparedAction, hash_of};

@@ -1,12 +1,11 @@
 //! The action that takes back the deletes and overwrites of a period.
 
 use eyrie_archive::UnixMillis;
-use eyrie_backup::Result;
-use eyrie_backup::collection::undo::{self, UndoPlan, UndoRequest};
-use eyrie_backup::render::{Operation, Renderer};
-use eyrie_backup::repository::Archive;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
+use eyrie_repository::{Archive, Result};
+use eyrie_restore::collection::undo::{self, UndoPlan, UndoRequest};
+use eyrie_restore::render::{Operation, Renderer};
 
 use super::ledger::{Outcome, RunState};
 use super::{ActionKind, ActionPlan, ActionRequest, PreparedAction, hash_of};

@@ -2,10 +2,10 @@
 
 use axum::extract::Path;
 use axum::http::StatusCode;
+use eyrie_agent::Job;
 use eyrie_archive::{PointInTime, Revision};
-use eyrie_backup::agent::Job;
-use eyrie_backup::collection::RestorePoint;
-use eyrie_backup::repository::typed_time::{parse_end, parse_start};
+use eyrie_repository::archive::typed_time::{parse_end, parse_start};
+use eyrie_restore::collection::RestorePoint;
 use serde_json::json;
 
 use super::{Call, Json, Problem, RouteResult};

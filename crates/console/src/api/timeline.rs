@@ -1,13 +1,13 @@
 //! The timeline: its chart, its events, and one point of it.
 
+use eyrie_agent::alarms::unflushed_collections;
 use eyrie_archive::rows::RowVerdict;
 use eyrie_archive::{EndBound, MissingData, PointInTime, Timeline, Verdict};
-use eyrie_backup::agent::alarms::unflushed_collections;
-use eyrie_backup::history::Difference;
-use eyrie_backup::repository::Point;
-use eyrie_backup::repository::point_in_time::format_at;
 use eyrie_basics::UnixMillis;
 use eyrie_milvus::history::Deployments;
+use eyrie_repository::Point;
+use eyrie_repository::archive::point_in_time::format_at;
+use eyrie_restore::history::Difference;
 use serde::Serialize;
 use serde_json::{Value, json};
 

@@ -1,13 +1,13 @@
 //! The commands that undo the drops and truncates of a history.
 
-use super::begin_command;
-
 use std::collections::{BTreeMap, VecDeque};
 
 use eyrie_archive::{Revision, TimelineId};
-use eyrie_backup::history::HistoryEntry;
 use eyrie_milvus::history::{Action, MilvusEvent, Subject};
+use eyrie_restore::history::HistoryEntry;
 use eyrie_text::shell_word;
+
+use super::begin_command;
 
 /// The newest drops whose commands follow a history.
 const DROPS_SHOWN_MAX: usize = 10;

@@ -2,10 +2,10 @@
 
 use std::collections::VecDeque;
 
-use eyrie_backup::history::{HistoryEntry, WriteRun};
-use eyrie_backup::repository::typed_time::local_time;
-use eyrie_backup::wording::plural;
 use eyrie_milvus::history::MilvusEvent;
+use eyrie_repository::archive::typed_time::local_time;
+use eyrie_repository::wording::plural;
+use eyrie_restore::history::{HistoryEntry, WriteRun};
 use eyrie_text::printable;
 
 /// A history of so many lines fits on a screen.

@@ -9,15 +9,14 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
 use eyrie_archive::{PointInTime, Reading, TimelineId, UnixMillis};
-use eyrie_backup::collection::undo::{UnusualRequests, list_written_seconds};
-use eyrie_backup::history::{self, HistoryEntry, HistoryQuery, KeySelection, KindFilter, WriteRun, WriteRuns};
-use eyrie_backup::limits::FOLLOW_EVERY;
-use eyrie_backup::repository::Archive;
-use eyrie_backup::repository::point_in_time::{parse_at_or_label, parse_until};
-use eyrie_backup::repository::typed_time::{local_time, localize_times};
-use eyrie_backup::wording::plural;
-use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_object_storage as storage;
+use eyrie_repository::archive::point_in_time::{parse_at_or_label, parse_until};
+use eyrie_repository::archive::typed_time::{local_time, localize_times};
+use eyrie_repository::wording::plural;
+use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_restore::collection::undo::{UnusualRequests, list_written_seconds};
+use eyrie_restore::history::{self, HistoryEntry, HistoryQuery, KeySelection, KindFilter, WriteRun, WriteRuns};
+use eyrie_restore::limits::FOLLOW_EVERY;
 use eyrie_text::shell_word;
 use serde_json::json;
 

@@ -5,17 +5,16 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use eyrie_backup::agent::{Followed, locate, send_test_notice};
-use eyrie_backup::capture::QueueRetention;
-use eyrie_backup::config::{Config, MilvusSection, QueueConfig};
-use eyrie_backup::live::{ApiState, RunningMilvus};
-use eyrie_backup::maintenance::requests::is_backup_running;
-use eyrie_backup::repository::Archive;
-use eyrie_backup::source::Source;
-use eyrie_backup::{Error, ErrorKind, Result};
+use eyrie_agent::{Followed, locate, send_test_notice};
+use eyrie_capture::QueueRetention;
 use eyrie_milvus::Roots;
 use eyrie_milvus::census::Census;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
+use eyrie_repository::archive::running_backup::is_backup_running;
+use eyrie_repository::config::{Config, MilvusSection, QueueConfig};
+use eyrie_repository::source::Source;
+use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_restore::live::{ApiState, RunningMilvus};
 
 use super::inside::{CONNECTION_LIMIT, Checks, Findings};
 use super::untested::warn_of_parts;

@@ -6,16 +6,16 @@ use std::net::{Ipv4Addr, TcpStream};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use eyrie_backup::config::Config;
-use eyrie_backup::live::ApiState;
-use eyrie_backup::repository::archive_reader::{create_temporary, nameless};
-use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_object_storage::crypto::Identities;
 use eyrie_platform::Output;
 use eyrie_platform::init::config::IDENTITY;
 use eyrie_platform::init::{AgentFiles, Locations, Secrets, Site};
 use eyrie_platform::recover::task::Rehearsed;
 use eyrie_platform::settings::RunningSettings;
+use eyrie_repository::archive::archive_reader::{create_temporary, nameless};
+use eyrie_repository::config::Config;
+use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_restore::live::ApiState;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -166,7 +166,7 @@ impl Step {
                 .map_err(|error| Error::new(ErrorKind::Internal, format!("the agent does not respond: {error}"))),
             Self::Rehearse => {
                 let identities = Identities::parse(request.secrets.get(IDENTITY).map_or("", String::as_str))?;
-                Ok(json!(eyrie_backup::recovery::rehearse_plain(&config, &open_archive(&config, &identities)?).await?))
+                Ok(json!(eyrie_agent::recovery::rehearse_plain(&config, &open_archive(&config, &identities)?).await?))
             }
         }
     }

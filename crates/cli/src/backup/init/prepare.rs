@@ -1,10 +1,10 @@
 //! Decides which files the agent gets, and tests them before anything is installed.
 
-use eyrie_backup::live::ApiState;
 use eyrie_platform::Result;
 use eyrie_platform::init::config::{Access, Archive, Keys, agent_files};
 use eyrie_platform::init::{AgentFiles, AgentState, Edits, Locations, Milvus, Record, Site, carry_over, parse_config};
 use eyrie_platform::settings::Overrides;
+use eyrie_restore::live::ApiState;
 use eyrie_text::printable;
 
 use super::access::{LOGIN_ADVICE, ask_login, first_login};

@@ -1,9 +1,9 @@
 //! What `init` tells the user.
 
-use eyrie_backup::live::ApiState;
 use eyrie_platform::init::config::{IDENTITY, first_policy};
 use eyrie_platform::init::{Milvus, parse_config};
 use eyrie_platform::settings::{Queue, Storage};
+use eyrie_restore::live::ApiState;
 use eyrie_text::{plural, printable};
 
 use super::access::LOGIN_ADVICE;

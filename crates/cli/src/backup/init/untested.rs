@@ -1,10 +1,10 @@
 //! Names the parts of a Milvus that Eyrie knows only from their source, and has never run with, or knows to be faulty.
 
-use eyrie_backup::Result;
-use eyrie_backup::config::Config;
-use eyrie_backup::source::Source;
 use eyrie_milvus::local_storage::{STATISTICS_FAULT, STATISTICS_REMEDY};
 use eyrie_milvus::{Catalog, Key, ReleaseFault, Roots};
+use eyrie_repository::Result;
+use eyrie_repository::config::Config;
+use eyrie_repository::source::Source;
 use eyrie_text::printable;
 
 /// The only release of its line that was run.

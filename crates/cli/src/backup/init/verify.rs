@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use eyrie_backup::wording::duration;
 use eyrie_platform::init::config::IDENTITY;
 use eyrie_platform::init::{AgentFiles, AgentState, Site};
 use eyrie_platform::{Error, ErrorKind, Result};
+use eyrie_repository::wording::duration;
 use serde_json::Value;
 
 use super::inside;

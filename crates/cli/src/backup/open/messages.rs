@@ -2,7 +2,7 @@
 
 use std::os::unix::ffi::OsStrExt;
 
-use eyrie_backup::open::{Access, Addresses, CheckedObjects, Opened};
+use eyrie_restore::open::{Access, Addresses, CheckedObjects, Opened};
 use eyrie_text::{byte_size, printable, shell_word};
 use serde_json::{Value, json};
 

@@ -7,14 +7,12 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use eyrie_archive::{EndBound, PointInTime};
-use eyrie_backup::Result;
-use eyrie_backup::config::Config;
-use eyrie_backup::open::{Access, OpenRequest, Opened, OpenedDirectory, OpenedState, Promotion};
-use eyrie_backup::render::Operation;
-use eyrie_backup::repository::Archive;
-use eyrie_backup::restore::InstanceSelection;
-use eyrie_backup::restore::Invocation;
 use eyrie_object_storage::bucket::{Bucket, BucketUrl, SecretSource};
+use eyrie_repository::config::Config;
+use eyrie_repository::{Archive, Result};
+use eyrie_restore::open::{Access, OpenRequest, Opened, OpenedDirectory, OpenedState, Promotion};
+use eyrie_restore::render::Operation;
+use eyrie_restore::whole::{InstanceSelection, Invocation};
 
 use super::settings::{Moment, Settings, target_bucket};
 use super::whole::renderer;

@@ -5,15 +5,14 @@ use std::time::Duration;
 
 use eyrie_api::listener::Listener;
 use eyrie_api::sites::Sites;
-use eyrie_backup::config::Config;
-use eyrie_backup::limits::RESTORED_QUOTA;
-use eyrie_backup::open::{Addresses, MEMBER_NAME, OpenRequest, Opened, Promotion};
-use eyrie_backup::repository::Archive;
-use eyrie_backup::repository::readers::ReaderLease;
-use eyrie_backup::restore::ClusterTarget;
-use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig};
 use eyrie_object_storage::progress::Reporter;
+use eyrie_repository::archive::readers::ReaderLease;
+use eyrie_repository::config::Config;
+use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_restore::limits::RESTORED_QUOTA;
+use eyrie_restore::open::{Addresses, MEMBER_NAME, OpenRequest, Opened, Promotion};
+use eyrie_restore::whole::ClusterTarget;
 use eyrie_server::Server;
 use tokio::task::JoinHandle;
 

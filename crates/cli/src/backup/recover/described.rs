@@ -2,15 +2,14 @@
 
 use std::io::IsTerminal;
 
-use eyrie_backup::Result;
-use eyrie_backup::config::Config;
-use eyrie_backup::recovery;
-use eyrie_backup::render::Operation;
-use eyrie_backup::repository::Archive;
-use eyrie_backup::repository::setup::Setup;
-use eyrie_backup::restore::{AgentRequest, ClusterTarget, Invocation};
+use eyrie_agent::recovery;
 use eyrie_disk::datadir::DataDirFormat;
 use eyrie_object_storage::bucket::Secret;
+use eyrie_repository::archive::setup::Setup;
+use eyrie_repository::config::Config;
+use eyrie_repository::{Archive, Result};
+use eyrie_restore::render::Operation;
+use eyrie_restore::whole::{AgentRequest, ClusterTarget, Invocation};
 use eyrie_text::printable;
 
 use super::Recover;

@@ -9,7 +9,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use eyrie_archive::{Period, PointInTime};
-use eyrie_backup::repository::point_in_time::parse_at_or_label;
 use eyrie_basics::UnixMillis;
 use eyrie_object_storage::bucket::SecretSource;
 use eyrie_platform::compose::{Compose, ComposeSite};
@@ -19,6 +18,7 @@ use eyrie_platform::recover::task::StoreFormat;
 use eyrie_platform::recover::{Choice, Journal, Options, Prepared, Recovery, Site};
 use eyrie_platform::settings::Secret;
 use eyrie_platform::{Error, ErrorKind, Result};
+use eyrie_repository::archive::point_in_time::parse_at_or_label;
 use serde_json::json;
 
 use super::init::{KEY_FILE, find_project};

@@ -1,14 +1,13 @@
 //! `recover` for a Milvus that runs as plain processes, and for an empty machine. It ends with the commands that start
 //! what it has restored.
 
+use eyrie_agent::recovery::{self, NeededRestore, PlainRecovery};
 use eyrie_archive::{TimelineId, UnixMillis};
-use eyrie_backup::Result;
-use eyrie_backup::capture::apply_queue_switch;
-use eyrie_backup::config::Config;
-use eyrie_backup::recovery::{self, NeededRestore, PlainRecovery};
-use eyrie_backup::repository::Archive;
-use eyrie_backup::restore::RestorePlan;
 use eyrie_object_storage::progress::{Event, Reporter};
+use eyrie_repository::config::Config;
+use eyrie_repository::queue::apply_queue_switch;
+use eyrie_repository::{Archive, Result};
+use eyrie_restore::whole::RestorePlan;
 use serde_json::json;
 
 use super::Recover;

@@ -1,12 +1,12 @@
 //! `recover-worker`: executes one task of `recover` or of `init --workers`, in a container like the agent's.
 
-use eyrie_backup::Result;
-use eyrie_backup::recovery::{Worker, to_failure};
-use eyrie_backup::restore::{ClusterTarget, MemberTarget};
+use eyrie_agent::recovery::{Worker, to_failure};
 use eyrie_disk::datadir::DataDirFormat;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_platform::limits::WORKER_START_LIMIT;
 use eyrie_platform::recover::task::{Member, Order, PROTOCOL, RECEIVED, Reply, StoreFormat};
+use eyrie_repository::Result;
+use eyrie_restore::whole::{ClusterTarget, MemberTarget};
 
 use crate::backup::settings::{Settings, or_found};
 use crate::backup::{DONE, invalid};

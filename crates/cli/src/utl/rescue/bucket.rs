@@ -1,14 +1,14 @@
 //! `--bucket`: checks that Milvus's bucket has the files that the recovered keys name.
 
 use eyrie_archive::Revision;
-use eyrie_backup::config::MilvusSection;
-use eyrie_backup::live::{self, BucketReport, BucketVerdict};
-use eyrie_backup::objects::milvus::MilvusBucket;
-use eyrie_backup::repository::archive_reader::KeySpace;
 use eyrie_ctl::cli::Parsed;
 use eyrie_ctl::exit::Failure;
 use eyrie_disk::rescue::Rescue;
 use eyrie_object_storage::bucket::{BucketConfig, BucketUrl};
+use eyrie_repository::archive::archive_reader::KeySpace;
+use eyrie_repository::config::MilvusSection;
+use eyrie_repository::milvus_bucket::MilvusBucket;
+use eyrie_restore::live::{self, BucketReport, BucketVerdict};
 use serde::Serialize;
 
 /// The result of the check. A failure is a part of the report: the rescue itself has succeeded.

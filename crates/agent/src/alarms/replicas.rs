@@ -1,0 +1,185 @@
+//! The status of the replicas, and their alarms.
+
+use std::collections::BTreeMap;
+
+use eyrie_archive::{Catalog, Protection, Revision, UnixMillis};
+use eyrie_repository::config::ReplicaSection;
+use eyrie_repository::wording::{duration, plural};
+use serde::Serialize;
+
+use super::{Alarm, AlarmKind, Facts, Phase};
+use crate::clock::Now;
+use crate::jobs::Job;
+
+/// What the agent knows of a replica.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ReplicaFacts {
+    pub name: String,
+    pub address: String,
+    pub max_lag_ms: u64,
+    /// When the last successful copy of this process began, by the steady clock.
+    pub copied_steady_ms: Option<u64>,
+    /// Time since then, or since the agent became responsible for the replica.
+    pub behind_ms: u64,
+    pub copied_bytes: u64,
+    /// Why the last copy failed.
+    pub failure: Option<ReplicaFailure>,
+    pub failed_jobs: BTreeMap<Job, String>,
+    pub protection: Option<Protection>,
+    pub verified_at: Option<UnixMillis>,
+    pub damaged_files: u64,
+    /// One of them.
+    pub first_damage: Option<String>,
+    /// Damage to the catalog that the last verification found.
+    pub unrecorded_damage: Option<String>,
+    /// Data of the archive that the last copy could not give to it.
+    pub lacking: Vec<String>,
+}
+
+/// A failed copy.
+#[derive(Debug, Clone)]
+pub(crate) struct ReplicaFailure {
+    pub text: String,
+    /// Only an operator can resolve it.
+    pub is_lasting: bool,
+}
+
+/// The state of a replica. Values are `None` until this process has copied to it.
+#[derive(Debug, Clone, Serialize)]
+pub struct ReplicaStatus {
+    /// Its name in the configuration.
+    pub name: String,
+    /// Its address.
+    pub address: String,
+    /// It has everything that the archive had this long ago.
+    pub behind_ms: Option<u64>,
+    /// The newest revision of its current timeline that can be restored from it.
+    pub recoverable_revision: Option<Revision>,
+    /// The period of inserts and deletes that a restore from it would lose.
+    pub rows_rpo_ms: Option<u64>,
+    /// The same for the metadata.
+    pub metadata_rpo_ms: Option<u64>,
+    /// Its last verification.
+    pub verified_at_ms: Option<UnixMillis>,
+    /// Its files that are known to be damaged.
+    pub damaged_files: u64,
+    /// Bytes that this process has copied to it.
+    pub copied_bytes: u64,
+    /// Why the last copy failed.
+    pub failure: Option<String>,
+    /// Whether it has an alarm.
+    pub has_alarm: bool,
+}
+
+impl ReplicaFacts {
+    pub(crate) fn new(section: &ReplicaSection) -> Self {
+        let address = eyrie_text::safe_text(&section.archive.url.to_string());
+        Self { name: section.name.clone(), address, max_lag_ms: section.max_lag.millis(), ..Self::default() }
+    }
+
+    /// Records a successful copy.
+    pub(crate) fn note_copy(&mut self, began: Now, bytes: u64, catalog: Option<&Catalog>) {
+        self.copied_steady_ms = Some(began.steady_ms);
+        self.copied_bytes += bytes;
+        self.failure = None;
+        self.note_catalog(catalog);
+    }
+
+    pub(crate) fn note_catalog(&mut self, catalog: Option<&Catalog>) {
+        let Some(catalog) = catalog else { return };
+        self.protection = Some(catalog.protection());
+        self.verified_at = catalog.verifications().last().map(|last| last.at_ms);
+        self.damaged_files = catalog.damaged().count() as u64;
+        self.first_damage = catalog.damaged().next().map(|(path, what)| format!("{path}: {what}"));
+    }
+
+    /// Whether the last copy has succeeded.
+    pub(crate) fn is_reachable(&self) -> bool {
+        self.copied_steady_ms.is_some() && self.failure.is_none()
+    }
+
+    pub(crate) fn is_restorable(&self) -> bool {
+        self.protection.as_ref().is_some_and(|known| known.restorable.is_some())
+    }
+
+    pub(super) fn status(&self, facts: &Facts) -> ReplicaStatus {
+        let protection = self.protection.as_ref();
+        ReplicaStatus {
+            name: self.name.clone(),
+            address: self.address.clone(),
+            behind_ms: self.copied_steady_ms.map(|_| self.behind_ms),
+            recoverable_revision: protection.and_then(|known| known.restorable.as_ref()).map(|point| point.revision),
+            rows_rpo_ms: protection.and_then(|known| known.rows_rpo_ms(facts.now)),
+            metadata_rpo_ms: protection.and_then(|known| known.metadata_rpo_ms(facts.now)),
+            verified_at_ms: self.verified_at,
+            damaged_files: self.damaged_files,
+            copied_bytes: self.copied_bytes,
+            failure: self.failure.as_ref().map(|failure| super::wording::one_line(&failure.text)),
+            has_alarm: !self.alarms(facts).is_empty(),
+        }
+    }
+
+    /// None in a process that does not keep the replicas.
+    pub(super) fn alarms(&self, facts: &Facts) -> Vec<Alarm> {
+        if matches!(facts.phase, Phase::Standby | Phase::Absent) {
+            return Vec::new();
+        }
+        let alarms =
+            [self.behind(facts), self.damaged().or_else(|| self.incomplete()), self.job_failed()].into_iter().flatten();
+        alarms.map(|alarm| Alarm { subject: self.name.clone().into(), ..alarm }).collect()
+    }
+
+    fn behind(&self, facts: &Facts) -> Option<Alarm> {
+        let name = &self.name;
+        let is_overdue =
+            self.behind_ms > self.max_lag_ms || self.failure.as_ref().is_some_and(|known| known.is_lasting);
+        let sentence = match (self.copied_steady_ms, self.protection.as_ref()) {
+            (None, _) => format!("The replica {name} has not been brought up to date since the agent started."),
+            _ if !is_overdue => return None,
+            (_, protection) => {
+                let loss = match protection.and_then(|known| known.metadata_rpo_ms(facts.now)) {
+                    Some(rpo_ms) => format!("would lose at least the last {}", duration(rpo_ms)),
+                    None => "would not give the current timeline".into(),
+                };
+                format!(
+                    "The replica {name} is {} behind the archive. A restore from it {loss}.",
+                    duration(self.behind_ms)
+                )
+            }
+        };
+        let advice = match &self.failure {
+            Some(failure) => format!("Cause: {}", failure.text),
+            None => "A copy is running. If this lasts, check the speed of its bucket.".into(),
+        };
+        Some(Alarm { is_expected: !is_overdue, ..Alarm::new(AlarmKind::ReplicaBehind, sentence, advice) })
+    }
+
+    fn damaged(&self) -> Option<Alarm> {
+        let first = self.unrecorded_damage.as_ref().or(self.first_damage.as_ref())?;
+        let name = &self.name;
+        let sentence = format!("The replica {name} is damaged ({}).", plural(self.damaged_files.max(1), "file"));
+        let advice = format!(
+            "First: {first}. The agent repairs files that the archive has intact. To see what is affected, run `eyrie \
+             backup verify` with `--replica {name}`."
+        );
+        Some(Alarm::new(AlarmKind::ReplicaDamaged, sentence, advice))
+    }
+
+    fn incomplete(&self) -> Option<Alarm> {
+        let first = self.lacking.first()?;
+        let name = &self.name;
+        let sentence = format!("The replica {name} cannot restore points in time that it should have.");
+        let advice = format!(
+            "First: {first}. For a damaged file, run `eyrie backup verify --read-data --repair`; the agent then copies \
+             it. For a hold, create a new replica, or release the hold. To see what the replica has, run `eyrie backup \
+             list` with `--replica {name}`."
+        );
+        Some(Alarm::new(AlarmKind::ReplicaDamaged, sentence, advice))
+    }
+
+    fn job_failed(&self) -> Option<Alarm> {
+        let (job, why) = self.failed_jobs.first_key_value()?;
+        let sentence = format!("The job {} failed on the replica {}, and will be retried.", job.name(), self.name);
+        Some(Alarm::new(AlarmKind::ReplicaJobFailed, sentence, format!("Cause: {why}")))
+    }
+}

@@ -1,0 +1,139 @@
+//! Checks that the archive has the objects of a drill: all by their sizes, and all or a sample by their contents.
+
+use std::collections::BTreeMap;
+
+use eyrie_archive::Entry;
+use eyrie_archive::index::ReferencedRange;
+use eyrie_archive::limits::{DAMAGED_NAMED_MAX, NAMED_MAX};
+use eyrie_archive::names::{self, PackId};
+use eyrie_archive::record::DamagedFile;
+use eyrie_capture::maintenance::verify;
+use eyrie_object_storage::bucket::Bucket;
+use eyrie_paged::PagedMap;
+use eyrie_repository::archive::download;
+use eyrie_repository::archive::neighbors::{StoredObject, in_reading_order};
+use eyrie_repository::archive::relocation::CurrentIndex;
+use eyrie_repository::limits::{CHECKED_BY_LISTING_MIN, LISTED_PER_REQUEST};
+use eyrie_repository::{Error, Result};
+use eyrie_restore::whole::PreparedRestore;
+use futures::{StreamExt, TryStreamExt};
+
+use super::{Drill, DrillReport};
+use crate::limits::DRILL_OBJECTS_READ;
+
+/// The objects that the revision needs.
+pub(super) struct NeededObjects {
+    count: u64,
+    entries: Box<dyn Iterator<Item = Entry>>,
+}
+
+/// The sizes of the archive's files with objects.
+#[derive(Default)]
+struct ListedFiles {
+    packs: BTreeMap<PackId, u64>,
+    singles: PagedMap<String, u64>,
+}
+
+impl NeededObjects {
+    pub(super) fn of(prepared: &PreparedRestore) -> Self {
+        let count = prepared.plan().objects.as_ref().map_or(0, |objects| objects.wanted);
+        Self { count, entries: Box::new(prepared.wanted()) }
+    }
+}
+
+impl Drill<'_> {
+    /// Checks that each object exists, and reads all of them or a sample.
+    pub(super) async fn check_objects(&self, objects: NeededObjects, report: &mut DrillReport) {
+        self.reporter.step("checking all objects");
+        let NeededObjects { count, entries } = objects;
+        let step = if self.request.read_data { 1 } else { count.div_ceil(DRILL_OBJECTS_READ as u64).max(1) };
+        let is_many = count - count / step >= CHECKED_BY_LISTING_MIN;
+        let listed = match is_many && count * LISTED_PER_REQUEST > self.catalog.totals().objects {
+            // without a listing, each object is asked for
+            true => ListedFiles::read(&self.archive.bucket).await.unwrap_or_default(),
+            false => ListedFiles::default(),
+        };
+
+        let unconfirmed = entries.zip(0..).filter_map(|(entry, at): (Entry, u64)| {
+            let read = at % step == 0;
+            report.objects += 1;
+            report.objects_read += u64::from(read);
+            report.object_bytes += entry.len;
+            (read || !listed.has(&entry)).then_some((entry, read))
+        });
+        let ordered = in_reading_order(unconfirmed);
+
+        let index = &CurrentIndex::new(self.archive);
+        let checks = ordered.map(|(object, read)| async move {
+            let outcome = self.check_object(&object, read).await;
+            // retention may have moved it into another pack
+            let again = |_, moved: Entry| async move { self.check_object(&StoredObject::alone(moved), read).await };
+            let (entry, outcome) = index.follow(object.entry, outcome, again).await;
+            let Err(error) = outcome else { return None };
+            // the cause may also be a wrong key, or the bucket
+            let damage = verify::find_damage(&self.archive.bucket, &entry.stored).await;
+            Some((entry, error, damage))
+        });
+        let (mut checks, mut failed) =
+            (futures::stream::iter(checks).buffer_unordered(self.archive.bucket.parallel()), 0);
+        while let Some(checked) = checks.next().await {
+            let Some((entry, error, damage)) = checked else { continue };
+            failed += 1;
+            if failed <= NAMED_MAX {
+                report.wrong.push(format!("object {}: {error}", entry.source));
+            }
+            damage.into_iter().for_each(|what| self.note_damage(&entry, what, report));
+        }
+        if failed > NAMED_MAX {
+            report.wrong.push(format!("{} more objects have failed their check", failed - NAMED_MAX));
+        }
+    }
+
+    async fn check_object(&self, object: &StoredObject, read: bool) -> Result<()> {
+        let entry = &object.entry;
+        if !read {
+            return download::check_object(&self.archive.bucket, &self.archive.identities, entry, false).await;
+        }
+        let content =
+            download::object_stream(object.open(&self.archive.bucket).await?, entry, &self.archive.identities).await?;
+        let len = content.try_fold(0, async |sum, chunk| Ok(sum + chunk.len() as u64)).await?;
+        if len == entry.len { Ok(()) } else { Err(Error::damaged(&entry.stored.path, "size mismatch")) }
+    }
+
+    fn note_damage(&self, entry: &Entry, what: String, report: &mut DrillReport) {
+        let (Some(full), Some(revision)) = (report.full, report.revision) else { return };
+        let Some((line, _)) = self.catalog.full(full).filter(|_| report.damaged.len() < DAMAGED_NAMED_MAX) else {
+            return;
+        };
+
+        let mut uses = entry.uses.clone();
+        if !uses.iter().any(|one| one.meets(line.id, revision, revision)) {
+            uses.push(ReferencedRange { timeline: line.id, from: revision, to: None });
+        }
+        report.damaged.push(DamagedFile { path: entry.stored.path.clone(), what, uses });
+    }
+}
+
+impl ListedFiles {
+    async fn read(archive: &Bucket) -> Result<Self> {
+        let mut files = Self::default();
+        let mut listing = archive.list(names::PACKS).chain(archive.list(names::OBJECTS));
+        while let Some(file) = listing.try_next().await? {
+            match names::pack_id(&file.key) {
+                _ if file.stat.is_frozen => None,
+                Some(id) => files.packs.insert(id, file.stat.len),
+                None => files.singles.insert(file.key, file.stat.len),
+            };
+        }
+        Ok(files)
+    }
+
+    /// Whether a file is listed that is as long as the object needs it.
+    fn has(&self, entry: &Entry) -> bool {
+        let stored = &entry.stored;
+        match names::packed_at(&stored.path) {
+            Some(at) => self.packs.get(&at.pack).is_some_and(|len| *len >= at.offset.saturating_add(stored.len)),
+            None => self.singles.get(stored.path.as_str()) == Some(stored.len),
+        }
+    }
+}

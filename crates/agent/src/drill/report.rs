@@ -1,0 +1,216 @@
+//! The result of a drill, for people, as JSON and for the catalog.
+
+use std::fmt;
+
+use eyrie_archive::limits::NAMED_MAX;
+use eyrie_archive::record::{ComparisonTurn, DamagedFile, Depth, Drilled, Verified};
+use eyrie_archive::{RecordBody, Revision, Seq, UnixMillis};
+use eyrie_repository::findings::Warning;
+use eyrie_repository::wording::duration;
+use eyrie_restore::collection::compare::{ComparisonReport, describe_unresolved};
+use eyrie_restore::render::Findings;
+use eyrie_restore::whole::{Digest, RowsPlan, Rpo};
+use serde::Serialize;
+
+use super::MilvusReport;
+
+/// Result of a drill.
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct DrillReport {
+    /// Whether the drill succeeded.
+    pub ok: bool,
+    /// Problems found.
+    pub wrong: Vec<String>,
+    /// Whether nothing was tested, because the archive is encrypted and no private key was given.
+    #[serde(skip)]
+    pub lacks_key: bool,
+    /// The restored revision.
+    pub revision: Option<Revision>,
+    /// Its time.
+    pub at_ms: Option<UnixMillis>,
+    /// The record of the full snapshot that was used.
+    pub full: Option<Seq>,
+    /// RPO of the rows in milliseconds; `None` if the archive has none.
+    pub rows_rpo_ms: Option<u64>,
+    /// RPO of the metadata in milliseconds: how far it lagged behind the source during the drill.
+    pub rpo_ms: Option<u64>,
+    /// Both, with the collections that were not flushed.
+    pub rpo: Option<Rpo>,
+    /// The writes that were replayed from the row log.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rows: Option<RowsPlan>,
+    /// What limits the meaning of a success.
+    pub warnings: Findings<Warning>,
+    /// RTO in milliseconds: from the first read of the archive until the store serves requests.
+    pub rto_ms: Option<u64>,
+    /// The part of `rto_ms` until the data directory was written and verified.
+    pub restore_ms: Option<u64>,
+    /// Digest of the keys that the store served, compared with the restored ones.
+    pub digest: Option<Digest>,
+    /// Bytes of metadata read from the archive.
+    pub metadata_bytes: u64,
+    /// Objects that the revision needs; each was checked.
+    pub objects: u64,
+    /// Objects that were read completely and hashed.
+    pub objects_read: u64,
+    /// Total bytes of the objects.
+    pub object_bytes: u64,
+    /// Objects whose files in the archive differ from their records.
+    pub damaged: Vec<DamagedFile>,
+    /// Result of the user's command.
+    pub command: Option<CommandReport>,
+    /// What Milvus answered, if one was started.
+    pub milvus: Option<MilvusReport>,
+    /// The comparison with the running Milvus, if one was due.
+    pub comparison: Option<ComparisonReport>,
+    /// Where the next comparison continues.
+    #[serde(skip)]
+    pub(super) turn: Option<ComparisonTurn>,
+    /// Duration of the drill in milliseconds.
+    pub took_ms: u64,
+}
+
+/// Result of the user's command.
+#[derive(Debug, Clone, Serialize)]
+pub struct CommandReport {
+    /// Its exit code; `None` if it was killed.
+    pub code: Option<i32>,
+    /// Its duration in milliseconds.
+    pub took_ms: u64,
+    /// The end of its output.
+    pub output: String,
+}
+
+impl DrillReport {
+    /// The catalog record; `None` if no point in time could be resolved.
+    pub fn record(&self) -> Option<Drilled> {
+        let unresolved = self.find_unresolved();
+        Some(Drilled {
+            full: self.full?,
+            revision: self.revision?,
+            ok: self.ok && unresolved.is_none(),
+            rpo_ms: self.rpo_ms.unwrap_or_default(),
+            rto_ms: self.rto_ms.unwrap_or_default(),
+            detail: if self.ok { unresolved.unwrap_or_else(|| self.summary()) } else { self.problems() },
+            turn: self.turn.clone().filter(|turn| *turn != ComparisonTurn::default()),
+        })
+    }
+
+    /// All catalog records: the damage that was found, so that every verdict shows it, and the drill itself.
+    pub fn records(&self) -> Vec<RecordBody> {
+        let Some(drilled) = self.record() else { return Vec::new() };
+        let (first, others) = self.damaged.split_at(self.damaged.len().min(NAMED_MAX));
+        let damage = (!self.damaged.is_empty()).then(|| Verified {
+            full: drilled.full,
+            up_to: drilled.revision,
+            // the only depth that withdraws no earlier finding
+            depth: Depth::Structure,
+            ok: false,
+            files: self.objects,
+            bytes: 0,
+            damaged: first.to_vec(),
+            unnamed: Vec::new(),
+            addendum: None,
+            took_ms: self.took_ms,
+        });
+        let addenda = damage.as_ref().map(|damage| damage.addenda(others, &[])).unwrap_or_default();
+        damage.into_iter().chain(addenda).map(RecordBody::Verified).chain([RecordBody::Drilled(drilled)]).collect()
+    }
+
+    /// The result of a successful drill on one line.
+    fn summary(&self) -> String {
+        let rows = self.rows_rpo_ms.map(|rows_ms| format!("RPO of rows {}", duration(rows_ms)));
+        let window = self.rpo.as_ref().and_then(|rpo| rpo.queue_window);
+        let rows = rows.map(|rows| window.map_or(rows.clone(), |window| format!("{rows} ({window})")));
+        let warnings = (!self.warnings.is_empty()).then(|| format!("warnings: {}", self.warnings.len()));
+        let compared = self.comparison.as_ref().map(ComparisonReport::summarize);
+        [rows, Some(self.checked()), compared, warnings].into_iter().flatten().collect::<Vec<_>>().join("; ")
+    }
+
+    /// A successful drill without a comparison must not end the alarm about an earlier difference.
+    fn find_unresolved(&self) -> Option<String> {
+        if self.ok { describe_unresolved(&self.turn.as_ref()?.differing) } else { None }
+    }
+
+    /// The problems on one line.
+    fn problems(&self) -> String {
+        let of_comparison = self.comparison.as_ref().map(ComparisonReport::list_recorded_problems);
+        of_comparison
+            .as_ref()
+            .unwrap_or(&self.wrong)
+            .join("; ")
+            .replace("\n  ", " ")
+            .chars()
+            .take(DETAIL_CHARS_MAX)
+            .collect()
+    }
+
+    fn checked(&self) -> String {
+        let keys = self.digest.as_ref().map_or(String::new(), ToString::to_string);
+        let command = if self.command.is_some() { "; the command succeeded" } else { "" };
+        let searched = |milvus: &MilvusReport| {
+            let searched = milvus.collections.iter().filter(|one| one.results.is_some()).count();
+            format!("; {searched} of {} collections searched in Milvus", milvus.collections.len())
+        };
+        let milvus = self.milvus.as_ref().map(searched).unwrap_or_default();
+        format!("{keys}; {} objects, {} of them read{milvus}{command}", self.objects, self.objects_read)
+    }
+}
+
+/// Keeps the record small.
+const DETAIL_CHARS_MAX: usize = 2000;
+
+impl fmt::Display for DrillReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let secs = |ms: Option<u64>| ms.map_or("-".into(), |ms| format!("{:.1} s", ms as f64 / 1000.0));
+        write!(f, "{}", self.warnings)?;
+        let verdict = match (self.ok, self.lacks_key) {
+            (true, _) if self.comparison.as_ref().is_some_and(ComparisonReport::has_compared_none) => {
+                "The drill succeeded, but NO COLLECTION WAS COMPARED with the running Milvus."
+            }
+            (true, _) => "The drill succeeded.",
+            (false, true) => "NOTHING WAS TESTED.",
+            (false, false) => "THE DRILL FAILED.",
+        };
+        writeln!(f, "{verdict}")?;
+        self.wrong.iter().try_for_each(|wrong| writeln!(f, "  {wrong}"))?;
+        if let (Some(revision), Some(at)) = (self.revision, self.at_ms) {
+            writeln!(f, "  restored: revision {revision} ({at}), {} bytes of metadata read", self.metadata_bytes)?;
+        }
+        if let Some(rpo) = &self.rpo {
+            write!(f, "{rpo}")?;
+        }
+        self.rows.iter().try_for_each(|rows| write!(f, "{rows}"))?;
+        if self.rto_ms.is_none() {
+            return Ok(());
+        }
+        writeln!(
+            f,
+            "  RTO {}: from the first byte read until the store served requests (restore: {})",
+            secs(self.rto_ms),
+            secs(self.restore_ms)
+        )?;
+        if self.digest.is_some() {
+            writeln!(f, "  checked: {}", self.checked())?;
+        }
+        self.comparison.iter().try_for_each(|comparison| write!(f, "{comparison}"))?;
+        if let Some(unresolved) = self.find_unresolved() {
+            writeln!(f, "  `check` still fails: {unresolved}")?;
+        }
+        if let Some(milvus) = self.milvus.as_ref().filter(|milvus| milvus.answered_ms.is_some()) {
+            writeln!(f, "  Milvus answered after {}", secs(milvus.answered_ms))?;
+            for one in &milvus.collections {
+                let search = match one.results {
+                    Some(results) => format!("a search has {results} results"),
+                    None if one.loaded => "loaded, but not searched: it has no dense vectors".into(),
+                    None => "not loaded or searched: a vector field has no index".into(),
+                };
+                writeln!(f, "    {}: {} rows, {search}", one.collection, one.rows)?;
+            }
+        }
+        if let Some(command) = &self.command {
+            write!(f, "  the command took {}:\n{}", secs(Some(command.took_ms)), command.output)?;
+        }
+        Ok(())
+    }
+}

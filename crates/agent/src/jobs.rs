@@ -1,0 +1,396 @@
+//! The agent's scheduled jobs. One runs at a time; `verify-data` does so in slices.
+
+use std::time::{Duration, Instant};
+
+use eyrie_archive::record::Drilled;
+use eyrie_archive::{Policy, names};
+use eyrie_basics::UnixMillis;
+use eyrie_capture::maintenance::expire::{CHOOSE_POLICY, ExpiryResult, SettledExpiry, Survey};
+use eyrie_capture::maintenance::locks;
+use eyrie_capture::maintenance::repair_from::repair_pack_contents;
+use eyrie_capture::maintenance::verify::slices::{Pass, Slice};
+use eyrie_capture::maintenance::verify::{self, CheckDepth, Options, Report};
+use eyrie_capture::snapshot::BackupJob;
+use eyrie_capture::tail::commands::TailHandle;
+use eyrie_milvus_backup::scheduled::{self, ScheduledRun};
+use eyrie_object_storage::bucket::Bucket;
+use eyrie_object_storage::crypto::Identities;
+use eyrie_object_storage::progress::Reporter;
+use eyrie_repository::archive::state_file;
+use eyrie_repository::config::{AgentSection, Config, When};
+use eyrie_repository::{Archive, progress};
+
+use crate::AgentHandle;
+use crate::bucket::{self, BucketOutcome};
+use crate::drill::{self, DrillRequest};
+use crate::job_history::JobResult;
+use crate::limits::VERIFY_SLICE;
+use crate::status::{Status, drill_result};
+
+/// A full snapshot waits this long for a source that does not respond; then the other jobs go first.
+const POSTPONE_AFTER: Duration = Duration::from_secs(10);
+
+/// A scheduled job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Job {
+    /// Takes a full snapshot.
+    Full,
+    /// Checks that all files exist, copies missing objects again if the source still has them, and extends locks.
+    Reconcile,
+    /// Reads a sample of the objects.
+    Verify,
+    /// Reads every byte.
+    VerifyData,
+    /// Applies the retention policy.
+    Expire,
+    /// Tests a restore, and compares the archive with the running Milvus.
+    Drill,
+    /// Takes a logical backup and deletes old ones.
+    Logical,
+    /// Checks Milvus's bucket against its metadata, and heals it if that is allowed.
+    Bucket,
+}
+
+impl Job {
+    /// All jobs, in the order in which they run when they are due at the same time.
+    pub const ALL: [Self; 8] = [
+        Self::Full,
+        Self::Reconcile,
+        Self::Verify,
+        Self::VerifyData,
+        Self::Expire,
+        Self::Drill,
+        Self::Logical,
+        Self::Bucket,
+    ];
+
+    /// Name used in configuration, metrics and state files.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Full => "full",
+            Self::Reconcile => "reconcile",
+            Self::Verify => "verify",
+            Self::VerifyData => "verify-data",
+            Self::Expire => "expire",
+            Self::Drill => "drill",
+            Self::Logical => "logical",
+            Self::Bucket => "bucket",
+        }
+    }
+
+    /// Whether it can be stopped while it runs. Retention must complete the deletions that it has recorded.
+    pub fn can_be_cancelled(self) -> bool {
+        self != Self::Expire
+    }
+
+    /// Whether its failure is an alarm. That needs a way to end: the next scheduled run, or a drill by hand.
+    pub(crate) fn raises_alarm(self, is_scheduled: bool) -> bool {
+        is_scheduled || self == Self::Drill
+    }
+
+    /// Its schedule.
+    pub fn when(self, section: &AgentSection) -> &When {
+        match self {
+            Self::Full => &section.full,
+            Self::Reconcile => &section.reconcile,
+            Self::Verify => &section.verify,
+            Self::VerifyData => &section.verify_data,
+            Self::Expire => &section.expire,
+            Self::Drill => &section.drill,
+            Self::Logical => &section.logical,
+            Self::Bucket => &section.bucket,
+        }
+    }
+}
+
+/// What a run of a job leaves for the next one.
+pub(crate) struct JobMemory {
+    pub(crate) pass: Pass,
+    pub(crate) expiry: Option<SettledExpiry>,
+}
+
+impl JobMemory {
+    pub(crate) fn new(config: &Config, archive: &Bucket) -> Self {
+        Self { pass: Pass::new(state_file::path(config, "verify", archive)), expiry: None }
+    }
+
+    /// Whether the last expiry still holds. If not, it is forgotten.
+    pub(crate) async fn has_nothing_to_expire(&mut self, archive: &Bucket, policy: &Policy) -> Result<bool, String> {
+        let Some(settled) = self.expiry.take() else { return Ok(false) };
+        let holds = settled.still_holds(archive, policy).await.map_err(|error| error.to_string())?;
+        self.expiry = holds.then_some(settled);
+        Ok(holds)
+    }
+}
+
+/// Outcome of a job that ran to completion.
+#[derive(Debug)]
+pub(crate) enum JobReport {
+    Nothing,
+    /// The job needs the source, which does not respond. It stays due.
+    Postponed,
+    /// A slice of `verify-data` that is not the last, with its findings if it has any. The job stays due.
+    Slice {
+        report: Option<Box<Report>>,
+        files_left: u64,
+    },
+    Verified(Box<Report>),
+    Expired(Box<ExpiryResult>),
+    Drilled(Box<Drilled>),
+    Logical(Box<ScheduledRun>),
+    Bucket(BucketOutcome),
+}
+
+impl JobReport {
+    /// The result, and a description of what is wrong.
+    pub(crate) fn result(&self) -> (JobResult, Option<String>) {
+        match self {
+            Self::Verified(report) | Self::Slice { report: Some(report), .. } if report.is_damaged() => {
+                (JobResult::Damaged, Some(damage(report)))
+            }
+            Self::Drilled(drilled) => drill_result(drilled),
+            Self::Logical(ran) if !ran.failed.is_empty() => (
+                JobResult::Damaged,
+                Some(format!("logical backup {} is incomplete: {}", ran.name, ran.failed.join("; "))),
+            ),
+            Self::Bucket(BucketOutcome { damage: Some(damage), .. }) => {
+                (JobResult::Damaged, Some(damage.sentence.clone()))
+            }
+            _ => (JobResult::Ok, None),
+        }
+    }
+}
+
+fn damage(report: &Report) -> String {
+    format!(
+        "found {} damaged files and {} catalog errors; first: {}. Next: eyrie backup verify",
+        report.damaged_files,
+        report.catalog.len(),
+        first_damage(report)
+    )
+}
+
+/// The first damage that a verification found.
+pub(crate) fn first_damage(report: &Report) -> String {
+    let first = report.catalog.first().map(|one| one.what.clone());
+    let first = first.or_else(|| report.damaged.first().map(|one| format!("{}: {}", one.path, one.what)));
+    first.unwrap_or_else(|| report.notes.join("; "))
+}
+
+/// Runs a job alongside the running tail.
+///
+/// # Errors
+/// The reason for the failure.
+pub(crate) async fn run(
+    job: Job,
+    backup: &BackupJob,
+    tail: &TailHandle,
+    agent: &AgentHandle,
+    memory: &mut JobMemory,
+) -> Result<JobReport, String> {
+    let reporter = agent.jobs.reporter(backup.reporter.clone());
+    let seed = UnixMillis::now().unsigned();
+    let percent = f64::from(backup.config.agent.sampled_percent());
+    match job {
+        Job::Full => full(tail, &agent.status).await,
+        Job::Reconcile => reconcile(backup, tail, &reporter).await,
+        Job::Verify => verify(backup, tail, CheckDepth::Sample { percent, seed }).await,
+        Job::VerifyData => verify_data(backup, tail, &agent.status, &mut memory.pass).await,
+        Job::Expire => expire(backup, tail, memory).await,
+        Job::Drill => drill(backup, tail, &agent.status, reporter).await,
+        Job::Logical => logical(backup, reporter).await,
+        Job::Bucket => check_bucket(backup, &agent.status, reporter).await,
+    }
+}
+
+/// Requests a full snapshot and waits until it is in the archive.
+pub(crate) async fn full(tail: &TailHandle, status: &Status) -> Result<JobReport, String> {
+    let (before, failed) = (status.fulls(), status.full_failures());
+    tail.full().await;
+    let mut followed_at = Instant::now();
+    loop {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        let state = status.now();
+        if status.fulls() > before {
+            return Ok(JobReport::Nothing);
+        }
+        if state.is_following() {
+            followed_at = Instant::now();
+        } else if followed_at.elapsed() > POSTPONE_AFTER {
+            tail.cancel_full().await;
+            return Ok(JobReport::Postponed);
+        }
+        if status.full_failures() > failed {
+            return Err(state.trouble.unwrap_or_else(|| "the full snapshot failed; will retry".into()));
+        }
+        if !state.running {
+            return Err(state.trouble.unwrap_or_else(|| "continuous backup has stopped".into()));
+        }
+    }
+}
+
+/// Locks are extended whatever the verification finds, and damage is reported whatever happens to them.
+async fn reconcile(backup: &BackupJob, tail: &TailHandle, reporter: &Reporter) -> Result<JobReport, String> {
+    let verified = verify(backup, tail, CheckDepth::Structure).await;
+    let extended = locks::extend_if_due(&backup.archive, backup.config.archive.object_lock, reporter).await;
+    match (verified?, extended) {
+        (report, Err(error)) if report.result().0 == JobResult::Ok => Err(error.to_string()),
+        (report, _) => Ok(report),
+    }
+}
+
+async fn verify(backup: &BackupJob, tail: &TailHandle, check_depth: CheckDepth) -> Result<JobReport, String> {
+    let archive = Archive::in_bucket(&backup.config, backup.archive.clone(), &Identities::default());
+    let options = Options { check_depth, ..Options::default() };
+    let report = verify::verify(&archive, &options, &backup.reporter).await.map_err(|error| error.to_string())?;
+    record_and_repair(backup, tail, &archive, &report).await?;
+    match report.describe_unseen() {
+        Some(why) if !report.is_damaged() => Err(why),
+        _ => Ok(JobReport::Verified(Box::new(report))),
+    }
+}
+
+async fn verify_data(
+    backup: &BackupJob,
+    tail: &TailHandle,
+    status: &Status,
+    pass: &mut Pass,
+) -> Result<JobReport, String> {
+    let archive = Archive::in_bucket(&backup.config, backup.archive.clone(), &Identities::default());
+    let record = async |slice: &Slice| {
+        status.count_verified(slice.bytes);
+        let Some(report) = &slice.report else { return Ok(()) };
+        record_and_repair(backup, tail, &archive, report).await
+    };
+    verify_slice(&archive, pass, &backup.reporter, record).await
+}
+
+/// Reads the next slice of the archive or a replica, and commits it once `record` has stored its findings.
+pub(crate) async fn verify_slice(
+    archive: &Archive,
+    pass: &mut Pass,
+    reporter: &progress::Reporter,
+    record: impl AsyncFnOnce(&Slice) -> Result<(), String>,
+) -> Result<JobReport, String> {
+    let slice = pass.read_slice(archive, VERIFY_SLICE, reporter).await.map_err(|error| error.to_string())?;
+    record(&slice).await?;
+    if let Some(why) = &slice.failure {
+        return Err(why.clone());
+    }
+    let (is_last, files_left) = (slice.is_last, slice.files_left);
+    Ok(match pass.commit(&archive.bucket, slice).await.map(Box::new) {
+        Some(report) if is_last => JobReport::Verified(report),
+        report => JobReport::Slice { report, files_left },
+    })
+}
+
+async fn record_and_repair(
+    backup: &BackupJob,
+    tail: &TailHandle,
+    archive: &Archive,
+    report: &Report,
+) -> Result<(), String> {
+    tail.record(report.records()).await.map_err(|error| error.to_string())?;
+    if report.is_index_damaged() {
+        tail.rebuild_index().await;
+    }
+    if report.has_damaged_key_files {
+        eyrie_capture::maintenance::keys::repair(archive).await.map_err(|error| error.to_string())?;
+    }
+    let damaged = report.damaged_objects();
+    if !damaged.is_empty() {
+        tail.repair(damaged).await;
+    }
+    if let Err(error) = repair_pack_contents(archive, report).await {
+        backup.reporter.warn(format!("cannot repair the table of contents of a pack: {error}"));
+    }
+    Ok(())
+}
+
+async fn expire(backup: &BackupJob, tail: &TailHandle, memory: &mut JobMemory) -> Result<JobReport, String> {
+    let reading = Archive::of(&backup.archive).read_recent_catalog().await.map_err(|error| error.to_string())?;
+    let policy = backup.config.policy_for(&reading.catalog);
+    if policy == Policy::keeping_all() {
+        backup
+            .reporter
+            .warn(format!("no point in time expires, because no retention policy was chosen. Next: {CHOOSE_POLICY}"));
+    }
+    if memory.has_nothing_to_expire(&backup.archive, &policy).await? {
+        return Ok(JobReport::Nothing);
+    }
+    let survey = Survey::read(&backup.archive, policy).await;
+    let outcome = tail.expire(survey.map_err(|error| error.to_string())?).await;
+    let outcome = outcome.map_err(|error| error.to_string())?;
+    memory.expiry = SettledExpiry::of(&outcome);
+    match &outcome.unfinished {
+        Some(why) => Err(why.clone()),
+        None => Ok(JobReport::Expired(Box::new(outcome))),
+    }
+}
+
+/// Runs a restore drill and records its result. After a large loss, it tests the point in time before that.
+async fn drill(
+    backup: &BackupJob,
+    tail: &TailHandle,
+    status: &Status,
+    reporter: Reporter,
+) -> Result<JobReport, String> {
+    let section = &backup.config.agent;
+    let identities = Identities::load(section.drill_identity.as_ref()).map_err(|error| error.to_string())?;
+    let loss = status.health().protection.and_then(|known| known.loss);
+    let request = DrillRequest::scheduled(&backup.config, loss).map_err(|error| error.to_string())?;
+
+    // open the bucket again: connections are bound to the runtime that created them
+    let config = backup.config.clone();
+    let report = on_own_thread(Job::Drill, async move || {
+        drill::drill(&Archive::open(&config, &identities)?, &request, &reporter).await
+    })
+    .await?;
+    for compared in report.comparison.iter().flat_map(|comparison| &comparison.collections) {
+        backup.reporter.info(format!("comparison with the running Milvus: {compared}"));
+    }
+
+    let Some(drilled) = report.record() else { return Err(report.wrong.join("; ")) };
+    let recorded = tail.record(report.records()).await;
+    recorded.map_err(|error| error.to_string())?;
+    if !report.damaged.is_empty() {
+        let sources = report.damaged.iter().filter_map(|file| names::object_source(&file.path));
+        tail.repair(sources.map(|source| source.as_str().to_owned()).collect()).await;
+    }
+    Ok(JobReport::Drilled(Box::new(drilled)))
+}
+
+async fn logical(backup: &BackupJob, reporter: Reporter) -> Result<JobReport, String> {
+    let section = backup.config.logical.clone().ok_or("there is no section `logical` in eyrie.yaml")?;
+    let ran = on_own_thread(Job::Logical, async move || scheduled::run(&section, &reporter).await).await?;
+    Ok(JobReport::Logical(Box::new(ran)))
+}
+
+async fn check_bucket(backup: &BackupJob, status: &Status, reporter: Reporter) -> Result<JobReport, String> {
+    let config = backup.config.clone();
+    match on_own_thread(Job::Bucket, async move || bucket::run(&config, &reporter).await).await {
+        Ok(outcome) => Ok(JobReport::Bucket(outcome)),
+        Err(_) if !status.now().is_following() => Ok(JobReport::Postponed),
+        Err(why) => Err(why),
+    }
+}
+
+/// Runs work whose computations would block the tail. Dropping the future stops it.
+async fn on_own_thread<T: Send + 'static, E: ToString>(
+    job: Job,
+    work: impl AsyncFnOnce() -> Result<T, E> + Send + 'static,
+) -> Result<T, String> {
+    let (mut sender, ended) = tokio::sync::oneshot::channel();
+    let run = move || match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        Err(error) => drop(sender.send(Err(error.to_string()))),
+        Ok(runtime) => runtime.block_on(async {
+            tokio::select! {
+                result = work() => drop(sender.send(result.map_err(|error| error.to_string()))),
+                () = sender.closed() => {}
+            }
+        }),
+    };
+    let thread = std::thread::Builder::new().name(job.name().into()).spawn(run);
+    thread.map_err(|error| format!("cannot start a thread for the job {}: {error}", job.name()))?;
+    ended.await.map_err(|_| format!("the job {} stopped unexpectedly", job.name()))?
+}

@@ -1,0 +1,60 @@
+//! What needs both the backup and the restore: the agent, which keeps a backup running, the drill, and the recovery.
+//!
+//! ```text
+//! Agent ─▶ supervisor ─▶ tail (the only writer) ◀── jobs on a schedule: full, verify, expire, drill, bucket and others
+//!                         └─▶ Event ─▶ Status ─▶ alarms ─▶ metrics, health, console, notices
+//! archive, cluster ─▶ Monitor ─────────┘
+//!
+//! drill:     restore into a temporary directory ─▶ start a store ─▶ compare ─▶ record in the catalog
+//! recovery:  examine what is lost ─▶ restore objects, queue and members ─▶ verify Milvus and its backup
+//! ```
+//! Start with [`Agent`] in `run.rs`.
+//!
+//! Each line uses only those below it:
+//!
+//! ```text
+//! recovery           the tasks of `eyrie backup recover`
+//! all other files    the agent
+//! drill              proves that the archive can be restored
+//! ```
+
+mod alarm_watch;
+pub mod alarms;
+mod backlog;
+mod bucket;
+mod clock;
+mod connections;
+mod control;
+mod descriptions;
+pub mod drill;
+mod flushes;
+mod grant_keeper;
+mod http;
+mod job_history;
+mod jobs;
+pub mod limits;
+mod lock_keeper;
+mod metrics;
+mod milvus_watch;
+mod monitor;
+mod notify;
+pub mod recovery;
+mod replicas;
+mod run;
+mod status;
+mod supervisor;
+pub mod time_left;
+
+pub use self::backlog::describe_backlog;
+pub use self::bucket::BucketDamage;
+pub use self::connections::serve_http;
+pub use self::control::{JobControl, Jobs, LogLine, RunningJob};
+pub use self::descriptions::describe_schedule;
+pub use self::job_history::{JobResult, JobState};
+pub use self::jobs::Job;
+pub use self::milvus_watch::{Followed, locate};
+pub use self::monitor::{KnownArchive, Monitor, SourceCheck};
+pub(crate) use self::notify::Severity;
+pub use self::notify::send_test_notice;
+pub use self::run::{Agent, AgentHandle, StartOptions};
+pub use self::status::{LastDrill, State, Status};

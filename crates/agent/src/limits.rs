@@ -1,0 +1,89 @@
+//! Limits of this crate, with reasons.
+
+use std::time::Duration;
+
+/// While Milvus's bucket is damaged, the agent checks it at least this often, so that the alarm ends soon after a repair.
+pub(crate) const DAMAGED_BUCKET_RECHECK_MS: u64 = 5 * 60_000;
+/// A slice of a verification of all data begins no further file after this time, and the other jobs get their turn.
+pub(crate) const VERIFY_SLICE: Duration = Duration::from_secs(60);
+/// When a verification has held up the other jobs for this long, full snapshots are taken beside it.
+pub(crate) const SNAPSHOT_WAIT_MAX: Duration = Duration::from_secs(120);
+/// Pending notifications; further ones are dropped.
+pub(crate) const NOTICES_WAITING: usize = 64;
+/// Attempts to deliver a notification.
+pub(crate) const NOTICE_ATTEMPTS: u32 = 3;
+/// Time limit of one attempt.
+pub(crate) const NOTICE_LIMIT: Duration = Duration::from_secs(20);
+/// Source messages whose time is stored until they are archived; beyond this, the lag is that of the oldest.
+pub(crate) const REVISIONS_REMEMBERED: usize = 16 << 10;
+/// Interval at which the agent checks its schedules.
+pub(crate) const SCHEDULE_TICK: Duration = Duration::from_secs(1);
+/// First pause before a failed job is retried; doubled with each failure up to [`JOB_RETRY_MAX`].
+pub(crate) const JOB_RETRY_FIRST: Duration = Duration::from_secs(60);
+/// Longest pause before a failed job is retried.
+pub(crate) const JOB_RETRY_MAX: Duration = Duration::from_secs(3600);
+/// Interval at which a standby agent checks whether the archive has an active writer.
+pub(crate) const STANDBY_EVERY: Duration = Duration::from_secs(10);
+/// Interval at which the agent checks whether locks must be extended. That costs two requests.
+pub(crate) const LOCKS_CHECKED_EVERY: Duration = Duration::from_secs(3600);
+
+/// A source that is written without a pause never confirms that it has nothing newer. After this time, a starting agent
+/// has to catch up only with what it has received.
+pub(crate) const BUSY_SOURCE_AFTER_MS: u64 = 15_000;
+/// Time limit for the store of a drill to respond.
+pub(crate) const DRILL_START_LIMIT: Duration = Duration::from_secs(60);
+/// Default time limit of a drill's user command.
+pub(crate) const DRILL_COMMAND_LIMIT: Duration = Duration::from_secs(600);
+/// Time limit for the store of a drill to exit before it is killed.
+pub(crate) const DRILL_STOP_LIMIT: Duration = Duration::from_secs(10);
+/// Output of a drill's command that is kept for the report, in bytes.
+pub(crate) const DRILL_OUTPUT_LEN_MAX: usize = 64 << 10;
+/// Objects that a drill reads completely by default; of all others it checks the length.
+pub const DRILL_OBJECTS_READ: usize = 100;
+/// Size of the cache for the objects that the Milvus of a drill reads.
+pub(crate) const DRILL_CACHE_LEN: u64 = 2 << 30;
+/// Pause between requests to the Milvus of a drill while it starts or loads.
+pub(crate) const DRILL_MILVUS_POLL: Duration = Duration::from_millis(250);
+/// Messages of the agent that are kept for the console.
+pub(crate) const LOG_LINES: usize = 200;
+/// Characters of each.
+pub(crate) const LOG_LINE_CHARS: usize = 1000;
+
+/// A rollback waits this long for a flush. Milvus stores its checkpoints once a minute.
+pub(crate) const RECOVERY_FLUSH_LIMIT: Duration = Duration::from_secs(180);
+/// Time in which the store must serve a read when a recovery examines it: several elections.
+pub(crate) const RECOVERY_STORE_LIMIT: Duration = Duration::from_secs(20);
+/// Time limit of one attempt to check a collection, the store or the archive in a recovery.
+pub(crate) const RECOVERY_CALL_LIMIT: Duration = Duration::from_secs(120);
+/// Pause between two such attempts. Each may read the catalog.
+pub(crate) const RECOVERY_POLL: Duration = Duration::from_secs(2);
+/// Collections that a recovery counts and searches at once. Milvus may still be loading others.
+pub(crate) const RECOVERY_CHECKS_AT_ONCE: usize = 8;
+/// Time in which a running Milvus saves its clock, which it does every three seconds.
+pub(crate) const RECOVERY_CLOCK_WAIT: Duration = Duration::from_secs(5);
+/// Time in which a store or a Milvus that should be stopped would respond.
+pub(crate) const RECOVERY_SILENCE_LIMIT: Duration = Duration::from_secs(3);
+/// Time for which a backlog of objects must have been falling before the time left is estimated.
+pub(crate) const ESTIMATE_AFTER_MS: u64 = 10_000;
+/// That estimate follows the last one to two such periods: the sizes of objects change in the course of a copy.
+pub(crate) const ESTIMATE_WINDOW_MS: u64 = 600_000;
+/// Interval between the lines of a long copy in the agent's log.
+pub(crate) const COPY_LOGGED_EVERY_MS: u64 = 60_000;
+/// Interval at which the agent tells `check` how far a long copy has come.
+pub(crate) const BACKLOG_NOTE_EVERY: Duration = Duration::from_secs(10);
+/// Age at which that note is of a copy or an agent that has ended.
+pub(crate) const BACKLOG_NOTE_VALID_MS: u64 = 30_000;
+/// Pause between two comparisons of the running Milvus with what the agent follows. Milvus logs each request.
+pub(crate) const MILVUS_WATCH_PAUSE: Duration = Duration::from_secs(30);
+/// Age up to which `check` believes the agent's last finding that Milvus has moved.
+pub(crate) const MILVUS_MOVE_VALID_MS: u64 = 5 * 60_000;
+/// How long a recovery reports lost messages of the queue, and a store that has gone back. After a day, a rollback would
+/// lose more than it restores.
+pub(crate) const RECOVERY_LOSS_MS: u64 = 24 * 3600 * 1000;
+
+/// The pause between two readings of Milvus's grants. Milvus's proxies go on accepting a grant that it has deleted by mistake.
+pub(crate) const GRANTS_WATCH_PAUSE: Duration = Duration::from_secs(10);
+/// The agent gives grants again only if it has seen them this recently, in milliseconds.
+pub(crate) const GRANTS_KNOWN_FOR_MS: u64 = 600_000;
+/// While the grants stay the same, the collections that they name are read again after this time.
+pub(crate) const GRANTS_NAMES_AGE_MAX: Duration = Duration::from_secs(25);

@@ -1,0 +1,193 @@
+//! Notices that Milvus has moved to another store, bucket or queue, while the agent follows the former ones.
+//!
+//! Milvus may know them by other names than the agent, so its settings are compared with their own earlier values.
+
+use std::convert::Infallible;
+use std::path::PathBuf;
+
+use eyrie_basics::UnixMillis;
+use eyrie_message_queue::QueueConfig;
+use eyrie_platform::init::{Difference, Locations};
+use eyrie_platform::settings::Mode;
+use eyrie_repository::archive::setup::{without_secrets, write_config};
+use eyrie_repository::archive::state_file;
+use eyrie_repository::config::{Config, MilvusSection};
+use eyrie_repository::milvus_bucket::ROOT_DEFAULT;
+use eyrie_repository::progress::Reporter;
+use eyrie_repository::source::Source;
+use eyrie_restore::limits::MILVUS_PROBE_LIMIT;
+use eyrie_restore::live::RunningMilvus;
+use serde::{Deserialize, Serialize};
+
+use crate::Status;
+use crate::limits::{MILVUS_MOVE_VALID_MS, MILVUS_WATCH_PAUSE};
+
+/// What the last agent of this configuration follows, and what it has seen of Milvus.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Followed {
+    /// By its configuration.
+    agent: Locations,
+    /// By Milvus's first report since then.
+    reported: Option<Locations>,
+    /// By the file of Milvus's settings at that time.
+    of_file: Option<Locations>,
+    /// Whether the store says which queue Milvus uses. The row log then follows a switch, or reports that it cannot.
+    #[serde(default)]
+    follows_switches: bool,
+    /// How Milvus has moved, and when that was last seen.
+    moved: Option<(String, UnixMillis)>,
+}
+
+impl Followed {
+    /// Reads it from the state directory; the default if no agent has run there.
+    pub fn read(config: &Config) -> Self {
+        state_file::read(&find_path(config))
+    }
+
+    /// How Milvus has moved, if an agent has just seen that.
+    pub(crate) fn find_move(&self, now: UnixMillis) -> Option<String> {
+        self.moved.clone().filter(|(_, seen)| now.since(*seen) < MILVUS_MOVE_VALID_MS).map(|(how, _)| how)
+    }
+
+    /// The differences of that agent from a configuration.
+    pub fn compare(&self, config: &Config) -> Vec<Difference> {
+        self.agent.compare(&locate(config))
+    }
+
+    /// Takes Milvus's present locations, by its report or else by its file.
+    fn find_changes(&mut self, reported: Option<Locations>, of_file: Option<Locations>) -> Option<String> {
+        self.of_file = self.of_file.take().or(of_file.clone());
+        let (now, earlier) = match reported {
+            Some(now) => (now.clone(), &*self.reported.get_or_insert(now)),
+            // one that has reported before is stopped
+            None if self.reported.is_some() => return self.moved.clone().map(|(how, _)| how),
+            None => (of_file?, self.of_file.as_ref()?),
+        };
+        let describe = |one: &Difference| format!("its `{}` is {}, and the agent's is {}", one.key, one.own, one.other);
+        let mut moves = now.find_moves(earlier, &self.agent);
+        if self.follows_switches && is_other_queue(&now, &self.agent) {
+            moves.retain(|one| !one.key.starts_with("milvus.queue."));
+        }
+        let moves: Vec<String> = moves.iter().map(describe).collect();
+        (!moves.is_empty()).then(|| moves.join("; "))
+    }
+}
+
+/// The locations in a configuration.
+pub fn locate(config: &Config) -> Locations {
+    Locations::of_config(&write_config(&without_secrets(config.clone())).unwrap_or_default())
+}
+
+pub(crate) async fn watch(config: &Config, status: &Status, reporter: &Reporter) -> Infallible {
+    let Some(section) = &config.milvus else { return std::future::pending().await };
+    let (milvus, agent) = (RunningMilvus(section), locate(config));
+    let mut stored = Followed::read(config);
+    let mut followed = if stored.agent == agent { stored.clone() } else { Followed { agent, ..Followed::default() } };
+    let is_standalone = matches!(section.queue, None | Some(QueueConfig::RocksMq { .. }));
+    let mode = if is_standalone { Mode::Standalone } else { Mode::Cluster };
+
+    let mut had_no_session = false;
+    loop {
+        let reported = milvus.read_running_settings().await.and_then(|running| running.resolve(mode));
+        let [reported, of_file] = [reported, milvus.read_file()].map(|settings| settings.as_ref().map(Locations::of));
+        if reported.iter().chain(&of_file).any(|now| is_other_queue(now, &followed.agent)) {
+            followed.follows_switches = has_queue_type(config, section).await.unwrap_or(followed.follows_switches);
+        }
+        let changed = followed.find_changes(reported, of_file);
+
+        // a Milvus that has just lost its store ends within seconds
+        let has_no_session = runs_without_session(config, section).await;
+        let is_elsewhere = std::mem::replace(&mut had_no_session, has_no_session) && has_no_session;
+        let moved =
+            changed.or_else(|| is_elsewhere.then(|| "it runs, but has no session in the agent's store".to_owned()));
+
+        status.set_milvus_move(moved.clone());
+        followed.moved = moved.map(|how| (how, UnixMillis::now()));
+        if followed != stored {
+            stored = followed.clone();
+            if let Err(why) = state_file::write(&find_path(config), &stored) {
+                reporter.warn(format!("{why}; a move of Milvus may go unnoticed"));
+            }
+        }
+        tokio::time::sleep(MILVUS_WATCH_PAUSE).await;
+    }
+}
+
+fn is_other_queue(milvus: &Locations, agent: &Locations) -> bool {
+    milvus.compare(agent).iter().any(|difference| difference.key == "milvus.queue.type")
+}
+
+/// Whether Milvus keeps the kind of its queue in the store, as those releases do that can switch it.
+async fn has_queue_type(config: &Config, section: &MilvusSection) -> Option<bool> {
+    let key = format!("{}/config/mqtype", section.root.as_deref().unwrap_or(ROOT_DEFAULT).trim_end_matches('/'));
+    let read = async {
+        let mut exists = false;
+        let source = Source::connect(&config.source().ok()?).await.ok()?;
+        source.pairs_now(key.as_bytes(), |_| exists = true).await.ok()?;
+        Some(exists)
+    };
+    tokio::time::timeout(MILVUS_PROBE_LIMIT, read).await.ok()?
+}
+
+async fn runs_without_session(config: &Config, section: &MilvusSection) -> bool {
+    let milvus = RunningMilvus(section);
+    let Some(root) = section.root.as_deref().map(|root| root.trim_end_matches('/')) else { return false };
+    if !milvus.is_healthy().await {
+        return false;
+    }
+
+    let folder = milvus.read_file().map_or_else(|| "meta".to_owned(), |settings| settings.etcd.meta_path);
+    let count = async {
+        let mut sessions = 0;
+        let source = Source::connect(&config.source().ok()?).await.ok()?;
+        // `session/id` is a counter, and has no lease
+        let prefix = format!("{root}/{folder}/session/");
+        source.pairs_now(prefix.as_bytes(), |pair| sessions += u32::from(pair.lease != 0)).await.ok()?;
+        Some(sessions)
+    };
+    tokio::time::timeout(MILVUS_PROBE_LIMIT, count).await == Ok(Some(0))
+}
+
+fn find_path(config: &Config) -> PathBuf {
+    state_file::path(config, "followed", &config.archive.url)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(bucket: &str) -> Locations {
+        Locations::of_config(&format!("milvus: {{bucket: 's3://{bucket}'}}"))
+    }
+
+    #[test]
+    fn a_move_is_remembered_while_milvus_is_stopped_and_ends_when_it_is_back() {
+        let mut followed = Followed { agent: at("old"), ..Followed::default() };
+        assert_eq!(followed.find_changes(Some(at("old")), Some(at("old"))), None);
+        assert_eq!(followed.find_changes(Some(at("old")), Some(at("edited"))), None);
+
+        let moved = followed.find_changes(Some(at("new")), None).unwrap();
+        assert!(moved.contains("s3://new, and the agent's is s3://old"), "{moved}");
+        followed.moved = Some((moved.clone(), UnixMillis(0)));
+        assert_eq!(followed.find_changes(None, None), Some(moved));
+        assert!(followed.find_move(UnixMillis(1000)).is_some() && followed.find_move(UnixMillis::now()).is_none());
+        assert_eq!(followed.find_changes(Some(at("old")), None), None);
+    }
+
+    #[test]
+    fn another_kind_of_queue_is_a_move_only_for_a_milvus_that_cannot_switch() {
+        let on = |kind| Locations::of_config(&format!("milvus: {{queue: {{type: {kind}, path: /{kind}}}}}"));
+        for follows_switches in [false, true] {
+            let mut followed = Followed { agent: on("rocksmq"), follows_switches, ..Followed::default() };
+            followed.find_changes(Some(on("rocksmq")), None);
+            assert_eq!(followed.find_changes(Some(on("woodpecker")), None).is_none(), follows_switches);
+        }
+    }
+
+    #[test]
+    fn the_file_counts_for_a_milvus_that_reports_nothing() {
+        let mut followed = Followed { agent: at("old"), ..Followed::default() };
+        assert_eq!(followed.find_changes(None, Some(at("old"))), None);
+        assert!(followed.find_changes(None, Some(at("new"))).is_some());
+    }
+}

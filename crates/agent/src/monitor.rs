@@ -1,0 +1,271 @@
+//! Observes the archive and the source's cluster from outside, as an operator would, on a thread of its own.
+//!
+//! The writer can't do this: it has the catalog in memory, and does not notice if the bucket loses it.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use eyrie_archive::{Catalog, Reading, Seq, names};
+use eyrie_object_storage as storage;
+use eyrie_object_storage::bucket::Bucket;
+use eyrie_object_storage::crypto::Identities;
+use eyrie_repository::archive::catalog::read_record;
+use eyrie_repository::archive::download::FROZEN;
+use eyrie_repository::config::Config;
+use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use futures::future::BoxFuture;
+use futures::{StreamExt, TryStreamExt};
+use tokio::sync::{Notify, watch};
+
+use crate::alarms::{ArchiveFailure, ArchiveSummary, CriticalFinding, Damage, Phase, SourceReport};
+use crate::status::{ArchiveCheck, Status};
+
+/// Interval at which new records are read for a console.
+const REFRESH_EVERY: Duration = Duration::from_secs(2);
+/// Interval at which the files that every restore needs are looked up; without a console, also that of new records.
+const PROBE_EVERY: Duration = Duration::from_secs(5);
+/// Interval at which a sample of the other files is looked up, as by `check`: about 50 requests.
+const SAMPLE_EVERY: Duration = Duration::from_secs(60);
+/// The records since the checkpoint that are read again with it, at most. The writer has them in memory, but no reader has.
+const SAMPLED_RECORDS: u64 = 100;
+/// Interval at which a damaged catalog is read again from its start, to see a repair.
+const REREAD_EVERY: Duration = Duration::from_secs(60);
+/// Time after which an archive that does not respond counts as unreachable.
+const RESPONSE_LIMIT: Duration = Duration::from_secs(10);
+/// Pause between checks of the cluster. Each one logs in, and reads the members' metrics.
+const CHECK_PAUSE: Duration = Duration::from_secs(8);
+/// Pause before a new finding is checked again. Findings of an election do not last this long.
+const CONFIRM_PAUSE: Duration = Duration::from_secs(2);
+
+/// Runs the checks of `eyrie doctor` on the source.
+pub type SourceCheck = Box<dyn Fn() -> BoxFuture<'static, SourceReport> + Send + Sync>;
+
+/// The results of the observation, which continues until the process ends. Clones share them.
+#[derive(Debug, Clone)]
+pub struct Monitor {
+    /// The state of the backup, and its alarms.
+    pub status: Arc<Status>,
+    archive: watch::Sender<KnownArchive>,
+    wake: Arc<Notify>,
+}
+
+/// What is known of the archive. Both are `None` before the first attempt to read it.
+#[derive(Debug, Clone, Default)]
+pub struct KnownArchive {
+    /// The last catalog that could be read.
+    pub reading: Option<Arc<Reading>>,
+    /// Why the last attempt failed.
+    pub failure: Option<Error>,
+}
+
+impl Monitor {
+    /// Starts the observation in a process without an agent.
+    ///
+    /// # Errors
+    /// The archive's settings are invalid, or no thread can be started.
+    pub fn without_agent(config: &Config, check: SourceCheck) -> Result<Self> {
+        let mut config = config.clone();
+        config.console.enabled = true;
+        Self::start(&config, Status::new(&config, Phase::Absent), check)
+    }
+
+    pub(crate) fn start(config: &Config, status: Status, check: SourceCheck) -> Result<Self> {
+        let monitor = Self { status: Arc::new(status), archive: watch::Sender::default(), wake: Arc::default() };
+        let follower = ArchiveFollower {
+            monitor: monitor.clone(),
+            config: config.clone(),
+            archive: Archive::open(config, &Identities::default())?,
+            read_at: None,
+            probed_at: Instant::now(),
+            sampled_at: Instant::now(),
+            samples: 0,
+            missing: None,
+            unusable: None,
+        };
+
+        let no_thread = |cause: std::io::Error| Error::new(ErrorKind::Internal, cause.to_string());
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(no_thread)?;
+        let status = monitor.status.clone();
+        let observe = move || runtime.block_on(async { tokio::join!(follower.run(), check_source(&check, &status)) });
+        std::thread::Builder::new().name("monitor".into()).spawn(observe).map_err(no_thread)?;
+        Ok(monitor)
+    }
+
+    /// Receives each new state of the archive.
+    pub fn archive(&self) -> watch::Receiver<KnownArchive> {
+        self.archive.subscribe()
+    }
+
+    /// Reads the archive now instead of at the next interval.
+    pub(crate) fn refresh(&self) {
+        self.wake.notify_one();
+    }
+}
+
+/// Reads the new records of the catalog, and checks that the archive still has its files.
+struct ArchiveFollower {
+    monitor: Monitor,
+    config: Config,
+    archive: Archive,
+    /// When the catalog was last read from its start; `None` if that is necessary.
+    read_at: Option<Instant>,
+    probed_at: Instant,
+    /// The newest full snapshot, if it does not exist.
+    missing: Option<Damage>,
+    sampled_at: Instant,
+    samples: u64,
+    /// What the last sample has found.
+    unusable: Option<Damage>,
+}
+
+impl ArchiveFollower {
+    async fn run(mut self) {
+        let pause = if self.config.console.enabled { REFRESH_EVERY } else { PROBE_EVERY };
+        let monitor = self.monitor.clone();
+        loop {
+            let last = monitor.archive.borrow().reading.clone();
+            let result = {
+                let mut refresh = std::pin::pin!(self.refresh(last.as_deref()));
+                match tokio::time::timeout(RESPONSE_LIMIT, &mut refresh).await {
+                    Ok(result) => result,
+                    Err(_) => {
+                        report_no_response(&monitor);
+                        refresh.await
+                    }
+                }
+            };
+
+            self.publish(result, last.is_some());
+            let _ = tokio::time::timeout(pause, monitor.wake.notified()).await;
+        }
+    }
+
+    /// The catalog, if it has changed.
+    async fn refresh(&mut self, last: Option<&Reading>) -> Result<Option<Reading>> {
+        let (Some(last), Some(read_at)) = (last, self.read_at) else { return self.read().await.map(Some) };
+        if !last.damage.is_empty() && read_at.elapsed() >= REREAD_EVERY {
+            return self.read().await.map(Some);
+        }
+        let newer = self.archive.read_newer_catalog(last).await?;
+        if self.probed_at.elapsed() < PROBE_EVERY {
+            return Ok(newer);
+        }
+
+        // A writer goes on appending to a bucket that was emptied, so new records prove nothing.
+        let reading = newer.as_ref().unwrap_or(last);
+        let first = names::record(reading.catalog.checkpoint().map_or(Seq::FIRST, |link| link.seq));
+        if reading.damage.is_empty() && self.archive.bucket.stat(first.as_str()).await?.is_none() {
+            return self.read().await.map(Some);
+        }
+        self.probe_snapshot(&reading.catalog).await?;
+
+        // after a finding, a repair is to be seen soon
+        if self.sampled_at.elapsed() >= SAMPLE_EVERY / if self.unusable.is_some() { 4 } else { 1 } {
+            self.probe_sample(&reading.catalog).await?;
+            if reading.damage.is_empty() && self.lacks_records(&reading.catalog).await? {
+                return self.read().await.map(Some);
+            }
+        }
+        Ok(newer)
+    }
+
+    async fn probe_sample(&mut self, catalog: &Catalog) -> Result<()> {
+        let found = self.archive.probe(catalog).await?;
+        self.unusable =
+            found.map(|files| Damage { is_urgent: true, files: files.count(), example: files.describe_first() });
+        self.sampled_at = Instant::now();
+        Ok(())
+    }
+
+    /// Whether any record of a sample is missing or damaged. Successive samples cover all that a reader needs.
+    async fn lacks_records(&mut self, catalog: &Catalog) -> Result<bool> {
+        let (first, head) = (catalog.checkpoint().map_or(Seq::FIRST, |link| link.seq).0, catalog.head().seq.0);
+        let step = (head - first + 1).div_ceil(SAMPLED_RECORDS);
+        self.samples += 1;
+
+        let bucket = &self.archive.bucket;
+        let sample = (first + self.samples % step..=head).step_by(step as usize);
+        let reads =
+            futures::stream::iter(sample).map(|seq| read_record(bucket, Seq(seq))).buffer_unordered(bucket.parallel());
+        reads.try_any(|record| std::future::ready(record.is_none())).await
+    }
+
+    async fn read(&mut self) -> Result<Reading> {
+        // the console shows the history
+        let reading = match self.config.console.enabled {
+            true => self.archive.read_catalog().await?,
+            false => self.archive.read_recent_catalog().await?,
+        };
+        self.probe_snapshot(&reading.catalog).await?;
+        self.read_at = Some(Instant::now());
+        Ok(reading)
+    }
+
+    async fn probe_snapshot(&mut self, catalog: &Catalog) -> Result<()> {
+        self.probed_at = Instant::now();
+        let newest = catalog.current().newest_full().map(|full| &full.taken.stored.path);
+        let Some(path) = newest else {
+            self.missing = None;
+            return Ok(());
+        };
+        let fault = match self.archive.bucket.stat(path.as_str()).await? {
+            None => Some("the newest full snapshot is missing"),
+            Some(stat) => stat.is_frozen.then_some(FROZEN),
+        };
+        self.missing = fault.map(|what| Damage { is_urgent: true, files: 1, example: format!("{path}: {what}") });
+        Ok(())
+    }
+
+    fn publish(&mut self, result: Result<Option<Reading>>, was_read: bool) {
+        let (newer, error) = match result {
+            Ok(newer) => (newer, None),
+            Err(error) => (None, Some(error)),
+        };
+        let failure = error.as_ref().and_then(|error| match error.kind {
+            ErrorKind::NoArchive if !was_read => None,
+            ErrorKind::NoArchive | ErrorKind::ArchiveVanished | ErrorKind::CatalogDamaged => {
+                Some(ArchiveFailure::Emptied(error.what()))
+            }
+            _ => Some(ArchiveFailure::Unreachable(error.to_string())),
+        });
+        if error.is_some() {
+            self.read_at = None;
+            // secrets may have been replaced
+            if let Ok(bucket) = Bucket::open(&self.config.archive) {
+                self.archive.reconnect(bucket);
+            }
+        }
+
+        let summary = newer.as_ref().map(ArchiveSummary::of);
+        let missing = self.missing.clone().or(self.unusable.clone());
+        self.monitor.status.set_archive(ArchiveCheck { summary, failure, missing });
+        self.monitor.archive.send_if_modified(|known| {
+            let has_changed =
+                newer.is_some() || known.failure.as_ref().map(Error::what) != error.as_ref().map(Error::what);
+            known.reading = newer.map(Arc::new).or(known.reading.take());
+            known.failure = error;
+            has_changed
+        });
+    }
+}
+
+fn report_no_response(monitor: &Monitor) {
+    let error = Error::from(storage::Error::new(storage::ErrorKind::Unavailable, "no response yet"));
+    monitor.status.set_archive_slow(error.to_string());
+    monitor.archive.send_modify(|known| known.failure = Some(error));
+}
+
+/// Reports the findings that two checks in a row have.
+async fn check_source(check: &SourceCheck, status: &Status) {
+    let mut earlier: Vec<CriticalFinding> = Vec::new();
+    loop {
+        let mut report = check().await;
+        let found = report.findings.clone();
+        report.findings.retain(|new| earlier.iter().any(|old| old.kind == new.kind && old.about == new.about));
+
+        let is_settled = report.findings.len() == found.len() && report.unreachable.is_none();
+        earlier = found;
+        status.set_source(report);
+        tokio::time::sleep(if is_settled { CHECK_PAUSE } else { CONFIRM_PAUSE }).await;
+    }
+}

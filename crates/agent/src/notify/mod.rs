@@ -1,0 +1,259 @@
+//! Notifications: a webhook that receives JSON, or a program that receives it on standard input.
+//!
+//! Notifications never delay a backup: each receiver has a bounded queue; when it is full, they are counted and
+//! dropped.
+
+mod services;
+
+use std::io::Write;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use eyrie_basics::UnixMillis;
+use eyrie_object_storage::bucket::cause;
+use eyrie_object_storage::ids;
+use eyrie_repository::config::{Config, Target};
+use eyrie_repository::progress::Reporter;
+use futures::future::join_all;
+use serde::Serialize;
+use tokio::sync::mpsc;
+
+use self::services::Service;
+use crate::alarms::AlarmKind;
+use crate::limits::{NOTICE_ATTEMPTS, NOTICE_LIMIT, NOTICES_WAITING};
+use crate::status::Status;
+
+/// A notification.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(crate) struct Notice {
+    /// Machine-readable event name.
+    pub event: &'static str,
+    /// Whether an operator must act.
+    pub severity: Severity,
+    /// Human-readable message.
+    pub text: String,
+    /// Address of the archive.
+    pub archive: String,
+    /// Host name of the agent.
+    pub host: String,
+    /// Time of the event, in milliseconds since 1970.
+    pub at_ms: u64,
+    /// The alarm that begins or ends with it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub alarm: Option<AlarmKind>,
+    /// Distinguishes alarms of one kind, and jobs.
+    #[serde(skip)]
+    subject: String,
+}
+
+/// Severity of a notification.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Severity {
+    /// A success or a recovery.
+    Info,
+    /// A failure that is retried automatically.
+    Warning,
+    /// An operator must act.
+    Critical,
+}
+
+/// Queues of notifications to send, one for each receiver, so that a broken one does not delay the others.
+#[derive(Debug, Clone)]
+pub(crate) struct Notifications {
+    queues: Vec<mpsc::Sender<Notice>>,
+    archive: String,
+    status: Arc<Status>,
+}
+
+impl Notice {
+    fn new(event: &'static str, severity: Severity, text: String, archive: String) -> Self {
+        Self {
+            event,
+            severity,
+            text,
+            archive,
+            host: ids::host().to_owned(),
+            at_ms: UnixMillis::now().unsigned(),
+            alarm: None,
+            subject: String::new(),
+        }
+    }
+}
+
+impl Notifications {
+    /// Starts delivery to `targets`. The task ends when all clones are dropped and the queues are empty.
+    pub(crate) fn begin(
+        targets: &[Target],
+        archive: String,
+        status: &Arc<Status>,
+        reporter: &Reporter,
+    ) -> (Self, tokio::task::JoinHandle<Vec<()>>) {
+        let mut queues = Vec::new();
+        let mut deliveries = Vec::new();
+        for target in targets {
+            let (queue, waiting) = mpsc::channel(NOTICES_WAITING);
+            queues.push(queue);
+            deliveries.push(deliver_all(target.clone(), waiting, status.clone(), reporter.clone()));
+        }
+        (Self { queues, archive, status: status.clone() }, tokio::spawn(join_all(deliveries)))
+    }
+
+    /// Queues a notification without blocking. An alarm comes with its subject.
+    pub(crate) fn send(
+        &self,
+        event: &'static str,
+        severity: Severity,
+        text: String,
+        alarm: Option<(AlarmKind, String)>,
+    ) {
+        let (alarm, subject) = alarm.unzip();
+        let subject = subject.unwrap_or_default();
+        self.enqueue(&Notice { alarm, subject, ..Notice::new(event, severity, text, self.archive.clone()) });
+    }
+
+    /// The same for a result of a job that no alarm reports.
+    pub(crate) fn send_of_job(&self, event: &'static str, severity: Severity, text: String, job: &str) {
+        self.enqueue(&Notice { subject: job.to_owned(), ..Notice::new(event, severity, text, self.archive.clone()) });
+    }
+
+    fn enqueue(&self, notice: &Notice) {
+        for queue in &self.queues {
+            if queue.try_send(notice.clone()).is_err() {
+                self.status.notice_failed();
+            }
+        }
+    }
+}
+
+/// Sends the event `test` to each receiver of `agent.notify`. Returns a description of each, with its result.
+pub async fn send_test_notice(config: &Config) -> Vec<(String, Result<(), String>)> {
+    let text = "This is a test of `agent.notify`. It says nothing about the state of the backup.";
+    let notice = Notice::new("test", Severity::Info, text.into(), config.archive.url.to_string());
+    join_all(config.agent.notify.iter().map(async |target| (describe(target), deliver(target, &notice).await))).await
+}
+
+async fn deliver_all(target: Target, mut waiting: mpsc::Receiver<Notice>, status: Arc<Status>, reporter: Reporter) {
+    while let Some(notice) = waiting.recv().await {
+        if let Err(why) = deliver(&target, &notice).await {
+            reporter.warn(format!("cannot deliver the notice {} to {}: {why}", notice.event, describe(&target)));
+            status.notice_failed();
+        }
+    }
+}
+
+/// Names a receiver without the parts that may be secret: the path of a webhook, and the arguments of a program.
+fn describe(target: &Target) -> String {
+    let secret = target.webhook_from.as_ref().and_then(|source| source.resolve().ok());
+    let address = target.webhook.as_deref().or(secret.as_ref().map(|secret| secret.reveal()));
+    let url = address.and_then(|address| reqwest::Url::parse(address).ok());
+    match (url, target.command.first()) {
+        (Some(url), _) => format!("the webhook at {}", url.origin().ascii_serialization()),
+        (None, Some(program)) => format!("the command {program}"),
+        (None, None) => "the webhook".into(),
+    }
+}
+
+async fn deliver(target: &Target, notice: &Notice) -> Result<(), String> {
+    let json = serde_json::to_string(notice).map_err(|error| error.to_string())?;
+    let body = eyrie_text::safe_json(&json).into_bytes();
+    let mut last = String::new();
+    for attempt in 1..=NOTICE_ATTEMPTS {
+        let outcome = match &target.webhook {
+            None if target.webhook_from.is_none() => command(&target.command, &body, notice).await,
+            _ => post(target, &body, notice).await,
+        };
+        match outcome {
+            Ok(()) => return Ok(()),
+            Err(why) => last = why,
+        }
+        if attempt < NOTICE_ATTEMPTS {
+            tokio::time::sleep(Duration::from_secs(u64::from(attempt))).await;
+        }
+    }
+    Err(last)
+}
+
+async fn post(target: &Target, plain: &[u8], notice: &Notice) -> Result<(), String> {
+    let secret;
+    let address = match (&target.webhook, &target.webhook_from) {
+        (Some(address), _) => address.as_str(),
+        (None, Some(source)) => {
+            secret = source.resolve().map_err(|error| error.cause)?;
+            secret.reveal()
+        }
+        (None, None) => return Err("no webhook address is set".into()),
+    };
+    let mut url = reqwest::Url::parse(address.trim()).map_err(|_| "its address is not a URL")?;
+    let service = Service::of(&url);
+    let body = match service {
+        Some(service) => service.prepare(&mut url, notice, UnixMillis::now().unsigned())?.to_string().into_bytes(),
+        None => plain.to_vec(),
+    };
+
+    // the client's errors contain the URL, which may be a secret
+    let failed = |error: reqwest::Error| cause(error);
+    // an error means that a provider is already installed
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let builder = || reqwest::Client::builder().timeout(NOTICE_LIMIT).redirect(keeping_body());
+    // it fails on a system without certificates, which plain HTTP does not need
+    let client = match builder().build() {
+        Err(_) if url.scheme() == "http" => builder().tls_certs_only([]).build(),
+        built => built,
+    };
+    let client = client.map_err(failed)?;
+    let response =
+        client.post(url).header("content-type", "application/json").body(body).send().await.map_err(failed)?;
+
+    let status = response.status();
+    let refusal = match service {
+        Some(service) => service.find_refusal(&response.text().await.map_err(failed)?),
+        None => None,
+    };
+    match refusal {
+        Some(why) => Err(format!("it returned {status}, with the error: {why}")),
+        None if status.is_redirection() => {
+            Err(format!("it returned {status}, which drops the notice; name the new address"))
+        }
+        None if status.is_success() => Ok(()),
+        None => Err(format!("it returned {status}")),
+    }
+}
+
+/// After any other redirect, the request would be repeated without its body.
+fn keeping_body() -> reqwest::redirect::Policy {
+    reqwest::redirect::Policy::custom(|attempt| match attempt.status().as_u16() {
+        307 | 308 => reqwest::redirect::Policy::default().redirect(attempt),
+        _ => attempt.stop(),
+    })
+}
+
+/// Runs the program on a separate thread, and kills it at the time limit.
+async fn command(command: &[String], body: &[u8], notice: &Notice) -> Result<(), String> {
+    let (program, arguments) = command.split_first().ok_or("no command is set")?;
+    let (program, arguments, body, event) = (program.clone(), arguments.to_vec(), body.to_vec(), notice.event);
+    let run = move || {
+        let failed = |error: std::io::Error| format!("{program}: {error}");
+        let mut command = std::process::Command::new(&program);
+        command.args(arguments).env("EYRIE_EVENT", event).stdin(Stdio::piped()).stdout(Stdio::null());
+        let mut child = command.spawn().map_err(failed)?;
+        if let Some(mut input) = child.stdin.take() {
+            // the body fits into the pipe buffer; a program that does not read it is not an error
+            let _ = input.write_all(&body);
+        }
+        let began = Instant::now();
+        loop {
+            match child.try_wait().map_err(failed)? {
+                Some(ended) if ended.success() => return Ok(()),
+                Some(ended) => return Err(format!("{program} failed: {ended}")),
+                None if began.elapsed() > NOTICE_LIMIT => {
+                    let _ = child.kill().and_then(|()| child.wait());
+                    return Err(format!("{program} did not finish within {} s and was killed", NOTICE_LIMIT.as_secs()));
+                }
+                None => std::thread::sleep(Duration::from_millis(50)),
+            }
+        }
+    };
+    tokio::task::spawn_blocking(run).await.map_err(|error| error.to_string())?
+}

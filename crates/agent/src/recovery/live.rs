@@ -1,0 +1,374 @@
+//! What the store, the bucket, the queue and the archive have now.
+
+use async_recursion::async_recursion as boxed;
+use eyrie_archive::record::MilvusSummary;
+use eyrie_archive::rows::RowLog;
+use eyrie_archive::{Catalog, Reading, Revision, SourceLoss, Timeline, TimelineId, UnixMillis};
+use eyrie_message_queue::{Queue, QueueConfig};
+use eyrie_milvus::census::{Census, WriteState};
+use eyrie_milvus::wal::LogPositions;
+use eyrie_milvus::{Description, Key, Layout};
+use eyrie_object_storage::crypto::Identities;
+use eyrie_object_storage::progress::Reporter;
+use eyrie_platform::recover::task::Failure;
+use eyrie_repository::archive::archive_reader::KeySpace;
+use eyrie_repository::archive::running_backup::is_backup_running;
+use eyrie_repository::config::Config;
+use eyrie_repository::milvus_bucket::MilvusBucket;
+use eyrie_repository::queue::{has_checkpoints, locate_queue};
+use eyrie_repository::source::Source;
+use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_restore::heal::{self, HealReport, HealRequest, PreparedHeal};
+use eyrie_restore::limits::BUMP_REVISION;
+use eyrie_restore::live::{self, BucketReport};
+use eyrie_restore::whole::Shard;
+use futures::TryStreamExt;
+
+use super::replaced;
+use super::verify::Expected;
+use crate::alarms::WrongRows;
+use crate::limits::{RECOVERY_LOSS_MS, RECOVERY_POLL, RECOVERY_STORE_LIMIT};
+
+/// Milvus's default `etcd.rootPath`.
+pub(super) const DEFAULT_ROOT: &str = "by-dev";
+
+/// The keys of the running store.
+#[derive(Debug)]
+pub(super) struct LiveStore {
+    keys: KeySpace,
+    /// The root paths of all instances of Milvus.
+    pub roots: Vec<String>,
+    /// The instance that was asked for, if the store has it.
+    layout: Option<Layout>,
+}
+
+/// Milvus's bucket.
+#[derive(Debug)]
+pub(super) enum BucketState {
+    /// It does not exist.
+    Missing,
+    /// It was compared with the metadata.
+    Checked(BucketReport),
+}
+
+/// What the catalog says about losses.
+#[derive(Debug)]
+pub(super) struct ArchiveState {
+    /// The catalog, without the files of old revisions.
+    pub reading: Reading,
+    /// The current timeline.
+    pub current: TimelineId,
+    /// The newest timeline that has had collections, or else the current one. Later ones are those of an emptied store.
+    pub last_used: TimelineId,
+    /// The `etcd.rootPath` of its Milvus.
+    pub root: Option<String>,
+    /// The number of collections at its end.
+    pub collection_count: u64,
+    /// Their lowest IDs.
+    pub collection_ids: Vec<i64>,
+    /// A large loss, unless the configuration accepts it.
+    pub loss: Option<SourceLoss>,
+    /// The end of a row log whose queue has recently lost messages, and the cause.
+    pub queue_loss: Option<(UnixMillis, String)>,
+    /// The newest revision of the current timeline.
+    pub newest_revision: Option<Revision>,
+    /// When the backup last saw the source of that timeline.
+    pub seen_ms: Option<UnixMillis>,
+    /// The timeline before the current one, and the cause, if the store has recently gone back to a lower revision.
+    pub replaced: Option<(TimelineId, String)>,
+    /// Whether an agent has written within the last minute.
+    pub was_just_written: bool,
+    /// Whether the writes that Milvus has not flushed are being archived.
+    pub has_row_log: bool,
+}
+
+impl LiveStore {
+    /// Reads all keys.
+    ///
+    /// # Errors
+    /// The store does not respond, or rejects the request.
+    #[boxed]
+    pub(super) async fn read(config: &Config, root: &str) -> Result<Self> {
+        let keys = KeySpace::of_source(&connect(config).await?).await?;
+        let layouts = Layout::detect(keys.iter());
+        let roots = layouts.iter().map(|layout| layout.roots.root.clone()).collect();
+        let layout = layouts.into_iter().find(|layout| layout.roots.root == root);
+        Ok(Self { keys, roots, layout })
+    }
+
+    /// The revision of the keys.
+    pub(super) fn revision(&self) -> Revision {
+        self.keys.revision
+    }
+
+    /// Whether a process of Milvus has a session.
+    pub(super) fn is_milvus_running(&self) -> bool {
+        self.layout.as_ref().is_some_and(|layout| layout.classes.contains_key(Key::Session(String::new()).class()))
+    }
+
+    /// The time that Milvus has saved last, as it is stored.
+    pub(super) fn into_clock(self) -> Option<Vec<u8>> {
+        let clock_key = LogPositions::clock_key(&self.layout.as_ref()?.roots);
+        self.keys.iter().find(|(key, _)| *key == clock_key.as_bytes()).map(|(_, value)| value.to_vec())
+    }
+
+    /// The collections, with the rows that Milvus has flushed.
+    pub(super) fn collections(&self) -> Vec<Expected> {
+        let Some(layout) = &self.layout else { return Vec::new() };
+        let catalog = eyrie_milvus::Catalog::read(&layout.roots, self.keys.iter());
+        let mut all = Expected::all_of(&Description::of(layout, &catalog), &[]);
+        all.iter_mut().for_each(|collection| collection.lacks_deletes = true);
+        all
+    }
+
+    /// What a flush needs to know of each collection.
+    pub(super) fn write_states(&self) -> Vec<WriteState> {
+        let mut census = Census::default();
+        self.keys.iter().for_each(|(key, value)| census.put(key, value));
+        self.layout.iter().flat_map(|layout| census.write_states(&layout.roots)).collect()
+    }
+
+    /// Whether a queue has the messages at Milvus's checkpoints.
+    ///
+    /// # Errors
+    /// The queue cannot be read.
+    #[boxed(?Send)]
+    pub(super) async fn has_queue(&self, settings: &Config, config: &QueueConfig) -> Result<bool> {
+        let Some(layout) = &self.layout else { return Ok(true) };
+        let positions = LogPositions::read(&layout.roots, self.keys.iter());
+        let config = match (positions.newest_kind(), &settings.milvus) {
+            (Some(kind), Some(section)) if kind != config.kind() => &locate_queue(section, kind)?,
+            _ => config,
+        };
+
+        let queue = Queue::new(config, Some(open_bucket(settings)?.with_root()))?;
+        Ok(has_checkpoints(&queue, config.kind(), &positions).await?)
+    }
+}
+
+impl BucketState {
+    /// Compares Milvus's bucket with the running store.
+    ///
+    /// # Errors
+    /// One of them cannot be read.
+    #[boxed]
+    pub(super) async fn read(config: &Config) -> Result<Self> {
+        if is_missing(&open_bucket(config)?).await? {
+            return Ok(Self::Missing);
+        }
+        Ok(Self::Checked(live::check_configured(config).await?))
+    }
+}
+
+impl ArchiveState {
+    /// Reads the catalog.
+    ///
+    /// # Errors
+    /// There is no archive, or it cannot be read.
+    #[boxed]
+    pub(super) async fn read(config: &Config) -> Result<Self> {
+        let reading = Archive::open(config, &Identities::default())?.read_recent_catalog().await?;
+        let catalog = &reading.catalog;
+        let last_used = find_last_used(catalog);
+        let summary = summarize_end(last_used);
+
+        // a restore by Eyrie raises the revision above all archived ones
+        let current = catalog.current();
+        let first = current.fulls.values().next().map(|full| full.taken.revision);
+        let is_recent = UnixMillis::now().since(current.began_at_ms) < RECOVERY_LOSS_MS;
+        let earlier = catalog.timelines().rev().skip(1).find(|line| was_used(line));
+        let earlier = earlier.filter(|line| is_recent && first < line.newest_revision());
+        Ok(Self {
+            newest_revision: current.newest_revision(),
+            seen_ms: current.seen.map(|seen| seen.at_ms),
+            replaced: earlier.map(|line| (line.id, current.why.clone())),
+            current: catalog.current().id,
+            last_used: last_used.id,
+            root: last_used.source.milvus_roots.first().cloned(),
+            collection_count: summary.as_ref().map_or(0, |summary| summary.collections),
+            collection_ids: summary.map(|summary| summary.ids).unwrap_or_default(),
+            loss: if config.keeps_before_loss() { catalog.source_loss() } else { None },
+            queue_loss: find_queue_loss(catalog),
+            has_row_log: catalog.protection().row_log.is_some_and(|log| log.gap.is_none() && log.until_ms.is_some()),
+            was_just_written: is_backup_running(catalog),
+            reading,
+        })
+    }
+
+    /// The root path of the Milvus to recover.
+    pub(super) fn choose_root<'a>(&'a self, config: &'a Config) -> &'a str {
+        config.milvus_root().or(self.root.as_deref()).unwrap_or(DEFAULT_ROOT)
+    }
+
+    /// Whether a store is the archived one. A restored copy has the same collections, but a raised revision.
+    pub(super) fn is_archive_of(&self, store: &LiveStore) -> bool {
+        let is_copy =
+            self.newest_revision.is_some_and(|newest| newest.0.abs_diff(store.revision().0) > BUMP_REVISION / 2);
+        self.is_served_by(store) && !is_copy
+    }
+
+    /// Whether a store has one of the archived collections, or there are none.
+    pub(super) fn is_served_by(&self, store: &LiveStore) -> bool {
+        self.collection_ids.is_empty() || store.collections().iter().any(|one| self.collection_ids.contains(&one.id))
+    }
+}
+
+/// See [`ArchiveState::last_used`].
+pub(super) fn find_last_used(catalog: &Catalog) -> &Timeline {
+    catalog.timelines().rev().find(|line| was_used(line)).unwrap_or_else(|| catalog.current())
+}
+
+fn was_used(line: &Timeline) -> bool {
+    summarize_end(line).is_some_and(|summary| summary.collections > 0)
+        || line.peaks.iter().any(|peak| peak.collections > 0)
+}
+
+fn summarize_end(line: &Timeline) -> Option<MilvusSummary> {
+    Some(line.summary_at(line.newest_revision()?)?.summary)
+}
+
+/// The end of a row log whose queue has lost messages within the last day, and the cause.
+pub fn find_queue_loss(catalog: &Catalog) -> Option<(UnixMillis, String)> {
+    let (now, logs) = (UnixMillis::now(), &catalog.current().rows.logs);
+    // An upgrade of Milvus has lost nothing once the next log has begun.
+    let is_upgraded = |at: usize| logs[at].is_upgraded && at + 1 < logs.len();
+
+    let mut recent = logs.iter().enumerate().rev().filter(|(_, log)| now.since(log.mark.until_ms) < RECOVERY_LOSS_MS);
+    recent.find_map(|(at, log)| Some((end_of(log), log.lost.clone().filter(|_| !is_upgraded(at))?)))
+}
+
+/// The rows that the backup has seen Milvus store wrongly, with what to do about them.
+pub(super) fn find_wrong_rows(catalog: &Catalog) -> Option<Failure> {
+    let wrong = WrongRows::of(&catalog.protection())?;
+    Some(Failure { what: wrong.to_string(), next: wrong.advise(|words| format!("`eyrie backup {words}`")) })
+}
+
+/// Watches the archive until an agent writes to it, and returns that agent; or until the last one counts as stopped.
+///
+/// # Errors
+/// The archive cannot be read.
+#[boxed]
+pub(super) async fn find_writer(config: &Config) -> Result<Option<String>> {
+    let first = read_catalog(config).await?.head();
+    loop {
+        tokio::time::sleep(RECOVERY_POLL).await;
+        let catalog = read_catalog(config).await?;
+        if !is_backup_running(&catalog) {
+            return Ok(None);
+        }
+        if catalog.head() != first {
+            return Ok(Some(catalog.writer().to_string()));
+        }
+    }
+}
+
+/// Whether Milvus's bucket has a file with rows below its root path.
+///
+/// # Errors
+/// It cannot be read.
+#[boxed]
+pub(super) async fn has_rows(config: &Config) -> Result<bool> {
+    let milvus = open_bucket(config)?;
+    has_any(&milvus, &format!("{}insert_log/", milvus.objects_at.prefix())).await
+}
+
+/// Creates Milvus's bucket if it is missing, and copies the files that the running store needs. Also returns the folder
+/// with the previous content of replaced files, if there are any.
+///
+/// # Errors
+/// The store, the bucket or the archive has failed, or a private key is missing.
+#[boxed]
+pub async fn heal_bucket(
+    config: &Config,
+    identities: &Identities,
+    label: &str,
+    reporter: &Reporter,
+) -> Result<(HealReport, Option<String>)> {
+    let report = prepare_heal(config, identities, (label, None), reporter).await?.run(reporter).await?;
+    Ok((report, replaced::find(&open_bucket(config)?, label).await?))
+}
+
+/// Copies one share of the files that [`heal_bucket`] would. Returns their number.
+///
+/// # Errors
+/// As [`heal_bucket`].
+#[boxed]
+pub(super) async fn heal_share(
+    config: &Config,
+    identities: &Identities,
+    label: &str,
+    share: Shard,
+    reporter: &Reporter,
+) -> Result<u64> {
+    let prepared = prepare_heal(config, identities, (label, Some(share)), reporter).await?;
+    prepared.copy_only(|path| share.has_key(path.as_bytes()), reporter).await
+}
+
+/// Plans the copies, and keeps the content of the files of this share that they replace.
+async fn prepare_heal(
+    config: &Config,
+    identities: &Identities,
+    (label, share): (&str, Option<Shard>),
+    reporter: &Reporter,
+) -> Result<PreparedHeal> {
+    let milvus = open_bucket(config)?;
+    if is_missing(&milvus).await? {
+        milvus.bucket.create_bucket().await?;
+    }
+    let prepared = heal::prepare(config, identities, HealRequest::default(), reporter).await?;
+
+    let own =
+        prepared.plan().copies.iter().filter(|copy| share.is_none_or(|share| share.has_key(copy.path.as_bytes())));
+    let names: Vec<String> = own.filter(|copy| copy.replaces).map(|copy| copy.path.clone()).collect();
+    replaced::keep(&milvus, label, names.into_iter()).await?;
+    Ok(prepared)
+}
+
+/// The last time of which a row log has all writes.
+fn end_of(log: &RowLog) -> UnixMillis {
+    log.mark.until_ms.min(log.mark.complete_ms)
+}
+
+/// Connects to a store that serves linearizable reads.
+pub(super) async fn connect(config: &Config) -> Result<Source> {
+    let connect = async {
+        let source = Source::connect(&config.source()?).await?;
+        source.read_any().await?;
+        Ok::<_, Error>(source)
+    };
+    tokio::time::timeout(RECOVERY_STORE_LIMIT, connect).await.unwrap_or_else(|_| {
+        Err(Error::new(
+            ErrorKind::SourceUnavailable,
+            format!("no response within {} s", RECOVERY_STORE_LIMIT.as_secs()),
+        ))
+    })
+}
+
+pub(super) async fn read_catalog(config: &Config) -> Result<Catalog> {
+    Ok(Archive::open(config, &Identities::default())?.read_catalog().await?.catalog)
+}
+
+pub(super) fn open_bucket(config: &Config) -> Result<MilvusBucket> {
+    let Some(section) = &config.milvus else {
+        return Err(Error::new(ErrorKind::Config, "the agent's configuration does not name Milvus's bucket")
+            .advise("add the section `milvus` to it"));
+    };
+    MilvusBucket::open(section)
+}
+
+/// Whether the bucket exists, and has an object whose name begins with `prefix`.
+pub(super) async fn has_any(milvus: &MilvusBucket, prefix: &str) -> Result<bool> {
+    match milvus.bucket.list(prefix).try_next().await {
+        Err(error) if error.is_missing_bucket() || error.is_not_found() => Ok(false),
+        first => Ok(first?.is_some()),
+    }
+}
+
+/// Whether the server says that there is no such bucket. One that cannot be asked is an error.
+pub(super) async fn is_missing(milvus: &MilvusBucket) -> Result<bool> {
+    match milvus.bucket.list(&milvus.objects_at.prefix()).try_next().await {
+        Err(error) if error.is_missing_bucket() => Ok(true),
+        Err(error) if !error.is_not_found() => Err(error.into()),
+        _ => Ok(false),
+    }
+}

@@ -1,0 +1,437 @@
+//! Restores one point in time in parts: objects and queue once, and each member by itself.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use async_recursion::async_recursion as boxed;
+use eyrie_archive::PointInTime;
+use eyrie_message_queue::{Queue, QueueConfig};
+use eyrie_milvus::QueueKind;
+use eyrie_object_storage::ErrorKind::{Denied, Expired, Unavailable};
+use eyrie_object_storage::bucket::Bucket;
+use eyrie_object_storage::crypto::Identities;
+use eyrie_object_storage::progress::Reporter;
+use eyrie_repository::archive::archive_reader::{nameless, temporary_fault};
+use eyrie_repository::archive::rows::RowCache;
+use eyrie_repository::config::Config;
+use eyrie_repository::scratch::Scratch;
+use eyrie_repository::{Archive, Error, ErrorKind, RequestedPoint, Result, When};
+use eyrie_restore::limits::BUMP_REVISION;
+use eyrie_restore::whole::{
+    Changes, ClusterTarget, Invocation, MetadataTarget, ObjectMode, ObjectsTarget, OldQueue, OldQueueUse,
+    PreparedRestore, QueueTarget, Request, RestorePlan, RestoreReport, Shard, prepare,
+};
+
+use super::data_dir::{Staging, labelled_in, unused_label};
+use super::live::open_bucket;
+use super::replaced;
+use super::replay::Replay;
+use super::verify::await_time;
+
+/// The target of the metadata in a plan without a member. No file gets this name.
+const SNAPSHOT: &str = "db";
+
+/// A point in time. As long as the archive does not change, every part gets the same metadata.
+#[derive(Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
+pub(super) struct RecoveredPoint<'a> {
+    /// The agent's configuration.
+    pub config: &'a Config,
+    /// The private keys.
+    pub identities: &'a Identities,
+    /// The point in time.
+    pub point: RequestedPoint,
+    /// Accepts that the archive lacks objects.
+    pub is_partial: bool,
+    /// Milvus replays its present queue.
+    pub keeps_queue: bool,
+    /// The folder of Milvus's queue, if that is a rocksmq on a volume.
+    pub rocksmq: Option<PathBuf>,
+    /// Milvus will run beside the one that was archived.
+    pub is_beside: bool,
+    /// Milvus's bucket has all objects, so the archive need not.
+    pub is_in_bucket: bool,
+    /// The user's command.
+    pub invocation: Invocation,
+    /// Receives the progress.
+    pub reporter: &'a Reporter,
+    /// The files of the row log, which all its plans share.
+    pub row_cache: RowCache,
+}
+
+/// A plan for which Milvus's bucket has all objects.
+#[derive(Debug)]
+pub(super) struct CheckedPlan {
+    pub plan: RestorePlan,
+    /// Whether the archive has them, too, as far as its catalog and its index show.
+    pub is_in_archive: bool,
+}
+
+/// What a part of a restore has done.
+#[derive(Debug)]
+pub(super) struct Replaced {
+    /// The plan of the metadata.
+    pub plan: RestorePlan,
+    /// What the members need to know of the queue.
+    pub replay: Option<Replay>,
+    /// The objects that were copied.
+    pub objects_copied: u64,
+    /// Where the previous files are now.
+    pub moved: Vec<PathBuf>,
+    /// The folder in Milvus's bucket with the previous content of replaced objects, if there are any.
+    pub kept_objects: Option<String>,
+    /// What is not restored; with what turned out to be damaged when it was copied.
+    pub lost: Vec<String>,
+    /// What the user must know.
+    pub warnings: Vec<String>,
+}
+
+/// What a restore does with Milvus's bucket.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum BucketUse {
+    /// Plans as if it were empty, unless only it has the objects.
+    Ignore,
+    /// Needs no object, neither there nor in the archive.
+    Skip,
+    Check,
+    Fill,
+    FillShare(Shard),
+}
+
+impl RecoveredPoint<'_> {
+    /// Plans the metadata. Reads only the archive, unless only the bucket has the objects.
+    ///
+    /// # Errors
+    /// The point in time cannot be restored.
+    #[boxed(?Send)]
+    pub(super) async fn plan(&self) -> Result<RestorePlan> {
+        let scratch = self.scratch()?;
+        let prepared = self.prepare(&scratch, None, BucketUse::Ignore, self.private_queue(&scratch)).await?;
+        Ok(prepared.plan().clone())
+    }
+
+    /// Plans the metadata once Milvus has run on it, and so may have changed the bucket.
+    ///
+    /// # Errors
+    /// The point in time cannot be restored.
+    #[boxed(?Send)]
+    pub(super) async fn plan_afterwards(&self) -> Result<RestorePlan> {
+        let scratch = self.scratch()?;
+        let bucket_use = if self.is_in_bucket { BucketUse::Skip } else { BucketUse::Ignore };
+        Ok(self.prepare(&scratch, None, bucket_use, self.private_queue(&scratch)).await?.plan().clone())
+    }
+
+    /// Replaces `latest` in an archive that still grows by the time at the end of its plan, so that all parts get the same
+    /// data. Waits up to `limit` for the archive to pass that time. Returns the new plan; none if nothing was changed.
+    #[boxed(?Send)]
+    pub(super) async fn fix_time(&mut self, latest: &RestorePlan, limit: Duration) -> Option<RestorePlan> {
+        let time = latest.rows.as_ref().map_or(latest.at_ms, |rows| rows.until_ms.max(latest.at_ms));
+        if await_time(self.config, latest.timeline, (time, latest.rows.is_some()), limit).await.is_err() {
+            // The row log may have stopped. If the metadata has, too, `latest` stays the same.
+            await_time(self.config, latest.timeline, (time, false), Duration::ZERO).await.ok()?;
+        }
+
+        let asked = std::mem::replace(&mut self.point.when, When::Named(PointInTime::Time(time)));
+        let fixed = self.plan().await.ok();
+        if fixed.is_none() {
+            self.point.when = asked;
+        }
+        fixed
+    }
+
+    /// The plan with the objects in Milvus's bucket; none if that lacks some. It may be of a later revision than
+    /// [`Self::plan`], since the archive gets objects after their metadata.
+    ///
+    /// # Errors
+    /// A temporary file has failed; or, without a rollback, objects cannot be read, which does not show that they are lost.
+    #[boxed(?Send)]
+    pub(super) async fn plan_with_bucket(&self) -> Result<Option<CheckedPlan>> {
+        let scratch = self.scratch()?;
+        let is_unreachable = |error: &Error| matches!(error.kind, ErrorKind::Storage(Denied | Expired | Unavailable));
+        match self.prepare(&scratch, None, BucketUse::Check, self.private_queue(&scratch)).await {
+            Err(error) if self.invocation.needs_proof_of_loss && is_unreachable(&error) => Err(error),
+            Err(_) => Ok(None),
+            Ok(checked) => {
+                Ok(Some(CheckedPlan { plan: checked.plan().clone(), is_in_archive: checked.is_in_archive() }))
+            }
+        }
+    }
+
+    /// Checks that Milvus's broker would take the messages, which the other plans give to a private queue.
+    ///
+    /// # Errors
+    /// A right is missing, or a limit is too low.
+    #[boxed(?Send)]
+    pub(super) async fn check_broker(&self) -> Result<()> {
+        let Some(broker) = self.queue().filter(|queue| queue.kind().is_broker()) else { return Ok(()) };
+        let scratch = self.scratch()?;
+        let prepared = self.prepare(&scratch, None, BucketUse::Ignore, self.private_queue(&scratch)).await?;
+        prepared.check_broker(&broker).await
+    }
+
+    /// Checks that Milvus's queue fits, if it is to be kept.
+    ///
+    /// # Errors
+    /// It does not.
+    #[boxed(?Send)]
+    pub(super) async fn check_kept_queue(&self) -> Result<()> {
+        if self.keeps_queue {
+            let is_in_bucket = self.queue() == Some(QueueConfig::Woodpecker);
+            let bucket_use = if is_in_bucket { BucketUse::Fill } else { BucketUse::Ignore };
+            self.prepare(&self.scratch()?, None, bucket_use, self.real_queue()).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether a restore would keep Milvus's queue by itself.
+    #[boxed(?Send)]
+    pub(super) async fn finds_queue_to_keep(&self) -> bool {
+        let Some(queue) = self.queue().filter(|_| !self.can_replace_queue() && !self.is_beside) else { return false };
+        let planned = async {
+            let scratch = self.scratch()?;
+            let mut request = self.request(&scratch, None, BucketUse::Ignore, QueueTarget::Configured(queue))?;
+            request.changes.iter_mut().for_each(|changes| changes.queue_use = OldQueueUse::Automatic);
+            let prepared = prepare(&self.open_archive()?, request, self.reporter).await?;
+            Ok::<_, Error>(prepared.plan().changes.iter().any(|changes| changes.queue_kept))
+        };
+        planned.await.unwrap_or(false)
+    }
+
+    /// Restores one share of the objects, and leaves a receipt. Returns the number of copies.
+    ///
+    /// # Errors
+    /// The archive or the bucket has failed, or the point in time is not fixed.
+    #[boxed(?Send)]
+    pub(super) async fn restore_share(&self, share: Shard, label: &str) -> Result<u64> {
+        let scratch = self.scratch()?;
+        let prepared = self.prepare(&scratch, None, BucketUse::FillShare(share), QueueTarget::Empty).await?;
+        Ok(self.write(prepared, label).await?.objects_copied)
+    }
+
+    /// Moves a queue on a volume aside, restores the missing objects, and rebuilds the queue. With `follows_shares`, it uses the
+    /// receipts of [`Self::restore_share`].
+    ///
+    /// # Errors
+    /// The archive, the bucket or the queue has failed.
+    #[boxed(?Send)]
+    pub(super) async fn restore_data(&self, label: &str, follows_shares: bool) -> Result<Replaced> {
+        let scratch = self.scratch()?;
+        let moved = self.move_queue_aside(label).await?;
+
+        // Filling reads every object without a proof or a receipt; checking leaves out old ones that never had a proof.
+        let checked = if follows_shares { None } else { self.prepare_checked(&scratch).await };
+        let (prepared, of_member) = match checked {
+            Some(checked) => checked,
+            None => {
+                let prepared = self.prepare(&scratch, None, BucketUse::Fill, self.real_queue()).await?;
+                let of_member = self.prepare_member(&scratch, None, Replay::of(&prepared)).await?.plan().clone();
+                (prepared, of_member)
+            }
+        };
+        let plan = RestorePlan { restored_digest: of_member.restored_digest, ..prepared.plan().clone() };
+        let replay = Replay::of(&prepared);
+        let report = self.write(prepared, label).await?;
+
+        let kept_objects = replaced::find(&open_bucket(self.config)?, label).await?;
+        Ok(Replaced {
+            plan,
+            replay,
+            objects_copied: report.objects_copied,
+            moved,
+            kept_objects,
+            lost: report.not_restored.lines(),
+            warnings: report.warnings.lines(),
+        })
+    }
+
+    /// Replaces the data directory of the one member that `cluster` writes. `replay` is that of [`Self::restore_data`].
+    ///
+    /// # Errors
+    /// The archive or the directory has failed.
+    #[boxed(?Send)]
+    pub(super) async fn restore_member(
+        &self,
+        mut cluster: ClusterTarget,
+        replay: Option<Replay>,
+        label: &str,
+    ) -> Result<Replaced> {
+        let [member] = &mut cluster.write[..] else {
+            return Err(Error::new(ErrorKind::Internal, "a worker restores exactly one member"));
+        };
+        let staging = Staging::begin(&member.data_dir)?;
+        member.data_dir = staging.path();
+
+        let scratch = self.scratch()?;
+        let prepared = self.prepare_member(&scratch, Some(cluster), replay).await?;
+        let plan = prepared.plan().clone();
+        drop(prepared.without_copies().run(self.reporter).await?);
+
+        Ok(Replaced {
+            plan,
+            replay: None,
+            objects_copied: 0,
+            moved: staging.install(label)?,
+            kept_objects: None,
+            lost: Vec::new(),
+            warnings: Vec::new(),
+        })
+    }
+
+    /// The metadata as a snapshot of etcd. `replay` is that of [`Self::restore_data`].
+    ///
+    /// # Errors
+    /// The archive or a temporary file has failed.
+    #[boxed(?Send)]
+    pub(super) async fn restore_snapshot(&self, replay: Option<Replay>) -> Result<(RestorePlan, Vec<u8>)> {
+        let scratch = self.scratch()?;
+        let prepared = self.prepare_member(&scratch, None, replay).await?;
+        let plan = prepared.plan().clone();
+        let (_, file) = prepared.without_copies().run_to_unnamed(self.reporter).await?;
+        Ok((plan, std::fs::read(nameless(&file)).map_err(|cause| temporary_fault(scratch.path(), &cause))?))
+    }
+
+    /// Keeps the objects that a restore replaces, and runs it. A lease holds its point in time against retention.
+    async fn write(&self, prepared: PreparedRestore, label: &str) -> Result<RestoreReport> {
+        let milvus = open_bucket(self.config)?;
+        let points = [(prepared.plan().timeline, prepared.plan().revision)];
+        let work = async {
+            replaced::keep(&milvus, label, prepared.replaced_names()).await?;
+            prepared.run_to_unnamed(self.reporter).await.map(|(report, _)| report)
+        };
+        self.open_archive()?.holding(&points, self.reporter, work).await
+    }
+
+    /// The restore that copies nothing, if the bucket has all objects and members get the same keys; with their plan.
+    async fn prepare_checked(&self, scratch: &Scratch) -> Option<(PreparedRestore, RestorePlan)> {
+        let checked = self.prepare(scratch, None, BucketUse::Check, self.real_queue()).await.ok()?;
+        let of_member = self.prepare_member(scratch, None, Replay::of(&checked)).await.ok()?.plan().clone();
+        let plan = checked.plan();
+        let is_equal = plan.revision == of_member.revision && plan.restored_digest == of_member.restored_digest;
+        is_equal.then_some((checked, of_member))
+    }
+
+    /// The restore of a member, which needs neither the queue nor the bucket.
+    async fn prepare_member(
+        &self,
+        scratch: &Scratch,
+        cluster: Option<ClusterTarget>,
+        replay: Option<Replay>,
+    ) -> Result<PreparedRestore> {
+        let mut request = self.request(scratch, cluster, BucketUse::Ignore, self.unwritten_queue(scratch))?;
+        if let Some(Replay { revision, .. }) = replay {
+            request.point.when = When::Named(PointInTime::Revision(revision));
+        }
+        if let Some(changes) = &mut request.changes {
+            (changes.old_queue, changes.replay_keys) = (None, replay.map(|replay| replay.keys));
+        }
+        prepare(&self.open_archive()?, request, self.reporter).await
+    }
+
+    async fn prepare(
+        &self,
+        scratch: &Scratch,
+        cluster: Option<ClusterTarget>,
+        bucket_use: BucketUse,
+        queue: QueueTarget,
+    ) -> Result<PreparedRestore> {
+        prepare(&self.open_archive()?, self.request(scratch, cluster, bucket_use, queue)?, self.reporter).await
+    }
+
+    fn open_archive(&self) -> Result<Archive> {
+        let archive = Archive::open(self.config, self.identities)?.with_row_cache(self.row_cache.clone());
+        Ok(archive.reporting_to(self.reporter.clone()))
+    }
+
+    /// Without `cluster`, the metadata goes to a temporary file.
+    fn request(
+        &self,
+        scratch: &Scratch,
+        cluster: Option<ClusterTarget>,
+        bucket_use: BucketUse,
+        queue: QueueTarget,
+    ) -> Result<Request> {
+        let is_checked = self.is_in_bucket && bucket_use != BucketUse::Skip;
+        let bucket_use = if is_checked { BucketUse::Check } else { bucket_use };
+        let milvus = open_bucket(self.config)?;
+        let old_queue = self.queue().filter(|_| !self.is_beside);
+        let old_queue = old_queue.map(|config| OldQueue { config, bucket: Some(milvus.with_root()) });
+        // a queue on a volume was moved aside before
+        let queue_use = match &queue {
+            _ if self.keeps_queue => OldQueueUse::Keep,
+            QueueTarget::Named(QueueConfig::Woodpecker) => OldQueueUse::MoveAside,
+            _ => OldQueueUse::Untouched,
+        };
+
+        let bucket = if bucket_use == BucketUse::Ignore { Bucket::memory() } else { milvus.bucket };
+        let root = Some(milvus.objects_at);
+        let shard = if let BucketUse::FillShare(share) = bucket_use { Some(share) } else { None };
+        let into_existing = bucket_use == BucketUse::Fill || shard.is_some();
+        let target = ObjectsTarget { bucket, at: root.clone(), from: root, into_existing };
+
+        Ok(Request {
+            point: self.point,
+            metadata: Some(
+                cluster
+                    .map_or_else(|| MetadataTarget::Snapshot(scratch.path().join(SNAPSHOT)), MetadataTarget::Members),
+            ),
+            objects: match bucket_use {
+                BucketUse::Skip => ObjectMode::Skip,
+                BucketUse::Check => ObjectMode::Check(target),
+                _ => ObjectMode::Restore(target),
+            },
+            changes: Some(Changes { queue_use, old_queue, beside_source: self.is_beside, queue, ..Changes::default() }),
+            bump_revision: BUMP_REVISION,
+            partial: self.is_partial && bucket_use != BucketUse::Check,
+            scratch: scratch.path().to_owned(),
+            disable_auth: false,
+            shard,
+            invocation: self.invocation.clone(),
+        })
+    }
+
+    /// Whether a recovery can give Milvus a new queue without a deletion.
+    pub(super) fn can_replace_queue(&self) -> bool {
+        self.queue().is_some_and(|queue| !queue.kind().is_broker())
+    }
+
+    /// Milvus's queue, if it can be rebuilt.
+    pub(super) fn queue(&self) -> Option<QueueConfig> {
+        let configured = self.config.milvus.as_ref().and_then(|section| section.queue.clone());
+        let external = configured.filter(|queue| queue.kind() != QueueKind::RocksMq);
+        self.rocksmq.clone().map(|path| QueueConfig::RocksMq { path }).or(external)
+    }
+
+    fn real_queue(&self) -> QueueTarget {
+        match self.queue() {
+            None => QueueTarget::Empty,
+            Some(queue) if self.keeps_queue => QueueTarget::Configured(queue),
+            Some(queue) => QueueTarget::Named(queue),
+        }
+    }
+
+    /// A queue that gives the same rows as the real one, and leaves it alone.
+    fn private_queue(&self, scratch: &Scratch) -> QueueTarget {
+        let is_rebuilt = self.queue().is_some() && !self.keeps_queue;
+        if is_rebuilt { QueueTarget::Private(scratch.path().join("queue")) } else { QueueTarget::Empty }
+    }
+
+    /// A queue that gives the same keys as the real one. A broker's topics are only compared once they are filled.
+    fn unwritten_queue(&self, scratch: &Scratch) -> QueueTarget {
+        let is_broker = self.queue().is_some_and(|queue| queue.kind().is_broker());
+        if is_broker && !self.keeps_queue { self.real_queue() } else { self.private_queue(scratch) }
+    }
+
+    /// Returns the folders that this attempt and earlier ones have moved.
+    async fn move_queue_aside(&self, label: &str) -> Result<Vec<PathBuf>> {
+        let Some(config) = self.queue().filter(|_| !self.keeps_queue) else { return Ok(Vec::new()) };
+        let Some(path) = config.folder() else { return Ok(Vec::new()) };
+        let folders = [path.parent().unwrap_or(Path::new("/")), path];
+        let queue = Queue::new(&config, None)?;
+        queue.move_aside(&unused_label(&folders, label)).await?;
+        Ok(folders.iter().flat_map(|folder| labelled_in(folder, label).unwrap_or_default()).collect())
+    }
+
+    fn scratch(&self) -> Result<Scratch> {
+        Scratch::make(&self.config.temp_dir(), "eyrie-recover-")
+    }
+}

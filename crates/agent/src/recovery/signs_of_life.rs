@@ -1,0 +1,194 @@
+//! Looks for signs that Milvus's store exists, although it does not serve the archived collections to this process.
+
+use std::io;
+
+use async_recursion::async_recursion as boxed;
+use eyrie_api::client::Address;
+use eyrie_archive::{Catalog, UnixMillis};
+use eyrie_object_storage::crypto::Identities;
+use eyrie_object_storage::ids;
+use eyrie_object_storage::progress::Reporter;
+use eyrie_platform::recover::SignsOfLife;
+use eyrie_repository::archive::catalog::is_dead;
+use eyrie_repository::config::Config;
+use eyrie_repository::limits::WRITER_QUIET;
+use eyrie_repository::{Archive, Error, Result, When};
+use eyrie_restore::whole::{MetadataTarget, OldQueueUse, Request};
+use futures::future::join_all;
+use tokio::net::{TcpStream, UnixStream};
+
+use super::data_dir::has_store;
+use super::live::{ArchiveState, LiveStore};
+use super::worker::invalid;
+use crate::limits::{RECOVERY_CLOCK_WAIT, RECOVERY_POLL, RECOVERY_SILENCE_LIMIT};
+
+/// The refusal of a restore beside a running Milvus, if it waits for the plan. After a mistaken drop, the plan has better
+/// advice than to stop Milvus.
+#[derive(Clone, Copy, Debug, Default)]
+#[must_use]
+pub struct PendingRefusal {
+    is_milvus_running: bool,
+}
+
+impl PendingRefusal {
+    /// Is called when the plan is made, before anything is written.
+    ///
+    /// # Errors
+    /// A running Milvus would share its bucket.
+    pub fn check(self) -> Result<()> {
+        if self.is_milvus_running { Err(refuse_running_milvus()) } else { Ok(()) }
+    }
+}
+
+/// Checks that a restore into Milvus's own bucket or queue does not take an unreachable store for a lost one. The
+/// caller must check the returned refusal after the plan.
+///
+/// # Errors
+/// The store shows a sign of life, a running Milvus would share its bucket or lose its queue, or the archive cannot be read.
+#[boxed(?Send)]
+pub async fn check_store_is_reached_or_lost(
+    config: &Config,
+    archive: &Archive,
+    request: &Request,
+    is_dry_run: bool,
+    reporter: &Reporter,
+) -> Result<PendingRefusal> {
+    let is_rollback = request.point.when != When::Default;
+    let replaces_queue = request.changes.as_ref().is_some_and(|changes| changes.queue_use == OldQueueUse::MoveAside);
+    let starts_milvus = request.changes.is_some() && request.metadata.is_some() && request.shard.is_none();
+    let mut pending = PendingRefusal::default();
+
+    // the plan has more to say about such an archive
+    let Ok(state) = ArchiveState::read(config).await else { return Ok(pending) };
+
+    let (listener, failure) = match find_listener(config).await {
+        None => (None, Some("no endpoint responds".to_owned())),
+        listener => match LiveStore::read(config, state.choose_root(config)).await {
+            Ok(store) => {
+                let is_archived = state.is_archive_of(&store);
+                if (replaces_queue || starts_milvus)
+                    && does_clock_advance(config, state.choose_root(config), store).await?
+                {
+                    if replaces_queue || !is_dry_run && state.loss.is_none() {
+                        return Err(refuse_running_milvus());
+                    }
+                    if is_dry_run {
+                        reporter.warn(
+                            "Milvus is running, and this restore would use its bucket: stop Milvus before the restore",
+                        );
+                    }
+                    pending.is_milvus_running = true;
+                }
+                if is_archived {
+                    return Ok(pending);
+                }
+                (None, None)
+            }
+            Err(error) => (listener, Some(error.cause)),
+        },
+    };
+
+    let signs = SignsOfLife { listener, follower: find_follower(config, &state, reporter).await?, data_dir: None };
+    signs.check_no_follower(failure.as_deref())?;
+
+    let (Some(why), false) = (failure, is_rollback) else { return Ok(pending) };
+    signs.check_no_listener(&why, "add --at latest once that store is stopped too")?;
+    SignsOfLife { data_dir: find_data_dir(&state, archive).await, ..signs }.check_no_data(&why)?;
+    Ok(pending)
+}
+
+/// The data directory that the archive describes, if this machine has a store in it.
+pub(super) async fn find_data_dir(state: &ArchiveState, archive: &Archive) -> Option<String> {
+    let setup = archive.read_setup(&state.reading.catalog, state.last_used, UnixMillis(i64::MAX)).await;
+    let dir = setup.ok()??.local_store()?.data_dir;
+    (has_store(&dir) && !MetadataTarget::is_begun_at(&dir)).then(|| dir.display().to_string())
+}
+
+/// The first endpoint at which a server may be: one that rejects this client, has no quorum, or hangs.
+pub(super) async fn find_listener(config: &Config) -> Option<String> {
+    let endpoints = &config.source.endpoints;
+    let probes = endpoints.iter().map(|endpoint| tokio::time::timeout(RECOVERY_SILENCE_LIMIT, dial(endpoint)));
+    let at = join_all(probes).await.into_iter().position(|outcome| match outcome {
+        Ok(Ok(())) => true,
+        Ok(Err(error)) => error.kind() == io::ErrorKind::PermissionDenied,
+        Err(_) => false,
+    })?;
+    Some(endpoints[at].clone())
+}
+
+/// Watches the archive until it grows from a store with collections, and returns its writer; or until that store counts as silent.
+///
+/// # Errors
+/// The archive cannot be read.
+#[boxed(?Send)]
+pub(super) async fn find_follower(
+    config: &Config,
+    state: &ArchiveState,
+    reporter: &Reporter,
+) -> Result<Option<String>> {
+    let began_ms = UnixMillis::now();
+    let (mut known_ms, mut changed_at) = (state.seen_ms, None);
+    let mut is_announced = false;
+    let (archive, mut reading) = (Archive::open(config, &Identities::default())?, state.reading.clone());
+    loop {
+        if let Some(newer) = archive.read_newer_catalog(&reading).await? {
+            reading = newer;
+        }
+        let catalog = &reading.catalog;
+        let Some(seen_ms) = find_last_contact(catalog, state) else { return Ok(None) };
+        if Some(seen_ms) != known_ms {
+            // One record with an earlier time may have the last changes of a lost store. With a second, the clocks differ.
+            if seen_ms > began_ms || changed_at.is_some() {
+                return Ok(Some(catalog.writer().to_string()));
+            }
+            (known_ms, changed_at) = (Some(seen_ms), Some(UnixMillis::now()));
+        }
+
+        let silent_ms = UnixMillis::now().since(changed_at.unwrap_or(seen_ms.min(began_ms)));
+        if u128::from(silent_ms) >= WRITER_QUIET.as_millis() {
+            return Ok(None);
+        }
+        if !std::mem::replace(&mut is_announced, true) {
+            reporter.info("the store was archived a moment ago; checking for up to a minute whether that goes on");
+        }
+        tokio::time::sleep(RECOVERY_POLL).await;
+    }
+}
+
+/// When the backup last saw the archived store with collections, unless that backup has ended or follows another store.
+fn find_last_contact(catalog: &Catalog, state: &ArchiveState) -> Option<UnixMillis> {
+    // A spare machine may have the name of the original.
+    if ids::is_of_this_system(catalog.writer()) && is_dead(catalog.writer()) {
+        return None;
+    }
+
+    let line = catalog.current();
+    let has_collections = line.summary_at(line.newest_revision()?)?.summary.collections > 0;
+    (line.id == state.current && has_collections).then_some(line.seen?.at_ms)
+}
+
+/// A killed Milvus keeps its sessions for a minute, but no longer saves its clock.
+async fn does_clock_advance(config: &Config, root: &str, store: LiveStore) -> Result<bool> {
+    if !store.is_milvus_running() {
+        return Ok(false);
+    }
+    let before = store.into_clock();
+    tokio::time::sleep(RECOVERY_CLOCK_WAIT).await;
+    Ok(LiveStore::read(config, root).await?.into_clock() != before)
+}
+
+fn refuse_running_milvus() -> Error {
+    invalid("Milvus is running, and this restore would use a bucket of the same name, or replace its message queue").advise(
+        "to rehearse, run `eyrie backup drill` or `eyrie backup open`. For a second Milvus, the only targets are --data-dir, a \
+         new queue in --to-queue, and an empty bucket of another name in --to-bucket. To replace the running Milvus, stop it, \
+         and run this again",
+    )
+}
+
+async fn dial(endpoint: &str) -> io::Result<()> {
+    let address = Address::new(endpoint);
+    if address.is_unix() {
+        return UnixStream::connect(address.dialled()).await.map(drop);
+    }
+    TcpStream::connect(address.host_port().map_err(io::Error::other)?).await.map(drop)
+}

@@ -1,0 +1,255 @@
+//! Checks a Milvus that serves clients. Nothing is loaded or released.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use async_recursion::async_recursion as boxed;
+use eyrie_archive::{Revision, TimelineId, UnixMillis};
+use eyrie_capture::flush::FlushClient;
+use eyrie_milvus::Description;
+use eyrie_milvus::catalog::CollectionState;
+use eyrie_milvus::logical::CollectionName;
+use eyrie_milvus::wal::Replayed;
+use eyrie_milvus_backup::Milvus;
+use eyrie_milvus_backup::client::search::{self, Searched};
+use eyrie_object_storage::progress::Reporter;
+use eyrie_repository::config::Config;
+use eyrie_restore::whole::{Digest, ReplayedCollection, RestorePlan};
+use futures::StreamExt;
+
+use super::live::{LiveStore, connect, read_catalog};
+use super::worker::invalid;
+use crate::alarms::WrongRows;
+use crate::limits::{RECOVERY_CALL_LIMIT, RECOVERY_CHECKS_AT_ONCE, RECOVERY_FLUSH_LIMIT, RECOVERY_POLL};
+
+/// A collection with the rows that it must have.
+#[derive(Debug, Clone)]
+pub(super) struct Expected {
+    /// Its ID in Milvus.
+    pub id: i64,
+    /// Its name.
+    pub name: CollectionName,
+    /// Its rows, before `deletes`.
+    pub rows: u64,
+    /// The deletes. Each removes one row or none.
+    pub deletes: u64,
+    /// Whether Milvus may have further deletes in its queue.
+    pub(super) lacks_deletes: bool,
+    is_loaded: bool,
+    replayed: Replayed,
+}
+
+impl Expected {
+    /// The collections after a restore.
+    pub(super) fn of_plan(plan: &RestorePlan) -> Vec<Self> {
+        let replayed = plan.rows.as_ref().map(|rows| &rows.collections[..]).unwrap_or_default();
+        plan.milvus.iter().flat_map(|milvus| Self::all_of(milvus, replayed)).collect()
+    }
+
+    /// The collections of a Milvus after it has replayed these messages.
+    pub(super) fn all_of(milvus: &Description, replayed: &[ReplayedCollection]) -> Vec<Self> {
+        let replayed: BTreeMap<_, _> = replayed.iter().map(|one| (one.id, &one.rows)).collect();
+        let mut all = Vec::new();
+        for database in &milvus.databases {
+            let existing =
+                database.collections.iter().filter(|one| one.state == CollectionState::Created && !one.name.is_empty());
+            for collection in existing {
+                let replayed = replayed.get(&collection.id).copied().cloned().unwrap_or_default();
+                all.push(Self {
+                    id: collection.id.0,
+                    name: CollectionName { database: database.name.clone(), name: collection.name.clone() },
+                    rows: collection.rows.unsigned_abs().saturating_add(replayed.inserts),
+                    deletes: collection.deletes.unsigned_abs().saturating_add(replayed.deletes),
+                    lacks_deletes: false,
+                    is_loaded: collection.loaded,
+                    replayed,
+                });
+            }
+        }
+        all
+    }
+
+    /// More rows are no fault: clients write as soon as Milvus runs.
+    async fn check(&self, milvus: &Milvus) -> Result<Searched, String> {
+        let searched =
+            search::count_and_search(milvus, &self.name, self.is_loaded).await.map_err(|error| error.what)?;
+        // without queries, only flushed rows are counted
+        let inserted = if searched.loaded { self.rows } else { self.rows - self.replayed.inserts };
+        let least = inserted.saturating_sub(self.deletes);
+        let may_have_fewer = searched.rows_expire || (self.lacks_deletes && searched.loaded);
+        if searched.rows < least && !may_have_fewer {
+            return Err(format!("Milvus counts {} rows, but it must have at least {least}", searched.rows));
+        }
+        if searched.rows > 0 && searched.results == Some(0) {
+            return Err(format!("a search in its {} rows has no result", searched.rows));
+        }
+        if searched.loaded {
+            crate::drill::compare_keys(milvus, &self.name, &self.replayed, searched.rows_expire).await?;
+        }
+        Ok(searched)
+    }
+}
+
+/// Counts and searches each collection, until it passes, or none has passed for `limit`: Milvus may need hours to load
+/// all of them. Each gets at least one attempt.
+///
+/// # Errors
+/// Why Milvus does not respond.
+#[boxed(?Send)]
+pub(super) async fn check_collections(
+    config: &Config,
+    collections: &[Expected],
+    limit: Duration,
+    reporter: &Reporter,
+) -> Result<Vec<Result<Searched, String>>, String> {
+    let began = &Cell::new(Instant::now());
+    let section = config.milvus.as_ref().ok_or("the agent's configuration has no section `milvus`")?;
+    let settings = section.connection().map_err(|error| error.what())?;
+    let connect = async || match search::connect_ready(&settings).await {
+        Err(error) if error.kind == eyrie_milvus_backup::ErrorKind::Denied => Ok(Err(format!(
+            "its rows cannot be checked without a login ({}). A restored Milvus has the passwords of its point in time: \
+             give one to `eyrie backup init --milvus-user`, or set `milvus.user` and `milvus.password` in the agent's \
+             eyrie.yaml",
+            error.what
+        ))),
+        connected => connected.map(Ok).map_err(|error| format!("Milvus does not respond: {}", error.what)),
+    };
+    let milvus = &retry(began, limit, connect).await??;
+
+    let checks = collections.iter().map(|collection| async move {
+        let shown = RefCell::new(String::new());
+        let show = |why: &String| {
+            if !limit.is_zero() && shown.replace(why.clone()) != *why {
+                reporter.info(format!("waiting for {}: {why}", collection.name));
+            }
+        };
+        let result = retry(began, limit, async || collection.check(milvus).await.inspect_err(show)).await;
+        if result.is_ok() && began.get().elapsed() < limit {
+            began.set(Instant::now());
+        }
+        result
+    });
+    let results: Vec<_> = futures::stream::iter(checks).buffered(RECOVERY_CHECKS_AT_ONCE).collect().await;
+    Ok(results)
+}
+
+/// Waits until the store serves this revision or a later one.
+///
+/// # Errors
+/// Why it does not.
+#[boxed(?Send)]
+pub(super) async fn await_store(config: &Config, revision: Revision, limit: Duration) -> Result<(), String> {
+    let read = async || {
+        let source = connect(config).await.map_err(|error| error.what())?;
+        source.pairs_now(b"eyrie/no-such-key", drop).await.map_err(|error| error.what())
+    };
+    let found = retry(&Cell::new(Instant::now()), limit, read).await?;
+    if found.0 < revision.0 {
+        return Err(format!("it is at revision {}, but was restored with {revision}, so it uses other data", found.0));
+    }
+    Ok(())
+}
+
+/// Checks that the store has begun at this revision with the keys of `digest`, and that no Milvus has run on it since.
+///
+/// # Errors
+/// It has other keys, or cannot be read.
+#[boxed(?Send)]
+pub(super) async fn compare_store(
+    config: &Config,
+    root: &str,
+    revision: Revision,
+    digest: &str,
+) -> eyrie_repository::Result<()> {
+    let source = connect(config).await?;
+    if Digest::read(&source, revision).await?.is_none_or(|served| served.blake3 != digest) {
+        return Err(invalid("it has the keys of another snapshot"));
+    }
+
+    let (prefix, mut is_changed) = (format!("{}/", root.trim_end_matches('/')), false);
+    source.pairs_now(prefix.as_bytes(), |pair| is_changed |= pair.mod_revision > revision.0).await?;
+    if is_changed { Err(invalid("a Milvus has run on it since it was restored")) } else { Ok(()) }
+}
+
+/// Waits until the current timeline can be restored at this revision or a later one; with `needs_rows`, also until its
+/// row log is current, and the backup has compared Milvus with the receipt of its restore.
+///
+/// # Errors
+/// Why it cannot.
+#[boxed(?Send)]
+pub(super) async fn await_backup(
+    config: &Config,
+    revision: Revision,
+    needs_rows: bool,
+    limit: Duration,
+) -> Result<(), String> {
+    let check = async || {
+        let protection = read_catalog(config).await.map_err(|error| error.what())?.protection();
+        if protection.restorable.as_ref().is_none_or(|point| point.revision < revision) {
+            return Err(format!("the archive has no complete point in time at revision {revision} or later"));
+        }
+        if !needs_rows {
+            return Ok(());
+        }
+        let waiting = WrongRows::list(&protection).into_iter().find(WrongRows::is_waiting);
+        protection.row_log_problem().or(waiting.map(|wrong| wrong.to_string())).map_or(Ok(()), Err)
+    };
+    retry(&Cell::new(Instant::now()), limit, check).await
+}
+
+/// Makes Milvus flush every collection, and waits until the archive has all earlier writes.
+///
+/// # Errors
+/// Why it does not.
+#[boxed(?Send)]
+pub(super) async fn archive_rows(config: &Config, root: &str, limit: Duration) -> Result<(), String> {
+    let (began, began_ms) = (&Cell::new(Instant::now()), UnixMillis::now());
+    let section = config.milvus.as_ref().ok_or("the agent's configuration has no section `milvus`")?;
+    let (client, limit) = (FlushClient::new(section), limit.min(RECOVERY_FLUSH_LIMIT));
+    for collection in LiveStore::read(config, root).await.map_err(|error| error.what())?.write_states() {
+        // Milvus limits the rate of flushes
+        let flush = async || client.flush(&collection).await.map_err(|failure| failure.cause);
+        retry(began, limit, flush).await.map_err(|why| format!("{} cannot be flushed: {why}", collection.name))?;
+    }
+
+    let check = async || {
+        let until_ms = read_catalog(config).await.map_err(|error| error.what())?.protection().rows_until_ms;
+        let is_archived = until_ms >= Some(began_ms);
+        if is_archived { Ok(()) } else { Err("no checkpoint of Milvus proves that its flush has ended".to_owned()) }
+    };
+    retry(began, limit, check).await
+}
+
+/// Waits until the running backup of this timeline has all metadata up to a later time than this one; with
+/// `needs_rows`, also all rows.
+pub(super) async fn await_time(
+    config: &Config,
+    timeline: TimelineId,
+    (time, needs_rows): (UnixMillis, bool),
+    limit: Duration,
+) -> Result<(), String> {
+    let check = async || {
+        let catalog = read_catalog(config).await.map_err(|error| error.what())?;
+        let protection = catalog.protection();
+        let has_rows = !needs_rows || protection.replayed_until_ms() > Some(time);
+        let has_passed = catalog.current().id == timeline && protection.metadata_until_ms > Some(time) && has_rows;
+        if has_passed { Ok(()) } else { Err(format!("the archive ends before {time}")) }
+    };
+    retry(&Cell::new(Instant::now()), limit, check).await
+}
+
+/// Tries until `limit` has passed since `began`, which may advance meanwhile.
+async fn retry<T>(
+    began: &Cell<Instant>,
+    limit: Duration,
+    attempt: impl AsyncFn() -> Result<T, String>,
+) -> Result<T, String> {
+    loop {
+        let result = tokio::time::timeout(RECOVERY_CALL_LIMIT, attempt()).await;
+        match result.unwrap_or_else(|_| Err(format!("no response within {} s", RECOVERY_CALL_LIMIT.as_secs()))) {
+            Err(_) if began.get().elapsed() < limit => tokio::time::sleep(RECOVERY_POLL).await,
+            result => return result,
+        }
+    }
+}

@@ -1,0 +1,310 @@
+//! Executes one task of `recover`.
+
+use std::convert::Infallible;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use async_recursion::async_recursion as boxed;
+use eyrie_archive::{Revision, TimelineId};
+use eyrie_object_storage::crypto::Identities;
+use eyrie_object_storage::progress::Reporter;
+use eyrie_platform::recover::task::{
+    Failure, Member, Order, Point, Restored, Snapshot, StoreFormat, Task, Verified, Written,
+};
+use eyrie_repository::archive::point_in_time::parse_at_or_label;
+use eyrie_repository::archive::readers::{RENEW_EVERY, hold_for_recovery, release_for_recovery, renew_for_recovery};
+use eyrie_repository::archive::rows::RowCache;
+use eyrie_repository::config::Config;
+use eyrie_repository::findings::Loss;
+use eyrie_repository::{Archive, Error, ErrorKind, RequestedPoint, Result, When};
+use eyrie_restore::render::{Operation, Renderer};
+use eyrie_restore::whole::{ClusterTarget, Invocation, RestorePlan, Shard, probe_bucket};
+use eyrie_text::{plural, printable};
+use serde_json::{Value, json};
+
+use super::data_dir::has_store;
+use super::first_backup::take_share;
+use super::live::{
+    BucketState, LiveStore, find_writer, find_wrong_rows, heal_bucket, heal_share, open_bucket, read_catalog,
+};
+use super::point::{RecoveredPoint, Replaced};
+use super::replay::Replay;
+use super::secrets::check_secrets;
+use super::stopped::prove_stopped;
+use super::topics::{Topics, find_archived_end};
+use super::verify::{Expected, archive_rows, await_backup, await_store, check_collections, compare_store};
+
+/// What all tasks need.
+pub struct Worker {
+    /// The agent's configuration.
+    pub config: Config,
+    /// The private keys.
+    pub identities: Identities,
+    /// The task, and what is known of Milvus.
+    pub order: Order,
+    /// Receives the progress.
+    pub reporter: Reporter,
+    /// Whether the recovery stops Milvus, and so need not see in the store whether Milvus runs.
+    pub can_stop_milvus: bool,
+}
+
+/// Computes the IDs of a member, from the list of all members, the cluster's token and the kind of store.
+pub type MemberTargets = fn(&Member, &str, &str, StoreFormat) -> Result<ClusterTarget>;
+
+impl Worker {
+    /// Executes the order, and returns the reply.
+    ///
+    /// # Errors
+    /// The task has failed.
+    #[boxed(?Send)]
+    pub async fn execute(&self, cluster_target: MemberTargets) -> Result<Value> {
+        tokio::select! {
+            biased;
+            reply = self.execute_task(cluster_target) => reply,
+            never = self.renew_hold() => match never {},
+        }
+    }
+
+    /// A copy may take longer than the hold of [`Task::Hold`] lasts.
+    async fn renew_hold(&self) -> Infallible {
+        loop {
+            tokio::time::sleep(RENEW_EVERY).await;
+            if let Ok(archive) = Archive::open(&self.config, &Identities::default()) {
+                renew_for_recovery(&archive.bucket).await;
+            }
+        }
+    }
+
+    #[boxed(?Send)]
+    async fn execute_task(&self, cluster_target: MemberTargets) -> Result<Value> {
+        prove_stopped(&self.config, &self.order.stopped).await?;
+        Ok(match &self.order.task {
+            Task::Examine(point) => {
+                check_secrets(&self.config, &self.identities, false).await?;
+                json!(self.examine(point).await?)
+            }
+            Task::ProbeBucket => {
+                let milvus = open_bucket(&self.config)?;
+                probe_bucket(&milvus.bucket, &milvus.objects_at.prefix()).await?;
+                Value::Null
+            }
+            Task::InspectMember { data_dir } => json!(has_store(Path::new(data_dir))),
+            Task::WatchArchive => json!(find_writer(&self.config).await?),
+            Task::Hold { timeline, revision } => {
+                let archive = Archive::open(&self.config, &self.identities)?;
+                hold_for_recovery(&archive, (TimelineId(*timeline), Revision(*revision)), &self.reporter).await?;
+                Value::Null
+            }
+            Task::Release { timeline, revision } => {
+                let archive = Archive::open(&self.config, &self.identities)?;
+                release_for_recovery(&archive, (TimelineId(*timeline), Revision(*revision))).await;
+                Value::Null
+            }
+            Task::ArchiveRows => {
+                json!(archive_rows(&self.config, &self.order.root, self.timeout()).await.err())
+            }
+            Task::Heal { label } => json!(self.heal(label).await?),
+            Task::CopyShare { point, label, number, count } => {
+                let share = parse_shard(*number, *count)?;
+                let objects_copied = match point {
+                    Some(point) => self.point(point)?.restore_share(share, label).await?,
+                    None => heal_share(&self.config, &self.identities, label, share, &self.reporter).await?,
+                };
+                self.reporter.info(format!("copied {}", plural(objects_copied, "object")));
+                json!(Written { objects_copied, ..Written::default() })
+            }
+            Task::TakeShare { number, count } => {
+                json!(take_share(&self.config, parse_shard(*number, *count)?, &self.reporter).await?)
+            }
+            Task::ClearQueue { point, topic_prefix } => json!(self.clear_queue(point, topic_prefix).await?),
+            Task::RestoreData { point, label, follows_shares } => {
+                json!(written(self.point(point)?.restore_data(label, *follows_shares).await?)?)
+            }
+            Task::RestoreMember { point, label, member, cluster, format, replay } => {
+                let target = cluster_target(member, cluster, label, *format)?;
+                let replay = parse_replay(replay.as_ref())?;
+                json!(written(self.point(point)?.restore_member(target, replay, label).await?)?)
+            }
+            Task::WriteSnapshot { point, replay } => {
+                let (plan, file) = self.point(point)?.restore_snapshot(parse_replay(replay.as_ref())?).await?;
+                json!(Snapshot::new(identify(plan), &file))
+            }
+            Task::AwaitStore { revision, digest } => {
+                await_store(&self.config, Revision(*revision), self.timeout()).await.map_err(invalid)?;
+                if let Some(digest) = digest {
+                    compare_store(&self.config, &self.order.root, Revision(*revision), digest).await?;
+                }
+                Value::Null
+            }
+            Task::Verify(point) => json!(self.verify(point.as_ref()).await?),
+        })
+    }
+
+    /// A point in time that the user has confirmed.
+    pub(super) fn point(&self, point: &Point) -> Result<RecoveredPoint<'_>> {
+        let at = point.at.as_deref().map(parse_at_or_label).transpose().map_err(invalid)?;
+        let typed = point.at.iter().flat_map(|at| ["--at".to_owned(), at.clone()]);
+        let renderer = Renderer::new(Operation::Recover, self.order.flags.iter().cloned().chain(typed));
+        Ok(RecoveredPoint {
+            config: &self.config,
+            identities: &self.identities,
+            point: RequestedPoint {
+                when: at.map_or(When::Default, When::Named),
+                timeline: point.timeline.map(TimelineId),
+            },
+            is_partial: point.is_partial,
+            keeps_queue: point.keeps_queue,
+            rocksmq: point.rocksmq.as_ref().map(PathBuf::from),
+            is_beside: point.is_beside,
+            is_in_bucket: point.is_in_bucket,
+            invocation: Invocation { accepts_loss: true, ..Invocation::new(&self.config, renderer) },
+            reporter: &self.reporter,
+            row_cache: RowCache::default(),
+        })
+    }
+
+    /// Returns why the topics were not deleted, if they were not.
+    async fn clear_queue(&self, point: &Point, prefix: &str) -> Result<Option<String>> {
+        let Some(config) = self.point(point)?.queue() else { return Ok(Some("the agent knows no queue".to_owned())) };
+        let catalog = read_catalog(&self.config).await?;
+        // with --partial, the row log may be damaged
+        let timeline = point.timeline.map(TimelineId).filter(|_| !point.is_partial);
+        let archived = timeline.and_then(|timeline| find_archived_end(&catalog, timeline));
+        Ok(Topics { config: &config, prefix, archived, is_newest: point.is_newest }
+            .clear(self.timeout(), &self.reporter)
+            .await)
+    }
+
+    async fn heal(&self, label: &str) -> Result<Written> {
+        let (report, kept_objects) = heal_bucket(&self.config, &self.identities, label, &self.reporter).await?;
+        if !report.healed {
+            let cause = format!("the archive cannot repair Milvus's bucket: {}", report.lines().join(" "));
+            return Err(Error::new(ErrorKind::ObjectsMissing, cause)
+                .advise("to go back to the newest complete point in time, add --start-over --at latest"));
+        }
+        Ok(Written { objects_copied: report.files_copied, kept_objects, ..Written::default() })
+    }
+
+    async fn verify(&self, point: Option<&Point>) -> Result<Verified> {
+        // An embedded store starts with Milvus.
+        let _ = await_store(&self.config, Revision(0), self.timeout()).await;
+
+        let mut verified = Verified::default();
+        let mut collections = match point {
+            Some(point) => {
+                let plan = self.point(point)?.plan_afterwards().await?;
+                let mut collections = Expected::of_plan(&plan);
+                for loss in plan.not_restored.iter().filter(|_| point.is_partial) {
+                    let Loss::Objects(incomplete) = loss else { continue };
+                    collections.retain(|collection| collection.name.to_string() != incomplete.name);
+                    verified.failed.push(incomplete.to_string());
+                }
+                collections
+            }
+            None => LiveStore::read(&self.config, &self.order.root).await?.collections(),
+        };
+        verified.failed.extend(self.find_damage(&mut collections).await);
+
+        match check_collections(&self.config, &collections, self.timeout(), &self.reporter).await {
+            Ok(results) => {
+                for (collection, result) in collections.iter().zip(results) {
+                    let name = printable(collection.name.to_string());
+                    match result {
+                        Ok(searched) => verified.passed.push(format!("{name}: {}", describe(collection, &searched))),
+                        Err(why) => verified.failed.push(format!("{name}: {why}")),
+                    }
+                }
+            }
+            Err(why) => {
+                verified.failed.push(why);
+                return Ok(verified);
+            }
+        }
+
+        if point.is_some_and(|point| point.is_beside) {
+            return Ok(verified);
+        }
+        let revision = LiveStore::read(&self.config, &self.order.root).await?.revision();
+        match await_backup(&self.config, revision, true, self.timeout()).await {
+            Ok(()) => verified.passed.push(format!("the backup continues, and has revision {revision}")),
+            Err(why) => verified.failed.push(format!("the backup does not continue: {why}")),
+        }
+        let wrong = find_wrong_rows(&read_catalog(&self.config).await?);
+        verified.failed.extend(wrong.map(|wrong| format!("{}. {}", wrong.what, wrong.next)));
+        Ok(verified)
+    }
+
+    /// Milvus counts the rows of a collection that is not loaded without looking at its files. Those that cannot load are
+    /// removed from `collections`, so that nothing waits for them.
+    async fn find_damage(&self, collections: &mut Vec<Expected>) -> Vec<String> {
+        match BucketState::read(&self.config).await {
+            Ok(BucketState::Checked(report)) => {
+                for damaged in report.damaged.iter().filter(|damaged| damaged.cannot_load) {
+                    collections.retain(|collection| damaged.id.is_none_or(|id| id.0 != collection.id));
+                }
+                report.damaged.iter().map(ToString::to_string).collect()
+            }
+            Ok(BucketState::Missing) => vec!["Milvus's bucket does not exist".to_owned()],
+            Err(error) => vec![format!("Milvus's bucket cannot be checked: {}", error.what())],
+        }
+    }
+
+    fn timeout(&self) -> Duration {
+        Duration::from_secs(self.order.timeout_secs)
+    }
+}
+
+/// An error in the reply of a worker.
+pub fn to_failure(error: &Error) -> Failure {
+    Failure { what: error.what(), next: error.next_step().to_owned() }
+}
+
+pub(super) fn invalid(cause: impl Into<String>) -> Error {
+    Error::new(ErrorKind::Request, cause)
+}
+
+fn parse_replay(replay: Option<&Value>) -> Result<Option<Replay>> {
+    replay.map(Replay::unpack).transpose()
+}
+
+fn parse_shard(number: u32, count: u32) -> Result<Shard> {
+    format!("{number}/{count}").parse().map_err(|cause: String| invalid(cause))
+}
+
+fn identify(plan: RestorePlan) -> Restored {
+    Restored {
+        revision: plan.revision.0,
+        time: plan.at_ms.to_string(),
+        rows_until: plan.rows.as_ref().map(|rows| rows.until_ms.to_string()),
+        final_revision: plan.final_revision.0,
+        digest: plan.restored_digest.blake3,
+    }
+}
+
+fn written(replaced: Replaced) -> Result<Written> {
+    let Replaced { plan, replay, objects_copied, moved, kept_objects, lost, warnings } = replaced;
+    Ok(Written {
+        metadata: Some(identify(plan)),
+        replay: replay.as_ref().map(Replay::pack).transpose()?,
+        objects_copied,
+        moved: moved.iter().map(|path| path.display().to_string()).collect(),
+        kept_objects,
+        lost,
+        warnings,
+    })
+}
+
+fn describe(expected: &Expected, searched: &eyrie_milvus_backup::client::search::Searched) -> String {
+    let known = match expected.deletes {
+        0 => expected.rows.to_string(),
+        deletes => format!("{} to {}", expected.rows.saturating_sub(deletes), expected.rows),
+    };
+    let is_known = (expected.rows.saturating_sub(expected.deletes)..=expected.rows).contains(&searched.rows);
+    let newer = if is_known { "" } else { ", and unflushed or later writes" };
+    let search = match searched.results {
+        Some(count) => format!("a search has {}", plural(count as u64, "result")),
+        None if searched.loaded => "it has no dense vectors to search".to_owned(),
+        None => "it is not loaded, so only flushed rows were counted".to_owned(),
+    };
+    format!("{} (expected: {known}{newer}); {search}", plural(searched.rows, "row"))
+}

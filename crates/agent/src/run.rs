@@ -1,0 +1,227 @@
+//! The agent: a tail that is restarted after failures, with scheduled jobs alongside.
+//!
+//! ```text
+//! tail (the only writer) ◀── TailHandle ── jobs, one at a time: full, verify, expire, drill, bucket and others
+//!      │                            └── flushes ─▶ Milvus
+//!      └── Event ─▶ Status ─▶ alarms ─▶ /metrics, /healthz, /status, console
+//! archive, cluster ─▶ Monitor ─┘   └──▶ AlarmWatch ─▶ Notifications ─▶ webhook, command
+//! ```
+//! A failed tail is restarted after a pause, without a limit on attempts; secrets are read again each time.
+//! The tail's `retry_policy.rs` decides which failures end the agent.
+
+use std::future::Future;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_recursion::async_recursion as boxed;
+use eyrie_api::listener::Listener;
+use eyrie_basics::UnixMillis;
+use eyrie_object_storage::bucket::Bucket;
+use eyrie_repository::archive::state_file;
+use eyrie_repository::config::{Config, When};
+use eyrie_repository::progress::{Event, Reporter};
+use eyrie_repository::{Error, ErrorKind, Result};
+use tokio::sync::watch;
+
+use crate::alarm_watch::AlarmWatch;
+use crate::alarms::Phase;
+use crate::clock::Now;
+use crate::connections::serve_http;
+use crate::control::JobControl;
+use crate::http::Pages;
+use crate::job_history::JobHistory;
+use crate::jobs::Job;
+use crate::monitor::{Monitor, SourceCheck};
+use crate::notify::{Notifications, Severity};
+use crate::status::Status;
+use crate::supervisor::Supervisor;
+use crate::{backlog, grant_keeper, http, lock_keeper, milvus_watch, replicas};
+
+/// Time for pending notifications when the agent ends.
+const LAST_NOTICES_LIMIT: Duration = Duration::from_secs(5);
+
+/// Options of [`Agent::start`].
+#[derive(Debug, Clone, Copy, Default)]
+pub struct StartOptions {
+    /// If another agent is active, wait until it stops.
+    pub standby: bool,
+    /// Take over the archive even if another writer appears to be active.
+    pub take_over: bool,
+    /// Continue even if the catalog is damaged.
+    pub accept_damage: bool,
+}
+
+/// An agent that is ready to run.
+pub struct Agent {
+    config: Config,
+    /// The configuration file, quoted for a shell.
+    config_word: String,
+    options: StartOptions,
+    archive: Bucket,
+    listener: Listener,
+    history: JobHistory,
+    handle: AgentHandle,
+}
+
+/// What a console sees and controls of an agent.
+#[derive(Debug, Clone)]
+pub struct AgentHandle {
+    /// The state of the backup, and the results of jobs.
+    pub status: Arc<Status>,
+    /// The jobs.
+    pub jobs: JobControl,
+    /// Observes the archive and the source for `status`.
+    pub monitor: Monitor,
+}
+
+impl std::fmt::Debug for Agent {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Agent").field("archive", &self.archive.to_string()).finish_non_exhaustive()
+    }
+}
+
+impl Agent {
+    /// Checks the settings, binds the address for metrics and health checks, and starts the monitor. `file` is the
+    /// configuration file that advice names.
+    ///
+    /// # Errors
+    /// The settings are invalid, or the address can't be used. Nothing was done.
+    #[boxed]
+    pub async fn start(mut config: Config, file: &Path, options: StartOptions, check: SourceCheck) -> Result<Self> {
+        config.check()?;
+        let archive = Bucket::open(&config.archive)?;
+        // the agent's own schedule replaces this setting
+        config.tail.full_every_hours = 0;
+        if config.milvus.is_none() {
+            config.agent.bucket = When::never();
+        }
+        let listener = Listener::bind(config.agent.listen, None)
+            .await
+            .map_err(|cause| Error::new(ErrorKind::Config, cause).advise("set another address in `agent.listen`"))?;
+
+        let history = JobHistory::open(state_file::path(&config, "agent", &archive), UnixMillis::now());
+        let status = Status::new(&config, Phase::Starting);
+        Job::ALL.into_iter().for_each(|job| status.set_job(job, history.state(job)));
+        status.locked(history.locked_files());
+
+        let monitor = Monitor::start(&config, status, check)?;
+        let handle = AgentHandle { status: monitor.status.clone(), jobs: JobControl::default(), monitor };
+        let file = std::path::absolute(file).unwrap_or_else(|_| file.to_owned());
+        let config_word = eyrie_text::shell_word(file.as_os_str().as_encoded_bytes());
+        Ok(Self { config, config_word, options, archive, listener, history, handle })
+    }
+
+    /// Its handle.
+    pub fn handle(&self) -> AgentHandle {
+        self.handle.clone()
+    }
+
+    /// Runs until `stop` completes. Calls `ready` when the source is watched for the first time.
+    ///
+    /// # Errors
+    /// [`ErrorKind::WriterActive`] if another writer was active from the start: nothing was done. Otherwise another
+    /// writer took over the archive, or an operator must resolve the error; everything that was recorded is durable.
+    pub async fn run(
+        self,
+        ready: impl Fn() + Send + Sync + 'static,
+        reporter: Reporter,
+        stop: impl Future<Output = ()> + Send + 'static,
+    ) -> Result<()> {
+        self.run_until(Box::new(ready), reporter, Stopped::when(stop)).await
+    }
+
+    #[boxed(?Send)]
+    async fn run_until(self, ready: Box<dyn Fn() + Send + Sync>, reporter: Reporter, stopped: Stopped) -> Result<()> {
+        let Self { config, config_word, options, archive, listener, history, handle: agent } = self;
+        replicas::start(&config, &agent.status, &reporter, &stopped)?;
+        let pages = Pages { status: agent.status.clone(), config_word: config_word.clone() };
+        let server = tokio::spawn(serve_http(listener, http::router(pages)));
+
+        let reporter = observing(reporter, agent.clone(), ready);
+        let (notices, delivered) =
+            Notifications::begin(&config.agent.notify, archive.to_string(), &agent.status, &reporter);
+        let watch = AlarmWatch {
+            agent: agent.clone(),
+            section: config.agent.clone(),
+            config_word,
+            path: state_file::path(&config, "alarms", &archive),
+            notices: notices.clone(),
+            reporter: reporter.clone(),
+        };
+        let reporter = notifying(reporter, notices.clone());
+        let AgentHandle { status, monitor, .. } = agent.clone();
+        let supervisor = Supervisor {
+            config: config.clone(),
+            options,
+            reporter: reporter.clone(),
+            agent,
+            notices: notices.clone(),
+            stopped,
+        };
+        let outcome = tokio::select! {
+            outcome = supervisor.run(history) => outcome,
+            never = watch.run() => match never {},
+            never = milvus_watch::watch(&config, &status, &reporter) => match never {},
+            never = backlog::keep_note(&config, &status) => match never {},
+            never = lock_keeper::keep_locks(&config, &reporter) => match never {},
+            never = grant_keeper::keep_grants(&config, &monitor, &notices, &reporter) => match never {},
+        };
+        drop(notices);
+
+        server.abort();
+        let _ = tokio::time::timeout(LAST_NOTICES_LIMIT, delivered).await;
+        outcome
+    }
+}
+
+/// Passes events to the status and the jobs' log before `reporter` gets them.
+fn observing(reporter: Reporter, agent: AgentHandle, ready: impl Fn() + Send + Sync + 'static) -> Reporter {
+    let once = std::sync::Once::new();
+    Reporter::new(move |event| {
+        agent.status.update(&event, Now::read());
+        agent.jobs.observe(&event);
+        if let Event::Begun { .. } = event {
+            agent.monitor.refresh();
+            once.call_once(&ready);
+        }
+        reporter.report(event);
+    })
+}
+
+/// Sends a notification when the history breaks, or a restore ends it. That is an event: the backup continues at once.
+fn notifying(reporter: Reporter, notices: Notifications) -> Reporter {
+    Reporter::new(move |event| {
+        if let Event::Failed { what: "history", message } = &event {
+            notices.send("history-broke", Severity::Critical, message.clone(), None);
+        } else if let Event::Restored { message } = &event {
+            notices.send("source-restored", Severity::Info, message.clone(), None);
+        }
+        reporter.report(event);
+    })
+}
+
+/// Shutdown signal that several tasks can await.
+#[derive(Debug, Clone)]
+pub(crate) struct Stopped(watch::Receiver<bool>);
+
+impl Stopped {
+    fn when(stop: impl Future<Output = ()> + Send + 'static) -> Self {
+        let (sender, receiver) = watch::channel(false);
+        tokio::spawn(async move {
+            stop.await;
+            let _ = sender.send(true);
+            // keep the sender alive for tasks that subscribe later
+            std::future::pending::<()>().await;
+        });
+        Self(receiver)
+    }
+
+    pub(crate) fn is(&self) -> bool {
+        *self.0.borrow()
+    }
+
+    pub(crate) async fn wait(mut self) {
+        let _ = self.0.wait_for(|stopped| *stopped).await;
+    }
+}

@@ -1,0 +1,221 @@
+//! The part of the status that comes from checks instead of the writer's events, and the facts for the alarms.
+
+use std::sync::{MutexGuard, PoisonError};
+
+use eyrie_archive::{Seq, UnixMillis};
+use eyrie_capture::flush::Trouble;
+use eyrie_capture::maintenance::verify::Report;
+
+use super::{LastDrill, Status, drill_result};
+use crate::alarms::{
+    ArchiveFailure, ArchiveSummary, Damage, Facts, Health, JobFacts, JobQueue, Phase, ReplicaFacts, SourceReport,
+};
+use crate::clock::Now;
+use crate::job_history::JobState;
+use crate::jobs::{Job, first_damage};
+
+/// Time for which damaged files count on the word of a verification. The catalog has them by then, unless they were
+/// repaired at once; the operator is notified in both cases.
+const FINDING_LASTS_MS: u64 = 6000;
+
+/// The results of the last checks.
+#[derive(Debug, Default)]
+pub(super) struct Observed {
+    is_archive_checked: bool,
+    archive: Option<ArchiveSummary>,
+    archive_failure: Option<ArchiveFailure>,
+    missing: Option<Damage>,
+    /// What the last verification found, and until when that counts by the steady clock.
+    verified: Option<(Damage, u64)>,
+    source: Option<SourceReport>,
+    queue: JobQueue,
+    pub(super) replicas: Vec<ReplicaFacts>,
+    /// When the agent became responsible for the replicas, by the steady clock.
+    replicas_since_ms: Option<u64>,
+    has_seen_milvus: bool,
+    flush_trouble: Option<Trouble>,
+    milvus_move: Option<String>,
+}
+
+/// The result of an attempt to read the archive.
+pub(crate) struct ArchiveCheck {
+    /// `None` if the catalog has not changed, or can't be read.
+    pub summary: Option<ArchiveSummary>,
+    pub failure: Option<ArchiveFailure>,
+    /// A file that every restore of the present needs, and that does not exist.
+    pub missing: Option<Damage>,
+}
+
+impl Status {
+    /// The alarms and the verdict now.
+    pub fn health(&self) -> Health {
+        Health::of(&self.facts(Now::read()))
+    }
+
+    /// Records that the source has a Milvus. The catalog of a backup without objects may learn that much later.
+    pub fn note_milvus(&self) {
+        self.observed().has_seen_milvus = true;
+    }
+
+    pub(crate) fn set_archive(&self, check: ArchiveCheck) {
+        if let Some(summary) = &check.summary {
+            let known = self.observed().archive.as_ref().map(|known| known.last_drill.as_ref().map(|drill| drill.seq));
+            self.adopt_drill(summary, known);
+        }
+        let mut observed = self.observed();
+        observed.is_archive_checked = true;
+        observed.archive = check.summary.or(observed.archive.take());
+        observed.archive_failure = check.failure;
+        observed.missing = check.missing;
+    }
+
+    /// Records that the archive has not responded yet. An agent's first reading of a large catalog may take long.
+    pub(crate) fn set_archive_slow(&self, why: String) {
+        let has_agent = self.state().phase != Phase::Absent;
+        let mut observed = self.observed();
+        if observed.is_archive_checked || !has_agent {
+            observed.archive_failure.get_or_insert(ArchiveFailure::Unreachable(why));
+        }
+    }
+
+    pub(crate) fn set_source(&self, report: SourceReport) {
+        self.observed().source = Some(report);
+    }
+
+    pub(crate) fn set_queue(&self, queue: JobQueue) {
+        self.observed().queue = queue;
+    }
+
+    pub(crate) fn set_milvus_move(&self, how: Option<String>) {
+        self.observed().milvus_move = how;
+    }
+
+    pub(crate) fn set_flush_trouble(&self, trouble: Option<Trouble>) {
+        self.observed().flush_trouble = trouble;
+    }
+
+    /// Whether this agent copies to the replicas: it is, or has been, the archive's writer.
+    pub(crate) fn keeps_replicas(&self) -> bool {
+        let keeps = matches!(self.state().phase, Phase::Running | Phase::Failed);
+        let since_ms = &mut self.observed().replicas_since_ms;
+        *since_ms = keeps.then(|| since_ms.unwrap_or(Now::read().steady_ms));
+        keeps
+    }
+
+    pub(crate) fn replica(&self, position: usize) -> ReplicaFacts {
+        self.observed().replicas.get(position).cloned().unwrap_or_default()
+    }
+
+    pub(crate) fn update_replica(&self, position: usize, change: impl FnOnce(&mut ReplicaFacts)) {
+        if let Some(replica) = self.observed().replicas.get_mut(position) {
+            change(replica);
+        }
+    }
+
+    /// Counts a request to flush a collection.
+    pub(crate) fn count_flush(&self, is_accepted: bool) {
+        if is_accepted {
+            self.metrics.flushes.inc();
+        } else {
+            self.metrics.failures.with_label_values(&["flush"]).inc();
+        }
+    }
+
+    /// Counts files that were copied back to Milvus's bucket.
+    pub(crate) fn count_healed(&self, files: u64) {
+        self.metrics.healed_files.inc_by(files);
+    }
+
+    /// Counts bytes that a slice of a verification has read.
+    pub(crate) fn count_verified(&self, bytes: u64) {
+        self.metrics.verified_bytes.inc_by(bytes);
+    }
+
+    pub(crate) fn verified(&self, report: &Report) {
+        let files = report.damaged_files + report.catalog.len() as u64;
+        // errors of the catalog can't be recorded in it
+        let until_ms = if report.catalog.is_empty() { Now::read().steady_ms + FINDING_LASTS_MS } else { u64::MAX };
+        let is_urgent = !report.catalog.is_empty() || report.is_index_damaged() || !report.is_newest_restorable();
+        let damage = Damage { is_urgent, files: files.max(1), example: first_damage(report) };
+        self.observed().verified = report.is_damaged().then_some((damage, until_ms));
+        self.metrics.verified_bytes.inc_by(report.bytes);
+    }
+
+    pub(super) fn facts(&self, now: Now) -> Facts {
+        let state = self.now();
+        let section = &self.section;
+        let job_facts = |job: Job| JobFacts {
+            job,
+            is_scheduled: !job.when(section).is_never(),
+            last: state.jobs.get(job.name()).cloned().unwrap_or_default(),
+        };
+
+        let observed = self.observed();
+        let archive = observed.archive.as_ref();
+        let verified = observed.verified.as_ref().filter(|(_, until_ms)| now.steady_ms < *until_ms);
+        let recorded = archive.and_then(|archive| archive.damage.as_ref());
+        let damage = [recorded, observed.missing.as_ref(), verified.map(|(damage, _)| damage)];
+        let verification_due =
+            archive.and_then(|archive| section.verify.next(archive.verified_at.0, section.time_zone));
+
+        let with_lag = |replica: &ReplicaFacts| ReplicaFacts {
+            behind_ms: replica.copied_steady_ms.or(observed.replicas_since_ms).map_or(0, |at| now.since(at)),
+            ..replica.clone()
+        };
+
+        Facts {
+            now: now.wall,
+            lag_limit_ms: section.healthy_lag_secs.saturating_mul(1000),
+            is_loss_accepted: self.is_loss_accepted,
+            tail_kept_ms: self.tail_kept_ms,
+            phase: state.phase,
+            is_catching_up: state.is_catching_up,
+            phase_ms: now.since(state.phase_began_ms),
+            trouble: state.trouble.clone(),
+            silence_ms: state.responded_steady_ms.map(|at| now.since(at)),
+            is_disconnected: state.is_disconnected,
+            lag_ms: state.lag_ms(now),
+            objects_open: state.objects_open,
+            objects_left_ms: state.objects_left_ms,
+            has_seen_milvus: observed.has_seen_milvus,
+            protection: state.protection.clone().or_else(|| archive?.protection.clone()),
+            is_archive_checked: observed.is_archive_checked,
+            archive: archive.cloned(),
+            archive_failure: observed.archive_failure.clone(),
+            damage: damage.into_iter().flatten().max().cloned(),
+            verification_due: verification_due.map(UnixMillis),
+            source: observed.source.clone(),
+            jobs: Job::ALL.map(job_facts).into(),
+            queue: observed.queue.clone(),
+            replicas: observed.replicas.iter().map(with_lag).collect(),
+            milvus_move: observed.milvus_move.clone(),
+            flush_trouble: observed.flush_trouble.clone(),
+        }
+    }
+
+    /// Makes the catalog's last drill, which any process may have run, the last run of the job.
+    ///
+    /// `known` is the last drill of the previous reading, if there was a reading.
+    fn adopt_drill(&self, summary: &ArchiveSummary, known: Option<Option<Seq>>) {
+        let Some(last) = summary.last_drill.as_ref().filter(|last| known != Some(Some(last.seq))) else { return };
+        let millis = |at: UnixMillis| u64::try_from(at.0).unwrap_or_default();
+        let at_ms = millis(last.at_ms);
+        self.drilled(&last.what);
+        self.state().last_drill = Some(LastDrill::of(&last.what, at_ms));
+
+        let job = self.job(Job::Drill);
+        if known.is_none() && job.last_run_ms.is_some_and(|ran| ran >= at_ms) {
+            return;
+        }
+        let (result, detail) = drill_result(&last.what);
+        let last_success_ms = summary.drill_succeeded_at.map(millis).or(job.last_success_ms);
+        self.set_job(
+            Job::Drill,
+            JobState { result, last_run_ms: Some(at_ms), last_success_ms, detail, ..JobState::default() },
+        );
+    }
+
+    pub(super) fn observed(&self) -> MutexGuard<'_, Observed> {
+        self.observed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

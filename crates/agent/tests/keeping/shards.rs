@@ -1,0 +1,86 @@
+//! A verification in shards reads every file once, and records nothing unless all shards belong together.
+
+use eyrie_archive::Shard;
+use eyrie_archive::record::Depth;
+use eyrie_archive::{Revision, names};
+use eyrie_capture::maintenance::requests;
+use eyrie_capture::maintenance::verify::shards::{finish, verify_shard};
+use eyrie_object_storage::bucket::{Action, Bucket};
+use eyrie_object_storage::testing::faults::FaultInjector;
+use eyrie_repository::Archive;
+use eyrie_repository::progress::Reporter;
+
+use super::pack_upkeep::{aged, flip};
+use super::replica::{add_day, assert_intact};
+use super::sample::{contents, copy_of};
+use crate::common::open_without_keys;
+
+#[tokio::test]
+async fn the_shards_read_each_file_once_and_the_final_step_none() {
+    let (sample, _) = aged().await;
+    let is_data = |name: &str| {
+        [names::FULL, names::TAIL, names::OBJECTS, names::PACKS].iter().any(|folder| name.starts_with(folder))
+    };
+    let files: Vec<String> = contents(&sample.bucket).await.into_keys().filter(|name| is_data(name)).collect();
+
+    let (bucket, faults) = FaultInjector::over(&sample.bucket);
+    run_shards(&bucket, &[1, 2, 3]).await;
+    let report = finish(&Archive::of(&bucket), 3, &Reporter::none()).await.unwrap();
+    let reads = faults.log().into_iter().filter(|call| call.action == Action::Read && is_data(&call.key));
+    let mut read: Vec<String> = reads.map(|call| call.key).collect();
+    read.sort();
+    assert_eq!(read, files);
+    assert!(report.is_well() && report.verdicts.iter().all(|result| result.ok && result.depth == Depth::Data));
+}
+
+#[tokio::test]
+async fn the_result_has_the_damage_of_all_shards_and_ends_at_the_oldest_state() {
+    let (mut sample, [.., pack]) = aged().await;
+    flip(&sample.bucket, &pack, 5).await;
+    flip(&sample.bucket, "objects/files/day-2", 5).await;
+    run_shards(&sample.bucket, &[1]).await;
+    add_day(&mut sample, 6).await;
+    run_shards(&sample.bucket, &[2, 3]).await;
+    assert!(refusal(&sample.bucket).await.contains("shard 1/3: it began before the last verification"));
+
+    run_shards(&sample.bucket, &[1]).await;
+    sample.cut(81, 85).await;
+    sample.full(85).await;
+    run_shards(&sample.bucket, &[2]).await;
+    let report = finish(&Archive::of(&sample.bucket), 3, &Reporter::none()).await.unwrap();
+    assert_eq!(report.damaged_objects(), ["files/day-2", "d1"]);
+    let (newest, earlier) = report.verdicts.split_last().unwrap();
+    assert_eq!(newest.depth, Depth::Structure);
+    assert!(earlier.iter().all(|result| result.depth == Depth::Data && result.up_to == Revision(80)));
+}
+
+#[tokio::test]
+async fn results_that_are_missing_used_or_of_another_history_are_refused() {
+    let (mut sample, _) = aged().await;
+    let (earlier, earlier_catalog) = (contents(&sample.bucket).await, sample.catalog.clone());
+    sample.cut(71, 72).await;
+    run_shards(&sample.bucket, &[1, 3]).await;
+    assert!(refusal(&sample.bucket).await.contains("1 of 3 shards are not complete: shard 2/3: it has not been run"));
+
+    run_shards(&sample.bucket, &[2]).await;
+    let mut set_back = earlier;
+    set_back.extend(contents(&sample.bucket).await.into_iter().filter(|(name, _)| name.starts_with("shards/")));
+    requests::record(&open_without_keys(&sample.bucket), assert_intact(&sample.bucket).await.records()).await.unwrap();
+    assert!(refusal(&sample.bucket).await.contains("3 of 3"));
+
+    (sample.bucket, sample.catalog) = (copy_of(&set_back).await, earlier_catalog);
+    assert!(refusal(&sample.bucket).await.contains("a newer state"));
+    sample.cut(71, 75).await;
+    assert!(refusal(&sample.bucket).await.contains("another history"));
+}
+
+async fn run_shards(bucket: &Bucket, numbers: &[u32]) {
+    for number in numbers {
+        let shard = Shard { number: *number, count: 3 };
+        assert!(verify_shard(&Archive::of(bucket), shard, &Reporter::none()).await.unwrap().1);
+    }
+}
+
+async fn refusal(bucket: &Bucket) -> String {
+    finish(&Archive::of(bucket), 3, &Reporter::none()).await.unwrap_err().to_string()
+}

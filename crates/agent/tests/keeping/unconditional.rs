@@ -1,0 +1,75 @@
+//! Archives in a store without conditional writes, such as the MinIO release in Milvus's own compose files: claims
+//! guarantee a single writer.
+
+use eyrie_archive::Policy;
+use eyrie_capture::maintenance::expire::Survey;
+use eyrie_capture::tail::commands;
+use eyrie_capture::tail::run::Until;
+use eyrie_object_storage::bucket::{Action, Bucket};
+use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
+use eyrie_repository::archive::catalog::{OpenOptions, Writer};
+use eyrie_repository::{Archive, ErrorKind};
+
+use crate::common::{self, Etcd, Segment, backup, must_be_recoverable, must_be_whole, take, wait_for};
+
+/// A bucket without conditional writes.
+fn plain() -> Bucket {
+    let (bucket, faults) = FaultInjector::over(&Bucket::memory());
+    faults.on(Action::Create, Fault::Unconditional);
+    bucket
+}
+
+#[tokio::test]
+async fn a_milvus_is_taken_and_followed_there() {
+    let mut etcd = Etcd::start().await;
+    let (archive, milvus) = (plain(), Bucket::memory());
+    let segment = Segment::recorded();
+    segment.store(&milvus).await;
+    let revision = segment.write(&mut etcd).await;
+    let backup = backup(&etcd, Some(&milvus), &archive).await;
+    let done = take(&backup).await.unwrap();
+    must_be_recoverable(&archive, revision, usize::try_from(done.objects).unwrap()).await;
+
+    let (desk, mut orders) = commands::channel();
+    let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
+    let tail = tokio::spawn(async move {
+        let stop = async { drop(stopped.await) };
+        backup.run_with(Until::Stopped, &OpenOptions::default(), Some(&mut orders), stop).await
+    });
+    let last = etcd.put("a", "x").await;
+    wait_for(&archive, last).await;
+    // retention writes records alongside the tail
+    desk.expire(Survey::read(&archive, Policy::default()).await.unwrap()).await.unwrap();
+    stop.send(()).unwrap();
+    tail.await.unwrap().unwrap();
+    must_be_whole(&archive).await;
+}
+
+#[tokio::test]
+async fn the_first_of_two_writers_stops_there_and_says_who_took_over() {
+    common::the_first_of_two_writers_stops(&plain()).await;
+}
+
+/// Several writers compete for the same record: each record has one writer, and the others have stopped.
+#[tokio::test]
+async fn of_many_that_take_over_at_once_one_continues() {
+    let etcd = Etcd::start().await;
+    let archive = plain();
+    take(&backup(&etcd, None, &archive).await).await.unwrap();
+    let writers = (0..6).map(|_| {
+        let archive = archive.clone();
+        tokio::spawn(async move { Writer::join(&archive, &OpenOptions::default()).await })
+    });
+    let mut open = Vec::new();
+    for writer in writers.collect::<Vec<_>>() {
+        match writer.await.unwrap() {
+            Ok(writer) => open.push(writer),
+            Err(error) if error.kind == ErrorKind::TakenOver => {}
+            Err(error) => panic!("{error}"),
+        }
+    }
+    let head = Archive::of(&archive).read_catalog().await.unwrap().catalog;
+    let alive = open.iter().filter(|writer| writer.catalog().head() == head.head()).count();
+    assert_eq!(alive, 1, "of {} writers that believed so", open.len());
+    must_be_whole(&archive).await;
+}

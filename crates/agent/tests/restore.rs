@@ -1,0 +1,506 @@
+//! A restore reproduces the source at any revision, for any destination, after an interruption at any call; and rejects
+//! a manipulated archive.
+
+mod many;
+mod opened;
+mod proofs;
+mod several;
+
+use std::path::Path;
+
+use eyrie_archive::{PointInTime, Revision, UnixMillis};
+use eyrie_capture::tail::run::Until;
+use eyrie_object_storage as storage;
+use eyrie_object_storage::bucket::{Action, Bucket};
+use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
+use eyrie_object_storage::progress::Reporter;
+use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
+use eyrie_repository::archive::archive_reader;
+use eyrie_repository::archive::catalog::OpenOptions;
+use eyrie_repository::progress::Event;
+use eyrie_repository::{Error, ErrorKind, RequestedPoint};
+use eyrie_restore::whole::{Changes, Digester, MetadataTarget, ObjectMode, ObjectsTarget, Request, prepare};
+use futures::{StreamExt, TryStreamExt};
+use tokio::sync::{oneshot, watch};
+
+use crate::common;
+use crate::common::{Etcd, backup, take, wait_for};
+use crate::common::{open_archive, open_without_keys};
+use crate::restore_requests::{
+    cluster, contents, files_of, forge, live_keys, metadata_only, milvus_archive, note_of, restore, whole,
+};
+
+/// Parallel restores.
+const AT_ONCE: usize = 4;
+
+#[tokio::test]
+async fn every_revision_is_restored_with_all_that_etcd_knows_of_its_keys() {
+    let mut etcd = Etcd::start().await;
+    let archive = Bucket::memory();
+    etcd.put("kept", "from before").await;
+    let backup = backup(&etcd, None, &archive).await;
+    take(&backup).await.unwrap();
+    let (source, first) = (backup.source.clone(), etcd.put("key-0", "x").await);
+    let (stop, stopped) = oneshot::channel::<()>();
+    let tail = tokio::spawn(async move {
+        backup.run(Until::Stopped, &OpenOptions::default(), async { drop(stopped.await) }).await
+    });
+    let mut last = first;
+    for n in 0..120 {
+        last = etcd.put(format!("key-{}", n % 11), format!("value-{n}")).await;
+        if n % 7 == 6 {
+            last = etcd.delete(format!("key-{}", n % 11)).await;
+        }
+        if n % 30 == 0 {
+            wait_for(&archive, last).await;
+        }
+    }
+    wait_for(&archive, last).await;
+    stop.send(()).unwrap();
+    tail.await.unwrap().unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    for revision in (first..=last).step_by(13).chain([last]) {
+        let mut digester = Digester::default();
+        let there = source.pairs_at(eyrie_state::Revision(revision), |kv| {
+            digester.take(&kv.key, &kv.value, [kv.create_revision, kv.mod_revision, kv.version, kv.lease]);
+        });
+        assert!(there.await.unwrap());
+        let mut request = metadata_only(dir.path(), &format!("at-{revision}"));
+        request.point = RequestedPoint::named(PointInTime::Revision(Revision(revision)), None);
+        let done = restore(&archive, request).await.unwrap();
+        let digest = digester.finish();
+        assert_eq!((&done.source_digest, &done.restored_digest), (&digest, &digest), "revision {revision}");
+        assert_eq!((done.revision.0, done.final_revision.0), (revision, revision));
+    }
+}
+
+#[tokio::test]
+async fn a_time_is_the_newest_revision_that_was_received_by_then() {
+    let mut etcd = Etcd::start().await;
+    let archive = Bucket::memory();
+    let backup = backup(&etcd, None, &archive).await;
+    take(&backup).await.unwrap();
+    for n in 0..20 {
+        etcd.put("a", n.to_string()).await;
+        tokio::time::sleep(std::time::Duration::from_millis(3)).await;
+    }
+    let mut slow = backup.clone();
+    slow.config.tail.segment_age_ms = 60_000;
+    let (report, mut received) = watch::channel(0);
+    slow.reporter = Reporter::new(move |event| {
+        if let Event::Received { revision } = event {
+            report.send_replace(revision.0);
+        }
+    });
+    let (stop, stopped) = oneshot::channel::<()>();
+    let tail =
+        tokio::spawn(
+            async move { slow.run(Until::Stopped, &OpenOptions::default(), async { drop(stopped.await) }).await },
+        );
+    for n in 0..20 {
+        let revision = etcd.put("a", n.to_string()).await;
+        let is_received = received.wait_for(|newest| *newest >= revision);
+        tokio::time::timeout(std::time::Duration::from_secs(60), is_received).await.unwrap().unwrap();
+        tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+    }
+    stop.send(()).unwrap();
+    tail.await.unwrap().unwrap();
+    let catalog = common::must_be_whole(&archive).await;
+    let (nobody, dir) = (Identities::default(), tempfile::tempdir().unwrap());
+    let mut heard = Vec::new();
+    for piece in catalog.current().tail.values() {
+        let (segment, _) = archive_reader::change_log_segment(&archive, &piece.segment, &nobody).await.unwrap();
+        heard.extend(segment.revisions.iter().map(|revised| (revised.revision.0, revised.received_at.0)));
+    }
+    let inside_a_piece = heard.windows(2).filter(|two| two[0].1 < two[1].1).count();
+    assert!(inside_a_piece > 15, "{heard:?}");
+    for two in heard.windows(2).filter(|two| two[0].1 < two[1].1) {
+        for at_ms in [two[0].1, two[1].1 - 1] {
+            let request = Request {
+                point: RequestedPoint::named(PointInTime::Time(UnixMillis(at_ms)), None),
+                ..metadata_only(dir.path(), "unused")
+            };
+            let plan =
+                prepare(&open_archive(&archive, &nobody), request, &Reporter::none()).await.unwrap().plan().clone();
+            assert_eq!((plan.revision.0, plan.at_ms.0), two[0], "at {at_ms}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_point_is_held_from_its_plan_until_the_command_releases_it() {
+    let (_etcd, bucket, _) = milvus_archive(Recipients::none()).await;
+    let dir = tempfile::tempdir().unwrap();
+    let before = contents(&bucket).await;
+    let request = whole(dir.path(), "new", &Bucket::memory());
+
+    prepare(&open_without_keys(&bucket), request.clone(), &Reporter::none()).await.unwrap();
+    assert_eq!(contents(&bucket).await, before, "a dry run holds nothing");
+
+    let archive = open_without_keys(&bucket).keeping_holds();
+    let prepared = prepare(&archive, request, &Reporter::none()).await.unwrap();
+    assert!(bucket.has_any(&format!("readers/1-{}-", prepared.plan().revision)).await.unwrap());
+    prepared.check_point().await.unwrap();
+
+    archive.release_holds().await;
+    assert_eq!(contents(&bucket).await, before);
+}
+
+#[tokio::test]
+async fn killed_at_any_call_the_same_request_does_the_rest() {
+    let (_etcd, archive, segment) = milvus_archive(Recipients::none()).await;
+    let dir = tempfile::tempdir().unwrap();
+    let (clean, faults) = FaultInjector::over(&Bucket::memory());
+    let (watched, reads) = FaultInjector::over(&archive);
+    let done = restore(&watched, whole(dir.path(), "clean", &clean)).await.unwrap();
+    assert!(done.objects_copied >= 3 && done.objects_copied == done.objects_verified, "{done:?}");
+    let expected = contents(&clean).await;
+    assert_eq!(expected.len() as u64, done.objects_copied);
+    assert!(segment.objects.len() >= expected.len());
+    let of_target = (1..=faults.calls()).map(|call| (call, false));
+    let of_archive = (1..=reads.calls()).map(|call| (call, true));
+    let deaths = of_target.chain(of_archive).flat_map(|(call, of)| Fault::DEATHS.map(|death| (call, of, death)));
+    let (archive, dir, expected, done) = (&archive, dir.path(), &expected, &done);
+    futures::stream::iter(deaths)
+        .for_each_concurrent(AT_ONCE, |(call, of_archive, death)| async move {
+            let (target, writes) = FaultInjector::over(&Bucket::memory());
+            let (source, reads) = FaultInjector::over(archive);
+            if of_archive { &reads } else { &writes }.at(call, death);
+            let name = format!("{of_archive}-{call}-{death:?}");
+            let request = whole(dir, &name, &target);
+            let first = restore(&source, request.clone()).await;
+            // A lease that cannot be released ends by itself.
+            let is_of_lease = reads.log().get(call - 1).is_some_and(|one| one.key.starts_with("readers/"));
+            let is_dead = reads.is_dead() && !is_of_lease || writes.is_dead();
+            assert!(first.is_err() || !is_dead, "dead at {name}, and nobody noticed");
+            reads.clear();
+            writes.clear();
+            // every visible object is complete
+            for (key, hash) in contents(&target).await {
+                assert_eq!(expected.get(&key), Some(&hash), "{name}: {key}");
+            }
+            if first.is_err() {
+                let again = restore(&source, request).await.unwrap_or_else(|error| panic!("after {name}: {error}"));
+                assert_eq!(
+                    (&again.restored_digest, again.objects_verified),
+                    (&done.restored_digest, done.objects_verified),
+                    "{name}"
+                );
+            }
+            assert_eq!(contents(&target).await, *expected, "{name}");
+        })
+        .await;
+}
+
+#[tokio::test]
+async fn whatever_happens_to_any_call_the_result_is_right_or_an_error() {
+    let (_etcd, archive, _) = milvus_archive(Recipients::none()).await;
+    let dir = tempfile::tempdir().unwrap();
+    let (clean, writes) = FaultInjector::over(&Bucket::memory());
+    let (watched, reads) = FaultInjector::over(&archive);
+    let objects = |bucket: &Bucket| Request { metadata: None, ..whole(dir.path(), "unused", bucket) };
+    restore(&watched, objects(&clean)).await.unwrap();
+    let expected = contents(&clean).await;
+    let calls = (1..=writes.calls()).map(|call| (call, false)).chain((1..=reads.calls()).map(|call| (call, true)));
+    let cases: Vec<_> = calls.flat_map(|(call, of)| Fault::ANSWERED.map(|fault| (call, of, fault))).collect();
+    let (mut right, mut wrong) = (0, 0);
+    let (archive, expected, objects) = (&archive, &expected, &objects);
+    let mut tried = futures::stream::iter(cases)
+        .map(|(call, of_archive, fault)| async move {
+            let (target, writes) = FaultInjector::over(&Bucket::memory());
+            let (source, reads) = FaultInjector::over(archive);
+            if of_archive { &reads } else { &writes }.at(call, fault);
+            let name = format!("{fault:?} at call {call} of the {}", if of_archive { "archive" } else { "target" });
+            let outcome = restore(&source, objects(&target)).await;
+            reads.clear();
+            writes.clear();
+            let found = contents(&target).await;
+            if let Err(error) = &outcome {
+                assert!(error.to_string().contains("Next: "), "{name}: {error}");
+                assert!(found.iter().all(|(key, hash)| expected.get(key) == Some(hash)), "{name}: {error}");
+                restore(&source, objects(&target)).await.unwrap_or_else(|error| panic!("after {name}: {error}"));
+            }
+            assert_eq!(contents(&target).await, *expected, "{name}");
+            outcome.is_ok()
+        })
+        .buffer_unordered(64);
+    while let Some(ok) = tried.next().await {
+        *(if ok { &mut right } else { &mut wrong }) += 1;
+    }
+    assert!(right > 50 && wrong > 20, "{right} went well, {wrong} did not");
+}
+
+#[tokio::test]
+async fn a_restore_killed_before_its_report_can_be_repeated() {
+    let (_etcd, archive, _) = milvus_archive(Recipients::none()).await;
+    let dir = tempfile::tempdir().unwrap();
+    let three = |name: &str| cluster(dir.path(), name, &["a", "b", "c"]);
+    let request = || Request { metadata: Some(three("cluster")), ..metadata_only(dir.path(), "unused") };
+    // complete, but the result was not reported: the same request returns the same result
+    let untold = restore(&archive, request()).await.unwrap();
+    let told = restore(&archive, request()).await.unwrap();
+    assert_eq!((&untold.restored_digest, &untold.metadata), (&told.restored_digest, &told.metadata));
+    drop((untold, told));
+    // as if killed before the third member was started: the marker exists, two members are complete
+    let folder = dir.path().join("cluster");
+    let finished = restore(&archive, request()).await.unwrap_err().to_string();
+    assert!(finished.contains("already holds a store"), "{finished}");
+    let seen = dir.path().join("seen");
+    let note = folder.join(".eyrie-restore.json");
+    assert!(!note.exists());
+    let other = Request { metadata: Some(three("seen")), ..request() };
+    restore(&archive, other).await.unwrap();
+    std::fs::remove_dir_all(seen.join("c")).unwrap();
+    let refused = Request { metadata: Some(three("seen")), ..request() };
+    assert!(restore(&archive, refused.clone()).await.is_err(), "two whole members without a note are in the way");
+    std::fs::write(seen.join(".eyrie-restore.json"), note_of(&archive, refused.clone()).await).unwrap();
+    restore(&archive, refused.clone()).await.unwrap();
+    assert!(seen.join("c/eyrie").is_file() && !seen.join(".eyrie-restore.json").exists());
+    // the marker of another request is not accepted
+    std::fs::remove_dir_all(seen.join("c")).unwrap();
+    let note = note_of(&archive, Request { bump_revision: 7, ..refused.clone() }).await;
+    std::fs::write(seen.join(".eyrie-restore.json"), note).unwrap();
+    // by the plan, before any object is copied
+    let why = prepare(&open_without_keys(&archive), refused, &Reporter::none()).await.unwrap_err().to_string();
+    assert!(why.contains("another restore was started here"), "{why}");
+    assert!(!seen.join("c").exists());
+}
+
+#[tokio::test]
+async fn a_store_that_appears_after_the_plan_is_refused_and_stays() {
+    let (_etcd, archive, _) = milvus_archive(Recipients::none()).await;
+    let dir = tempfile::tempdir().unwrap();
+    // another restore of the same archive gives its store the same IDs
+    for (name, cluster) in [("same-ids", 77), ("foreign", 78)] {
+        let request = metadata_only(dir.path(), name);
+        let planned = prepare(&open_without_keys(&archive), request.clone(), &Reporter::none()).await.unwrap();
+
+        let Some(MetadataTarget::Members(mut to)) = request.metadata.clone() else { panic!("members") };
+        to.cluster = eyrie_state::ClusterId(cluster);
+        let other = Request { metadata: Some(MetadataTarget::Members(to)), bump_revision: 7, ..request };
+        drop(restore(&archive, other).await.unwrap());
+        let files = Bucket::at(dir.path().to_str().unwrap()).unwrap();
+        let before = contents(&files).await;
+
+        let refusal = planned.run(&Reporter::none()).await.map(drop).expect_err(name).to_string();
+        assert!(refusal.contains("already holds a store"), "{name}: {refusal}");
+        assert_eq!(contents(&files).await, before, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn without_the_key_nothing_is_touched() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mine, other) = (dir.path().join("mine.key"), dir.path().join("other.key"));
+    let recipient = keygen(&mine, "today").unwrap();
+    keygen(&other, "today").unwrap();
+    let (_etcd, archive, _) = milvus_archive(Recipients::parse([recipient.to_string().as_str()]).unwrap()).await;
+    let keys = |path: &Path| Identities::parse(&std::fs::read_to_string(path).unwrap()).unwrap();
+    for wrong in [Identities::default(), keys(&other)] {
+        let (target, calls) = FaultInjector::over(&Bucket::memory());
+        let error = prepare(&open_archive(&archive, &wrong), whole(dir.path(), "data", &target), &Reporter::none())
+            .await
+            .unwrap_err();
+        assert_eq!(error.kind, ErrorKind::Storage(storage::ErrorKind::NoMatchingKey), "{error}");
+        assert!(calls.log().iter().all(|call| call.action == Action::List), "{:?}", calls.log());
+        assert!(!dir.path().join("data").exists());
+    }
+    let target = Bucket::memory();
+    let prepared =
+        prepare(&open_archive(&archive, &keys(&mine)), whole(dir.path(), "data", &target), &Reporter::none())
+            .await
+            .unwrap();
+    assert!(prepared.run(&Reporter::none()).await.unwrap().objects_copied >= 3);
+}
+
+#[tokio::test]
+async fn objects_sealed_to_a_key_that_is_not_given_are_found_before_anything_is_written() {
+    let dir = tempfile::tempdir().unwrap();
+    let (first, second) = (dir.path().join("1.key"), dir.path().join("2.key"));
+    let recipients = |path: &Path| Recipients::parse([keygen(path, "today").unwrap().to_string().as_str()]).unwrap();
+    let (mut etcd, archive, _) = milvus_archive(recipients(&first)).await;
+    // from here on everything is encrypted to another key, including a new full snapshot
+    etcd.put("later", "x").await;
+    let mut later = backup(&etcd, Some(&Bucket::memory()), &archive).await;
+    later.seal_to = recipients(&second);
+    take(&later).await.unwrap();
+    let keys = Identities::parse(&std::fs::read_to_string(&second).unwrap()).unwrap();
+    let target = Bucket::memory();
+    let error = prepare(&open_archive(&archive, &keys), whole(dir.path(), "data", &target), &Reporter::none())
+        .await
+        .unwrap_err()
+        .to_string();
+    assert!(error.contains("can decrypt this data"), "{error}");
+    assert!(contents(&target).await.is_empty() && !dir.path().join("data").exists());
+    let both = format!("{}{}", std::fs::read_to_string(&first).unwrap(), std::fs::read_to_string(&second).unwrap());
+    let keys = Identities::parse(&both).unwrap();
+    let prepared =
+        prepare(&open_archive(&archive, &keys), whole(dir.path(), "data", &target), &Reporter::none()).await.unwrap();
+    prepared.run(&Reporter::none()).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_changed_byte_anywhere_is_refused_or_harmless() {
+    let dir = tempfile::tempdir().unwrap();
+    let key = dir.path().join("key");
+    let recipient = keygen(&key, "today").unwrap().to_string();
+    let keys = Identities::parse(&std::fs::read_to_string(&key).unwrap()).unwrap();
+    for recipients in [Recipients::none(), Recipients::parse([recipient.as_str()]).unwrap()] {
+        let sealed = !recipients.is_empty();
+        let (_etcd, archive, _) = milvus_archive(recipients).await;
+        let target = Bucket::memory();
+        let request = |name: &str, target: &Bucket| whole(dir.path(), &format!("{sealed}-{name}"), target);
+        let prepared =
+            prepare(&open_archive(&archive, &keys), request("whole", &target), &Reporter::none()).await.unwrap();
+        let used = files_of(prepared.plan());
+        prepared.run(&Reporter::none()).await.unwrap();
+        let expected = contents(&target).await;
+        let files: Vec<String> = archive.list("").map_ok(|entry| entry.key).try_collect().await.unwrap();
+        assert!(used.len() >= 4 && used.iter().all(|file| files.contains(file)), "{used:?}");
+        for file in files.iter().filter(|file| file.starts_with("index/") || used.contains(file)) {
+            let bytes = archive.read(file).await.unwrap();
+            for at in [0, bytes.len() / 3, bytes.len() - 1] {
+                let mut changed = bytes.to_vec();
+                changed[at] ^= 1;
+                archive.put(file, changed).await.unwrap();
+                let target = Bucket::memory();
+                let name = format!("{}-{at}", file.replace('/', "_"));
+                let mut told = false;
+                let mut asked = request(&name, &target);
+                if file.starts_with("index/") && !sealed {
+                    // only encrypted objects have a checksum of their own
+                    let refused =
+                        prepare(&open_archive(&archive, &keys), asked.clone(), &Reporter::none()).await.map(drop);
+                    assert!(refused.is_err_and(|error| error.to_string().contains("cannot be verified")));
+                    asked.partial = true;
+                }
+                let outcome = match prepare(&open_archive(&archive, &keys), asked, &Reporter::none()).await {
+                    Ok(prepared) => {
+                        let said =
+                            format!("{:?} {:?}", prepared.plan().notes.to_vec(), prepared.plan().warnings.to_vec());
+                        told = said.contains(file.as_str());
+                        prepared.run(&Reporter::none()).await.map(drop)
+                    }
+                    Err(error) => Err(error),
+                };
+                for (key, hash) in contents(&target).await {
+                    assert_eq!(expected.get(&key), Some(&hash), "{file} byte {at}: {key}");
+                }
+                if file.starts_with("index/") {
+                    // the plan reports what was reconstructed
+                    assert!(outcome.is_ok() && told, "{file} byte {at}: {outcome:?}");
+                    assert_eq!(contents(&target).await, expected, "{file} byte {at}");
+                } else {
+                    let is_avoided = told && contents(&target).await == expected;
+                    assert!(outcome.is_err() || is_avoided, "{file} byte {at} was changed, and nobody noticed");
+                }
+            }
+            archive.put(file, bytes).await.unwrap();
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_forged_archive_can_not_name_a_place_outside() {
+    let (_etcd, archive, _) = milvus_archive(Recipients::none()).await;
+    let dir = tempfile::tempdir().unwrap();
+    let target = dir.path().join("bucket/of/milvus");
+    // all hashes in the manipulated archive match: only the name is wrong
+    forge(&archive, "insert_log/", "../../../x/").await;
+    let request = whole(dir.path(), "data", &Bucket::at(target.to_str().unwrap()).unwrap());
+    let error = prepare(&open_without_keys(&archive), request, &Reporter::none()).await.unwrap_err().to_string();
+    assert!(error.contains("index"), "{error}");
+    assert!(!dir.path().join("x").exists() && !dir.path().join("data").exists() && !target.exists());
+}
+
+#[tokio::test]
+async fn what_is_in_the_way_stays_and_what_is_damaged_is_replaced_when_asked_for() {
+    let (_etcd, archive, _) = milvus_archive(Recipients::none()).await;
+    let dir = tempfile::tempdir().unwrap();
+    let target = Bucket::memory();
+    restore(&archive, whole(dir.path(), "first", &target)).await.unwrap();
+    let whole_target = contents(&target).await;
+    let keys: Vec<&String> = whole_target.keys().collect();
+    let (damaged, cut, gone) = (keys[0], keys[1], keys[2]);
+    let bytes = target.read(damaged).await.unwrap();
+    target.put(damaged, vec![7; bytes.len()]).await.unwrap();
+    target.put(cut, vec![7]).await.unwrap();
+    target.delete(gone).await.unwrap();
+    target.put("insert_log/of/somebody/else", vec![1]).await.unwrap();
+    let before = contents(&target).await;
+    let refused = |error: Error| error.to_string();
+    let request = whole(dir.path(), "second", &target);
+    let why = refused(restore(&archive, request.clone()).await.unwrap_err());
+    assert!(
+        why.contains("different content") || why.contains("a different object") || why.contains("not empty"),
+        "{why}"
+    );
+    assert_eq!(contents(&target).await, before, "a refused restore has changed the bucket");
+    assert!(!dir.path().join("second").exists());
+    let ObjectMode::Restore(to) = request.objects.clone() else { panic!("objects") };
+    let into = Request {
+        objects: ObjectMode::Restore(ObjectsTarget { into_existing: true, ..to }),
+        metadata: None,
+        ..request
+    };
+    let done = restore(&archive, into).await.unwrap();
+    assert_eq!((done.objects_copied, done.objects_verified), (3, whole_target.len() as u64));
+    let mut after = contents(&target).await;
+    assert!(after.remove("insert_log/of/somebody/else").is_some());
+    assert_eq!(after, whole_target);
+}
+
+#[tokio::test]
+async fn metadata_alone_is_refused_over_a_bucket_that_lacks_what_it_needs() {
+    let (_etcd, archive, _) = milvus_archive(Recipients::none()).await;
+    let dir = tempfile::tempdir().unwrap();
+    let bucket = Bucket::memory();
+    restore(&archive, Request { metadata: None, ..whole(dir.path(), "unused", &bucket) }).await.unwrap();
+    let check = |name: &str| {
+        let request = whole(dir.path(), name, &bucket);
+        let ObjectMode::Restore(to) = request.objects else { panic!("objects") };
+        Request { objects: ObjectMode::Check(to), ..request }
+    };
+    restore(&archive, check("fits")).await.unwrap();
+    let lost = contents(&bucket).await.into_keys().find(|key| key.contains("insert_log")).unwrap();
+    bucket.delete(&lost).await.unwrap();
+    let why = restore(&archive, check("lacks")).await.unwrap_err().to_string();
+    assert!(why.contains(&lost) && why.contains("--into-existing"), "{why}");
+    assert!(!dir.path().join("lacks").exists());
+}
+
+#[tokio::test]
+async fn milvus_moves_to_another_root_and_nothing_else_does() {
+    let (mut etcd, archive, segment) = milvus_archive(Recipients::none()).await;
+    etcd.put("somebody/else", "x").await;
+    let milvus = Bucket::memory();
+    segment.store(&milvus).await;
+    take(&backup(&etcd, Some(&milvus), &archive).await).await.unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let file = |name: &str| dir.path().join(name);
+    let to = |name: &str, changes: Option<Changes>| Request {
+        metadata: Some(MetadataTarget::Snapshot(file(name))),
+        changes,
+        ..metadata_only(dir.path(), "unused")
+    };
+    let moved = Changes { to_root: Some("other/root/".into()), ..Changes::default() };
+    let done = restore(&archive, to("moved", Some(moved))).await.unwrap();
+    assert_eq!(done.final_revision.0, done.revision.0 + 1, "changes are one revision later");
+    restore(&archive, to("was", None)).await.unwrap();
+    let (was, now) = (live_keys(&file("was")), live_keys(&file("moved")));
+    assert!(was.iter().filter(|key| key.starts_with("by-dev/")).count() >= 3, "{was:?}");
+    let expected: std::collections::BTreeSet<String> = was
+        .iter()
+        .map(|key| key.strip_prefix("by-dev/").map_or_else(|| key.clone(), |rest| format!("other/root/{rest}")))
+        .chain(["__eyrie/restore-receipt".to_owned()])
+        .collect();
+    assert_eq!(now, expected);
+    // a root that is in use is not overwritten
+    let taken = now.iter().find(|key| key.starts_with("other/")).unwrap();
+    etcd.put(taken, "somebody's").await;
+    take(&backup(&etcd, Some(&milvus), &archive).await).await.unwrap();
+    let moved = Changes { to_root: Some("other/root/".into()), ..Changes::default() };
+    let why = restore(&archive, to("again", Some(moved))).await.unwrap_err().to_string();
+    assert!(why.contains("Nothing was changed"), "{why}");
+    assert!(!file("again").exists());
+}

@@ -1,0 +1,124 @@
+//! Why collections are not flushed, and what an operator can do.
+
+use eyrie_archive::record::Collection;
+use eyrie_milvus::census::{IDLE_CHECKPOINT_AGE_MAX_MS, WriteState};
+use eyrie_milvus::logical::names::DEFAULT_DATABASE;
+use eyrie_repository::wording::{duration, plural};
+
+/// Collections that a sentence names; the others are counted.
+const COLLECTIONS_NAMED: usize = 3;
+
+/// Kinds of failures, the worst first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum FailureKind {
+    /// The password or a certificate can't be read.
+    Settings,
+    /// Milvus does not respond.
+    Unreachable,
+    /// Milvus rejects the login or its permissions.
+    Denied,
+    /// Milvus does not have the collection, or has another one of that name.
+    OtherMilvus,
+    /// Milvus rejects the request.
+    Refused,
+    /// A request to flush was neither accepted nor finally rejected.
+    TimedOut,
+    /// The checkpoint does not advance.
+    Stalled,
+    /// Flushes may work, but deletes are noticed late.
+    Uncounted,
+}
+
+/// A failure for one collection.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Failure {
+    pub(crate) kind: FailureKind,
+    /// What went wrong.
+    pub cause: String,
+}
+
+/// The collections that have the worst kind of failure.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Trouble {
+    /// The affected collections.
+    pub collections: Vec<Collection>,
+    /// That of the first one.
+    pub failure: Failure,
+}
+
+impl Failure {
+    /// A failure with its cause.
+    pub fn new(kind: FailureKind, cause: impl Into<String>) -> Self {
+        Self { kind, cause: cause.into() }
+    }
+}
+
+impl Trouble {
+    /// `None` without failures.
+    pub(super) fn worst(failures: &[(&WriteState, Failure)]) -> Option<Self> {
+        let (_, failure) = failures.iter().min_by_key(|(_, failure)| failure.kind)?;
+        let alike = failures.iter().filter(|(_, other)| other.kind == failure.kind);
+        let collections = alike.map(|(state, _)| {
+            let name =
+                if state.name.database == DEFAULT_DATABASE { state.name.name.clone() } else { state.name.to_string() };
+            Collection { id: state.id.0, name: Some(name) }
+        });
+        Some(Self { collections: collections.collect(), failure: failure.clone() })
+    }
+
+    /// The same with IDs only, as the other alarms about an encrypted archive have them.
+    pub fn without_names(mut self) -> Self {
+        for collection in &mut self.collections {
+            collection.name = None;
+        }
+        self
+    }
+
+    /// A clause on what does not work.
+    pub fn effect(&self) -> String {
+        let named: Vec<String> = self.collections.iter().take(COLLECTIONS_NAMED).map(ToString::to_string).collect();
+        let names = match self.collections.len() - named.len() {
+            0 => named.join(", "),
+            others => format!("{} and {}", named.join(", "), plural(others as u64, "other collection")),
+        };
+        match self.failure.kind {
+            FailureKind::Stalled => format!("Milvus has not finished flushing {names}"),
+            FailureKind::Uncounted => {
+                format!("deletes in {names} are noticed up to {} late", duration(IDLE_CHECKPOINT_AGE_MAX_MS))
+            }
+            _ => format!("{names} cannot be flushed"),
+        }
+    }
+
+    /// The cause, without a final full stop.
+    pub fn cause(&self) -> &str {
+        self.failure.cause.trim_end_matches('.')
+    }
+
+    /// An imperative sentence without a final full stop.
+    pub fn next_step(&self) -> &'static str {
+        match self.failure.kind {
+            FailureKind::Settings => "correct that file, or its setting in the section `milvus`",
+            FailureKind::Unreachable => {
+                "check that Milvus is running, and that `milvus.address` and the TLS settings beside it are right"
+            }
+            FailureKind::Denied => {
+                "set `milvus.user` and `milvus.password: !file PATH` (or `!env NAME`) of a user of Milvus with the \
+                 role admin, or with the privileges DescribeCollection and Flush"
+            }
+            FailureKind::OtherMilvus => {
+                "set `milvus.address` to the Milvus that uses this etcd; if several do, select it with `milvus.root`"
+            }
+            FailureKind::Refused => "resolve this; Milvus's log has details",
+            FailureKind::TimedOut => "check that Milvus is healthy, and its setting `quotaAndLimits.flushRate`",
+            FailureKind::Stalled => {
+                "read the log of Milvus's data nodes, and check that `milvus.address` is not that of a restored copy"
+            }
+            FailureKind::Uncounted => {
+                "check Milvus's query nodes, and that `milvus.user` has the role admin or the privileges Query, \
+                 GetStatistics and GetLoadState (in Milvus 2.3: Load); from `milvus.max-unflushed: 80s`, no rows are \
+                 counted"
+            }
+        }
+    }
+}

@@ -1,0 +1,29 @@
+//! Makes Milvus flush, so that inserts and deletes reach its bucket, and from there the archive.
+//!
+//! ```text
+//! tail ─▶ state of each collection ─▶ schedule (the agent), once (`take --flush`) ─▶ client ─▶ Milvus
+//! ```
+//! `schedule.rs` and `once.rs` decide, without I/O. No response of Milvus counts as proof that a write is safe: only a
+//! checkpoint in the source's keys does, as for the verdict.
+
+mod client;
+mod failure;
+mod once;
+mod schedule;
+mod take;
+
+use eyrie_milvus::census::WriteState;
+use eyrie_milvus::ids::CollectionId;
+
+pub use self::client::FlushClient;
+pub use self::failure::{Failure, FailureKind, Trouble};
+pub(crate) use self::schedule::CallKind;
+pub use self::schedule::{Call, FlushSchedule, Outcome};
+pub use self::take::{FlushProblem, FlushReport, take};
+
+/// Identifies a collection. A restored copy under another root path has the same ID.
+type CollectionKey = (CollectionId, String);
+
+fn key_of(state: &WriteState) -> CollectionKey {
+    (state.id, state.root.clone())
+}

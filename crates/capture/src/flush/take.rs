@@ -1,0 +1,200 @@
+//! `take --flush`: a `take` that lasts until all earlier inserts and deletes are in the archive.
+
+use std::time::Instant;
+
+use async_recursion::async_recursion as boxed;
+use eyrie_archive::{Completeness, Revision, TimelineId, Verdict};
+use eyrie_repository::Result;
+use eyrie_repository::archive::catalog::OpenOptions;
+use eyrie_repository::config::invalid;
+use eyrie_repository::progress::Reporter;
+use eyrie_repository::wording::plural;
+use futures::FutureExt;
+use futures::future::{BoxFuture, join_all};
+use serde::Serialize;
+
+use super::once::FlushOnce;
+use super::{FlushClient, Trouble};
+use crate::limits::{FLUSH_TICK, TICK};
+use crate::snapshot::BackupJob;
+use crate::tail::collections::CollectionWrites;
+use crate::tail::commands::{self, TailHandle};
+use crate::tail::run::{RunSummary, Until};
+
+/// The result of the flush.
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct FlushReport {
+    /// The collections at the start.
+    pub collections: u64,
+    /// Those whose flush Milvus has accepted.
+    pub flushed: u64,
+    /// `None` only if the archive has all inserts and deletes from before the start.
+    pub problem: Option<FlushProblem>,
+}
+
+/// Why the archive may lack inserts or deletes. Both texts have no final full stop.
+#[derive(Debug, Clone, Serialize)]
+pub struct FlushProblem {
+    /// What failed, and why.
+    pub what: String,
+    /// What to do.
+    pub next: String,
+}
+
+/// The revision whose checkpoints show that all earlier writes are in Milvus's bucket.
+type Proof = (TimelineId, Revision);
+
+/// Takes a backup, and flushes meanwhile. If Milvus fails, the backup is still taken, and the report has a problem.
+///
+/// # Errors
+/// `milvus.address` is not set, or as [`BackupJob::run`].
+pub async fn take(
+    backup: &BackupJob,
+    options: &OpenOptions,
+    stop: impl Future<Output = ()> + Send,
+) -> Result<(RunSummary, FlushReport)> {
+    take_until(backup, options, &mut stop.boxed()).await
+}
+
+#[boxed(?Send)]
+async fn take_until(
+    backup: &BackupJob,
+    options: &OpenOptions,
+    stop: &mut BoxFuture<'_, ()>,
+) -> Result<(RunSummary, FlushReport)> {
+    let Some(section) = backup.config.milvus.as_ref().filter(|section| section.address.is_some()) else {
+        return Err(invalid("--flush needs Milvus's bucket and address")
+            .advise("set `milvus.bucket` and `milvus.address`, or add --bucket ADDRESS --milvus-address HOST:PORT"));
+    };
+    let client = FlushClient::new(section);
+    let (tail, mut commands) = commands::channel();
+
+    let mut report = FlushReport::default();
+    let mut outcome = None;
+    let flush = async {
+        outcome = Some(flush_all(&client, tail, &backup.reporter, &mut report).await);
+        std::future::pending().await
+    };
+    let done = tokio::select! {
+        done = backup.run_with(Until::CaughtUp, options, Some(&mut commands), stop) => done?,
+        done = flush => done,
+    };
+
+    report.problem = problem(outcome, done.verdict.as_ref());
+    Ok((done, report))
+}
+
+/// The run lasts until `tail` is dropped.
+async fn flush_all(
+    client: &FlushClient,
+    tail: TailHandle,
+    reporter: &Reporter,
+    report: &mut FlushReport,
+) -> Result<Proof, Trouble> {
+    let mut writes = next_writes(&tail).await;
+    let timeline = writes.timeline;
+    let began = Instant::now();
+    let now_ms = || u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+    let mut once = FlushOnce::new(&writes.states, now_ms());
+    report.collections = once.remaining();
+
+    // a stopped Milvus advances no checkpoint
+    if let Err(failure) = client.connect().await
+        && let Some(trouble) = once.fail_all(&failure)
+    {
+        return Err(trouble);
+    }
+
+    let mut is_announced = false;
+    loop {
+        let due = once.plan(writes.states, now_ms());
+        if once.remaining() == 0 {
+            return Ok((timeline, writes.revision));
+        }
+        if due.is_empty() && !std::mem::replace(&mut is_announced, true) {
+            reporter.info(format!(
+                "waiting for the checkpoints of {}; Milvus stores that of an idle one once a minute",
+                plural(once.remaining(), "collection")
+            ));
+        }
+
+        let results = join_all(due.iter().map(|state| client.flush(state))).await;
+        for (state, result) in due.iter().zip(results) {
+            once.finish(state, result, now_ms());
+        }
+        report.flushed = once.flushed();
+        if let Some(trouble) = once.trouble(now_ms()) {
+            return Err(trouble);
+        }
+
+        tokio::time::sleep(FLUSH_TICK).await;
+        writes = next_writes(&tail).await;
+    }
+}
+
+/// Waits while the source is not followed; the run ends if that lasts.
+async fn next_writes(tail: &TailHandle) -> CollectionWrites {
+    loop {
+        if let Some(writes) = tail.collection_writes().await {
+            return writes;
+        }
+        tokio::time::sleep(TICK).await;
+    }
+}
+
+/// `outcome` is `None` if the run has ended before the flush.
+fn problem(outcome: Option<Result<Proof, Trouble>>, archived: Option<&Verdict>) -> Option<FlushProblem> {
+    let what = match (outcome, archived) {
+        (Some(Err(trouble)), _) => {
+            let what = format!("{}: {}", trouble.effect(), trouble.cause());
+            return Some(FlushProblem {
+                what,
+                next: format!("{}; then run the same command again", trouble.next_step()),
+            });
+        }
+        (Some(Ok((timeline, _))), Some(archived)) if archived.timeline != timeline => {
+            "the source was replaced during the flush".into()
+        }
+        (Some(Ok((_, revision))), Some(archived)) if archived.revision >= revision => match archived.state {
+            Completeness::Complete => return None,
+            _ => format!("Milvus has flushed them, but revision {} {archived}", archived.revision),
+        },
+        _ => "the command was stopped too early".into(),
+    };
+    Some(FlushProblem { what, next: "resolve this, then run the same command again".into() })
+}
+
+#[cfg(test)]
+mod tests {
+    use eyrie_archive::KeysNeeded;
+
+    use super::*;
+
+    #[test]
+    fn only_a_complete_revision_with_the_checkpoints_is_a_success() {
+        let proof = Some(Ok((TimelineId(1), Revision(7))));
+        let verdict = |timeline, revision, state| Verdict {
+            timeline: TimelineId(timeline),
+            revision: Revision(revision),
+            at_ms: None,
+            state,
+            lacks: None,
+            lost: None,
+            keys: KeysNeeded::default(),
+            rows: None,
+        };
+        let complete = verdict(1, 7, Completeness::Complete);
+        assert!(problem(proof.clone(), Some(&complete)).is_none());
+
+        assert!(problem(None, Some(&complete)).is_some());
+        assert!(problem(proof.clone(), None).is_some());
+        for archived in [
+            verdict(1, 6, Completeness::Complete),
+            verdict(2, 7, Completeness::Complete),
+            verdict(1, 7, Completeness::ObjectsPending),
+            verdict(1, 7, Completeness::MetadataOnly),
+        ] {
+            assert!(problem(proof.clone(), Some(&archived)).is_some(), "{archived:?}");
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! Tells later writers that objects are being deleted.
+//!
+//! A deletion can't depend on the catalog, so a writer that is paused after its check for a takeover still deletes when
+//! it wakes up. It stores a marker before that check, and a successor looks for markers after its takeover. So either
+//! the writer sees the takeover, or the successor sees the marker and uses no name that the writer could know.
+
+use eyrie_archive::{Sha256, WriterId};
+use eyrie_object_storage as storage;
+use eyrie_object_storage::bucket::Bucket;
+use eyrie_repository::Result;
+use eyrie_repository::archive::catalog::{self, is_dead};
+
+const FOLDER: &str = "deleting/";
+
+/// Stores the marker of a writer.
+pub(super) async fn set(bucket: &Bucket, writer: &WriterId) -> Result<()> {
+    match bucket.put(&name(writer), writer.as_str().as_bytes().to_vec()).await {
+        // it is there from earlier deletions
+        Err(error) if error.kind == storage::ErrorKind::Locked => Ok(()),
+        stored => Ok(stored?),
+    }
+}
+
+/// Removes it. One that stays affects only the names of later copies.
+pub(super) async fn remove(bucket: &Bucket, writer: &WriterId) {
+    let _ = bucket.delete(&name(writer)).await;
+}
+
+/// Whether an earlier writer may still delete objects. Removes the markers of writers that are known to have ended.
+pub(crate) async fn may_still_delete(bucket: &Bucket) -> Result<bool> {
+    for marker in catalog::list(bucket, FOLDER).await? {
+        let bytes = match bucket.read(&marker.key).await {
+            Err(error) if error.is_not_found() => continue,
+            read => read?,
+        };
+        match WriterId::new(String::from_utf8_lossy(&bytes).into_owned()) {
+            Ok(writer) if is_dead(&writer) => remove(bucket, &writer).await,
+            _ => return Ok(true),
+        }
+    }
+    Ok(false)
+}
+
+fn name(writer: &WriterId) -> String {
+    format!("{FOLDER}{}", &Sha256::of(writer.as_str().as_bytes()).to_string()[..16])
+}

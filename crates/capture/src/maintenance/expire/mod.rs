@@ -1,0 +1,396 @@
+//! Applies the retention policy: the plan of the `archive` crate is recorded first, then executed.
+//!
+//! ```text
+//! plan (full snapshots, change log, merged files, records) + objects that no retained revision needs
+//!   └▶ list of objects ─▶ record `Expired` ─▶ delete files ─▶ record `Swept`
+//!                         readers ignore them   after an interruption, the next run deletes the rest
+//! ```
+//! Deletes only files that a record marked as expired, and orphans: files of interrupted writers that no record
+//! references.
+
+mod background;
+mod deferred;
+mod kept;
+pub(crate) mod marker;
+mod orphans;
+mod repack;
+mod settled;
+mod survey;
+mod sweep;
+
+use std::collections::BTreeSet;
+
+use async_recursion::async_recursion as boxed;
+use eyrie_archive::packs::each_pack;
+use eyrie_archive::record::{DeletionDone, Expired, ObjectsRemoved, Stored, UndeletedFile};
+use eyrie_archive::retention::{self, ByUse, ExpirePlan, ObjectPlan, plan_objects};
+use eyrie_archive::{Catalog, Index, Policy, RecordBody, Seq, StoredPath, UnixMillis, WriterId, names};
+use eyrie_object_storage::bucket::Bucket;
+use eyrie_paged::PagedList;
+use eyrie_repository::archive::catalog::Writer;
+use eyrie_repository::archive::index::{read_index, rebuild, store_sorted};
+use eyrie_repository::archive::modified_at;
+use eyrie_repository::archive::readers::with_readers;
+use eyrie_repository::progress::Reporter;
+use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::background::{Background, Repacking};
+use self::repack::Moves;
+pub use self::repack::RepackCount;
+pub use self::settled::SettledExpiry;
+pub use self::survey::Survey;
+pub(crate) use self::sweep::Sweep;
+use self::sweep::batches;
+pub use self::sweep::{Deleted, delete};
+use super::requests::{self, Attempts, Request, Route};
+
+/// What to do if an archive has no retention policy.
+pub const CHOOSE_POLICY: &str = "add the section `retention` to eyrie.yaml; `retention: {}` keeps every moment for 7 days, \
+                                 and snapshots for up to 90 (docs/maintenance.md)";
+
+/// How far this machine's clock may be ahead of the store's; S3 itself allows 15 minutes.
+const CLOCK_AHEAD_MAX_MS: u64 = 10 * 60 * 1000;
+
+/// What would be deleted, and why; print it for a dry run.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Prepared {
+    /// Full snapshots, change log, merged files and records.
+    pub plan: ExpirePlan,
+    /// Objects to delete.
+    pub objects: Gone,
+    /// Objects kept because a retained revision needs them.
+    pub objects_needed: u64,
+    /// Unneeded objects that are too new or locked.
+    pub objects_later: u64,
+    /// Why no objects were considered.
+    pub objects_unknown: Option<String>,
+    /// Orphaned files of interrupted writers, referenced by no record.
+    pub orphans: u64,
+    /// Earlier expiries whose files are not all deleted.
+    pub unswept: Vec<Seq>,
+    /// Mostly unused packs whose objects move to new ones; in the result of a run, those that have moved.
+    #[serde(default)]
+    pub repacked: RepackCount,
+    #[serde(skip)]
+    object_plan: ObjectPlan,
+    #[serde(skip)]
+    orphan_names: PagedList<StoredPath>,
+}
+
+/// Number and size of some objects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Gone {
+    /// Number of objects.
+    pub count: u64,
+    /// Their stored size in bytes.
+    pub bytes: u64,
+}
+
+impl Prepared {
+    /// The names of the orphans; none if another process has made the plan.
+    pub fn list_orphans(&self) -> impl Iterator<Item = StoredPath> {
+        self.orphan_names.iter()
+    }
+
+    /// Whether there is nothing to delete.
+    pub fn is_empty(&self) -> bool {
+        self.plan.is_empty() && self.objects.count == 0 && self.orphans == 0 && self.unswept.is_empty()
+    }
+}
+
+/// Result of a retention run.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct ExpiryResult {
+    /// The plan.
+    pub prepared: Prepared,
+    /// Files that were deleted.
+    pub deleted: u64,
+    /// Files that the store refused to delete; the next run tries them again.
+    pub left: Vec<UndeletedFile>,
+    /// Why the run stopped early.
+    pub unfinished: Option<String>,
+    /// The append-only backup that has recorded the expiry, and left the deletions to another process.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deferred_by: Option<WriterId>,
+}
+
+impl ExpiryResult {
+    pub(crate) fn of(prepared: Prepared, done: Deleted) -> Self {
+        Self { prepared, deleted: done.files, left: done.left, unfinished: done.unfinished, deferred_by: None }
+    }
+}
+
+/// Plans a retention run. Changes nothing.
+///
+/// # Errors
+/// The policy is invalid, or the bucket can't be listed.
+#[boxed]
+pub async fn prepare(bucket: &Bucket, catalog: &Catalog, policy: &Policy) -> Result<Prepared> {
+    let index = complete_index(bucket, catalog).await?;
+    let mut prepared = prepare_at(bucket, catalog, &index, policy, UnixMillis::now()).await?;
+    if let Ok(mut index) = index {
+        index.take(prepared.object_plan.removals());
+        for (_, entries) in each_pack(repack::select(bucket, catalog, &index, BTreeSet::new()).await?) {
+            prepared.repacked.packs += 1;
+            prepared.repacked.objects += entries.len() as u64;
+        }
+    }
+    Ok(prepared)
+}
+
+async fn prepare_at(
+    bucket: &Bucket,
+    catalog: &Catalog,
+    index: &Result<Index, String>,
+    policy: &Policy,
+    now: UnixMillis,
+) -> Result<Prepared> {
+    let with_readers = with_readers(bucket, catalog, now).await?;
+    let mut prepared = plan(&with_readers, index.as_ref().map_err(Clone::clone), policy, now)?;
+    kept::check_snapshots(bucket, catalog, &prepared.plan).await?;
+    if let Ok(index) = index {
+        let until = prepared.plan.ages_until_ms.unwrap_or(now);
+        prepared.orphan_names = orphans::find_orphans(bucket, catalog, index, policy, until).await?;
+        prepared.orphans = prepared.orphan_names.len() as u64;
+    }
+    Ok(prepared)
+}
+
+/// The object index, or why it does not tell which objects are needed.
+async fn complete_index(bucket: &Bucket, catalog: &Catalog) -> Result<Result<Index, String>> {
+    let index = match read_index(bucket, catalog).await {
+        Err(error) if error.kind == ErrorKind::IndexDamaged => return Ok(Err(with_repair_advice(&error.what()))),
+        index => index?,
+    };
+    let (read, counted) = (index.len() as u64, catalog.totals().objects);
+    if read != counted {
+        return Ok(Err(miscount(read, counted)));
+    }
+    let omission = rebuild::find_omission(bucket, catalog, &index).await?;
+    Ok(omission.map_or(Ok(index), |why| Err(with_repair_advice(&why))))
+}
+
+fn miscount(read: u64, counted: u64) -> String {
+    with_repair_advice(&format!("the object index has {read} objects, but the catalog counts {counted}"))
+}
+
+fn with_repair_advice(problem: &str) -> String {
+    format!("{problem}. Next: eyrie backup verify --repair")
+}
+
+/// The time for retention: this machine's, unless it is far ahead of the time at which the store wrote the newest
+/// record.
+pub(crate) async fn trusted_time(writer: &Writer) -> Result<UnixMillis> {
+    let head = writer.bucket().stat(names::record(writer.catalog().head().seq).as_str()).await?;
+    let stored_at = head.as_ref().and_then(modified_at);
+    Ok(stored_at.filter(|at| UnixMillis::now().since(*at) > CLOCK_AHEAD_MAX_MS).unwrap_or_else(UnixMillis::now))
+}
+
+/// Plans everything except orphans, from a catalog and its index.
+///
+/// # Errors
+/// The policy is invalid.
+pub(crate) fn plan(
+    catalog: &Catalog,
+    index: Result<&Index, String>,
+    policy: &Policy,
+    now: UnixMillis,
+) -> Result<Prepared> {
+    let references = ByUse { current: catalog.current().id };
+    plan_with(catalog, index, policy, now, &|plan, index| plan_objects(plan, index, &references))
+}
+
+fn plan_with(
+    catalog: &Catalog,
+    index: Result<&Index, String>,
+    policy: &Policy,
+    now: UnixMillis,
+    select_objects: &dyn Fn(&ExpirePlan, &Index) -> ObjectPlan,
+) -> Result<Prepared> {
+    let plan = retention::plan(catalog, policy, now)?;
+    let counted = catalog.totals().objects;
+    let index = index.and_then(|index| match index.len() as u64 {
+        read if read == counted => Ok(index),
+        read => Err(miscount(read, counted)),
+    });
+    // Without a verified chain nothing expires, including objects.
+    let nothing_verified = catalog.last_verified().is_none();
+    let (object_plan, objects_unknown) = match index {
+        Ok(_) if nothing_verified => (
+            ObjectPlan::default(),
+            Some("no snapshot chain has been verified yet. Next: eyrie backup verify --sample 5%".to_owned()),
+        ),
+        Ok(index) => (select_objects(&plan, index), None),
+        Err(why) => (ObjectPlan::default(), Some(why)),
+    };
+    Ok(Prepared {
+        plan,
+        objects: Gone { count: object_plan.removed.len() as u64, bytes: object_plan.bytes().1 },
+        objects_needed: object_plan.needed,
+        objects_later: object_plan.young + object_plan.locked,
+        objects_unknown,
+        orphans: 0,
+        unswept: catalog.unswept().map(|(seq, _)| seq).collect(),
+        object_plan,
+        repacked: RepackCount::default(),
+        orphan_names: PagedList::new(),
+    })
+}
+
+/// Applies the policy, directly or through the running backup. Orphans are deleted only while no backup runs.
+///
+/// # Errors
+/// As [`expire`]; [`ErrorKind::WriterActive`] if the archive's writer does not respond.
+#[boxed]
+pub async fn run(archive: &Archive, policy: &Policy, reporter: &Reporter) -> Result<ExpiryResult> {
+    let request = Request::Expire(policy.clone());
+    let mut attempts = Attempts::default();
+    loop {
+        let mut writer = match requests::route(archive, &request).await? {
+            Route::Direct(writer) => writer,
+            Route::Served(result) => {
+                let mut outcome: ExpiryResult = serde_json::from_value(result).map_err(unknown_result)?;
+                if let Some(backup) = outcome.deferred_by.take() {
+                    let done = deferred::delete_for_backup(archive, &backup, reporter).await?;
+                    outcome = ExpiryResult::of(outcome.prepared, done);
+                }
+                return Ok(outcome);
+            }
+        };
+        let outcome = expire(&mut writer, policy, reporter).await;
+        if let Some(outcome) = attempts.finish(&mut writer, outcome) {
+            return outcome;
+        }
+    }
+}
+
+fn unknown_result(cause: serde_json::Error) -> Error {
+    let cause = format!("the running backup has applied the policy, but its report cannot be read: {cause}");
+    Error::new(ErrorKind::Internal, cause).advise("use the same release of eyrie as the running backup")
+}
+
+/// Completes earlier expiries, applies the policy, deletes orphans, and repacks.
+///
+/// # Errors
+/// What was recorded as expired stays expired; the next run deletes the rest of its files.
+#[boxed]
+pub async fn expire(writer: &mut Writer, policy: &Policy, reporter: &Reporter) -> Result<ExpiryResult> {
+    let mut done = Deleted::default();
+    let bucket = writer.bucket().clone();
+    let mut index = complete_index(&bucket, writer.catalog()).await?;
+    sweep_all(writer, index.as_ref().ok(), reporter, &mut done).await?;
+
+    let now = trusted_time(writer).await?;
+    let mut prepared = prepare_at(&bucket, writer.catalog(), &index, policy, now).await?;
+    writer.store_policy(policy).await?;
+    // A silent backup may have uploaded an orphan. The record makes it start again instead of recording that file.
+    let of_orphans = || (prepared.orphans > 0).then(|| prepared.plan.record());
+    if let Some(expired) = store_removals(writer, &prepared).await?.or_else(of_orphans) {
+        let seq = record_expired(writer, expired).await?;
+        if let Ok(index) = &mut index {
+            index.take(prepared.object_plan.removals());
+        }
+        sweep_one(writer, index.as_ref().ok(), seq, reporter, &mut done).await?;
+    }
+    if done.unfinished.is_none() && !prepared.orphan_names.is_empty() {
+        let left = prepared.orphan_names.iter().map(sweep::unknown).collect();
+        done.add(sweep_files(writer, left, reporter).await?);
+    }
+
+    if let Ok(index) = &index
+        && done.unfinished.is_none()
+    {
+        let moves = Moves::store(&bucket, writer.catalog(), index, BTreeSet::new()).await?;
+        prepared.repacked = moves.record(writer, index).await?.0;
+    }
+    Ok(ExpiryResult::of(prepared, done))
+}
+
+/// Deletes the remaining files of earlier expiries.
+///
+/// # Errors
+/// The archive can't be written.
+#[boxed]
+pub async fn finish(writer: &mut Writer, reporter: &Reporter, done: &mut Deleted) -> Result<()> {
+    if writer.catalog().unswept().next().is_none() {
+        return Ok(());
+    }
+    let index = complete_index(writer.bucket(), writer.catalog()).await?.ok();
+    sweep_all(writer, index.as_ref(), reporter, done).await
+}
+
+async fn sweep_all(writer: &mut Writer, index: Option<&Index>, reporter: &Reporter, done: &mut Deleted) -> Result<()> {
+    let unswept: Vec<Seq> = writer.catalog().unswept().map(|(seq, _)| seq).collect();
+    for seq in unswept {
+        sweep_one(writer, index, seq, reporter, done).await?;
+    }
+    Ok(())
+}
+
+/// Stores the list of objects to delete, and returns the record of the expiry; `None` if nothing expires. Until
+/// [`record_expired`], nothing has changed.
+pub(crate) async fn store_removals(writer: &Writer, prepared: &Prepared) -> Result<Option<Expired>> {
+    if prepared.plan.is_empty() && prepared.object_plan.removed.is_empty() {
+        return Ok(None);
+    }
+    let mut expired = prepared.plan.record();
+    if !prepared.object_plan.removed.is_empty() {
+        let list = store_sorted(writer.bucket(), writer.catalog(), prepared.object_plan.removals()).await?;
+        let (bytes, stored_bytes) = prepared.object_plan.bytes();
+        let objects = prepared.object_plan.removed.len() as u64;
+        expired.objects = Some(ObjectsRemoved { list, objects, bytes, stored_bytes });
+    }
+    Ok(Some(expired))
+}
+
+/// Records what expires; deletes nothing yet.
+pub(crate) async fn record_expired(writer: &mut Writer, expired: Expired) -> Result<Seq> {
+    writer.append(RecordBody::Expired(expired)).await?;
+    Ok(writer.catalog().unswept().last().map(|(seq, _)| seq).unwrap_or_default())
+}
+
+impl Prepared {
+    /// Objects of which no version remains, by their names at the source.
+    pub(crate) fn objects_gone(&self) -> impl Iterator<Item = String> {
+        let ObjectPlan { removed, stay, .. } = &self.object_plan;
+        removed.iter().filter(|entry| !stay.contains(&entry.source)).map(|entry| String::from(entry.source))
+    }
+}
+
+async fn sweep_one(
+    writer: &mut Writer,
+    index: Option<&Index>,
+    seq: Seq,
+    reporter: &Reporter,
+    done: &mut Deleted,
+) -> Result<()> {
+    let bucket = writer.bucket().clone();
+    let Some(sweep) = Sweep::of(&bucket, writer.catalog(), index, seq).await? else { return Ok(()) };
+    let deleted = sweep_files(writer, sweep.list_files(&bucket).await?, reporter).await?;
+    swept(writer, seq, sweep.is_complete(), &deleted).await?;
+    done.add(deleted);
+    Ok(())
+}
+
+/// Records that the files of an expiry are deleted, if they are. `is_complete`: all of them were to be deleted.
+pub(crate) async fn swept(writer: &mut Writer, expired: Seq, is_complete: bool, done: &Deleted) -> Result<()> {
+    if is_complete && done.can_be_recorded() {
+        writer.append(RecordBody::Swept(DeletionDone { expired, left: done.left.clone() })).await?;
+    }
+    Ok(())
+}
+
+/// Deletes files in batches, and shows between them that this writer is active.
+async fn sweep_files(writer: &mut Writer, files: PagedList<Stored>, reporter: &Reporter) -> Result<Deleted> {
+    let (mut done, of_files) = (Deleted::default(), files.len() as u64);
+    for batch in batches(files) {
+        writer.still_here().await?;
+        done.add(delete(&mut writer.fence(), &batch).await?);
+        reporter.report(eyrie_repository::progress::Event::Deleting { files: done.files, of_files });
+        if done.unfinished.is_some() {
+            break;
+        }
+    }
+    Ok(done)
+}

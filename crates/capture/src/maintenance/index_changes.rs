@@ -1,0 +1,47 @@
+//! Brings an object index up to date at a cost that follows the change, also after merges of the newest files.
+
+use eyrie_archive::record::Stored;
+use eyrie_archive::{Catalog, Index, Line, Seq, SourcePath};
+use eyrie_object_storage::bucket::Bucket;
+use eyrie_paged::PagedSet;
+use eyrie_repository::Result;
+use eyrie_repository::archive::index::{Lookup, of_index, read_index, read_lines};
+
+/// Applies the index files after record `as_of`. Returns the paths that may have changed; `None` if the whole index was
+/// merged since, and is read again.
+pub(super) async fn apply_changes(
+    bucket: &Bucket,
+    catalog: &Catalog,
+    as_of: Seq,
+    index: &mut Index,
+) -> Result<Option<PagedSet<SourcePath>>> {
+    let new = catalog.pieces().filter(|(seq, _)| *seq > as_of);
+    let new: Vec<Stored> = new.map(|(_, piece)| piece.stored.clone()).collect();
+    if new.len() == catalog.pieces().count() {
+        *index = read_index(bucket, catalog).await?;
+        return Ok(None);
+    }
+
+    // a merged file may repeat lines, and none must apply twice
+    let repeats_lines = catalog.pieces_after(as_of).is_none();
+    let mut paths = PagedSet::new();
+    for stored in new {
+        let mut apply = |lines: Vec<Line>| {
+            paths.extend(lines.iter().map(|line| line.source().clone()));
+            if !repeats_lines {
+                index.take(lines);
+            }
+        };
+        read_lines(bucket, &stored, &mut apply).await.map_err(of_index)?;
+    }
+
+    if repeats_lines {
+        let lookup = Lookup::new(bucket, catalog);
+        let mut left = paths.clone();
+        while let Some(source) = left.pop_first() {
+            let versions = lookup.versions(&source).await?.into_iter().map(Line::Mirrored);
+            index.take(std::iter::once(Line::Removed { source, stored: None }).chain(versions));
+        }
+    }
+    Ok(Some(paths))
+}

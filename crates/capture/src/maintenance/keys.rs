@@ -1,0 +1,139 @@
+//! Adds and removes recipients, and keeps backups from encrypting for removed ones.
+//!
+//! ```text
+//! plan ─▶ files of the ring ─▶ record of the ring ─▶ record of the removal ─▶ files of the removed keys
+//! ```
+//! Each step only adds, so a killed command locks no key out. Rings are encrypted only for the keys of the request, and
+//! a backup only for those of its configuration: never for a key that was read from the bucket.
+
+use async_recursion::async_recursion as boxed;
+use bytes::Bytes;
+use eyrie_archive::keys::{KeyPlan, KeyRequest, KeyRing, KeyState, KeysChanged};
+use eyrie_archive::{Catalog, RecordBody};
+use eyrie_object_storage::bucket::Bucket;
+use eyrie_object_storage::crypto::{Identities, Recipients, ring_file};
+use eyrie_repository::archive::catalog::{Writer, is_guest};
+use eyrie_repository::archive::key_rings;
+use eyrie_repository::archive::running_backup::is_backup_running;
+use eyrie_repository::progress::Reporter;
+use eyrie_repository::{Archive, Error, ErrorKind, Result};
+
+use super::requests;
+
+/// A change of the recipients.
+#[derive(Debug, Clone, Default)]
+pub struct KeyChange {
+    /// Keys that must be able to read all files.
+    pub add: Recipients,
+    /// Keys that must not be able to read new files.
+    pub remove: Recipients,
+    /// The recipients in the configuration.
+    pub configured: Recipients,
+    /// Private keys that read the earlier files.
+    pub identities: Identities,
+}
+
+/// Executes a change, as far as a running backup allows: see [`KeyPlan::in_use`].
+///
+/// # Errors
+/// [`ErrorKind::Request`] if it is refused. After any other error, every key still reads what it read before.
+#[boxed]
+pub async fn change(archive: &Archive, change: &KeyChange) -> Result<KeyPlan> {
+    let bucket = &archive.bucket;
+    let catalog = archive.read_catalog().await?.whole_but_checkpoints()?;
+    let mut keys = key_rings::read_state(bucket, &catalog).await?;
+    let rings: Vec<Bytes> = keys.rings.iter().filter_map(|ring| ring_file(&ring.content)).collect();
+    let identities = change.identities.with_keys_of(&rings);
+    let request = KeyRequest {
+        add: change.add.texts(),
+        remove: change.remove.texts(),
+        configured: change.configured.texts(),
+        available: identities.recipients().iter().map(ToString::to_string).collect(),
+        is_backup_running: is_backup_running(&catalog),
+    };
+    let plan = catalog.plan_keys(&keys, &request)?;
+
+    if !plan.holds.is_empty() {
+        let content = identities.seal_ring(&plan.holds, &change.add)?;
+        keys.rings.push(KeyRing { sealed_to: request.add, holds: plan.holds.clone(), content });
+    }
+    key_rings::store(bucket, &keys).await?;
+
+    if plan.in_use.is_none() {
+        keys.removed.extend(request.remove);
+    }
+    let records = records(&catalog, &keys, &plan.recipients);
+    if !records.is_empty() {
+        requests::record(archive, records).await?;
+    }
+    key_rings::store(bucket, &keys).await?;
+    Ok(plan)
+}
+
+/// Writes the files of the catalog's rings and removed keys again, where they are not intact.
+///
+/// # Errors
+/// The archive can't be read or written.
+#[boxed]
+pub async fn repair(archive: &Archive) -> Result<()> {
+    key_rings::store(&archive.bucket, archive.read_catalog().await?.catalog.key_state()).await
+}
+
+/// Gives the catalog and the folder `keys/` what only the other has, after a killed command or a loss.
+#[boxed]
+pub(crate) async fn reconcile(writer: &mut Writer) -> Result<()> {
+    let catalog = writer.catalog();
+    if !catalog.is_format_2() || catalog.sealed_to().is_empty() {
+        return Ok(());
+    }
+    let keys = key_rings::read_state(writer.bucket(), catalog).await?;
+    let records = records(catalog, &keys, catalog.sealed_to());
+
+    key_rings::store(writer.bucket(), &keys).await?;
+    for record in records {
+        writer.append(record).await?;
+    }
+    Ok(())
+}
+
+/// Refuses a backup whose files a removed key could read, and warns of other keys that can.
+#[boxed]
+pub(crate) async fn check_recipients(
+    bucket: &Bucket,
+    catalog: &Catalog,
+    recipients: &Recipients,
+    reporter: &Reporter,
+) -> Result<()> {
+    if !catalog.is_format_2() || recipients.is_empty() {
+        return Ok(());
+    }
+    let (keys, recipients) = (key_rings::read_state(bucket, catalog).await?, recipients.texts());
+    if let Some(exposure) = keys.find_exposure(&recipients) {
+        let cause = format!("{exposure}, but it could read this backup");
+        return Err(Error::new(ErrorKind::Config, cause).advise(format!(
+            "replace {} in `recipients` or --recipient by its successor; `eyrie backup keys list` shows the archive's keys",
+            exposure.recipient
+        )));
+    }
+    for key in keys.other_readers(&recipients) {
+        reporter.warn(format!(
+            "{key} is not in `recipients`, but can read this backup through a key ring; add it there, or run `eyrie \
+             backup keys remove {key}`"
+        ));
+    }
+    Ok(())
+}
+
+/// A running backup keeps its recipients, so it rejects the removal of one.
+pub(crate) fn check_not_in_use(catalog: &Catalog, changed: &KeysChanged) -> Result<()> {
+    let exposure = catalog.key_state().with(&changed.keys).find_exposure(catalog.sealed_to());
+    let Some(exposure) = exposure.filter(|_| !is_guest(catalog.writer())) else { return Ok(()) };
+    let cause = format!("the running backup still encrypts for {}, so no key was removed", exposure.recipient);
+    Err(Error::new(ErrorKind::RecordRejected, cause)
+        .advise("take that key out of its `recipients`, restart it, and run this command again"))
+}
+
+fn records(catalog: &Catalog, keys: &KeyState, recipients: &[String]) -> Vec<RecordBody> {
+    let record = |keys| RecordBody::KeysChanged(KeysChanged { keys, sealed_to: recipients.to_vec() });
+    keys.additions_to(catalog.key_state()).into_iter().map(record).collect()
+}

@@ -1,0 +1,141 @@
+//! Extends the Object Lock of all files that the archive still has, before it ends.
+//!
+//! ```text
+//! locks/extended.json ─▶ list the files ─▶ lock those that `LockPass` selects ─▶ locks/extended.json
+//! ```
+//! It needs no catalog and writes no record, so it works beside any writer, and also if the archive is damaged.
+
+use async_recursion::async_recursion as boxed;
+use eyrie_archive::limits::RECORD_BYTES_MAX;
+use eyrie_archive::retention::LockPass;
+use eyrie_archive::{UnixMillis, names};
+use eyrie_object_storage as storage;
+use eyrie_object_storage::bucket::{Bucket, Entry, ObjectLock};
+use eyrie_object_storage::progress::Reporter;
+use eyrie_repository::archive::modified_at;
+use eyrie_repository::wording::plural;
+use eyrie_repository::{Error, ErrorKind, Result};
+use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt};
+use serde::Serialize;
+
+/// The last complete pass.
+const LAST_PASS: &str = "locks/extended.json";
+/// All folders but the transient ones. A restore needs each of the small ones, so they come first.
+const FOLDERS: [&str; 10] = [
+    names::CHECKPOINT,
+    "keys/",
+    "holes/",
+    names::INDEX,
+    names::FULL,
+    names::CATALOG,
+    names::TAIL,
+    names::ROWS,
+    names::PACKS,
+    names::OBJECTS,
+];
+
+/// The result of a complete pass.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub struct ExtendedLocks {
+    /// Files that were locked again.
+    pub files: u64,
+    /// No lock ends before this time.
+    pub locked_until_ms: UnixMillis,
+}
+
+/// The last complete pass with these settings, if any.
+///
+/// # Errors
+/// The bucket failed.
+#[boxed]
+pub async fn read_last_pass(bucket: &Bucket, lock: ObjectLock) -> Result<Option<LockPass>> {
+    let file = match bucket.read_max(LAST_PASS, RECORD_BYTES_MAX as u64).await {
+        Err(error) if error.is_not_found() || error.kind == storage::ErrorKind::Damaged => return Ok(None),
+        file => file?,
+    };
+    Ok(serde_json::from_slice(&file).ok().filter(|last| begin_pass(bucket, lock).continues(last)))
+}
+
+/// Runs [`extend`] if the archive has a lock, and the last pass is not recent.
+///
+/// # Errors
+/// As [`extend`].
+#[boxed]
+pub async fn extend_if_due(bucket: &Bucket, lock: Option<ObjectLock>, reporter: &Reporter) -> Result<()> {
+    let Some(lock) = lock else { return Ok(()) };
+    if read_last_pass(bucket, lock).await?.is_none_or(|last| begin_pass(bucket, lock).is_due(&last)) {
+        extend(bucket, lock, reporter).await?;
+    }
+    Ok(())
+}
+
+/// Extends the locks that are half over; the first time, and after a change of the settings, all of them.
+///
+/// # Errors
+/// A file could not be locked. The next pass then tries the same files again.
+#[boxed]
+pub async fn extend(bucket: &Bucket, lock: ObjectLock, reporter: &Reporter) -> Result<ExtendedLocks> {
+    let last = read_last_pass(bucket, lock).await?;
+    let pass = begin_pass(bucket, lock);
+
+    let mut files = 0;
+    let mut refused = 0;
+    for folder in FOLDERS {
+        let mut outcomes = extend_folder(bucket, folder, lock, &pass, last.as_ref());
+        while let Some(is_locked) = outcomes.try_next().await.map_err(|error| not_extended(&error))? {
+            files += 1;
+            refused += u64::from(!is_locked);
+            reporter.done(1, 0);
+        }
+    }
+    if refused > 0 {
+        return Err(not_changed(refused));
+    }
+
+    let json = serde_json::to_vec(&pass).map_err(|cause| Error::new(ErrorKind::Internal, cause.to_string()))?;
+    bucket.put(LAST_PASS, json).await.map_err(|error| not_extended(&error))?;
+    Ok(ExtendedLocks { files, locked_until_ms: pass.locked_until() })
+}
+
+fn begin_pass(bucket: &Bucket, lock: ObjectLock) -> LockPass {
+    LockPass { address: bucket.to_string(), mode: lock.mode.as_str().into(), days: lock.days, at_ms: UnixMillis::now() }
+}
+
+/// The outcome for each file of the folder that is due.
+fn extend_folder<'a>(
+    bucket: &'a Bucket,
+    folder: &str,
+    lock: ObjectLock,
+    pass: &'a LockPass,
+    last: Option<&'a LockPass>,
+) -> BoxStream<'a, storage::Result<bool>> {
+    let is_due = move |file: &Entry| {
+        last.zip(modified_at(&file.stat)).is_none_or(|(last, written_ms)| pass.extends(last, written_ms))
+    };
+    let files = bucket.list(folder).try_filter(move |file| std::future::ready(is_due(file)));
+    files.map_ok(move |file| extend_one(bucket, file.key, lock)).try_buffer_unordered(bucket.parallel()).boxed()
+}
+
+/// Returns `false` if the present lock can't be changed, which must not keep other files from being locked.
+async fn extend_one(bucket: &Bucket, name: String, lock: ObjectLock) -> storage::Result<bool> {
+    match bucket.extend_lock(&name, lock).await {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind == storage::ErrorKind::Locked => Ok(false),
+        // retention may have deleted it since the listing; stores refuse to lock a delete marker in different ways
+        Err(error) => bucket.stat(&name).await?.map_or(Ok(true), |_| Err(error)),
+    }
+}
+
+fn not_extended(error: &storage::Error) -> Error {
+    // the error's own kind may say that nothing was changed
+    Error::new(ErrorKind::Internal, error.what()).context("not all locks were extended").advise(error.next_step())
+}
+
+fn not_changed(files: u64) -> Error {
+    let cause = format!("the store refuses to change the locks of {}; all others were extended", plural(files, "file"));
+    Error::new(ErrorKind::Internal, cause).advise(
+        "if you have changed `object-lock.mode`, change it back, or run this daily until those locks have ended; if \
+         you have lowered `object-lock.days`, allow s3:GetObjectRetention",
+    )
+}

@@ -1,0 +1,188 @@
+//! Reads snapshots and segments that no record describes.
+
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::time::SystemTime;
+
+use bytes::Bytes;
+use eyrie_archive::catalog::{FoundSegment, Outage, parse_full_name, parse_segment_name};
+use eyrie_archive::names::{self, Encoding};
+use eyrie_archive::record::{self, FullTaken, Plain, Stored};
+use eyrie_archive::{Revision, Sha256, StoredPath, TimelineId, UnixMillis};
+use eyrie_disk::snapshot::SnapshotFile;
+use eyrie_milvus::RootFinder;
+use eyrie_object_storage as storage;
+use eyrie_object_storage::bucket::ByteRange;
+use eyrie_object_storage::crypto::open;
+use eyrie_repository::archive::archive_reader::{create_temporary, invalid_database, nameless, temporary_fault};
+use eyrie_repository::archive::catalog::{self, sha};
+use eyrie_repository::archive::download;
+use eyrie_repository::archive::index::is_damage;
+use eyrie_repository::archive::segment::Segment;
+use eyrie_repository::change::RevisionChanges;
+use eyrie_repository::limits::{TAIL_FETCHES, UNPACK_LEN_MAX};
+use eyrie_repository::source::{self, TrailerCheck};
+use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use futures::{StreamExt, TryStreamExt};
+
+use crate::watch;
+
+/// What the files of all timelines contain.
+#[derive(Default)]
+pub(super) struct Found {
+    pub(super) fulls: Vec<(TimelineId, FullTaken)>,
+    pub(super) segments: Vec<FoundSegment>,
+    pub(super) damaged: Vec<String>,
+    pub(super) is_encrypted: bool,
+}
+
+/// Reads every snapshot and segment. Each has a hash of its own content.
+pub(super) async fn read_all(archive: &Archive) -> Result<Found> {
+    let mut found = Found::default();
+    for entry in catalog::list(&archive.bucket, names::FULL).await? {
+        let Ok(path) = StoredPath::new(entry.key) else { continue };
+        let Some((timeline, revision)) = parse_full_name(&path) else { continue };
+        let full = read_full(archive, &path, revision, entry.stat.modified).await;
+        let full = found.note(&path, full)?;
+        found.fulls.extend(full.map(|full| (timeline, full)));
+    }
+
+    let of_fulls: BTreeSet<_> = found.fulls.iter().map(|(timeline, full)| (*timeline, full.revision)).collect();
+    let of_fulls = &of_fulls;
+    let listed = catalog::list(&archive.bucket, names::TAIL).await?;
+    let paths = listed.into_iter().filter_map(|entry| StoredPath::new(entry.key).ok());
+    let reads = paths
+        .filter_map(|path| Some((parse_segment_name(&path)?, path)))
+        .map(|(name, path)| async move { (read_segment(archive, &path, name, of_fulls).await, path) });
+    let mut reads = futures::stream::iter(reads).buffered(TAIL_FETCHES);
+    while let Some((segment, path)) = reads.next().await {
+        let segment = found.note(&path, segment)?;
+        found.segments.extend(segment);
+    }
+    Ok(found)
+}
+
+impl Found {
+    /// A file without its key is not left out: retention would delete it.
+    fn note<T>(&mut self, path: &StoredPath, read: Result<T>) -> Result<Option<T>> {
+        self.is_encrypted |= Encoding::of(path).age;
+        match read {
+            Ok(content) => Ok(Some(content)),
+            Err(error) if error.kind == ErrorKind::Storage(storage::ErrorKind::NoMatchingKey) => {
+                Err(error.context(path).advise(
+                    "add --identity FILE for every private key that the archive has had; if this file's key is lost, \
+                     move the file out of the archive",
+                ))
+            }
+            Err(error) if is_damage(&error) => {
+                self.damaged.push(format!("{path}: {}", error.cause));
+                Ok(None)
+            }
+            Err(error) => Err(error.context(path)),
+        }
+    }
+}
+
+async fn read_full(
+    archive: &Archive,
+    path: &StoredPath,
+    revision: Revision,
+    modified: Option<SystemTime>,
+) -> Result<FullTaken> {
+    let (database, plain) = download_snapshot(archive, path).await?;
+    let (len, sha256) = archive.bucket.sha256(path.as_str()).await?;
+    let invalid = |fault: eyrie_disk::Error| invalid_database(path, &fault);
+
+    let (mut roots, mut last) = (RootFinder::default(), None);
+    source::history(&database, |changes| {
+        for event in &changes.events {
+            roots.see(event.key());
+        }
+        last = Some(changes);
+    })
+    .map_err(invalid)?;
+    let source::LiveSummary { key_count: keys, digest, .. } = source::count_and_hash(&database).map_err(invalid)?;
+    if last.as_ref().map_or(1, |last| last.revision.0).max(digest.revision) != revision.0 {
+        return Err(Error::new(ErrorKind::Damaged, "it has another revision than its name"));
+    }
+
+    let since_epoch = modified.and_then(|at| at.duration_since(SystemTime::UNIX_EPOCH).ok());
+    Ok(FullTaken {
+        revision,
+        taken_at_ms: since_epoch
+            .and_then(|time| i64::try_from(time.as_millis()).ok())
+            .map_or_else(UnixMillis::now, UnixMillis),
+        compact_revision: Revision(digest.compact_revision.max(0)),
+        raft_term: 0,
+        keys,
+        // the history may have keys of a Milvus that is gone
+        milvus_roots: (roots.count() == 0).then(Vec::new),
+        end: last.filter(|last| !last.events.is_empty()).map(|last| sha(watch::digest(&last))),
+        milvus: None,
+        auth: None,
+        setup: None,
+        members: Vec::new(),
+        plain,
+        stored: Stored { path: path.clone(), len, hash: sha(sha256).into(), locked_until_ms: None },
+    })
+}
+
+async fn download_snapshot(archive: &Archive, path: &StoredPath) -> Result<(SnapshotFile, Plain)> {
+    let failed = |cause| temporary_fault(&archive.scratch, &cause);
+    let stored = archive.bucket.read_stream(path.as_str(), ByteRange::ALL).await?.bytes.map_err(Error::from);
+    let mut content = open(stored, Encoding::of(path), &archive.identities, u64::MAX).await?;
+    let (mut file, mut check) = (create_temporary(&archive.scratch).map_err(failed)?, TrailerCheck::default());
+    while let Some(chunk) = content.try_next().await? {
+        check.update(&chunk);
+        file.write_all(&chunk).map_err(failed)?;
+    }
+
+    let (len, sha256) = check.finish().map_err(|cause| Error::new(ErrorKind::Damaged, cause))?;
+    let database =
+        SnapshotFile::open_for_restore(&nameless(&file), true).map_err(|fault| invalid_database(path, &fault))?;
+    Ok((database, Plain { len, sha256: sha(sha256) }))
+}
+
+async fn read_segment(
+    archive: &Archive,
+    path: &StoredPath,
+    (timeline, first, last): (TimelineId, Revision, Revision),
+    of_fulls: &BTreeSet<(TimelineId, Revision)>,
+) -> Result<FoundSegment> {
+    let file: Bytes = archive.bucket.read_max(path.as_str(), UNPACK_LEN_MAX).await?;
+    let stored =
+        Stored { path: path.clone(), len: file.len() as u64, hash: Sha256::of(&file).into(), locked_until_ms: None };
+    let file = futures::stream::iter([Ok::<_, Error>(file)]);
+    let content = download::joined(open(file, Encoding::of(path), &archive.identities, UNPACK_LEN_MAX).await?).await?;
+    let Segment { previous, revisions } = Segment::decode(&content)?;
+
+    let revision_of = |changes: &RevisionChanges| changes.revision;
+    let time_of = |changes: &RevisionChanges| changes.received_at;
+    let ends = revisions.first().zip(revisions.last());
+    let Some((oldest, newest)) = ends.filter(|(one, other)| (revision_of(one), revision_of(other)) == (first, last))
+    else {
+        return Err(Error::new(ErrorKind::Damaged, "it has other revisions than its name"));
+    };
+
+    let pause =
+        |two: &[RevisionChanges]| Outage::of_pause(revision_of(&two[0]), time_of(&two[0]), time_of(&two[1]), last);
+    let with_full = revisions.iter().filter(|changes| of_fulls.contains(&(timeline, revision_of(changes))));
+    Ok(FoundSegment {
+        timeline,
+        previous: sha(previous),
+        pauses: revisions.windows(2).filter_map(pause).collect(),
+        ends: with_full.map(|changes| (revision_of(changes), sha(watch::digest(changes)))).collect(),
+        segment: record::Segment {
+            first,
+            last,
+            first_at_ms: time_of(oldest),
+            last_at_ms: time_of(newest),
+            events: revisions.iter().map(|changes| changes.events.len() as u64).sum(),
+            end: Some(sha(watch::digest(newest))),
+            followed_as: None,
+            plain: Plain { len: content.len() as u64, sha256: Sha256::of(&content) },
+            stored,
+            inline: None,
+        },
+    })
+}

@@ -1,0 +1,157 @@
+//! The files of a request, for both sides.
+//!
+//! A request's name begins with a hash of the writer that it is for, so no other writer executes it. The response file
+//! is created only if its name is free: by the writer to accept the request, or by the sender to withdraw it.
+
+use std::time::{Duration, Instant};
+
+use eyrie_archive::{Sha256, WriterId};
+use eyrie_object_storage::bucket::{Bucket, Created};
+use eyrie_object_storage::ids;
+use eyrie_repository::archive::catalog::{self, is_dead};
+use eyrie_repository::archive::running_backup::FOLDER;
+use eyrie_repository::{Error, ErrorKind, Result};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::Request;
+
+const REQUEST: &str = ".request";
+const RESPONSE: &str = ".response";
+
+/// Interval at which the sender reads the response.
+const RESPONSE_POLL: Duration = Duration::from_millis(200);
+/// Interval at which the writer shows that it still works on a request.
+const HEARTBEAT_EVERY: Duration = Duration::from_secs(3);
+/// Time without a heartbeat after which the sender stops waiting.
+const HEARTBEAT_LIMIT: Duration = Duration::from_secs(30);
+/// Largest request or response: the plan of an expiry has an item for each file of the archive.
+const FILE_BYTES_MAX: u64 = 1 << 30;
+
+/// The content of a response file.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Response {
+    Withdrawn,
+    /// The number increases with each heartbeat.
+    Working(u64),
+    Done(Value),
+    Failed {
+        what: String,
+        next: String,
+    },
+}
+
+/// What became of a request.
+#[derive(Debug)]
+pub(super) enum Delivery {
+    /// The writer executed it, with this result.
+    Done(Value),
+    /// The writer did not accept it, and never will.
+    Withdrawn,
+    /// The writer accepted it and stopped responding.
+    Interrupted,
+}
+
+/// Sends a request and waits for its result. Withdraws it if it is not accepted within `limit`.
+pub(super) async fn send(bucket: &Bucket, to: &WriterId, request: &Request, limit: Duration) -> Result<Delivery> {
+    let name = format!("{}{}", prefix(to), ids::random_hex(8));
+    bucket.put(&format!("{name}{REQUEST}"), encode(request)).await?;
+    let delivery = await_response(bucket, to, &format!("{name}{RESPONSE}"), limit).await;
+
+    // The request goes first, so that a writer that comes late finds none. The writer removes what is left.
+    if bucket.delete(&format!("{name}{REQUEST}")).await.is_ok() {
+        let _ = bucket.delete(&format!("{name}{RESPONSE}")).await;
+    }
+    delivery
+}
+
+async fn await_response(bucket: &Bucket, to: &WriterId, file: &str, limit: Duration) -> Result<Delivery> {
+    let mut heartbeat = None;
+    let mut changed_at = Instant::now();
+    loop {
+        tokio::time::sleep(RESPONSE_POLL).await;
+        let has_exited = is_dead(to);
+        let response = match bucket.read_max(file, FILE_BYTES_MAX).await {
+            Err(error) if error.is_not_found() => None,
+            read => serde_json::from_slice(&read?).ok(),
+        };
+
+        match response {
+            Some(Response::Done(result)) => return Ok(Delivery::Done(result)),
+            Some(Response::Failed { what, next }) => {
+                let error = Error::new(ErrorKind::Internal, what).context(format!("the archive's writer {to} reports"));
+                return Err(error.advise(next));
+            }
+            Some(Response::Working(count)) if heartbeat != Some(count) => {
+                heartbeat = Some(count);
+                changed_at = Instant::now();
+            }
+            None if heartbeat.is_none() && (has_exited || changed_at.elapsed() >= limit) => {
+                if bucket.create(file, encode(&Response::Withdrawn)).await? != Created::Conflict {
+                    return Ok(Delivery::Withdrawn);
+                }
+                heartbeat = Some(u64::MAX);
+            }
+            _ if has_exited || changed_at.elapsed() >= HEARTBEAT_LIMIT => return Ok(Delivery::Interrupted),
+            _ => {}
+        }
+    }
+}
+
+/// The names of all files of requests and responses.
+pub(crate) async fn list(bucket: &Bucket) -> Result<Vec<String>> {
+    Ok(catalog::list(bucket, FOLDER).await?.into_iter().map(|entry| entry.key).collect())
+}
+
+/// Whether the file is a request to this writer.
+pub(crate) fn is_request_to(writer: &WriterId, file: &str) -> bool {
+    file.starts_with(&prefix(writer)) && file.ends_with(REQUEST)
+}
+
+/// Accepts the request in `file` unless it was withdrawn, executes it, and stores the result.
+pub(crate) async fn respond<F>(bucket: &Bucket, file: &str, execute: impl FnOnce(Request) -> F) -> Result<()>
+where
+    F: Future<Output = Result<Value>>,
+{
+    let response_file = format!("{}{RESPONSE}", file.trim_end_matches(REQUEST));
+    if bucket.create(&response_file, encode(&Response::Working(0))).await? == Created::Conflict {
+        return Ok(());
+    }
+    let bytes = match bucket.read_max(file, FILE_BYTES_MAX).await {
+        Err(error) if error.is_not_found() => return Ok(bucket.delete(&response_file).await?),
+        read => read?,
+    };
+
+    let (ended, mut has_ended) = tokio::sync::oneshot::channel::<()>();
+    let work = async {
+        let _ended = ended;
+        execute(serde_json::from_slice(&bytes).map_err(unknown_request)?).await
+    };
+    // a heartbeat is never cancelled: it could arrive after the result, and replace it
+    let heartbeats = async {
+        let mut count = 0;
+        while tokio::time::timeout(HEARTBEAT_EVERY, &mut has_ended).await.is_err() {
+            count += 1;
+            let _ = bucket.put(&response_file, encode(&Response::Working(count))).await;
+        }
+    };
+    let response = match tokio::join!(work, heartbeats).0 {
+        Ok(result) => Response::Done(result),
+        Err(error) => Response::Failed { what: error.what(), next: error.next_step().to_owned() },
+    };
+    Ok(bucket.put(&response_file, encode(&response)).await?)
+}
+
+fn unknown_request(cause: serde_json::Error) -> Error {
+    Error::new(ErrorKind::Request, format!("the request cannot be read: {cause}"))
+        .advise("use the same release of eyrie as the running backup")
+}
+
+fn prefix(writer: &WriterId) -> String {
+    format!("{FOLDER}{}-", &Sha256::of(writer.as_str().as_bytes()).to_string()[..16])
+}
+
+fn encode(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("values with string keys always serialize to JSON")
+}

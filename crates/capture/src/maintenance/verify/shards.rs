@@ -1,0 +1,151 @@
+//! Reads all data in several processes. Each stores its result in the archive, the one place that all can reach.
+//!
+//! ```text
+//! shard 1/N … shard N/N ─▶ shards/verify-I-of-N.json ─▶ final step: all there, of this archive's history? ─▶ report
+//! ```
+//! The shards record nothing. The final step reads what they found damaged again, so its report is an ordinary one.
+
+use async_recursion::async_recursion as boxed;
+use eyrie_archive::limits::RECORD_BYTES_MAX;
+use eyrie_archive::record::Depth;
+use eyrie_archive::verify::{Coverage, ShardResult, ShardsDone};
+use eyrie_archive::{Catalog, Sha256, Shard, names};
+use eyrie_basics::UnixMillis;
+use eyrie_object_storage::bucket::Bucket;
+use eyrie_repository::archive::catalog;
+use eyrie_repository::progress::Reporter;
+use eyrie_repository::{Archive, Error, ErrorKind, Result};
+
+use super::{CheckDepth, Options, Report, verify_state};
+use crate::limits::FINDINGS_LISTED_MAX;
+
+/// Shards that the error of the final step names.
+const FAULTS_SHOWN: usize = 10;
+/// Replaces a result that was recorded, and can't be deleted.
+const WITHDRAWN: &str = "null";
+const NOT_RUN: &str = "it has not been run";
+
+/// Reads the files of one shard, and stores the result for [`finish`]. Also returns whether it was stored: it is not
+/// if any file could not be checked, or the object index is damaged.
+///
+/// # Errors
+/// As [`verify`](super::verify); the result can't be stored.
+#[boxed(?Send)]
+pub async fn verify_shard(archive: &Archive, shard: Shard, reporter: &Reporter) -> Result<(Report, bool)> {
+    // nothing is written to an address without an archive
+    archive.read_catalog().await?;
+    let bucket = &archive.bucket;
+    // an earlier result must not stand in for a run that fails; it also shows at once whether results can be written
+    bucket.put(&name(shard), "{}").await?;
+
+    let began_ms = UnixMillis::now();
+    let options = Options { check_depth: CheckDepth::Data, ..Options::default() };
+    let mut report = verify_state(archive, &options, Some(Coverage::Shard(shard)), reporter).await?;
+    // one shard says nothing about a point in time
+    report.verdicts.clear();
+    report.addenda.clear();
+    report.incomplete.clear();
+    (report.newest, report.restorable) = (None, None);
+    let Some(state) = report.checked.take() else { return Ok((report, false)) };
+
+    let is_named = report.damaged_files <= FINDINGS_LISTED_MAX as u64;
+    let result = ShardResult {
+        shard,
+        archive: report.archive.clone(),
+        head: state.head,
+        began_ms,
+        chains: state.chains,
+        bytes: report.bytes,
+        damaged: is_named.then(|| report.damaged_paths().collect()),
+    };
+    let json = serde_json::to_vec(&result).map_err(|cause| Error::new(ErrorKind::Internal, cause.to_string()))?;
+    bucket.put(&name(shard), json).await?;
+    Ok((report, true))
+}
+
+/// Checks that all `count` shards have read this archive, and completes their verification. Changes nothing.
+///
+/// # Errors
+/// [`ErrorKind::Request`] if a shard has no usable result; otherwise as [`verify`](super::verify).
+#[boxed(?Send)]
+pub async fn finish(archive: &Archive, count: u32, reporter: &Reporter) -> Result<Report> {
+    let catalog = archive.read_catalog().await?.catalog;
+    let mut results = Vec::new();
+    let mut faults = Vec::new();
+    for shard in (1..=count).map(|number| Shard { number, count }) {
+        match read_result(&archive.bucket, &catalog, shard).await? {
+            Ok(result) => results.push(result),
+            Err(why) => faults.push((shard, why)),
+        }
+    }
+
+    let Some(done) = ShardsDone::of(&results) else { return Err(incomplete(&catalog, count, &faults)) };
+    let options = Options { check_depth: CheckDepth::Data, ..Options::default() };
+    let shard_bytes = done.bytes;
+    let archive = archive.expecting(Some(catalog.head()));
+    let mut report = verify_state(&archive, &options, Some(Coverage::AfterShards(done)), reporter).await?;
+    report.bytes = report.bytes.saturating_add(shard_bytes);
+    Ok(report)
+}
+
+/// Why the final step can't run. Without any result, it has probably run already.
+fn incomplete(catalog: &Catalog, count: u32, faults: &[(Shard, &str)]) -> Error {
+    let command = format!("`eyrie backup verify --read-data --shard I/{count}`");
+    let has_no_result = faults.iter().filter(|(_, why)| *why == NOT_RUN).count() == count as usize;
+    let last = catalog.verifications().iter().rfind(|past| past.what.depth == Depth::Data);
+    if has_no_result && let Some(last) = last {
+        let cause = format!(
+            "there is nothing to finish: none of {count} shards has been run since the last verification of all \
+             data was recorded, at {}",
+            last.at_ms
+        );
+        return Error::new(ErrorKind::Request, cause).advise(format!(
+            "`eyrie backup list` shows what can be restored. To verify again, run {command} for each I, then this command"
+        ));
+    }
+
+    let shown: Vec<String> =
+        faults.iter().take(FAULTS_SHOWN).map(|(shard, why)| format!("shard {shard}: {why}")).collect();
+    let cause = format!(
+        "nothing was verified, because {} of {count} shards are not complete: {}",
+        faults.len(),
+        shown.join("; ")
+    );
+    Error::new(ErrorKind::Request, cause).advise(format!("run {command} for these, then this command again"))
+}
+
+/// Withdraws the results after they were recorded, so that no later verification counts them again.
+#[boxed]
+pub async fn remove_results(bucket: &Bucket, count: u32) {
+    for name in (1..=count).map(|number| name(Shard { number, count })) {
+        if bucket.delete(&name).await.is_err() {
+            let _ = bucket.put(&name, WITHDRAWN).await;
+        }
+    }
+}
+
+/// The result of a shard, or why it has none that counts.
+async fn read_result(bucket: &Bucket, catalog: &Catalog, shard: Shard) -> Result<Result<ShardResult, &'static str>> {
+    let bytes = match bucket.read(&name(shard)).await {
+        Err(error) if error.is_not_found() => return Ok(Err(NOT_RUN)),
+        Ok(bytes) if bytes == WITHDRAWN => return Ok(Err(NOT_RUN)),
+        read => read?,
+    };
+    let Ok(result) = serde_json::from_slice::<ShardResult>(&bytes) else {
+        return Ok(Err("it is running, or has failed"));
+    };
+    if let Some(why) = result.find_fault(shard, catalog, UnixMillis::now()) {
+        return Ok(Err(why));
+    }
+
+    let record = catalog::read_file(bucket, &names::record(result.head.seq), RECORD_BYTES_MAX as u64).await?;
+    Ok(match record {
+        Some(record) if Sha256::of(&record) == result.head.sha256 => Ok(result),
+        Some(_) => Err("it has read another history of the archive"),
+        None => Err("the record of the state that it has read no longer exists"),
+    })
+}
+
+fn name(shard: Shard) -> String {
+    format!("shards/verify-{}-of-{}.json", shard.number, shard.count)
+}

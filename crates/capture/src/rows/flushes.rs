@@ -1,0 +1,95 @@
+//! Compares Milvus's flushes with the inserts that the follower has read.
+
+use eyrie_api::mvccpb::KeyValue;
+use eyrie_archive::record::{Collection, SegmentFault, SegmentFaultKind, UnseenRows};
+use eyrie_archive::{RecordBody, Revision, UnixMillis};
+use eyrie_milvus::census::Census;
+use eyrie_milvus::ids::{FieldId, HybridTs, SegmentPath};
+use eyrie_milvus::{Key, LogKind};
+use eyrie_repository::wording::plural;
+
+use super::{Failure, Follower};
+
+impl Follower {
+    /// Rows that Milvus has flushed must have passed through the queue. If some have not, no round counts until they arrive,
+    /// or until later inserts show that the queue is in use; a new log then begins.
+    pub(super) fn check_flushed_rows(&mut self) -> Result<(), Failure> {
+        let (Some(log), Some(positions)) = (&mut self.log, &self.positions) else { return Ok(()) };
+        log.mark.unseen.take_if(|unseen| unseen.count == 0);
+        if log.mark.unseen.is_none() {
+            let compared = std::mem::take(&mut self.flushed).into_values().filter_map(|flushed| {
+                let shard = positions.keys.shards.iter().find(|shard| shard.channel == flushed.shard);
+                let channel = shard.and_then(|shard| log.mark.channels.iter().find(|mark| mark.name == shard.physical));
+                log.seen.find_unseen(&flushed, channel)
+            });
+            if let Some(oldest) = compared.min_by_key(|unseen| unseen.from_ms) {
+                log.withdraw_after(UnixMillis(oldest.from_ms.0 - 1));
+                log.mark.unseen = Some(Box::new(oldest));
+            }
+        }
+
+        let Some(unseen) = log.mark.unseen.clone() else { return Ok(()) };
+        let UnseenRows { channel, segment, count, from_ms, .. } = &*unseen;
+        let cause = format!(
+            "Milvus has flushed {} that the backup never saw in the message queue (segment {segment}, written from {from_ms} on)",
+            plural(*count, "row")
+        );
+        if log.seen.has_passed(&unseen) || positions.channel(channel).is_none() {
+            return Err(Failure::Lost(cause));
+        }
+        Err(Failure::Unproven(format!(
+            "{cause}. Flushed rows are still archived; check that `milvus.queue` names the queue of this Milvus, and not a \
+             copy. If it does, the next insert into that collection begins a new row log"
+        )))
+    }
+
+    /// Has each segment recorded whose inserts a checkpoint has passed without a flush. While the source does not respond,
+    /// that waits for a later round.
+    pub(super) async fn check_flushes(&mut self) -> Result<(), Failure> {
+        let (Some(log), Some(positions)) = (&mut self.log, &self.positions) else { return Ok(()) };
+        let (revision, _) = positions.revisions;
+        if self.flushes_checked_at == Some(revision) {
+            return Ok(());
+        }
+
+        for (path, checkpoint) in log.inserts.list_passed(&positions.keys) {
+            let Ok(pair) = self.read_pair(&Key::Segment(path)).await else { return Ok(()) };
+            let value = pair.map(|pair| pair.value);
+
+            if let Some(time) = self.log.as_mut().and_then(|log| log.inserts.settle(path, checkpoint, value.as_deref()))
+            {
+                let fault = SegmentFault {
+                    kind: SegmentFaultKind::Skipped,
+                    collection: Collection { id: path.collection.0, name: None },
+                    segment: path.segment.0,
+                    before: self.find_revision_before_skip(path, time).await,
+                    skipped_ts: Some(time.0),
+                    binlog: None,
+                    mended_at: None,
+                };
+                self.send(RecordBody::SegmentFault(fault)).await.map_err(Failure::Fatal)?;
+            }
+        }
+        self.flushes_checked_at = Some(revision);
+        Ok(())
+    }
+
+    /// A revision from which the skipped insert is replayed. A flush of later rows hides it, even before the checkpoint moves.
+    async fn find_revision_before_skip(&mut self, path: SegmentPath, skipped: HybridTs) -> Option<Revision> {
+        let checked = self.flushes_checked_at?;
+        let binlogs = self.read_pair(&Key::Logs(LogKind::Insert, path, FieldId(0))).await.ok()?;
+        let hiding = binlogs.filter(|pair| Census::begins_after(&pair.value, skipped));
+        Some(hiding.map_or(checked, |pair| checked.min(Revision(pair.create_revision).before())))
+    }
+
+    async fn read_pair(&mut self, key: &Key) -> eyrie_repository::Result<Option<KeyValue>> {
+        let (key, mut found) = (key.print(&self.roots), None);
+        let keep = |pair: KeyValue| {
+            if pair.key == key.as_bytes() {
+                found = Some(pair);
+            }
+        };
+        self.backup.source.pairs_now(key.as_bytes(), keep).await?;
+        Ok(found)
+    }
+}

@@ -1,0 +1,79 @@
+//! `take --shard`: copies a share of the objects for the first backup. `objects/shards/` describes the steps.
+
+use async_recursion::async_recursion as boxed;
+use eyrie_archive::{Index, Shard};
+use eyrie_milvus::References;
+use eyrie_repository::archive::catalog::OpenOptions;
+use eyrie_repository::archive::index::read_index;
+use eyrie_repository::config::invalid;
+use eyrie_repository::{Archive, Result};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+
+use crate::limits::PACK_FROM_DEFAULT;
+use crate::maintenance::keys;
+use crate::objects::shards::{self, ShardJob, ShardSummary};
+use crate::snapshot::BackupJob;
+use crate::tail::begin::{check_encryption, check_encryption_of_shards, first_full};
+
+impl BackupJob {
+    /// Copies the objects of one shard, until `stop` completes. Writes no record: they belong to the archive only after
+    /// the next [`BackupJob::run`].
+    ///
+    /// # Errors
+    /// The archive has a backup, or one is running; the source or a bucket failed. The next run continues.
+    pub async fn run_shard(
+        &self,
+        shard: Shard,
+        options: &OpenOptions,
+        stop: impl Future<Output = ()> + Send,
+    ) -> Result<ShardSummary> {
+        self.run_shard_until(shard, options, &mut stop.boxed()).await
+    }
+
+    #[boxed(?Send)]
+    async fn run_shard_until(
+        &self,
+        shard: Shard,
+        options: &OpenOptions,
+        stop: &mut BoxFuture<'_, ()>,
+    ) -> Result<ShardSummary> {
+        let Some(milvus) = &self.milvus else {
+            return Err(invalid("--shard copies a share of Milvus's objects, but their bucket is not set")
+                .advise("set `milvus.bucket`, or add --bucket ADDRESS"));
+        };
+        let (references, index, format) = tokio::select! {
+            begun = self.begin_shard(options) => begun?,
+            () = &mut *stop => return Ok(ShardSummary::default()),
+        };
+
+        let job = ShardJob {
+            shard,
+            milvus,
+            archive: &Archive::of_writer(&self.archive, options),
+            seal_to: &self.seal_to,
+            pack_from: self.config.milvus.as_ref().and_then(|section| section.pack_from).unwrap_or(PACK_FROM_DEFAULT),
+            format,
+            reporter: &self.reporter,
+        };
+        job.run(references, index, stop).await
+    }
+
+    /// Checks the settings as a backup does. Returns what Milvus references, what an interrupted backup has recorded,
+    /// and the format that the archive has or will have.
+    async fn begin_shard(&self, options: &OpenOptions) -> Result<(Vec<References>, Index, u32)> {
+        let mut format = self.config.archive.format.unwrap_or(eyrie_archive::limits::FORMAT);
+        let index = if let Some(catalog) = shards::check_archive(&Archive::of_writer(&self.archive, options)).await? {
+            check_encryption(self, &catalog)?;
+            keys::check_recipients(&self.archive, &catalog, &self.seal_to, &self.reporter).await?;
+            format = catalog.format();
+            read_index(&self.archive, &catalog).await?
+        } else if self.config.archive.format == Some(1) {
+            return Err(invalid("--shard needs an archive of format 2 or later").advise("remove `archive.format`"));
+        } else {
+            Index::new()
+        };
+        check_encryption_of_shards(self).await?;
+        Ok((first_full(self).await?.milvus.kept, index, format))
+    }
+}

@@ -1,0 +1,165 @@
+//! The stream of the source's revisions: its start, its events and its errors. `task` produces them, in batches if the
+//! store is busy.
+
+mod assemble;
+mod batch_reader;
+mod change_rate;
+mod historical_watches;
+mod task;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use async_recursion::async_recursion as boxed;
+use eyrie_basics::UnixMillis;
+use eyrie_repository::change::{Event, RevisionChanges};
+use eyrie_repository::source::Source;
+use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_state::{ClusterId, Revision};
+use sha2::{Digest, Sha256};
+use tokio::sync::{mpsc, oneshot};
+
+pub use self::batch_reader::BatchSettings;
+use self::task::WatchTask;
+use crate::limits::SOURCE_EVENTS_WAITING;
+
+/// The last known revision, from which a watch continues.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ResumePoint {
+    /// The cluster.
+    pub cluster: ClusterId,
+    /// The last known revision.
+    pub revision: Revision,
+    /// [`digest`] of that revision; `None` if its changes are unknown.
+    pub digest: Option<[u8; 32]>,
+}
+
+/// SHA-256 of a revision's changes; identical whether read from a snapshot or from a watch.
+pub fn digest(revised: &RevisionChanges) -> [u8; 32] {
+    let mut hash = Sha256::new();
+    let mut bytes = |bytes: &[u8]| {
+        hash.update((bytes.len() as u64).to_le_bytes());
+        hash.update(bytes);
+    };
+    bytes(&revised.revision.0.to_le_bytes());
+    for event in &revised.events {
+        bytes(event.key());
+        match event {
+            Event::Delete { .. } => bytes(b"deleted"),
+            Event::Put { value, create_revision, version, lease, .. } => {
+                bytes(value);
+                [create_revision.0, *version, lease.0].iter().for_each(|number| bytes(&number.to_le_bytes()));
+            }
+        }
+    }
+    hash.finalize().into()
+}
+
+/// An event of a [`ChangeStream`].
+#[derive(Debug)]
+pub enum SourceEvent {
+    /// New revisions, contiguous with the previous ones.
+    Revisions(Vec<RevisionChanges>),
+    /// There is nothing newer than `revision`.
+    UpToDate {
+        /// The store's revision, which is the last one received.
+        revision: Revision,
+        /// Time of the store's response.
+        at: UnixMillis,
+    },
+    /// The connection was lost and is being retried.
+    ConnectionLost(String),
+}
+
+/// The next revision is compacted.
+pub(crate) fn compacted(last: Revision) -> Error {
+    let cause = format!("history after revision {last} was compacted before it was read");
+    Error::new(ErrorKind::HistoryCompacted, cause)
+}
+
+/// Revision `last` differs from the archived one, but a compaction may be the reason.
+pub(crate) fn incomparable(last: Revision) -> Error {
+    let cause = format!("history was compacted up to revision {last}, so it cannot be compared with the archived one");
+    Error::new(ErrorKind::HistoryCompacted, cause)
+}
+
+/// The watch skipped a revision.
+pub(crate) fn skipped(last: Revision, received: Revision) -> Error {
+    let cause = format!("the watch skipped from revision {last} to {received}");
+    Error::new(ErrorKind::HistoryIncomplete, cause)
+}
+
+/// The store's revision is lower than the last one received: it was restored from an older backup.
+pub(crate) fn went_back(last: Revision) -> Error {
+    let cause = format!(
+        "the store's history ends before revision {last}, which was already archived: it came back empty, or with \
+         older data"
+    );
+    Error::new(ErrorKind::HistoryReplaced, cause)
+}
+
+/// The store's revision is far higher than the last one received, as after a restore.
+pub(crate) fn jumped(last: Revision, now: Revision) -> Error {
+    let cause = format!("the store's revision has jumped from {last} to {now}: the store was restored");
+    Error::new(ErrorKind::HistoryReplaced, cause)
+}
+
+/// Revision `last` has different changes now: the store was restored and written to since.
+pub(crate) fn diverged(last: Revision) -> Error {
+    let cause = format!(
+        "revision {last} of the store differs from the archived one: the store was restored and has a different \
+         history now"
+    );
+    Error::new(ErrorKind::HistoryReplaced, cause)
+}
+
+/// The endpoints belong to cluster `now` instead of `archived`.
+pub(crate) fn other_cluster(archived: u64, now: u64) -> Error {
+    let cause = match archived {
+        0 => "the ID of the archived cluster was lost with the archive's first record".to_owned(),
+        _ => format!("the ID of the store's cluster changed from {archived:x} to {now:x}"),
+    };
+    Error::new(ErrorKind::HistoryReplaced, cause)
+}
+
+/// A running watch. Ends with an error, or on drop.
+#[derive(Debug)]
+pub struct ChangeStream {
+    events: mpsc::Receiver<Result<SourceEvent>>,
+    batch_count: Arc<AtomicU64>,
+    /// Dropping it ends the thread.
+    _alive: oneshot::Sender<()>,
+}
+
+impl ChangeStream {
+    /// Watches the store from `anchor`. Applies backpressure: a slow receiver slows down reading from the server, and
+    /// loses nothing that is not compacted. With `batching`, reads a busy store in batches.
+    pub fn follow(source: &Source, anchor: ResumePoint, batching: Option<BatchSettings>) -> Self {
+        let (sender, events) = mpsc::channel(SOURCE_EVENTS_WAITING);
+        let batch_count = Arc::new(AtomicU64::new(0));
+        let (alive, gone) = oneshot::channel();
+        let follower = WatchTask::new(source.apart(), &anchor, sender, batching, Arc::clone(&batch_count));
+        // if the thread can't be created, the receiver gets an error
+        let _ = std::thread::Builder::new().name("follow".into()).spawn(move || follower.work(gone));
+        Self { events, batch_count, _alive: alive }
+    }
+
+    /// The next event. Cancel safe.
+    ///
+    /// # Errors
+    /// `HistoryCompacted`, `HistoryIncomplete` or `HistoryReplaced` if the history can't be continued: a full snapshot
+    /// is required, for the last one on a new timeline. Otherwise a permanent error of the source. No further events
+    /// follow.
+    #[boxed]
+    pub async fn next(&mut self) -> Result<SourceEvent> {
+        self.events.recv().await.unwrap_or_else(|| {
+            let cause = "the watch was stopped";
+            Err(Error::new(ErrorKind::SourceUnusable, cause).context("cannot watch the source for changes"))
+        })
+    }
+
+    /// Number of batched reads so far.
+    pub fn batches(&self) -> u64 {
+        self.batch_count.load(Ordering::Relaxed)
+    }
+}

@@ -1,0 +1,377 @@
+//! Reads the key space at a point in time: a full snapshot with the change log applied.
+//!
+//! Every file is verified against its record, and every change-log segment against the preceding one.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{Seek, Write};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use async_recursion::async_recursion as boxed;
+use bytes::Bytes;
+use eyrie_archive::names::Encoding;
+use eyrie_archive::record;
+use eyrie_archive::resolve::{EndBound, RecoveryPoint};
+use eyrie_archive::{Catalog, PointInTime, RestoreRequest, Revision, Scope, StoredPath, TimelineId, UnixMillis};
+use eyrie_disk::atomic;
+use eyrie_disk::snapshot::SnapshotFile;
+pub use eyrie_milvus::Description;
+use eyrie_milvus::{Catalog as MilvusCatalog, Layout, UnsupportedLayout};
+use eyrie_object_storage::bucket::{Bucket, ByteRange};
+use eyrie_object_storage::crypto::{Identities, open};
+use eyrie_object_storage::ids;
+use futures::{StreamExt, TryStreamExt};
+use sha2::{Digest, Sha256};
+
+use crate::archive::detour::Detour;
+use crate::archive::open_tasks::OpenTasks;
+use crate::archive::segment::Segment;
+use crate::archive::{Archive, download, point_in_time};
+use crate::change::{Event, RevisionChanges};
+use crate::findings::ChangeWarning;
+use crate::limits::TAIL_FETCHES;
+use crate::source::{self, Source};
+use crate::{Error, ErrorKind, Result};
+
+/// Receives changes of keys.
+pub trait Visitor: FnMut(&Event) + Send {}
+
+impl<F: FnMut(&Event) + Send> Visitor for F {}
+
+/// A downloaded and verified full snapshot.
+pub struct Snapshot {
+    file: SnapshotFile,
+    name: StoredPath,
+}
+
+impl Archive {
+    /// The recovery point of the metadata at a point in time. It ends at a revision.
+    ///
+    /// # Errors
+    /// It can't be restored, or the archive can't be read.
+    #[boxed]
+    pub async fn resolve(
+        &self,
+        catalog: &Catalog,
+        at: PointInTime,
+        timeline: Option<TimelineId>,
+    ) -> Result<RecoveryPoint> {
+        let request = RestoreRequest { at, timeline, scope: Scope::MetadataOnly };
+        point_in_time::resolve(&self.bucket, catalog, &self.identities, request).await
+    }
+
+    /// The live keys at a recovery point.
+    ///
+    /// # Errors
+    /// A snapshot or a segment is damaged or can't be decrypted, or the bucket or a temporary file failed.
+    #[boxed]
+    pub async fn keys(&self, point: &RecoveryPoint) -> Result<KeySpace> {
+        Ok(self.read_keys(point).await?.0)
+    }
+
+    /// The same without the steps of those unfinished changes of Milvus that are wanted, and with a warning for each.
+    ///
+    /// # Errors
+    /// A file of the point is missing or damaged, no private key matches, or the bucket failed.
+    pub async fn read_settled_keys(
+        &self,
+        catalog: &Catalog,
+        point: &RecoveryPoint,
+        is_wanted: impl Fn(&ChangeWarning) -> bool,
+    ) -> Result<(KeySpace, Vec<ChangeWarning>)> {
+        let (mut keys, tasks) = self.read_keys(point).await?;
+        let taken = tasks.take_back((self, catalog, point.timeline), keys.pairs.iter(), is_wanted).await?;
+
+        for (key, value) in taken.edits {
+            match value {
+                Some(value) => keys.pairs.insert(key.into(), value.into()),
+                None => keys.pairs.remove(&key[..]),
+            };
+        }
+        Ok((keys, taken.warnings))
+    }
+
+    async fn read_keys(&self, point: &RecoveryPoint) -> Result<(KeySpace, OpenTasks)> {
+        let mut pairs = BTreeMap::new();
+        let mut tasks = OpenTasks::default();
+        let mut apply = |event: &Event| {
+            tasks.apply(event);
+            match event {
+                Event::Put { key, value, .. } => pairs.insert(key.clone(), value.clone()),
+                Event::Delete { key } => pairs.remove(key),
+            };
+        };
+
+        let (revision, at_ms) = self.visit(point, &mut apply).await?;
+        Ok((KeySpace { revision, at_ms, pairs }, tasks))
+    }
+
+    /// Visits changes that together give the live keys at a recovery point. Returns its revision and time.
+    ///
+    /// # Errors
+    /// A snapshot or a segment is damaged or can't be decrypted, or the bucket or a temporary file failed.
+    #[boxed]
+    pub async fn visit(&self, point: &RecoveryPoint, visit: &mut dyn Visitor) -> Result<(Revision, UnixMillis)> {
+        let error = match self.visit_files(point, visit).await {
+            Err(error) if self.may_avoid(&error) => error,
+            visited => return visited,
+        };
+        let EndBound::Revision(revision) = point.stop else { return Err(error) };
+
+        // other files of the same revision have all changes again that were visited so far
+        let at = PointInTime::Revision(revision);
+        let request = RestoreRequest { at, timeline: Some(point.timeline), scope: Scope::MetadataOnly };
+        let mut detour = Detour::new(self, self.read_catalog().await?.catalog, request);
+        while detour.find_way().await? {
+            let Ok(point) = detour.catalog.resolve(request) else { break };
+            match detour.archive.visit_files(&point, visit).await {
+                Err(error) if self.may_avoid(&error) => {}
+                visited => {
+                    detour.findings.into_iter().for_each(|finding| self.warn(finding));
+                    return visited;
+                }
+            }
+        }
+        Err(error)
+    }
+
+    async fn visit_files(&self, point: &RecoveryPoint, visit: &mut dyn Visitor) -> Result<(Revision, UnixMillis)> {
+        let taken = &point.full.taken;
+        self.snapshot(taken).await?.visit(&mut *visit)?;
+        let mut last = (taken.revision, taken.taken_at_ms);
+        tail(&self.bucket, point, &self.identities, |changes| {
+            changes.events.iter().for_each(&mut *visit);
+            last = (changes.revision, changes.received_at);
+            Ok(())
+        })
+        .await?;
+        Ok(last)
+    }
+
+    /// Downloads and verifies a full snapshot.
+    ///
+    /// # Errors
+    /// It is missing or damaged, no private key matches, or it can't be written to a temporary file.
+    pub async fn snapshot(&self, taken: &record::FullTaken) -> Result<Snapshot> {
+        let file = full(&self.bucket, taken, &self.identities, &self.scratch).await?;
+        Ok(Snapshot { file, name: taken.stored.path.clone() })
+    }
+}
+
+impl Snapshot {
+    /// Visits all changes that it has, oldest first. Together they give its live keys.
+    ///
+    /// # Errors
+    /// The temporary file can't be read.
+    pub fn visit(&self, mut visit: impl FnMut(&Event)) -> Result<()> {
+        source::history(&self.file, |changes| changes.events.iter().for_each(&mut visit))
+            .map_err(|fault| invalid_database(&self.name, &fault))
+    }
+}
+
+/// The live keys at one revision.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct KeySpace {
+    /// The revision.
+    pub revision: Revision,
+    /// When the backup received it, or when it was read from the source.
+    pub at_ms: UnixMillis,
+    /// Keys and values, in key order.
+    pub pairs: BTreeMap<Bytes, Bytes>,
+}
+
+impl KeySpace {
+    /// Reads all keys that the source has now.
+    ///
+    /// # Errors
+    /// The source does not respond, or rejects the request.
+    #[boxed]
+    pub async fn of_source(source: &Source) -> Result<Self> {
+        let mut pairs = BTreeMap::new();
+        let revision = source.pairs_now(b"", |kv| drop(pairs.insert(kv.key, kv.value))).await?;
+        Ok(Self { revision, at_ms: UnixMillis::now(), pairs })
+    }
+
+    /// Keys and values, in key order.
+    pub fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> + Clone {
+        self.pairs.iter().map(|(key, value)| (key.as_ref(), value.as_ref()))
+    }
+
+    /// Describes every Milvus instance in the key space, and says what is not understood of each.
+    pub fn describe(&self) -> Vec<Result<Description, String>> {
+        let mut described = Vec::new();
+        for layout in Layout::detect(self.iter()) {
+            let refusal = layout.check().err();
+            if !matches!(refusal, Some(UnsupportedLayout::MetadataElsewhere { .. })) {
+                described.push(Ok(Description::of(&layout, &MilvusCatalog::read(&layout.roots, self.iter()))));
+            }
+            described.extend(refusal.map(|refusal| Err(refusal.to_string())));
+        }
+        described
+    }
+}
+
+/// Downloads a full snapshot into an unlinked temporary file in `scratch`, and verifies it.
+///
+/// # Errors
+/// It does not match its catalog record or can't be decrypted, or the bucket or the temporary file failed.
+pub(crate) async fn full(
+    bucket: &Bucket,
+    taken: &record::FullTaken,
+    identities: &Identities,
+    scratch: &Path,
+) -> Result<SnapshotFile> {
+    let file = full_unchecked(bucket, taken, identities, scratch).await?;
+    file.check_content().map_err(|fault| invalid_database(&taken.stored.path, &fault))?;
+    Ok(file)
+}
+
+/// Downloads a full snapshot into an unlinked temporary file, without a check of the file's content.
+///
+/// # Errors
+/// It does not match its catalog record or can't be decrypted, or the bucket or the temporary file failed.
+#[boxed]
+pub async fn full_unchecked(
+    bucket: &Bucket,
+    taken: &record::FullTaken,
+    identities: &Identities,
+    scratch: &Path,
+) -> Result<SnapshotFile> {
+    let name = &taken.stored.path;
+    let failed = |cause| temporary_fault(scratch, &cause);
+    let reading = bucket.read_stream(name.as_str(), ByteRange::ALL).await?;
+    if reading.len != taken.stored.len {
+        return Err(Error::damaged(name, "size mismatch"));
+    }
+    let bytes = reading.bytes.map_err(Error::from);
+    let mut plain = open(bytes, Encoding::of(name), identities, taken.plain.len).await?;
+    let mut file = create_temporary(scratch).map_err(failed)?;
+    let (mut hash, mut len) = (Sha256::new(), 0u64);
+    while let Some(chunk) = plain.try_next().await? {
+        hash.update(&chunk);
+        len += chunk.len() as u64;
+        file.write_all(&chunk).map_err(failed)?;
+    }
+    file.rewind().map_err(failed)?;
+    if len != taken.plain.len || <[u8; 32]>::from(hash.finalize()) != taken.plain.sha256.0 {
+        return Err(Error::damaged(name, "checksum mismatch"));
+    }
+    // the hash at its end is a part of what was just verified
+    SnapshotFile::open(&nameless(&file), true).map_err(|fault| invalid_database(name, &fault))
+}
+
+/// The database of a full snapshot can't be read.
+pub fn invalid_database(name: impl std::fmt::Display, fault: &eyrie_disk::Error) -> Error {
+    Error::new(ErrorKind::Damaged, fault.to_string()).context(name)
+}
+
+/// Visits the revisions of a recovery point's change log, oldest first: those after the full snapshot, up to the end.
+/// Downloads several segments in parallel.
+///
+/// # Errors
+/// A segment is damaged, or the bucket failed; or the visitor's error.
+pub async fn tail(
+    bucket: &Bucket,
+    point: &RecoveryPoint,
+    identities: &Identities,
+    mut visit: impl FnMut(RevisionChanges) -> Result<()>,
+) -> Result<()> {
+    let bucket = &download::prefetch(bucket, point.tail_files().cloned().collect()).await;
+    let mut before = None;
+    let fetches: Vec<_> = point.tail.iter().map(|segment| change_log_segment(bucket, segment, identities)).collect();
+    let mut fetched = futures::stream::iter(fetches).buffered(TAIL_FETCHES);
+    for record in &point.tail {
+        let Some((segment, hash)) = fetched.try_next().await? else { break };
+        if before.is_some_and(|before| before != segment.previous) {
+            return Err(Error::damaged(&record.stored.path, "it does not continue the previous segment"));
+        }
+        before = Some(hash);
+        for revised in segment.revisions {
+            if revised.revision.0 > point.full.taken.revision.0 && is_wanted(&point.stop, &revised) {
+                visit(revised)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Downloads one change-log segment and verifies it against its record. Also returns the hash by which the next segment
+/// references it.
+///
+/// # Errors
+/// The segment is damaged, or the bucket failed.
+#[boxed]
+pub async fn change_log_segment(
+    bucket: &Bucket,
+    record: &record::Segment,
+    identities: &Identities,
+) -> Result<(Segment, [u8; 32])> {
+    let name = &record.stored.path;
+    let bytes = match &record.inline {
+        Some(inline) => {
+            let memory = Bucket::memory();
+            memory.put(name.as_str(), inline.bytes().to_vec()).await?;
+            download::bytes_with(&memory, &record.stored, identities).await?
+        }
+        None => download::bytes_with(bucket, &record.stored, identities).await?,
+    };
+    let segment = Segment::decode(&bytes).map_err(|error| error.context(name))?;
+    let (first, last) = segment.bounds();
+    if (first.0, last.0) != (record.first.0, record.last.0) {
+        return Err(Error::damaged(name, "it contains other revisions"));
+    }
+    let followed_as = record.followed_as.map_or_else(|| Sha256::digest(&bytes).into(), |hash| hash.0);
+    Ok((segment, followed_as))
+}
+
+/// The live keys at a recovery point.
+///
+/// # Errors
+/// A snapshot or a segment is damaged or can't be decrypted, or the bucket or a temporary file failed.
+#[boxed]
+pub async fn keys_at(
+    bucket: &Bucket,
+    point: &RecoveryPoint,
+    identities: &Identities,
+    scratch: &Path,
+) -> Result<KeySpace> {
+    let mut archive = Archive::without_pin(bucket.clone(), identities);
+    scratch.clone_into(&mut archive.scratch);
+    archive.keys(point).await
+}
+
+fn is_wanted(stop: &EndBound, revised: &RevisionChanges) -> bool {
+    match stop {
+        EndBound::Revision(last) => revised.revision.0 <= last.0,
+        EndBound::Time { at_ms, .. } => revised.received_at <= *at_ms,
+    }
+}
+
+/// A temporary file can't be written or read.
+pub fn temporary_fault(scratch: &Path, cause: &std::io::Error) -> Error {
+    Error::new(ErrorKind::LocalFile, cause.to_string())
+        .context(format!("cannot use a temporary file in {}", scratch.display()))
+        .advise("free disk space there, then run the same command again")
+}
+
+/// A path to an open, unlinked file.
+pub fn nameless(file: &File) -> PathBuf {
+    PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()))
+}
+
+/// Creates an unlinked temporary file in a folder, so that a crash leaves no copy of the cluster's keys and secrets behind.
+/// On file systems without `O_TMPFILE`, the file has a name until it is unlinked here.
+///
+/// # Errors
+/// The folder cannot be written.
+pub fn create_temporary(scratch: &Path) -> std::io::Result<File> {
+    let path = scratch.join(format!("eyrie-inside-{}-{}.db", std::process::id(), ids::random_hex(4)));
+    if let Some(file) = atomic::create_unnamed(atomic::parent_of(&path)) {
+        return Ok(file);
+    }
+    let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
+    std::fs::remove_file(path)?;
+    Ok(file)
+}

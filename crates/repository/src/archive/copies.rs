@@ -1,0 +1,80 @@
+//! The other copies of an archive: its replicas, or its origin. A file is found there by its hash.
+
+use eyrie_archive::record::Stored;
+use eyrie_archive::{Entry, Reading, names};
+use eyrie_object_storage::bucket::{Bucket, BucketConfig};
+use tokio::sync::OnceCell;
+
+use super::index::Lookup;
+use super::{Archive, catalog, download};
+use crate::Result;
+
+/// The copies. None is contacted before a file is damaged.
+#[derive(Default)]
+pub(super) struct OtherCopies {
+    configs: Vec<BucketConfig>,
+    opened: OnceCell<Vec<OtherCopy>>,
+}
+
+/// A copy whose catalog could be read.
+pub struct OtherCopy {
+    /// Its bucket.
+    pub bucket: Bucket,
+    /// Its catalog.
+    pub reading: Reading,
+    lookup: Lookup,
+}
+
+impl OtherCopies {
+    pub(super) fn new(configs: Vec<BucketConfig>) -> Self {
+        Self { configs, opened: OnceCell::new() }
+    }
+}
+
+impl Archive {
+    /// Its other copies that can be read. It warns of the others.
+    pub async fn other_copies(&self) -> &[OtherCopy] {
+        let open_all = async || {
+            let mut opened = Vec::new();
+            for config in &self.copies.configs {
+                match OtherCopy::open(config).await {
+                    Ok(copy) => opened.push(copy),
+                    Err(error) => {
+                        self.warn(format!("the other copy in {} does not help: {}", config.url, error.what()))
+                    }
+                }
+            }
+            opened
+        };
+        self.copies.opened.get_or_init(open_all).await
+    }
+}
+
+impl OtherCopy {
+    async fn open(config: &BucketConfig) -> Result<Self> {
+        let bucket = Bucket::open(config)?;
+        let reading = catalog::read(&bucket, None).await?;
+        Ok(Self { lookup: Lookup::new(&bucket, &reading.catalog), bucket, reading })
+    }
+
+    /// Its intact file with the bytes of a snapshot, a segment or a file of a row log.
+    pub(super) async fn find_file(&self, wanted: &Stored) -> Option<Stored> {
+        // a file that its catalog no longer names may still exist
+        let file = self.reading.catalog.metadata_files().find(|file| file.hash == wanted.hash).unwrap_or(wanted);
+        self.has_intact(file).await.then(|| file.clone())
+    }
+
+    /// The entry with the place where this copy would have the same content. Its `source` may be any name.
+    pub(super) async fn locate(&self, entry: &Entry) -> Entry {
+        let versions = match names::object_source(&entry.stored.path) {
+            Some(source) => self.lookup.versions(&source).await.unwrap_or_default(),
+            None => Vec::new(),
+        };
+        let equal = versions.into_iter().rfind(|other| other.has_same_content(entry));
+        Entry { stored: equal.map_or_else(|| entry.stored.clone(), |other| other.stored), ..entry.clone() }
+    }
+
+    pub(super) async fn has_intact(&self, file: &Stored) -> bool {
+        matches!(download::find_fault(&self.bucket, file).await, Ok(None))
+    }
+}

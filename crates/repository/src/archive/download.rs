@@ -1,0 +1,349 @@
+//! Downloads files and objects from the archive, and verifies them against their records.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll};
+
+use async_recursion::async_recursion as boxed;
+use bytes::{Bytes, BytesMut};
+use eyrie_archive::names::{self, Encoding};
+use eyrie_archive::record::Stored;
+use eyrie_archive::{Entry, FileHash, FileHasher, SourcePath};
+use eyrie_milvus::file_ends::{END_LEN, is_zeroed};
+use eyrie_object_storage::bucket::{Bucket, ByteRange, Reading};
+use eyrie_object_storage::crypto::{Identities, open};
+use futures::stream::{BoxStream, poll_fn};
+use futures::{Stream, StreamExt, TryStreamExt};
+
+use crate::limits::{PREFETCHED_FILE_LEN_MAX, PREFETCHED_LEN_MAX, UNPACK_LEN_MAX};
+use crate::{Error, Result};
+
+/// What is wrong with a file that the store has moved to an archive tier.
+pub const FROZEN: &str = "it is in an archive tier, such as Glacier, and cannot be read before it is thawed";
+
+/// The bucket with the first of these files in memory, as far as they are small and intact. Many are requested at once,
+/// so that a caller who reads one after another does not wait for each.
+pub async fn prefetch(bucket: &Bucket, files: Vec<Stored>) -> Bucket {
+    let mut room = PREFETCHED_LEN_MAX;
+    let is_wanted =
+        |file: &Stored| file.len <= PREFETCHED_FILE_LEN_MAX && bucket.find_substitute(file.path.as_str()).is_none();
+    let fits = |file: &Stored| room.checked_sub(file.len).map(|left| room = left).is_some();
+    let files: Vec<Stored> = files.into_iter().filter(is_wanted).take_while(fits).collect();
+
+    let (memory, mut prefetched) = (Bucket::memory().with_any_name(), bucket.clone());
+    if files.len() < 2 {
+        return prefetched;
+    }
+    let read = |file: Stored| async move { (stored_bytes(bucket, &file).await, file.path) };
+    let mut reads = futures::stream::iter(files).map(read).buffer_unordered(bucket.parallel_small_reads());
+    while let Some((content, path)) = reads.next().await {
+        // the caller's own read reports a failure
+        match content {
+            Ok(bytes) if memory.put(path.as_str(), bytes.clone()).await.is_ok() => {
+                prefetched.substitute(path.as_str(), &memory, path.as_str());
+            }
+            Err(error) if !is_unusable(&error) => break,
+            _ => {}
+        }
+    }
+    prefetched
+}
+
+/// How many of these files, from the first on, one [`prefetch`] has room for; at least one if there are any.
+pub fn count_prefetchable<'f>(files: impl Iterator<Item = &'f Stored>) -> usize {
+    let mut room = PREFETCHED_LEN_MAX;
+    let lens = files.map(|file| if file.len <= PREFETCHED_FILE_LEN_MAX { file.len } else { 0 });
+    lens.take_while(|len| room.checked_sub(*len).map(|left| room = left).is_some()).count()
+}
+
+/// Reads a file or a packed object, and returns why it can't be used; `None` if it is intact.
+///
+/// # Errors
+/// The bucket failed.
+pub async fn find_fault(bucket: &Bucket, stored: &Stored) -> Result<Option<String>> {
+    let read = async {
+        let content = open_stored(bucket, stored).await?.bytes.map_err(Error::from).boxed();
+        let check = Check::of(stored.hash);
+        verified(content, stored.path.to_string(), check).try_for_each(|_| std::future::ready(Ok(()))).await
+    };
+    match read.await {
+        Ok(()) => Ok(None),
+        Err(error) if is_unusable(&error) => Ok(Some(describe_fault(error))),
+        Err(error) => Err(error),
+    }
+}
+
+/// What is wrong with the file of an error that [`is_unusable`].
+pub(crate) fn describe_fault(error: Error) -> String {
+    match error.kind {
+        crate::ErrorKind::Storage(eyrie_object_storage::ErrorKind::NotFound) => "it is missing".into(),
+        _ if error.is_frozen() => FROZEN.into(),
+        _ => error.cause,
+    }
+}
+
+/// Whether a read failed because of the file itself, so that another copy of it would help.
+pub(crate) fn is_unusable(error: &Error) -> bool {
+    is_damage(error)
+        || error.is_frozen()
+        || error.kind == crate::ErrorKind::Storage(eyrie_object_storage::ErrorKind::Damaged)
+}
+
+/// Downloads a small unencrypted file.
+///
+/// # Errors
+/// [`ErrorKind::Damaged`](crate::ErrorKind::Damaged) if it does not match its record, and errors of the bucket.
+#[boxed]
+pub(crate) async fn bytes(bucket: &Bucket, stored: &Stored) -> Result<Bytes> {
+    bytes_with(bucket, stored, &Identities::default()).await
+}
+
+/// Downloads a small file, decrypting it with one of `identities` if it is encrypted.
+///
+/// # Errors
+/// As [`bytes()`], and if none of the private keys matches.
+#[boxed]
+pub(crate) async fn bytes_with(bucket: &Bucket, stored: &Stored, identities: &Identities) -> Result<Bytes> {
+    let file = futures::stream::iter([Ok::<_, Error>(stored_bytes(bucket, stored).await?)]);
+    joined(open(file, Encoding::of(&stored.path), identities, UNPACK_LEN_MAX).await?).await
+}
+
+/// The content of an unencrypted file of any size. Only the compressed file is held in memory, so that it is verified
+/// before its first byte is used.
+pub(crate) async fn plain_stream(bucket: &Bucket, stored: &Stored) -> Result<BoxStream<'static, Result<Bytes>>> {
+    let file = futures::stream::iter([Ok::<_, Error>(stored_bytes(bucket, stored).await?)]);
+    open(file, Encoding::of(&stored.path), &Identities::default(), u64::MAX).await
+}
+
+async fn stored_bytes(bucket: &Bucket, stored: &Stored) -> Result<Bytes> {
+    let file = bucket.read_max(stored.path.as_str(), stored.len).await?;
+    if file.len() as u64 != stored.len {
+        return Err(Error::damaged(&stored.path, "size mismatch"));
+    }
+    if !stored.hash.matches(&file) {
+        return Err(Error::damaged(&stored.path, "checksum mismatch"));
+    }
+    Ok(file)
+}
+
+/// Opens the file of an object for [`object_stream`].
+///
+/// # Errors
+/// The file is missing or has another length, or the bucket failed.
+pub async fn open_object(archive: &Bucket, entry: &Entry) -> Result<Reading> {
+    open_stored(archive, &entry.stored).await
+}
+
+/// Opens stored bytes with one request, whether they are a file or a part of a pack. Checks only their length.
+///
+/// # Errors
+/// The file is missing or has another length, or the bucket failed.
+pub async fn open_stored(archive: &Bucket, stored: &Stored) -> Result<Reading> {
+    let reading = match names::packed_at(&stored.path) {
+        Some(at) => {
+            archive.read_stream(names::pack(at.pack).as_str(), at.offset..at.offset.saturating_add(stored.len)).await?
+        }
+        None => archive.read_stream(stored.path.as_str(), ByteRange::ALL).await?,
+    };
+    if reading.len == stored.len { Ok(reading) } else { Err(Error::damaged(&stored.path, "size mismatch")) }
+}
+
+/// How many of the stored bytes exist, whether they are a file or a part of a pack; `None` without the file or pack.
+///
+/// # Errors
+/// The bucket failed.
+pub async fn stored_len(archive: &Bucket, stored: &Stored) -> Result<Option<u64>> {
+    Ok(match names::packed_at(&stored.path) {
+        Some(at) => {
+            let stat = archive.stat(names::pack(at.pack).as_str()).await?;
+            stat.map(|pack| pack.len.saturating_sub(at.offset).min(stored.len))
+        }
+        None => archive.stat(stored.path.as_str()).await?.map(|file| file.len),
+    })
+}
+
+/// The content of an object as it was at the source. The stream ends with an error if its hash is wrong, or if it is a log
+/// of zeros.
+///
+/// # Errors
+/// The content can't be decrypted or decoded.
+pub async fn object_stream(
+    reading: Reading,
+    entry: &Entry,
+    identities: &Identities,
+) -> Result<BoxStream<'static, Result<Bytes>>> {
+    let content = decoded(reading, entry, identities).await?;
+    Ok(verified(content, entry.stored.path.to_string(), Check::hash(entry)))
+}
+
+/// Like [`object_stream`], but not verified.
+///
+/// # Errors
+/// The content can't be decrypted or decoded.
+pub async fn decoded(
+    reading: Reading,
+    entry: &Entry,
+    identities: &Identities,
+) -> Result<BoxStream<'static, Result<Bytes>>> {
+    let (stored, encoding) = (reading.bytes.map_err(Error::from), Encoding::of(&entry.stored.path));
+    if encoding == Encoding::default() {
+        return Ok(stored.boxed());
+    }
+
+    let shared = Arc::new(Mutex::new(Rewindable { head: Some(Vec::new()), rest: stored.boxed() }));
+    let polled = shared.clone();
+    let opened =
+        open(poll_fn(move |context| Rewindable::lock(&polled).poll(context)), encoding, identities, entry.len).await;
+    let head = Rewindable::lock(&shared).head.take().unwrap_or_default();
+
+    // a damaged header looks like one for other keys
+    if !identities.is_empty() && opened.as_ref().is_err_and(is_for_other_keys) {
+        let rest = std::mem::replace(&mut Rewindable::lock(&shared).rest, futures::stream::empty().boxed());
+        let all = futures::stream::iter(head).map(Ok).chain(rest).boxed();
+        let check = Check::of(entry.stored.hash);
+        verified(all, entry.stored.path.to_string(), check).try_for_each(|_| std::future::ready(Ok(()))).await?;
+    }
+    opened
+}
+
+/// A stream that keeps what was read of it, as long as `head` is set.
+struct Rewindable {
+    head: Option<Vec<Bytes>>,
+    rest: BoxStream<'static, Result<Bytes>>,
+}
+
+impl Rewindable {
+    fn lock(shared: &Mutex<Self>) -> MutexGuard<'_, Self> {
+        shared.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
+        let polled = self.rest.poll_next_unpin(context);
+        if let (Some(head), Poll::Ready(Some(Ok(chunk)))) = (&mut self.head, &polled) {
+            head.push(chunk.clone());
+        }
+        polled
+    }
+}
+
+/// Whether none of the private keys fits the header of a file.
+pub fn is_for_other_keys(error: &Error) -> bool {
+    error.kind == crate::ErrorKind::Storage(eyrie_object_storage::ErrorKind::NoMatchingKey)
+}
+
+/// What an object's content is compared with, and what was computed so far.
+pub enum Check {
+    /// The expected hash, and that of the content so far.
+    Hash(FileHash, FileHasher),
+    /// The same for an object of Milvus, which also must not be a log of zeros.
+    Object {
+        /// The expected hash.
+        expected: FileHash,
+        /// That of the content so far.
+        hash: FileHasher,
+        /// The object's path in Milvus's bucket.
+        source: SourcePath,
+        /// Its first bytes.
+        head: Vec<u8>,
+    },
+}
+
+impl Check {
+    /// Expects this hash.
+    pub fn of(expected: FileHash) -> Self {
+        Self::Hash(expected, expected.kind().hasher())
+    }
+
+    /// Expects the content of this object.
+    pub fn hash(entry: &Entry) -> Self {
+        Self::Object {
+            expected: entry.hash,
+            hash: entry.hash.kind().hasher(),
+            source: entry.source.clone(),
+            head: Vec::new(),
+        }
+    }
+
+    fn update(&mut self, chunk: &[u8]) {
+        if let Self::Object { head, .. } = self {
+            head.extend(chunk.iter().take(END_LEN - head.len()));
+        }
+        let (Self::Hash(_, hash) | Self::Object { hash, .. }) = self;
+        hash.update(chunk);
+    }
+
+    fn finish(self, name: &str) -> Result<()> {
+        let has_zeros =
+            matches!(&self, Self::Object { source, head, .. } if !head.is_empty() && is_zeroed(source.as_str(), head));
+        let (Self::Hash(expected, hash) | Self::Object { expected, hash, .. }) = self;
+        if hash.finish() != expected {
+            return Err(Error::damaged(name, "checksum mismatch"));
+        }
+        if has_zeros {
+            let cause = "Milvus's file had zeros in place of its content when it was archived";
+            return Err(Error::new(crate::ErrorKind::Damaged, cause).context(format!("{name} is of no use")));
+        }
+        Ok(())
+    }
+}
+
+/// Ends the content of the file `name` with an error if it fails the check.
+pub fn verified(
+    content: BoxStream<'static, Result<Bytes>>,
+    name: String,
+    check: Check,
+) -> BoxStream<'static, Result<Bytes>> {
+    let checked = futures::stream::try_unfold((content, check, name), |(mut content, mut check, name)| async move {
+        match content.try_next().await? {
+            Some(chunk) => {
+                check.update(&chunk);
+                Ok(Some((chunk, (content, check, name))))
+            }
+            None => check.finish(&name).map(|()| None),
+        }
+    });
+    checked.boxed()
+}
+
+/// Reads an object of the archive into memory.
+///
+/// # Errors
+/// The file is missing or damaged, no private key matches, or the bucket failed.
+pub async fn object(archive: &Bucket, identities: &Identities, entry: &Entry) -> Result<Bytes> {
+    joined(object_stream(open_object(archive, entry).await?, entry, identities).await?).await
+}
+
+/// Checks an object of the archive: its existence and length, or with `read` its complete content.
+///
+/// # Errors
+/// The object is missing or damaged, or can't be read.
+pub async fn check_object(archive: &Bucket, identities: &Identities, entry: &Entry, read: bool) -> Result<()> {
+    let stored = &entry.stored;
+    if !read {
+        return match stored_len(archive, stored).await? {
+            Some(len) if len == stored.len => Ok(()),
+            Some(_) => Err(Error::damaged(&stored.path, "size mismatch")),
+            None => Err(Error::damaged(&stored.path, "the file is missing")),
+        };
+    }
+    let content = object_stream(open_object(archive, entry).await?, entry, identities).await?;
+    let len = content.try_fold(0, async |sum, chunk| Ok(sum + chunk.len() as u64)).await?;
+    if len == entry.len { Ok(()) } else { Err(Error::damaged(&stored.path, "size mismatch")) }
+}
+
+/// Reads a stream into memory.
+///
+/// # Errors
+/// The first error of the stream.
+pub async fn joined<E>(stream: impl Stream<Item = Result<Bytes, E>>) -> Result<Bytes, E> {
+    let joined = stream.try_fold(BytesMut::new(), async |mut all, chunk| {
+        all.extend_from_slice(&chunk);
+        Ok(all)
+    });
+    Ok(joined.await?.freeze())
+}
+
+/// Whether reading a file of the archive failed because it is missing or damaged.
+pub fn is_damage(error: &Error) -> bool {
+    use eyrie_object_storage::ErrorKind::{NotFound, Undecodable};
+    matches!(error.kind, crate::ErrorKind::Damaged | crate::ErrorKind::Storage(NotFound | Undecodable))
+}

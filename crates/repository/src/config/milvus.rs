@@ -1,0 +1,233 @@
+//! The section `milvus` of `eyrie.yaml`: where Milvus's objects and its queue are, and how to reach its API.
+
+use std::path::PathBuf;
+
+use eyrie_archive::Period;
+pub use eyrie_message_queue::QueueConfig;
+use eyrie_milvus_backup::config::{MilvusSettings, Tls};
+use eyrie_object_storage::bucket::{BucketConfig, SecretSource};
+use reqwest::Url;
+use serde::{Deserialize, Serialize};
+
+use super::invalid;
+use crate::Result;
+use crate::limits::MAX_UNFLUSHED_MIN_MS;
+
+/// The default of Milvus's `proxy.port`.
+const PORT_DEFAULT: u16 = 19530;
+
+/// The source of the objects.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub struct MilvusSection {
+    /// Milvus's `etcd.rootPath`; default: all instances found, or `by-dev` if there is none yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub root: Option<String>,
+    /// Milvus's bucket, without its `minio.rootPath`; for local storage, `file://` and `localStorage.path`.
+    pub bucket: BucketConfig,
+    /// Milvus's `minio.rootPath`; ignored for local storage.
+    #[serde(default = "root_path")]
+    pub root_path: String,
+    /// A file with Milvus's settings, which the archive keeps without their secrets; default: `milvus.config`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub settings: Option<PathBuf>,
+    /// Milvus's release, for a point in time at which it was stopped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+    /// Small objects are stored in packs while at least this many objects wait for their copy; 0 for never.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pack_from: Option<usize>,
+    /// Milvus's message queue, whose messages are archived. Default: only what Milvus has flushed is archived.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub queue: Option<QueueConfig>,
+    /// The agent flushes a collection whose unflushed writes reach this age. Default: it never flushes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_unflushed: Option<Period>,
+    /// Milvus's API, for flushes and for restores of collections: `HOST:PORT`, or with TLS `https://HOST:PORT`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
+    /// A user of Milvus, if its authentication is enabled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// Its password: `!file /path` or `!env NAME`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub password: Option<SecretSource>,
+    /// CA certificate of Milvus (PEM); default: the system's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca_file: Option<PathBuf>,
+    /// Client certificate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cert_file: Option<PathBuf>,
+    /// Private key of the client certificate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_file: Option<PathBuf>,
+    /// The name in Milvus's certificate, if it differs from the host of `address`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub server_name: Option<String>,
+}
+
+/// A parsed `milvus.address`.
+#[derive(Debug, PartialEq, Eq)]
+struct ApiAddress {
+    host: String,
+    port: u16,
+    has_tls: bool,
+}
+
+fn root_path() -> String {
+    "files".into()
+}
+
+impl MilvusSection {
+    /// A section with this bucket, and defaults otherwise.
+    pub fn of_bucket(bucket: BucketConfig) -> Self {
+        Self {
+            root: None,
+            bucket,
+            root_path: root_path(),
+            settings: None,
+            version: None,
+            pack_from: None,
+            queue: None,
+            max_unflushed: None,
+            address: None,
+            user: None,
+            password: None,
+            ca_file: None,
+            cert_file: None,
+            key_file: None,
+            server_name: None,
+        }
+    }
+
+    pub(super) fn check(&self) -> Result<()> {
+        if self.max_unflushed.is_some_and(|limit| limit.millis() < MAX_UNFLUSHED_MIN_MS) {
+            return Err(invalid("`milvus.max-unflushed` must be at least 10s: Milvus rejects more frequent flushes"));
+        }
+        if let Some(queue) = &self.queue {
+            queue.check().map_err(|error| invalid(error.cause).context("`milvus.queue`"))?;
+        }
+        if self.user.is_some() != self.password.is_some() {
+            return Err(invalid("only one of `milvus.user` and `milvus.password` is set; set both or neither"));
+        }
+        if self.cert_file.is_some() != self.key_file.is_some() {
+            return Err(invalid("only one of `milvus.cert-file` and `milvus.key-file` is set; set both or neither"));
+        }
+        for (name, path) in [("ca-file", &self.ca_file), ("cert-file", &self.cert_file), ("key-file", &self.key_file)] {
+            let text = path.as_deref().and_then(|path| path.to_str()).unwrap_or_default();
+            eyrie_text::path(text).map_err(|why| invalid(why).context(format!("`milvus.{name}: {text}`")))?;
+        }
+
+        if self.address.is_some() || self.max_unflushed.is_some() {
+            self.api_address()?;
+        }
+        Ok(())
+    }
+
+    /// The settings of a connection to Milvus, with the password read.
+    ///
+    /// # Errors
+    /// The password can't be read.
+    pub fn connection(&self) -> Result<MilvusSettings> {
+        let ApiAddress { host, port, has_tls } = self.api_address()?;
+        let password = self.password.as_ref().map(SecretSource::resolve).transpose();
+        let text = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
+        let identity = text(&self.cert_file).zip(text(&self.key_file));
+        let tls = match identity {
+            _ if !has_tls => Tls::Disabled,
+            Some(_) => Tls::Mutual,
+            None => Tls::Server,
+        };
+
+        Ok(MilvusSettings {
+            address: host,
+            port,
+            user: self.user.clone(),
+            password: password.map_err(|error| invalid(error.cause).context("`milvus.password`"))?,
+            tls,
+            ca: text(&self.ca_file),
+            server_name: self.server_name.clone(),
+            identity,
+            rest: String::new(),
+            management: String::new(),
+        })
+    }
+
+    /// Those of `address`, if it is set.
+    pub fn host_and_port(&self) -> Option<(String, u16)> {
+        self.api_address().ok().map(|address| (address.host, address.port))
+    }
+
+    /// Errors do not repeat the address, since it may contain a password.
+    fn api_address(&self) -> Result<ApiAddress> {
+        let Some(address) = self.address.as_deref().map(str::trim) else {
+            return Err(invalid("`milvus.max-unflushed` needs `milvus.address`, such as milvus:19530"));
+        };
+        if address.contains('@') {
+            return Err(invalid("`milvus.address` contains a login; use `milvus.user` and `milvus.password`"));
+        }
+        let malformed = || invalid("`milvus.address` must be HOST:PORT, or with TLS https://HOST:PORT");
+        let has_tls_settings = self.ca_file.is_some() || self.cert_file.is_some() || self.server_name.is_some();
+        let (has_tls, rest) = match address.split_once("://") {
+            None => (has_tls_settings, address),
+            Some(("https", rest)) => (true, rest),
+            Some(("http", rest)) if !has_tls_settings => (false, rest),
+            Some(("http", _)) => {
+                return Err(invalid("`milvus` has TLS settings, but its `address` begins with http://"));
+            }
+            Some(_) => return Err(malformed()),
+        };
+
+        // with a known scheme, the parser would drop the ports 80 and 443
+        let url = Url::parse(&format!("milvus://{rest}")).map_err(|_| malformed())?;
+        if !matches!(url.path(), "" | "/") || url.query().is_some() || url.fragment().is_some() {
+            return Err(malformed());
+        }
+        let host = url.host_str().filter(|host| !host.is_empty()).ok_or_else(malformed)?;
+        Ok(ApiAddress { host: host.to_owned(), port: url.port().unwrap_or(PORT_DEFAULT), has_tls })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Config;
+
+    fn parse(settings: &str) -> Result<MilvusSection> {
+        let text = format!("source: {{endpoints: [a]}}\narchive: 'memory:'\nmilvus: {{bucket: 'memory:', {settings}}}");
+        Ok(Config::parse(&text)?.milvus.unwrap())
+    }
+
+    #[test]
+    fn address_and_certificates_select_port_and_tls() {
+        for (settings, expected) in [
+            ("address: milvus", ("milvus", 19530, Tls::Disabled)),
+            ("address: 'http://[fd00::1]:80/'", ("[fd00::1]", 80, Tls::Disabled)),
+            ("address: 'https://milvus:443'", ("milvus", 443, Tls::Server)),
+            ("address: 'milvus:1', ca-file: /ca", ("milvus", 1, Tls::Server)),
+            ("address: 'milvus:1', cert-file: /cert, key-file: /key", ("milvus", 1, Tls::Mutual)),
+        ] {
+            let connection = parse(settings).unwrap().connection().unwrap();
+            assert_eq!((connection.address.as_str(), connection.port, connection.tls), expected, "{settings}");
+        }
+    }
+
+    #[test]
+    fn invalid_settings_are_named_without_their_secrets() {
+        for (settings, expected) in [
+            ("max-unflushed: 60s", "needs `milvus.address`"),
+            ("max-unflushed: 9s, address: milvus", "at least 10s"),
+            ("address: 'root:hunter2@milvus:19530'", "contains a login"),
+            ("address: 'root:hunter2'", "HOST:PORT"),
+            ("address: 'milvus:19530/db'", "HOST:PORT"),
+            ("address: ''", "HOST:PORT"),
+            ("address: 'http://milvus', ca-file: /ca", "http://"),
+            ("address: milvus, user: root", "`milvus.password`"),
+            ("address: milvus, user: root, password: hunter2", "!file"),
+            ("address: milvus, key-file: /key", "`milvus.cert-file`"),
+        ] {
+            let message = parse(settings).unwrap_err().to_string();
+            assert!(message.contains(expected) && !message.contains("hunter2"), "{settings}: {message}");
+        }
+    }
+}

@@ -1,0 +1,411 @@
+//! `eyrie.yaml`: source, archive, encryption and schedules.
+//!
+//! Parsed once and validated at start. A test reads the complete example in `docs/backup.md`.
+
+mod agent;
+mod milvus;
+mod replica;
+mod schedule;
+mod verification;
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use eyrie_archive::{Catalog, Policy};
+use eyrie_milvus_backup::scheduled::LogicalSection;
+use eyrie_object_storage::bucket::{BucketConfig, SecretSource};
+use serde::de::{SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
+
+pub use self::agent::{AgentSection, ConsoleSection, Target};
+pub use self::milvus::{MilvusSection, QueueConfig};
+pub use self::replica::ReplicaSection;
+pub use self::schedule::{When, Zone};
+pub use self::verification::{ArchiveVolume, Volume, verification_reads_per_month};
+use crate::limits::{IDLE_AGE_MAX_MS, IDLE_AGE_MS, SEGMENT_AGE, SEGMENT_LEN};
+use crate::{Error, ErrorKind, Result};
+
+/// The complete configuration.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub struct Config {
+    /// The etcd cluster to back up.
+    pub source: SourceSection,
+    /// The Milvus instance whose objects are copied; `None` backs up metadata only.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub milvus: Option<MilvusSection>,
+    /// The bucket of the archive.
+    pub archive: BucketConfig,
+    /// The backup deletes nothing in the archive; `expire` does, with other credentials.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub append_only: bool,
+    /// Further archives that the agent copies it to.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub replicas: Vec<ReplicaSection>,
+    /// Public keys (`age1…`) to encrypt to. Empty: no encryption.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub recipients: Vec<String>,
+    /// Allows a backup without recipients to continue an encrypted archive.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_unencrypted: bool,
+    /// Size and age limits of the change log.
+    #[serde(default)]
+    pub tail: TailSection,
+    /// The retention policy; default: the one that is stored in the archive, or else none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention: Option<Policy>,
+    /// Logical backups, taken by the agent and shown by `list`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub logical: Option<LogicalSection>,
+    /// Schedules of `eyrie agent`.
+    #[serde(default)]
+    pub agent: AgentSection,
+    /// The web console.
+    #[serde(default)]
+    pub console: ConsoleSection,
+    /// Directory for local state; default: the system's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state: Option<PathBuf>,
+}
+
+/// The source of the metadata.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub struct SourceSection {
+    /// Client URLs of etcd, preferably of all members: a list, or a comma-separated string.
+    #[serde(deserialize_with = "endpoints")]
+    pub endpoints: Vec<String>,
+    /// CA certificate of the servers (PEM); default: the system's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca_file: Option<PathBuf>,
+    /// Client certificate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cert_file: Option<PathBuf>,
+    /// Private key of the client certificate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_file: Option<PathBuf>,
+    /// Skips verification of server certificates. For tests only.
+    #[serde(default)]
+    pub insecure_skip_verify: bool,
+    /// A user with the role root, if etcd's authentication is enabled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// Its password: `!file /path` or `!env NAME`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub password: Option<SecretSource>,
+    /// Directory for the temporary file of a full snapshot; default: the system's temporary directory.
+    #[serde(default, alias = "spool", skip_serializing_if = "Option::is_none")]
+    pub temp_dir: Option<PathBuf>,
+}
+
+fn endpoints<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
+    struct Endpoints;
+    impl<'de> Visitor<'de> for Endpoints {
+        type Value = Vec<String>;
+
+        fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            f.write_str("a list of client URLs")
+        }
+
+        fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<Vec<String>, E> {
+            Ok(eyrie_text::list(text))
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Vec<String>, A::Error> {
+            let mut all = Vec::new();
+            while let Some(text) = items.next_element::<String>()? {
+                all.extend(eyrie_text::list(&text));
+            }
+            Ok(all)
+        }
+    }
+    from.deserialize_any(Endpoints)
+}
+
+/// Limits of change-log segments and full snapshots.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields, default)]
+pub struct TailSection {
+    /// A segment is closed at this size.
+    pub segment_bytes: usize,
+    /// A segment is closed at this age.
+    pub segment_age_ms: u64,
+    /// The age at which a segment is closed while only Milvus's clock and checkpoints change.
+    pub idle_age_ms: u64,
+    /// Hours between two full snapshots while the tail runs; 0: only when the change log can't be continued.
+    pub full_every_hours: u64,
+    /// Read a busy source in batches from its history instead of watching it live.
+    #[serde(alias = "strides")]
+    pub batch_reads: bool,
+}
+
+impl Default for TailSection {
+    fn default() -> Self {
+        let age = u64::try_from(SEGMENT_AGE.as_millis()).unwrap_or(1000);
+        Self {
+            segment_bytes: SEGMENT_LEN,
+            segment_age_ms: age,
+            idle_age_ms: IDLE_AGE_MS,
+            full_every_hours: 6,
+            batch_reads: true,
+        }
+    }
+}
+
+impl Config {
+    /// Parses YAML.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Config`], with the position of the error.
+    pub fn parse(text: &str) -> Result<Self> {
+        let config: Self = eyrie_text::yaml::parse(text).map_err(|error| invalid(with_nearest(&error)))?;
+        config.check()?;
+        Ok(config)
+    }
+
+    /// The retention policy for an archive with this catalog.
+    pub fn policy_for(&self, catalog: &Catalog) -> Policy {
+        self.retention.as_ref().or(catalog.retention()).cloned().unwrap_or_else(Policy::keeping_all)
+    }
+
+    /// Whether a large loss at the source counts until it is acknowledged.
+    pub fn keeps_before_loss(&self) -> bool {
+        self.retention.as_ref().is_none_or(|policy| policy.keep_before_loss)
+    }
+
+    /// Lets the large tables of this process use `source.temp-dir`.
+    pub fn apply_temp_dir(&self) {
+        eyrie_paged::set_directory(self.temp_dir());
+    }
+
+    /// Validates the settings.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Config`], with the name of the invalid setting.
+    pub fn check(&self) -> Result<()> {
+        if self.source.endpoints.is_empty() {
+            return Err(invalid("`source.endpoints` is empty"));
+        }
+        check_endpoints(&self.source.endpoints).map_err(|why| invalid(why).context("`source.endpoints`"))?;
+        self.check_paths()?;
+        if self.source.user.is_some() != self.source.password.is_some() {
+            return Err(invalid("only one of `source.user` and `source.password` is set; set both or neither"));
+        }
+        if self.tail.segment_bytes < 1024 || self.tail.segment_bytes > 256 << 20 {
+            return Err(invalid("`tail.segment-bytes` must be between 1 KiB and 256 MiB"));
+        }
+        if self.tail.segment_age_ms < 50 || self.tail.segment_age_ms > 600_000 {
+            return Err(invalid("`tail.segment-age-ms` must be between 50 and 600000"));
+        }
+        if self.tail.idle_age_ms > IDLE_AGE_MAX_MS {
+            return Err(invalid(format!("`tail.idle-age-ms` must be at most {IDLE_AGE_MAX_MS}")));
+        }
+        self.check_format()?;
+        if self.console.cert_file.is_some() != self.console.key_file.is_some() {
+            return Err(invalid("only one of `console.cert-file` and `console.key-file` is set; set both or neither"));
+        }
+        self.milvus.iter().try_for_each(MilvusSection::check)?;
+        self.retention.iter().try_for_each(Policy::check)?;
+        self.check_replicas()?;
+        if let Some(logical) = &self.logical {
+            logical.check().map_err(invalid)?;
+        } else if !self.agent.logical.is_never() {
+            return Err(invalid("`agent.logical` is a schedule, but the section `logical` is missing"));
+        }
+        if self.agent.heal && !self.recipients.is_empty() && self.agent.drill_identity.is_none() {
+            return Err(invalid("`agent.heal` needs the private key of the archive in `agent.drill-identity`"));
+        }
+        self.agent.check()
+    }
+
+    fn check_format(&self) -> Result<()> {
+        if self.archive.format.is_some_and(|format| !(1..=eyrie_archive::limits::FORMAT).contains(&format)) {
+            return Err(invalid("`archive.format` must be 1, 2 or 3"));
+        }
+        let replicas = self.replicas.iter().map(|replica| &replica.archive);
+        let mut others = replicas.chain(self.milvus.iter().map(|milvus| &milvus.bucket));
+        if others.any(|bucket| bucket.format.is_some()) {
+            return Err(invalid("only `archive` has the setting `format`; replicas follow the archive's format"));
+        }
+        Ok(())
+    }
+
+    /// How long changes of Milvus's clock and checkpoints may wait. It stays well below the limits for the backup's lag.
+    pub fn idle_age(&self) -> Duration {
+        let unflushed_ms =
+            self.milvus.as_ref().and_then(|milvus| milvus.max_unflushed).map(eyrie_archive::Period::millis);
+        let limit_ms = self.agent.healthy_lag_secs.saturating_mul(1000).min(unflushed_ms.unwrap_or(u64::MAX));
+        Duration::from_millis(self.tail.idle_age_ms.min(limit_ms / 4))
+    }
+
+    fn check_paths(&self) -> Result<()> {
+        let source = &self.source;
+        for (name, path) in [
+            ("source.ca-file", &source.ca_file),
+            ("source.cert-file", &source.cert_file),
+            ("source.key-file", &source.key_file),
+            ("source.temp-dir", &source.temp_dir),
+            ("agent.drill-scratch", &self.agent.drill_scratch),
+            ("state", &self.state),
+        ] {
+            let text = path.as_deref().and_then(Path::to_str).unwrap_or_default();
+            eyrie_text::path(text).map_err(|why| invalid(why).context(format!("`{name}: {text}`")))?;
+        }
+        Ok(())
+    }
+
+    /// A configuration without a source, for commands that only read an archive.
+    pub fn of_archive(archive: BucketConfig) -> Self {
+        Self {
+            source: SourceSection::default(),
+            milvus: None,
+            archive,
+            append_only: false,
+            replicas: Vec::new(),
+            recipients: Vec::new(),
+            allow_unencrypted: false,
+            tail: TailSection::default(),
+            retention: None,
+            logical: None,
+            agent: AgentSection::default(),
+            console: ConsoleSection::default(),
+            state: None,
+        }
+    }
+
+    /// The `etcd.rootPath` of the one Milvus that is meant, if it is set.
+    pub fn milvus_root(&self) -> Option<&str> {
+        self.milvus.as_ref()?.root.as_deref()
+    }
+
+    /// The directory for temporary files.
+    pub fn temp_dir(&self) -> PathBuf {
+        self.source.temp_dir.clone().unwrap_or_else(std::env::temp_dir)
+    }
+}
+
+/// An error of the configuration.
+pub fn invalid(cause: impl Into<String>) -> Error {
+    Error::new(ErrorKind::Config, cause)
+}
+
+/// Validates endpoints: an IPv6 address needs brackets.
+///
+/// # Errors
+/// A message with the correct spelling.
+pub fn check_endpoints(endpoints: &[String]) -> Result<(), String> {
+    match endpoints.iter().find_map(|typed| Some((typed, eyrie_text::bracketed(typed)?))) {
+        Some((typed, right)) => Err(format!("{typed} has an IPv6 address without brackets; write {right}")),
+        None => Ok(()),
+    }
+}
+
+/// Adds the most similar valid key to an error about an unknown key.
+fn with_nearest(error: &str) -> String {
+    let mut quoted = error.split('`').skip(1).step_by(2);
+    let (true, Some(wrong)) = (error.contains("unknown field"), quoted.next()) else { return error.to_owned() };
+    let near = quoted.map(|known| (distance(wrong, known), known)).min();
+    match near.filter(|(steps, known)| *steps <= 1 + known.len() / 5) {
+        Some((_, known)) => format!("{error} (did you mean `{known}`?)"),
+        None => error.to_owned(),
+    }
+}
+
+/// Levenshtein distance.
+fn distance(one: &str, other: &str) -> usize {
+    let other: Vec<char> = other.chars().collect();
+    let mut row: Vec<usize> = (0..=other.len()).collect();
+    for (at, letter) in one.chars().enumerate() {
+        let mut corner = std::mem::replace(&mut row[0], at + 1);
+        for (place, against) in other.iter().enumerate() {
+            let exchanged = corner + usize::from(letter != *against);
+            corner = row[place + 1];
+            row[place + 1] = exchanged.min(row[place] + 1).min(corner + 1);
+        }
+    }
+    row[other.len()]
+}
+
+impl TailSection {
+    /// [`TailSection::segment_age_ms`] as a duration.
+    pub fn segment_age(&self) -> Duration {
+        Duration::from_millis(self.segment_age_ms)
+    }
+
+    /// The interval between full snapshots, if set.
+    pub fn full_every(&self) -> Option<Duration> {
+        (self.full_every_hours > 0).then(|| Duration::from_secs(self.full_every_hours * 3600))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_example_in_the_documentation_is_read() {
+        let page = include_str!("../../../../docs/backup.md");
+        let example = page.split("```yaml\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
+        let config = Config::parse(example).unwrap();
+        assert_eq!(config.source.endpoints.len(), 3);
+        assert_eq!(config.tail, TailSection::default());
+        assert!(config.milvus.is_some() && config.source.password.is_some());
+        let again = Config::parse(&yaml_serde::to_string(&config).unwrap()).unwrap();
+        assert_eq!(again, config);
+    }
+
+    #[test]
+    fn older_names_mean_the_same_as_new_ones() {
+        let parse = |dir: &str, batches: &str| {
+            let source = format!("source: {{endpoints: [a], {dir}: /var/tmp}}");
+            Config::parse(&format!("{source}\narchive: 'memory:'\ntail: {{{batches}: false}}")).unwrap()
+        };
+        let config = parse("temp-dir", "batch-reads");
+        assert_eq!((config.temp_dir(), config.tail.batch_reads), ("/var/tmp".into(), false));
+        assert_eq!(parse("spool", "strides"), config);
+    }
+
+    #[test]
+    fn a_bucket_may_be_its_address_alone() {
+        let short = "source: {endpoints: [a]}\narchive: s3://backups/milvus\nmilvus: {bucket: s3://milvus-bucket}";
+        let long = "source: {endpoints: [a]}\narchive: {url: s3://backups/milvus}\nmilvus: {bucket: {url: s3://milvus-bucket}}";
+        assert_eq!(Config::parse(short).unwrap(), Config::parse(long).unwrap());
+        let wrong = Config::parse("source: {endpoints: [a]}\narchive: [s3://backups/milvus]").unwrap_err().to_string();
+        assert!(wrong.contains("an address such as s3://bucket/folder"), "{wrong}");
+    }
+
+    #[test]
+    fn endpoints_may_have_spaces_and_numbers_quotes() {
+        let of = |text: &str| {
+            Config::parse(&format!("source: {{endpoints: {text}}}\narchive: 'memory:'")).map(|c| c.source.endpoints)
+        };
+        for text in ["[a:2379, b:2379]", "'a:2379, b:2379,'", "['a:2379 ,', ' b:2379']"] {
+            assert_eq!(of(text).unwrap(), ["a:2379", "b:2379"], "{text}");
+        }
+        assert!(of("'http://fd00::1:2379'").unwrap_err().to_string().contains("http://[fd00::1]:2379"));
+        let numbers = "source: {endpoints: [a]}\narchive: {url: 'memory:', parallel: \"3\", region: 0012}\ntail: {strides: 'false'}";
+        let config = Config::parse(numbers).unwrap();
+        assert_eq!(
+            (config.archive.parallel, config.archive.region.as_deref(), config.tail.batch_reads),
+            (3, Some("0012"), false)
+        );
+    }
+
+    #[test]
+    fn what_cannot_be_right_is_named() {
+        let why = |text: &str| Config::parse(text).unwrap_err().to_string();
+        assert!(why("source: {endpoints: []}\narchive: {url: 'memory:'}").contains("source.endpoints"));
+        assert!(why("source: {endpoints: [a]}\narchive: {url: 'memory:'}\nrecipient: x").contains("recipient"));
+        assert!(why("source: {endpoints: [a], user: root}\narchive: {url: 'memory:'}").contains("source.password"));
+        let secret = why("source: {endpoints: [a], user: root, password: hunter2}\narchive: {url: 'memory:'}");
+        assert!(!secret.contains("hunter2"), "{secret}");
+        let typing = why("source: {endpoints: [a]}\narchive: {url: 'memory:'}\nretention: {keep-lst: 3}");
+        assert!(typing.contains("(did you mean `keep-last`?)"), "{typing}");
+        let never = why("source: {endpoints: [a]}\narchive: {url: 'memory:'}\nagent: {full: '61 * * * *'}");
+        assert!(never.contains("agent.full"), "{never}");
+        let home = why("source: {endpoints: [a]}\narchive: {url: 'memory:'}\nstate: ~/eyrie");
+        assert!(home.contains("`state: ~/eyrie`") && home.contains("not expanded"), "{home}");
+        let root = why("source: {endpoints: [a]}\narchive: ~/archive");
+        assert!(root.contains("not expanded"), "{root}");
+    }
+}

@@ -1,0 +1,135 @@
+//! The section `replicas` of `eyrie.yaml`.
+
+use eyrie_archive::{Period, Policy};
+use eyrie_object_storage::bucket::BucketConfig;
+use serde::{Deserialize, Serialize};
+
+use super::{Config, invalid};
+use crate::Result;
+
+/// A further archive that the agent keeps up to date.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub struct ReplicaSection {
+    /// Its name in commands, alarms and metrics.
+    pub name: String,
+    /// Its bucket.
+    pub archive: BucketConfig,
+    /// Its retention policy; default: that of the archive.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention: Option<Policy>,
+    /// The agent deletes nothing in it; `expire --replica` does, with other credentials.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub append_only: bool,
+    /// The pause between two copies.
+    #[serde(default = "default_interval")]
+    pub every: Period,
+    /// The agent raises an alarm when it is behind by more than this.
+    #[serde(default = "default_max_lag")]
+    pub max_lag: Period,
+}
+
+fn default_interval() -> Period {
+    "10s".parse().expect("the default is a period")
+}
+
+fn default_max_lag() -> Period {
+    "10m".parse().expect("the default is a period")
+}
+
+impl Config {
+    /// The replica of this name.
+    ///
+    /// # Errors
+    /// There is none.
+    pub fn replica(&self, name: &str) -> Result<&ReplicaSection> {
+        self.replicas.iter().find(|replica| replica.name == name).ok_or_else(|| {
+            let names: Vec<&str> = self.replicas.iter().map(|replica| replica.name.as_str()).collect();
+            let next = match names[..] {
+                [] => "add it to the section `replicas`, or give its address instead".to_owned(),
+                _ => format!("use one of these names: {}", names.join(", ")),
+            };
+            invalid(format!("the section `replicas` has none with the name {name}")).advise(next)
+        })
+    }
+
+    /// The configuration with a replica in the place of the archive.
+    #[must_use]
+    pub fn of_replica(&self, replica: &ReplicaSection) -> Self {
+        let retention = replica.retention.clone().or_else(|| self.retention.clone());
+        Self {
+            archive: replica.archive.clone(),
+            append_only: replica.append_only,
+            retention,
+            replicas: Vec::new(),
+            ..self.clone()
+        }
+    }
+
+    /// An archived configuration, for a backup that continues in this bucket. If the bucket is one of its replicas, also one
+    /// that has become the archive since, the policy of the lost archive must not shorten that history.
+    pub fn continue_in(self, bucket: &BucketConfig, is_replica: bool) -> Self {
+        let url = bucket.url.absolute();
+        let is_same = |other: &BucketConfig| other.url == url && other.endpoint == bucket.endpoint;
+        let has_moved = self.archive.url != url;
+        let was_replica =
+            self.replicas.iter().any(|replica| is_same(&replica.archive) || has_moved && replica.archive.url == url);
+
+        if is_replica || was_replica {
+            self.promote_replica(bucket)
+        } else if has_moved && !self.replicas.is_empty() {
+            // it may be a replica under another address, and it has its policy stored
+            Self { retention: None, ..self }
+        } else {
+            self
+        }
+    }
+
+    /// The configuration in which the replica in this bucket has become the archive.
+    fn promote_replica(&self, bucket: &BucketConfig) -> Self {
+        let url = bucket.url.absolute();
+        let matching: Vec<_> = self.replicas.iter().filter(|replica| replica.archive.url == url).collect();
+        if let [replica] = matching[..] {
+            return self.of_replica(replica);
+        }
+
+        // the replica has its policy stored
+        let append_only = self.replicas.iter().any(|replica| replica.append_only);
+        Self {
+            archive: BucketConfig { url, ..bucket.clone() },
+            retention: None,
+            append_only,
+            replicas: Vec::new(),
+            ..self.clone()
+        }
+    }
+
+    pub(super) fn check_replicas(&self) -> Result<()> {
+        for (at, replica) in self.replicas.iter().enumerate() {
+            self.check_replica(replica, &self.replicas[..at])
+                .map_err(|error| error.context(format!("the replica `{}`", replica.name)))?;
+        }
+        Ok(())
+    }
+
+    fn check_replica(&self, replica: &ReplicaSection, earlier: &[ReplicaSection]) -> Result<()> {
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+        if replica.name.is_empty() || !replica.name.bytes().all(is_allowed) {
+            return Err(invalid("`name` must consist of letters, digits and -_."));
+        }
+        if earlier.iter().any(|other| other.name == replica.name) {
+            return Err(invalid("another replica has the same name"));
+        }
+
+        let own = &replica.archive;
+        let mut others = earlier.iter().map(|other| &other.archive).chain([&self.archive]);
+        if others.any(|other| other.url == own.url && other.endpoint == own.endpoint) {
+            return Err(invalid("it has the address of the archive or of another replica")
+                .advise("give it an address of its own; if it is the archive now, remove it from `replicas`"));
+        }
+        if replica.max_lag <= replica.every {
+            return Err(invalid("`max-lag` must be longer than `every`"));
+        }
+        Ok(replica.retention.iter().try_for_each(Policy::check)?)
+    }
+}

@@ -1,0 +1,370 @@
+//! The error type of this crate.
+
+use std::borrow::Cow;
+use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
+
+use eyrie_object_storage as storage;
+
+use crate::findings::Remedy;
+
+/// Result of this crate's operations.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Kinds of errors, by what resolves them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum ErrorKind {
+    /// The configuration is invalid, or a secret can't be read.
+    Config,
+    /// The command can't be executed with these options.
+    Request,
+    /// Milvus has no metadata in the source: it keeps it elsewhere, or has not written it yet.
+    UnsupportedLayout,
+    /// The source can't be used as configured: invalid certificates, or endpoints of several clusters.
+    SourceConfig,
+    /// The source does not respond, or sent damaged data. A retry may succeed.
+    SourceUnavailable,
+    /// The source rejected the credentials or permissions.
+    SourceDenied,
+    /// The source rejected a request, or has data that can't be backed up.
+    SourceUnusable,
+    /// The source compacted its history before it was read.
+    HistoryCompacted,
+    /// The source left out a revision.
+    HistoryIncomplete,
+    /// The source has another history than the archive: it was restored or replaced.
+    HistoryReplaced,
+    /// There is no archive, and no sign of an earlier one.
+    NoArchive,
+    /// There is no archive, but there was one.
+    ArchiveVanished,
+    /// A newer version wrote the archive.
+    ArchiveNewer,
+    /// The archive's catalog is damaged.
+    CatalogDamaged,
+    /// Another writer appears to be active.
+    WriterActive,
+    /// Another writer took over the archive.
+    TakenOver,
+    /// A record contradicts the catalog, for example because retention deleted the files that it names.
+    RecordRejected,
+    /// A file of the archive is missing or damaged.
+    Damaged,
+    /// The archive's object index can't be used.
+    IndexDamaged,
+    /// The archive lacks objects.
+    ObjectsMissing,
+    /// The archive can't restore this point in time.
+    NotRestorable,
+    /// Restored data differs from the archive's.
+    Unverified,
+    /// A local file or directory can't be used.
+    LocalFile,
+    /// A task of this program failed.
+    Internal,
+    /// Object storage or encryption failed.
+    Storage(storage::ErrorKind),
+}
+
+impl ErrorKind {
+    /// What is safe despite the error. Empty if that depends on the operation, whose description then has it.
+    pub fn safe(self) -> &'static str {
+        match self {
+            Self::Config
+            | Self::Request
+            | Self::NoArchive
+            | Self::ArchiveVanished
+            | Self::ArchiveNewer
+            | Self::CatalogDamaged
+            | Self::WriterActive
+            | Self::IndexDamaged
+            | Self::NotRestorable => "Nothing was changed",
+            Self::UnsupportedLayout => "No full snapshot was written, because it could lack objects",
+            Self::SourceConfig
+            | Self::SourceUnavailable
+            | Self::SourceDenied
+            | Self::SourceUnusable
+            | Self::HistoryCompacted
+            | Self::HistoryIncomplete
+            | Self::HistoryReplaced => "Archived data is safe",
+            Self::TakenOver => "Earlier records of this writer are safe",
+            Self::Internal => "Recorded data is safe",
+            Self::RecordRejected | Self::Damaged | Self::ObjectsMissing | Self::Unverified | Self::LocalFile => "",
+            Self::Storage(kind) => kind.safe(),
+        }
+    }
+
+    /// Advice for the user.
+    pub fn next_step(self) -> &'static str {
+        match self {
+            Self::Config => "correct the configuration; docs/backup.md has an example",
+            Self::Request => "correct the command line",
+            Self::UnsupportedLayout => {
+                "wait until Milvus has started; or set `milvus.root` to the Milvus to back up; or remove the section \
+                 `milvus` to back up only the metadata"
+            }
+            Self::SourceConfig => "correct the section `source`",
+            Self::SourceUnavailable => "check that etcd is running, then run the same command again",
+            Self::SourceDenied => {
+                "in the section `source`, set `user` and `password: !file PATH` (or `!env NAME`) of a user with the \
+                 role root (required for a snapshot and for watching all keys)"
+            }
+            Self::SourceUnusable => "resolve this (etcd's log has details), then run the same command again",
+            Self::HistoryCompacted | Self::HistoryIncomplete | Self::HistoryReplaced => {
+                "take a new full snapshot: eyrie backup take"
+            }
+            Self::NoArchive => {
+                "check the address; `eyrie backup take` creates a new archive. If the folder full/ is there and only catalog/ is \
+                 lost, run `eyrie backup rebuild`"
+            }
+            Self::ArchiveVanished => "check the address",
+            Self::ArchiveNewer => "use that newer version of eyrie",
+            Self::CatalogDamaged => {
+                "run `eyrie backup verify`; to continue despite the damage, add --accept-damage; intact data stays usable"
+            }
+            Self::WriterActive => "wait until it has ended, or stop it",
+            Self::TakenOver => "run only one of the two",
+            Self::RecordRejected | Self::Damaged => "run `eyrie backup verify`",
+            Self::IndexDamaged => "run `eyrie backup verify --repair`",
+            Self::ObjectsMissing => "choose another point in time (eyrie backup list)",
+            Self::NotRestorable => "choose a point in time that `eyrie backup list` shows as recoverable",
+            Self::Unverified => {
+                "do not use this data; check the disk and memory of this machine, then restore elsewhere"
+            }
+            Self::LocalFile => "resolve this, then run the same command again",
+            Self::Internal => "run the same command again",
+            Self::Storage(kind) => kind.next_step(),
+        }
+    }
+}
+
+/// A failed operation: its kind, what failed and why, and advice.
+///
+/// Formats as what failed, what is safe, and on a second line the next step for the user. `{:#}` adds the chain of its
+/// sources.
+#[derive(Debug, Clone)]
+pub struct Error {
+    /// Kind of error.
+    pub kind: ErrorKind,
+    /// What failed. Empty if the cause says it.
+    pub context: String,
+    /// Why it failed.
+    pub cause: String,
+    /// Overrides the advice of `kind`.
+    next: Option<Cow<'static, str>>,
+    /// The ways out, for a `Renderer`.
+    remedy: Option<Arc<Remedy>>,
+    source: Option<Arc<dyn std::error::Error + Send + Sync>>,
+}
+
+impl Error {
+    /// Creates an error with the advice of its kind. The cause has no final full stop.
+    pub fn new(kind: ErrorKind, cause: impl Into<String>) -> Self {
+        Self { kind, context: String::new(), cause: cause.into(), next: None, remedy: None, source: None }
+    }
+
+    /// Prepends context: what failed, without a final colon.
+    #[must_use]
+    pub fn context(mut self, context: impl fmt::Display) -> Self {
+        self.context = match self.context.as_str() {
+            "" => context.to_string(),
+            inner => format!("{context}: {inner}"),
+        };
+        self
+    }
+
+    /// Replaces the advice of the kind by a specific next step, an imperative sentence without a final full stop.
+    #[must_use]
+    pub fn advise(self, next: impl Into<Cow<'static, str>>) -> Self {
+        Self { next: Some(next.into()), remedy: None, ..self }
+    }
+
+    /// Replaces the advice by a remedy. The operation that returns the error puts that into words.
+    #[must_use]
+    pub fn with_remedy(self, remedy: Remedy) -> Self {
+        Self { remedy: Some(Arc::new(remedy)), ..self }
+    }
+
+    /// Sets the words of the remedy.
+    #[must_use]
+    pub fn with_next_step(self, next: String) -> Self {
+        Self { next: Some(next.into()), ..self }
+    }
+
+    /// Keeps the error that has led to this one.
+    #[must_use]
+    pub fn caused_by(self, source: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
+        Self { source: Some(source.into().into()), ..self }
+    }
+
+    /// Whether a file is in an archive tier, and must be thawed first.
+    pub fn is_frozen(&self) -> bool {
+        let source = self.source.as_deref().and_then(|source| source.downcast_ref::<storage::Error>());
+        source.is_some_and(storage::Error::is_frozen)
+    }
+
+    /// The ways out, if they depend on the request.
+    pub fn remedy(&self) -> Option<&Remedy> {
+        self.remedy.as_deref()
+    }
+
+    /// A file of the archive that differs from its catalog record.
+    pub fn damaged(name: impl fmt::Display, what: impl Into<String>) -> Self {
+        Self::new(ErrorKind::Damaged, what).context(format!("{name} does not match its catalog record"))
+    }
+
+    /// A failed operation on a local file; `doing` is a verb.
+    pub fn local(doing: &str, path: &Path, cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
+        let cause = cause.into();
+        let error = Self::new(ErrorKind::LocalFile, cause.to_string()).caused_by(cause);
+        error.context(format!("cannot {doing} {}", path.display()))
+    }
+
+    /// Keeps the advice of the error, and what is safe unless `kind` says that.
+    pub(crate) fn of_disk(kind: ErrorKind, error: &eyrie_disk::Error) -> Self {
+        let safe = if kind.safe().is_empty() { error.kind.safe() } else { "" };
+        let next = error.next_step().map(|next| next.to_owned().into());
+        Self { next, ..Self::new(kind, eyrie_text::error_line(&error.what, safe, None)) }
+    }
+
+    /// What failed and why, without advice.
+    pub fn what(&self) -> String {
+        match self.context.as_str() {
+            "" => self.cause.clone(),
+            context => format!("{context}: {}", self.cause),
+        }
+    }
+
+    /// Advice for the user.
+    pub fn next_step(&self) -> &str {
+        self.next.as_deref().unwrap_or_else(|| self.kind.next_step())
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&eyrie_text::error_message(&self.what(), self.kind.safe(), self.next_step()))?;
+        if f.alternate() {
+            for source in std::iter::successors(std::error::Error::source(self), |error| error.source()) {
+                // a second line is advice
+                write!(f, "\n  Caused by: {}", source.to_string().lines().next().unwrap_or_default())?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl std::error::Error for Error {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        self.source.as_deref().map(|source| source as _)
+    }
+}
+
+impl From<storage::Error> for Error {
+    fn from(error: storage::Error) -> Self {
+        let context = error.operation.as_ref().map(|operation| format!("cannot {operation}")).unwrap_or_default();
+        let next = Some(Cow::Borrowed(match error.kind {
+            storage::ErrorKind::NoMatchingKey | storage::ErrorKind::Identity => {
+                "give the private key of a recipient, in the file that `eyrie backup keygen` or `init` has written: with \
+                 --identity, or for the agent in `agent.drill-identity` and `console.identity`"
+            }
+            _ => error.next_step(),
+        }));
+        Self { context, next, ..Self::new(ErrorKind::Storage(error.kind), &error.cause) }.caused_by(error)
+    }
+}
+
+impl From<eyrie_archive::Error> for Error {
+    fn from(error: eyrie_archive::Error) -> Self {
+        use eyrie_archive::ErrorKind as Archive;
+        let kind = match error.kind {
+            Archive::NoArchive => ErrorKind::NoArchive,
+            Archive::Vanished => ErrorKind::ArchiveVanished,
+            Archive::Newer => ErrorKind::ArchiveNewer,
+            Archive::NoBeginning | Archive::CatalogDamaged => ErrorKind::CatalogDamaged,
+            Archive::Damaged => ErrorKind::Damaged,
+            Archive::TakenOver => ErrorKind::TakenOver,
+            Archive::RecordRejected => ErrorKind::RecordRejected,
+            Archive::NotRestorable => ErrorKind::NotRestorable,
+            Archive::ObjectsMissing => ErrorKind::ObjectsMissing,
+            Archive::Occupied => ErrorKind::Request,
+            Archive::InvalidPolicy => ErrorKind::Config,
+            // Users' texts are parsed before; this is a name that this crate has made.
+            Archive::InvalidText => {
+                return Self::new(ErrorKind::Internal, error.what).advise("use a newer version of eyrie");
+            }
+        };
+        let next = error.next_step().map(|next| next.to_owned().into());
+        Self { next, ..Self::new(kind, &error.what) }.caused_by(error)
+    }
+}
+
+impl From<eyrie_message_queue::Error> for Error {
+    fn from(error: eyrie_message_queue::Error) -> Self {
+        use eyrie_message_queue::ErrorKind as Queue;
+        let kind = match error.kind {
+            Queue::Config => ErrorKind::SourceConfig,
+            Queue::Unavailable | Queue::Withheld => ErrorKind::SourceUnavailable,
+            Queue::Denied => ErrorKind::SourceDenied,
+            Queue::Damaged | Queue::NotEmpty => ErrorKind::SourceUnusable,
+        };
+        Self::new(kind, &error.cause).context("Milvus's message queue").advise(error.kind.next_step()).caused_by(error)
+    }
+}
+
+impl From<eyrie_disk::Error> for Error {
+    fn from(error: eyrie_disk::Error) -> Self {
+        Self::of_disk(ErrorKind::LocalFile, &error).caused_by(error)
+    }
+}
+
+impl From<eyrie_platform::Error> for Error {
+    fn from(error: eyrie_platform::Error) -> Self {
+        Self::new(ErrorKind::Request, error.cause()).advise(error.next_step().to_owned()).caused_by(error)
+    }
+}
+
+impl From<tokio::task::JoinError> for Error {
+    fn from(error: tokio::task::JoinError) -> Self {
+        Self::new(ErrorKind::Internal, error.to_string()).context("internal task failed").caused_by(error)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use eyrie_disk::datadir::{Kind, refusal};
+
+    use super::*;
+
+    #[test]
+    fn messages_say_what_failed_what_is_safe_and_what_to_do() {
+        let error = Error::new(ErrorKind::Config, "`tail` is invalid").context("eyrie.yaml").advise("correct `tail`");
+        let text = "eyrie.yaml: `tail` is invalid. Nothing was changed.\n  Next: correct `tail`.";
+        assert_eq!(error.to_string(), text);
+        let error = Error::damaged("full/1", "size mismatch").context("object a");
+        assert_eq!(error.what(), "object a: full/1 does not match its catalog record: size mismatch");
+        let stored = storage::Error::new(storage::ErrorKind::Full, "no space left").context("disk");
+        assert_eq!(Error::from(stored.clone()).to_string(), stored.to_string());
+    }
+
+    #[test]
+    fn the_chain_of_sources_is_kept_and_shown_on_request() {
+        let denied = std::io::Error::from(std::io::ErrorKind::PermissionDenied);
+        let local = Error::local("write", Path::new("/data"), denied);
+        let error = Error::new(ErrorKind::Request, "the target is unusable").caused_by(local).context("restore");
+
+        let chain = std::iter::successors(std::error::Error::source(&error), |error| error.source());
+        assert!(chain.last().unwrap().is::<std::io::Error>());
+        let causes = "\n  Caused by: cannot write /data: permission denied.\n  Caused by: permission denied";
+        assert_eq!(format!("{error:#}"), format!("{error}{causes}"));
+    }
+
+    #[test]
+    fn advice_of_other_crates_is_the_next_step() {
+        let taken = Error::from(refusal(Path::new("/data"), &Kind::Empty));
+        assert_eq!(taken.to_string(), "/data is empty. Nothing was changed.\n  Next: check --data-dir.");
+        let newer = Error::from(eyrie_archive::index::decode_piece(b"{\"index\":99}\n").unwrap_err());
+        assert_eq!((newer.kind, newer.next_step()), (ErrorKind::ArchiveNewer, "use that newer version of eyrie"));
+    }
+}

@@ -1,0 +1,143 @@
+//! Selects members that are suitable for a snapshot.
+
+use async_recursion::async_recursion as boxed;
+use eyrie_api::client::{Address, CallError, Client, Repeat};
+use eyrie_api::pb::{AlarmType, StatusRequest};
+use eyrie_state::{ClusterId, MemberId, Revision, Term};
+use tokio::time::Instant;
+
+use super::{Source, failure};
+use crate::limits::STATUS_LIMIT;
+use crate::{Error, ErrorKind, Result};
+
+/// A member may lag this many log entries behind the most recent one.
+const LAG_MAX: u64 = 5_000;
+
+/// An endpoint and its status.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Member {
+    /// Its URL.
+    pub endpoint: String,
+    /// Its id.
+    pub id: MemberId,
+    /// Its cluster.
+    pub cluster: ClusterId,
+    /// Its server version.
+    pub version: String,
+    /// Its revision at the time of the request.
+    pub revision: Revision,
+    /// Its Raft term.
+    pub term: Term,
+    /// Its applied Raft index.
+    pub applied: u64,
+    /// Whether it is a learner; learners can't serve snapshots.
+    pub learner: bool,
+    /// Whether it is the leader.
+    pub leader: bool,
+    /// Whether it knows a leader.
+    pub has_leader: bool,
+    /// Whether it has raised the CORRUPT alarm.
+    pub corrupt: bool,
+    /// Size of its database file in bytes.
+    pub database_len: u64,
+}
+
+impl Source {
+    /// Requests the status of every endpoint; also returns the errors of those that don't respond.
+    ///
+    /// # Errors
+    /// No endpoint responds.
+    #[boxed]
+    pub(crate) async fn members(&self) -> Result<(Vec<Member>, Vec<String>)> {
+        let asked = self.client.endpoints().iter().map(|address| async move {
+            let client = self.client.to_endpoint(address.clone());
+            status(&client, address).await
+        });
+        let (mut members, mut silent, mut last): (Vec<Member>, _, _) = (Vec::new(), Vec::new(), None);
+        for (address, response) in self.client.endpoints().iter().zip(futures::future::join_all(asked).await) {
+            match response {
+                Ok(member) if members.iter().any(|other| other.id == member.id) => {}
+                Ok(member) => members.push(member),
+                Err(error) => {
+                    silent.push(format!("{}: {}", address.typed(), error.text()));
+                    last = Some(error);
+                }
+            }
+        }
+        match last {
+            Some(error) if members.is_empty() => Err(self.failed("read the status of the members", &error)),
+            _ => Ok((members, silent)),
+        }
+    }
+
+    /// The suitable members, best first: followers (a snapshot slows a member down), then the most recent ones.
+    ///
+    /// # Errors
+    /// No member is suitable, one reports corrupt data, or the endpoints belong to different clusters.
+    #[boxed]
+    pub async fn fit_members(&self) -> Result<Vec<Member>> {
+        let (members, silent) = self.members().await?;
+        if let Some(corrupt) = members.iter().find(|member| member.corrupt) {
+            let cause = format!("the alarm CORRUPT is raised at {}. No full snapshot was written", corrupt.endpoint);
+            return Err(Error::new(ErrorKind::SourceUnusable, cause)
+                .advise("etcdctl alarm list; replace that member, then etcdctl alarm disarm"));
+        }
+        if let Some(other) = members.iter().find(|member| member.cluster != members[0].cluster) {
+            let cause = format!(
+                "{} and {} belong to different clusters ({:x}, {:x})",
+                members[0].endpoint, other.endpoint, members[0].cluster.0, other.cluster.0
+            );
+            return Err(failure::unusable_settings(cause).advise("use the endpoints of only one cluster"));
+        }
+        let newest_applied = members.iter().map(|member| member.applied).max().unwrap_or_default();
+        let mut unfit = silent;
+        let mut fit = Vec::new();
+        for member in members {
+            let why = if member.learner {
+                Some("is a learner")
+            } else if !member.has_leader {
+                Some("has no leader")
+            } else if member.applied.saturating_add(LAG_MAX) < newest_applied {
+                Some("is far behind the others")
+            } else {
+                None
+            };
+            match why {
+                Some(why) => unfit.push(format!("{} {why}", member.endpoint)),
+                None => fit.push(member),
+            }
+        }
+        if fit.is_empty() {
+            return Err(Error::new(ErrorKind::SourceUnavailable, unfit.join("; "))
+                .context("no endpoint is suitable for a snapshot")
+                .advise("wait until a member has caught up, or add another endpoint"));
+        }
+        fit.sort_by_key(|member| (member.leader, std::cmp::Reverse(member.applied)));
+        Ok(fit)
+    }
+
+    /// A client for one member only.
+    pub(super) fn at(&self, member: &Member) -> Client {
+        self.client.to_endpoint(Address::new(&member.endpoint))
+    }
+}
+
+async fn status(client: &Client, address: &Address) -> Result<Member, CallError> {
+    let status = client.call(Some(Instant::now() + STATUS_LIMIT), Repeat::Read, StatusRequest {}).await?;
+    let header = status.header.unwrap_or_default();
+    let corrupt = status.errors.iter().any(|error| error.contains(AlarmType::Corrupt.as_str_name()));
+    Ok(Member {
+        endpoint: address.typed().to_owned(),
+        id: MemberId(header.member_id),
+        cluster: ClusterId(header.cluster_id),
+        version: status.version,
+        revision: Revision(header.revision),
+        term: Term(status.raft_term),
+        applied: status.raft_applied_index,
+        learner: status.is_learner,
+        leader: status.leader != 0 && status.leader == header.member_id,
+        has_leader: status.leader != 0,
+        corrupt,
+        database_len: u64::try_from(status.db_size).unwrap_or_default(),
+    })
+}

@@ -1,0 +1,216 @@
+//! The source of metadata: any etcd-compatible store, through the public API.
+//!
+//! ```text
+//! members (select) -> snapshot (into a temporary file) -> compare_members (do all have the same data?)
+//! pages (the keys at one revision)
+//! ```
+//! Must not depend on the archive.
+
+mod compare_members;
+mod failure;
+mod live_records;
+pub mod local;
+mod members;
+mod pages;
+mod snapshot;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_recursion::async_recursion as boxed;
+pub use compare_members::{MemberComparison, MemberDigest};
+use eyrie_api::client::{Address, CallError, Client, Config, Repeat, Tls, TlsFiles, User};
+use eyrie_api::pb::AuthStatusRequest;
+use eyrie_api::unary::Unary;
+use eyrie_archive::record::AuthState;
+pub use failure::unreachable;
+pub use live_records::{LiveSummary, count_and_hash};
+pub use members::Member;
+pub use snapshot::{DownloadedSnapshot, TrailerCheck, history};
+use tokio::time::Instant;
+
+use crate::config::invalid;
+use crate::limits::{ASK_LIMIT, MESSAGE_LEN_MAX};
+use crate::{Error, ErrorKind, Result};
+
+/// Connection settings of an etcd cluster.
+#[derive(Debug, Clone, Default)]
+pub struct SourceConfig {
+    /// Client URLs; at least one.
+    pub endpoints: Vec<String>,
+    /// CA certificates of the servers; empty: the system's.
+    pub ca_file: String,
+    /// Client certificate.
+    pub cert_file: String,
+    /// Private key of the client certificate.
+    pub key_file: String,
+    /// Skips verification of server certificates.
+    pub insecure_skip_verify: bool,
+    /// User to authenticate as.
+    pub user: Option<User>,
+    /// Time limit of one connection attempt.
+    pub dial_timeout: Option<Duration>,
+    /// Directory for the temporary file of a full snapshot; empty: the system's temporary directory.
+    pub temp_dir: PathBuf,
+}
+
+/// A client of the source. Cheap to clone.
+#[derive(Clone)]
+pub struct Source {
+    client: Arc<Client>,
+    endpoints: String,
+    temp_dir: PathBuf,
+}
+
+impl std::fmt::Debug for Source {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Source").field("endpoints", &self.endpoints).finish_non_exhaustive()
+    }
+}
+
+impl crate::config::Config {
+    /// The source's client configuration, with the password read.
+    ///
+    /// # Errors
+    /// The secret can't be read.
+    pub fn source(&self) -> Result<SourceConfig> {
+        let section = &self.source;
+        let text = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string()).unwrap_or_default();
+        let user = match (&section.user, &section.password) {
+            (Some(name), Some(secret)) => Some(User {
+                name: name.clone(),
+                password: secret.resolve().map_err(|error| invalid(error.cause))?.reveal().to_owned(),
+            }),
+            _ => None,
+        };
+        Ok(SourceConfig {
+            endpoints: section.endpoints.clone(),
+            ca_file: text(&section.ca_file),
+            cert_file: text(&section.cert_file),
+            key_file: text(&section.key_file),
+            insecure_skip_verify: section.insecure_skip_verify,
+            user,
+            dial_timeout: None,
+            temp_dir: section.temp_dir.clone().unwrap_or_default(),
+        })
+    }
+}
+
+impl SourceConfig {
+    /// The settings of a client, with the certificates read.
+    ///
+    /// # Errors
+    /// Invalid files or endpoints.
+    pub fn client(&self) -> Result<Config> {
+        if self.endpoints.is_empty() {
+            return Err(failure::unusable_settings("no endpoints are set")
+                .advise("set `endpoints` in the section `source`, or pass --etcd URL"));
+        }
+        let files = TlsFiles {
+            cacert: self.ca_file.clone(),
+            cert: self.cert_file.clone(),
+            key: self.key_file.clone(),
+            insecure_transport: true,
+            insecure_skip_verify: self.insecure_skip_verify,
+        };
+        let tls = Tls::read(&files).map_err(failure::unusable_settings)?;
+        let mut client = Config::new(self.endpoints.iter().map(Address::new).collect(), tls);
+        client.user = self.user.clone();
+        client.reply_bytes_max = MESSAGE_LEN_MAX;
+        if let Some(limit) = self.dial_timeout {
+            client.dial_timeout = limit;
+        }
+        Ok(client)
+    }
+}
+
+impl Source {
+    /// Reads the certificates and authenticates.
+    ///
+    /// # Errors
+    /// Invalid files or endpoints, or a failed login.
+    #[boxed]
+    pub async fn connect(config: &SourceConfig) -> Result<Self> {
+        let client = config.client()?;
+        let endpoints = config.endpoints.join(",");
+        let client =
+            Client::new(client).await.map_err(|error| failure::of_call("log in to etcd", &endpoints, &error))?;
+        let temp_dir =
+            if config.temp_dir.as_os_str().is_empty() { std::env::temp_dir() } else { config.temp_dir.clone() };
+        Ok(Self { client: Arc::new(client), endpoints, temp_dir })
+    }
+
+    /// The same source with its own connections, for use on another runtime: a connection is bound to the runtime that
+    /// created it.
+    pub fn apart(&self) -> Self {
+        Self { client: Arc::new(self.client.apart()), ..self.clone() }
+    }
+
+    /// Its client, for calls that have no method here.
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// The configured endpoints, comma-separated.
+    pub fn endpoints(&self) -> &str {
+        &self.endpoints
+    }
+
+    /// Authenticates again, if a user is configured: the server may have lost the auth token. etcd before 3.5.6 then
+    /// returns `permission denied`.
+    ///
+    /// # Errors
+    /// The login failed, or no endpoint responds.
+    pub async fn log_in_again(&self) -> Result<()> {
+        self.client.log_in().await.map_err(|error| self.failed("log in to etcd", &error))
+    }
+
+    /// The state of the source's authentication; `None` if it has no call for that, like etcd 3.4.
+    ///
+    /// # Errors
+    /// The source does not respond, or rejects the request.
+    pub async fn auth_state(&self) -> Result<Option<AuthState>> {
+        match self.read(AuthStatusRequest::default()).await {
+            Ok(status) => Ok(Some(AuthState { enabled: status.enabled, revision: status.auth_revision })),
+            Err(CallError::Status(status)) if status.code() == tonic::Code::Unimplemented => Ok(None),
+            Err(error) => Err(self.failed("report the state of its authentication", &error)),
+        }
+    }
+
+    /// Sends a read request. If access is denied, authenticates again and retries once.
+    ///
+    /// # Errors
+    /// The source does not respond, or rejects the request.
+    pub async fn read<T: Unary + Clone>(&self, message: T) -> Result<T::Response, CallError> {
+        let refused = match self.call(message.clone()).await {
+            Err(error) if self.failed("read", &error).kind == ErrorKind::SourceDenied => error,
+            other => return other,
+        };
+        self.client.log_in().await.map_err(|_| refused)?;
+        self.call(message).await
+    }
+
+    async fn call<T: Unary>(&self, message: T) -> Result<T::Response, CallError> {
+        let began = Instant::now();
+        let response = self.client.call(soon(), Repeat::Read, message).await;
+        log::debug!(
+            "etcd {}: {}: {} after {} ms",
+            self.endpoints,
+            T::PATH,
+            response.as_ref().map_or_else(CallError::text, |_| "ok".to_owned()),
+            began.elapsed().as_millis()
+        );
+        response
+    }
+
+    /// Classifies a failed request. `doing` is a verb.
+    pub fn failed(&self, doing: &str, error: &CallError) -> Error {
+        failure::of_call(doing, &self.endpoints, error)
+    }
+}
+
+/// Deadline for a read request.
+fn soon() -> Option<Instant> {
+    Some(Instant::now() + ASK_LIMIT)
+}

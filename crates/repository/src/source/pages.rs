@@ -1,0 +1,121 @@
+//! Reads the key space at one revision.
+
+use async_recursion::async_recursion as boxed;
+use bytes::Bytes;
+use eyrie_api::client::{CallError, prefix_end};
+use eyrie_api::mvccpb::KeyValue;
+use eyrie_api::pb::RangeRequest;
+use eyrie_state::{LeaseId, Revision};
+
+use super::Source;
+use crate::change::Event;
+use crate::limits::ASK_LIMIT;
+use crate::{Error, ErrorKind, Result};
+
+impl Source {
+    /// Visits every live key at `revision`, in key order, with the revision of its last change. Returns `false` if
+    /// the source does not have that revision: it is compacted, or the source was set back.
+    ///
+    /// # Errors
+    /// The source does not respond, or rejects the request.
+    pub async fn keys_at(&self, revision: Revision, mut visit: impl FnMut(Event, Revision)) -> Result<bool> {
+        self.pairs_at(revision, |kv| {
+            let put = Event::Put {
+                key: kv.key,
+                value: kv.value,
+                create_revision: Revision(kv.create_revision),
+                version: kv.version,
+                lease: LeaseId(kv.lease),
+            };
+            visit(put, Revision(kv.mod_revision));
+        })
+        .await
+    }
+
+    /// The same, with all metadata of each key.
+    ///
+    /// # Errors
+    /// The source does not respond, or rejects the request.
+    pub async fn pairs_at(&self, revision: Revision, visit: impl FnMut(KeyValue)) -> Result<bool> {
+        Ok(self.read_pairs(b"", revision, visit).await?.is_some())
+    }
+
+    /// Visits the keys with a prefix at the latest revision, and returns that.
+    ///
+    /// # Errors
+    /// The source does not respond, or rejects the request.
+    pub async fn pairs_now(&self, prefix: &[u8], visit: impl FnMut(KeyValue)) -> Result<Revision> {
+        let read = self.read_pairs(prefix, Revision(0), visit).await?;
+        read.ok_or_else(|| {
+            Error::new(ErrorKind::SourceUnavailable, "the source was compacted while its keys were read")
+        })
+    }
+
+    /// Visits the keys from `first` up to `end` at the latest revision, without their values.
+    ///
+    /// # Errors
+    /// The source does not respond, or rejects the request.
+    pub async fn keys_between(&self, first: &[u8], end: &[u8], visit: impl FnMut(KeyValue)) -> Result<()> {
+        let key = Bytes::copy_from_slice(first.max(b"\0"));
+        let range_end = Bytes::copy_from_slice(end);
+        let request = RangeRequest { key, range_end, keys_only: true, ..RangeRequest::default() };
+        self.read_range(request, visit).await?.map(drop).ok_or_else(|| {
+            Error::new(ErrorKind::SourceUnavailable, "the source was compacted while its keys were read")
+        })
+    }
+
+    /// Returns the revision that was read; `None` if the source does not have it.
+    ///
+    /// # Errors
+    /// The source does not respond, or rejects the request.
+    pub async fn read_pairs(
+        &self,
+        prefix: &[u8],
+        revision: Revision,
+        visit: impl FnMut(KeyValue),
+    ) -> Result<Option<Revision>> {
+        let (key, range_end) = (Bytes::copy_from_slice(prefix.max(b"\0")), prefix_end(prefix));
+        let request = RangeRequest { key, range_end, revision: revision.0, ..RangeRequest::default() };
+        self.read_range(request, visit).await
+    }
+
+    async fn read_range(&self, request: RangeRequest, mut visit: impl FnMut(KeyValue)) -> Result<Option<Revision>> {
+        let mut pairs = self.client.read_range(None, request);
+        let mut logged_in = false;
+        loop {
+            let read = tokio::time::timeout(ASK_LIMIT, pairs.next()).await.unwrap_or(Err(CallError::Deadline(None)));
+            let error = match read {
+                Ok(Some(kvs)) => {
+                    kvs.into_iter().for_each(&mut visit);
+                    continue;
+                }
+                Ok(None) => return Ok(Some(Revision(pairs.revision()))),
+                Err(error) if error.message().contains("revision has been compacted") => return Ok(None),
+                Err(error) if error.message().contains("is a future revision") => return Ok(None),
+                Err(error) => error,
+            };
+            let failure = self.failed("read the keys", &error);
+            // The token may have expired. With a new one, the reader continues behind the last pair.
+            if logged_in || failure.kind != ErrorKind::SourceDenied || self.client.log_in().await.is_err() {
+                return Err(failure);
+            }
+            logged_in = true;
+        }
+    }
+
+    /// Reads one key at the latest revision, to check that the store serves clients.
+    ///
+    /// # Errors
+    /// It does not.
+    #[boxed]
+    pub async fn read_any(&self) -> Result<()> {
+        let request = RangeRequest {
+            key: b"\0".to_vec().into(),
+            range_end: b"\0".to_vec().into(),
+            limit: 1,
+            ..RangeRequest::default()
+        };
+        let read = self.read(request);
+        read.await.map(drop).map_err(|error| self.failed("read a key", &error))
+    }
+}

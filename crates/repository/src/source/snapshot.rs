@@ -1,0 +1,377 @@
+//! Downloads a full snapshot with `Maintenance.Snapshot` into a temporary file, and verifies it before use.
+//!
+//! It is not streamed directly to the bucket, since the data is valid only once its trailing hash was verified,
+//! revision and keys require random access to the pages, and a slow bucket would keep the server's read transaction
+//! open, which makes its database file grow. Memory use is limited to one message of the stream.
+
+use std::fmt::Display;
+use std::fs::File;
+use std::io::{Seek, Write};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use eyrie_api::client::CallError;
+use eyrie_api::pb::SnapshotRequest;
+use eyrie_api::pb::maintenance_client::MaintenanceClient;
+use eyrie_basics::UnixMillis;
+use eyrie_disk::snapshot::{HASH_LEN, HashKv, SnapshotFile};
+use eyrie_disk::storage_version;
+use eyrie_milvus::RootFinder;
+use eyrie_state::record;
+use eyrie_state::{Position, Revision};
+use sha2::{Digest, Sha256};
+
+use super::{Member, Source, soon};
+use crate::change::{Event, RevisionChanges};
+use crate::limits::{MESSAGE_LEN_MAX, SNAPSHOT_SILENCE_MAX};
+use crate::{Error, ErrorKind, Result};
+
+/// Name prefix of temporary files; the next run removes those that no running process has locked.
+const SCRATCH_PREFIX: &str = "eyrie-full-";
+
+/// A complete, verified snapshot in an unlinked temporary file, which is deleted on drop.
+pub struct DownloadedSnapshot {
+    file: File,
+    database: SnapshotFile,
+    /// The sender.
+    pub member: Member,
+    /// Size of the file, including the trailing hash.
+    pub len: u64,
+    /// SHA-256 of the file, including the trailing hash.
+    pub sha256: [u8; 32],
+    /// The snapshot's revision.
+    pub revision: Revision,
+    /// Live keys at that revision.
+    pub key_count: u64,
+    /// The `HashKV` that a member with the same data returns, with the compacted revision.
+    pub digest: HashKv,
+    /// What such a member returns instead if it runs another release, and the revision was raised.
+    pub hash_of_other_release: Option<u32>,
+    /// The changes of its last revision, by which a watch recognizes the store.
+    pub last: Option<RevisionChanges>,
+    /// Has seen all keys of its history.
+    pub milvus: RootFinder,
+}
+
+impl std::fmt::Debug for DownloadedSnapshot {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("DownloadedSnapshot")
+            .field("revision", &self.revision)
+            .field("len", &self.len)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Source {
+    /// Downloads a snapshot from `member`. Calls `progress` with the received and the expected bytes.
+    ///
+    /// # Errors
+    /// The stream failed or is damaged, or the temporary file failed. No files are left behind.
+    pub async fn snapshot(&self, member: &Member, progress: &mut impl FnMut(u64, u64)) -> Result<DownloadedSnapshot> {
+        let mut scratch = Scratch::create(&self.temp_dir)?;
+        let client = self.at(member);
+        let failed = |error: &CallError| self.failed("read a snapshot", error);
+        let channel = client.channel(soon()).await.map_err(|error| failed(&error))?;
+        let mut maintenance = MaintenanceClient::new(channel).max_decoding_message_size(MESSAGE_LEN_MAX);
+        let response = maintenance.snapshot(client.request(SnapshotRequest {})).await;
+        let mut stream = response.map_err(|status| failed(&status.into()))?.into_inner();
+        let mut check = TrailerCheck::default();
+        loop {
+            let message = tokio::time::timeout(SNAPSHOT_SILENCE_MAX, stream.message()).await;
+            let message = message.map_err(|_| failed(&CallError::Deadline(None)))?;
+            let Some(part) = message.map_err(|status| failed(&status.into()))? else { break };
+            // sent since etcd 3.6: reject an unsupported database before downloading it
+            if !part.version.is_empty() {
+                let check = storage_version::check(Some(part.version.as_bytes()));
+                check.map_err(|fault| unsupported(&member.endpoint, &fault))?;
+            }
+            check.update(&part.blob);
+            scratch.write(&part.blob)?;
+            progress(check.len(), check.len().saturating_add(part.remaining_bytes));
+        }
+        let (len, sha256) = check.finish().map_err(|cause| damaged(&member.endpoint, cause))?;
+        let member = member.clone();
+        tokio::task::spawn_blocking(move || scratch.verify(member, len, sha256))
+            .await
+            .expect("verification does not panic")
+    }
+}
+
+impl DownloadedSnapshot {
+    /// The file, positioned at its start.
+    ///
+    /// # Errors
+    /// The temporary file failed.
+    pub fn reader(&self) -> Result<File> {
+        let copy = || -> std::io::Result<File> {
+            let mut file = self.file.try_clone()?;
+            file.rewind()?;
+            Ok(file)
+        };
+        copy().map_err(|cause| failed("read", "of the snapshot", cause))
+    }
+
+    /// Visits the complete history in the file, revision by revision.
+    ///
+    /// # Errors
+    /// The temporary file failed.
+    pub fn history(&self, visit: impl FnMut(RevisionChanges)) -> Result<()> {
+        history(&self.database, visit).map_err(|fault| failed("read", "of the snapshot", fault))
+    }
+}
+
+/// Visits the complete history in a snapshot file, revision by revision, oldest first. For changes before the last
+/// compaction, only the last one of each key exists, so these revisions may be incomplete.
+///
+/// # Errors
+/// A record is invalid.
+pub fn history(file: &SnapshotFile, mut visit: impl FnMut(RevisionChanges)) -> Result<(), eyrie_disk::Error> {
+    let mut pending: Option<RevisionChanges> = None;
+    file.history::<eyrie_disk::Error>(|at: Position, tombstone, bytes| {
+        let revision = at.revision();
+        // `--bump-revision` creates empty records
+        let events = if bytes.is_empty() { Vec::new() } else { vec![event(bytes, tombstone)] };
+        match &mut pending {
+            Some(open) if open.revision == revision => open.events.extend(events),
+            _ => {
+                let next = RevisionChanges { revision, received_at: UnixMillis::default(), events };
+                if let Some(complete) = pending.replace(next) {
+                    visit(complete);
+                }
+            }
+        }
+        Ok(())
+    })?;
+    if let Some(complete) = pending {
+        visit(complete);
+    }
+    Ok(())
+}
+
+fn event(bytes: &[u8], tombstone: bool) -> Event {
+    let bytes = Bytes::copy_from_slice(bytes);
+    // validated by `SnapshotFile::history`
+    let view = record::view(&bytes).unwrap_or_default();
+    if tombstone {
+        return Event::Delete { key: bytes.slice(view.key) };
+    }
+    Event::Put {
+        key: bytes.slice(view.key),
+        value: bytes.slice(view.value),
+        create_revision: Revision(view.create_revision),
+        version: view.version,
+        lease: view.lease,
+    }
+}
+
+/// Verifies etcd's trailing SHA-256 of a stream: hashes all but the last 32 bytes, and compares the hash with these.
+#[derive(Debug, Default)]
+pub struct TrailerCheck {
+    body: Sha256,
+    held: Vec<u8>,
+    len: u64,
+}
+
+impl TrailerCheck {
+    /// Processes the next bytes.
+    pub fn update(&mut self, bytes: &[u8]) {
+        self.len += bytes.len() as u64;
+        if bytes.len() >= HASH_LEN {
+            let (body, tail) = bytes.split_at(bytes.len() - HASH_LEN);
+            self.body.update(&self.held);
+            self.body.update(body);
+            self.held.clear();
+            self.held.extend_from_slice(tail);
+        } else {
+            self.held.extend_from_slice(bytes);
+            let out = self.held.len().saturating_sub(HASH_LEN);
+            self.body.update(&self.held[..out]);
+            self.held.drain(..out);
+        }
+    }
+
+    /// Bytes processed so far.
+    pub fn len(&self) -> u64 {
+        self.len
+    }
+
+    /// Whether no bytes were processed.
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    /// Length and SHA-256 of all bytes.
+    ///
+    /// # Errors
+    /// The stream is truncated or damaged.
+    pub fn finish(self) -> Result<(u64, [u8; 32]), String> {
+        if self.len % 512 != HASH_LEN as u64 {
+            return Err(format!("it is truncated after {} bytes", self.len));
+        }
+        if self.body.clone().finalize().as_slice() != self.held {
+            return Err("its content does not match the SHA-256 at its end".into());
+        }
+        Ok((self.len, self.body.chain_update(&self.held).finalize().into()))
+    }
+}
+
+/// A temporary file. It keeps its name only on a system without `/proc`, and then is removed on drop.
+struct Scratch {
+    file: File,
+    path: PathBuf,
+    /// Opens the file again.
+    link: PathBuf,
+}
+
+impl Scratch {
+    fn create(folder: &Path) -> Result<Self> {
+        static NUMBER: AtomicU64 = AtomicU64::new(0);
+        remove_leftovers(folder);
+        let name = format!("{SCRATCH_PREFIX}{}-{}.db", std::process::id(), NUMBER.fetch_add(1, Ordering::Relaxed));
+        let path = folder.join(name);
+        let mut options = File::options();
+        // the database contains all secrets of the cluster
+        let file = options.read(true).write(true).create_new(true).mode(0o600).open(&path);
+        let file = file.map_err(|cause| failed("create", path.display(), cause))?;
+        file.try_lock().map_err(|cause| failed("lock", path.display(), cause))?;
+
+        let link = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
+        let link = if link.exists() && std::fs::remove_file(&path).is_ok() { link } else { path.clone() };
+        Ok(Self { file, path, link })
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> Result<()> {
+        self.file.write_all(bytes).map_err(|cause| failed("write", self.path.display(), cause))
+    }
+
+    /// Verifies every page and record of the file.
+    fn verify(self, member: Member, len: u64, sha256: [u8; 32]) -> Result<DownloadedSnapshot> {
+        let damaged = |cause: String| damaged(&member.endpoint, cause);
+        // verify the hash again on what was written to disk
+        let database = SnapshotFile::open_for_restore(&self.link, false).map_err(|fault| match fault.kind {
+            eyrie_disk::ErrorKind::StorageVersion => unsupported(&member.endpoint, &fault),
+            _ => damaged(fault.to_string()),
+        })?;
+        let (mut revision, mut last, mut milvus) = (Revision(1), None, RootFinder::default());
+        history(&database, |revised| {
+            revision = revised.revision;
+            for event in &revised.events {
+                milvus.see(event.key());
+            }
+            last = Some(revised);
+        })
+        .map_err(|fault| damaged(fault.to_string()))?;
+        let super::LiveSummary { key_count, digest, hash_of_other_release } =
+            super::count_and_hash(&database).map_err(|fault| damaged(fault.to_string()))?;
+        let file = self.file.try_clone().map_err(|cause| failed("reopen", self.path.display(), cause))?;
+        let revision = Revision(revision.0.max(digest.revision));
+        Ok(DownloadedSnapshot {
+            file,
+            database,
+            member,
+            len,
+            sha256,
+            revision,
+            key_count,
+            digest,
+            hash_of_other_release,
+            last,
+            milvus,
+        })
+    }
+}
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_file(&self.path);
+    }
+}
+
+/// A snapshot that was damaged on its way, or by its sender.
+fn damaged(endpoint: &str, cause: String) -> Error {
+    let cause = format!("{cause}. The snapshot was discarded; the archive was not changed");
+    Error::new(ErrorKind::SourceUnavailable, cause)
+        .context(format!("the snapshot from {endpoint} is damaged"))
+        .advise("run the same command again; if the error returns, check that member's disk and the network")
+}
+
+/// A snapshot of an etcd release that can't be read.
+fn unsupported(endpoint: &str, fault: &eyrie_disk::Error) -> Error {
+    Error::of_disk(ErrorKind::SourceUnusable, fault).context(format!("cannot use the snapshot from {endpoint}"))
+}
+
+/// A failed operation on the temporary file; `doing` is a verb.
+fn failed(doing: &str, file: impl Display, cause: impl Display) -> Error {
+    Error::new(ErrorKind::LocalFile, format!("{cause}. The archive was not changed"))
+        .context(format!("cannot {doing} the temporary file {file}"))
+        .advise("free disk space there, or set another directory in `source.temp-dir`")
+}
+
+/// Removes temporary files of killed processes: these are no longer locked.
+fn remove_leftovers(folder: &Path) {
+    let Ok(entries) = std::fs::read_dir(folder) else { return };
+    for entry in entries.flatten() {
+        let ours = entry.file_name().to_str().is_some_and(|name| name.starts_with(SCRATCH_PREFIX));
+        if ours && File::open(entry.path()).is_ok_and(|file| file.try_lock().is_ok()) {
+            let _ = std::fs::remove_file(entry.path());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A body of valid length, with its hash.
+    fn sealed(body_len: usize) -> Vec<u8> {
+        let mut bytes: Vec<u8> = (0..body_len).map(|at| (at * 7) as u8).collect();
+        let hash = Sha256::digest(&bytes);
+        bytes.extend_from_slice(&hash);
+        bytes
+    }
+
+    fn check(parts: &[&[u8]]) -> Result<(u64, [u8; 32]), String> {
+        let mut check = TrailerCheck::default();
+        parts.iter().for_each(|part| check.update(part));
+        check.finish()
+    }
+
+    #[test]
+    fn the_trailer_is_found_however_the_stream_is_cut() {
+        let bytes = sealed(1024);
+        let expected: [u8; 32] = Sha256::digest(&bytes).into();
+        for step in [1, 7, 31, 32, 33, 100, 1000, 4096] {
+            let parts: Vec<&[u8]> = bytes.chunks(step).collect();
+            assert_eq!(check(&parts), Ok((bytes.len() as u64, expected)), "parts of {step}");
+        }
+    }
+
+    #[test]
+    fn a_changed_or_cut_stream_is_refused() {
+        let bytes = sealed(1024);
+        for at in [0, 512, 1023, 1024, 1055] {
+            let mut changed = bytes.clone();
+            changed[at] ^= 1;
+            assert!(check(&[&changed]).is_err(), "byte {at}");
+        }
+        assert!(check(&[&bytes[..1055]]).is_err());
+        // truncated at a valid length
+        assert!(check(&[&bytes[..544]]).is_err());
+        assert!(check(&[]).is_err());
+    }
+
+    #[test]
+    fn leftovers_of_dead_processes_go_and_files_in_use_have_no_name() {
+        let folder = tempfile::tempdir().unwrap();
+        let dead = folder.path().join("eyrie-full-1-1.db");
+        let other = folder.path().join("precious.db");
+        std::fs::write(&dead, b"x").unwrap();
+        std::fs::write(&other, b"x").unwrap();
+        let live = Scratch::create(folder.path()).unwrap();
+        assert!(!dead.exists());
+        assert!(!live.path.exists() && live.link.exists() && other.exists());
+    }
+}

@@ -1,0 +1,91 @@
+//! Words the checks whether Milvus has unflushed writes.
+
+use eyrie_archive::limits::COLLECTIONS_NAMED_MAX;
+use eyrie_archive::record::{CheckState, MissingWrites, NamedPoint, WriteCheck};
+use eyrie_text::shell_word;
+
+use crate::wording::plural;
+
+/// What a check has found, as a sentence without a full stop.
+pub fn describe_write_check(check: &WriteCheck) -> String {
+    let mut writes = check.missing.iter().map(describe_writes).collect::<Vec<_>>().join("; ");
+    if check.missing.len() >= COLLECTIONS_NAMED_MAX {
+        writes += "; and perhaps writes to other collections";
+    }
+
+    let restored = "writes that the restore has put into its message queue";
+    match check.state {
+        _ if !check.is_of_restore() => {
+            format!("Milvus's message queue has lost writes that were not flushed: at least {writes}")
+        }
+        CheckState::Waiting => format!("Milvus has not yet shown that it has the {restored}"),
+        CheckState::Unknown => format!("Milvus no longer shows whether it got the {restored}"),
+        CheckState::Missing => format!("Milvus is missing {restored}, such as {writes}"),
+        CheckState::Closed => format!("Milvus has the {restored}"),
+    }
+}
+
+/// What to do about a check, without a full stop. `command` completes the words after `eyrie backup`.
+pub fn advise_on_write_check(check: &WriteCheck, command: impl Fn(&str) -> String) -> String {
+    let flags = check.point.as_ref().map(name_point);
+    let acknowledge = command("acknowledge");
+    if !check.is_of_restore() {
+        let cure = match flags {
+            Some(flags) => format!(
+                "The archive has them: to get a copy of a collection as it was before the loss, run {}; to take all of Milvus \
+                 back, without later writes, run {}",
+                command(&format!("restore --collection NAME --as NEW_NAME {flags}")),
+                command(&format!("recover {flags}"))
+            ),
+            None => format!("{} shows the times to which you can go back", command("history")),
+        };
+        return format!(
+            "If Milvus has not restarted since, flush these collections now. Otherwise Milvus has lost these writes. {cure}. \
+             To end this alarm, run {acknowledge}"
+        );
+    }
+
+    let cure = match flags {
+        Some(flags) => format!("run {}, which undoes all later writes", command(&format!("recover {flags}"))),
+        None => "repeat the restore from the archive that it has used".to_owned(),
+    };
+    match check.state {
+        CheckState::Waiting | CheckState::Closed => format!(
+            "Start Milvus on the rebuilt queue, keep the backup running, and let no client write until {} passes. If that \
+             queue is lost, {cure}",
+            command("check")
+        ),
+        CheckState::Unknown => format!(
+            "Compare Milvus's rows with the report of the restore. If they are right, run {acknowledge}. If not, stop Milvus \
+             and {cure}"
+        ),
+        CheckState::Missing => format!(
+            "Stop Milvus and {cure}. If the restore has moved an old queue aside, keep that queue: it may have the only copy of \
+             the newest writes. Milvus must then start on the rebuilt queue: check that its volume is mounted, and do not empty \
+             it. To do without these writes, run {acknowledge}"
+        ),
+    }
+}
+
+/// The warning for a restore of a timeline whose Milvus may have been missing writes.
+pub fn warn_of_missing_writes(check: &WriteCheck) -> String {
+    let other = check.point.as_ref().map(|point| format!(". The point in time {} has them", name_point(point)));
+    let what = match check.is_of_restore() {
+        true => {
+            "this timeline began with a restore, and may be missing the writes which that restore had replayed".into()
+        }
+        false => format!("before this point in time, {}", describe_write_check(check)),
+    };
+    what + &other.unwrap_or_default()
+}
+
+fn name_point(point: &NamedPoint) -> String {
+    format!("--timeline {} --at {}", point.timeline, shell_word(&point.at))
+}
+
+fn describe_writes(writes: &MissingWrites) -> String {
+    let counts = [(writes.inserts, "insert"), (writes.deletes, "delete")].into_iter().filter(|(count, _)| *count > 0);
+    let counts: Vec<String> = counts.map(|(count, noun)| plural(count, noun)).collect();
+    let since = writes.from_ms.map(|from_ms| format!(" from {from_ms} on")).unwrap_or_default();
+    format!("{} in the collection {}{since}", counts.join(" and "), writes.collection)
+}

@@ -1,0 +1,305 @@
+//! Finds the binlogs of collections in the archive, and gives the verdict on each collection.
+//!
+//! The verdict on the point in time as a whole does not matter here: objects that other collections lack, and lost
+//! statistics or index files, take nothing from this one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use eyrie_archive::Entry;
+use eyrie_milvus::logical::bm25::TermField;
+use eyrie_milvus::logical::folders::{collection_of_file, name_in_folder};
+use eyrie_milvus::logical::is_load_wanted;
+use eyrie_milvus::logical::meta::SegmentBackup;
+use eyrie_milvus::logical::stored_segments::{Removed, log_names, remove_incomplete};
+use eyrie_milvus::{ObjectName, ObjectRoot};
+use eyrie_object_storage::progress::Reporter;
+use eyrie_repository::archive::cut_files::SuspectFiles;
+use eyrie_repository::archive::download::check_object;
+use eyrie_repository::archive::index::rebuild::{self, Reading};
+use eyrie_repository::findings::{CollectionWarning, Remedy};
+use eyrie_repository::wording::plural;
+use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use futures::{StreamExt, TryStreamExt};
+
+use super::copy::Binlog;
+use super::manifests::{read_manifests, refuse_rows};
+use super::metadata::CollectionAtPoint;
+use super::point::Reader;
+use super::{CollectionVerdict, PlannedCollection, TargetAction};
+use crate::render::describe_missing_binlogs;
+
+/// The versions of each log in the index, by its name below any root.
+pub(super) type ArchivedLogs = BTreeMap<ObjectName, Vec<Entry>>;
+
+/// A collection with the files that it needs.
+#[derive(Debug)]
+pub(super) struct Contents {
+    /// Its metadata, without what the archive lacks.
+    pub(super) at_point: CollectionAtPoint,
+    /// Each binlog, by its path below the folder of a backup.
+    pub(super) binlogs: BTreeMap<String, Binlog>,
+    pub(super) verdict: CollectionVerdict,
+    /// Its rows after the deletes, once they are counted.
+    pub(super) live_rows: Option<u64>,
+}
+
+impl Reader<'_> {
+    /// Reads the object index, and checks that the files of these collections exist. Reads only manifests.
+    ///
+    /// Fails if binlogs are missing, unless the request is partial.
+    pub(super) async fn find_binlogs(
+        &mut self,
+        collections: Vec<CollectionAtPoint>,
+        reporter: &Reporter,
+    ) -> Result<Vec<Contents>> {
+        reporter.step("checking the binlogs in the archive");
+        let reading = self.read_index().await?;
+        let ids = collections.iter().map(|collection| collection.archived.backup.collection_id).collect();
+        self.find_binlogs_in(&reading, &archived_logs(&reading, &ids), collections).await
+    }
+
+    pub(super) async fn read_index(&mut self) -> Result<Reading> {
+        let reading = rebuild::read(&self.archive.bucket, &self.catalog, None, &self.archive.identities).await?;
+        self.notes.extend(reading.description());
+        Ok(reading)
+    }
+
+    /// Like [`Reader::find_binlogs`], with an index that was read.
+    pub(super) async fn find_binlogs_in(
+        &mut self,
+        reading: &Reading,
+        logs: &ArchivedLogs,
+        collections: Vec<CollectionAtPoint>,
+    ) -> Result<Vec<Contents>> {
+        let mut all = Vec::new();
+        for mut at_point in collections {
+            let mut removed = read_manifests(self.archive, logs, &mut at_point).await?;
+            if !self.partial
+                && let Some(why) = removed.faults.first()
+            {
+                return Err(refuse_rows(&at_point.archived.name(), why));
+            }
+
+            let intact = self.intact_binlogs(&at_point, reading, logs).await?;
+            let find = |name: &ObjectName| intact.get(name).map(|entry| (entry.source.to_string(), entry.len));
+            removed.add(remove_incomplete(&mut at_point.archived.backup, &at_point.version, &find));
+            if removed != Removed::default() {
+                self.report_loss(&at_point, &removed)?;
+            }
+
+            let names = at_point.archived.backup.segments().flat_map(log_names);
+            let archived =
+                names.filter_map(|(name, path)| Some((path, Binlog::Archived((*intact.get(&name)?).clone()))));
+            let mut binlogs: BTreeMap<String, Binlog> = archived.collect();
+            let verdict = CollectionVerdict {
+                missing_objects: removed.missing.len() as u64,
+                missing_rows: removed.rows,
+                missing_deletes: removed.deletes,
+                unflushed_ms: at_point.unflushed_ms,
+                is_row_log_damaged: at_point.is_row_log_damaged,
+                omits_writes: at_point.omits_writes,
+                replayed: at_point.unflushed.as_ref().map(|unflushed| unflushed.writes),
+                l0_deletes: deletes(at_point.archived.backup.segments().filter(|segment| segment.is_l0)),
+                compacted_segments: at_point.archived.compacted.len() as u64,
+            };
+            if let Some(unflushed) = &mut at_point.unflushed {
+                binlogs.append(&mut unflushed.move_into(&mut at_point.archived.backup));
+            }
+            let contents = Contents { at_point, binlogs, verdict, live_rows: None };
+            self.explain(&contents);
+            all.push(contents);
+        }
+        Ok(all)
+    }
+
+    /// The binlogs whose files exist, and are not known to be damaged.
+    async fn intact_binlogs<'i>(
+        &self,
+        collection: &CollectionAtPoint,
+        reading: &Reading,
+        logs: &'i ArchivedLogs,
+    ) -> Result<BTreeMap<ObjectName, &'i Entry>> {
+        let names = collection.archived.backup.segments().flat_map(log_names);
+        let listed = names.filter_map(|(name, _)| {
+            let entry = find_log(logs, &name, collection)?;
+            let is_usable = entry.len > 0
+                && !self.catalog.is_damaged(&entry.stored.path)
+                && !reading.unconfirmed.contains(&entry.source);
+            is_usable.then_some((name, entry))
+        });
+
+        let (bucket, identities) = (&self.archive.bucket, &self.archive.identities);
+        let suspects = &SuspectFiles::of(&self.catalog);
+        let checks = futures::stream::iter(listed).map(|(name, entry)| async move {
+            if !suspects.is_usable(bucket, identities, entry, collection.sizes.get(&name).copied()).await? {
+                return Ok(None);
+            }
+            match check_object(bucket, identities, entry, false).await {
+                Ok(()) => Ok(Some((name, entry))),
+                Err(error) if error.kind == ErrorKind::Damaged => Ok(None),
+                Err(error) => Err(error),
+            }
+        });
+        let found: Vec<_> = checks.buffer_unordered(bucket.parallel()).try_collect().await?;
+        Ok(found.into_iter().flatten().collect())
+    }
+
+    /// Warns of what is left out, or refuses.
+    fn report_loss(&mut self, collection: &CollectionAtPoint, removed: &Removed) -> Result<()> {
+        let missing = removed.missing.first().map(|first| {
+            let count = plural(removed.missing.len() as u64, "binlog");
+            format!("the archive lacks an intact copy of {count}, such as {first}")
+        });
+        let causes: Vec<String> = missing.into_iter().chain(removed.faults.first().cloned()).collect();
+        let (name, revision) = (collection.archived.name(), collection.revision);
+        let Removed { rows, deletes, .. } = *removed;
+        if self.partial {
+            self.warn(&name, CollectionWarning::Incomplete { revision, causes, rows, deletes });
+            return Ok(());
+        }
+
+        let lack = self.catalog.lack(self.catalog.required_timeline(collection.timeline)?, revision);
+        let loss = describe_missing_binlogs(&name, revision, &causes, (rows, deletes));
+        Err(Error::new(ErrorKind::ObjectsMissing, format!("{loss}. Nothing was changed"))
+            .with_remedy(Remedy::SkipMissingBinlogs(lack)))
+    }
+
+    /// Warns of what makes an import differ from what the user expects: rows that expire, and repeated primary keys.
+    pub(super) fn warn_of_surprises(&mut self, contents: &Contents, repeated_keys: u64) {
+        let (name, backup) = (contents.at_point.archived.name(), &contents.at_point.archived.backup);
+        let of_schema = backup.schema.iter().flat_map(|schema| &schema.properties);
+        for property in backup.properties.iter().chain(of_schema) {
+            match (property.key.as_str(), property.value.parse::<u64>()) {
+                ("collection.ttl.seconds", Ok(secs @ 1..)) => {
+                    self.warn(&name, CollectionWarning::Expires(secs.saturating_mul(1000)))
+                }
+                ("ttl_field", _) => self.warn(&name, CollectionWarning::ExpiresByField(property.value.clone())),
+                _ => {}
+            }
+        }
+
+        if repeated_keys > 0 {
+            self.warn(&name, CollectionWarning::RepeatedKeys(repeated_keys));
+        }
+    }
+
+    /// Puts the rest of the verdict into words.
+    fn explain(&mut self, contents: &Contents) {
+        let (name, verdict) = (contents.at_point.archived.name(), &contents.verdict);
+        match (verdict.unflushed_ms, contents.at_point.flushed_until_ms) {
+            // if the row log ends early, its own warning says so
+            _ if verdict.replayed.is_some() => {}
+            (Some(period_ms), _) => self.warn(&name, CollectionWarning::Unflushed(period_ms)),
+            (None, Some(until)) if until < contents.at_point.at_ms => self.notes.push(format!(
+                "{name} had no unflushed inserts; deletes after {until} may have been only in the message queue"
+            )),
+            (None, _) => {}
+        }
+        if contents.at_point.is_half_restored {
+            self.warn(&name, CollectionWarning::SnapshotRestoreUnfinished);
+        }
+        for job in &contents.at_point.archived.unfinished_imports {
+            self.notes.push(format!("{name}: import {job} was running or not committed, so its rows are left out"));
+        }
+        if verdict.l0_deletes > 0 {
+            self.notes.push(format!("{name}: {} of L0 segments included", plural(verdict.l0_deletes, "delete")));
+        }
+        if verdict.compacted_segments > 0 {
+            let segments = plural(verdict.compacted_segments, "segment");
+            self.notes.push(format!("{name} was being compacted: {segments} left out, whose rows are in others"));
+        }
+    }
+}
+
+impl Contents {
+    /// Counts its live rows. Returns how many of them were seen to repeat a key.
+    pub(super) async fn count_live_rows(&mut self, archive: &Archive) -> u64 {
+        let backup = &self.at_point.archived.backup;
+        let has_generated_keys = backup.schema.iter().flat_map(|schema| &schema.fields).any(|field| field.auto_id);
+        if has_generated_keys && backup.segments().all(|segment| segment.deltalogs.is_empty()) {
+            self.live_rows = Some(backup.rows().unsigned_abs());
+            return 0;
+        }
+
+        // the copy reports a damaged log
+        let count = self.count_rows(archive, None).await.ok();
+        self.live_rows = count.as_ref().map(|count| count.alive);
+        count.map_or(0, |count| count.repeated)
+    }
+
+    /// Whether any of its rows are encrypted in the archive.
+    pub(super) fn is_encrypted(&self) -> bool {
+        self.at_point.unflushed.as_ref().is_some_and(|unflushed| unflushed.is_encrypted)
+            || self.entries().any(|entry| eyrie_archive::names::Encoding::of(&entry.stored.path).age)
+    }
+
+    /// Whether the restore has to compute a BM25 field of some of its rows.
+    pub(super) fn lacks_term_vectors(&self) -> bool {
+        let backup = &self.at_point.archived.backup;
+        let mut fields = backup.schema.iter().flat_map(|schema| TermField::all_of(schema).unwrap_or_default());
+        fields.any(|field| backup.segments().any(|segment| field.is_missing_in(segment)))
+    }
+
+    /// The binlogs that are objects of the archive.
+    fn entries(&self) -> impl Iterator<Item = &Entry> {
+        self.binlogs.values().filter_map(|binlog| match binlog {
+            Binlog::Archived(entry) => Some(entry),
+            Binlog::Replayed(_) => None,
+        })
+    }
+
+    /// The entry of a plan that keeps its name.
+    pub(super) fn planned(&self) -> PlannedCollection {
+        let CollectionAtPoint { archived, timeline, revision, at_ms, .. } = &self.at_point;
+        let backup = &archived.backup;
+        let indexes = backup.index_infos.iter().map(|index| format!("{} on {}", index.index_type, index.field_name));
+        PlannedCollection {
+            source: archived.name().to_string(),
+            target: archived.name().to_string(),
+            action: TargetAction::Create,
+            timeline: *timeline,
+            revision: *revision,
+            at_ms: *at_ms,
+            rows: backup.rows().unsigned_abs(),
+            deletes: deletes(backup.segments()),
+            live_rows: self.live_rows,
+            segments: backup.segments().filter(|segment| !segment.is_l0).count() as u64,
+            objects: self.entries().count() as u64,
+            bytes: self.entries().map(|entry| entry.len).sum(),
+            fields: backup.schema.iter().flat_map(|schema| &schema.fields).map(|field| field.name.clone()).collect(),
+            partitions: backup.partition_backups.iter().map(|partition| partition.partition_name.clone()).collect(),
+            indexes: indexes.collect(),
+            aliases: backup.aliases.clone(),
+            grants: Vec::new(),
+            load: is_load_wanted(&backup.load_state) && backup.has_index,
+            verdict: self.verdict.clone(),
+        }
+    }
+}
+
+/// The version of a log that a collection has at its point in time.
+pub(super) fn find_log<'l>(logs: &'l ArchivedLogs, name: &ObjectName, of: &CollectionAtPoint) -> Option<&'l Entry> {
+    let is_of_revision = |entry: &&Entry| entry.is_used_at(of.timeline, of.revision);
+    logs.get(name)?.iter().max_by_key(is_of_revision)
+}
+
+pub(super) fn archived_logs(reading: &Reading, collections: &BTreeSet<i64>) -> ArchivedLogs {
+    let mut logs = ArchivedLogs::new();
+    for entry in reading.index.entries() {
+        let path = entry.source.as_str();
+        let below_root = ObjectRoot::of_object(path).and_then(|root| path.strip_prefix(&root.prefix()));
+        if let Some(name) = below_root.and_then(ObjectName::parse_log)
+            && name.segment().is_some_and(|segment| collections.contains(&segment.collection.0))
+        {
+            logs.entry(name).or_default().push(entry);
+        } else if collection_of_file(path).is_some_and(|collection| collections.contains(&collection.0)) {
+            logs.entry(name_in_folder(path)).or_default().push(entry);
+        }
+    }
+    logs
+}
+
+fn deletes<'s>(segments: impl Iterator<Item = &'s SegmentBackup>) -> u64 {
+    let logs = segments.flat_map(|segment| &segment.deltalogs).flat_map(|field| &field.binlogs);
+    logs.map(|log| log.entries_num.unsigned_abs()).sum()
+}

@@ -1,0 +1,252 @@
+//! Finds the rows that the keys had before the period in the binlogs of a revision.
+//!
+//! A segment is left out if its shard, or the range in its statistics, has none of the keys. Of the others, the keys are
+//! read first, and the remaining fields only of the logs that have a wanted row.
+
+use std::collections::BTreeMap;
+
+use eyrie_archive::Entry;
+use eyrie_milvus::binlog::Values;
+use eyrie_milvus::ids::{FieldId, HybridTs, PartitionId};
+use eyrie_milvus::logical::meta::SegmentBackup;
+use eyrie_milvus::logical::{Grouping, layout};
+use eyrie_milvus::salvage::schema::{ROW_ID_FIELD, TIME_FIELD};
+use eyrie_milvus::salvage::{PrimaryKey, read_deletes};
+use eyrie_milvus::undo::{Change, read_key_range};
+use eyrie_milvus::wal::Shard;
+use eyrie_milvus::{LogKind, ObjectName, ObjectRoot, References};
+use eyrie_object_storage::progress::Reporter;
+use eyrie_repository::{Archive, Result};
+use futures::{StreamExt, TryStreamExt};
+
+use super::super::contents::{ArchivedLogs, Contents, archived_logs, find_log};
+use super::super::copy::Binlog;
+use super::super::metadata::{CollectionAtPoint, Instance};
+use super::super::point::Reader;
+use super::super::temporary_log::TemporaryFile;
+use super::ledger::{KeyIndex, Ledger};
+use super::log_files::{LogFile, assemble, count_rows_at_once, download_log, invalid};
+use crate::limits::SEGMENTS_COUNTED_AT_ONCE;
+
+/// What works where an undo cannot read the earlier rows.
+const RESTORE_BESIDE: &str = "restore the earlier rows beside the collection: `eyrie backup restore --collection NAME \
+                              --at TIME --as OTHER_NAME`";
+
+/// Reads the binlogs of one collection.
+struct SegmentReader<'a> {
+    archive: &'a Archive,
+    contents: &'a Contents,
+    ledger: &'a mut Ledger,
+}
+
+/// Adds the earlier rows and deletes to the ledger. Returns the number of segments that were read.
+pub(super) async fn read_earlier_rows(
+    reader: &mut Reader<'_>,
+    (instance, shards): (&Instance<'_>, &[Shard]),
+    mut collection: CollectionAtPoint,
+    ledger: &mut Ledger,
+    reporter: &Reporter,
+) -> Result<u64> {
+    let fields = collection.archived.backup.schema.clone().unwrap_or_default().list_stored_fields();
+    if fields.iter().any(|field| field.is_dynamic && ledger.layout.field_ids().all(|id| id != field.field_id)) {
+        return Err(invalid("the dynamic field of the collection was disabled since").advise(RESTORE_BESIDE));
+    }
+
+    let index = reader.read_index().await?;
+    let logs = archived_logs(&index, &[collection.archived.backup.collection_id].into());
+    let needless = list_needless(reader.archive, (instance, shards), (&collection, &logs), ledger).await;
+    let backup = &mut collection.archived.backup;
+    let lists = backup.partition_backups.iter_mut().map(|partition| &mut partition.segment_backups);
+    for segments in lists.chain([&mut backup.l0_segments]) {
+        segments.retain(|segment| !needless.contains(&segment.segment_id));
+    }
+
+    let mut count = 0;
+    for contents in &reader.find_binlogs_in(&index, &logs, vec![collection]).await? {
+        let segments = || contents.at_point.archived.backup.segments();
+        let mut reader = SegmentReader { archive: reader.archive, contents, ledger };
+        for segment in segments() {
+            reader.read_deletes(segment).await.map_err(|error| error.context(describe(segment)))?;
+        }
+        for segment in segments().filter(|segment| !segment.is_l0) {
+            count += 1;
+            reporter.step(format!("reading the earlier rows in segment {}", segment.segment_id));
+            reader.read_rows(segment).await.map_err(|error| error.context(describe(segment)))?;
+        }
+    }
+    Ok(count)
+}
+
+/// The IDs of the segments that cannot have any of the keys. Statistics that cannot be read exclude nothing.
+async fn list_needless(
+    archive: &Archive,
+    (instance, shards): (&Instance<'_>, &[Shard]),
+    (collection, logs): (&CollectionAtPoint, &ArchivedLogs),
+    ledger: &Ledger,
+) -> Vec<i64> {
+    let mut statistics: BTreeMap<i64, Vec<ObjectName>> = BTreeMap::new();
+    for object in References::of(instance.layout.roots.clone(), ObjectRoot::bucket(""), instance.keys.iter()).iter() {
+        if let ObjectName::Log(LogKind::Stats, path, field, _) = object.name
+            && field.0 == ledger.layout.key_field().field_id
+        {
+            statistics.entry(path.segment.0).or_default().push(object.name);
+        }
+    }
+
+    let statistics = &statistics;
+    let checks = collection.archived.backup.segments().map(|segment| async move {
+        let shard = (0..).zip(shards).find(|(_, shard)| shard.channel == segment.v_channel).map(|(number, _)| number);
+        if shard.is_some_and(|shard| !ledger.shards.contains(&shard)) {
+            return Some(segment.segment_id);
+        }
+        for name in statistics.get(&segment.segment_id)? {
+            let log = download_log(archive, find_log(logs, name, collection)?).await.ok()?;
+            if ledger.has_key_in(&read_key_range(&log)?, shard) {
+                return None;
+            }
+        }
+        Some(segment.segment_id)
+    });
+    let checked = futures::stream::iter(checks).buffer_unordered(SEGMENTS_COUNTED_AT_ONCE);
+    checked.filter_map(std::future::ready).collect().await
+}
+
+impl SegmentReader<'_> {
+    async fn read_deletes(&mut self, segment: &SegmentBackup) -> Result<()> {
+        for path in layout::delta_logs(segment, Grouping::Groups) {
+            for entry in read_deletes(&download_log(self.archive, self.find(&path)?).await?).map_err(invalid)? {
+                let (key, time) = entry.ok_or_else(|| invalid("a delete has an unknown format"))?;
+                // the row log has the later ones
+                if let Some(index) = self.ledger.find(&key).filter(|_| time < self.ledger.rules.period.start().0) {
+                    let partition = PartitionId(segment.partition_id);
+                    self.ledger.histories[index].add(Change { time: HybridTs(time), partition, row: None });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_rows(&mut self, segment: &SegmentBackup) -> Result<()> {
+        if segment.storage_version > layout::COLUMN_GROUPS && segment.folder.is_none() {
+            return Err(invalid(format!("its storage version {} is not supported", segment.storage_version)));
+        }
+        // Such a group usually has the output of a function that was added later, which Milvus computes again.
+        let unaligned = segment.list_unaligned_groups();
+        let find_group = |field: i64| segment.folder.as_ref()?.group_of(field);
+        if self.ledger.layout.field_ids().filter_map(find_group).any(|group| unaligned.contains(&group)) {
+            return Err(invalid("the files of its fields end at different rows").advise(RESTORE_BESIDE));
+        }
+
+        let list_logs = |group| (group, layout::field_logs(segment, Grouping::Groups, FieldId(group)));
+        let aligned = segment.binlogs.iter().filter(|one| !unaligned.contains(&one.field_id));
+        let groups: BTreeMap<i64, Vec<String>> = aligned.map(|one| list_logs(one.field_id)).collect();
+        let count = groups.values().map(Vec::len).max().unwrap_or(0);
+        if groups.values().any(|logs| !logs.is_empty() && logs.len() != count) {
+            return Err(invalid("its fields differ in their number of logs"));
+        }
+
+        for number in 0..count {
+            let paths = groups.iter().filter_map(|(group, logs)| Some((*group, logs.get(number)?.as_str())));
+            self.read_logs(segment, paths.collect()).await?;
+        }
+        Ok(())
+    }
+
+    /// `paths` has one log of each group.
+    async fn read_logs(&mut self, segment: &SegmentBackup, mut paths: BTreeMap<i64, &str>) -> Result<()> {
+        let partition = PartitionId(segment.partition_id);
+        let mut logs = Vec::new();
+        let keys = self.read_field(segment, self.ledger.layout.key_field().field_id, (&mut paths, &mut logs)).await?;
+        let keys = PrimaryKey::from_values(keys).ok_or_else(|| invalid("its keys have an unknown type"))?;
+        let count = keys.len() as u64;
+        let ledger = &*self.ledger;
+        let found: Vec<(u64, KeyIndex)> =
+            (0..).zip(keys).filter_map(|(at, key)| Some((at, ledger.find(&key)?))).collect();
+        if found.is_empty() {
+            return Ok(());
+        }
+
+        let times = self.read_field(segment, TIME_FIELD, (&mut paths, &mut logs)).await?;
+        let times = match segment.apply_commit_time(times) {
+            Values::Numbers(times) if times.len() as u64 == count => times,
+            _ => return Err(invalid("the logs of its keys and times do not match")),
+        };
+        let time_at = |position: u64| HybridTs(times[position as usize].cast_unsigned());
+        // the row log or another segment may have had the row
+        let Ledger { histories, rules, .. } = &*self.ledger;
+        let is_wanted =
+            |(position, index): &(u64, KeyIndex)| histories[*index].may_need(rules, time_at(*position), partition);
+        let wanted: Vec<_> = found.into_iter().filter(is_wanted).collect();
+        if wanted.is_empty() {
+            return Ok(());
+        }
+
+        if segment.storage_version < layout::COLUMN_GROUPS {
+            paths.remove(&ROW_ID_FIELD);
+        }
+        let fetches = futures::stream::iter(paths).map(|(group, path)| self.fetch(segment, group, path));
+        logs.extend(fetches.buffered(SEGMENTS_COUNTED_AT_ONCE).try_collect::<Vec<_>>().await?);
+        let positions: Vec<u64> = wanted.iter().map(|(position, _)| *position).collect();
+        self.fetch_long_texts(segment, &mut logs, &positions).await?;
+        for window in wanted.chunks(count_rows_at_once(&logs, count)) {
+            let positions: Vec<u64> = window.iter().map(|(position, _)| *position).collect();
+            for ((position, index), row) in window.iter().zip(assemble(&self.ledger.layout, &logs, count, &positions)?)
+            {
+                let row = Some(self.ledger.store(&row, time_at(*position))?);
+                self.ledger.histories[*index].add(Change { time: time_at(*position), partition, row });
+            }
+        }
+        Ok(())
+    }
+
+    /// The values of a field without nulls. Moves the logs that it needs from `paths` to `logs`.
+    async fn read_field(
+        &self,
+        segment: &SegmentBackup,
+        field: i64,
+        (paths, logs): (&mut BTreeMap<i64, &str>, &mut Vec<LogFile>),
+    ) -> Result<Values> {
+        for group in layout::groups_for(&self.contents.at_point.archived.backup, segment, field) {
+            if !logs.iter().any(|log| log.has(field))
+                && let Some(path) = paths.remove(&group)
+            {
+                logs.push(self.fetch(segment, group, path).await?);
+            }
+        }
+
+        let lacking = || invalid(format!("it lacks the field {field}"));
+        logs.iter().find(|log| log.has(field)).ok_or_else(lacking)?.read_values(field)
+    }
+
+    async fn fetch(&self, segment: &SegmentBackup, group: i64, path: &str) -> Result<LogFile> {
+        Ok(LogFile::fetch(self.archive, self.find(path)?, group, &self.ledger.rows.folder()).await?.of_segment(segment))
+    }
+
+    /// Gives the logs the long texts of the rows at these ascending positions.
+    async fn fetch_long_texts(&self, segment: &SegmentBackup, logs: &mut [LogFile], positions: &[u64]) -> Result<()> {
+        let Some(folder) = &segment.folder else { return Ok(()) };
+        for field in self.ledger.layout.text_field_ids() {
+            let Some(log) = logs.iter_mut().find(|log| log.has(field)) else { continue };
+            let store = TemporaryFile::create(&self.ledger.rows.folder())?;
+            for (name, rows) in log.list_long_texts(field, positions)? {
+                let unlisted = || invalid(format!("a row has its text in {name}, which the manifest omits"));
+                let listed = folder.find_long_texts(field, &name).ok_or_else(unlisted)?;
+                let entry = self.find(&layout::long_text_file(segment, FieldId(field), listed))?;
+                let file = download_log(self.archive, entry).await?;
+                log.add_long_texts((name.as_str(), &file[..]), &rows, &store)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn find(&self, path: &str) -> Result<&Entry> {
+        match self.contents.binlogs.get(path) {
+            Some(Binlog::Archived(entry)) => Ok(entry),
+            _ => Err(invalid("a log is missing")),
+        }
+    }
+}
+
+fn describe(segment: &SegmentBackup) -> String {
+    format!("cannot read segment {}", segment.segment_id)
+}

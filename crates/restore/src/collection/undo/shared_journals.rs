@@ -1,0 +1,129 @@
+//! Copies of the journals in the archive, so that an undo knows those of other machines.
+//!
+//! A finished journal has only times. A running one also has hashes of keys, and is encrypted like the archive.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use eyrie_archive::Catalog;
+use eyrie_archive::names::Encoding;
+use eyrie_milvus::ids::CollectionId;
+use eyrie_milvus_backup::lock::{LockGuard, Unclaimed};
+use eyrie_object_storage::crypto::{Compress, Recipients, open, seal};
+use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use futures::{StreamExt, TryStreamExt};
+
+use crate::limits::UNDO_JOURNAL_LEN_MAX;
+
+pub(super) const FOLDER: &str = "undo";
+const START_OF_ENCRYPTED: &[u8] = b"age-encryption.org/";
+
+/// Writes journals to an archive.
+pub(super) struct SharedJournals {
+    archive: Archive,
+    recipients: Recipients,
+    is_replica: bool,
+}
+
+/// The contents of the journals whose names begin with a prefix, by their names.
+pub(super) async fn read_all(archive: &Archive, prefix: &str) -> Result<BTreeMap<String, Vec<u8>>> {
+    let folder = format!("{FOLDER}/");
+    let files: Vec<_> = archive.bucket.list(&folder).try_collect().await?;
+    let names = files.iter().filter_map(|file| file.key.strip_prefix(&folder)).filter(|name| name.starts_with(prefix));
+
+    let reads = futures::stream::iter(names).map(|name| async move {
+        let content = read(archive, name)
+            .await
+            .map_err(|error| error.context(format!("cannot read {FOLDER}/{name} in the archive")));
+        Ok((name.to_owned(), content?))
+    });
+    reads.buffered(archive.bucket.parallel()).try_collect().await
+}
+
+impl SharedJournals {
+    pub(super) fn new(archive: &Archive, catalog: &Catalog) -> Result<Self> {
+        let recipients = Recipients::parse(catalog.sealed_to().iter().map(String::as_str))?;
+        Ok(Self { archive: archive.clone(), recipients, is_replica: catalog.replica().is_some() })
+    }
+
+    /// Runs an undo while no other machine runs one in this collection. An archive that cannot be written has no lock.
+    pub(super) async fn run_alone<T>(
+        &self,
+        collection: CollectionId,
+        undo: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        let key = format!("{FOLDER}/lock-{collection}.json");
+        let describe = |writer: &str| {
+            let cause = format!("another undo of this collection is running, as {writer}");
+            eyrie_milvus_backup::Error::new(eyrie_milvus_backup::ErrorKind::Exists, cause)
+        };
+        let lock =
+            if self.is_replica { None } else { Some(LockGuard::take(&self.archive.bucket, &key, describe).await) };
+        if let Some(Err(Unclaimed::Taken(error))) = lock {
+            return Err(Error::new(ErrorKind::Request, error.what).advise(format!(
+                "wait until it has ended, then run this command again. If it was killed, wait a minute, or delete {key} in the archive"
+            )));
+        }
+
+        let result = undo.await;
+        if let Some(Ok(lock)) = lock {
+            // A lock that stays becomes stale.
+            let _ = lock.give_back().await;
+        }
+        result
+    }
+
+    pub(super) async fn store_running(&self, name: &str, content: Vec<u8>) -> Result<()> {
+        let plain = futures::stream::iter([Ok::<_, Error>(Bytes::from(content))]);
+        let sealed: Vec<Bytes> = seal(plain, &self.recipients, Compress::Never).await?.bytes.try_collect().await?;
+        self.store(name, sealed.concat()).await
+    }
+
+    pub(super) async fn store(&self, name: &str, content: Vec<u8>) -> Result<()> {
+        if self.is_replica {
+            return Err(Error::new(ErrorKind::Request, "a replica is not changed"));
+        }
+        Ok(self.archive.bucket.put(&format!("{FOLDER}/{name}"), content).await?)
+    }
+
+    /// A running journal that stays does no harm once the archive has the finished one.
+    pub(super) async fn remove(&self, name: &str) {
+        let _ = self.archive.bucket.delete(&format!("{FOLDER}/{name}")).await;
+    }
+}
+
+async fn read(archive: &Archive, name: &str) -> Result<Vec<u8>> {
+    let stored = match archive.bucket.read_max(&format!("{FOLDER}/{name}"), UNDO_JOURNAL_LEN_MAX).await {
+        Err(error) if error.is_not_found() => return Ok(Vec::new()),
+        stored => stored?,
+    };
+    let encoding = Encoding { zstd: false, age: stored.starts_with(START_OF_ENCRYPTED) };
+    let stored = futures::stream::iter([Ok::<_, Error>(stored)]);
+    let plain: Vec<Bytes> =
+        open(stored, encoding, &archive.identities, UNDO_JOURNAL_LEN_MAX).await?.try_collect().await?;
+    Ok(plain.concat())
+}
+
+#[cfg(test)]
+mod tests {
+    use eyrie_archive::record::{Opened, Source};
+    use eyrie_archive::{ArchiveId, UnixMillis, WriterId};
+    use eyrie_object_storage::bucket::Bucket;
+    use eyrie_object_storage::crypto::Identities;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_running_journal_is_encrypted_for_the_recipients_of_the_archive() {
+        let (bucket, key) = (Bucket::memory(), Identities::generate());
+        let source = Source { cluster: "00000000000000aa".into(), milvus_roots: Vec::new(), objects: false };
+        let opened = Opened { source, sealed_to: key.to_recipients().texts(), program: None };
+        let (id, writer) = (ArchiveId::new("archive").unwrap(), WriterId::new("writer").unwrap());
+        let catalog = Catalog::begin(Catalog::open(id, writer, UnixMillis::now(), opened).unwrap()).unwrap();
+
+        let journals = SharedJournals::new(&Archive::of(&bucket), &catalog).unwrap();
+        journals.store_running("1.running", b"hashes".to_vec()).await.unwrap();
+        assert!(read(&Archive::of(&bucket), "1.running").await.is_err());
+        assert_eq!(read(&Archive::without_pin(bucket, &key), "1.running").await.unwrap(), b"hashes");
+    }
+}

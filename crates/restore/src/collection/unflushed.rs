@@ -1,0 +1,490 @@
+//! Adds the writes that Milvus had not flushed: the messages of the row log become binlogs of further segments.
+//!
+//! The log is read once for the plan, which therefore knows every row. The binlogs wait in temporary files.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use eyrie_archive::record::RowFile;
+use eyrie_archive::rows::RowGap;
+use eyrie_archive::{Catalog, PointInTime, Revision, UnixMillis};
+use eyrie_milvus::broadcast::BroadcastKind;
+use eyrie_milvus::ids::{CollectionId, HybridTs};
+use eyrie_milvus::logical::meta::{CollectionBackup, SegmentBackup};
+use eyrie_milvus::wal::{Body, LogMessage, LogPositions, NewLog, SegmentBuilder};
+use eyrie_milvus::{Key, Roots};
+use eyrie_repository::archive::archive_reader::KeySpace;
+use eyrie_repository::archive::download::is_damage;
+use eyrie_repository::archive::rows::millis_of;
+use eyrie_repository::findings::{ChangeOutcome, ChangeWarning, CollectionWarning, Remedy, RowWarning, Warning};
+use eyrie_repository::limits::MILVUS_CLOCK_LEAD_MAX_MS;
+use eyrie_repository::{Archive, Error, ErrorKind, Point, Result};
+use eyrie_text::printable;
+
+use super::ReplayedWrites;
+use super::copy::Binlog;
+use super::drops::FoundDrop;
+use super::metadata::{CollectionAtPoint, Instance};
+use super::point::Reader;
+use super::temporary_log::{TemporaryFile, TemporaryLog};
+use crate::limits::NAMES_SHOWN_MAX;
+use crate::whole::{ArchivedRows, LogFile, Requests, RowSource, decode_all, list_left_out};
+
+/// The end of the writes that are wanted.
+#[derive(Clone, Copy)]
+pub(super) enum Until<'d> {
+    Point(PointInTime),
+    Drop(&'d FoundDrop),
+}
+
+/// What the row log adds to one collection.
+#[derive(Debug)]
+pub(super) struct Unflushed {
+    pub(super) writes: ReplayedWrites,
+    /// The time of the newest of them.
+    pub(super) newest: HybridTs,
+    /// Whether any of them was encrypted in the archive.
+    pub(super) is_encrypted: bool,
+    segments: Vec<SegmentBackup>,
+    binlogs: BTreeMap<String, Binlog>,
+    /// Whether it is to become a single partition.
+    is_partition: bool,
+}
+
+/// The times of a point, by which messages are selected.
+#[derive(Clone, Copy)]
+struct Cut {
+    /// Later messages are left out.
+    end: PointInTime,
+    /// The log is complete if it reaches this point.
+    required: PointInTime,
+    /// Deletes in all partitions are left out after this time.
+    shared_end_ms: Option<UnixMillis>,
+    /// Whether that time may be some seconds after the drop, which the backup received late.
+    is_late: bool,
+}
+
+/// The messages for a point, or why there may be none to use.
+struct Selected {
+    rows: Option<ArchivedRows>,
+    gap: Option<RowGap>,
+    is_damaged: bool,
+}
+
+/// One reading of the row log.
+struct Conversion<'a> {
+    archive: &'a Archive,
+    rows: ArchivedRows,
+    cut: Cut,
+    /// The virtual channels, by physical channel and collection.
+    channels: BTreeMap<(String, CollectionId), String>,
+    builder: SegmentBuilder,
+    file: Option<Arc<TemporaryFile>>,
+    binlogs: BTreeMap<CollectionId, BTreeMap<String, Binlog>>,
+    requests: Requests,
+    /// Messages of a type that cannot be converted.
+    unknown: u64,
+    /// Deletes that may have followed the drop of the partition.
+    doubtful: u64,
+}
+
+impl Reader<'_> {
+    /// Gives collections of one revision their unflushed writes, or warns why the row log cannot.
+    ///
+    /// Fails if a file of the row log is damaged, unless the request is partial.
+    pub(super) async fn add_unflushed(
+        &mut self,
+        instance: &Instance<'_>,
+        until: Until<'_>,
+        collections: &mut [CollectionAtPoint],
+    ) -> Result<()> {
+        if collections.is_empty() || !self.has_row_log(instance)? {
+            return Ok(());
+        }
+        let cut = self.cut_of(instance, until).await?;
+        let wanted = collections.iter().map(id_of).collect();
+
+        let mut catalog = if self.partial { self.catalog.clone().skipping_row_gaps() } else { self.catalog.clone() };
+        let conversion = loop {
+            let Selected { rows, gap, is_damaged } = self.select(&catalog, instance, cut, &wanted).await?;
+            if is_damaged && !self.partial {
+                return Err(refuse_damage("see `eyrie backup list`"));
+            }
+            for collection in collections.iter_mut() {
+                collection.is_row_log_damaged = is_damaged;
+                collection.omits_writes |= rows.is_none() && gap.is_some();
+            }
+            let Some(rows) = rows else {
+                let names = names_of(collections.iter());
+                self.warnings.extend(gap.map(|gap| Warning::RowsOf(names, RowWarning::NoLog(gap))));
+                return Ok(());
+            };
+
+            let builder = SegmentBuilder::new(collections.iter().map(|one| &one.archived.backup), self.used_ids);
+            let mut conversion = Conversion::new(self.archive, rows, cut, builder);
+            match conversion.read().await? {
+                None => break conversion,
+                Some((file, error)) if self.partial => catalog = catalog.with_damage(file.stored.path, error.cause),
+                Some((_, error)) => return Err(refuse_damage(&error.what())),
+            }
+        };
+        self.archive.row_cache.clear();
+        self.used_ids = conversion.builder.used_ids();
+        if let Until::Point(at) = until {
+            self.warn_of_later_changes(instance, at, &conversion.requests, collections)?;
+        }
+        self.distribute(conversion, collections);
+        Ok(())
+    }
+
+    /// Names the changes of the wanted collections before which their writes end.
+    fn warn_of_later_changes(
+        &mut self,
+        instance: &Instance<'_>,
+        at: PointInTime,
+        requests: &Requests,
+        collections: &mut [CollectionAtPoint],
+    ) -> Result<()> {
+        let point = Point::new(&self.catalog, at, instance.timeline, instance.keys.revision)?;
+        let mut changes = list_left_out(&requests.left_out.changes, point.writes);
+        changes.retain(|(change, _)| match change.broadcast.collection {
+            Some(id) => collections.iter().any(|collection| id_of(collection) == id),
+            None => matches!(change.broadcast.kind, BroadcastKind::Unknown(_)),
+        });
+
+        if !changes.is_empty() {
+            let milvus = eyrie_milvus::Catalog::read(&instance.layout.roots, instance.keys.iter());
+            for (change, outcome) in changes {
+                for collection in collections.iter_mut().filter(|one| change.broadcast.collection == Some(id_of(one))) {
+                    let has_later_writes = matches!(outcome, ChangeOutcome::LeftOut(_, 1..));
+                    collection.omits_writes |=
+                        matches!(change.broadcast.kind, BroadcastKind::CommitImport(_) | BroadcastKind::Backfill);
+                    // The writes after a truncate are not wanted in the state before it.
+                    collection.omits_writes |=
+                        has_later_writes && !(self.is_before_drop && change.broadcast.kind.removes_rows());
+                }
+                ChangeWarning::new(change.broadcast, &milvus, outcome).add_to(&mut self.warnings);
+            }
+        }
+        Ok(())
+    }
+
+    /// The wanted collections with a drop or a truncate that only the row log has.
+    pub(super) async fn list_logged_drops(&self, instance: &Instance<'_>) -> Result<Vec<CollectionId>> {
+        let Some((rows, cut)) = self.select_newest(instance).await?.filter(|(rows, _)| rows.positions.is_streaming())
+        else {
+            return Ok(Vec::new());
+        };
+        let mut reading = Conversion::new(self.archive, rows, cut, SegmentBuilder::new(std::iter::empty(), 0));
+        reading.channels.clear();
+        reading.read().await?;
+
+        let changes = reading.requests.left_out.changes.list();
+        let wanted = changes.into_iter().filter_map(|change| {
+            let id = change.broadcast.collection?;
+            let partition = match &self.wanted.partition {
+                Some(name) => Some(instance.stored.partition_id(id, name)?),
+                None => None,
+            };
+            match change.broadcast.kind {
+                BroadcastKind::DropPartition(dropped) => (partition == Some(dropped.0)).then_some(id),
+                kind => kind.removes_rows().then_some(id),
+            }
+        });
+        Ok(wanted.collect())
+    }
+
+    /// A revision of a few seconds earlier to use for the latest point in time, if binlogs of the wanted collections have
+    /// later writes than the row log. Those could be one half of an upsert.
+    pub(super) async fn consistent_revision(&self, instance: &Instance<'_>) -> Result<Option<Revision>> {
+        Ok(self.select_newest(instance).await?.and_then(|(rows, _)| rows.consistent_revision))
+    }
+
+    async fn select_newest(&self, instance: &Instance<'_>) -> Result<Option<(ArchivedRows, Cut)>> {
+        if !self.has_row_log(instance)? {
+            return Ok(None);
+        }
+        let cut = self.cut_of(instance, Until::Point(PointInTime::Latest)).await?;
+        let wanted = instance.stored.collections().filter(|(_, name)| self.wanted.has(name)).map(|(id, _)| id);
+        let rows = self.select(&self.catalog, instance, cut, &wanted.collect()).await?.rows;
+        Ok(rows.map(|rows| (rows, cut)))
+    }
+
+    fn has_row_log(&self, instance: &Instance<'_>) -> Result<bool> {
+        let line = self.catalog.required_timeline(instance.timeline)?;
+        Ok(!line.rows.is_empty() && line.source.milvus_roots == [instance.layout.roots.root.as_str()])
+    }
+
+    async fn cut_of(&self, instance: &Instance<'_>, until: Until<'_>) -> Result<Cut> {
+        let drop = match until {
+            Until::Point(at) => return Ok(Cut { end: at, required: at, shared_end_ms: None, is_late: false }),
+            Until::Drop(drop) => drop,
+        };
+
+        // A release, or the drop of an index, counts as a part of the drop, but does not stop writes.
+        let roots = &instance.layout.roots;
+        let clock_ms = if drop.before.next() == drop.revision {
+            clock_of(instance.keys, roots)
+        } else {
+            let at = PointInTime::Revision(drop.revision);
+            let point = self.archive.resolve(&self.catalog, at, Some(drop.timeline)).await?;
+            clock_of(&self.archive.keys(&point).await?, roots)
+        };
+
+        // Milvus saves its clock before it passes it, and nothing is written to what was dropped. So this end has all
+        // writes, even if the backup's clock is behind.
+        let end_ms = clock_ms.map_or(drop.at_ms, |clock_ms| UnixMillis(clock_ms.cast_signed()));
+        let dropped_ms = drop.at_ms.min(end_ms);
+        // The message of a task ends the writes exactly.
+        let shared_end_ms = (drop.is_partition && !drop.is_task).then_some(dropped_ms);
+        Ok(Cut {
+            end: PointInTime::Time(end_ms),
+            required: PointInTime::Time(dropped_ms),
+            shared_end_ms,
+            is_late: drop.at_ms > end_ms,
+        })
+    }
+
+    /// Selects the files and messages.
+    async fn select(
+        &self,
+        catalog: &Catalog,
+        instance: &Instance<'_>,
+        cut: Cut,
+        wanted: &BTreeSet<CollectionId>,
+    ) -> Result<Selected> {
+        // Other collections may have older checkpoints, and binlogs with later writes.
+        let (keys, roots) = (instance.keys, &instance.layout.roots);
+        let is_wanted = |(key, _): &(&[u8], &[u8])| match Key::parse(roots, key) {
+            Ok(Key::Collection(_, id)) => wanted.contains(&id),
+            Ok(Key::Logs(_, path, _) | Key::Segment(path)) => wanted.contains(&path.collection),
+            _ => true,
+        };
+        let pairs: Vec<(&[u8], &[u8])> = keys.iter().filter(is_wanted).collect();
+
+        let point_at = |at| Point::new(catalog, at, instance.timeline, keys.revision);
+        let source = RowSource {
+            archive: &self.archive.bucket,
+            identities: &self.archive.identities,
+            cache: &self.archive.row_cache,
+            scratch: &self.archive.scratch,
+            catalog,
+            line: catalog.required_timeline(instance.timeline)?,
+            point: point_at(cut.required)?,
+            at_ms: keys.at_ms,
+            clock_ms: clock_of(keys, roots),
+        };
+        let Some(required) = source.find(roots, pairs.iter().copied()).await? else {
+            let gap = source.gap();
+            let is_damaged = matches!(gap, Some(RowGap::Damaged { .. }));
+            return Ok(Selected { rows: None, gap, is_damaged });
+        };
+        let is_damaged = required.is_damaged;
+        if cut.end == cut.required {
+            return Ok(Selected { rows: Some(required), gap: None, is_damaged });
+        }
+
+        let longer = RowSource { point: point_at(cut.end)?, ..source };
+        let rows = match longer.find(roots, pairs.iter().copied()).await? {
+            Some(mut rows) if rows.cut > required.cut => {
+                (rows.until_ms, rows.warnings) = (required.until_ms, required.warnings);
+                rows
+            }
+            _ => required,
+        };
+        Ok(Selected { rows: Some(rows), gap: None, is_damaged })
+    }
+
+    /// Gives each collection its segments, and warns of what it lacks.
+    fn distribute(&mut self, mut conversion: Conversion<'_>, collections: &mut [CollectionAtPoint]) {
+        let (rows, is_partition) = (&conversion.rows, self.wanted.partition.is_some());
+        for collection in collections.iter_mut() {
+            let (id, name) = (id_of(collection), collection.archived.name());
+            let segments = match conversion.builder.segments(id) {
+                _ if rows.unread.contains(&id) => {
+                    collection.omits_writes = true;
+                    self.warn(&name, CollectionWarning::Unread);
+                    continue;
+                }
+                Err(fault) => {
+                    collection.omits_writes = true;
+                    self.warn(&name, CollectionWarning::Unconvertible(fault.to_string()));
+                    continue;
+                }
+                Ok(segments) => segments,
+            };
+            if let Some(later) = conversion.requests.left_out.later_rows.get(&id).filter(|_| !is_partition) {
+                collection.omits_writes = true;
+                self.warn(&name, CollectionWarning::LaterSchema { rows: *later, revision: collection.revision });
+            }
+
+            let binlogs = conversion.binlogs.remove(&id).unwrap_or_default();
+            collection.unflushed = Some(Unflushed::new(rows, segments, binlogs, is_partition));
+            collection.unflushed_ms = match conversion.cut.required {
+                _ if rows.warnings.is_empty() => None,
+                PointInTime::Time(at_ms) => Some(at_ms.since(rows.until_ms)),
+                _ => Some(collection.at_ms.since(rows.until_ms)),
+            }
+            .filter(|lacking_ms| *lacking_ms > 0);
+        }
+
+        let names = names_of(collections.iter().filter(|collection| collection.unflushed.is_some()));
+        let mut unusable = conversion.requests.left_out.list_unusable();
+        if conversion.unknown > 0 {
+            unusable.push(RowWarning::UnknownLeftOut(conversion.unknown));
+        }
+        let has_gap = rows.warnings.iter().any(|warning| matches!(warning, RowWarning::Gap { .. }));
+        collections.iter_mut().for_each(|collection| collection.omits_writes |= has_gap || !unusable.is_empty());
+        let doubtful = (conversion.doubtful > 0).then_some(RowWarning::DeletesNearDrop(conversion.doubtful));
+        if !names.is_empty() {
+            self.warnings.extend(
+                rows.warnings
+                    .iter()
+                    .chain(&unusable)
+                    .chain(&doubtful)
+                    .map(|warning| Warning::RowsOf(names.clone(), warning.clone())),
+            );
+        }
+    }
+}
+
+fn refuse_damage(what: &str) -> Error {
+    let cause = format!("a file of the row log is damaged: {what}. Nothing was changed");
+    Error::new(ErrorKind::ObjectsMissing, cause).with_remedy(Remedy::SkipDamagedWrites)
+}
+
+impl<'a> Conversion<'a> {
+    fn new(archive: &'a Archive, mut rows: ArchivedRows, cut: Cut, builder: SegmentBuilder) -> Self {
+        // only a replay repeats deletes
+        rows.earlier_files.clear();
+        let shards = rows.positions.shards.iter();
+        let channels =
+            shards.map(|shard| ((shard.physical.clone(), shard.collection), shard.channel.clone())).collect();
+        let (binlogs, requests) = Default::default();
+        Self { archive, rows, cut, channels, builder, file: None, binlogs, requests, unknown: 0, doubtful: 0 }
+    }
+
+    /// Converts all messages. Returns the first damaged file, if there is one; the result is useless then.
+    async fn read(&mut self) -> Result<Option<(RowFile, Error)>> {
+        let archive = self.archive;
+        self.rows.fetch(&archive.row_cache, &archive.bucket, &archive.scratch).await;
+        for file in self.rows.files.clone() {
+            match self.read_file(&file).await {
+                Err(error) if is_damage(&error) => return Ok(Some((file.file, error))),
+                read => read?,
+            }
+        }
+        while let Some(logs) = self.builder.flush_largest() {
+            self.store(logs)?;
+        }
+        Ok(None)
+    }
+
+    async fn read_file(&mut self, file: &LogFile) -> Result<()> {
+        let archive = self.archive;
+        let mut parts = self.rows.open(file, &archive.bucket, &archive.identities).await?;
+        while let Some(messages) = parts.next().await? {
+            for (physical, message) in messages {
+                let Some(request) = self.requests.push(&self.rows, file.origin, &physical, message) else { continue };
+                for message in decode_all(&request) {
+                    let logs = self.convert(&physical, &message);
+                    self.store(logs)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn convert(&mut self, physical: &str, message: &LogMessage<'_>) -> Vec<NewLog> {
+        if !self.rows.replay.accepts(physical, message) {
+            return Vec::new();
+        }
+        let (Body::Insert(written) | Body::Delete(written)) = message.body else {
+            self.unknown += u64::from(message.body == Body::Unknown);
+            return Vec::new();
+        };
+        let Some(channel) = self.channels.get(&(physical.to_owned(), written.path.collection)) else {
+            return Vec::new();
+        };
+
+        let time_ms = millis_of(message.time);
+        if let Some(end_ms) = self.cut.shared_end_ms.filter(|_| written.path.partition.0 <= 0) {
+            if time_ms > end_ms {
+                return Vec::new();
+            }
+            if self.cut.is_late && end_ms.since(time_ms) <= MILVUS_CLOCK_LEAD_MAX_MS {
+                self.doubtful += written.count;
+            }
+        }
+        self.builder.add(channel, message)
+    }
+
+    fn store(&mut self, logs: Vec<NewLog>) -> Result<()> {
+        let advice = "make room for the unflushed rows there, or name another directory in TMPDIR or `source.temp-dir`";
+        for NewLog { collection, path: name, bytes } in logs {
+            let file = match self.file.take() {
+                Some(file) => file,
+                None => TemporaryFile::create(&self.archive.scratch).map_err(|error| error.advise(advice))?,
+            };
+            let log = TemporaryLog::write(&file, &bytes).map_err(|error| error.advise(advice))?;
+            self.binlogs.entry(collection).or_default().insert(name, Binlog::Replayed(log));
+            self.file = Some(file);
+        }
+        Ok(())
+    }
+}
+
+impl Unflushed {
+    fn new(
+        rows: &ArchivedRows,
+        segments: Vec<SegmentBackup>,
+        binlogs: BTreeMap<String, Binlog>,
+        is_partition: bool,
+    ) -> Self {
+        let deltas = segments.iter().flat_map(|segment| &segment.deltalogs).flat_map(|field| &field.binlogs);
+        let logs = segments.iter().flat_map(|segment| &segment.binlogs).flat_map(|field| &field.binlogs);
+        let newest = HybridTs(logs.chain(deltas.clone()).map(|log| log.timestamp_to).max().unwrap_or(0));
+        let writes = ReplayedWrites {
+            until_ms: rows.until_ms,
+            inserts: segments.iter().map(|segment| segment.num_of_rows.unsigned_abs()).sum(),
+            deletes: deltas.map(|log| log.entries_num.unsigned_abs()).sum(),
+        };
+        let is_encrypted = !segments.is_empty() && rows.files.iter().any(|one| one.file.is_encrypted);
+        Self { writes, newest, is_encrypted, segments, binlogs, is_partition }
+    }
+
+    /// Moves the segments into their collection, and returns their binlogs.
+    pub(super) fn move_into(&mut self, backup: &mut CollectionBackup) -> BTreeMap<String, Binlog> {
+        for segment in self.segments.drain(..) {
+            backup.size += segment.size;
+            // In an existing collection, deletes must not reach the other partitions.
+            let mut partitions = backup.partition_backups.iter_mut();
+            match partitions.find(|one| self.is_partition || one.partition_id == segment.partition_id) {
+                Some(partition) => {
+                    partition.size += segment.size;
+                    partition.segment_backups.push(segment);
+                }
+                None => backup.l0_segments.push(segment),
+            }
+        }
+        std::mem::take(&mut self.binlogs)
+    }
+}
+
+/// The time that Milvus's clock has not reached at this revision.
+pub(super) fn clock_of(keys: &KeySpace, roots: &Roots) -> Option<u64> {
+    let value = keys.pairs.get(LogPositions::clock_key(roots).as_bytes())?;
+    Some(u64::from_be_bytes(value[..].try_into().ok()?) / 1_000_000)
+}
+
+fn id_of(collection: &CollectionAtPoint) -> CollectionId {
+    CollectionId(collection.archived.backup.collection_id)
+}
+
+fn names_of<'c>(collections: impl Iterator<Item = &'c CollectionAtPoint>) -> String {
+    let mut names: Vec<String> = collections.map(|collection| collection.archived.name().to_string()).collect();
+    names.sort();
+    let others = names.split_off(names.len().min(NAMES_SHOWN_MAX));
+    let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+    format!("{}{more}", printable(names.join(", ")))
+}

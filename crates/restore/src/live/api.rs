@@ -1,0 +1,92 @@
+//! Asks the running Milvus: whether it works, whether it accepts the login, and with which settings it has started.
+
+use async_recursion::async_recursion as boxed;
+use eyrie_milvus_backup::client::search::connect_ready;
+use eyrie_platform::settings::{MilvusSettings, RunningSettings, read_settings};
+use eyrie_repository::config::MilvusSection;
+use serde::{Deserialize, Serialize};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use crate::limits::MILVUS_PROBE_LIMIT;
+
+/// The default port of Milvus's `/healthz`.
+const HEALTH_PORT: u16 = 9091;
+
+/// The result of a request to Milvus's API.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ApiState {
+    /// It has listed its collections.
+    Ready,
+    /// Nothing listens at its address, for this reason.
+    Down(String),
+    /// It has rejected the login, or needs one.
+    Denied(String),
+    /// The request has failed in another way, such as for a certificate.
+    Failed(String),
+}
+
+/// The Milvus of `milvus.address`.
+#[derive(Debug)]
+pub struct RunningMilvus<'a>(pub &'a MilvusSection);
+
+impl RunningMilvus<'_> {
+    /// Sends one request with the configured login and certificates.
+    #[boxed(?Send)]
+    pub async fn check_api(&self) -> ApiState {
+        let settings = match self.0.connection() {
+            Ok(settings) => settings,
+            Err(error) => return ApiState::Failed(error.what()),
+        };
+        if let Err(why) = self.connect().await {
+            return ApiState::Down(why);
+        }
+        match timeout(MILVUS_PROBE_LIMIT * 2, connect_ready(&settings)).await {
+            Ok(Ok(_)) => ApiState::Ready,
+            Ok(Err(error)) if error.kind == eyrie_milvus_backup::ErrorKind::Denied => ApiState::Denied(error.what),
+            Ok(Err(error)) => ApiState::Failed(error.what),
+            Err(_) => ApiState::Failed("no response".to_owned()),
+        }
+    }
+
+    /// The settings with which it has started, if it reports them.
+    #[boxed(?Send)]
+    pub async fn read_running_settings(&self) -> Option<RunningSettings> {
+        let running = RunningSettings::parse(&self.get(RunningSettings::PATH).await?)?;
+        // the port for health checks may be that of another Milvus on the same host
+        let port = running.resolve(eyrie_platform::settings::Mode::Standalone)?.port;
+        let is_same = [self.0.host_and_port().map(|(_, port)| port), self.read_file().map(|file| file.port)]
+            .contains(&Some(port));
+        is_same.then_some(running)
+    }
+
+    /// The settings in the file of `milvus.settings`, if that can be read.
+    pub fn read_file(&self) -> Option<MilvusSettings> {
+        read_settings(self.0.settings.as_deref()?).ok()
+    }
+
+    /// Whether its API takes connections, and it calls itself healthy.
+    #[boxed(?Send)]
+    pub async fn is_healthy(&self) -> bool {
+        self.connect().await.is_ok() && self.get("/healthz").await.is_some_and(|body| body == b"OK")
+    }
+
+    async fn connect(&self) -> Result<(), String> {
+        let (host, port) = self.0.host_and_port().ok_or("`milvus.address` is not set")?;
+        match timeout(MILVUS_PROBE_LIMIT, TcpStream::connect(format!("{host}:{port}"))).await {
+            Ok(connected) => connected.map(drop).map_err(|error| format!("{host}:{port}: {error}")),
+            Err(_) => Err(format!("{host}:{port}: no response")),
+        }
+    }
+
+    async fn get(&self, path: &str) -> Option<Vec<u8>> {
+        let (host, _) = self.0.host_and_port()?;
+        let port = self.read_file().map_or(HEALTH_PORT, |settings| settings.health_port);
+        // an error means that a provider is already installed
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let builder = reqwest::Client::builder().no_proxy().redirect(reqwest::redirect::Policy::none());
+        let client = builder.tls_certs_only([]).timeout(MILVUS_PROBE_LIMIT).build().ok()?;
+        let response = client.get(format!("http://{host}:{port}{path}")).send().await.ok()?;
+        Some(response.error_for_status().ok()?.bytes().await.ok()?.to_vec())
+    }
+}

@@ -1,0 +1,133 @@
+//! Sees a local storage as its release of Milvus does, and finds the files that are where another release has them.
+
+use std::path::Path;
+
+use eyrie_milvus::damage::{DamagedCollection, DamagedFile, Fault};
+use eyrie_milvus::instance::Instance;
+use eyrie_milvus::local_storage::{LocalLayout, MIGRATION_LOCK, is_nesting, may_be_nested};
+use eyrie_repository::Result;
+use eyrie_repository::milvus_bucket::MilvusBucket;
+use eyrie_repository::milvus_bucket::elsewhere::INSERT_LOGS;
+use eyrie_repository::milvus_bucket::local_storage::Nesting;
+use eyrie_text::printable;
+use serde::Serialize;
+
+use super::archived::ArchivedFiles;
+
+/// A file of a local storage that counts as missing, because it is where another release of Milvus reads it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct MisplacedFile {
+    /// The name of its collection.
+    pub collection: String,
+    /// Its name as an object.
+    pub path: String,
+    /// Where it is, below Milvus's folder.
+    pub found_at: String,
+}
+
+/// Milvus's bucket for one check.
+pub(super) struct LocalView {
+    /// It has each file only where Milvus reads it, if that is known.
+    pub(super) milvus: MilvusBucket,
+    /// Why it may have a file that Milvus does not find.
+    pub(super) doubt: Option<String>,
+    /// The subfolders that may have a misplaced file.
+    subfolders: Vec<String>,
+}
+
+impl LocalView {
+    pub(super) fn of(milvus: &MilvusBucket, instances: &[Instance]) -> Self {
+        let anywhere = &milvus.bucket;
+        let mut view = Self { milvus: milvus.clone(), doubt: None, subfolders: Vec::new() };
+        let (Some(folder), Some(first)) = (anywhere.local_folder(), instances.first()) else { return view };
+
+        let is_migrated = folder.join(MIGRATION_LOCK).exists();
+        let layouts: Vec<_> = instances.iter().map(|one| LocalLayout::of(&one.layout, is_migrated)).collect();
+        let known = milvus.subfolder.clone();
+        if layouts.iter().all(|layout| *layout == LocalLayout::Plain) {
+            view.milvus.bucket = anywhere.without_subfolders();
+        } else if layouts == [LocalLayout::Nested]
+            && let Some(nesting) = Nesting::find(anywhere, &first.layout, &first.catalog, known.clone())
+        {
+            view.milvus.bucket = nesting.apply(anywhere);
+            view.doubt = known.and_then(|known| describe_other_subfolder(&nesting, &known));
+        } else {
+            view.doubt = describe_unknown_layout(&folder, anywhere.subfolders(), instances, is_migrated);
+            return view;
+        }
+        view.subfolders = anywhere.subfolders().to_vec();
+        view
+    }
+
+    /// The missing files that are in another subfolder, and do not have another size than their archived copy.
+    pub(super) async fn find_misplaced(
+        &self,
+        damaged: &[DamagedCollection],
+        archived: Option<&ArchivedFiles>,
+    ) -> Result<Vec<MisplacedFile>> {
+        let mut all = Vec::new();
+        for collection in damaged {
+            let files: Vec<&DamagedFile> = collection.files().collect();
+            for file in files {
+                let archived_len = archived.and_then(|archived| archived.size(&file.path));
+                if let Some(found_at) = self.locate(file, archived_len).await? {
+                    all.push(MisplacedFile { collection: collection.name.clone(), path: file.path.clone(), found_at });
+                }
+            }
+        }
+        Ok(all)
+    }
+
+    async fn locate(&self, file: &DamagedFile, archived_len: Option<u64>) -> Result<Option<String>> {
+        if file.fault != Fault::Missing || !may_be_nested(&file.path) {
+            return Ok(None);
+        }
+        let real = self.milvus.bucket.without_subfolders();
+        for subfolder in &self.subfolders {
+            let place = format!("{subfolder}{}", file.path);
+            if real.stat(&place).await?.is_some_and(|stat| archived_len.is_none_or(|len| len == stat.len)) {
+                return Ok(Some(place));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// The files are in another subfolder than Milvus's settings name.
+fn describe_other_subfolder(nesting: &Nesting, known: &str) -> Option<String> {
+    (nesting.subfolder() != known).then(|| {
+        format!(
+            "Milvus's rows are in the subfolder {}, but by its localStorage.path it reads them in {}: rename that \
+             subfolder, or correct milvus.settings",
+            printable(nesting.subfolder()),
+            printable(known)
+        )
+    })
+}
+
+fn describe_unknown_layout(
+    folder: &Path,
+    subfolders: &[String],
+    instances: &[Instance],
+    is_migrated: bool,
+) -> Option<String> {
+    if is_migrated {
+        // A stopped one may be about to be replaced by the later release, as after a restore.
+        let is_downgraded = instances.iter().any(|one| one.is_running() && is_nesting(&one.layout));
+        return is_downgraded.then(|| {
+            format!(
+                "Milvus 3.0.0 or 3.0.1 runs on a folder whose files a later release has moved: start that release \
+                 again, or delete {} and run eyrie backup heal",
+                folder.join(MIGRATION_LOCK).display()
+            )
+        });
+    }
+
+    let nested = subfolders.iter().find(|one| !one.is_empty() && folder.join(one).join(INSERT_LOGS).is_dir())?;
+    Some(format!(
+        "rows are in the subfolder {}, where Milvus 3.0.0 and 3.0.1 keep them, and it is not known whether this Milvus \
+         reads them there: load a collection, and if that fails, move the content of the subfolder up to {}",
+        printable(nested),
+        folder.display()
+    ))
+}

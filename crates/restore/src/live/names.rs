@@ -1,0 +1,128 @@
+//! The names of collections, for the records of an encrypted archive, which have only their IDs.
+
+use std::collections::BTreeMap;
+
+use async_recursion::async_recursion as boxed;
+use eyrie_archive::{Catalog, PointInTime, Revision};
+use eyrie_milvus::census::Census;
+use eyrie_milvus::{Key, Roots};
+use eyrie_repository::config::Config;
+use eyrie_repository::source::Source;
+use eyrie_repository::{Archive, Result};
+use eyrie_text::printable;
+use serde_json::Value;
+
+use super::RunningMilvus;
+use crate::limits::NAMES_READ_LIMIT;
+
+/// What precedes an ID that stands for its collection, and what of that stays before a name.
+const PREFIXES: [(&str, &str); 2] = [("ID ", ""), ("collection ", "collection ")];
+
+/// Names by ID.
+#[derive(Debug, Clone, Default)]
+pub struct CollectionNames(BTreeMap<i64, String>);
+
+impl CollectionNames {
+    /// Asks the source, or else decrypts the newest keys of the archive. Has no names if both fail, or are slow.
+    #[boxed]
+    pub async fn read(config: &Config, archive: &Archive, catalog: &Catalog) -> Self {
+        let mut census = Census::default();
+        let _ = tokio::time::timeout(NAMES_READ_LIMIT, ask_source(config, catalog, &mut census)).await;
+        if census.count() == 0 {
+            let _ = tokio::time::timeout(NAMES_READ_LIMIT, read_archive(archive, catalog, &mut census)).await;
+        }
+        Self(census.collections().map(|(id, name)| (id.0, printable(name))).collect())
+    }
+
+    /// Whether a text may have the ID of a collection in the place of its name.
+    pub fn are_wanted_in(text: &str) -> bool {
+        let mut rests = PREFIXES.iter().flat_map(|(prefix, _)| text.split(prefix).skip(1));
+        rests.any(|rest| rest.starts_with(|first: char| first.is_ascii_digit()))
+    }
+
+    /// Replaces the IDs of known collections.
+    pub fn fill_in(&self, text: &str) -> String {
+        PREFIXES.iter().fold(text.to_owned(), |text, (prefix, kept)| {
+            let mut parts = text.split(prefix);
+            let mut filled = parts.next().unwrap_or_default().to_owned();
+            for part in parts {
+                let rest = part.trim_start_matches(|letter: char| letter.is_ascii_digit());
+                let name = part[..part.len() - rest.len()].parse().ok().and_then(|id| self.0.get(&id));
+                filled += &name.map_or_else(|| format!("{prefix}{part}"), |name| format!("{kept}{name}{rest}"));
+            }
+            filled
+        })
+    }
+
+    /// The same in all texts of a value.
+    pub fn fill_in_json(&self, value: &mut Value) {
+        match value {
+            Value::String(text) => *text = self.fill_in(text),
+            Value::Array(items) => items.iter_mut().for_each(|item| self.fill_in_json(item)),
+            Value::Object(fields) => fields.values_mut().for_each(|field| self.fill_in_json(field)),
+            _ => {}
+        }
+    }
+}
+
+/// Where each Milvus of the backup has its keys.
+pub fn find_roots(config: &Config, catalog: &Catalog) -> Vec<Roots> {
+    let settings = config.milvus.as_ref().and_then(|section| RunningMilvus(section).read_file());
+    let meta = settings.map_or_else(|| "meta".to_owned(), |settings| settings.etcd.meta_path);
+    catalog.current().source.milvus_roots.iter().map(|root| Roots { meta: meta.clone(), ..Roots::new(root) }).collect()
+}
+
+/// Reads the keys of Milvus's root coordinator that begin with a prefix, by default at the latest revision. Returns that
+/// revision; `None` if the source no longer has it.
+///
+/// # Errors
+/// The source can't be read.
+pub async fn read_root_keys(
+    source: &Source,
+    roots: &Roots,
+    prefix: &str,
+    revision: Option<Revision>,
+    visit: &mut (dyn FnMut(&Key, &[u8]) + Send),
+) -> Result<Option<Revision>> {
+    let prefix = format!("{}/{}/root-coord/{prefix}", roots.root, roots.meta);
+    let read = source.read_pairs(prefix.as_bytes(), revision.unwrap_or(Revision(0)), |pair| {
+        if let Ok(key) = Key::parse(roots, &pair.key) {
+            visit(&key, &pair.value);
+        }
+    });
+    read.await
+}
+
+async fn ask_source(config: &Config, catalog: &Catalog, census: &mut Census) -> Result<()> {
+    let source = Source::connect(&config.source()?).await?;
+    for roots in find_roots(config, catalog) {
+        read_root_keys(&source, &roots, "database/", None, &mut |key, value| {
+            census.put(key.print(&roots).as_bytes(), value)
+        })
+        .await?;
+    }
+    Ok(())
+}
+
+async fn read_archive(archive: &Archive, catalog: &Catalog, census: &mut Census) -> Result<()> {
+    let point = archive.resolve(catalog, PointInTime::Latest, None).await?;
+    archive.keys(&point).await?.iter().for_each(|(key, value)| census.put(key, value));
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use eyrie_archive::record::Collection;
+
+    use super::*;
+
+    #[test]
+    fn only_whole_ids_of_known_collections_are_replaced() {
+        let names = CollectionNames([(47, "birds".into())].into());
+        let [known, unknown] = [47, 471].map(|id| Collection { id, name: None });
+
+        let text = names.fill_in(&format!("{known}, {unknown} and collection 47 lack insert_log/47/1"));
+
+        assert_eq!(text, "birds, ID 471 and collection birds lack insert_log/47/1");
+    }
+}

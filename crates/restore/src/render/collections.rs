@@ -1,0 +1,127 @@
+//! The words for warnings about a collection that is restored or exported by itself.
+
+use eyrie_archive::Revision;
+use eyrie_milvus::logical::CollectionName;
+use eyrie_repository::findings::CollectionWarning as Warning;
+use eyrie_repository::wording::{duration, name_part, plural};
+use eyrie_text::printable;
+
+use super::{CommandLine, Renderer};
+
+const ONLY_FLUSHED: &str = "only the writes that Milvus had flushed are restored";
+
+impl Renderer {
+    pub(super) fn describe_collection(&self, name: &CollectionName, warning: &Warning) -> String {
+        // Long because it is a table.
+        match warning {
+            Warning::KeyDeleted { partition, at_ms } => format!(
+                "{} was not dropped: its key was deleted from etcd at {at_ms}. Milvus serves such a collection until its next \
+                 start, and the rows written meanwhile are not restored. `eyrie milvus-backup salvage` finds them in its bucket",
+                name_part(name, partition.as_deref())
+            ),
+            Warning::DroppedInGap { partition, from_ms, to_ms } => format!(
+                "the drop of {} happened in a gap of the change log, between {from_ms} and {to_ms}. Changes in that gap are \
+                 not restored",
+                name_part(name, partition.as_deref())
+            ),
+            Warning::DropNotArchived { partition, until_ms } => format!(
+                "the archive does not have the drop of {} yet, so its newest point in time is used, of {until_ms}. Later \
+                 changes are not restored; if no backup is running, {} archives them while etcd still has them",
+                name_part(name, partition.as_deref()),
+                self.typed.other("take", &[])
+            ),
+            Warning::TruncateMayBeOld(at_ms) => format!(
+                "the last archived truncate of {name} is used, of {at_ms}, but no backup is running. If there was a later \
+                 one, run {} first",
+                self.typed.other("take", &[])
+            ),
+            Warning::EarlierWasLarger { dropped_ms, rows, point, database } => format!(
+                "an earlier collection {name}, dropped or truncated at {dropped_ms}, had more rows: {rows}. For that one, run {}",
+                self.select_only(name, database.as_deref()).at(*point)
+            ),
+            Warning::Incomplete { revision, causes, rows, deletes } => {
+                describe_missing_binlogs(name, *revision, causes, (*rows, *deletes))
+            }
+            Warning::Expires(ttl_ms) => format!(
+                "{name} has a TTL, which is restored too: its rows expire after {}. To keep them, set its property \
+                 collection.ttl.seconds to 0 right after the restore",
+                duration(*ttl_ms)
+            ),
+            Warning::ExpiresByField(field) => {
+                format!("the rows of {name} expire at the times in its field {}", printable(field))
+            }
+            Warning::RepeatedKeys(count) => format!(
+                "{name} has primary keys that were inserted more than once: at least {} with the key of another. All are \
+                 restored, but without their order, so a query may return the older row of such a key. A restore of all of \
+                 Milvus, or `eyrie backup open`, keeps the order",
+                plural(*count, "row")
+            ),
+            Warning::Unflushed(period_ms) => format!(
+                "{name} was not flushed: inserts and deletes of the last {} before this point in time were only in the \
+                 message queue, and may be missing",
+                duration(*period_ms)
+            ),
+            Warning::Unread => format!("{name}: {ONLY_FLUSHED}: the row log does not have its messages"),
+            Warning::Unconvertible(fault) => format!(
+                "{name}: {ONLY_FLUSHED}: {}. A second Milvus replays the others; see docs/runbooks/collection-dropped.md",
+                printable(fault)
+            ),
+            Warning::LaterSchema { rows, revision } => {
+                format!(
+                    "{name}: left out: {} of partitions or fields that revision {revision} lacks",
+                    plural(*rows, "row")
+                )
+            }
+            Warning::SnapshotRestoreUnfinished => format!(
+                "{name} is incomplete at this point in time: Milvus had not finished restoring a snapshot into it, so \
+                 rows or deletes are missing. If it has finished later, choose that time with --at"
+            ),
+            Warning::AlreadyRestored => {
+                format!("an interrupted run has restored {name} already; its rows stay as they are now")
+            }
+            Warning::Replaced(rows) => format!(
+                "the existing {name} has {}, and may have unflushed ones. It is kept under another name; what was \
+                 written to it after this point in time is only there",
+                plural(*rows, "flushed row")
+            ),
+            Warning::SnapshotsStay => format!(
+                "if Milvus has snapshots of the existing {name}, they stay with the replaced collection, and dropping \
+                 that deletes them. Before you drop it, check with list_snapshots, and restore those that you need"
+            ),
+
+            Warning::LacksTermVectors => format!(
+                "{name}: only `eyrie milvus-backup restore` can restore it, because Milvus must analyze the texts of its \
+                 unflushed rows"
+            ),
+
+            Warning::NeedsConversion => format!(
+                "{name}: only `eyrie milvus-backup restore` can restore it, because its segments of storage version 3 \
+                 must be converted for Milvus's import"
+            ),
+        }
+    }
+
+    /// The same command for one collection, which goes to `database` if its own is renamed.
+    fn select_only(&self, name: &CollectionName, database: Option<&str>) -> CommandLine {
+        let command = self.typed.without(&["--database"]).with(&["--collection", &name.to_string()]);
+        match database {
+            Some(database) => command.with(&["--as", &format!("{database}.{}", name.name)]),
+            None => command,
+        }
+    }
+}
+
+/// The text of a warning or a refusal.
+pub(crate) fn describe_missing_binlogs(
+    name: &CollectionName,
+    revision: Revision,
+    causes: &[String],
+    (rows, deletes): (u64, u64),
+) -> String {
+    let effect = match (rows, deletes) {
+        (_, 0) => plural(rows, "row"),
+        (0, _) => format!("{}, whose rows come back", plural(deletes, "delete")),
+        _ => format!("{}, and {}, whose rows come back", plural(rows, "row"), plural(deletes, "delete")),
+    };
+    format!("{name} is incomplete at revision {revision}: {}. It lacks {effect}", causes.join("; "))
+}

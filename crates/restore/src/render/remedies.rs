@@ -1,0 +1,384 @@
+//! The words and commands for remedies. A command is proposed only with flags that it has.
+
+use eyrie_archive::MissingData;
+use eyrie_message_queue::QueueConfig;
+use eyrie_repository::RequestedPoint;
+use eyrie_repository::findings::{ArchivedShare, FollowUp, PartialRestore, PartitionSwap, Remedy};
+use eyrie_repository::wording::quoted;
+
+use super::{CommandLine, Finding, Operation, Renderer};
+
+/// The flags that choose what happens to the queue.
+const QUEUE_FLAGS: [&str; 4] = ["--to-queue", "--empty-queue", "--move-queue-aside", "--replay-unverified"];
+/// The flags that name Milvus's bucket and the private keys.
+const BUCKET_FLAGS: [&str; 7] = [
+    "--identity",
+    "--bucket",
+    "--bucket-root",
+    "--milvus-root",
+    "--to-bucket",
+    "--to-bucket-config",
+    "--to-bucket-root",
+];
+
+impl Finding for Remedy {
+    fn describe(&self, renderer: &Renderer) -> String {
+        // Long because it is a table.
+        let typed = &renderer.typed;
+        match self {
+            Self::ChooseSideOfLoss { before, is_partial, may_restore_collections } => {
+                renderer.offer_sides_of_loss(&renderer.repeat_at(*before, *is_partial), *may_restore_collections)
+            }
+            Self::ChooseRevision { complete, point } => format!("for revision {complete}, run {}", typed.at(*point)),
+            Self::AvoidMissingObjects { may_use_bucket, partial, complete, instances } => {
+                renderer.avoid_missing_objects(*may_use_bucket, *partial, *complete, instances)
+            }
+            Self::RestoreAroundGap { is_bucket_used } => renderer.offer_sides_of_gap(*is_bucket_used),
+            Self::RecordIndexDamage => renderer.offer_index_rebuild(),
+            Self::FixPoint(point) => {
+                format!("give all shards and the last step the same point, as in {}", typed.at(*point))
+            }
+            Self::RecordMetadataDamage => format!(
+                "run {}, which records the damage; then `latest` is the newest intact point in time",
+                renderer.verify(&[])
+            ),
+            Self::SkipDamagedObjects(_) if renderer.is_drill() => format!("run {}", renderer.verify(&[])),
+            Self::SkipDamagedObjects(point) => {
+                format!("for everything except damaged objects, run {}", renderer.repeat_at(*point, true))
+            }
+            Self::SkipLostObjects(partial) => match renderer.repeat_in_part(*partial) {
+                Some(partial) => format!("for everything except these objects, run {partial}"),
+                None => "choose another point in time with --at".into(),
+            },
+            Self::SkipUnknownObjects(partial) => format!(
+                "choose a point in time that this version of eyrie has archived{}",
+                renderer.offer_part("; or, for all keys and the objects that known keys reference", *partial)
+            ),
+            Self::UseUnverifiedObjects(partial) => format!(
+                "if Milvus's bucket still exists, `eyrie backup verify --repair` compares them with it{}",
+                renderer.offer_part("; to use them without verification", *partial)
+            ),
+            Self::SkipDamagedRows if renderer.is_drill() => {
+                format!("run {}, which records the damage", renderer.verify(&[]))
+            }
+            Self::SkipDamagedRows => format!("for the writes in the other files, run {}", typed.with(&["--partial"])),
+            Self::RestoreVerbatim => renderer.offer_verbatim(),
+            Self::UseExistingBucket => renderer.offer_existing_bucket(),
+            Self::RestoreObjectsToo { point, archived, setting } => renderer.offer_objects(*point, *archived, *setting),
+            Self::EmptyQueue { advice } => renderer.offer_empty_queue(advice),
+            Self::FreeQueue { queue, topics, may_keep, has_later_writes } => {
+                renderer.free_queue(queue, topics, *may_keep, *has_later_writes)
+            }
+            Self::ReplaceQueue { is_broker: false } => {
+                format!("for a new queue, run {}", typed.without(&["--keep-queue"]).with(&["--move-queue-aside"]))
+            }
+            Self::ReplaceQueue { is_broker: true } => format!(
+                "leave its topics as they are, and name another broker with --to-queue; or, to change to Woodpecker, run {}",
+                typed.without(&["--keep-queue"]).with(&["--to-queue", "woodpecker"])
+            ),
+            Self::RebuildQueue => format!(
+                "put the original queue back; or, to rebuild it from the archive, run {}",
+                typed.without(&["--keep-queue"])
+            ),
+
+            Self::SeeDrops => renderer.offer_drops(),
+            Self::SeeHistory { has_selection } => renderer.offer_history(*has_selection),
+            Self::AddIdentity => format!(
+                "add --identity FILE with a private key of the archive; {} names the recipients",
+                typed.other("list", &[])
+            ),
+            Self::RecordBinlogDamage => format!(
+                "run {}, which records the damage; then the same command says what is missing",
+                renderer.verify(&["--identity"])
+            ),
+            Self::SkipMissingBinlogs(lack) => renderer.skip_missing_binlogs(lack.as_ref()),
+            Self::SkipDamagedWrites => {
+                format!("for the writes in all other files, run {}", renderer.repeat_collection_in_part())
+            }
+            Self::RestoreBeside(name) => {
+                format!("to restore beside it, run {}", typed.without(&["--replace"]).with(&["--as", name]))
+            }
+            Self::RenameOrReplace(name) => renderer.rename_or_replace(name),
+            Self::PlacePartition { point, other_name, swap } => renderer.place_partition(*point, other_name, *swap),
+
+            Self::RestoreCopy { at_ms, other_name } => renderer.offer_copy(*at_ms, other_name),
+            Self::AllowNewKeys { may_keep_keys } => renderer.offer_new_keys(*may_keep_keys),
+            Self::RepeatUndo(before) => format!("{before}; then run {typed} again"),
+        }
+    }
+}
+
+/// Commands.
+impl Renderer {
+    pub(super) fn follow_up(&self, follow_up: FollowUp) -> CommandLine {
+        let on_bucket = |point, has_bucket: bool| {
+            let command = self.typed.other("restore", &BUCKET_FLAGS).at(point);
+            command.with_if(!has_bucket && !command.has("--to-bucket"), &["--to-bucket", "ADDRESS"])
+        };
+        let metadata_to = |command: CommandLine, dir| command.with(&["--metadata-only"]).with(&["--data-dir", dir]);
+
+        match follow_up {
+            FollowUp::RestoreMetadata { point, is_partial } => {
+                metadata_to(on_bucket(point, true), "NEW").with_if(is_partial, &["--partial"])
+            }
+            FollowUp::RestoreObjects { point, is_partial, has_bucket } => {
+                let objects = on_bucket(point, has_bucket).with(&["--objects-only"]).with(&["--into-existing"]);
+                objects.with_if(is_partial, &["--partial"])
+            }
+            FollowUp::CheckBucket { point, has_bucket } => {
+                metadata_to(on_bucket(point, has_bucket), "UNUSED").with(&["--dry-run"])
+            }
+            FollowUp::FinishShards => {
+                let has_target = ["--data-dir", "--to", "--objects-only"].iter().any(|flag| self.typed.has(flag));
+                self.typed.without(&["--shard"]).with_if(!has_target, &["--data-dir", "NEW"])
+            }
+            FollowUp::KeepQueue(point) => {
+                self.typed.without(&QUEUE_FLAGS).at(point).with_other_target("-keep-queue").with(&["--keep-queue"])
+            }
+        }
+    }
+
+    pub(super) fn repeat_at(&self, point: RequestedPoint, is_partial: bool) -> CommandLine {
+        self.typed.at(point).with_if(is_partial && !self.is_drill(), &["--partial"])
+    }
+
+    /// `None` for a drill, which tests only complete points.
+    fn repeat_in_part(&self, partial: PartialRestore) -> Option<CommandLine> {
+        let command = self.repeat_at(partial.point, true);
+        (!self.is_drill()).then(|| command.with_if(partial.is_bucket_used && self.is_restore(), &["--into-existing"]))
+    }
+
+    fn repeat_collection_in_part(&self) -> CommandLine {
+        self.typed.without(&["--replace"]).with(&["--partial"])
+    }
+
+    pub(super) fn verify(&self, kept_flags: &[&str]) -> CommandLine {
+        self.typed.other("verify", kept_flags).with(&["--read-data"])
+    }
+
+    fn is_drill(&self) -> bool {
+        self.operation == Operation::Drill
+    }
+}
+
+/// Remedies of a restore of all of Milvus.
+impl Renderer {
+    /// A further sentence, or nothing.
+    pub(super) fn offer_newer(&self, partial: Option<PartialRestore>) -> String {
+        let purpose =
+            |partial: PartialRestore| format!(". For revision {} with the objects that exist", partial.revision);
+        partial.map(|partial| self.offer_part(&purpose(partial), partial)).unwrap_or_default()
+    }
+
+    fn offer_part(&self, purpose: &str, partial: PartialRestore) -> String {
+        self.repeat_in_part(partial).map(|command| format!("{purpose}, run {command}")).unwrap_or_default()
+    }
+
+    fn offer_sides_of_loss(&self, before: &CommandLine, may_restore_collections: bool) -> String {
+        let mut next = format!(
+            "for the point before the loss, run {before}. If the loss was intended, run {}; {} ends this question",
+            self.typed.with(&["--at", "latest"]),
+            self.typed.other("acknowledge", &[])
+        );
+        if may_restore_collections && self.is_restore() {
+            let database = self.typed.other("restore", &["--identity"]).with(&["--database", "default"]);
+            let database = database.with(&["--at", "before-drop"]);
+            next +=
+                &format!(". If Milvus still runs, {database} restores the dropped collections of a database into it");
+        }
+        next
+    }
+
+    fn offer_sides_of_gap(&self, is_bucket_used: bool) -> String {
+        let typed = self.typed.with_if(is_bucket_used && self.is_restore(), &["--into-existing"]);
+        format!(
+            "to restore all other collections to the newest second, and what exists of the incomplete ones, run {}; to take \
+             all collections back to the last complete point in time, run {}",
+            typed.with(&["--partial"]),
+            typed.with(&["--at", "latest"])
+        )
+    }
+
+    fn offer_index_rebuild(&self) -> String {
+        format!(
+            "no row is lost. Run {}, which records the damage; then {} has Milvus rebuild that index",
+            self.verify(&["--identity"]),
+            self.typed.with_if(self.is_restore(), &["--into-existing"])
+        )
+    }
+
+    fn avoid_missing_objects(
+        &self,
+        may_use_bucket: bool,
+        partial: PartialRestore,
+        complete: Option<RequestedPoint>,
+        instances: &[String],
+    ) -> String {
+        let mut choices = Vec::new();
+        if may_use_bucket && self.is_restore() {
+            let metadata_only = self.typed.without(&["--into-existing"]).with(&["--metadata-only"]);
+            choices.push(format!("if Milvus's bucket is intact, run {metadata_only}"));
+        }
+        if let Some(partial) = self.repeat_in_part(partial) {
+            choices.push(format!("for everything except the missing objects, run {partial}"));
+        }
+        choices.push(match complete {
+            Some(point) => format!("for the newest complete point in time, run {}", self.typed.at(point)),
+            None => format!("to see what the archive has, run {}", self.typed.other("list", &[])),
+        });
+        if instances.len() > 1 {
+            let roots = quoted(instances);
+            choices.push(format!(
+                "or restore a single Milvus whose objects are complete: --milvus-root with one of {roots}"
+            ));
+        }
+        choices.join("; ")
+    }
+
+    fn offer_verbatim(&self) -> String {
+        if !self.is_restore() {
+            return "use a newer version of eyrie, or choose an earlier point in time".into();
+        }
+        let verbatim = self.typed.without(&["--for-milvus", "--to-root-path", "--keep-queue"]).with(&["--verbatim"]);
+        format!(
+            "use a newer version of eyrie; or, to restore the keys unmodified, run {}",
+            verbatim.with(&["--partial"])
+        )
+    }
+
+    fn offer_existing_bucket(&self) -> String {
+        if !self.is_restore() {
+            return "choose an empty bucket".into();
+        }
+        format!(
+            "to add missing objects to this bucket and replace different ones, run {}; or choose an empty bucket with \
+             --to-bucket",
+            self.typed.with(&["--into-existing"])
+        )
+    }
+
+    fn offer_objects(&self, point: RequestedPoint, archived: ArchivedShare, setting: Option<&str>) -> String {
+        let same = self.typed.at(point);
+        let with_objects = same.without(&["--metadata-only"]).with_if(self.is_restore(), &["--into-existing"]);
+        let next = match archived {
+            ArchivedShare::Nothing => format!(
+                "this archive has no objects; to restore the metadata without these objects, run {}",
+                same.with(&["--partial"])
+            ),
+            ArchivedShare::Part => format!(
+                "the archive lacks objects, too; to restore those that it has, run {}",
+                with_objects.with(&["--partial"])
+            ),
+            ArchivedShare::All => format!("to restore the objects, too, run {with_objects}"),
+        };
+        match setting {
+            Some(setting) => format!("correct {setting}; or, if the objects are lost: {next}"),
+            None => next,
+        }
+    }
+
+    fn offer_empty_queue(&self, advice: &str) -> String {
+        if !self.is_restore() {
+            return advice.to_owned();
+        }
+        let command = self.typed.without(&QUEUE_FLAGS).with(&["--empty-queue"]);
+        format!("{advice}; or, to give up the writes that Milvus had not flushed, run {command}")
+    }
+
+    fn free_queue(&self, queue: &QueueConfig, topics: &[String], may_keep: bool, has_later_writes: bool) -> String {
+        let mut choices = Vec::new();
+        if has_later_writes {
+            choices.push(
+                "to keep these writes, start the store of the earlier restore, its Milvus and the backup".to_owned(),
+            );
+        }
+        if may_keep {
+            let keep = self.typed.without(&QUEUE_FLAGS).with(&["--keep-queue"]);
+            choices.push(format!("to keep it, with the writes that the archive lacks, stop Milvus and run {keep}"));
+        }
+        choices.push(match queue.describe_deletion("NAME") {
+            Some(command) => format!(
+                "to replace it, stop Milvus, delete only {} (`{command}`), and run this again",
+                eyrie_text::printable(topics.join(", "))
+            ),
+            None => {
+                let restore = if self.is_restore() { self.typed.clone() } else { self.as_restore() };
+                format!("to replace it, stop Milvus and run {}", restore.with(&["--move-queue-aside"]))
+            }
+        });
+
+        if self.is_restore() {
+            if queue.kind().is_broker() && !self.typed.has("--to-queue") {
+                let named = self.typed.with(&["--to-queue", &queue.to_string()]);
+                choices.push(format!("if the restore of another member has just rebuilt it, run {named}"));
+            }
+            choices
+                .push("for a second Milvus, name a new queue with --to-queue, and give it a bucket of its own".into());
+        }
+        choices.join("; ")
+    }
+
+    /// The `restore` that does the same as `recover`.
+    fn as_restore(&self) -> CommandLine {
+        let restore = self.typed.other("restore", &["--identity", "--at", "--timeline", "--partial"]);
+        restore.with(&["--data-dir", "NEW"]).with(&["--into-existing"])
+    }
+}
+
+/// Remedies of a restore of collections.
+impl Renderer {
+    fn offer_drops(&self) -> String {
+        let history = self.typed.other("history", &["--identity"]).with(&["--kind", "dropped"]);
+        format!("run {history} to see what was dropped; or name a point in time with --at")
+    }
+
+    fn offer_history(&self, has_selection: bool) -> String {
+        let history = self.typed.other("history", &["--identity"]);
+        if has_selection {
+            format!(
+                "if it was dropped, run {}; {history} shows what happened",
+                self.typed.with(&["--at", "before-drop"])
+            )
+        } else {
+            format!("choose another point in time with --at; {history} shows what happened")
+        }
+    }
+
+    fn skip_missing_binlogs(&self, lack: Option<&MissingData>) -> String {
+        let first = match lack {
+            Some(MissingData::NotKept) => "this timeline archives no objects: use another archive".to_owned(),
+            Some(MissingData::NotMirroredYet) => {
+                format!(
+                    "objects are still being copied: wait, or run {}; then try again",
+                    self.typed.other("take", &[])
+                )
+            }
+            _ => format!("choose another point in time; {} shows them", self.typed.other("list", &[])),
+        };
+        format!("{first}. For the rows that exist, run {}", self.repeat_collection_in_part())
+    }
+
+    fn rename_or_replace(&self, name: &str) -> String {
+        format!(
+            "to restore under another name, run {}. To replace, and keep the existing rows under another name, run {}",
+            self.typed.with(&["--as", name]),
+            self.typed.with(&["--replace"])
+        )
+    }
+
+    fn place_partition(&self, point: RequestedPoint, other_name: &str, swap: PartitionSwap) -> String {
+        let in_place = self.typed.without(&["--replace", "--as"]).at(point);
+        let then = match swap {
+            PartitionSwap::Never => String::new(),
+            PartitionSwap::AfterDrop => format!(
+                ". If that has the rows that you want in place of the present ones, release and drop the partition, which \
+                 deletes these, and run {in_place}"
+            ),
+            PartitionSwap::WithCollection => format!(
+                ". This partition cannot be dropped; to replace the collection with all partitions, run {}",
+                in_place.without(&["--partition"]).with(&["--replace"])
+            ),
+        };
+        format!("to restore it as a collection of its own, run {}{then}", in_place.with(&["--as", other_name]))
+    }
+}

@@ -1,0 +1,186 @@
+//! The words for warnings about the point in time and its objects.
+
+use eyrie_archive::catalog::Outage;
+use eyrie_archive::{Revision, SourceLoss, TimelineId, Verdict};
+use eyrie_milvus::local_storage;
+use eyrie_repository::RequestedPoint;
+use eyrie_repository::findings::{ObjectDoubt, PartialRestore, UnknownObjects, Warning};
+use eyrie_repository::write_checks::warn_of_missing_writes;
+use eyrie_text::printable;
+
+use super::{Finding, Renderer};
+
+const COPY_UNFINISHED: &str =
+    "the last copy to this replica is unfinished, or its last record is lost, so its origin may have newer data";
+
+impl Finding for Warning {
+    fn describe(&self, renderer: &Renderer) -> String {
+        // Long because it is a table.
+        match self {
+            Self::WentBeforeLoss(loss) => {
+                format!("the store has lost its collections, so the last point in time before that is used: {loss}")
+            }
+            Self::FollowsCleanUp(loss) => renderer.describe_clean_up(loss),
+            Self::FollowsLoss { loss, is_partial } => renderer.describe_loss(loss, *is_partial),
+            Self::FollowsSegmentFault(fault) => {
+                let earlier = fault.before.map(|revision| format!(", unlike revision {revision}")).unwrap_or_default();
+                format!("{fault}. This point in time may have the same fault{earlier}")
+            }
+            Self::InOutage { timeline, outage } => describe_outage(*timeline, *outage),
+            Self::NotNewest { chosen, newest, verdict, partial } => {
+                renderer.describe_fallback(*chosen, &describe_newest(*newest, verdict), *partial)
+            }
+            Self::CatalogDamaged { example: None } => {
+                "the archive's catalog is damaged (see the notes), so newer data may be missing".into()
+            }
+            Self::CatalogDamaged { example: Some(damage) } => {
+                format!("the archive's catalog is damaged, so newer data may be missing: {damage}")
+            }
+            Self::CopyUnfinished => COPY_UNFINISHED.into(),
+            Self::DamageAvoided(findings) => {
+                let more =
+                    if findings.len() > 1 { format!(" (and {} more)", findings.len() - 1) } else { String::new() };
+                let first = findings.first().map_or("", String::as_str);
+                format!("{first}{more}. Afterwards, repair the archive: {}", renderer.verify(&[]).with(&["--repair"]))
+            }
+            Self::UnknownMetadata { problem, objects } => {
+                describe_unknown_metadata(problem) + objects.map_or("", describe_unknown_objects)
+            }
+            Self::UsersUnknown { revision, at_ms, error } => format!(
+                "the restored store may allow more than the source did. Its users may have changed before this point in \
+                 time, and the full snapshot of revision {revision} ({at_ms}) cannot be read: {}. Check authentication and \
+                 users before clients can reach it",
+                error.what()
+            ),
+            Self::Change(warning) => warning.describe(renderer),
+            Self::IndexesMissing { collections, is_rebuilt } => describe_missing_indexes(collections, *is_rebuilt),
+            Self::SnapshotIncomplete { name, example } => format!(
+                "Milvus cannot restore its snapshot {name}, because files are missing, such as {}. Drop that snapshot, \
+                 and create a new one",
+                printable(example)
+            ),
+            Self::StatisticsUnloadable(collections) => describe_unloadable_statistics(collections),
+            Self::SnapshotRestoreUnfinished(restore) => restore.to_string(),
+            Self::Incomplete(names) => format!(
+                "this restore is incomplete. These collections lack objects and cannot be loaded: {}",
+                list_names(names)
+            ),
+            Self::DoubtfulObjects { doubt, count, example, collections } => format!(
+                "objects are used that {}: {count}, for example {example}. Check the rows of {}",
+                describe_doubt(*doubt),
+                list_names(collections)
+            ),
+            Self::SharedServer { bucket, server } => format!(
+                "{bucket} is taken to be on {server}, the server of the archive. If Milvus uses another server, it will not \
+                 find its objects: name that one in a file for --to-bucket-config (docs/buckets.md)"
+            ),
+            Self::SettingsUnreadable(error) => format!("the settings in the archive cannot be read: {}", error.what()),
+            Self::SettingsUnwritten(error) => format!("the settings are not written: {}", error.what()),
+            Self::OnlyMetadata => "this archive has only Milvus's metadata: no rows can be restored from it".into(),
+            Self::NewestNotTested => "the newest revision cannot be restored completely, and is not tested".into(),
+            Self::ExportInClear => "the archive is encrypted, but the exported backup is not".into(),
+            Self::Queue(warning) => warning.describe(renderer),
+            Self::Rows(warning) => warning.describe(renderer),
+            Self::RowsOf(names, warning) => format!("{names}: {}", warning.describe(renderer)),
+            Self::Collection(name, warning) => renderer.describe_collection(name, warning),
+            Self::DroppedEarlier(names) => {
+                format!("not restored, because they were dropped earlier than the others: {}", list_names(names))
+            }
+            Self::Existing(names) => {
+                format!("not restored, because Milvus has them (see --replace): {}", list_names(names))
+            }
+            Self::FollowsMissingWrites(check) => warn_of_missing_writes(check),
+            Self::Reported(text) => text.clone(),
+        }
+    }
+}
+
+impl Renderer {
+    fn describe_clean_up(&self, loss: &SourceLoss) -> String {
+        let one = self.typed.other("restore", &["--identity"]).with(&["--collection", "NAME"]);
+        format!(
+            "most collections were dropped earlier, and are not restored: {loss}. To get one of them, too, run afterwards {}",
+            one.with(&["--at", "before-drop"])
+        )
+    }
+
+    fn describe_loss(&self, loss: &SourceLoss, is_partial: bool) -> String {
+        format!(
+            "this point in time follows a large loss at the source: {loss}. A Milvus that runs on this point in time deletes \
+             the objects of the lost collections from its bucket. For the point before the loss, run {}",
+            self.repeat_at(RequestedPoint::before(loss), is_partial)
+        )
+    }
+
+    fn describe_fallback(&self, chosen: Revision, why: &str, partial: Option<PartialRestore>) -> String {
+        format!("revision {chosen} is not the newest point in time; {why}{}", self.offer_newer(partial))
+    }
+}
+
+/// Why the newest revision is not used.
+pub(crate) fn describe_newest(newest: Revision, verdict: &Verdict) -> String {
+    let time = verdict.at_ms.map_or(String::new(), |at| format!(" ({at})"));
+    format!("the newest one, revision {newest}{time}, {verdict}")
+}
+
+/// The beginning of a warning or a refusal.
+pub(crate) fn describe_unknown_metadata(problem: &str) -> String {
+    format!("this version does not know all metadata of this point in time: {problem}")
+}
+
+pub(super) fn list_names(names: &[String]) -> String {
+    printable(names.join(", "))
+}
+
+fn describe_missing_indexes(collections: &[String], is_rebuilt: bool) -> String {
+    let next = if is_rebuilt {
+        "Milvus rebuilds them after its start, so these collections take longer to load"
+    } else {
+        "If these collections do not load, stop Milvus and run `eyrie backup heal --rebuild-indexes`"
+    };
+    format!(
+        "files of indexes or statistics of {} are not restored, which loses no row. {next}",
+        list_names(collections)
+    )
+}
+
+fn describe_unloadable_statistics(collections: &[String]) -> String {
+    format!(
+        "{}. So those of {} are left out, which loses no row. Milvus builds them again, and then cannot load these \
+         collections after its next start. {}",
+        local_storage::STATISTICS_FAULT,
+        list_names(collections),
+        local_storage::STATISTICS_REMEDY
+    )
+}
+
+fn describe_outage(timeline: TimelineId, Outage { from_ms, to_ms, after, until, .. }: Outage) -> String {
+    format!(
+        "the state at the requested time is not known: the backup had an outage from {from_ms} to {to_ms}. It is one of the \
+         revisions {after} to {until} of timeline {timeline}; the first is used. `eyrie backup history` shows what each of \
+         them changed; select one with --at REVISION"
+    )
+}
+
+fn describe_unknown_objects(objects: UnknownObjects) -> &'static str {
+    match objects {
+        UnknownObjects::Restored => {
+            ". Unknown keys are restored unmodified, and so is everything that the archive has from below Milvus's root \
+             path. Paths and queue positions in them are not adapted"
+        }
+        UnknownObjects::Unchecked => {
+            ". Unknown keys are restored unmodified, and objects that only they reference are not checked. Paths and queue \
+             positions in them are not adapted"
+        }
+        UnknownObjects::Missing => {
+            ". Unknown keys are restored unmodified; objects that only they reference are neither restored nor checked"
+        }
+    }
+}
+
+fn describe_doubt(doubt: ObjectDoubt) -> &'static str {
+    match doubt {
+        ObjectDoubt::OfOtherRevision => "were archived for another timeline or revision, and may have other content",
+        ObjectDoubt::HashLost => "cannot be verified, because their hashes were lost with an index file",
+    }
+}

@@ -1,0 +1,413 @@
+//! The steps that follow a restore. They say to start Milvus only if its objects are known to be in the bucket.
+
+use std::fmt;
+use std::path::Path;
+
+use eyrie_disk::atomic::parent_of;
+use eyrie_disk::datadir::DataDirFormat;
+use eyrie_object_storage::owner::Owner;
+use eyrie_platform::init::AgentFolder;
+use eyrie_repository::archive::installation::find_user_name;
+use eyrie_repository::findings::FollowUp;
+use eyrie_repository::wording::quoted;
+use eyrie_text::{printable, shell_word};
+
+use super::agent::PlannedAgent;
+use super::object_findings::ObjectFindings;
+use super::plan::{RestorePlan, StoreCheck};
+use super::request::Request;
+use super::rows::{OldQueueUse, QueueTarget};
+use super::settings::RestoredStore;
+use super::targets::{ClusterTarget, MemberTarget, MetadataTarget};
+use crate::render::{KEEP_QUEUE_CONDITION, Operation};
+
+/// The restored settings have the addresses of the original.
+const BESIDE_ORIGINAL: &str = "If the original Milvus still runs, FIRST give this one its own etcd.endpoints, ports and \
+     localStorage.path. On the same store, each deletes the other's data.";
+
+/// What the restore has done.
+pub(super) struct Outcome<'a> {
+    pub(super) request: &'a Request,
+    pub(super) plan: &'a RestorePlan,
+    pub(super) findings: &'a ObjectFindings,
+    pub(super) context: &'a StepContext,
+}
+
+/// What the planner knows for the next steps.
+#[derive(Debug, Default)]
+pub(super) struct StepContext {
+    /// How to empty each kind of message queue in use.
+    pub(super) queue_steps: Vec<String>,
+    /// Whether Milvus replays its old queue.
+    pub(super) keeps_queue: bool,
+    /// Whether this restore, or an earlier run of it, may have moved the old queue aside.
+    pub(super) may_be_moved_aside: bool,
+    /// Whether the old queue can belong to the point in time: no later one is archived, and the release is the same.
+    pub(super) may_keep_queue: bool,
+    /// Whether the timeline has objects.
+    pub(super) has_archived_objects: bool,
+    /// Whether the archive has all objects of the revision.
+    pub(super) is_complete: bool,
+}
+
+/// A step for the user.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NextStep {
+    /// What to do, in the imperative, without a capital and a final full stop. It introduces the command, if there is one.
+    text: String,
+    /// Commands for a shell.
+    commands: Vec<String>,
+    /// Settings or remarks, one line each.
+    details: Vec<String>,
+}
+
+impl NextStep {
+    fn new(text: impl Into<String>) -> Self {
+        Self { text: text.into(), commands: Vec::new(), details: Vec::new() }
+    }
+
+    /// Writes it with each command on a line of its own.
+    pub(super) fn write_numbered(&self, f: &mut fmt::Formatter<'_>, number: usize) -> fmt::Result {
+        let mut letters = self.text.chars();
+        let first = letters.next().unwrap_or_default().to_ascii_uppercase();
+        let end = if self.commands.is_empty() && self.details.is_empty() { '.' } else { ':' };
+        writeln!(f, "{number}. {first}{}{end}", letters.as_str())?;
+        self.commands.iter().try_for_each(|command| writeln!(f, "     {command}"))?;
+        self.details.iter().try_for_each(|detail| writeln!(f, "   {detail}"))
+    }
+}
+
+/// Formats on one line, with its commands in backticks.
+impl fmt::Display for NextStep {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let commands = self.commands.iter().map(|command| format!("`{command}`"));
+        let parts: Vec<String> = commands.chain(self.details.iter().map(|detail| detail.trim().to_owned())).collect();
+        if parts.is_empty() { f.write_str(&self.text) } else { write!(f, "{}: {}", self.text, parts.join("; ")) }
+    }
+}
+
+impl serde::Serialize for NextStep {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl Outcome<'_> {
+    /// The steps after a restore of metadata.
+    pub(super) fn after_metadata(&self, metadata: &MetadataTarget) -> Vec<NextStep> {
+        let changes = self.request.changes.as_ref().filter(|_| !self.plan.milvus.is_empty());
+        let empties_queue = changes.is_some() && !self.context.keeps_queue && !self.context.queue_steps.is_empty();
+        let mut steps = Vec::from_iter(empties_queue.then(|| self.queue_choice()));
+        // A second etcd would take the ports of the one inside Milvus, and may upgrade the directory beyond its release.
+        if !self.is_embedded() || matches!(metadata, MetadataTarget::Snapshot(_)) {
+            steps.push(self.start_store(metadata));
+        }
+
+        if empties_queue {
+            steps.extend(self.context.queue_steps.iter().map(NextStep::new));
+        }
+        let milvus = changes.map(|_| self.obstacle().unwrap_or_else(|| self.start_milvus()));
+        // only a backup that has read the rebuilt queue can check what Milvus stores of it
+        match self.plan.rows {
+            Some(_) => steps.extend([self.continue_backup()].into_iter().chain(milvus)),
+            None => steps.extend(milvus.into_iter().chain([self.continue_backup()])),
+        }
+        steps
+    }
+
+    /// The steps after a restore of objects only.
+    pub(super) fn after_objects(&self, store: &StoreCheck) -> Vec<NextStep> {
+        let revision = self.plan.revision;
+        let metadata = FollowUp::RestoreMetadata { point: self.plan.point.into(), is_partial: self.request.partial };
+        let with_metadata = |text: String| self.propose(text, metadata);
+        vec![match (self.obstacle(), store) {
+            (_, StoreCheck::Complete) => {
+                NextStep::new("start Milvus again: the bucket has every object that its store needs")
+            }
+            (_, StoreCheck::Doubtful(doubt)) => NextStep::new(format!(
+                "start Milvus again, and test it: the bucket has every object that the known keys need. What else is \
+                 needed cannot be checked, because this is not understood: {}. If objects are still missing, run this \
+                 again with --at a time before they were lost",
+                printable(doubt)
+            )),
+            (Some(obstacle), _) => obstacle,
+            (None, StoreCheck::QueueLost) => with_metadata(
+                "keep Milvus stopped: the objects are back, but its message queue, Woodpecker, is not there. Milvus \
+                 would start without its unflushed writes. Stop the backup and the store, and restore the metadata, \
+                 too, which rebuilds the queue from the row log if there is one"
+                    .into(),
+            ),
+            (None, StoreCheck::Incomplete(why)) => with_metadata(format!(
+                "keep Milvus stopped: the running store does not match the objects of revision {revision}: {why}. \
+                 Restore the metadata of that revision, too"
+            )),
+            (None, StoreCheck::Unknown) => with_metadata(format!(
+                "the bucket has the objects of revision {revision}. No running store was checked, and a later revision \
+                 may need others. Run Milvus on the metadata of the same revision; if you have not restored it yet"
+            )),
+        }]
+    }
+
+    /// The steps after one shard.
+    pub(super) fn after_shard(&self) -> Vec<NextStep> {
+        let text = "keep Milvus stopped. When all shards have ended, this checks them and completes the restore";
+        vec![self.propose(text, FollowUp::FinishShards)]
+    }
+
+    /// Explains what the old message queue still has, before a later step empties it.
+    fn queue_choice(&self) -> NextStep {
+        let holds = "the old message queue has the only copy of the inserts and deletes that Milvus had not flushed";
+        if !self.context.may_keep_queue || self.request.operation() != Operation::Restore {
+            return NextStep::new(format!(
+                "{holds}. --keep-queue would replay them, but works only for the newest point in time and the same \
+                 Milvus release. Keep a copy of the queue if you may still need it"
+            ));
+        }
+        let (when, keep) = match self.context.may_be_moved_aside {
+            true => ("before you start Milvus", "move its files back from the two folders named *.before-restore-*"),
+            false => ("first", "leave the queue as it is"),
+        };
+        let text =
+            format!("decide {when}: {holds}. If {KEEP_QUEUE_CONDITION}, {keep}, and use this instead of these steps");
+        self.propose(text, FollowUp::KeepQueue(self.plan.point.into()))
+    }
+
+    fn is_embedded(&self) -> bool {
+        self.plan.settings.as_ref().is_some_and(|settings| settings.store != RestoredStore::Separate)
+    }
+
+    fn start_store(&self, metadata: &MetadataTarget) -> NextStep {
+        let to = match metadata {
+            MetadataTarget::Members(to) => to,
+            MetadataTarget::Snapshot(file) => {
+                let file = shell_word(file.as_os_str().as_encoded_bytes());
+                let other =
+                    format!("Without etcdutl: eyrie utl snapshot restore {file} --data-dir NEW --data-dir-format etcd");
+                let then = if self.is_embedded() { "make it Milvus's etcd.data.dir" } else { "start the store on it" };
+                return NextStep {
+                    commands: vec![format!("etcdutl snapshot restore {file} --data-dir NEW")],
+                    details: vec![other],
+                    ..NextStep::new(format!("make a data directory of the snapshot, and {then}"))
+                };
+            }
+        };
+
+        let client_urls = self.client_urls().filter(|_| to.initial_members.len() == 1);
+        let mut details = Vec::new();
+        if client_urls.is_none() {
+            details.push("Add --listen-client-urls, --advertise-client-urls and the flags for TLS.".to_owned());
+        }
+        if client_urls.is_some() && self.request.operation() == Operation::Restore {
+            details.push(
+                "If the old store runs at this address, stop it first; a second Milvus needs its own address, bucket and queue."
+                    .into(),
+            );
+        }
+        let settings = self.plan.settings.as_ref();
+        if to.format == DataDirFormat::Etcd && settings.is_none_or(|settings| !settings.is_complete) {
+            details
+                .push("If etcd runs inside Milvus, skip this step, and make this directory its etcd.data.dir.".into());
+        }
+        let commands = to.write.iter().map(|one| serve_command(to, one) + client_urls.as_deref().unwrap_or_default());
+        let user = describe_user(settings.and_then(|settings| settings.owners.store()));
+        let adoption = if to.format == DataDirFormat::Etcd { " (for Eyrie: `eyrie serve --adopt-data`)" } else { "" };
+        let text = format!("start the store{user}, adding its flags for compaction and quota{adoption}");
+        NextStep { commands: commands.collect(), details, ..NextStep::new(text) }
+    }
+
+    /// The flags with which the store serves where the configuration expects it. They open no other interface than that.
+    fn client_urls(&self) -> Option<String> {
+        let [url] = &self.request.invocation.source.as_ref()?.endpoints[..] else { return None };
+        let address = url.strip_prefix("http://").unwrap_or(url);
+        let can_listen = address.parse::<std::net::SocketAddr>().is_ok() || address.starts_with("localhost:");
+        let url = shell_word(format!("http://{address}"));
+        can_listen.then(|| format!(" --listen-client-urls {url} --advertise-client-urls {url}"))
+    }
+
+    /// Why Milvus is not ready to run, and what to do about it.
+    fn obstacle(&self) -> Option<NextStep> {
+        if !self.findings.is_checked {
+            return Some(self.unchecked_objects());
+        }
+        if self.findings.has_lost() {
+            return Some(NextStep::new(format!(
+                "Milvus cannot load {}; the other collections have their objects. Before you run it, put the missing objects \
+                 into the bucket if another copy has them. Otherwise, `eyrie backup heal` shows how to give up only the \
+                 segments that lack them",
+                self.findings.incomplete_collections()
+            )));
+        }
+        self.findings.is_uncertain.then(|| {
+            NextStep::new(
+                "objects may be missing or wrong (see the warnings). Run Milvus with dataCoord.enableGarbageCollection \
+                 set to false until you have checked its collections",
+            )
+        })
+    }
+
+    fn unchecked_objects(&self) -> NextStep {
+        let point = self.plan.point.into();
+        let has_bucket = self.request.invocation.has_bucket;
+        let stopped = "no objects were restored or checked, so keep Milvus stopped";
+        if !self.context.has_archived_objects {
+            let text = format!("{stopped} until you know that its bucket is intact. This checks it");
+            return self.propose(text, FollowUp::CheckBucket { point, has_bucket });
+        }
+        let restore = FollowUp::RestoreObjects { point, is_partial: !self.context.is_complete, has_bucket };
+        self.propose(format!("{stopped}. This checks its bucket and restores what it lacks"), restore)
+    }
+
+    fn start_milvus(&self) -> NextStep {
+        if let roots @ [_, ..] = &self.findings.unchecked_roots[..] {
+            let roots = quoted(roots);
+            return NextStep::new(format!(
+                "start Milvus, except for {roots}: check first that their buckets are intact"
+            ));
+        }
+        let rebuilt = self.plan.rows.as_ref().map(|rows| format!(" on the rebuilt message queue {}", rows.queue));
+        let rebuilt = rebuilt.unwrap_or_default();
+        let Some(settings) = &self.plan.settings else { return NextStep::new(format!("start Milvus{rebuilt}")) };
+
+        let pairs: Vec<String> =
+            settings.essential.iter().map(|(name, value)| printable(format!("{name}: {value}"))).collect();
+        let mut details: Vec<String> = pairs.chunks(4).map(|line| format!("  {}", line.join("    "))).collect();
+        details.extend(settings.misplaced_queue.iter().map(printable));
+        if settings.store == RestoredStore::EmbeddedElsewhere {
+            details.push("FIRST change its etcd.data.dir to the restored directory. Otherwise Milvus starts without the restored metadata.".into());
+        }
+        if self.request.operation() == Operation::Restore {
+            details.push(BESIDE_ORIGINAL.into());
+        }
+        if let Some(file) = &settings.milvus_file {
+            let secrets = match &settings.secrets[..] {
+                [] => String::new(),
+                names => {
+                    format!(", and fill in those of these secrets that you had set: {}", printable(names.join(", ")))
+                }
+            };
+            // the file may be in the private folder of the store's user
+            let is_reachable = settings.milvus_owner().is_none_or(|owner| owner.can_reach(file));
+            let verb = if is_reachable { "link" } else { "use `cp -p` to copy" };
+            details.push(format!(
+                "If Milvus's configuration is lost, {verb} {} beside its milvus.yaml{secrets}.",
+                file.display()
+            ));
+        }
+        if !settings.is_complete {
+            details.push(
+                "The archive has no other settings. If Milvus asked for a login, set common.security.authorizationEnabled.".into(),
+            );
+        }
+        let user = describe_user(settings.milvus_owner());
+        let text = format!("start Milvus {}{user}{rebuilt}, with these settings", printable(&settings.version));
+        NextStep { details, ..NextStep::new(text) }
+    }
+
+    fn continue_backup(&self) -> NextStep {
+        let invocation = &self.request.invocation;
+        if invocation.archive.as_ref().is_some_and(|archive| archive.as_of.is_some()) {
+            return NextStep::new(
+                "do NOT continue the backup in this archive: copy its earlier state to a new bucket (`eyrie backup copy` with \
+                 --as-of and --to), and make that the `archive` of the agent (docs/buckets.md)",
+            );
+        }
+        if invocation.is_replica {
+            return NextStep::new(
+                "continue the backup as before; if its archive is lost, first make this replica the archive (docs/replicas.md)",
+            );
+        }
+        let written = self.plan.settings.as_ref().and_then(|settings| settings.backup_file.as_ref());
+        let Some(file) = invocation.config_file.as_ref().or(written) else {
+            return NextStep::new("continue the backup with its previous command; it begins a new timeline");
+        };
+
+        if let Some(agent) = self.plan.settings.as_ref().and_then(|settings| settings.agent.as_ref()) {
+            return start_new_agent(agent);
+        }
+
+        let folder = AgentFolder(std::path::absolute(parent_of(file)).unwrap_or_default());
+        let text = "continue the backup, unless its agent still runs";
+        let mut step = match folder.unit().exists() && folder.config().file_name() == file.file_name() {
+            true => enable_unit(text, &folder),
+            false => {
+                NextStep { commands: vec![format!("eyrie agent --config {}", quote(file))], ..NextStep::new(text) }
+            }
+        };
+        let target = self.request.changes.as_ref().map(|changes| &changes.queue).filter(|_| self.plan.rows.is_some());
+        match (&invocation.config_file, target) {
+            (Some(_), Some(QueueTarget::Named(queue))) if invocation.queue.as_ref() != Some(queue) => {
+                step.text = "start the backup again; stop its agent first, if that still runs".into();
+                let setting = serde_json::to_string(queue).unwrap_or_default();
+                step.details.push(format!("Its `milvus.queue` must name the new queue: {setting}"));
+            }
+            (Some(_), _) => {}
+            (None, _) => {
+                let missing = self.plan.settings.iter().flat_map(|settings| &settings.missing_secrets);
+                step.details.extend(missing.map(|secret| printable(format!("First provide the secret in {secret}."))));
+                step.details.push(
+                    "Add `agent.notify` if you had that. Set EYRIE_CONFIG to this file for other commands.".into(),
+                );
+            }
+        }
+        if self.request.changes.as_ref().is_some_and(|changes| changes.queue_use == OldQueueUse::Untouched) {
+            step.details
+                .push("Skip this step if the archived Milvus still runs: the archive belongs to that one.".into());
+        }
+        step
+    }
+
+    fn propose(&self, text: impl Into<String>, command: FollowUp) -> NextStep {
+        NextStep { commands: vec![self.request.invocation.renderer.write_command(command)], ..NextStep::new(text) }
+    }
+}
+
+fn start_new_agent(agent: &PlannedAgent) -> NextStep {
+    let silence = if agent.has_receivers { "" } else { "; it sends no alarms until you add `agent.notify`" };
+    let mut step = enable_unit(&format!("continue the backup{silence}"), &agent.folder);
+    if agent.promotes_replica {
+        step.details
+            .push("This turns the replica into an archive without replicas, for good (docs/replicas.md).".into());
+    }
+    if !agent.missing_files.is_empty() {
+        let files: Vec<String> = agent.missing_files.iter().map(|file| quote(file)).collect();
+        step.details.push(format!("FIRST write these files, which the archive does not keep: {}", files.join(" ")));
+    }
+    if !std::path::absolute(AgentFolder::NAME).is_ok_and(|found| found == agent.folder.0) {
+        step.details.push(format!("For other commands: export EYRIE_CONFIG={}", quote(&agent.folder.config())));
+    }
+    step
+}
+
+/// Starts an agent now, and after each reboot.
+fn enable_unit(text: &str, folder: &AgentFolder) -> NextStep {
+    NextStep {
+        commands: vec![format!("sudo systemctl enable --now {}", quote(&folder.unit()))],
+        details: vec![format!("Without systemd: eyrie agent --config {} --standby", quote(&folder.config()))],
+        ..NextStep::new(text)
+    }
+}
+
+/// The words that follow the name of a service whose files root has given away.
+fn describe_user(owner: Option<Owner>) -> String {
+    let name = owner.map(|owner| find_user_name(owner.uid).unwrap_or_else(|| owner.uid.to_string()));
+    name.map(|name| format!(" as user {}", printable(name))).unwrap_or_default()
+}
+
+fn quote(path: &Path) -> String {
+    shell_word(path.as_os_str().as_encoded_bytes())
+}
+
+fn serve_command(to: &ClusterTarget, one: &MemberTarget) -> String {
+    let url = |member: &eyrie_state::Member| member.peer_urls.join(",");
+    let peers = to.initial_members.iter().find(|member| member.id == one.member).map(url).unwrap_or_default();
+    let wal = one.wal_dir.as_ref().map_or(String::new(), |dir| format!(" --wal-dir {}", quote(dir)));
+    let server = match to.format {
+        DataDirFormat::Eyrie => "eyrie serve",
+        DataDirFormat::Etcd => "etcd",
+    };
+    format!(
+        "{server} --name {} --data-dir {}{wal} --listen-peer-urls {peers} --initial-advertise-peer-urls {peers}",
+        shell_word(&one.name),
+        quote(&one.data_dir)
+    )
+}

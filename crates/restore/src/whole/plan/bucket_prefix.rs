@@ -1,0 +1,49 @@
+//! Refuses a target bucket in which the restored Milvus would not find the paths that its keys contain.
+
+use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_text::printable;
+
+use super::milvus::{MilvusInstance, has_manifests};
+use super::objects::ObjectTarget;
+use super::planner::Planner;
+use crate::render::Operation;
+use crate::whole::request::ObjectMode;
+
+impl Planner<'_> {
+    /// Refuses a prefix in the address of the target bucket, which the paths in the keys would not have.
+    pub(super) fn refuse_prefix(&self, found: &[MilvusInstance]) -> Result<()> {
+        let request = self.request;
+        let ObjectMode::Restore(to) = &request.objects else { return Ok(()) };
+        let is_for_milvus = request.changes.is_some() && request.operation() == Operation::Restore;
+        if !is_for_milvus || to.bucket.prefix().is_empty() || !found.iter().any(|one| has_manifests(&one.catalog)) {
+            return Ok(());
+        }
+
+        let cause = format!(
+            "Milvus would not find its segments of storage version 3 in {}: their paths begin at the top of a bucket. \
+             Nothing was changed",
+            to.bucket
+        );
+        let next =
+            format!("end --to-bucket with the bucket's name, and add --to-bucket-root {}files", to.bucket.prefix());
+        Err(Error::new(ErrorKind::Request, cause).advise(next))
+    }
+
+    /// Refuses another root path for the objects, if the keys keep the old one.
+    pub(super) fn refuse_unadapted_root(&self, found: &[MilvusInstance], target: &ObjectTarget<'_>) -> Result<()> {
+        let is_unadapted = self.request.changes.is_none() && self.request.metadata.is_some();
+        // Milvus may see another folder under the old path.
+        let is_moved = !target.at.is_folder() && target.at.prefix() != target.from.prefix();
+        let has_paths = found.iter().any(|one| has_manifests(&one.catalog) || one.catalog.snapshots > 0);
+        if !is_unadapted || !is_moved || !has_paths {
+            return Ok(());
+        }
+
+        let cause = format!(
+            "Milvus would not find its snapshots or its segments of storage version 3 below `{}`: the keys would keep \
+             their old paths",
+            printable(target.at.prefix())
+        );
+        Err(Error::new(ErrorKind::Request, cause).advise("add --for-milvus, without --verbatim; or keep the root path"))
+    }
+}

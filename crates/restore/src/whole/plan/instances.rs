@@ -1,0 +1,125 @@
+//! Selects the Milvus instances to restore if the keys contain several.
+//!
+//! An archive has all keys of an etcd, but only the objects of the instances whose bucket was backed up. A restore with
+//! objects leaves out the other instances, since they could not load without theirs. A restore of metadata only
+//! includes all instances, since all objects are still in place.
+
+use bytes::Bytes;
+use eyrie_archive::{Archived, Timeline};
+use eyrie_milvus::{Layout, find_root};
+use eyrie_repository::findings::Loss;
+use eyrie_repository::wording::quoted;
+use eyrie_repository::{Error, ErrorKind, Result};
+use serde::Serialize;
+
+use crate::whole::live_keys::{Edit, LiveKeys};
+use crate::whole::request::InstanceSelection;
+
+/// A Milvus instance that is in the archive's keys but not restored.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct LeftOut {
+    /// Its `etcd.rootPath`.
+    pub root: String,
+    /// Number of its keys.
+    pub keys: u64,
+    /// Whether its objects are in the archive.
+    #[serde(skip)]
+    has_objects: bool,
+}
+
+/// The Milvus instances in the keys.
+#[derive(Debug, Default)]
+pub(super) struct InstanceSplit {
+    /// Instances to restore.
+    pub(super) wanted: Vec<Layout>,
+    /// Instances to leave out.
+    pub(super) left_out: Vec<Layout>,
+}
+
+/// Whether the archive keeps objects, but none of the instance at this root.
+pub(super) fn is_without_objects(timeline: &Timeline, root: &str) -> bool {
+    timeline.source.objects && timeline.archived(root) == Archived::KeysOnly
+}
+
+impl InstanceSplit {
+    /// Finds and divides all instances.
+    pub(super) fn of(keys: &LiveKeys, timeline: &Timeline, which: &InstanceSelection) -> Result<Self> {
+        let all = Layout::detect(keys.pairs());
+        let roots: Vec<String> = all.iter().map(|layout| layout.roots.root.clone()).collect();
+        let one = match which {
+            InstanceSelection::One(root) => {
+                Some(find_root(roots.iter().map(String::as_str), root).ok_or_else(|| unknown(root, &roots))?)
+            }
+            InstanceSelection::Archived | InstanceSelection::All => None,
+        };
+        let (wanted, left_out): (Vec<Layout>, Vec<Layout>) = all.into_iter().partition(|layout| {
+            let root = layout.roots.root.as_str();
+            match which {
+                InstanceSelection::All => true,
+                InstanceSelection::Archived => !is_without_objects(timeline, root),
+                InstanceSelection::One(_) => one == Some(root),
+            }
+        });
+        if wanted.is_empty() && !left_out.is_empty() {
+            let cause = format!(
+                "this archive has no objects of the Milvus in these keys, which is at {}; it was configured to keep \
+                 those of {}",
+                quoted(&roots),
+                quoted(&timeline.source.milvus_roots)
+            );
+            return Err(Error::new(ErrorKind::Request, cause).advise(
+                "if the bucket of that Milvus is intact, use `restore` with --metadata-only; then back up that \
+                 Milvus with `milvus.root` set to its path",
+            ));
+        }
+        Ok(Self { wanted, left_out })
+    }
+
+    /// The instances that are left out.
+    pub(super) fn report(&self, timeline: &Timeline) -> Vec<LeftOut> {
+        let one = |layout: &Layout| LeftOut {
+            root: layout.roots.root.clone(),
+            keys: layout.key_count(),
+            has_objects: !is_without_objects(timeline, &layout.roots.root),
+        };
+        self.left_out.iter().map(one).collect()
+    }
+
+    /// Notes on instances that are restored without their objects, while those of others are restored or checked.
+    pub(super) fn notes(&self, timeline: &Timeline) -> Vec<String> {
+        let bare = self.wanted.iter().filter(|layout| is_without_objects(timeline, &layout.roots.root));
+        let note = |layout: &Layout| {
+            format!(
+                "only the keys of Milvus `{}` are restored: its objects are not in this archive and were not checked. \
+                 Milvus loads only what its own bucket still has",
+                layout.roots.root
+            )
+        };
+        bare.map(note).collect()
+    }
+
+    /// Deletes the keys that belong only to instances that are left out.
+    pub(super) fn removals(&self, keys: &LiveKeys) -> Vec<Edit> {
+        let claim = |all: &[Layout], key: &[u8]| all.iter().filter_map(|layout| layout.roots.claim(key)).max();
+        if self.left_out.is_empty() {
+            return Vec::new();
+        }
+        let theirs = keys.pairs().filter(|(key, _)| claim(&self.left_out, key) > claim(&self.wanted, key));
+        theirs.map(|(key, _)| Edit { key: Bytes::copy_from_slice(&key), to: None }).collect()
+    }
+}
+
+impl LeftOut {
+    pub(super) fn to_loss(&self) -> Loss {
+        Loss::Instance { root: self.root.clone(), key_count: self.keys, has_objects: self.has_objects }
+    }
+}
+
+fn unknown(root: &str, roots: &[String]) -> Error {
+    let found = match roots {
+        [] => "the keys contain no Milvus".to_owned(),
+        roots => format!("there is one at {}", quoted(roots)),
+    };
+    let cause = format!("there is no Milvus at `{root}` at this point in time: {found}");
+    Error::new(ErrorKind::Request, cause).advise("correct or leave out --milvus-root")
+}

@@ -1,0 +1,152 @@
+//! Reads the metadata of a point in time from the archive. Verifies every file, and the full snapshot against the
+//! digest of the source's members.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use eyrie_archive::RecoveryPoint;
+use eyrie_archive::record::FullTaken;
+use eyrie_archive::resolve::EndBound;
+use eyrie_disk::snapshot::{HashKv, SnapshotFile};
+use eyrie_object_storage::bucket::Bucket;
+use eyrie_object_storage::crypto::Identities;
+use eyrie_object_storage::limits::MIRROR_PROGRESS_EVERY;
+use eyrie_object_storage::progress::Reporter;
+use eyrie_repository::archive::archive_reader::{self, invalid_database, temporary_fault};
+use eyrie_repository::findings::ChangeWarning;
+use eyrie_repository::{Error, ErrorKind, Result};
+
+use crate::whole::Digest;
+use crate::whole::live_keys::{History, LiveKeys, LoadFault};
+use crate::whole::system_buckets::SystemBuckets;
+
+/// The metadata of a point in time.
+pub(super) struct Metadata {
+    pub(super) keys: LiveKeys,
+    /// That of the keys as the source had them.
+    pub(super) source_digest: Digest,
+    /// The unfinished changes of Milvus, once they are taken back.
+    pub(super) open_tasks: Vec<ChangeWarning>,
+    pub(super) buckets: SystemBuckets,
+    pub(super) revision: i64,
+    /// Its time by the backup's clock.
+    pub(super) at_ms: i64,
+    /// Bytes read from the archive.
+    pub(super) stored_bytes: u64,
+}
+
+/// Downloads the full snapshot, applies the change log, and reports progress.
+pub(super) async fn read(
+    archive: &Bucket,
+    point: &RecoveryPoint,
+    identities: &Identities,
+    scratch: &Path,
+    reporter: &Reporter,
+) -> Result<Metadata> {
+    let meter = Arc::<AtomicU64>::default();
+    let metered = archive.with_meter(meter.clone());
+    reporter.found(0, stored_bytes(point));
+    let report = || match meter.swap(0, Ordering::Relaxed) {
+        0 => {}
+        bytes => reporter.done(0, bytes),
+    };
+    let mut reading = std::pin::pin!(read_all(&metered, point, identities, scratch));
+    let mut tick = tokio::time::interval(MIRROR_PROGRESS_EVERY);
+    loop {
+        tokio::select! {
+            read = &mut reading => {
+                report();
+                return read;
+            }
+            _ = tick.tick() => report(),
+        }
+    }
+}
+
+/// Size of the files that a recovery point needs.
+fn stored_bytes(point: &RecoveryPoint) -> u64 {
+    point.full.taken.stored.len + point.tail.iter().map(|segment| segment.stored.len).sum::<u64>()
+}
+
+async fn read_all(
+    archive: &Bucket,
+    point: &RecoveryPoint,
+    identities: &Identities,
+    scratch: &Path,
+) -> Result<Metadata> {
+    let taken = &point.full.taken;
+    let file = archive_reader::full_unchecked(archive, taken, identities, scratch).await?;
+    let (full, name, scratch) = (taken.clone(), taken.stored.path.clone(), scratch.to_path_buf());
+    let (mut history, buckets) = tokio::task::spawn_blocking(move || {
+        let loaded = load(&file, &full, &scratch);
+        // deleting a large file is slow, and nothing needs to wait for it
+        tokio::task::spawn_blocking(move || drop(file));
+        loaded
+    })
+    .await??;
+    let mut at_ms = taken.taken_at_ms.0;
+    archive_reader::tail(archive, point, identities, |revised| {
+        at_ms = revised.received_at.0;
+        history.apply(&revised)
+    })
+    .await?;
+    if let EndBound::Revision(wanted) = point.stop
+        && wanted.0 != history.revision
+    {
+        let what = format!("with its change log it reaches revision {}, but {wanted} was requested", history.revision);
+        return Err(Error::damaged(name, what));
+    }
+    let keys = tokio::task::spawn_blocking(|| history.live_keys()).await??;
+    Ok(Metadata {
+        revision: keys.revision,
+        source_digest: keys.digest().clone(),
+        open_tasks: Vec::new(),
+        keys,
+        buckets,
+        at_ms,
+        stored_bytes: stored_bytes(point),
+    })
+}
+
+/// Loads a full snapshot, and compares it with what the catalog recorded: revision, number of keys, and the digest that
+/// the source's members returned when it was taken.
+fn load(file: &SnapshotFile, taken: &FullTaken, scratch: &Path) -> Result<(History, SystemBuckets)> {
+    let name = &taken.stored.path;
+    let mut history = History::of(file, scratch).map_err(|fault| match fault {
+        LoadFault::Snapshot(fault) => invalid_database(name, &fault),
+        LoadFault::Temporary(cause) => temporary_fault(scratch, &cause),
+    })?;
+    let keys = history.count()?;
+    if history.revision != taken.revision.0 || keys != taken.keys {
+        let what = format!(
+            "it has {keys} keys at revision {}, but the catalog recorded {} at revision {}",
+            history.revision, taken.keys, taken.revision
+        );
+        return Err(Error::damaged(name, what));
+    }
+    if !taken.members.is_empty() {
+        let hash = history.hash_kv(file).map_err(|fault| {
+            Error::new(ErrorKind::Damaged, format!("{fault}. Nothing was changed"))
+                .context("cannot compare the full snapshot with the hashes from the cluster members")
+        })?;
+        compare(hash, taken)?;
+    }
+    Ok((history, SystemBuckets::of(file).map_err(|fault| invalid_database(name, &fault))?))
+}
+
+fn compare(hash: HashKv, taken: &FullTaken) -> Result<()> {
+    let members = taken.members.iter().filter(|member| member.compact_revision.0 == hash.compact_revision);
+    for member in members {
+        if (hash.revision, hash.hash) != (member.revision.0, member.hash) {
+            let cause = format!(
+                "the full snapshot of revision {} has hash {:08x}, but member {} had {:08x} when the snapshot was \
+                 taken. Nothing was changed",
+                member.revision, hash.hash, member.member, member.hash
+            );
+            return Err(Error::new(ErrorKind::Damaged, cause)
+                .advise("run `eyrie backup verify`, then choose a point in time that uses another full snapshot"));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,389 @@
+//! Determines which objects the restored Milvus instances need, and which keys must change for them to start.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use eyrie_archive::{Entry, Index, SourcePath, Timeline};
+use eyrie_milvus::consistency::KeysToRemove;
+use eyrie_milvus::layout::UnsupportedLayout;
+use eyrie_milvus::rebuild::is_packed_index;
+use eyrie_milvus::transform::{Options, Outcome, Queue};
+use eyrie_milvus::{
+    Catalog, Description, Generation, Layout, ObjectName, ObjectRef, ObjectRoot, QueueKind, References, Release, Roots,
+    Transform, TransformReport, clean_root,
+};
+use eyrie_paged::PagedMap;
+use eyrie_repository::findings::Remedy;
+use eyrie_repository::limits::SAMPLED_OBJECTS;
+use eyrie_repository::milvus_bucket::elsewhere::expected_path;
+use eyrie_repository::wording::quoted;
+use eyrie_repository::{Error, ErrorKind, Result};
+use serde::{Deserialize, Serialize};
+
+use super::copies::ArchivedObjects;
+use super::instances::is_without_objects;
+use super::milvus_snapshots::MilvusSnapshots;
+use crate::whole::live_keys::{Edit, LiveKeys, collisions};
+use crate::whole::object_findings::{Owner, Owners};
+use crate::whole::request::Changes;
+use crate::whole::rows::ReplayKeys;
+
+/// A Milvus instance in the keys.
+#[derive(Debug)]
+pub(super) struct MilvusInstance {
+    pub(super) layout: Layout,
+    pub(super) catalog: Catalog,
+    /// Its object references; `None` if the archive does not keep its objects.
+    pub(super) references: Option<References>,
+    /// Its snapshots.
+    pub(super) snapshots: MilvusSnapshots,
+    /// Whether the archive keeps its objects, or no objects at all.
+    has_objects: bool,
+}
+
+/// The objects that a restore wants, by their names in the archive.
+pub(super) type WantedObjects = PagedMap<SourcePath, WantedObject>;
+
+/// An object that a restore wants.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) struct WantedObject {
+    /// The length that the metadata states, which is a hint.
+    pub(super) len: Option<u64>,
+    /// Whether its collection is incomplete without it.
+    pub(super) is_required: bool,
+    pub(super) owner: Owner,
+}
+
+impl MilvusInstance {
+    /// The name of an object's collection.
+    pub(super) fn owner_of(&self, object: &ObjectRef) -> String {
+        object.collection.map_or_else(|| "Milvus".into(), |id| self.catalog.name_of(id))
+    }
+
+    /// Describes it without the rows that a replay removes, and with those that it commits.
+    pub(super) fn describe(mut self, replay: Option<&ReplayKeys>) -> Description {
+        if let Some(replay) = replay
+            && replay.root == self.layout.roots.root
+        {
+            replay.removed.iter().for_each(|path| self.catalog.segments.mark_dropped(*path));
+            self.layout.roots = replay.complete_roots(&self.layout.roots);
+            for import in replay.committed.iter().filter_map(|commit| self.catalog.imports.get(&commit.job)) {
+                self.catalog.segments.mark_committed(import);
+            }
+        }
+        Description::of(&self.layout, &self.catalog)
+    }
+
+    /// Whether it has keys, values or documents that cannot be parsed.
+    pub(super) fn has_unparsed(&self) -> bool {
+        self.layout.check().is_err() || self.references.iter().any(|all| all.unparsed_keys().next().is_some())
+    }
+
+    /// Describes metadata of this instance that this version does not understand.
+    pub(super) fn unknown_metadata(&self) -> Option<String> {
+        let of_keys = || self.catalog.unparsed_keys.first().map(ToString::to_string);
+        self.references.as_ref().and_then(References::doubt).or_else(of_keys)
+    }
+}
+
+/// Reads every instance to be restored. `objects_at`: the location of their objects, if objects are restored or
+/// checked. An instance whose metadata is elsewhere is restored unmodified, with a note.
+pub(super) fn read(
+    keys: &LiveKeys,
+    timeline: &Timeline,
+    wanted: Vec<Layout>,
+    objects_at: Option<&ObjectRoot>,
+    notes: &mut Vec<String>,
+) -> Vec<MilvusInstance> {
+    let mut all = Vec::new();
+    for layout in wanted {
+        let has_objects = !is_without_objects(timeline, &layout.roots.root);
+        if let Err(refusal @ UnsupportedLayout::MetadataElsewhere { .. }) = layout.check() {
+            notes.push(format!("{refusal}; its keys are restored unmodified, including stale sessions"));
+            continue;
+        }
+        if let Some(version) = layout.unknown_release().filter(|_| layout.check().is_ok()) {
+            notes.push(format!(
+                "Milvus {version} is not known to this version of eyrie ({} are). All of its keys are known and are \
+                 treated as those of 3.0; a newer version of eyrie may know more",
+                Release::KNOWN
+            ));
+        }
+        let catalog = Catalog::read(&layout.roots, keys.pairs());
+        let at = objects_at.filter(|_| has_objects);
+        let references = at.map(|at| references_of(&layout.roots, at, keys.pairs()));
+        all.push(MilvusInstance { layout, catalog, references, snapshots: MilvusSnapshots::default(), has_objects });
+    }
+    all
+}
+
+/// The objects that keys reference.
+pub(super) fn references_of(roots: &Roots, at: &ObjectRoot, pairs: impl Iterator<Item = (Bytes, Bytes)>) -> References {
+    let mut references = References::new(roots.clone(), at.clone());
+    for (key, value) in pairs {
+        references.put(&key, &value);
+    }
+    references
+}
+
+/// Whether Milvus 3.0 or a later release will start on these keys.
+pub(super) fn runs_release_3(layout: &Layout, changes: Option<&Changes>) -> bool {
+    layout.generation >= Generation::V3_0 && !changes.is_some_and(|changes| changes.is_downgrade(layout))
+}
+
+/// Whether a live segment has a manifest.
+pub(super) fn has_manifests(catalog: &Catalog) -> bool {
+    catalog.segments.values().any(|segment| segment.is_live() && segment.has_manifest)
+}
+
+/// The source's object root, derived from the names in the archive.
+pub(super) fn root_of(index: &Index) -> ObjectRoot {
+    let root = index.entries().find_map(|entry| ObjectRoot::of_object(entry.source.as_str()));
+    root.unwrap_or_else(|| ObjectRoot::bucket(""))
+}
+
+/// The actual object root at the source, if it differs from the given one and the archive has objects below it.
+pub(super) fn other_root(found: &[MilvusInstance], index: &Index) -> Option<ObjectRoot> {
+    let references = found.iter().filter_map(|found| found.references.as_ref());
+    let names: Vec<ObjectName> =
+        references.clone().flat_map(|one| one.sample(SAMPLED_OBJECTS).1).map(|one| one.name).collect();
+    let has = |at: &ObjectRoot| names.iter().any(|name| index.get(&name.path(at)).is_some());
+    let given = references.map(References::objects_at).next().filter(|given| !has(given))?;
+    let mut tried = BTreeSet::from([given.prefix()]);
+    let roots = index.entries().filter_map(|entry| ObjectRoot::of_object(entry.source.as_str()));
+    roots.filter(|root| tried.insert(root.prefix())).find(|root| has(root))
+}
+
+/// The objects to restore, and their collections. Includes required ones that are missing, so that the plan lists them.
+/// If metadata is not understood or objects lay elsewhere, these are all that the archive has for the revision.
+pub(super) fn wanted(found: &[MilvusInstance], archived: &ArchivedObjects<'_>) -> Result<(WantedObjects, Owners)> {
+    let index = archived.index;
+    let (mut wanted, mut owners) = (WantedObjects::new(), Owners::default());
+    let mut add = |path: SourcePath, object: WantedObject| match wanted.get_mut(&path) {
+        Some(known) if known.is_required && !object.is_required => {}
+        Some(known) => *known = object,
+        None => wanted.extend([(path, object)]),
+    };
+
+    for instance in found {
+        let mut collections = BTreeMap::new();
+        for object in instance.references.iter().flat_map(References::iter) {
+            let owner = *collections.entry(object.collection).or_insert_with(|| owners.add(instance.owner_of(&object)));
+            let is_required = object.is_irreplaceable();
+            if object.name.is_folder() {
+                let below = index.below(&object.path);
+                below.for_each(|entry| add(entry.source, WantedObject { len: None, is_required, owner }));
+            } else if is_required || index.get(&object.path).is_some() {
+                add(SourcePath::new(object.path)?, WantedObject { len: object.size, is_required, owner });
+            }
+        }
+    }
+
+    let references = || found.iter().filter_map(|one| one.references.as_ref());
+    let Some(prefix) = references().next().map(|all| all.objects_at().prefix()) else { return Ok((wanted, owners)) };
+    let has_doubt = references().any(|all| all.doubt().is_some());
+    let used = || index.entries().filter(|entry| archived.is_of_revision(entry));
+    let is_elsewhere = |entry: Entry| {
+        expected_path(&prefix, entry.source.as_str()).is_some_and(|path| wanted.contains_key(path.as_str()))
+    };
+    if has_doubt || references().any(References::may_use_other_folders) && used().any(is_elsewhere) {
+        let object = WantedObject { len: None, is_required: true, owner: owners.add("Milvus".into()) };
+        for entry in used() {
+            // the object of that name is written to this very place
+            let nested = archived.nesting.and_then(|nesting| nesting.name_of(entry.source.as_str()));
+            if nested.is_none_or(|name| has_doubt && !wanted.contains_key(name)) {
+                wanted.get_or_insert_with(entry.source, || object);
+            }
+        }
+    }
+    Ok((wanted, owners))
+}
+
+/// The keys to remove from each instance, so that it matches the objects that will exist at `at`.
+pub(super) fn keys_to_remove(
+    found: &[MilvusInstance],
+    at: &ObjectRoot,
+    changes: Option<&Changes>,
+    exists: impl Fn(&ObjectRef) -> bool,
+) -> Vec<KeysToRemove> {
+    let of_instance = |found: &MilvusInstance| {
+        // With local storage, Milvus 2.6 would look for a packed index in its working directory.
+        let lacks_packed = at.is_folder() && !runs_release_3(&found.layout, changes);
+        let is_found = |object: &ObjectRef| exists(object) && !(lacks_packed && is_packed_index(&object.path));
+        found.references.as_ref().map(|all| KeysToRemove::of(all, is_found))
+    };
+    found.iter().map(of_instance).map(Option::unwrap_or_default).collect()
+}
+
+/// The changes that all instances share.
+pub(super) struct SharedChanges<'a> {
+    pub(super) changes: &'a Changes,
+    /// The old and the new location of the objects.
+    pub(super) objects: Option<(ObjectRoot, ObjectRoot)>,
+    /// The highest ID that a log of Woodpecker may have had in any timeline.
+    pub(super) used_log_id: u64,
+    /// Whether they keep their queues.
+    pub(super) keeps_queue: bool,
+    /// What one of them needs for the messages that it replays.
+    pub(super) replay: Option<&'a ReplayKeys>,
+}
+
+/// The edits that make each instance start at its new root with a new message queue, and their reports; `removals`
+/// delete the instances that are left out.
+pub(super) fn edits(
+    keys: &LiveKeys,
+    removals: Vec<Edit>,
+    found: &[MilvusInstance],
+    keys_to_remove: Vec<KeysToRemove>,
+    shared: SharedChanges<'_>,
+) -> Result<(Vec<Edit>, Vec<TransformReport>)> {
+    let SharedChanges { changes, objects, used_log_id, keeps_queue, replay } = shared;
+    let to_root = changes.to_root.as_deref().map(clean_root);
+    let moves = if to_root.is_some() { Some(to_move(found)?) } else { None };
+    let mut edits: BTreeMap<Bytes, Edit> = removals.into_iter().map(|edit| (edit.key.clone(), edit)).collect();
+    let mut reports = Vec::new();
+    for (at, (one, strip)) in found.iter().zip(keys_to_remove).enumerate() {
+        let replay = replay.filter(|replay| replay.root == one.layout.roots.root);
+        let queue = match replay {
+            Some(replay) => replay.rebuilt.map_or(Queue::Kept, Queue::Lost),
+            None if keeps_queue => Queue::Kept,
+            None => Queue::Lost(changes.empty_queue(one.catalog.queue())),
+        };
+        let replayed = replay.map(|replay| replay.replayed.clone()).unwrap_or_default();
+        let superseded = replay.map(|replay| replay.superseded.clone()).unwrap_or_default();
+        let used_log_id = replay.map_or(used_log_id, |replay| replay.last_log_id.max(used_log_id));
+        let to_root = to_root.clone().filter(|to| moves == Some(at) && *to != one.layout.roots.root);
+        let objects = objects.clone().filter(|(from, to)| one.references.is_some() && from != to);
+        let (snapshots, downgrade) = (one.snapshots.left_out.clone(), changes.is_downgrade(&one.layout));
+        let beside_source = changes.beside_source;
+        let new_roots = to_root.as_ref().map_or_else(|| one.layout.roots.clone(), |to| one.layout.roots.moved_to(to));
+        let options = Options {
+            to_root,
+            objects,
+            queue,
+            strip,
+            snapshots,
+            downgrade,
+            beside_source,
+            one_node: changes.one_node,
+            used_log_id,
+            replayed,
+            superseded,
+            removed: replay.map(|replay| replay.removed.clone()).unwrap_or_default(),
+            committed: replay.map(|replay| replay.committed.clone()).unwrap_or_default(),
+        };
+        let mut transform = Transform::new(&one.layout, &one.catalog, options);
+        for (key, value) in keys.pairs() {
+            let outcome = transform
+                .apply(&key, &value)
+                .map_err(|bad| Error::new(ErrorKind::Request, bad.to_string()).with_remedy(Remedy::RestoreVerbatim))?;
+            let to = match outcome {
+                Outcome::Keep => continue,
+                Outcome::Change { key, value } => Some((Bytes::from(key), Bytes::from(value))),
+                Outcome::Drop(_) => None,
+            };
+            let key = Bytes::copy_from_slice(&key);
+            edits.insert(key.clone(), Edit { key, to });
+        }
+        reports.push(transform.report().clone());
+        for edit in replay.into_iter().flat_map(|replay| replay.edits(&one.layout.roots, &new_roots)) {
+            edits.insert(edit.key.clone(), edit);
+        }
+    }
+    let edits: Vec<Edit> = edits.into_values().collect();
+    match collisions(keys, &edits)?.first() {
+        Some(taken) => {
+            let cause = format!("the new root is in use: key {} already exists", taken.escape_ascii());
+            Err(Error::new(ErrorKind::Request, cause).advise("choose another --to-root-path"))
+        }
+        None => Ok((edits, reports)),
+    }
+}
+
+/// The instance to which `--to-root-path` applies: the only one, or the only one with objects.
+fn to_move(found: &[MilvusInstance]) -> Result<usize> {
+    let with_objects: Vec<usize> = (0..found.len()).filter(|at| found[*at].has_objects).collect();
+    match (found.len(), &with_objects[..]) {
+        (1, _) => Ok(0),
+        (_, [one]) => Ok(*one),
+        (0, _) => {
+            let cause = "--to-root-path moves a Milvus, but these keys contain none";
+            Err(Error::new(ErrorKind::Request, cause).advise("leave out --to-root-path"))
+        }
+        _ => {
+            let roots: Vec<&String> = found.iter().map(|one| &one.layout.roots.root).collect();
+            let cause =
+                format!("--to-root-path moves one Milvus, but these keys contain {}: {}", roots.len(), quoted(&roots));
+            Err(Error::new(ErrorKind::Request, cause)
+                .advise(format!("select one; only that one is restored: --milvus-root {}", roots[0])))
+        }
+    }
+}
+
+/// Steps for the message queue before the restored Milvus starts.
+pub(super) fn queue_steps<'a>(found: impl Iterator<Item = &'a MilvusInstance>) -> Vec<String> {
+    let in_use = found.filter(|found| found.catalog.queue().is_some() || !found.catalog.checkpoints.is_empty());
+    let kinds: BTreeSet<Option<QueueKind>> = in_use.map(|found| found.catalog.queue()).collect();
+    let step = |kind| match kind {
+        None => "give Milvus an empty message queue; its keys do not show of which type that is",
+        Some(QueueKind::RocksMq) => {
+            "give Milvus an empty rocksmq: move away the folder of rocksmq.path and the one beside it that \
+             ends with _meta_kv"
+        }
+        Some(QueueKind::Kafka) => {
+            "give Milvus an empty queue: delete its Kafka topics (their names begin with \
+             msgChannel.chanNamePrefix.cluster)"
+        }
+        Some(QueueKind::Pulsar) => {
+            "give Milvus an empty queue: delete its Pulsar topics (their names begin with \
+             msgChannel.chanNamePrefix.cluster)"
+        }
+        Some(QueueKind::Woodpecker) => {
+            "give Milvus an empty woodpecker: move away the folder wp below its root path in the bucket (with \
+             local storage: woodpecker.storage.rootPath)"
+        }
+    };
+    kinds.into_iter().map(|kind| step(kind).to_owned()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use eyrie_archive::index::{Entry, Line};
+    use eyrie_archive::record::Stored;
+    use eyrie_archive::{LivedMillis, Sha256, names};
+
+    use super::*;
+
+    fn index(paths: &[&str]) -> Index {
+        let mut index = Index::new();
+        for path in paths {
+            let source = SourcePath::new(*path).unwrap();
+            let path = names::object(&source, names::Encoding::default()).unwrap();
+            let stored = Stored { path, len: 1, hash: Sha256::of(b"x").into(), locked_until_ms: None };
+            let hash = stored.hash;
+            let entry = Entry {
+                source,
+                len: 1,
+                hash,
+                content_sha256: None,
+                crc32c: None,
+                blocks: None,
+                stored,
+                lived_ms: LivedMillis(0),
+                uses: Vec::new(),
+                proof: None,
+            };
+            index.apply(&[Line::Mirrored(entry)]);
+        }
+        index
+    }
+
+    #[test]
+    fn the_root_of_an_archive_is_seen_in_its_names() {
+        assert_eq!(root_of(&index(&["files/insert_log/1/2/3/4/5"])), ObjectRoot::bucket("files"));
+        assert_eq!(root_of(&index(&["a/b/stats_log/1/2"])), ObjectRoot::bucket("a/b"));
+        assert_eq!(root_of(&index(&["insert_log/1/2/3/4/5"])), ObjectRoot::bucket(""));
+        assert_eq!(root_of(&index(&["my_insert_log/1"])), ObjectRoot::bucket(""));
+        assert_eq!(root_of(&Index::new()), ObjectRoot::bucket(""));
+    }
+}

@@ -1,0 +1,132 @@
+//! The notes of a plan on root paths, users, leases, clocks and the message queue.
+
+use eyrie_archive::{RecoveryPoint, UnixMillis};
+use eyrie_milvus::TransformReport;
+use eyrie_repository::findings::{QueueWarning, Warning};
+
+use super::ObjectsPlan;
+use super::objects::ObjectTarget;
+use super::planner::Planner;
+use crate::render::{KEEP_QUEUE_CONDITION, Operation};
+use crate::whole::next_steps::StepContext;
+use crate::whole::request::ObjectMode;
+use crate::whole::rows::QueueTarget;
+use crate::whole::system_buckets::Adjustment;
+
+/// What else a plan or a report says. In JSON, one list.
+#[derive(Debug, Clone, Default)]
+pub struct Notes {
+    /// What the summary shows.
+    pub important: Vec<String>,
+    /// What nearly every restore has.
+    pub routine: Vec<String>,
+}
+
+impl Notes {
+    pub(super) fn new(of_point: &[String], important: Vec<String>, routine: Vec<String>) -> Self {
+        let (usual, unusual): (Vec<_>, _) =
+            of_point.iter().cloned().partition(|note| note == RecoveryPoint::UNVERIFIED);
+        Self { important: [unusual, important].concat(), routine: [usual, routine].concat() }
+    }
+
+    /// All of them.
+    pub fn to_vec(&self) -> Vec<String> {
+        [&self.important[..], &self.routine].concat()
+    }
+}
+
+impl serde::Serialize for Notes {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.to_vec().serialize(serializer)
+    }
+}
+
+impl Planner<'_> {
+    pub(super) fn note_new_root(&mut self, target: &ObjectTarget<'_>) {
+        if matches!(self.request.objects, ObjectMode::Restore(_)) && target.from.prefix() != target.at.prefix() {
+            self.notes.push(format!(
+                "the objects move from `{}` to `{}`: Milvus's minio.rootPath must be the new path",
+                target.from.prefix(),
+                target.at.prefix()
+            ));
+        }
+    }
+
+    pub(super) fn note_adjustment(&mut self, adjustment: &Adjustment) {
+        let full = self.point.full.taken.revision;
+        let at = self.point.full.taken.taken_at_ms;
+        if self.request.metadata.is_none() {
+            return;
+        }
+        if !self.request.disable_auth {
+            self.notes.push(match adjustment.auth {
+                true => {
+                    "etcd's authentication is enabled: clients must log in again, and earlier tokens are invalid".into()
+                }
+                false => "etcd's authentication is disabled: the store serves every client without a login".into(),
+            });
+        }
+        if !self.point.tail.is_empty() {
+            self.details.push(format!(
+                "users, roles and the TTLs of leases come from the full snapshot of revision {full} ({at})"
+            ));
+        }
+        if adjustment.unknown_leases > 0 {
+            self.details.push(format!(
+                "{} keys are attached to {} leases that were created after that full snapshot: these leases get one \
+                 hour from the start of the store",
+                adjustment.on_unknown_leases, adjustment.unknown_leases
+            ));
+        }
+        if adjustment.alarms_dropped > 0 {
+            self.notes.push("the source's alarm about a full disk (NOSPACE) is not restored".into());
+        }
+        if adjustment.corrupt {
+            self.notes.push("the source's alarm about corrupt data (CORRUPT) is restored, too".into());
+        }
+    }
+
+    pub(super) fn note_clocks(&mut self, changes: &[TransformReport]) {
+        let clock = changes.iter().filter_map(|change| change.clock_ms).max().and_then(|ms| i64::try_from(ms).ok());
+        let now = UnixMillis::now();
+        if let Some(clock) = clock.filter(|clock| *clock > now.0) {
+            self.notes.push(format!(
+                "this machine's clock ({now}) is behind Milvus's ({}): Milvus may assign duplicate ids if it runs \
+                 before that time, so wait until then",
+                UnixMillis(clock)
+            ));
+        }
+    }
+
+    /// Warns if the objects go to the archive's server only because no other one was named.
+    pub(super) fn warn_of_shared_server(&mut self, objects: Option<&ObjectsPlan>) {
+        let Some(ObjectsPlan { to, server, .. }) = objects else { return };
+        if self.request.invocation.borrows_server && !server.is_empty() && *server == self.archive.bucket.server() {
+            self.warnings.push(Warning::SharedServer { bucket: to.clone(), server: server.clone() });
+        }
+    }
+
+    /// Explains `--keep-queue` before the restore, and warns where it loses rows.
+    pub(super) fn note_queue(&mut self, context: &StepContext) {
+        let Some(changes) = self.request.changes.as_ref().filter(|_| self.request.metadata.is_some()) else { return };
+        if context.queue_steps.is_empty() || self.request.operation() != Operation::Restore {
+            return;
+        }
+        match (context.keeps_queue, context.may_keep_queue) {
+            (false, true) => self.notes.push(format!(
+                "the keys are prepared for an empty message queue. With --keep-queue, Milvus replays its unflushed \
+                 inserts and deletes instead; use it if {KEEP_QUEUE_CONDITION}"
+            )),
+            (true, false) => self.warnings.push(Warning::Queue(QueueWarning::KeptButNewer)),
+            _ => {}
+        }
+        if context.keeps_queue && changes.queue == QueueTarget::Unspecified {
+            self.notes.push(
+                "the kept queue is not checked, because `milvus.queue` is not set. If it was emptied or moved aside, put \
+                 it back before you start Milvus; otherwise the unflushed writes are lost. Rows that were written or upserted \
+                 after this point in time can vanish at Milvus's next restart; with that setting, the restore prevents it"
+                    .into(),
+            );
+        }
+    }
+}

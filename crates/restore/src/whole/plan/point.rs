@@ -1,0 +1,247 @@
+//! Chooses the point in time. Stops where the default would lose data, and warns where the choice may surprise.
+
+use eyrie_archive::names;
+use eyrie_archive::{
+    Catalog, Completeness, EndBound, LostData, MissingData, PointInTime, RecoveryPoint, RestoreRequest, Revision,
+    Scope, SourceLoss, Timeline,
+};
+use eyrie_milvus::rebuild::is_derived;
+use eyrie_object_storage::bucket::Bucket;
+use eyrie_object_storage::crypto::Identities;
+use eyrie_repository::archive::point_in_time;
+use eyrie_repository::findings::{PartialRestore, Remedy, Warning};
+use eyrie_repository::{Error, ErrorKind, Point, RequestedPoint, Result, When};
+use futures::TryStreamExt;
+
+use crate::render::{Operation, describe_newest};
+use crate::whole::request::{InstanceSelection, ObjectMode, Request};
+
+/// The point in time to restore, and what the user must know about the choice.
+pub(super) struct ChosenPoint {
+    pub(super) chosen: Point,
+    /// The files of its metadata.
+    pub(super) point: RecoveryPoint,
+    pub(super) warnings: Vec<Warning>,
+}
+
+/// If the store has lost everything, the default is the last point before that. Returns the warning that says so.
+pub(super) fn move_default_before_loss(catalog: &Catalog, request: &mut Request) -> Option<Warning> {
+    if request.point != RequestedPoint::default() || request.invocation.accepts_loss {
+        return None;
+    }
+    let loss = catalog.source_loss().filter(SourceLoss::is_lost_store)?;
+    request.point = RequestedPoint::before(&loss);
+    Some(Warning::WentBeforeLoss(loss))
+}
+
+/// Resolves the requested point in time.
+pub(super) async fn choose(
+    archive: &Bucket,
+    identities: &Identities,
+    catalog: &Catalog,
+    request: &Request,
+) -> Result<ChosenPoint> {
+    let with_rebuilds = forgive_damaged_indexes(catalog, request);
+    let catalog = with_rebuilds.as_ref().unwrap_or(catalog);
+
+    let asked = request.point.with_scope(Scope::MetadataOnly);
+    let of_metadata = point_in_time::resolve(archive, catalog, identities, asked).await?;
+    let line = catalog.required_timeline(of_metadata.timeline)?;
+    let asked = Point::new(catalog, asked.at, line.id, revision_of(&of_metadata))?;
+    let choice = Choice { catalog, request, line, asked };
+
+    let mut warnings = Vec::from_iter(choice.check_loss()?);
+    warnings.extend(of_metadata.outage.map(|outage| Warning::InOutage { timeline: line.id, outage }));
+
+    let point = match choice.resolve_with_objects() {
+        Ok(point) => RecoveryPoint { outage: of_metadata.outage, ..point },
+        Err(error) if error.kind == ErrorKind::ObjectsMissing => return Err(choice.advise_on_objects(error).await),
+        Err(error) => return Err(error),
+    };
+    let point =
+        if point.stop == of_metadata.stop { RecoveryPoint { notes: of_metadata.notes, ..point } } else { point };
+    warnings.extend(choice.check_fallback(revision_of(&point)).await?);
+    let mut chosen = asked;
+    chosen.revision = revision_of(&point);
+    let faults = choice.line.all_segment_faults().chain(&choice.line.mended_faults);
+    warnings
+        .extend(faults.filter(|fault| fault.may_affect(chosen.revision)).cloned().map(Warning::FollowsSegmentFault));
+    Ok(ChosenPoint { chosen, point, warnings })
+}
+
+/// The catalog without the damage of files that Milvus computes again, if it has any. A drill tests the archive as it is.
+fn forgive_damaged_indexes(catalog: &Catalog, request: &Request) -> Option<Catalog> {
+    let paths = catalog.damaged().map(|(path, _)| path);
+    let derived: Vec<_> =
+        paths.filter(|path| names::object_source(path).is_some_and(|source| is_derived(source.as_str()))).collect();
+    (!derived.is_empty() && request.operation() != Operation::Drill).then(|| catalog.clone().without_damage(derived))
+}
+
+/// The revision at which a resolved point ends.
+pub(super) fn revision_of(point: &RecoveryPoint) -> Revision {
+    match point.stop {
+        EndBound::Revision(revision) | EndBound::Time { first: revision, .. } => revision,
+    }
+}
+
+/// The restore of what exists of a point in time.
+pub(super) async fn restore_in_part(request: &Request, point: Point) -> PartialRestore {
+    let is_bucket_used = match &request.objects {
+        ObjectMode::Restore(to) if request.operation() == Operation::Restore => {
+            let prefix = to.at.as_ref().map(|root| root.prefix().to_string()).unwrap_or_default();
+            matches!(to.bucket.list(&prefix).try_next().await, Ok(Some(_)))
+        }
+        _ => false,
+    };
+    PartialRestore { point: point.into(), revision: point.revision, is_bucket_used }
+}
+
+/// A request, and the point that it asks for.
+struct Choice<'a> {
+    catalog: &'a Catalog,
+    request: &'a Request,
+    line: &'a Timeline,
+    asked: Point,
+}
+
+impl Choice<'_> {
+    /// Stops if the default point in time follows a large loss; returns a warning if the user chose such a point.
+    fn check_loss(&self) -> Result<Option<Warning>> {
+        let loss = self.catalog.source_loss().filter(|loss| self.follows(loss));
+        let Some(loss) = loss.filter(|_| !self.request.invocation.accepts_loss) else { return Ok(None) };
+
+        if loss.is_clean_up() {
+            return Ok(Some(Warning::FollowsCleanUp(loss)));
+        }
+        let verdict = self.catalog.verdict(self.catalog.required_timeline(loss.timeline)?, loss.revision);
+        let is_partial = !verdict.is_restorable() && self.restores_objects();
+        if !self.is_default() {
+            return Ok(Some(Warning::FollowsLoss { loss, is_partial }));
+        }
+
+        let may_run = self.request.invocation.has_bucket && loss.timeline == self.line.id;
+        let remedy = Remedy::ChooseSideOfLoss {
+            before: RequestedPoint::before(&loss),
+            is_partial,
+            may_restore_collections: may_run && matches!(loss.what, LostData::Collections { .. }),
+        };
+        Err(Error::new(ErrorKind::NotRestorable, format!("the source has lost data: {loss}")).with_remedy(remedy))
+    }
+
+    /// Whether the requested revision has suffered the loss.
+    fn follows(&self, loss: &SourceLoss) -> bool {
+        if (self.line.id, self.asked.revision) <= (loss.timeline, loss.revision) {
+            return false;
+        }
+        match loss.what {
+            LostData::Collections { had, .. } => {
+                self.collections_at(self.asked.revision).is_none_or(|has| has * 2 < had)
+            }
+            LostData::OtherCollections | LostData::Milvus | LostData::Keys { .. } => self.line.id != loss.timeline,
+        }
+    }
+
+    /// The recovery point with the objects that the request needs.
+    fn resolve_with_objects(&self) -> Result<RecoveryPoint> {
+        let at = match self.request.point.at() {
+            PointInTime::Latest => self.find_last_copied().map_or(PointInTime::Latest, PointInTime::Revision),
+            PointInTime::Revision(_) | PointInTime::Time(_) | PointInTime::Held(_) => {
+                PointInTime::Revision(self.asked.revision)
+            }
+        };
+        let resolve = |scope| self.catalog.resolve(RestoreRequest { at, timeline: Some(self.line.id), scope });
+        let scope = match (self.restores_objects(), self.request.partial) {
+            (true, false) => Scope::Everything,
+            (true, true) => Scope::Partial,
+            (false, _) => Scope::MetadataOnly,
+        };
+
+        // The index is rebuilt from the stored files, and the planner checks that no object is missing.
+        let has_damaged_index =
+            matches!(self.catalog.lack(self.line, self.asked.revision), Some(MissingData::DamagedIndex { .. }));
+        if has_damaged_index && self.line.mirrored_to >= Some(self.asked.revision) {
+            return Ok(RecoveryPoint { lacks: None, ..resolve(Scope::Partial)? });
+        }
+
+        let which = self.request.changes.as_ref().map(|changes| &changes.which);
+        match (resolve(scope).map_err(Error::from), which) {
+            // the missing objects may belong to another instance; the planner checks those of this one
+            (Err(error), Some(InstanceSelection::One(_))) if error.kind == ErrorKind::ObjectsMissing => {
+                Ok(RecoveryPoint { lacks: None, ..resolve(Scope::Partial)? })
+            }
+            (resolved, _) => resolved,
+        }
+    }
+
+    /// The default of a partial restore around a gap. The objects of the last revisions were still being copied, so these
+    /// would make further collections incomplete. The row log has their writes.
+    fn find_last_copied(&self) -> Option<Revision> {
+        let copied = self.line.mirrored_to.filter(|copied| *copied < self.asked.revision)?;
+        let is_around_gap = self.request.partial
+            && self.is_default()
+            && self.restores_objects()
+            && self.catalog.verdict(self.line, copied).state == Completeness::ObjectsMissing;
+        (is_around_gap && !self.line.rows.is_empty()).then_some(copied)
+    }
+
+    /// Warns if `latest` is not the newest archived revision. Stops if the default lacks most of its collections.
+    async fn check_fallback(&self, chosen: Revision) -> Result<Option<Warning>> {
+        let newest = self.line.newest_revision().filter(|newest| *newest > chosen);
+        let Some(newest) = newest.filter(|_| self.request.point.at() == PointInTime::Latest) else { return Ok(None) };
+        let verdict = self.catalog.verdict(self.line, newest);
+        let partial =
+            if self.asked.revision > chosen { Some(restore_in_part(self.request, self.asked).await) } else { None };
+
+        let has = self.collections_at(chosen).unwrap_or(u64::MAX);
+        let newest_has = self.collections_at(newest).unwrap_or(0);
+        if self.is_default()
+            && !self.request.partial
+            && verdict.state == Completeness::ObjectsMissing
+            && newest_has > has.saturating_mul(2)
+        {
+            let cause = format!(
+                "revision {chosen} is the newest complete point in time, but has only {has} of {newest_has} \
+                 collections; {}",
+                describe_newest(newest, &verdict)
+            );
+            let point = RequestedPoint::revision(self.line.id, chosen);
+            let remedy = match partial {
+                Some(PartialRestore { is_bucket_used, .. }) if self.request.operation() != Operation::Drill => {
+                    Remedy::RestoreAroundGap { is_bucket_used }
+                }
+                _ => Remedy::ChooseRevision { complete: chosen, point },
+            };
+            return Err(Error::new(ErrorKind::NotRestorable, cause).with_remedy(remedy));
+        }
+        Ok(Some(Warning::NotNewest { chosen, newest, verdict: Box::new(verdict), partial }))
+    }
+
+    /// Adds what works although objects are missing in the archive.
+    async fn advise_on_objects(&self, error: Error) -> Error {
+        let lack = self.catalog.lack(self.line, self.asked.revision);
+        let is_in_bucket = matches!(lack, Some(MissingData::NotKept | MissingData::NotMirroredYet));
+        let mut earlier = self.catalog.timelines().rev().filter(|line| line.id <= self.line.id && line.source.objects);
+        let complete =
+            earlier.find_map(|line| Some(RequestedPoint::revision(line.id, self.catalog.newest_restorable(line)?)));
+
+        error.with_remedy(Remedy::AvoidMissingObjects {
+            may_use_bucket: is_in_bucket && self.request.metadata.is_some(),
+            partial: restore_in_part(self.request, self.asked).await,
+            complete,
+            instances: self.line.source.milvus_roots.clone(),
+        })
+    }
+
+    fn collections_at(&self, revision: Revision) -> Option<u64> {
+        self.line.summary_at(revision).map(|known| known.summary.collections)
+    }
+
+    /// Whether the user has named no point in time.
+    fn is_default(&self) -> bool {
+        self.request.point.when == When::Default
+    }
+
+    fn restores_objects(&self) -> bool {
+        matches!(self.request.objects, ObjectMode::Restore(_))
+    }
+}

@@ -1,0 +1,85 @@
+//! Plans `--move-queue-aside`, also for a restore that has no messages to rebuild the queue from.
+
+use eyrie_message_queue::{Queue, QueueConfig};
+use eyrie_milvus::QueueKind;
+use eyrie_repository::{Error, ErrorKind, Result};
+
+use super::milvus::MilvusInstance;
+use super::planner::Planner;
+use crate::whole::next_steps::StepContext;
+use crate::whole::rows::{OldQueueUse, PreparedRows, QueueAction, QueueTarget, refusal};
+
+impl Planner<'_> {
+    /// Returns the queue to move aside, so that Milvus starts on a rebuilt or an empty one.
+    ///
+    /// # Errors
+    /// The queue is unknown, is not on a volume or cannot be read, or Milvus runs on it.
+    pub(super) async fn choose_queue_to_move(
+        &mut self,
+        rows: Option<&PreparedRows>,
+        found: &[MilvusInstance],
+        context: &mut StepContext,
+    ) -> Result<Option<Queue>> {
+        if let Some(rows) = rows {
+            return Ok(rows.queue_to_move());
+        }
+        let Some(changes) = self.request.changes.as_ref().filter(|changes| changes.replay_keys.is_none()) else {
+            return Ok(None);
+        };
+        let is_asked = changes.queue_use == OldQueueUse::MoveAside;
+        let is_on_volume = matches!(&changes.queue, QueueTarget::Configured(config) if config.folder().is_some());
+        if !(is_asked || is_on_volume && self.queue.choice.action == QueueAction::Replace) {
+            return Ok(None);
+        }
+        // an empty Woodpecker gets new logs
+        if let QueueTarget::Configured(QueueConfig::Woodpecker) | QueueTarget::Named(QueueConfig::Woodpecker) =
+            changes.queue
+        {
+            return Ok(None);
+        }
+        let config = self.find_movable(&changes.queue, found)?;
+
+        let queue = Queue::new(config, None).map_err(refusal)?;
+        queue.check_unlocked().await.map_err(refusal)?;
+        // An empty queue may be the work of an earlier run.
+        context.may_be_moved_aside = true;
+        if queue.is_empty(&[]).await.map_err(refusal)? {
+            self.notes
+                .push(format!("the message queue {config} is empty or does not exist, so nothing is moved aside"));
+            return Ok(None);
+        }
+
+        self.notes.push(format!("the message queue {config} is moved aside"));
+        context.queue_steps = vec![format!(
+            "check that Milvus's settings name the queue {config}, which is empty now. From another one, Milvus would \
+             replay later writes"
+        )];
+        Ok(Some(queue))
+    }
+
+    /// The queue of the restored Milvus, which must be on a volume.
+    fn find_movable<'q>(&self, target: &'q QueueTarget, found: &[MilvusInstance]) -> Result<&'q QueueConfig> {
+        let refuse = |reason: &str, next: &'static str| {
+            let cause = format!("the message queue cannot be moved aside, because {reason}");
+            Err(Error::new(ErrorKind::Request, cause).advise(next))
+        };
+        let by_hand = "run this without --move-queue-aside; the report says how to empty the queue";
+        if self.request.metadata.is_none() {
+            return refuse("no metadata is restored", "run this without --move-queue-aside");
+        }
+        let [milvus] = found else { return refuse("the restore is not of exactly one Milvus", by_hand) };
+
+        let may_use = |kind| milvus.catalog.queue().is_none_or(|used| used == kind);
+        match target {
+            QueueTarget::Configured(config) | QueueTarget::Named(config)
+                if may_use(config.kind()) && config.folder().is_some() =>
+            {
+                Ok(config)
+            }
+            QueueTarget::Unspecified if may_use(QueueKind::RocksMq) => {
+                refuse("its folder is unknown", "add --to-queue rocksmq:///PATH with Milvus's rocksmq.path")
+            }
+            _ => refuse("only a queue on Milvus's volume can be renamed", by_hand),
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! The recovery point objectives of a restore: how many of the newest rows, and how much metadata, it lacks.
+
+use std::fmt;
+
+use bytes::Bytes;
+use eyrie_archive::record::QueueWindow;
+use eyrie_archive::{Catalog, Revision, Timeline, UnixMillis};
+use eyrie_milvus::census::Census;
+use eyrie_milvus::ids::CollectionId;
+use eyrie_repository::queue::queue_window;
+use eyrie_repository::wording::duration;
+use eyrie_text::printable;
+use serde::Serialize;
+
+/// Collections that one line names.
+const COLLECTIONS_SHOWN_MAX: usize = 5;
+
+/// What a point in time lacks, counted back from the start of the restore.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Rpo {
+    /// The period of inserts and deletes, in milliseconds; `None` without a Milvus.
+    pub rows_ms: Option<u64>,
+    /// The period of metadata changes, in milliseconds.
+    pub metadata_ms: u64,
+    /// The collections with writes that were only in the message queue, the longest period first.
+    pub unflushed: Vec<UnflushedCollection>,
+    /// The period whose deletes may be only in the message queue, in any collection.
+    pub queue_window: Option<QueueWindow>,
+}
+
+/// A collection whose newest writes were only in the message queue.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct UnflushedCollection {
+    /// Its ID in Milvus.
+    #[serde(skip)]
+    pub(super) id: CollectionId,
+    /// Its name.
+    pub collection: String,
+    /// The period of these writes before the point in time, in milliseconds.
+    pub behind_ms: u64,
+}
+
+impl Rpo {
+    /// Computes it from the keys of a point in time whose metadata is `metadata_ms` old.
+    pub(super) fn of(pairs: impl Iterator<Item = (Bytes, Bytes)>, metadata_ms: u64) -> Self {
+        let mut census = Census::default();
+        pairs.for_each(|(key, value)| census.put(&key, &value));
+
+        let named = |(id, behind_ms)| UnflushedCollection {
+            id,
+            collection: census.name(id).unwrap_or_default().to_owned(),
+            behind_ms,
+        };
+        let unflushed: Vec<UnflushedCollection> = census.unflushed().into_iter().map(named).collect();
+        let queue_window = queue_window(&census);
+        let behind_ms = queue_window.map_or(0, |window| window.length_ms);
+        let rows_ms = (census.count() > 0).then(|| metadata_ms.saturating_add(behind_ms));
+        Self { rows_ms, metadata_ms, unflushed, queue_window }
+    }
+
+    /// Takes the figure that `check` and the agent show, if this is the revision that they describe.
+    pub(super) fn adopt_verdict(&mut self, catalog: &Catalog, line: &Timeline, revision: Revision) {
+        let protection = catalog.protection();
+        if let Some(point) = &protection.restorable
+            && (point.timeline, point.revision) == (line.id, revision)
+            && protection.replayed_until_ms().is_none()
+            && let (Some(_), Some(behind_ms)) = (protection.queue_window, protection.rows_behind_ms)
+        {
+            self.rows_ms = self.rows_ms.map(|_| self.metadata_ms.saturating_add(behind_ms));
+        }
+    }
+}
+
+/// The age at `now` of a revision that was received at `at`: the time since the source last had nothing newer.
+pub(super) fn metadata_age_ms(
+    catalog: &Catalog,
+    line: &Timeline,
+    revision: Revision,
+    at: UnixMillis,
+    now: UnixMillis,
+) -> u64 {
+    let protection = catalog.protection();
+    let is_newest =
+        protection.restorable.as_ref().is_some_and(|one| (one.timeline, one.revision) == (line.id, revision));
+    let of_newest = protection.metadata_rpo_ms(now).filter(|_| is_newest);
+    let seen = line.seen.filter(|seen| seen.revision == revision).map(|seen| seen.at_ms);
+    let outage = line.outages.iter().find(|outage| (outage.after..outage.until).contains(&revision));
+    of_newest.unwrap_or_else(|| now.0.abs_diff(seen.or(outage.map(|outage| outage.from_ms)).unwrap_or(at).0))
+}
+
+/// Formats one indented line for each figure, rows first.
+impl fmt::Display for Rpo {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(rows_ms) = self.rows_ms {
+            let shown = self.unflushed.iter().take(COLLECTIONS_SHOWN_MAX);
+            let names: Vec<String> =
+                shown.map(|one| format!("{} ({})", printable(&one.collection), duration(one.behind_ms))).collect();
+            let unflushed = match self.unflushed.len() - names.len() {
+                _ if names.is_empty() => String::new(),
+                0 => format!("; not flushed: {}", names.join(", ")),
+                more => format!("; not flushed: {} and {more} more", names.join(", ")),
+            };
+            let queue = self.queue_window.map(|window| format!("; {window}")).unwrap_or_default();
+            writeln!(
+                f,
+                "  RPO of rows {}: newer inserts and deletes may be missing{unflushed}{queue}",
+                duration(rows_ms)
+            )?;
+        }
+        writeln!(f, "  RPO of metadata {}: newer changes are missing", duration(self.metadata_ms))
+    }
+}

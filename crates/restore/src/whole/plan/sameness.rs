@@ -1,0 +1,104 @@
+//! Finds out whether an object in the target has its archived content: by the listing if a proof allows that, and
+//! otherwise by reading it.
+
+use std::fs::File;
+use std::path::Path;
+
+use eyrie_archive::Entry;
+use eyrie_archive::index::Proof;
+use eyrie_object_storage::bucket::ByteRange;
+use eyrie_repository::Result;
+use eyrie_repository::archive::download;
+use eyrie_repository::milvus_bucket::proofs::{RestoredProofs, prove_current};
+use rustix::fs::{SeekFrom, seek};
+
+use super::objects::{self, ExistingObject, Listing, ObjectTarget};
+use crate::limits::{PROVEN_BY_REQUEST_LEN_MIN, ZEROED_END_LEN};
+
+/// What a plan and its report say if the listing has decided.
+pub(super) const UNREAD_NOTE: &str = "objects that the bucket lists as unchanged are not read. To read them, run \
+    `eyrie backup heal --read-data` when the store runs";
+
+/// How an object in the target relates to its archived content.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sameness {
+    /// It has another one, or is missing.
+    Different,
+    /// It was not written since it had that content.
+    Unchanged,
+    /// It was read, and has it. With a proof, nothing needs to read it again.
+    Equal(Option<Proof>),
+}
+
+/// Compares the objects of a target with the archive.
+pub(super) struct ContentCheck<'a> {
+    target: &'a ObjectTarget<'a>,
+    restored: RestoredProofs,
+    trusts_index: bool,
+}
+
+impl<'a> ContentCheck<'a> {
+    /// Reads the records that restores have left in the target.
+    pub(super) async fn begin(target: &'a ObjectTarget<'a>, listing: &Listing) -> Self {
+        let restored = RestoredProofs::read(target.bucket, listing.records.clone()).await;
+        Self { target, restored, trusts_index: true }
+    }
+
+    /// Reads every object that no restore has written or read. Damage inside a store changes no entity tag.
+    pub(super) fn with_records_only(self) -> Self {
+        Self { trusts_index: false, ..self }
+    }
+
+    /// Whether the listing shows a write that is known to have had the archived content.
+    pub(super) fn is_proven(&self, entry: &Entry, existing: &ExistingObject) -> bool {
+        let is_known = |proof| {
+            self.archived_proof(entry) == Some(proof) || self.restored.has(&self.target.name(&entry.source), proof)
+        };
+        existing.prove(self.target.bucket, entry).is_some_and(is_known)
+    }
+
+    /// Reads the object unless a proof makes that needless.
+    pub(super) async fn compare(&self, entry: &Entry, existing: &ExistingObject) -> Result<Sameness> {
+        let (bucket, name) = (self.target.bucket, self.target.name(&entry.source));
+        let is_large = entry.len >= PROVEN_BY_REQUEST_LEN_MIN;
+        let current = || prove_current(bucket, &name, entry.len, entry.hash);
+
+        // the proof in the index is from headers, which some stores round or spell unlike their listings
+        let archived = self.archived_proof(entry);
+        let is_proven =
+            self.is_proven(entry, existing) || is_large && archived.is_some() && current().await == archived;
+        if is_proven && !self.may_be_zeroed(&name, entry.len).await {
+            return Ok(Sameness::Unchanged);
+        }
+        if !objects::has_content(self.target, entry).await? {
+            return Ok(Sameness::Different);
+        }
+
+        let listed = existing.prove(bucket, entry);
+        let is_new_proof = !is_proven && is_large && listed.is_some() && current().await == listed;
+        Ok(Sameness::Equal(if is_new_proof { listed } else { None }))
+    }
+
+    fn archived_proof(&self, entry: &Entry) -> Option<Proof> {
+        entry.proof.filter(|_| self.trusts_index)
+    }
+
+    /// A power failure can leave a local file with its size and time, and zeros in place of what was not synced.
+    async fn may_be_zeroed(&self, name: &str, len: u64) -> bool {
+        let bucket = self.target.bucket;
+        let Some(folder) = bucket.local_folder() else { return false };
+        let mut subfolders = bucket.subfolders().iter().map(String::as_str).chain([""]);
+        if subfolders.any(|subfolder| has_hole(&folder.join(subfolder).join(name), len)) {
+            return true;
+        }
+
+        let end = ByteRange::from(len.saturating_sub(ZEROED_END_LEN)..len);
+        let Ok(reading) = bucket.read_stream(name, end).await else { return true };
+        !download::joined(reading.bytes).await.is_ok_and(|bytes| bytes.iter().any(|byte| *byte != 0))
+    }
+}
+
+/// Whether the file system has no data for a part of the first `len` bytes of a file.
+fn has_hole(path: &Path, len: u64) -> bool {
+    File::open(path).is_ok_and(|file| seek(&file, SeekFrom::Hole(0)).is_ok_and(|offset| offset < len))
+}

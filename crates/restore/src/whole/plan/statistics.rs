@@ -1,0 +1,38 @@
+//! Leaves out the text indexes and JSON statistics that would keep a restored Milvus from loading its collections.
+
+use std::collections::BTreeSet;
+
+use eyrie_milvus::rebuild::Rebuild;
+use eyrie_milvus::{LossImpact, ObjectRoot, References, ReleaseFault};
+use eyrie_repository::findings::Warning;
+
+use super::milvus::MilvusInstance;
+use super::object_choice::ChosenObjects;
+use super::planner::Planner;
+
+impl Planner<'_> {
+    /// The lost Milvus may have served such a collection, if it had loaded the segments before it built these files.
+    pub(super) fn omit_unloadable_statistics(&mut self, found: &[MilvusInstance], objects: &mut ChosenObjects) {
+        let is_local = objects.target.as_ref().and_then(|target| target.at.as_ref()).is_some_and(ObjectRoot::is_folder);
+        if !is_local || self.request.changes.is_none() || self.request.metadata.is_none() {
+            return;
+        }
+
+        let mut collections = BTreeSet::new();
+        for (instance, keys) in found.iter().zip(&mut objects.keys_to_remove) {
+            if !self.may_have_fault(&instance.layout, ReleaseFault::MissesLocalStatistics) {
+                continue;
+            }
+            let files = instance.references.iter().flat_map(References::iter);
+            let rebuilds = files.filter(|file| file.need == LossImpact::Required).filter_map(|file| Rebuild::of(&file));
+            for rebuild in rebuilds.filter(|rebuild| !matches!(rebuild, Rebuild::Index(..))) {
+                collections.insert(instance.catalog.name_of(rebuild.collection()));
+                keys.rebuilds.insert(rebuild);
+            }
+        }
+
+        if !collections.is_empty() {
+            self.warnings.push(Warning::StatisticsUnloadable(Vec::from_iter(collections)));
+        }
+    }
+}

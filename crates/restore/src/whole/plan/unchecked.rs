@@ -1,0 +1,125 @@
+//! A plan that does not read the object index, for a caller that copies no object and compares them with it later.
+//!
+//! It relies on the catalog's verdict and on a few lookups. Wherever the keys or the objects to choose could depend on
+//! more, there is no such plan.
+
+use eyrie_archive::{Entry, SourcePath};
+use eyrie_milvus::LossImpact;
+use eyrie_milvus::rebuild::is_packed_index;
+use eyrie_milvus::{Layout, ObjectRoot, References};
+use eyrie_repository::Result;
+use eyrie_repository::archive::index::{Lookup, is_damage};
+
+use super::milvus::{self, MilvusInstance};
+use super::object_choice::ChosenObjects;
+use super::objects::{ObjectTarget, ROOT_DEFAULT};
+use super::planner::Planner;
+use super::point::revision_of;
+use super::{ObjectsPlan, private_keys};
+use crate::limits::{OPEN_READS_INDEX_MAX, OPEN_SAMPLED_OBJECTS};
+use crate::whole::live_keys::LiveKeys;
+use crate::whole::request::ObjectMode;
+
+impl Planner<'_> {
+    /// The instances, and a choice without objects. `None` if the index must be read.
+    pub(super) async fn select_unchecked(
+        &mut self,
+        keys: &LiveKeys,
+        layouts: &[Layout],
+    ) -> Result<Option<(Vec<MilvusInstance>, ChosenObjects)>> {
+        let request = self.request;
+        let ObjectMode::Restore(to) = &request.objects else { return Ok(None) };
+        if !self.may_skip_index || !self.is_large_and_complete() {
+            return Ok(None);
+        }
+
+        let (line, lookup) = (self.timeline(), Lookup::new(&self.archive.bucket, self.catalog));
+        let guesses = if to.from.is_some() { &[""][..] } else { &[ROOT_DEFAULT, ""] };
+        for guess in guesses {
+            let (target, mut notes) = (ObjectTarget::new(to, || ObjectRoot::bucket(guess)), Vec::new());
+            let found = milvus::read(keys, line, layouts.to_vec(), Some(&target.from), &mut notes);
+            if found.iter().any(needs_index) {
+                return Ok(None);
+            }
+            let Some((required, sample)) = self.look_up_sample(&lookup, &found).await? else { continue };
+            let needed = self.catalog.keys_needed(line, revision_of(self.point), None);
+            private_keys::check(
+                &self.archive.bucket,
+                &self.archive.identities,
+                &needed,
+                (sample.len() as u64, sample.into_iter()),
+            )
+            .await?;
+
+            self.notes.extend(notes);
+            let mut chosen = self.without_objects(&found, Some(&target));
+            // it is not known which objects of dropped segments and deleted indexes exist
+            chosen.keys_to_remove = milvus::keys_to_remove(&found, &target.at, request.changes.as_ref(), |object| {
+                object.need == LossImpact::Required
+            });
+            chosen.plan = Some(ObjectsPlan {
+                to: target.bucket.to_string(),
+                server: target.bucket.server(),
+                prefix: target.at.prefix(),
+                local_path: None,
+                shard: None,
+                wanted: required,
+                copy: 0,
+                copy_bytes: 0,
+                present: 0,
+                unread: 0,
+                creates_bucket: false,
+            });
+            return Ok(Some((found, chosen)));
+        }
+        Ok(None)
+    }
+
+    /// Whether the catalog knows of nothing that the point in time lacks, and a lookup is much cheaper than the index.
+    fn is_large_and_complete(&self) -> bool {
+        let catalog = self.catalog;
+        let is_intact = catalog.lost_records().next().is_none()
+            && catalog.pieces().all(|(_, piece)| !catalog.is_damaged(&piece.stored.path));
+        catalog.is_format_2()
+            && catalog.totals().objects > OPEN_READS_INDEX_MAX
+            && catalog.lack(self.timeline(), revision_of(self.point)).is_none()
+            && is_intact
+            // only the index tells which of several private keys are needed
+            && !catalog.has_earlier_keys()
+    }
+
+    /// The number of required objects, and the entries of a few. `None` unless the index has these as they are needed.
+    async fn look_up_sample(&self, lookup: &Lookup, found: &[MilvusInstance]) -> Result<Option<(u64, Vec<Entry>)>> {
+        let (timeline, revision) = (self.point.timeline, revision_of(self.point));
+        let (mut required, mut entries) = (0, Vec::new());
+        for references in found.iter().filter_map(|instance| instance.references.as_ref()) {
+            let (count, sample) = references.sample(OPEN_SAMPLED_OBJECTS);
+            required += count;
+            for object in sample.into_iter().filter(|object| !object.name.is_folder()) {
+                let versions = match lookup.versions(&SourcePath::new(object.path)?).await {
+                    Err(error) if is_damage(&error) => return Ok(None),
+                    versions => versions?,
+                };
+                match Entry::version_at(versions, timeline, revision) {
+                    Some(entry) => entries.push(entry),
+                    None => return Ok(None),
+                }
+            }
+        }
+        Ok((!entries.is_empty()).then_some((required, entries)))
+    }
+}
+
+/// Whether only the index tells what to do with the keys of an instance.
+fn needs_index(instance: &MilvusInstance) -> bool {
+    // until the result of a compaction is visible, Milvus may need the dropped segments that it was made of
+    let mut segments = instance.catalog.segments.values();
+    let needs_dropped = segments.any(|one| one.is_live() && !one.visible && !one.compacted_from.is_empty());
+    // the archive of a local storage usually lacks the packed indexes
+    let mut local = instance.references.iter().filter(|references| references.objects_at().prefix().is_empty());
+    let may_lack_indexes = local.any(|references| references.iter().any(|object| is_packed_index(&object.path)));
+    needs_dropped
+        || may_lack_indexes
+        || instance.unknown_metadata().is_some()
+        || instance.references.iter().any(References::has_unread)
+}

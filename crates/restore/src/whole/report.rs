@@ -1,0 +1,122 @@
+//! What a restore did, for people and as JSON, and the next steps for the user.
+
+use std::fmt;
+
+use eyrie_archive::{Revision, TimelineId, UnixMillis};
+use eyrie_repository::findings::{Loss, Warning};
+use eyrie_text::byte_size;
+use serde::Serialize;
+
+use super::live_keys::Digest;
+use super::next_steps::NextStep;
+use super::plan::{Notes, Rpo};
+use super::rows::RowsPlan;
+use super::settings::RestoredSettings;
+use super::shards::Shard;
+use super::summary::CollectionRows;
+use super::targets::RestoreMarkerGuard;
+use crate::render::{Findings, write_list};
+
+/// The result of a verified restore. Formats with all details; see [`RestoreReport::summary`].
+///
+/// Drop it after reporting the result: until then, the same request counts as unfinished and can be repeated.
+#[derive(Debug, Serialize)]
+pub struct RestoreReport {
+    /// The restored revision.
+    pub revision: Revision,
+    /// Its time.
+    pub at_ms: UnixMillis,
+    /// The timeline.
+    pub timeline: TimelineId,
+    /// Digest of the source's keys.
+    #[serde(rename = "was")]
+    pub source_digest: Digest,
+    /// Digest of the restored keys.
+    #[serde(rename = "becomes")]
+    pub restored_digest: Digest,
+    /// The latest revision of the restored store.
+    #[serde(rename = "serves")]
+    pub final_revision: Revision,
+    /// Directories or files that were written.
+    pub metadata: Vec<String>,
+    /// The share of the objects that was restored, if it was only one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shard: Option<Shard>,
+    /// Objects copied in this run.
+    pub objects_copied: u64,
+    /// Their bytes.
+    pub bytes_copied: u64,
+    /// Verified objects of this and earlier runs.
+    #[serde(rename = "objects_whole")]
+    pub objects_verified: u64,
+    /// Those of them that this run has not read, because the bucket lists them as unchanged.
+    pub objects_unread: u64,
+    /// Whether objects are known or suspected to be missing or wrong.
+    pub lacks_objects: bool,
+    /// The writes that Milvus replays from the rebuilt queue.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rows: Option<RowsPlan>,
+    /// The age of the restored rows and metadata.
+    pub rpo: Rpo,
+    /// What the user must know before using the result.
+    pub warnings: Findings<Warning>,
+    /// What was not restored, and why.
+    #[serde(rename = "lost")]
+    pub not_restored: Findings<Loss>,
+    /// Further notes.
+    pub notes: Notes,
+    /// The next steps, in order.
+    pub next: Vec<NextStep>,
+    /// The settings that were written for Milvus and its backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub settings: Option<RestoredSettings>,
+    /// The restored collections.
+    pub collections: Vec<CollectionRows>,
+    #[serde(skip)]
+    pub(super) milvus_version: Option<String>,
+    /// What was interrupted, or is needed beside the restore.
+    #[serde(skip)]
+    pub(super) tasks: Vec<String>,
+    /// Duration in milliseconds.
+    pub took_ms: u64,
+    /// Keeps the restore marker until this is dropped.
+    #[serde(skip)]
+    pub(super) marker: Option<RestoreMarkerGuard>,
+}
+
+impl Drop for RestoreReport {
+    fn drop(&mut self) {
+        self.marker.iter().for_each(RestoreMarkerGuard::delete);
+    }
+}
+
+impl fmt::Display for RestoreReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.warnings)?;
+        let (revision, at_ms) = (self.revision, self.at_ms);
+        match self.shard {
+            Some(shard) => writeln!(f, "Shard {shard} of the objects of revision {revision} ({at_ms}) is done.")?,
+            None => {
+                write!(f, "Restored: revision {revision} ({at_ms}), which had {}.\n{}", self.source_digest, self.rpo)?
+            }
+        }
+        if !self.metadata.is_empty() {
+            let (digest, revision) = (&self.restored_digest, self.final_revision);
+            writeln!(f, "The written data was read back and verified: {digest}, revision {revision}.")?;
+        }
+        self.metadata.iter().try_for_each(|target| writeln!(f, "  {target}"))?;
+        self.rows.iter().try_for_each(|rows| write!(f, "{rows}"))?;
+        if self.objects_verified > 0 {
+            let (verified, copied) = (self.objects_verified, self.objects_copied);
+            let size = byte_size(self.bytes_copied);
+            writeln!(f, "{verified} objects exist with the correct size and hash; {copied} were copied ({size}).")?;
+        }
+        if self.objects_unread > 0 {
+            writeln!(f, "{} of them were judged by the bucket's listing, and not read again.", self.objects_unread)?;
+        }
+        writeln!(f, "It took {:.1} s.", self.took_ms as f64 / 1000.0)?;
+        write!(f, "{}", self.not_restored)?;
+        write_list(f, "Notes:", &self.notes.to_vec())?;
+        write_list(f, "Next:", &self.next.iter().map(ToString::to_string).collect::<Vec<_>>())
+    }
+}

@@ -1,0 +1,212 @@
+//! The files whose messages a restore replays, and where each comes from.
+//!
+//! ```text
+//! [ the log before a gap ]  gap  [ the row log ][ the rest of the old queue ]
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+
+use eyrie_archive::UnixMillis;
+use eyrie_archive::record::RowFile;
+use eyrie_archive::rows::{RowLog, RowReach};
+use eyrie_message_queue::{QueueConfig, kind_of_type};
+use eyrie_milvus::Roots;
+use eyrie_milvus::ids::HybridTs;
+use eyrie_milvus::wal::{LogPositions, Replay};
+use eyrie_object_storage::bucket::Bucket;
+use eyrie_object_storage::crypto::Identities;
+use eyrie_repository::Result;
+use eyrie_repository::archive::rows::{PartReader, RowCache, millis_of};
+use eyrie_repository::findings::RowWarning;
+
+use super::archived::warn_of_skipped;
+use super::{ArchivedRows, RowSource};
+use crate::limits::RESCUE_UNNOTICED_MS;
+use crate::whole::rows::rescue::RescuedRows;
+
+/// A file with messages.
+#[derive(Debug, Clone)]
+pub(crate) struct LogFile {
+    pub(crate) file: RowFile,
+    pub(crate) origin: Origin,
+}
+
+/// Where a file comes from.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// The row log that a gap has ended.
+    BeforeGap,
+    /// The row log.
+    #[default]
+    Archive,
+    /// The old queue.
+    Rescued,
+}
+
+/// Divides the messages between the logs on both sides of a gap, which may overlap in some channels.
+#[derive(Debug)]
+pub(super) struct Seam {
+    /// The earlier log is complete up to this time.
+    earlier_until_ms: UnixMillis,
+    /// From this time on, the later one has all channels.
+    gap_end_ms: UnixMillis,
+    /// It begins at these times, by channel.
+    later_since_ms: BTreeMap<String, UnixMillis>,
+}
+
+impl LogFile {
+    pub(super) fn all_of(reach: &RowReach<'_>, origin: Origin) -> Vec<Self> {
+        reach.files.iter().map(|one| Self { file: one.file.clone(), origin }).collect()
+    }
+}
+
+impl Seam {
+    /// The seam of a log that began after a gap, with the files before that.
+    pub(super) fn find(
+        source: &RowSource<'_>,
+        later: &RowReach<'_>,
+        checkpoint_ms: UnixMillis,
+    ) -> (Option<Self>, Vec<LogFile>) {
+        let Some(gap_end_ms) = later.log.gap_after(checkpoint_ms) else { return (None, Vec::new()) };
+        let earlier = source.catalog.row_reach_before(source.line, later.log, checkpoint_ms);
+        let earlier_until_ms = earlier.as_ref().map_or(checkpoint_ms, |reach| reach.complete_ms);
+
+        let first_periods = later.log.channels.iter().rev();
+        let later_since_ms = first_periods.map(|period| (period.name.clone(), period.since_ms)).collect();
+        let files = earlier.map(|reach| LogFile::all_of(&reach, Origin::BeforeGap));
+        (Some(Self { earlier_until_ms, gap_end_ms, later_since_ms }), files.unwrap_or_default())
+    }
+
+    /// The warning about the gap.
+    pub(super) fn to_warning(&self) -> RowWarning {
+        RowWarning::Gap { from_ms: self.earlier_until_ms, to_ms: self.gap_end_ms }
+    }
+
+    /// Whether a request of this time is taken from a file of this origin.
+    pub(super) fn takes(&self, origin: Origin, channel: &str, time: HybridTs) -> bool {
+        let is_in_later = self.later_since_ms.get(channel).is_none_or(|since_ms| millis_of(time) >= *since_ms);
+        match origin {
+            Origin::BeforeGap => !is_in_later && millis_of(time) <= self.earlier_until_ms,
+            Origin::Archive | Origin::Rescued => is_in_later,
+        }
+    }
+}
+
+impl ArchivedRows {
+    /// Selects the messages of an old queue that begin at the checkpoints in these keys.
+    pub(super) fn of_old_queue<B: AsRef<[u8]>>(
+        source: &RowSource<'_>,
+        roots: &Roots,
+        pairs: impl Iterator<Item = (B, B)> + Clone,
+        rescued: Arc<RescuedRows>,
+    ) -> Self {
+        let positions = LogPositions::read(roots, pairs.clone());
+        let mut rows = Self {
+            replay: Replay::new(roots, pairs, positions.shards.clone()),
+            files: Vec::new(),
+            earlier_files: Vec::new(),
+            prefetched: None,
+            rescued: None,
+            marks: None,
+            seam: None,
+            skipped: Vec::new(),
+            kind: rescued.from.kind(),
+            read_kinds: [rescued.from.kind()].into(),
+            is_local_woodpecker: matches!(rescued.from, QueueConfig::LocalWoodpecker { .. }),
+            is_streaming: positions.is_streaming(),
+            positions,
+            revision_ms: source.at_ms,
+            keys_until_ms: source.line.current_until(source.point.revision).unwrap_or(source.at_ms),
+            cut: HybridTs::default(),
+            until_ms: UnixMillis::default(),
+            unread: BTreeSet::new(),
+            consistent_revision: None,
+            is_damaged: false,
+            is_overtaken: false,
+            largest_message_bytes: 0,
+            later_changes: Vec::new(),
+            resent: BTreeSet::new(),
+            warnings: Vec::new(),
+        };
+        rows.append(rescued);
+        rows
+    }
+
+    /// Goes on to the end of the old queue. No write follows that, so it needs no time tick.
+    pub(super) fn append(&mut self, rescued: Arc<RescuedRows>) {
+        self.files.extend(rescued.files.iter().map(|file| LogFile { file: file.clone(), origin: Origin::Rescued }));
+        self.cut = self.cut.max(rescued.end);
+        self.replay.end_at(self.cut);
+        let end_ms = millis_of(rescued.end);
+        let shortfall_ms = rescued.shortfall.as_ref().map(|shortfall| shortfall.until_ms);
+        self.until_ms = self.until_ms.max(shortfall_ms.map_or(end_ms, |until_ms| until_ms.min(end_ms)));
+
+        // binlogs may have later writes than a channel that was not read to its end
+        self.is_overtaken = shortfall_ms.is_some() && (self.is_overtaken || !rescued.follows_log);
+        self.consistent_revision = None;
+        if !self.is_overtaken {
+            self.warnings = self.seam.iter().map(Seam::to_warning).chain(warn_of_skipped(&self.skipped)).collect();
+        }
+        if self.until_ms.max(end_ms).since(self.keys_until_ms) > RESCUE_UNNOTICED_MS {
+            self.warnings.push(RowWarning::RescuedWithoutKeys(self.keys_until_ms));
+        }
+        self.rescued = Some(rescued);
+    }
+
+    /// Downloads its files into the folder `scratch`, so that no reading waits for the archive.
+    pub(crate) async fn fetch(&mut self, cache: &RowCache, archive: &Bucket, scratch: &Path) {
+        let all = self.files.iter().chain(&self.earlier_files);
+        let files = all.filter(|file| file.origin != Origin::Rescued).map(|file| file.file.stored.clone()).collect();
+        self.prefetched = Some(cache.fetch(archive, scratch, files).await);
+    }
+
+    /// Opens one of its files.
+    pub(crate) async fn open<'f>(
+        &self,
+        file: &'f LogFile,
+        archive: &Bucket,
+        identities: &'f Identities,
+    ) -> Result<PartReader<'f>> {
+        match (file.origin, &self.rescued, &self.prefetched) {
+            (Origin::Rescued, Some(rescued), _) => PartReader::open(&rescued.bucket, rescued.key, &file.file).await,
+            (_, _, Some(fetched)) => fetched.open(identities, &file.file).await,
+            _ => PartReader::open(archive, identities, &file.file).await,
+        }
+    }
+}
+
+/// The type of queue that these keys belong to. In the middle of a switch it is never Woodpecker, since some channels
+/// have no log there.
+pub(super) fn choose_queue_type<'l>(log: &'l RowLog, positions: &LogPositions) -> &'l str {
+    let named = positions.list_named_kinds();
+    let lacks_logs = positions.shards.iter().any(|shard| positions.log_id(&shard.physical).is_none());
+    let rank = |queue: &&str| {
+        kind_of_type(queue).map(|kind| (kind.has_keys() && lacks_logs, !named.contains(&kind), kind.has_keys()))
+    };
+    log.queues().min_by_key(rank).unwrap_or(&log.start.queue)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_that_both_sides_of_a_gap_have_is_taken_once() {
+        let later_since_ms = BTreeMap::from([("early".into(), UnixMillis(10)), ("late".into(), UnixMillis(30))]);
+        let seam = Seam { earlier_until_ms: UnixMillis(20), gap_end_ms: UnixMillis(30), later_since_ms };
+
+        for (channel, last_before, first_after) in [("early", 9, 10), ("late", 20, 30)] {
+            for at_ms in 0..40 {
+                let taken = [Origin::BeforeGap, Origin::Archive, Origin::Rescued]
+                    .map(|origin| seam.takes(origin, channel, HybridTs::last_of_unix_ms(at_ms)));
+                assert_eq!(
+                    taken,
+                    [at_ms <= last_before, at_ms >= first_after, at_ms >= first_after],
+                    "{channel} {at_ms}"
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! Restores the writes that Milvus had not flushed, by rebuilding its message queue from the row log.
+//!
+//! ```text
+//! archived   keys + point in time ─▶ the files of the row log, and the messages that the keys lack
+//! requests   messages ─▶ the requests that took effect
+//! old_queue  what the queue that Milvus had has now, and the writes that only it has
+//! choice     whether that queue is kept or replaced; `kept` repairs the keys for a kept one
+//! plan       the target queue, and the keys that must change for Milvus to replay it
+//! woodpecker the IDs and the form of new logs in the bucket
+//! step_back  whether `latest` is a slightly earlier revision, which the row log has reached
+//! rebuild    files ─▶ queue, read back
+//! ```
+
+mod archived;
+mod choice;
+mod files;
+mod kept;
+mod old_queue;
+mod plan;
+mod rebuild;
+mod replay_keys;
+mod requests;
+mod rescue;
+mod resends;
+mod step_back;
+mod woodpecker;
+
+use std::fmt;
+use std::path::PathBuf;
+
+use eyrie_archive::UnixMillis;
+use eyrie_message_queue::QueueConfig;
+use eyrie_milvus::QueueKind;
+use eyrie_milvus::ids::{CollectionId, HybridTs};
+use eyrie_milvus::wal::Replayed;
+use eyrie_repository::wording::plural;
+use eyrie_text::{byte_size, printable};
+use serde::Serialize;
+
+pub(crate) use self::archived::{ArchivedRows, RowSource, list_left_out};
+pub(super) use self::choice::QueueAction;
+pub(crate) use self::files::LogFile;
+pub use self::old_queue::OldQueue;
+pub(super) use self::old_queue::{QueueSurvey, Surveyor};
+pub(super) use self::plan::{PreparedRows, RowPlanner, refusal, warn_of_hidden_deletes};
+pub use self::replay_keys::ReplayKeys;
+pub(crate) use self::requests::{Requests, decode_all};
+pub(crate) use self::resends::Resends;
+pub(crate) use self::step_back::step_back;
+use crate::limits::NAMES_SHOWN_MAX;
+
+/// The message queue that a restore rebuilds.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub enum QueueTarget {
+    /// None: Milvus starts on an empty one.
+    #[default]
+    Empty,
+    /// Not specified: an error if the archive has messages, so that they are not forgotten.
+    Unspecified,
+    /// That of the configuration. It must be empty.
+    Configured(QueueConfig),
+    /// One that the user has named. It may have these messages already.
+    Named(QueueConfig),
+    /// One in a new folder: Woodpecker for its own messages, else a rocksmq.
+    Private(PathBuf),
+    /// The same for a Milvus that runs on the target bucket, which then has Woodpecker's logs.
+    Opened(PathBuf),
+}
+
+/// What the user wants done with the queue that Milvus had.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum OldQueueUse {
+    /// Nothing: the restore is for another Milvus.
+    #[default]
+    Untouched,
+    /// Whatever loses least.
+    Automatic,
+    /// Milvus replays it.
+    Keep,
+    /// It makes room for a new one, and is not deleted.
+    MoveAside,
+    /// The caller deletes its topics between the plan and the restore.
+    Delete,
+}
+
+impl QueueTarget {
+    /// Whether it is new, and known to no Milvus.
+    pub(super) fn is_private(&self) -> bool {
+        matches!(self, Self::Private(_) | Self::Opened(_))
+    }
+}
+
+/// The messages that a restore gives Milvus to replay.
+#[derive(Debug, Clone, Serialize)]
+pub struct RowsPlan {
+    /// The address of the queue.
+    pub queue: String,
+    /// Its kind.
+    #[serde(skip)]
+    pub kind: QueueKind,
+    /// Whether it is a Woodpecker that has run as a service.
+    #[serde(skip)]
+    pub is_service: bool,
+    /// The `woodpecker.meta.prefix` that Milvus needs if these messages go to Woodpecker; `None` if any will do.
+    #[serde(skip)]
+    pub woodpecker_prefix: Option<String>,
+    /// Milvus will have the inserts and deletes up to this time.
+    pub until_ms: UnixMillis,
+    /// The time of the last message, by Milvus's clock.
+    #[serde(skip)]
+    pub cut: HybridTs,
+    /// Files of the row log that are read.
+    pub files: u64,
+    /// Their bytes.
+    pub bytes: u64,
+    /// The collections that get messages.
+    pub collections: Vec<ReplayedCollection>,
+    /// Always false. It stays for those who read it in JSON.
+    pub is_unverified: bool,
+    /// Whether the queue's present content is renamed first.
+    pub moves_aside: bool,
+    /// If the old queue was read: the time up to which changes of collections are known.
+    #[serde(skip)]
+    pub keys_until_ms: Option<UnixMillis>,
+    /// The old queue, if writes that only it has are among them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rescued_from: Option<String>,
+}
+
+/// The messages of one collection.
+#[derive(Debug, Clone, Serialize)]
+pub struct ReplayedCollection {
+    /// Its ID in Milvus.
+    #[serde(skip)]
+    pub id: CollectionId,
+    /// Its name.
+    pub collection: String,
+    /// What they do.
+    #[serde(flatten)]
+    pub rows: Replayed,
+}
+
+/// Formats as indented lines.
+impl fmt::Display for RowsPlan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { queue, until_ms, bytes, collections, .. } = self;
+        writeln!(f, "  message queue {queue}: the unflushed writes up to {until_ms} ({} read)", byte_size(*bytes))?;
+        if let Some(old) = &self.rescued_from {
+            writeln!(f, "    with the writes that the archive lacks, from {old}")?;
+        }
+        if self.moves_aside {
+            writeln!(f, "    its present folders are renamed to *.before-restore-*")?;
+        }
+        for ReplayedCollection { collection, rows, .. } in collections.iter().take(NAMES_SHOWN_MAX) {
+            let (inserts, deletes) = (plural(rows.inserts, "insert"), plural(rows.deletes, "delete"));
+            writeln!(f, "    {}: {inserts}, {deletes}", printable(collection))?;
+        }
+        match collections.len().saturating_sub(NAMES_SHOWN_MAX) {
+            0 => Ok(()),
+            more => writeln!(f, "    and {}", plural(more as u64, "more collection")),
+        }
+    }
+}
