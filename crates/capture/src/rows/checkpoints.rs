@@ -89,11 +89,19 @@ impl Follower {
         if self.reported.is_none()
             && let Some(log) = self.log.as_mut().filter(|log| log.start.is_streaming)
         {
-            let silent_since_ms = mark.time.map_or(mark.since_ms, |time| millis_of(HybridTs(time)));
-            log.withdraw_after(silent_since_ms.max(UnixMillis(log.mark.until_ms.0 - UNNOTICED_MAX_MS)));
+            log.withdraw_after(find_start_of_silence(mark).max(UnixMillis(log.mark.until_ms.0 - UNNOTICED_MAX_MS)));
         }
         failure
     }
+}
+
+/// The channel whose last message is the oldest.
+pub(super) fn find_longest_silent(marks: &[ChannelMark]) -> Option<&ChannelMark> {
+    marks.iter().min_by_key(|mark| find_start_of_silence(mark))
+}
+
+fn find_start_of_silence(mark: &ChannelMark) -> UnixMillis {
+    mark.time.map_or(mark.since_ms, |time| millis_of(HybridTs(time)))
 }
 
 /// `None` if any position is not one of this kind of queue.
@@ -114,4 +122,24 @@ fn describe_other_queue(read: QueueKind, used: Option<QueueKind>) -> Failure {
         used.setting(),
         read.setting()
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_longest_silent_channel_has_the_oldest_last_message_or_beginning() {
+        let mark = |name: &str, since_ms, last_ms: Option<u64>| ChannelMark {
+            name: name.to_owned(),
+            since_ms: UnixMillis(since_ms),
+            id: Vec::new(),
+            time: last_ms.map(|last_ms| HybridTs::from_unix_ms(last_ms).0),
+            complete_ms: UnixMillis(0),
+            queue: None,
+        };
+        let marks = [mark("busy", 10, Some(900)), mark("quiet", 20, Some(500)), mark("empty", 400, None)];
+        assert_eq!(find_longest_silent(&marks[..2]), Some(&marks[1]));
+        assert_eq!(find_longest_silent(&marks), Some(&marks[2]));
+    }
 }

@@ -7,6 +7,7 @@ use eyrie_repository::limits::ROWS_PART_LEN;
 use eyrie_repository::queue::read_on;
 use eyrie_repository::source::Source;
 
+use super::checkpoints::find_longest_silent;
 use super::idle::Activity;
 use super::keys::is_next_segment;
 use super::{Failure, Follower};
@@ -101,10 +102,14 @@ impl Follower {
         Ok(unread)
     }
 
-    /// Woodpecker's files are deleted one by one, so its log may have lost newer messages before the mark's.
+    /// Woodpecker's files are deleted one by one, so any of its logs may have lost unread messages before this gap showed.
     fn note_gap(&mut self, mark: &ChannelMark, kind: QueueKind) -> Failure {
         let failure = Failure::lost_after(mark);
-        if kind == QueueKind::Woodpecker { self.withdraw_claims(mark, failure) } else { failure }
+        let longest_silent = self.log.as_ref().and_then(|log| find_longest_silent(&log.mark.channels)).cloned();
+        match longest_silent {
+            Some(silent) if kind == QueueKind::Woodpecker => self.withdraw_claims(&silent, failure),
+            _ => failure,
+        }
     }
 }
 

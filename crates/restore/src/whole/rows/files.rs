@@ -48,8 +48,10 @@ pub(crate) enum Origin {
 /// Divides the messages between the logs on both sides of a gap, which may overlap in some channels.
 #[derive(Debug)]
 pub(super) struct Seam {
-    /// The earlier log is complete up to this time.
+    /// The messages of the earlier log are taken up to this time.
     earlier_until_ms: UnixMillis,
+    /// It has all writes up to this time.
+    gap_start_ms: UnixMillis,
     /// From this time on, the later one has all channels.
     gap_end_ms: UnixMillis,
     /// It begins at these times, by channel.
@@ -73,15 +75,20 @@ impl Seam {
         let earlier = source.catalog.row_reach_before(source.line, later.log, checkpoint_ms);
         let earlier_until_ms = earlier.as_ref().map_or(checkpoint_ms, |reach| reach.complete_ms);
 
+        // a later message in one channel of the streaming service says nothing about the others
+        let streaming = earlier.as_ref().filter(|reach| reach.log.start.is_streaming);
+        let read_until_ms = streaming.map_or(earlier_until_ms, |reach| reach.log.mark.until_ms.max(checkpoint_ms));
+        let gap_start_ms = earlier_until_ms.min(read_until_ms);
+
         let first_periods = later.log.channels.iter().rev();
         let later_since_ms = first_periods.map(|period| (period.name.clone(), period.since_ms)).collect();
         let files = earlier.map(|reach| LogFile::all_of(&reach, Origin::BeforeGap));
-        (Some(Self { earlier_until_ms, gap_end_ms, later_since_ms }), files.unwrap_or_default())
+        (Some(Self { earlier_until_ms, gap_start_ms, gap_end_ms, later_since_ms }), files.unwrap_or_default())
     }
 
     /// The warning about the gap.
     pub(super) fn to_warning(&self) -> RowWarning {
-        RowWarning::Gap { from_ms: self.earlier_until_ms, to_ms: self.gap_end_ms }
+        RowWarning::Gap { from_ms: self.gap_start_ms, to_ms: self.gap_end_ms }
     }
 
     /// Whether a request of this time is taken from a file of this origin.
@@ -195,7 +202,9 @@ mod tests {
     #[test]
     fn a_write_that_both_sides_of_a_gap_have_is_taken_once() {
         let later_since_ms = BTreeMap::from([("early".into(), UnixMillis(10)), ("late".into(), UnixMillis(30))]);
-        let seam = Seam { earlier_until_ms: UnixMillis(20), gap_end_ms: UnixMillis(30), later_since_ms };
+        let [gap_start_ms, earlier_until_ms, gap_end_ms] = [15, 20, 30].map(UnixMillis);
+        let seam = Seam { earlier_until_ms, gap_start_ms, gap_end_ms, later_since_ms };
+        assert!(matches!(seam.to_warning(), RowWarning::Gap { from_ms: UnixMillis(15), .. }));
 
         for (channel, last_before, first_after) in [("early", 9, 10), ("late", 20, 30)] {
             for at_ms in 0..40 {
