@@ -185,24 +185,25 @@ fn a_rebuilt_catalog_still_asks_for_the_key_of_earlier_objects() -> Result<()> {
 
 #[test]
 fn a_repaired_first_record_has_the_recipients_of_a_file_or_a_warning() -> Result<()> {
-    let milvus = SmallMilvus::start()?;
-    let (recipient, file) = (keygen(&milvus, "key")?, milvus.path("recipients"));
-    fs::write(&file, &recipient)?;
-    milvus.configure(&format!("recipients: ['file:{}']", file.display()))?;
-    milvus.flush(1)?;
-    milvus.backup_ok("take")?;
+    for is_readable in [true, false] {
+        let milvus = SmallMilvus::start()?;
+        let (recipient, file) = (keygen(&milvus, "key")?, milvus.path("recipients"));
+        fs::write(&file, &recipient)?;
+        milvus.configure(&format!("recipients: ['file:{}']", file.display()))?;
+        milvus.flush(1)?;
+        milvus.backup_ok("take")?;
 
-    let first = files(&milvus.path("archive/catalog"))?.into_keys().next().context("a record")?;
-    let first = milvus.path("archive/catalog").join(first);
-    fs::remove_file(&first)?;
-    milvus.backup_ok("verify --repair")?;
-    let listed = milvus.backup_ok("keys list")?;
-    assert!(listed.contains(&recipient) && !listed.contains("file:"), "{listed}");
+        let first = files(&milvus.path("archive/catalog"))?.into_keys().next().context("a record")?;
+        fs::remove_file(milvus.path("archive/catalog").join(first))?;
+        if !is_readable {
+            fs::remove_file(&file)?;
+        }
 
-    fs::remove_file(&first)?;
-    fs::remove_file(&file)?;
-    let repaired = milvus.backup_ok("verify --repair")?;
-    assert!(repaired.contains("names its recipients as unknown"), "{repaired}");
+        let repaired = milvus.backup_ok("verify --repair")?;
+        assert_eq!(repaired.contains("names its recipients as unknown"), !is_readable, "{repaired}");
+        let listed = milvus.backup_ok("keys list")?;
+        assert!(listed.contains(&recipient) == is_readable && !listed.contains("file:"), "{listed}");
+    }
     Ok(())
 }
 
