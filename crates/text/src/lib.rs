@@ -9,6 +9,7 @@
 //! contain the content of a file, because it may be a secret.
 
 pub mod build;
+mod command;
 mod decode;
 mod error;
 mod flaws;
@@ -21,6 +22,7 @@ mod secret;
 mod value;
 pub mod yaml;
 
+pub use command::{ArchiveFlags, ProposedCommand};
 pub use error::{Flaw, ReadError};
 pub use format::{byte_size, error_line, error_message, plural, plural_range, printable, shell_word};
 pub use output::{safe_json, safe_text};

@@ -1,0 +1,160 @@
+//! Commands of `eyrie backup` that messages propose, so that they work as they are printed.
+//!
+//! A message never spells such a command: it formats a [`command!`](crate::command!). The program names the user's archive
+//! once, with [`ArchiveFlags::apply_to_commands`], and each command on that archive then repeats these flags. A test gives
+//! the first argument of every `command!` in the source to the real parser.
+
+use std::fmt;
+use std::sync::OnceLock;
+
+use crate::shell_word;
+
+/// The flags that all commands on an archive have. Each takes a value.
+const SHARED_FLAGS: [&str; 9] = [
+    "--config",
+    "--archive",
+    "--replica",
+    "--etcd",
+    "--endpoints",
+    "--bucket",
+    "--bucket-root",
+    "--milvus-root",
+    "--recipient",
+];
+
+static TYPED: OnceLock<ArchiveFlags> = OnceLock::new();
+
+/// A [`ProposedCommand`] from the words after `eyrie backup`. Each word `{}` is replaced by the next value.
+#[macro_export]
+macro_rules! command {
+    ($words:literal $(, $value:expr)* $(,)?) => {
+        $crate::ProposedCommand::new($words, vec![$($value.to_string()),*])
+    };
+}
+
+/// The name of a command in a sentence, without any flags of the user: `command_name!("init")`.
+#[macro_export]
+macro_rules! command_name {
+    ($words:literal) => {
+        concat!("eyrie backup ", $words)
+    };
+}
+
+/// A command of `eyrie backup`. Formats for a shell, with the flags that name the user's archive.
+///
+/// These flags belong to one process and may contain a secret, so the text must never be stored in an archive.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ProposedCommand {
+    words: Vec<String>,
+}
+
+/// The flags with which the user has named the archive and the source.
+#[derive(Debug, Clone, Default)]
+pub struct ArchiveFlags {
+    /// The verb of the user's command.
+    verb: String,
+    flags: Vec<(&'static str, String)>,
+}
+
+impl ProposedCommand {
+    /// The function behind [`command!`](crate::command!).
+    #[doc(hidden)]
+    pub fn new(template: &'static str, values: Vec<String>) -> Self {
+        let mut values = values.into_iter();
+        let fill = |word: &str| if word == "{}" { values.next().unwrap_or_default() } else { word.to_owned() };
+        Self { words: template.split_whitespace().map(fill).collect() }
+    }
+
+    /// The command for a shell, on the archive that these flags name.
+    pub fn on(&self, archive: &ArchiveFlags) -> String {
+        let mut words: Vec<&str> = self.words.iter().map(String::as_str).collect();
+        if self.is_on(archive) {
+            // A verification of a replica is recorded only on request.
+            if archive.is_replica() && words.starts_with(&["verify", "--sample"]) && !self.has("--record") {
+                words.push("--record");
+            }
+            words.extend(archive.flags.iter().flat_map(|(name, value)| [*name, value.as_str()]));
+        }
+
+        let quote = |word: &str| match word.strip_suffix('%') {
+            Some(number) if number.parse::<f64>().is_ok() => format!(" {word}"),
+            _ => format!(" {}", shell_word(word)),
+        };
+        format!("eyrie backup{}", words.into_iter().map(quote).collect::<String>())
+    }
+
+    fn has(&self, flag: &str) -> bool {
+        self.words.iter().any(|word| word == flag)
+    }
+
+    /// Whether the command is meant for this archive, and does not name one itself.
+    fn is_on(&self, archive: &ArchiveFlags) -> bool {
+        if SHARED_FLAGS.iter().any(|flag| *flag != "--replica" && self.has(flag)) {
+            return false;
+        }
+        match self.words.first().map_or("", String::as_str) {
+            // These have other flags, or two archives.
+            "init" | "recover" | "keygen" | "copy" => false,
+            // A backup would turn a replica into an archive of its own.
+            "take" | "tail" => !archive.is_replica() || ["take", "tail"].contains(&archive.verb.as_str()),
+            _ => archive.verb != "copy",
+        }
+    }
+}
+
+impl fmt::Display for ProposedCommand {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.on(TYPED.get().unwrap_or(&ArchiveFlags::default())))
+    }
+}
+
+impl ArchiveFlags {
+    /// Picks the flags from the words after `eyrie backup`, which the parser has accepted.
+    pub fn from_words(words: &[String]) -> Self {
+        let mut flags = Vec::new();
+        for (position, word) in words.iter().enumerate() {
+            let next = words.get(position + 1).map_or("", String::as_str);
+            let (name, value) = word.split_once('=').unwrap_or((word.as_str(), next));
+            if let Some(name) = SHARED_FLAGS.into_iter().find(|flag| *flag == name) {
+                flags.push((name, value.to_owned()));
+            }
+        }
+        Self { verb: words.first().cloned().unwrap_or_default(), flags }
+    }
+
+    /// From now on, the commands that this process formats have these flags. Only the first call counts.
+    pub fn apply_to_commands(self) {
+        let _ = TYPED.set(self);
+    }
+
+    /// Whether the archive is another than that of the configuration, and so probably a replica.
+    fn is_replica(&self) -> bool {
+        let has = |flag| self.flags.iter().any(|(name, _)| *name == flag);
+        has("--replica") || has("--config") && has("--archive")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn typed(words: &[&str]) -> ArchiveFlags {
+        ArchiveFlags::from_words(&words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn a_command_names_the_users_archive_and_quotes_values() {
+        let archive = typed(&["restore", "--config=my file", "--at", "7"]);
+        let history = command!("history --collection {}", "a; b");
+        assert_eq!(history.on(&archive), "eyrie backup history --collection 'a; b' --config 'my file'");
+        assert_eq!(command!("list --archive OTHER").on(&archive), "eyrie backup list --archive OTHER");
+    }
+
+    #[test]
+    fn no_backup_is_proposed_into_a_replica() {
+        let replica = typed(&["expire", "--config", "e.yaml", "--replica", "far"]);
+        assert_eq!(command!("take").on(&replica), "eyrie backup take");
+        let verify = "eyrie backup verify --sample 5% --record --config e.yaml --replica far";
+        assert_eq!(command!("verify --sample 5%").on(&replica), verify);
+    }
+}
