@@ -7,13 +7,25 @@ use crate::ErrorKind;
 use crate::backends::s3::S3;
 use crate::bucket::{Bucket, BucketConfig, BucketUrl, CopyCheck, RetryConfig};
 
+/// Starts moto. Its threads check the condition of a write before they write, so without a lock two racing writes can both win.
+const START_WITH_ATOMIC_WRITES: &str = "
+import threading, moto.server
+from moto.s3.responses import S3Response
+lock, put_object = threading.Lock(), S3Response.put_object
+def put_atomically(response):
+    with lock:
+        return put_object(response)
+S3Response.put_object = put_atomically
+moto.server.main()
+";
+
 /// A running server with two empty buckets, stopped on drop.
 struct Moto(Server);
 
 impl Moto {
     async fn start() -> Self {
         let server = Server::start(eyrie_test_support::peers::moto().unwrap().join("bin/python"), |port| {
-            ["-m", "moto.server", "-H", "127.0.0.1", "-p", &port.to_string()].map(str::to_owned).into()
+            ["-c", START_WITH_ATOMIC_WRITES, "-H", "127.0.0.1", "-p", &port.to_string()].map(str::to_owned).into()
         });
         let moto = Self(server.await);
         let _ = rustls::crypto::ring::default_provider().install_default();
