@@ -21,7 +21,7 @@ impl<T: Tables> State<T> {
     /// # Errors
     /// [`FatalError`] if the tables are corrupt, or have content that no release writes.
     pub fn open(tables: T) -> Result<Self, FatalError> {
-        let compaction = load_compaction(&tables)?;
+        let (compaction, raised) = load_marks(&tables)?;
         let mut leases = load_leases(&tables)?;
         let history = load_history(&tables.records())?;
         let newest = history.last().map_or(1, |at| at.main);
@@ -38,7 +38,7 @@ impl<T: Tables> State<T> {
             revision: Revision(newest.max(scheduled).max(1)),
             applied: tables.applied(),
             compaction,
-            raised: load_raised(&tables)?,
+            raised,
             index,
             leases,
             tables,
@@ -103,30 +103,21 @@ fn rows<T: Tables>(
     wrong.map_or(Ok(()), Err)
 }
 
-fn load_compaction<T: Tables>(tables: &T) -> Result<Compaction, FatalError> {
-    let (mut scheduled, mut finished) = (None, None);
+/// The progress of compaction, and the position of a raised revision.
+fn load_marks<T: Tables>(tables: &T) -> Result<(Compaction, Option<Position>), FatalError> {
+    let (mut scheduled, mut finished, mut raised) = (None, None, None);
     rows(tables, Bucket::Meta, |key, value| {
         let mark = match key {
             record::META_COMPACT_SCHEDULED => &mut scheduled,
             record::META_COMPACT_FINISHED => &mut finished,
+            record::META_RAISED => &mut raised,
             _ => return Ok(()),
         };
         let (at, _) = parse_position_key(value).ok_or("not a revision of 17 bytes")?;
-        *mark = Some(at.revision());
+        *mark = Some(at);
         Ok(())
     })?;
-    Ok(Compaction::resume(scheduled, finished))
-}
-
-fn load_raised<T: Tables>(tables: &T) -> Result<Option<Position>, FatalError> {
-    let mut raised = None;
-    rows(tables, Bucket::Meta, |key, value| {
-        if key == record::META_RAISED {
-            raised = Some(parse_position_key(value).ok_or("not a revision of 17 bytes")?.0);
-        }
-        Ok(())
-    })?;
-    Ok(raised)
+    Ok((Compaction::resume(scheduled.map(Position::revision), finished.map(Position::revision)), raised))
 }
 
 fn load_leases<T: Tables>(tables: &T) -> Result<Leases, FatalError> {

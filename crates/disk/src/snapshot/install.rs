@@ -160,14 +160,7 @@ fn fill(builder: &mut TablesBuilder, content: &impl Content, edits: &Edits) -> R
                     builder.put(bucket, member_key(*id).as_bytes(), MEMBER_REMOVED)?;
                 }
             }
-            (Bucket::Meta, _) => {
-                let scheduled = scheduled_compaction(content, edits, read.newest, read.bumped_to)?;
-                put_marks(builder, content, scheduled)?;
-                let recorded = (read.bumped_to > 0).then_some(read.bumped_to);
-                if let Some(main) = scheduled.or(recorded).or(raised_revision(&content.rows(bucket)?)?) {
-                    builder.put(bucket, META_RAISED, &revision_bytes(Position { main, sub: 0 }))?;
-                }
-            }
+            (Bucket::Meta, _) => put_marks(builder, &content.rows(bucket)?, edits, read)?,
             _ => {
                 for (key, value) in content.rows(bucket)? {
                     if storage_version::belongs(bucket, &key, &value) {
@@ -270,13 +263,9 @@ pub(crate) fn finish_with_entries(
 }
 
 /// The revision at which the tables must be compacted, if the content doesn't already record it.
-fn scheduled_compaction(
-    content: &impl Content,
-    edits: &Edits,
-    newest: i64,
-    bumped_to: i64,
-) -> Result<Option<i64>, Error> {
-    let compacted = compact_revision(&content.rows(Bucket::Meta)?)?;
+fn scheduled_compaction(meta: &[(Bytes, Bytes)], edits: &Edits, read: HistorySummary) -> Result<Option<i64>, Error> {
+    let HistorySummary { newest, bumped_to, .. } = read;
+    let compacted = compact_revision(meta)?;
     let latest = newest.max(bumped_to).max(compacted).max(1);
     if edits.bump_revision > 0 {
         let bump = i64::try_from(edits.bump_revision).ok().and_then(|by| latest.checked_add(by));
@@ -291,16 +280,28 @@ fn scheduled_compaction(
     Ok((bumped_to > newest && bumped_to > compacted).then_some(bumped_to))
 }
 
-/// Writes bucket `meta` with only the compaction marks. The rest belongs to the old cluster's log.
-fn put_marks(builder: &mut TablesBuilder, content: &impl Content, scheduled: Option<i64>) -> Result<(), Error> {
-    for (key, value) in content.rows(Bucket::Meta)? {
+/// Writes bucket `meta` with only the marks of compaction and of a raised revision. The rest belongs to the old
+/// cluster's log.
+fn put_marks(
+    builder: &mut TablesBuilder,
+    meta: &[(Bytes, Bytes)],
+    edits: &Edits,
+    read: HistorySummary,
+) -> Result<(), Error> {
+    let scheduled = scheduled_compaction(meta, edits, read)?;
+    for (key, value) in meta {
         let replaced = scheduled.is_some() && key == META_COMPACT_SCHEDULED;
         if (key == META_COMPACT_SCHEDULED || key == META_COMPACT_FINISHED) && !replaced {
-            builder.put(Bucket::Meta, &key, &value)?;
+            builder.put(Bucket::Meta, key, value)?;
         }
     }
     if let Some(main) = scheduled {
         builder.put(Bucket::Meta, META_COMPACT_SCHEDULED, &revision_bytes(Position { main, sub: 0 }))?;
+    }
+
+    let recorded = (read.bumped_to > 0).then_some(read.bumped_to);
+    if let Some(main) = scheduled.or(recorded).or(raised_revision(meta)?) {
+        builder.put(Bucket::Meta, META_RAISED, &revision_bytes(Position { main, sub: 0 }))?;
     }
     Ok(())
 }
