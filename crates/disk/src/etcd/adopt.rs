@@ -65,12 +65,16 @@ impl EtcdDir {
         discard_staging(dir, external_log.as_deref())?;
         refuse_earlier_adoption(dir, external_log.as_deref())?;
 
+        let room_bytes = Options::default().reserve_bytes + ROOM_TO_RUN;
         let imported = self.import(&dir.join(STAGING), external_log.as_deref(), Some(name)).map_err(|error| {
             let _ = discard_staging(dir, external_log.as_deref());
             if error.kind == ErrorKind::NotImportable {
                 return error;
             }
-            error.advise("check the disk, which needs room for a copy of etcd's database and 100 MiB, and start again")
+            let mib = room_bytes >> 20;
+            error.advise(format!(
+                "check the disk, which needs room for a copy of etcd's database and {mib} MiB, and start again"
+            ))
         })?;
 
         let staged = StagedAdoption {
@@ -81,7 +85,7 @@ impl EtcdDir {
             source: self,
             _lock: lock,
         };
-        check_room(dir, Options::default().reserve_bytes + ROOM_TO_RUN)?;
+        check_room(dir, room_bytes)?;
         if let Some(log) = &staged.external_log {
             check_room(log, ROOM_TO_RUN)?;
         }
