@@ -11,6 +11,7 @@ use eyrie_disk::snapshot::Source;
 use eyrie_state::record::position_key;
 use eyrie_state::{Bucket, LogIndex, Position, TableFault, Term};
 use eyrie_test_support::ports;
+use prost::encoding;
 
 /// The path of one of etcd's programs.
 pub fn peer(name: &str) -> PathBuf {
@@ -180,39 +181,19 @@ impl Source for MemView {
 /// A record of history, encoded as etcd does.
 pub fn record(key: &[u8], value: &[u8], create: i64, modified: i64, version: i64, lease: i64) -> Vec<u8> {
     let mut out = Vec::new();
-    let mut chunk = |tag: u8, bytes: &[u8]| {
-        if !bytes.is_empty() {
-            out.push(tag);
-            varint(&mut out, bytes.len() as u64);
-            out.extend_from_slice(bytes);
-        }
-    };
-    chunk(0x0a, key);
-    for (tag, number) in [(0x10, create), (0x18, modified), (0x20, version)] {
+    if !key.is_empty() {
+        encoding::bytes::encode(1, &key.to_vec(), &mut out);
+    }
+    for (field, number) in [(2, create), (3, modified), (4, version)] {
         if number != 0 {
-            out.push(tag);
-            varint(&mut out, number as u64);
+            encoding::int64::encode(field, &number, &mut out);
         }
     }
-    let mut chunk = |tag: u8, bytes: &[u8]| {
-        if !bytes.is_empty() {
-            out.push(tag);
-            varint(&mut out, bytes.len() as u64);
-            out.extend_from_slice(bytes);
-        }
-    };
-    chunk(0x2a, value);
+    if !value.is_empty() {
+        encoding::bytes::encode(5, &value.to_vec(), &mut out);
+    }
     if lease != 0 {
-        out.push(0x30);
-        varint(&mut out, lease as u64);
+        encoding::int64::encode(6, &lease, &mut out);
     }
     out
-}
-
-fn varint(out: &mut Vec<u8>, mut n: u64) {
-    while n >= 0x80 {
-        out.push(n as u8 | 0x80);
-        n >>= 7;
-    }
-    out.push(n as u8);
 }
