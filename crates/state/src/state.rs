@@ -116,14 +116,6 @@ impl<T: Tables> State<T> {
     ///
     /// # Errors
     /// [`RequestError`] if the change is invalid.
-    pub fn check_member_update(&self, id: MemberId, peer_urls: &[String]) -> Result<(), RequestError> {
-        self.cluster.may_update(id, peer_urls)
-    }
-
-    /// As [`State::check_member_add`].
-    ///
-    /// # Errors
-    /// [`RequestError`] if the change is invalid.
     pub fn check_member_remove(&self, id: MemberId) -> Result<(), RequestError> {
         self.cluster.may_remove(id)
     }

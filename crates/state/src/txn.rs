@@ -86,17 +86,6 @@ impl<T: Tables> State<T> {
         });
         Ok(TxnPlan { succeeded: path[0], revision: self.revision, ranges: ranges.collect::<Result<_, _>>()? })
     }
-
-    /// Runs a read-only transaction completely under the caller's lock.
-    ///
-    /// # Errors
-    /// As for [`State::plan_txn`].
-    ///
-    /// # Panics
-    /// As for [`State::plan_txn`].
-    pub fn read_txn(&self, txn: &Txn) -> Result<TxnOutput, ReadError> {
-        Ok(self.plan_txn(txn)?.run()?)
-    }
 }
 
 impl<R: Records> TxnPlan<R> {

@@ -122,7 +122,7 @@ impl Script {
         if let Err(refusal) = self.state().permit_txn(&author, txn) {
             return format!("refused: {refusal}\n");
         }
-        match self.state().read_txn(txn) {
+        match self.state().plan_txn(txn).and_then(|plan| Ok(plan.run()?)) {
             Err(error) => format!("refused: {error}\n"),
             Ok(answer) => format!("read{}\n", show_answer(&CommandResponse::Txn(answer))),
         }
