@@ -36,8 +36,11 @@ pub struct DrainingBody {
 /// Gives a request a [`DrainingBody`]. Every server calls this before it can reject the request.
 pub fn drain_when_dropped(request: Request<Incoming>) -> Request<DrainingBody> {
     let is_http1 = request.version() <= Version::HTTP_11;
-    let expectation = request.headers().get(header::EXPECT).filter(|_| request.version() == Version::HTTP_11);
-    let awaits_continue = expectation.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"100-continue"));
+    let awaits_continue = request.version() == Version::HTTP_11
+        && request
+            .headers()
+            .get(header::EXPECT)
+            .is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"100-continue"));
     request.map(|body| DrainingBody { rest: Some(body), is_http1, awaits_continue, is_stopping: None })
 }
 
