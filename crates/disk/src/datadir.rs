@@ -277,10 +277,12 @@ pub fn refusal(path: &Path, kind: &Kind) -> Error {
         Kind::UnfinishedRestore => wrong(
             "contains an interrupted restore or migration, so the store is incomplete and was not started",
         )
-        .advise(
-            "run the same `eyrie backup restore`, `eyrie utl snapshot restore`, `eyrie utl migrate` or `eyrie utl \
-             rescue` command again, or delete the directory",
-        ),
+        .advise(concat!(
+            "run the same `",
+            eyrie_text::command_name!("restore"),
+            "`, `eyrie utl snapshot restore`, `eyrie utl migrate` or `eyrie utl rescue` command again, or delete the \
+             directory"
+        )),
         Kind::Eyrie { .. } => {
             wrong("already holds a store").advise("choose a new directory, or start the server on this one")
         }

@@ -30,7 +30,8 @@ pub(super) fn describe(reason: Reason, others: &[Member], errors: &[String], arc
             .into(),
         Reason::ArchiveHasData => format!(
             "no member with data responds, but {archive}. On an empty store, Milvus would delete its objects. Mount the \
-             members' volumes, or stop the members and restore: eyrie backup restore. {WITHOUT_ARCHIVE}"
+             members' volumes, or stop the members and restore: {}. {WITHOUT_ARCHIVE}",
+            eyrie_text::command_name!("restore")
         ),
         Reason::ArchiveUnknown => format!(
             "no member with data responds, and the archive, which may have a backup, cannot be read: {archive}. \
