@@ -23,6 +23,7 @@ mod zaplog;
 use std::ffi::OsString;
 
 use cli::Invocation;
+pub use commands::password::read_hidden_line;
 use context::Context;
 use exit::{CommandResult, Failure};
 pub use go::size;
