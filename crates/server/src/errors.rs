@@ -2,10 +2,14 @@
 //!
 //! Clients recognise errors by their text, so the texts are exactly etcd's.
 
+mod tls;
+
 use eyrie_disk::ErrorKind;
 use eyrie_raft::RaftError;
 use eyrie_state::{FatalError, RequestError, TableFault};
 use tonic::{Code, Status};
+
+pub use self::tls::TlsError;
 
 /// etcd's table of errors gives it the code `FailedPrecondition`, but its server sends it as `Unknown`.
 pub(crate) const NOT_ENOUGH_STARTED: &str = "etcdserver: re-configuration failed due to not enough started members";
@@ -195,6 +199,9 @@ pub enum Fatal {
          written since. To go on with theirs, replace this member: etcdctl member remove ID. See docs/clusters.md"
     )]
     AheadOfLeader,
+    /// Certificates and settings of TLS.
+    #[error("{0}")]
+    Tls(#[from] TlsError),
     /// Anything else.
     #[error("{0}")]
     Other(String),
@@ -212,7 +219,7 @@ impl Fatal {
             }
             Self::Tables(fault) | Self::Halt(FatalError::Tables(fault)) => matches!(fault, TableFault::Damaged { .. }),
             Self::LogWentBack => true,
-            Self::Halt(_) | Self::Raft(_) | Self::AheadOfLeader | Self::Other(_) => false,
+            Self::Halt(_) | Self::Raft(_) | Self::AheadOfLeader | Self::Tls(_) | Self::Other(_) => false,
         }
     }
 

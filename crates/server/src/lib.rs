@@ -41,7 +41,7 @@ pub mod watch;
 
 pub use cluster::auto_start::ArchiveCheck;
 pub use config::{Config, EtcdRelease};
-pub use errors::{Fatal, ServeError};
+pub use errors::{Fatal, ServeError, TlsError};
 pub use node::bootstrap_ids;
 pub use server::Server;
 pub use store::Store;

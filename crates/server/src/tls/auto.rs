@@ -15,6 +15,7 @@ use rcgen::{
 };
 
 use crate::config::{Address, Config, TlsConfig, Url};
+use crate::errors::TlsError;
 use crate::tls::files;
 use crate::tls::server::Side;
 use crate::{log_info, log_warn};
@@ -26,19 +27,14 @@ const DAY_SECS: u64 = 86_400;
 ///
 /// # Errors
 /// The files cannot be generated or written.
-pub(super) fn generate(given: &TlsConfig, side: Side, urls: &[Url], config: &Config) -> Result<TlsConfig, String> {
+pub(super) fn generate(given: &TlsConfig, side: Side, urls: &[Url], config: &Config) -> Result<TlsConfig, TlsError> {
     // The start of the store handles other directories; do not add files to one that is not Eyrie's.
     let ours = [Kind::Absent, Kind::Empty, Kind::Unfinished];
-    match config.inspect_data_dir() {
-        Ok(kind) if ours.contains(&kind) || matches!(kind, Kind::Eyrie { .. }) => {}
-        Ok(_) => {
-            return Err(format!(
-                "--auto-tls stores its certificate in the data directory, but {} is not a data directory of Eyrie",
-                config.data_dir.display()
-            ));
-        }
-        Err(error) => return Err(error.to_string()),
+    let kind = config.inspect_data_dir().map_err(TlsError::DataDir)?;
+    if !ours.contains(&kind) && !matches!(kind, Kind::Eyrie { .. }) {
+        return Err(TlsError::ForeignDataDir { dir: config.data_dir.clone() });
     }
+
     let folder = config.data_dir.join("fixtures").join(match side {
         Side::Clients => "client",
         Side::Peers => "peer",
@@ -57,15 +53,15 @@ pub(super) fn generate(given: &TlsConfig, side: Side, urls: &[Url], config: &Con
 fn unusable(cert: &Path, key: &Path) -> Option<String> {
     let pair = match files::key_pair(cert, key) {
         Ok(pair) => pair,
-        Err(why) => return Some(why),
+        Err(why) => return Some(why.to_string()),
     };
-    let ends = files::parse(pair.cert.first()?).ok()?.validity().not_after.timestamp();
+    let ends = files::parse(pair.cert.first()?)?.validity().not_after.timestamp();
     (ends <= now_secs() as i64).then(|| "it has expired".into())
 }
 
-fn make(cert: &Path, key: &Path, folder: &Path, urls: &[Url], years: u32) -> Result<(), String> {
+fn make(cert: &Path, key: &Path, folder: &Path, urls: &[Url], years: u32) -> Result<(), TlsError> {
     if years == 0 {
-        return Err("--self-signed-cert-validity is 0: a certificate must be valid for at least 1 year".into());
+        return Err(TlsError::NoValidity);
     }
     let hosts: Vec<String> = urls
         .iter()
@@ -74,8 +70,7 @@ fn make(cert: &Path, key: &Path, folder: &Path, urls: &[Url], years: u32) -> Res
             _ => None,
         })
         .collect();
-    let cannot = |error: rcgen::Error| format!("cannot create a certificate: {error}");
-    let mut params = CertificateParams::new(hosts).map_err(cannot)?;
+    let mut params = CertificateParams::new(hosts)?;
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::OrganizationName, "etcd");
     params.key_usages = vec![KeyUsagePurpose::KeyEncipherment, KeyUsagePurpose::DigitalSignature];
@@ -85,9 +80,13 @@ fn make(cert: &Path, key: &Path, folder: &Path, urls: &[Url], years: u32) -> Res
     params.not_before = beginning_of(today);
     // Limited, since certificates support no year after 9999.
     params.not_after = beginning_of(today + u64::from(years.min(1000)) * 365);
-    let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(cannot)?;
-    let made = params.self_signed(&pair).map_err(cannot)?;
-    DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(|error| write_failure(folder, &error))?;
+    let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
+    let made = params.self_signed(&pair)?;
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(folder)
+        .map_err(|source| TlsError::Unwritable { file: folder.into(), source })?;
     write(key, &pair.serialize_pem(), 0o600)?;
     write(cert, &made.pem(), 0o644)?;
     log_info!(
@@ -98,8 +97,8 @@ fn make(cert: &Path, key: &Path, folder: &Path, urls: &[Url], years: u32) -> Res
     Ok(())
 }
 
-fn write(file: &Path, text: &str, mode: u32) -> Result<(), String> {
-    let cannot = |error| write_failure(file, &error);
+fn write(file: &Path, text: &str, mode: u32) -> Result<(), TlsError> {
+    let cannot = |source| TlsError::Unwritable { file: file.into(), source };
     // Removed first, so that the new file does not keep the mode of one that others can read.
     match std::fs::remove_file(file) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(cannot(error)),
@@ -107,14 +106,6 @@ fn write(file: &Path, text: &str, mode: u32) -> Result<(), String> {
     }
     let mut open = OpenOptions::new().write(true).create_new(true).mode(mode).open(file).map_err(cannot)?;
     open.write_all(text.as_bytes()).and_then(|()| open.sync_all()).map_err(cannot)
-}
-
-fn write_failure(path: &Path, error: &std::io::Error) -> String {
-    format!(
-        "cannot write {} for the automatic certificate: {error}. No data is lost. Check the disk and the permissions of \
-         the data directory, then start this member again",
-        path.display()
-    )
 }
 
 fn now_secs() -> u64 {

@@ -12,28 +12,20 @@ use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKey
 use rustls::sign::CertifiedKey;
 use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate};
 
+use crate::errors::TlsError;
+
 /// A certificate with its chain, and its key, which must match.
 ///
 /// # Errors
 /// The file, what is wrong with it, and what to do.
-pub(super) fn key_pair(cert_file: &Path, key_file: &Path) -> Result<Arc<CertifiedKey>, String> {
-    let (cert, key) = (cert_file.display(), key_file.display());
+pub(super) fn key_pair(cert_file: &Path, key_file: &Path) -> Result<Arc<CertifiedKey>, TlsError> {
     let chain = certificates(cert_file)?;
-    let der = PrivateKeyDer::from_pem_slice(&read(key_file)?).map_err(|_| {
-        format!(
-            "{key} does not contain an unencrypted private key in PEM format (-----BEGIN PRIVATE \
-                              KEY-----)"
-        )
-    })?;
+    let der = PrivateKeyDer::from_pem_slice(&read(key_file)?)
+        .map_err(|source| TlsError::NoKey { file: key_file.into(), source })?;
     let pair = CertifiedKey::from_der(chain, der, &ring::default_provider()).map_err(|error| match error {
-        rustls::Error::InconsistentKeys(_) => format!(
-            "{key} is not the key of the certificate in {cert}: the private key does not match the public key. Use \
-             the key that belongs to the certificate"
-        ),
-        rustls::Error::InvalidCertificate(why) => format!("cannot read {cert}: {why:?}"),
-        other => format!(
-            "unsupported key in {key} ({other}); supported are RSA with at least 2048 bits, ECDSA P-256 and P-384, and Ed25519"
-        ),
+        rustls::Error::InconsistentKeys(_) => TlsError::KeyMismatch { key: key_file.into(), cert: cert_file.into() },
+        rustls::Error::InvalidCertificate(why) => TlsError::InvalidCertificate { file: cert_file.into(), why },
+        source => TlsError::UnsupportedKey { file: key_file.into(), source },
     })?;
     Ok(Arc::new(pair))
 }
@@ -42,15 +34,12 @@ pub(super) fn key_pair(cert_file: &Path, key_file: &Path) -> Result<Arc<Certifie
 ///
 /// # Errors
 /// The file, what is wrong with it, and what to do.
-pub(super) fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+pub(super) fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&read(file)?).collect();
     match found {
         Ok(found) if !found.is_empty() => Ok(found),
-        Ok(_) => Err(format!(
-            "{} does not contain a certificate in PEM format (-----BEGIN CERTIFICATE-----)",
-            file.display()
-        )),
-        Err(error) => Err(format!("{} is not in PEM format: {error}", file.display())),
+        Ok(_) => Err(TlsError::NoCertificate { file: file.into() }),
+        Err(source) => Err(TlsError::NotPem { file: file.into(), source }),
     }
 }
 
@@ -58,24 +47,18 @@ pub(super) fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, 
 ///
 /// # Errors
 /// The file, what is wrong with it, and what to do. Also, if the system has no CA certificates.
-pub(super) fn roots(file: Option<&Path>) -> Result<(RootCertStore, Vec<CertificateDer<'static>>), String> {
+pub(super) fn roots(file: Option<&Path>) -> Result<(RootCertStore, Vec<CertificateDer<'static>>), TlsError> {
     let mut roots = RootCertStore::empty();
     let Some(file) = file else {
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         if roots.is_empty() {
-            return Err(
-                "cannot verify client certificates: this system has no CA certificates. Set --trusted-ca-file \
-                        (--peer-trusted-ca-file)"
-                    .into(),
-            );
+            return Err(TlsError::NoSystemCa);
         }
         return Ok((roots, Vec::new()));
     };
     let given = certificates(file)?;
     for certificate in &given {
-        roots
-            .add(certificate.clone())
-            .map_err(|error| format!("{} contains an invalid certificate: {error}", file.display()))?;
+        roots.add(certificate.clone()).map_err(|source| TlsError::InvalidCa { file: file.into(), source })?;
     }
     Ok((roots, given))
 }
@@ -84,18 +67,14 @@ pub(super) fn roots(file: Option<&Path>) -> Result<(RootCertStore, Vec<Certifica
 ///
 /// # Errors
 /// The file, what is wrong with it, and what to do.
-pub(super) fn revoked(file: &Path) -> Result<HashSet<Vec<u8>>, String> {
+pub(super) fn revoked(file: &Path) -> Result<HashSet<Vec<u8>>, TlsError> {
     let text = read(file)?;
     let pem: Vec<_> = CertificateRevocationListDer::pem_slice_iter(&text).filter_map(Result::ok).collect();
     let lists: Vec<&[u8]> = if pem.is_empty() { vec![&text] } else { pem.iter().map(AsRef::as_ref).collect() };
     let mut serials = HashSet::new();
     for list in lists {
-        let (_, list) = CertificateRevocationList::from_der(list).map_err(|error| {
-            format!(
-                "{} is not a certificate revocation list in PEM (-----BEGIN X509 CRL-----) or DER format: {error}",
-                file.display()
-            )
-        })?;
+        let (_, list) = CertificateRevocationList::from_der(list)
+            .map_err(|source| TlsError::InvalidRevocationList { file: file.into(), source })?;
         serials.extend(list.iter_revoked_certificates().map(|entry| serial(entry.raw_serial())));
     }
     Ok(serials)
@@ -107,28 +86,14 @@ pub(super) fn serial(raw: &[u8]) -> Vec<u8> {
     raw[zeros..].to_vec()
 }
 
-/// Parses a certificate.
-///
-/// # Errors
-/// What is wrong with it.
-pub(super) fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, String> {
-    X509Certificate::from_der(certificate).map(|(_, parsed)| parsed).map_err(|error| error.to_string())
+/// Parses a certificate; `None` if it is invalid.
+pub(super) fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
+    X509Certificate::from_der(certificate).ok().map(|(_, parsed)| parsed)
 }
 
-fn read(file: &Path) -> Result<Vec<u8>, String> {
-    let cannot = |error: std::io::Error| {
-        let hint = match error.kind() {
-            std::io::ErrorKind::PermissionDenied => {
-                "; the user that runs this process needs read permission (check \
-                                                     with ls -l)"
-            }
-            std::io::ErrorKind::NotFound => "; check the path",
-            _ => "",
-        };
-        format!("cannot read {}: {error}{hint}", file.display())
-    };
+fn read(file: &Path) -> Result<Vec<u8>, TlsError> {
     eyrie_text::read_pem(file).map_err(|error| match error {
-        ReadError::Io(error) => cannot(error),
-        ReadError::Flaw(why) => format!("{} cannot be used: {why}", file.display()),
+        ReadError::Io(source) => TlsError::Unreadable { file: file.into(), source },
+        ReadError::Flaw(source) => TlsError::NotText { file: file.into(), source },
     })
 }

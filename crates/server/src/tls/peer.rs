@@ -50,10 +50,11 @@ impl PeerTls {
         files.extend(given.crl_file.clone());
         let bounds = config.tls.clone();
         let make = move || {
-            let tls = Tls::read_within(&outgoing, &suites::provider(&bounds), &suites::versions(&bounds))?;
+            let tls = Tls::read_within(&outgoing, &suites::provider(&bounds), &suites::versions(&bounds))
+                .map_err(Fatal::Other)?;
             Ok((tls, PeerVerifier::read(&given)?))
         };
-        let client = Reloading::new("connecting to peers", files, make).map_err(Fatal::Other)?;
+        let client = Reloading::new("connecting to peers", files, make)?;
         Ok(Self { server, client: Arc::new(client), skip_san })
     }
 

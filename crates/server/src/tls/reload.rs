@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use crate::errors::Fatal;
 use crate::{log_info, log_warn};
 
 /// Metadata that changes when a file is replaced or rewritten; `None` for a missing file.
@@ -15,7 +16,7 @@ type Stamp = Option<(u64, u64, i64, i64, i64, i64)>;
 pub(super) struct Reloading<T> {
     what: &'static str,
     files: Vec<PathBuf>,
-    make: Box<dyn Fn() -> Result<T, String> + Send + Sync>,
+    make: Box<dyn Fn() -> Result<T, Fatal> + Send + Sync>,
     current: Mutex<(Vec<Stamp>, Arc<T>)>,
 }
 
@@ -33,8 +34,8 @@ impl<T> Reloading<T> {
     pub(super) fn new(
         what: &'static str,
         files: Vec<PathBuf>,
-        make: impl Fn() -> Result<T, String> + Send + Sync + 'static,
-    ) -> Result<Self, String> {
+        make: impl Fn() -> Result<T, Fatal> + Send + Sync + 'static,
+    ) -> Result<Self, Fatal> {
         // Metadata first: a change between the two steps is then detected the next time.
         let stamps = files.iter().map(|file| stamp(file)).collect();
         let value = Arc::new(make()?);
@@ -55,7 +56,7 @@ impl<T> Reloading<T> {
                 Err(error) => log_warn!(
                     "cannot load the changed certificates; the old ones remain in use",
                     "for" = self.what,
-                    "error" = &error
+                    "error" = error.to_string()
                 ),
             }
         }
@@ -79,8 +80,8 @@ mod tests {
         std::fs::write(&file, "one").unwrap();
         let path = file.clone();
         let make = move || match std::fs::read_to_string(&path) {
-            Ok(text) if text.starts_with("bad") => Err("bad".to_owned()),
-            read => read.map_err(|error| error.to_string()),
+            Ok(text) if text.starts_with("bad") => Err(Fatal::Other("bad".to_owned())),
+            read => read.map_err(|error| Fatal::Other(error.to_string())),
         };
         let reloading = Reloading::new("tests", vec![file.clone()], make).unwrap();
         assert_eq!(*reloading.current(), "one");

@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsAcceptor;
 
 use crate::config::{Config, TlsBounds, TlsConfig};
-use crate::errors::Fatal;
+use crate::errors::{Fatal, TlsError};
 use crate::limits::CERTIFICATE_WARNING;
 use crate::log_warn;
 use crate::tls::reload::Reloading;
@@ -66,7 +66,7 @@ impl Side {
             log_warn!("ignoring automatic TLS since certificates are given", "for" = self.name());
             return Ok(TlsConfig { auto: false, ..given.clone() });
         }
-        auto::generate(given, self, urls, config).map_err(Fatal::Other)
+        Ok(auto::generate(given, self, urls, config)?)
     }
 }
 
@@ -88,8 +88,8 @@ impl ServerTls {
     pub(super) fn with(side: Side, given: TlsConfig, bounds: TlsBounds) -> Result<Self, Fatal> {
         let files = [&given.cert_file, &given.key_file, &given.trusted_ca_file, &given.crl_file];
         let files: Vec<PathBuf> = files.into_iter().flatten().cloned().collect();
-        let make = move || server_config(side, &given, &bounds);
-        let current = Reloading::new(side.name(), files, make).map_err(Fatal::Other)?;
+        let make = move || server_config(side, &given, &bounds).map_err(Fatal::Tls);
+        let current = Reloading::new(side.name(), files, make)?;
         Ok(Self { current: Arc::new(current) })
     }
 
@@ -108,16 +108,16 @@ impl ServerTls {
     }
 }
 
-fn server_config(side: Side, given: &TlsConfig, bounds: &TlsBounds) -> Result<ServerConfig, String> {
+fn server_config(side: Side, given: &TlsConfig, bounds: &TlsBounds) -> Result<ServerConfig, TlsError> {
     let (Some(cert), Some(key)) = (&given.cert_file, &given.key_file) else {
-        return Err(format!("TLS for {} requires a certificate and its key", side.name()));
+        return Err(TlsError::NoKeyPair { side: side.name() });
     };
     let pair = files::key_pair(cert, key)?;
     warn_if_expiring(cert, &pair.cert);
     let provider = suites::provider(bounds);
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&suites::versions(bounds))
-        .map_err(|error| format!("the configured TLS versions and cipher suites do not match: {error}"))?;
+        .map_err(TlsError::VersionMismatch)?;
     // Like in etcd, a CA file implies that client certificates are required.
     let builder = if given.client_cert_auth || given.trusted_ca_file.is_some() {
         builder.with_client_cert_verifier(Arc::new(ClientVerifier::new(given, provider)?))
@@ -133,7 +133,7 @@ fn server_config(side: Side, given: &TlsConfig, bounds: &TlsBounds) -> Result<Se
 
 /// Logs a certificate that has expired or will soon. The member starts anyway, since clients may not check this.
 fn warn_if_expiring(file: &std::path::Path, chain: &[rustls::pki_types::CertificateDer<'_>]) {
-    let Some(Ok(certificate)) = chain.first().map(files::parse) else { return };
+    let Some(certificate) = chain.first().and_then(files::parse) else { return };
     let now = UnixMillis::now().seconds().cast_signed();
     let ends = certificate.validity().not_after.timestamp();
     let (file, left) = (file.display().to_string(), Duration::from_secs(u64::try_from(ends - now).unwrap_or_default()));

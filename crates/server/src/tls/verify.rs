@@ -12,6 +12,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
 use crate::config::TlsConfig;
+use crate::errors::TlsError;
 use crate::tls::files;
 
 /// Verifies client certificates. Clients without one are rejected.
@@ -29,11 +30,9 @@ impl ClientVerifier {
     ///
     /// # Errors
     /// The file that cannot be used.
-    pub(super) fn new(config: &TlsConfig, provider: Arc<CryptoProvider>) -> Result<Self, String> {
+    pub(super) fn new(config: &TlsConfig, provider: Arc<CryptoProvider>) -> Result<Self, TlsError> {
         let (roots, given) = files::roots(config.trusted_ca_file.as_deref())?;
-        let webpki = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone())
-            .build()
-            .map_err(|error| format!("cannot verify client certificates: {error}"))?;
+        let webpki = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone()).build()?;
         Ok(Self { webpki, given, provider, rules: PeerVerifier::read(config)? })
     }
 }
@@ -51,7 +50,7 @@ impl PeerVerifier {
     ///
     /// # Errors
     /// The file that cannot be used.
-    pub(super) fn read(config: &TlsConfig) -> Result<Self, String> {
+    pub(super) fn read(config: &TlsConfig) -> Result<Self, TlsError> {
         let revoked = config.crl_file.as_deref().map(files::revoked).transpose()?.unwrap_or_default();
         Ok(Self { revoked, common_names: config.allowed_cns.clone(), hostnames: config.allowed_hostnames.clone() })
     }
@@ -80,7 +79,7 @@ impl PeerVerifier {
         if self.revoked.is_empty() {
             return Ok(false);
         }
-        let parsed = files::parse(certificate).map_err(|_| Error::InvalidCertificate(CertificateError::BadEncoding))?;
+        let parsed = files::parse(certificate).ok_or(Error::InvalidCertificate(CertificateError::BadEncoding))?;
         Ok(self.revoked.contains(&files::serial(parsed.raw_serial())))
     }
 
@@ -99,7 +98,7 @@ impl PeerVerifier {
 
 /// The common name of a certificate's subject; the last one if there are several, as in Go.
 pub(super) fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
-    let parsed = files::parse(certificate).ok()?;
+    let parsed = files::parse(certificate)?;
     let name = parsed.subject().iter_common_name().last()?.as_str().ok()?;
     Some(name.to_owned())
 }
