@@ -2,16 +2,17 @@
 
 mod signer;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use eyrie_state::AuthRevision;
+use eyrie_text::ReadError;
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
 use rustls_pki_types::PrivateKeyDer;
 use rustls_pki_types::pem::PemObject;
 use serde::{Deserialize, Serialize};
 
-use self::signer::Signer;
+use self::signer::{SignError, Signer};
 use super::claims::Claims;
 use crate::config::auth::JwtSettings;
 
@@ -24,6 +25,31 @@ struct Payload {
     exp: serde_json::Number,
     #[serde(default)]
     eyrie_password_tag: Option<String>,
+}
+
+/// Why the settings of `--auth-token=jwt` cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum KeyError {
+    #[error("sign-method={method} is not supported; choose one of {supported}")]
+    UnknownMethod { method: String, supported: String },
+    #[error("set priv-key=FILE, or pub-key=FILE to only verify tokens")]
+    NoKey,
+    #[error("cannot read the key {}: {source}", .file.display())]
+    Unreadable { file: PathBuf, source: ReadError },
+    #[error("the secret file is empty")]
+    EmptySecret,
+    #[error("priv-key is not a private key in PEM format: {0}")]
+    NotPem(#[source] rustls_pki_types::pem::Error),
+    #[error("cannot read priv-key: {0}")]
+    InvalidEdwards(#[from] rcgen::Error),
+    #[error("{option} is not a key for {algorithm:?}: {source}")]
+    WrongAlgorithm { option: &'static str, algorithm: Algorithm, source: jsonwebtoken::errors::Error },
+    #[error("priv-key does not contain the public key: set pub-key=FILE too")]
+    NoPublicKey,
+    #[error("priv-key and pub-key do not match")]
+    Mismatch,
+    #[error(transparent)]
+    Sign(#[from] SignError),
 }
 
 /// Issues and verifies tokens.
@@ -46,7 +72,7 @@ impl Jwt {
     ///
     /// # Errors
     /// What is wrong with the keys, and what is required.
-    pub(crate) fn open(settings: &JwtSettings) -> Result<Self, String> {
+    pub(crate) fn open(settings: &JwtSettings) -> Result<Self, KeyError> {
         let algorithm = algorithm(&settings.method)?;
         let read = |path| read(path, algorithm);
         let private = settings.private_key.as_deref().map(read).transpose()?;
@@ -58,7 +84,7 @@ impl Jwt {
             (_, Some(key)) if matches!(family(algorithm), Family::Secret) => public_part(algorithm, key)?,
             (Some(key), _) => verifying_key(algorithm, key)?,
             (None, Some(key)) => public_part(algorithm, key)?,
-            (None, None) => return Err("set priv-key=FILE, or pub-key=FILE to only verify tokens".into()),
+            (None, None) => return Err(KeyError::NoKey),
         };
         // Only the configured algorithm is accepted, whatever the token's header says; no leeway for expired tokens.
         let mut validation = Validation::new(algorithm);
@@ -69,7 +95,7 @@ impl Jwt {
         if jwt.sign.is_some() {
             let token = jwt.sign("probe", AuthRevision(1), String::new())?;
             if settings.ttl >= Duration::from_secs(2) && jwt.verify(&token).is_none() {
-                return Err("priv-key and pub-key do not match".into());
+                return Err(KeyError::Mismatch);
             }
         }
         Ok(jwt)
@@ -79,8 +105,13 @@ impl Jwt {
     ///
     /// # Errors
     /// etcd's error text when there is no key to sign with.
-    pub(crate) fn sign(&self, username: &str, revision: AuthRevision, password_tag: String) -> Result<String, String> {
-        let signer = self.sign.as_ref().ok_or("auth: token signing attempted with verify-only key")?;
+    pub(crate) fn sign(
+        &self,
+        username: &str,
+        revision: AuthRevision,
+        password_tag: String,
+    ) -> Result<String, SignError> {
+        let signer = self.sign.as_ref().ok_or(SignError::VerifyOnly)?;
         let expires = SystemTime::now() + self.ttl;
         let exp = expires.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
         let claims = Payload {
@@ -89,7 +120,7 @@ impl Jwt {
             exp: exp.into(),
             eyrie_password_tag: Some(password_tag),
         };
-        signer.sign(&self.header, &claims).map_err(|error| format!("auth: cannot sign a token: {error}"))
+        signer.sign(&self.header, &claims)
     }
 
     /// The claims, if the signature is valid and the token has not expired.
@@ -105,7 +136,7 @@ impl Jwt {
     }
 }
 
-fn algorithm(method: &str) -> Result<Algorithm, String> {
+fn algorithm(method: &str) -> Result<Algorithm, KeyError> {
     let known = [
         ("RS256", Algorithm::RS256),
         ("RS384", Algorithm::RS384),
@@ -122,15 +153,15 @@ fn algorithm(method: &str) -> Result<Algorithm, String> {
     ];
     let found = known.iter().find(|(name, _)| *name == method).map(|(_, algorithm)| *algorithm);
     let names = || known.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
-    found.ok_or_else(|| format!("sign-method={method} is not supported; choose one of {}", names()))
+    found.ok_or_else(|| KeyError::UnknownMethod { method: method.to_owned(), supported: names() })
 }
 
 /// Reads a key file. A shared secret is the file's exact bytes, as in etcd; all other keys are PEM.
-fn read(path: &Path, algorithm: Algorithm) -> Result<Vec<u8>, String> {
-    let wrong = |why: String| format!("cannot read the key {}: {why}", path.display());
+fn read(path: &Path, algorithm: Algorithm) -> Result<Vec<u8>, KeyError> {
+    let wrong = |source| KeyError::Unreadable { file: path.into(), source };
     match family(algorithm) {
-        Family::Secret => std::fs::read(path).map_err(|error| wrong(error.to_string())),
-        _ => eyrie_text::read_pem(path).map_err(|error| wrong(error.to_string())),
+        Family::Secret => std::fs::read(path).map_err(ReadError::Io).map_err(wrong),
+        _ => eyrie_text::read_pem(path).map_err(wrong),
     }
 }
 
@@ -150,8 +181,8 @@ fn family(algorithm: Algorithm) -> Family {
     }
 }
 
-fn signing_key(algorithm: Algorithm, pem: &[u8]) -> Result<EncodingKey, String> {
-    let wrong = |error: jsonwebtoken::errors::Error| format!("priv-key is not a key for {algorithm:?}: {error}");
+fn signing_key(algorithm: Algorithm, pem: &[u8]) -> Result<EncodingKey, KeyError> {
+    let wrong = |source| KeyError::WrongAlgorithm { option: "priv-key", algorithm, source };
     match family(algorithm) {
         Family::Secret => Ok(EncodingKey::from_secret(secret(pem)?)),
         Family::Rsa => EncodingKey::from_rsa_pem(pem).map_err(wrong),
@@ -165,8 +196,8 @@ fn signing_key(algorithm: Algorithm, pem: &[u8]) -> Result<EncodingKey, String> 
     }
 }
 
-fn verifying_key(algorithm: Algorithm, pem: &[u8]) -> Result<DecodingKey, String> {
-    let wrong = |error: jsonwebtoken::errors::Error| format!("pub-key is not a key for {algorithm:?}: {error}");
+fn verifying_key(algorithm: Algorithm, pem: &[u8]) -> Result<DecodingKey, KeyError> {
+    let wrong = |source| KeyError::WrongAlgorithm { option: "pub-key", algorithm, source };
     match family(algorithm) {
         Family::Secret => Ok(DecodingKey::from_secret(secret(pem)?)),
         Family::Rsa => DecodingKey::from_rsa_pem(pem).map_err(wrong),
@@ -176,8 +207,7 @@ fn verifying_key(algorithm: Algorithm, pem: &[u8]) -> Result<DecodingKey, String
 }
 
 /// The public key that belongs to a private key.
-fn public_part(algorithm: Algorithm, pem: &[u8]) -> Result<DecodingKey, String> {
-    let missing = || "priv-key does not contain the public key: set pub-key=FILE too".to_string();
+fn public_part(algorithm: Algorithm, pem: &[u8]) -> Result<DecodingKey, KeyError> {
     match family(algorithm) {
         Family::Secret => Ok(DecodingKey::from_secret(secret(pem)?)),
         Family::Rsa => {
@@ -187,7 +217,7 @@ fn public_part(algorithm: Algorithm, pem: &[u8]) -> Result<DecodingKey, String> 
                 PrivateKeyDer::Pkcs8(key) => der::inside_pkcs8(key.secret_pkcs8_der()).and_then(der::rsa_public),
                 _ => None,
             };
-            let (modulus, exponent) = parts.ok_or_else(missing)?;
+            let (modulus, exponent) = parts.ok_or(KeyError::NoPublicKey)?;
             Ok(DecodingKey::from_rsa_raw_components(modulus, exponent))
         }
         Family::Elliptic => {
@@ -197,23 +227,23 @@ fn public_part(algorithm: Algorithm, pem: &[u8]) -> Result<DecodingKey, String> 
                 PrivateKeyDer::Pkcs8(key) => der::inside_pkcs8(key.secret_pkcs8_der()).and_then(der::point_of_sec1),
                 _ => None,
             };
-            Ok(DecodingKey::from_ec_der(point.ok_or_else(missing)?))
+            Ok(DecodingKey::from_ec_der(point.ok_or(KeyError::NoPublicKey)?))
         }
         Family::Edwards => {
-            let text = std::str::from_utf8(pem).map_err(|_| missing())?;
-            let pair = rcgen::KeyPair::from_pem(text).map_err(|error| format!("cannot read priv-key: {error}"))?;
+            let text = std::str::from_utf8(pem).map_err(|_| KeyError::NoPublicKey)?;
+            let pair = rcgen::KeyPair::from_pem(text)?;
             Ok(DecodingKey::from_ed_der(pair.public_key_raw()))
         }
     }
 }
 
-fn private(pem: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
-    PrivateKeyDer::from_pem_slice(pem).map_err(|error| format!("priv-key is not a private key in PEM format: {error}"))
+fn private(pem: &[u8]) -> Result<PrivateKeyDer<'static>, KeyError> {
+    PrivateKeyDer::from_pem_slice(pem).map_err(KeyError::NotPem)
 }
 
 /// A shared secret: the file's exact bytes.
-fn secret(bytes: &[u8]) -> Result<&[u8], String> {
-    if bytes.is_empty() { Err("the secret file is empty".into()) } else { Ok(bytes) }
+fn secret(bytes: &[u8]) -> Result<&[u8], KeyError> {
+    if bytes.is_empty() { Err(KeyError::EmptySecret) } else { Ok(bytes) }
 }
 
 /// The minimal DER parser that finds the public key in a private key.

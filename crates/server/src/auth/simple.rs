@@ -4,6 +4,9 @@
 //! entry at that index knows the token; see [`eyrie_state::auth::TokenTable`].
 
 use sha2::{Digest, Sha256};
+use tonic::Code;
+
+use crate::errors::ServeError;
 
 /// Random letters in a token: 52 to the 16th possibilities, more than 90 bits.
 const LETTERS: usize = 16;
@@ -24,12 +27,14 @@ impl PresentedToken {
 }
 
 /// New random letters.
-pub(crate) fn letters() -> Result<String, String> {
+pub(crate) fn letters() -> Result<String, ServeError> {
     let random = rustls::crypto::ring::default_provider().secure_random;
     let mut out = String::with_capacity(LETTERS);
     while out.len() < LETTERS {
         let mut bytes = [0; 64];
-        random.fill(&mut bytes).map_err(|_| "cannot get random numbers from the system".to_string())?;
+        random
+            .fill(&mut bytes)
+            .map_err(|_| ServeError::other(Code::Internal, "cannot get random numbers from the system"))?;
         // 208 is four times 52: larger bytes would make some letters more likely.
         let fair = bytes.into_iter().filter(|byte| *byte < 208).map(|byte| byte % 52);
         let letter = |n: u8| char::from(if n < 26 { b'a' + n } else { b'A' + n - 26 });

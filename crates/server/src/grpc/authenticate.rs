@@ -114,7 +114,7 @@ impl Authenticator {
 
             if let Tokens::Jwt(jwt) = &self.tokens {
                 let token = jwt.sign(name, revision, password_tag(&user));
-                return token.map_err(|text| ServeError::other(Code::Unknown, text));
+                return token.map_err(|error| ServeError::other(Code::Unknown, error.to_string()));
             }
             let deadline = *deadline.get_or_insert_with(|| Instant::now() + store.request_timeout());
             match self.issue_simple_token(store, name, revision).await {
@@ -130,7 +130,7 @@ impl Authenticator {
         name: &str,
         revision: AuthRevision,
     ) -> Result<String, ServeError> {
-        let letters = simple::letters().map_err(|why| ServeError::other(Code::Internal, why))?;
+        let letters = simple::letters()?;
         let change = AuthChange::Token {
             user: name.to_owned(),
             revision,

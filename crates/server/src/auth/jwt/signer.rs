@@ -10,6 +10,20 @@ use serde::Serialize;
 
 use crate::log_warn;
 
+/// Why no token was issued.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SignError {
+    /// The text is etcd's.
+    #[error("auth: token signing attempted with verify-only key")]
+    VerifyOnly,
+    #[error("auth: cannot sign a token: {0}")]
+    Library(#[source] jsonwebtoken::errors::Error),
+    #[error("auth: cannot sign a token: {0}")]
+    Json(#[from] serde_json::Error),
+    #[error("auth: cannot sign a token: the RSA key is inconsistent, or the system gives no random numbers")]
+    Rsa,
+}
+
 /// A private key, with the code that signs with it.
 pub(super) enum Signer {
     Ring(RsaKeyPair, &'static dyn RsaEncoding),
@@ -44,20 +58,19 @@ impl Signer {
     }
 
     /// The signed token.
-    pub(super) fn sign(&self, header: &Header, claims: &impl Serialize) -> Result<String, String> {
+    pub(super) fn sign(&self, header: &Header, claims: &impl Serialize) -> Result<String, SignError> {
         let (pair, padding) = match self {
             Self::Ring(pair, padding) => (pair, *padding),
-            Self::Library(key) => return jsonwebtoken::encode(header, claims, key).map_err(|error| error.to_string()),
+            Self::Library(key) => return jsonwebtoken::encode(header, claims, key).map_err(SignError::Library),
         };
 
         let message = format!("{}.{}", encode_part(header)?, encode_part(claims)?);
         let mut signature = vec![0; pair.public().modulus_len()];
-        pair.sign(padding, &SystemRandom::new(), message.as_bytes(), &mut signature)
-            .map_err(|_| "the RSA key is inconsistent, or the system gives no random numbers")?;
+        pair.sign(padding, &SystemRandom::new(), message.as_bytes(), &mut signature).map_err(|_| SignError::Rsa)?;
         Ok(format!("{message}.{}", URL_SAFE_NO_PAD.encode(signature)))
     }
 }
 
-fn encode_part(part: &impl Serialize) -> Result<String, String> {
-    serde_json::to_vec(part).map(|json| URL_SAFE_NO_PAD.encode(json)).map_err(|error| error.to_string())
+fn encode_part(part: &impl Serialize) -> serde_json::Result<String> {
+    serde_json::to_vec(part).map(|json| URL_SAFE_NO_PAD.encode(json))
 }

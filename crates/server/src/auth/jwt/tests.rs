@@ -1,6 +1,5 @@
 //! Keys of every kind, as `openssl` writes them, and tokens that must be rejected.
 
-use std::path::PathBuf;
 use std::process::Command;
 
 use crate::auth::jwt::*;
@@ -75,7 +74,9 @@ fn peer_every_kind_of_key_signs_and_verifies() {
         assert_eq!(jwt.verify(&String::from_utf8_lossy(&broken)), None, "{method}: a changed token");
     }
     let only_verifies = Jwt::open(&settings(dir.path(), "RS256", "", "rsa.pub")).expect("a public key is enough");
-    assert!(only_verifies.sign("bo", AuthRevision(7), String::new()).is_err_and(|why| why.contains("verify-only")));
+    assert!(
+        only_verifies.sign("bo", AuthRevision(7), String::new()).is_err_and(|why| matches!(why, SignError::VerifyOnly))
+    );
     let signs = Jwt::open(&settings(dir.path(), "RS256", "rsa.pem", "")).expect("keys");
     assert!(only_verifies.verify(&signs.sign("bo", AuthRevision(7), String::new()).expect("a token")).is_some());
 }
@@ -130,7 +131,7 @@ fn peer_tokens_of_other_issuers_are_valid_between_their_times() {
 fn peer_wrong_settings_say_what_to_give() {
     let dir = keys();
     let wrong = |method: &str, private: &str, public: &str| {
-        Jwt::open(&settings(dir.path(), method, private, public)).expect_err("wrong settings")
+        Jwt::open(&settings(dir.path(), method, private, public)).expect_err("wrong settings").to_string()
     };
     assert!(wrong("ES512", "ec.pem", "").contains("choose one of RS256"));
     assert!(wrong("RS256", "", "").contains("set priv-key=FILE"));
