@@ -9,6 +9,7 @@ use eyrie_repository::config::Config;
 use eyrie_repository::wording::plural;
 use eyrie_restore::heal::{self, HealReport, HealRequest};
 use eyrie_restore::live::{self, BucketReport, BucketVerdict, DamagedCollection};
+use eyrie_text::command;
 use serde::{Deserialize, Serialize};
 
 use crate::clock::Now;
@@ -103,7 +104,7 @@ fn describe(report: &BucketReport, config: &Config) -> String {
             hidden.name = format!("collection {id}");
         }
         for file in hidden.segments.iter_mut().flat_map(|segment| &mut segment.files) {
-            file.snapshots.fill("that `eyrie backup heal --dry-run` names".into());
+            file.snapshots.fill(format!("that `{heal}` names", heal = command!("heal --dry-run")));
         }
         hidden.to_string()
     };

@@ -19,6 +19,7 @@ use eyrie_object_storage::progress::Reporter;
 use eyrie_repository::archive::state_file;
 use eyrie_repository::config::{AgentSection, Config, When};
 use eyrie_repository::{Archive, progress};
+use eyrie_text::command;
 
 use crate::AgentHandle;
 use crate::bucket::{self, BucketOutcome};
@@ -163,10 +164,11 @@ impl JobReport {
 
 fn damage(report: &Report) -> String {
     format!(
-        "found {} damaged files and {} catalog errors; first: {}. Next: eyrie backup verify",
+        "found {} damaged files and {} catalog errors; first: {}. Next: {verify}",
         report.damaged_files,
         report.catalog.len(),
-        first_damage(report)
+        first_damage(report),
+        verify = command!("verify")
     )
 }
 

@@ -6,7 +6,6 @@
 #[macro_use]
 mod output;
 
-mod advice;
 mod agent;
 mod arguments;
 mod backup;

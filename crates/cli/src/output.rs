@@ -6,8 +6,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use eyrie_text::{safe_json, safe_text};
 
-use crate::advice;
-
 /// Exit code for a closed pipe (128 + SIGPIPE).
 const CLOSED_PIPE: i32 = 141;
 
@@ -38,7 +36,7 @@ pub(crate) fn describe_error(error: &dyn std::fmt::Display) -> String {
 
 /// Prints the result of a command that ends with it. If the pipe is closed, the process exits without a message.
 pub(crate) fn out(text: &str) {
-    file_content(&sanitize(text, advice::complete_result));
+    file_content(&sanitize(text));
 }
 
 /// As [`out`], but unchanged: for a file that the user asked for, and that a program will read.
@@ -51,15 +49,15 @@ pub(crate) fn file_content(text: &str) {
 
 /// Prints one line of a running server, which continues even if the pipe is closed.
 pub(crate) fn line(line: &str) {
-    let _ = writeln!(std::io::stdout().lock(), "{}", sanitize(line, advice::complete_result));
+    let _ = writeln!(std::io::stdout().lock(), "{}", sanitize(line));
 }
 
 /// As [`line`], to standard error.
 pub(crate) fn error_line(line: &str) {
-    let _ = writeln!(std::io::stderr().lock(), "{}", sanitize(line, advice::complete));
+    let _ = writeln!(std::io::stderr().lock(), "{}", sanitize(line));
 }
 
-fn sanitize(text: &str, complete_advice: fn(&str) -> String) -> String {
+fn sanitize(text: &str) -> String {
     let is_json = text.starts_with(['{', '[']) && serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok();
-    if is_json { safe_json(text) } else { safe_text(&complete_advice(text)) }
+    if is_json { safe_json(text) } else { safe_text(text) }
 }

@@ -1,11 +1,11 @@
 //! The error type of this crate.
 
-use std::borrow::Cow;
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
 use eyrie_object_storage as storage;
+use eyrie_text::{advice, command, command_name};
 
 use crate::findings::Remedy;
 
@@ -95,9 +95,9 @@ impl ErrorKind {
         }
     }
 
-    /// Advice for the user.
-    pub fn next_step(self) -> &'static str {
-        match self {
+    /// The advice of an error that has none of its own.
+    fn remedy(self) -> Remedy {
+        let step = match self {
             Self::Config => "correct the configuration; docs/backup.md has an example",
             Self::Request => "correct the command line",
             Self::UnsupportedLayout => {
@@ -111,31 +111,39 @@ impl ErrorKind {
                  role root (required for a snapshot and for watching all keys)"
             }
             Self::SourceUnusable => "resolve this (etcd's log has details), then run the same command again",
-            Self::HistoryCompacted | Self::HistoryIncomplete | Self::HistoryReplaced => {
-                "take a new full snapshot: eyrie backup take"
-            }
+            Self::HistoryCompacted | Self::HistoryIncomplete | Self::HistoryReplaced => return Remedy::TakeSnapshot,
             Self::NoArchive => {
-                "check the address; `eyrie backup take` creates a new archive. If the folder full/ is there and only catalog/ is \
-                 lost, run `eyrie backup rebuild`"
+                let advice = advice!(
+                    "check the address; `{}` creates a new archive. If the folder full/ is there and only catalog/ is \
+                     lost, run `{}`",
+                    command!("take"),
+                    command!("rebuild")
+                );
+                return advice.into();
             }
             Self::ArchiveVanished => "check the address",
             Self::ArchiveNewer => "use that newer version of eyrie",
             Self::CatalogDamaged => {
-                "run `eyrie backup verify`; to continue despite the damage, add --accept-damage; intact data stays usable"
+                let advice = advice!(
+                    "run `{}`; to continue despite the damage, add --accept-damage; intact data stays usable",
+                    command!("verify")
+                );
+                return advice.into();
             }
             Self::WriterActive => "wait until it has ended, or stop it",
             Self::TakenOver => "run only one of the two",
-            Self::RecordRejected | Self::Damaged => "run `eyrie backup verify`",
-            Self::IndexDamaged => "run `eyrie backup verify --repair`",
-            Self::ObjectsMissing => "choose another point in time (eyrie backup list)",
-            Self::NotRestorable => "choose a point in time that `eyrie backup list` shows as recoverable",
+            Self::RecordRejected | Self::Damaged => return Remedy::Verify,
+            Self::IndexDamaged => return Remedy::RepairIndex,
+            Self::ObjectsMissing => return advice!("choose another point in time ({})", command!("list")).into(),
+            Self::NotRestorable => return Remedy::ChooseListedPoint,
             Self::Unverified => {
                 "do not use this data; check the disk and memory of this machine, then restore elsewhere"
             }
             Self::LocalFile => "resolve this, then run the same command again",
             Self::Internal => "run the same command again",
-            Self::Storage(kind) => kind.next_step(),
-        }
+            Self::Storage(kind) => return kind.next_step().into(),
+        };
+        step.into()
     }
 }
 
@@ -151,9 +159,7 @@ pub struct Error {
     pub context: String,
     /// Why it failed.
     pub cause: String,
-    /// Overrides the advice of `kind`.
-    next: Option<Cow<'static, str>>,
-    /// The ways out, for a `Renderer`.
+    /// Overrides the remedy of `kind`.
     remedy: Option<Arc<Remedy>>,
     source: Option<Arc<dyn std::error::Error + Send + Sync>>,
 }
@@ -161,7 +167,7 @@ pub struct Error {
 impl Error {
     /// Creates an error with the advice of its kind. The cause has no final full stop.
     pub fn new(kind: ErrorKind, cause: impl Into<String>) -> Self {
-        Self { kind, context: String::new(), cause: cause.into(), next: None, remedy: None, source: None }
+        Self { kind, context: String::new(), cause: cause.into(), remedy: None, source: None }
     }
 
     /// Prepends context: what failed, without a final colon.
@@ -174,22 +180,16 @@ impl Error {
         self
     }
 
-    /// Replaces the advice of the kind by a specific next step, an imperative sentence without a final full stop.
-    #[must_use]
-    pub fn advise(self, next: impl Into<Cow<'static, str>>) -> Self {
-        Self { next: Some(next.into()), remedy: None, ..self }
+    /// The refusal of a request, with the words and the advice of the error that has prevented it.
+    pub fn refusal(error: impl Into<Self>) -> Self {
+        let error = error.into();
+        Self::new(ErrorKind::Request, error.what()).advise(error.remedy()).caused_by(error)
     }
 
-    /// Replaces the advice by a remedy. The operation that returns the error puts that into words.
+    /// Replaces the advice: by a remedy, or by an imperative sentence without a final full stop.
     #[must_use]
-    pub fn with_remedy(self, remedy: Remedy) -> Self {
-        Self { remedy: Some(Arc::new(remedy)), ..self }
-    }
-
-    /// Sets the words of the remedy.
-    #[must_use]
-    pub fn with_next_step(self, next: String) -> Self {
-        Self { next: Some(next.into()), ..self }
+    pub fn advise(self, remedy: impl Into<Remedy>) -> Self {
+        Self { remedy: Some(Arc::new(remedy.into())), ..self }
     }
 
     /// Keeps the error that has led to this one.
@@ -204,9 +204,9 @@ impl Error {
         source.is_some_and(storage::Error::is_frozen)
     }
 
-    /// The ways out, if they depend on the request.
-    pub fn remedy(&self) -> Option<&Remedy> {
-        self.remedy.as_deref()
+    /// The ways out.
+    pub fn remedy(&self) -> Remedy {
+        self.remedy.as_deref().cloned().unwrap_or_else(|| self.kind.remedy())
     }
 
     /// A file of the archive that differs from its catalog record.
@@ -224,8 +224,8 @@ impl Error {
     /// Keeps the advice of the error, and what is safe unless `kind` says that.
     pub(crate) fn of_disk(kind: ErrorKind, error: &eyrie_disk::Error) -> Self {
         let safe = if kind.safe().is_empty() { error.kind.safe() } else { "" };
-        let next = error.next_step().map(|next| next.to_owned().into());
-        Self { next, ..Self::new(kind, eyrie_text::error_line(&error.what, safe, None)) }
+        let remedy = error.next_step().map(|next| Arc::new(next.into()));
+        Self { remedy, ..Self::new(kind, eyrie_text::error_line(&error.what, safe, None)) }
     }
 
     /// What failed and why, without advice.
@@ -236,15 +236,15 @@ impl Error {
         }
     }
 
-    /// Advice for the user.
-    pub fn next_step(&self) -> &str {
-        self.next.as_deref().unwrap_or_else(|| self.kind.next_step())
+    /// The remedy in words; that of the kind, if only the request can word it.
+    pub fn next_step(&self) -> String {
+        self.remedy().words().or_else(|| self.kind.remedy().words()).unwrap_or_default()
     }
 }
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&eyrie_text::error_message(&self.what(), self.kind.safe(), self.next_step()))?;
+        f.write_str(&eyrie_text::error_message(&self.what(), self.kind.safe(), &self.next_step()))?;
         if f.alternate() {
             for source in std::iter::successors(std::error::Error::source(self), |error| error.source()) {
                 // a second line is advice
@@ -264,14 +264,17 @@ impl std::error::Error for Error {
 impl From<storage::Error> for Error {
     fn from(error: storage::Error) -> Self {
         let context = error.operation.as_ref().map(|operation| format!("cannot {operation}")).unwrap_or_default();
-        let next = Some(Cow::Borrowed(match error.kind {
-            storage::ErrorKind::NoMatchingKey | storage::ErrorKind::Identity => {
-                "give the private key of a recipient, in the file that `eyrie backup keygen` or `init` has written: with \
-                 --identity, or for the agent in `agent.drill-identity` and `console.identity`"
-            }
-            _ => error.next_step(),
-        }));
-        Self { context, next, ..Self::new(ErrorKind::Storage(error.kind), &error.cause) }.caused_by(error)
+        let remedy: Remedy = match error.kind {
+            storage::ErrorKind::NoMatchingKey | storage::ErrorKind::Identity => concat!(
+                "give the private key of a recipient, in the file that `",
+                command_name!("keygen"),
+                "` or `init` has written: with --identity, or for the agent in `agent.drill-identity` and \
+                     `console.identity`"
+            )
+            .into(),
+            _ => error.next_step().into(),
+        };
+        Self { context, ..Self::new(ErrorKind::Storage(error.kind), &error.cause) }.advise(remedy).caused_by(error)
     }
 }
 
@@ -295,8 +298,8 @@ impl From<eyrie_archive::Error> for Error {
                 return Self::new(ErrorKind::Internal, error.what).advise("use a newer version of eyrie");
             }
         };
-        let next = error.next_step().map(|next| next.to_owned().into());
-        Self { next, ..Self::new(kind, &error.what) }.caused_by(error)
+        let remedy = error.next_step().map(|next| Arc::new(next.into()));
+        Self { remedy, ..Self::new(kind, &error.what) }.caused_by(error)
     }
 }
 
@@ -365,6 +368,9 @@ mod tests {
         let taken = Error::from(refusal(Path::new("/data"), &Kind::Empty));
         assert_eq!(taken.to_string(), "/data is empty. Nothing was changed.\n  Next: check --data-dir.");
         let newer = Error::from(eyrie_archive::index::decode_piece(b"{\"index\":99}\n").unwrap_err());
-        assert_eq!((newer.kind, newer.next_step()), (ErrorKind::ArchiveNewer, "use that newer version of eyrie"));
+        assert_eq!(
+            (newer.kind, newer.next_step().as_str()),
+            (ErrorKind::ArchiveNewer, "use that newer version of eyrie")
+        );
     }
 }

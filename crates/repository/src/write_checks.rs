@@ -2,7 +2,7 @@
 
 use eyrie_archive::limits::COLLECTIONS_NAMED_MAX;
 use eyrie_archive::record::{CheckState, MissingWrites, NamedPoint, WriteCheck};
-use eyrie_text::shell_word;
+use eyrie_text::{ProposedCommand, command, shell_word};
 
 use crate::wording::plural;
 
@@ -25,19 +25,19 @@ pub fn describe_write_check(check: &WriteCheck) -> String {
     }
 }
 
-/// What to do about a check, without a full stop. `command` completes the words after `eyrie backup`.
-pub fn advise_on_write_check(check: &WriteCheck, command: impl Fn(&str) -> String) -> String {
+/// What to do about a check, without a full stop. `command` writes a command for the user.
+pub fn advise_on_write_check(check: &WriteCheck, command: impl Fn(ProposedCommand) -> String) -> String {
     let flags = check.point.as_ref().map(name_point);
-    let acknowledge = command("acknowledge");
+    let acknowledge = command(command!("acknowledge"));
     if !check.is_of_restore() {
         let cure = match flags {
             Some(flags) => format!(
                 "The archive has them: to get a copy of a collection as it was before the loss, run {}; to take all of Milvus \
                  back, without later writes, run {}",
-                command(&format!("restore --collection NAME --as NEW_NAME {flags}")),
-                command(&format!("recover {flags}"))
+                command(command!("restore --collection NAME --as NEW_NAME").and(flags.split(' '))),
+                command(command!("recover").and(flags.split(' ')))
             ),
-            None => format!("{} shows the times to which you can go back", command("history")),
+            None => format!("{} shows the times to which you can go back", command(command!("history"))),
         };
         return format!(
             "If Milvus has not restarted since, flush these collections now. Otherwise Milvus has lost these writes. {cure}. \
@@ -46,14 +46,16 @@ pub fn advise_on_write_check(check: &WriteCheck, command: impl Fn(&str) -> Strin
     }
 
     let cure = match flags {
-        Some(flags) => format!("run {}, which undoes all later writes", command(&format!("recover {flags}"))),
+        Some(flags) => {
+            format!("run {}, which undoes all later writes", command(command!("recover").and(flags.split(' '))))
+        }
         None => "repeat the restore from the archive that it has used".to_owned(),
     };
     match check.state {
         CheckState::Waiting | CheckState::Closed => format!(
             "Start Milvus on the rebuilt queue, keep the backup running, and let no client write until {} passes. If that \
              queue is lost, {cure}",
-            command("check")
+            command(command!("check"))
         ),
         CheckState::Unknown => format!(
             "Compare Milvus's rows with the report of the restore. If they are right, run {acknowledge}. If not, stop Milvus \

@@ -40,9 +40,34 @@ macro_rules! command_name {
     };
 }
 
+/// [`Advice`] from a sentence. Each `{}` is replaced by the next value, a [`ProposedCommand`] or a `String`.
+#[macro_export]
+macro_rules! advice {
+    ($sentence:literal $(, $value:expr)* $(,)?) => {
+        $crate::Advice::new($sentence, vec![$($crate::AdvicePart::from($value)),*])
+    };
+}
+
+/// A sentence whose commands stay values until it is formatted.
+#[derive(Debug, Clone)]
+pub struct Advice {
+    sentence: &'static str,
+    parts: Vec<AdvicePart>,
+}
+
+/// A value in [`Advice`].
+#[derive(Debug, Clone)]
+pub enum AdvicePart {
+    /// Words, or a name.
+    Text(String),
+    /// A command to run.
+    Command(ProposedCommand),
+}
+
 /// A command of `eyrie backup`. Formats for a shell, with the flags that name the user's archive.
 ///
-/// These flags belong to one process and may contain a secret, so the text must never be stored in an archive.
+/// These flags belong to one process and may contain a secret, so text for an archive must first go through
+/// [`remove_typed_flags`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProposedCommand {
     words: Vec<String>,
@@ -54,6 +79,42 @@ pub struct ArchiveFlags {
     /// The verb of the user's command.
     verb: String,
     flags: Vec<(&'static str, String)>,
+}
+
+/// The text without the flags that this process has added to its commands, so that it can be stored.
+pub fn remove_typed_flags(text: &str) -> String {
+    TYPED.get().map_or_else(|| text.to_owned(), |typed| typed.remove_from(text))
+}
+
+impl Advice {
+    /// The function behind [`advice!`](crate::advice!).
+    #[doc(hidden)]
+    pub fn new(sentence: &'static str, parts: Vec<AdvicePart>) -> Self {
+        Self { sentence, parts }
+    }
+}
+
+impl fmt::Display for Advice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut parts = self.parts.iter();
+        self.sentence.split("{}").try_for_each(|words| match parts.next() {
+            Some(AdvicePart::Text(text)) => write!(f, "{words}{text}"),
+            Some(AdvicePart::Command(command)) => write!(f, "{words}{command}"),
+            None => f.write_str(words),
+        })
+    }
+}
+
+impl From<String> for AdvicePart {
+    fn from(text: String) -> Self {
+        Self::Text(text)
+    }
+}
+
+impl From<ProposedCommand> for AdvicePart {
+    fn from(command: ProposedCommand) -> Self {
+        Self::Command(command)
+    }
 }
 
 impl ProposedCommand {
@@ -81,6 +142,18 @@ impl ProposedCommand {
             _ => format!(" {}", shell_word(word)),
         };
         format!("eyrie backup{}", words.into_iter().map(quote).collect::<String>())
+    }
+
+    /// Appends words whose number is not fixed.
+    #[must_use]
+    pub fn and<'a>(mut self, words: impl IntoIterator<Item = &'a str>) -> Self {
+        self.words.extend(words.into_iter().map(str::to_owned));
+        self
+    }
+
+    /// The command with exactly these further flags, which are quoted for a shell already.
+    pub fn with_flags(&self, flags: &str) -> String {
+        format!("{} {}", self.on(&ArchiveFlags::default()), flags.trim_start()).trim_end().to_owned()
     }
 
     fn has(&self, flag: &str) -> bool {
@@ -127,6 +200,13 @@ impl ArchiveFlags {
         let _ = TYPED.set(self);
     }
 
+    fn remove_from(&self, text: &str) -> String {
+        let added: String =
+            self.flags.iter().map(|(name, value)| format!(" {name} {}", shell_word(value.as_str()))).collect();
+        // An error's message has hidden the secrets in them.
+        text.replace(&added, "").replace(&crate::safe_text(&added), "")
+    }
+
     /// Whether the archive is another than that of the configuration, and so probably a replica.
     fn is_replica(&self) -> bool {
         let has = |flag| self.flags.iter().any(|(name, _)| *name == flag);
@@ -148,6 +228,15 @@ mod tests {
         let history = command!("history --collection {}", "a; b");
         assert_eq!(history.on(&archive), "eyrie backup history --collection 'a; b' --config 'my file'");
         assert_eq!(command!("list --archive OTHER").on(&archive), "eyrie backup list --archive OTHER");
+    }
+
+    #[test]
+    fn stored_text_has_no_flags() {
+        let archive = typed(&["drill", "--archive", "s3://key:hunter2@bucket/archive"]);
+        let text = format!("run `{}`", command!("verify").on(&archive));
+        for text in [crate::safe_text(&text), text] {
+            assert_eq!(archive.remove_from(&text), "run `eyrie backup verify`");
+        }
     }
 
     #[test]

@@ -10,6 +10,7 @@ use eyrie_repository::archive::probe::UnusableFiles;
 use eyrie_repository::config::Config;
 use eyrie_repository::wording::{duration, plural};
 use eyrie_repository::write_checks::{advise_on_write_check, describe_write_check};
+use eyrie_text::{ProposedCommand, command, command_name};
 
 use crate::Followed;
 
@@ -145,8 +146,11 @@ pub(super) fn failed_drill(last: Option<&Past<Drilled>>) -> Option<Problem> {
 }
 
 /// What to do about [`Problem::MilvusMoved`].
-pub const MOVED_ADVICE: &str = "Run `eyrie backup init` with --replace; or write Milvus's new addresses into the agent's \
-                                configuration, and restart it";
+pub const MOVED_ADVICE: &str = concat!(
+    "Run `",
+    command_name!("init"),
+    "` with --replace; or write Milvus's new addresses into the agent's configuration, and restart it"
+);
 
 /// What to do about [`Problem::Unnamed`]. It introduces the command `backup acknowledge`.
 pub const UNNAMED_ADVICE: &str = "Do not restart Milvus: first copy the rows to a new collection with a client. Then, or if \
@@ -172,8 +176,8 @@ impl WrongRows {
         matches!(self, Self::Restore(check) if check.state == CheckState::Waiting)
     }
 
-    /// What to do, without a full stop. `command` completes the words after `eyrie backup`.
-    pub fn advise(&self, command: impl Fn(&str) -> String) -> String {
+    /// What to do, without a full stop. `command` writes a command for the user.
+    pub fn advise(&self, command: impl Fn(ProposedCommand) -> String) -> String {
         match self {
             Self::Segments(segments) => segments.advise(command),
             Self::Restore(check) | Self::Queue(check) => advise_on_write_check(check, command),
@@ -196,7 +200,7 @@ impl WrongSegments {
         })
     }
 
-    fn advise(&self, command: impl Fn(&str) -> String) -> String {
+    fn advise(&self, command: impl Fn(ProposedCommand) -> String) -> String {
         let first = match self.are_skipped {
             true => {
                 "Do not restart Milvus. Flush that collection, which can end this. If it does not, stop the clients"
@@ -206,11 +210,11 @@ impl WrongSegments {
         let undo = match &self.before {
             Some(flags) => format!(
                 "The newest point in time before the fault lacks all later writes; to see it, and to go back, run {}",
-                command(&format!("recover {flags}"))
+                command(command!("recover").and(flags.split(' ')))
             ),
-            None => format!("{} shows the times to which you can go back", command("history")),
+            None => format!("{} shows the times to which you can go back", command(command!("history"))),
         };
-        format!("{first}. {undo}. To keep the rows as they are, run {}", command("acknowledge"))
+        format!("{first}. {undo}. To keep the rows as they are, run {}", command(command!("acknowledge")))
     }
 }
 

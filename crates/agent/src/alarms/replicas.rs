@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use eyrie_archive::{Catalog, Protection, Revision, UnixMillis};
 use eyrie_repository::config::ReplicaSection;
 use eyrie_repository::wording::{duration, plural};
+use eyrie_text::command;
 use serde::Serialize;
 
 use super::{Alarm, AlarmKind, Facts, Phase};
@@ -159,8 +160,9 @@ impl ReplicaFacts {
         let name = &self.name;
         let sentence = format!("The replica {name} is damaged ({}).", plural(self.damaged_files.max(1), "file"));
         let advice = format!(
-            "First: {first}. The agent repairs files that the archive has intact. To see what is affected, run `eyrie \
-             backup verify` with `--replica {name}`."
+            "First: {first}. The agent repairs files that the archive has intact. To see what is affected, run \
+                 `{verify}` with `--replica {name}`.",
+            verify = command!("verify")
         );
         Some(Alarm::new(AlarmKind::ReplicaDamaged, sentence, advice))
     }
@@ -170,9 +172,11 @@ impl ReplicaFacts {
         let name = &self.name;
         let sentence = format!("The replica {name} cannot restore points in time that it should have.");
         let advice = format!(
-            "First: {first}. For a damaged file, run `eyrie backup verify --read-data --repair`; the agent then copies \
-             it. For a hold, create a new replica, or release the hold. To see what the replica has, run `eyrie backup \
-             list` with `--replica {name}`."
+            "First: {first}. For a damaged file, run `{verify}`; the agent then copies it. For a hold, create a \
+                 new replica, or release the hold. To see what the replica has, run `{list}` with `--replica \
+                 {name}`.",
+            verify = command!("verify --read-data --repair"),
+            list = command!("list")
         );
         Some(Alarm::new(AlarmKind::ReplicaDamaged, sentence, advice))
     }

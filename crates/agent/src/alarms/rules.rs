@@ -5,6 +5,7 @@ use eyrie_archive::{LossCause, MissingData, Verdict};
 use eyrie_repository::archive::point_in_time::format_at;
 use eyrie_repository::limits::WRITER_QUIET;
 use eyrie_repository::wording::{duration, plural};
+use eyrie_text::command;
 
 use super::facts::{ArchiveFailure, Damage, Facts, JobFacts, Phase, WaitingJob};
 use super::problems::{self, MOVED_ADVICE, Problem, UNNAMED_ADVICE, WrongRows};
@@ -320,10 +321,11 @@ impl Rules<'_> {
         let protection = self.health.protection.as_ref()?;
         let loss = problems::unaccepted_loss(protection, self.facts.is_loss_accepted)?;
         let advice = format!(
-            "To go back, restore with `--timeline {} --at {}`. If the loss is intended, run \
-             `eyrie backup acknowledge`. See what can be restored:",
+            "To go back, restore with `--timeline {} --at {}`. If the loss is intended, run `{acknowledge}`. \
+                 See what can be restored:",
             loss.timeline,
-            format_at(loss.at())
+            format_at(loss.at()),
+            acknowledge = command!("acknowledge")
         );
         let is_in_timeline = protection.newest.as_ref().is_some_and(|newest| newest.timeline == loss.timeline);
         let is_dropped = loss.cause == LossCause::Dropped || is_in_timeline && loss.cause != LossCause::KeysDeleted;
@@ -347,7 +349,7 @@ impl Rules<'_> {
                 WrongRows::Restore(_) => AlarmKind::RestoreUnverified,
                 WrongRows::Queue(_) => AlarmKind::WritesLost,
             };
-            let advice = wrong.advise(|words| format!("`eyrie backup {words}`"));
+            let advice = wrong.advise(|command| format!("`{command}`"));
             let mut alarm = Alarm::new(kind, format!("{wrong}."), format!("{advice}."));
 
             // each loss of the queue gets its own notification

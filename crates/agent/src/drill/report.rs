@@ -91,7 +91,11 @@ impl DrillReport {
             ok: self.ok && unresolved.is_none(),
             rpo_ms: self.rpo_ms.unwrap_or_default(),
             rto_ms: self.rto_ms.unwrap_or_default(),
-            detail: if self.ok { unresolved.unwrap_or_else(|| self.summary()) } else { self.problems() },
+            detail: eyrie_text::remove_typed_flags(&if self.ok {
+                unresolved.unwrap_or_else(|| self.summary())
+            } else {
+                self.problems()
+            }),
             turn: self.turn.clone().filter(|turn| *turn != ComparisonTurn::default()),
         })
     }

@@ -240,7 +240,7 @@ pub fn find_queue_loss(catalog: &Catalog) -> Option<(UnixMillis, String)> {
 /// The rows that the backup has seen Milvus store wrongly, with what to do about them.
 pub(super) fn find_wrong_rows(catalog: &Catalog) -> Option<Failure> {
     let wrong = WrongRows::of(&catalog.protection())?;
-    Some(Failure { what: wrong.to_string(), next: wrong.advise(|words| format!("`eyrie backup {words}`")) })
+    Some(Failure { what: wrong.to_string(), next: wrong.advise(|command| format!("`{command}`")) })
 }
 
 /// Watches the archive until an agent writes to it, and returns that agent; or until the last one counts as stopped.

@@ -19,6 +19,7 @@ use eyrie_restore::whole::{
     Changes, ClusterTarget, Invocation, MetadataTarget, ObjectMode, ObjectsTarget, OldQueue, OldQueueUse, QueueTarget,
     Request,
 };
+use eyrie_text::{advice, command};
 
 use super::live::{ArchiveState, DEFAULT_ROOT, open_bucket};
 use super::old_topics::OldTopics;
@@ -69,9 +70,10 @@ pub async fn complete_config(
     }
     match super::read_last_setup(archive, timeline).await? {
         Some(setup) => setup.config_for_restore(&config.archive, ask),
-        None => Err(invalid("neither a configuration nor the archive says where Milvus had its data").advise(
-            "name the targets yourself: `eyrie backup restore --data-dir NEW --to-bucket ADDRESS`, with the same --archive",
-        )),
+        None => Err(invalid("neither a configuration nor the archive says where Milvus had its data").advise(advice!(
+            "name the targets yourself: `{}`, with the same --archive",
+            command!("restore --data-dir NEW --to-bucket ADDRESS")
+        ))),
     }
 }
 

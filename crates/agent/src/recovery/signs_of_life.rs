@@ -14,6 +14,7 @@ use eyrie_repository::config::Config;
 use eyrie_repository::limits::WRITER_QUIET;
 use eyrie_repository::{Archive, Error, Result, When};
 use eyrie_restore::whole::{MetadataTarget, OldQueueUse, Request};
+use eyrie_text::{advice, command, command_name};
 use futures::future::join_all;
 use tokio::net::{TcpStream, UnixStream};
 
@@ -178,11 +179,14 @@ async fn does_clock_advance(config: &Config, root: &str, store: LiveStore) -> Re
 }
 
 fn refuse_running_milvus() -> Error {
-    invalid("Milvus is running, and this restore would use a bucket of the same name, or replace its message queue").advise(
-        "to rehearse, run `eyrie backup drill` or `eyrie backup open`. For a second Milvus, the only targets are --data-dir, a \
-         new queue in --to-queue, and an empty bucket of another name in --to-bucket. To replace the running Milvus, stop it, \
-         and run this again",
-    )
+    invalid("Milvus is running, and this restore would use a bucket of the same name, or replace its message queue")
+        .advise(advice!(
+            "to rehearse, run `{}` or `{}`. For a second Milvus, the only targets are --data-dir, a new queue in \
+             --to-queue, and an empty bucket of another name in --to-bucket. To replace the running Milvus, stop \
+             it, and run this again",
+            command!("drill"),
+            command_name!("open").to_owned()
+        ))
 }
 
 async fn dial(endpoint: &str) -> io::Result<()> {

@@ -16,6 +16,7 @@ use eyrie_milvus_backup::client::search::{self, Searched};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_repository::config::Config;
 use eyrie_restore::whole::{Digest, ReplayedCollection, RestorePlan};
+use eyrie_text::command_name;
 use futures::StreamExt;
 
 use super::live::{LiveStore, connect, read_catalog};
@@ -108,10 +109,11 @@ pub(super) async fn check_collections(
     let settings = section.connection().map_err(|error| error.what())?;
     let connect = async || match search::connect_ready(&settings).await {
         Err(error) if error.kind == eyrie_milvus_backup::ErrorKind::Denied => Ok(Err(format!(
-            "its rows cannot be checked without a login ({}). A restored Milvus has the passwords of its point in time: \
-             give one to `eyrie backup init --milvus-user`, or set `milvus.user` and `milvus.password` in the agent's \
-             eyrie.yaml",
-            error.what
+            "its rows cannot be checked without a login ({}). A restored Milvus has the passwords of its point \
+                 in time: give one to `{init} --milvus-user`, or set `milvus.user` and `milvus.password` in the \
+                 agent's eyrie.yaml",
+            error.what,
+            init = command_name!("init")
         ))),
         connected => connected.map(Ok).map_err(|error| format!("Milvus does not respond: {}", error.what)),
     };

@@ -256,7 +256,7 @@ impl Worker {
 
 /// An error in the reply of a worker.
 pub fn to_failure(error: &Error) -> Failure {
-    Failure { what: error.what(), next: error.next_step().to_owned() }
+    Failure { what: error.what(), next: error.next_step() }
 }
 
 pub(super) fn invalid(cause: impl Into<String>) -> Error {

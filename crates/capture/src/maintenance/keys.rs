@@ -17,6 +17,7 @@ use eyrie_repository::archive::key_rings;
 use eyrie_repository::archive::running_backup::is_backup_running;
 use eyrie_repository::progress::Reporter;
 use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_text::{advice, command};
 
 use super::requests;
 
@@ -110,15 +111,17 @@ pub(crate) async fn check_recipients(
     let (keys, recipients) = (key_rings::read_state(bucket, catalog).await?, recipients.texts());
     if let Some(exposure) = keys.find_exposure(&recipients) {
         let cause = format!("{exposure}, but it could read this backup");
-        return Err(Error::new(ErrorKind::Config, cause).advise(format!(
-            "replace {} in `recipients` or --recipient by its successor; `eyrie backup keys list` shows the archive's keys",
-            exposure.recipient
+        return Err(Error::new(ErrorKind::Config, cause).advise(advice!(
+            "replace {} in `recipients` or --recipient by its successor; `{}` shows the archive's keys",
+            exposure.recipient.to_string(),
+            command!("keys list")
         )));
     }
     for key in keys.other_readers(&recipients) {
         reporter.warn(format!(
-            "{key} is not in `recipients`, but can read this backup through a key ring; add it there, or run `eyrie \
-             backup keys remove {key}`"
+            "{key} is not in `recipients`, but can read this backup through a key ring; add it there, or run \
+                 `{keys}`",
+            keys = command!("keys remove {}", key)
         ));
     }
     Ok(())

@@ -12,6 +12,7 @@ use eyrie_repository::archive::catalog;
 use eyrie_repository::archive::index::{read_index, rebuild};
 use eyrie_repository::progress::{Event, Reporter};
 use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_text::{advice, command};
 use futures::{StreamExt, TryStreamExt};
 
 use super::requests::{self, Attempts, Request, Route};
@@ -77,10 +78,11 @@ fn check_recipients(of_catalog: &[String], configured: &[String]) -> Result<()> 
         return Ok(());
     }
     let cause = "no object was repaired, because the archive's catalog names other recipients than the configuration";
-    Err(Error::new(ErrorKind::Config, cause).advise(
-        "check `eyrie backup keys list`. If the configuration is right, take a backup, which records its recipients; \
-         then repair again",
-    ))
+    Err(Error::new(ErrorKind::Config, cause).advise(advice!(
+        "check `{}`. If the configuration is right, take a backup, which records its recipients; then repair \
+             again",
+        command!("keys list")
+    )))
 }
 
 /// Copies damaged objects again from Milvus's bucket `from`, if that has their recorded content. `configured` are the

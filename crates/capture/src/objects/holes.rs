@@ -4,6 +4,7 @@ use eyrie_archive::record::{HoleFound, HoleHealed};
 use eyrie_archive::{Catalog, MissingData, RecordBody, Seq};
 use eyrie_repository::archive::catalog::Writer;
 use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_text::command;
 
 use super::{Mirror, misplaced};
 
@@ -71,7 +72,8 @@ fn describe(hole: &HoleFound) -> String {
     };
     let missing = MissingData::of_holes(&[(Seq::FIRST, hole)]).map(|missing| missing.to_string()).unwrap_or_default();
     format!(
-        "{revisions} cannot be restored with all objects: {missing}. To list restorable revisions: eyrie backup list"
+        "{revisions} cannot be restored with all objects: {missing}. To list restorable revisions: {list}",
+        list = command!("list")
     )
 }
 

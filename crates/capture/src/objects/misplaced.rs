@@ -13,6 +13,7 @@ use eyrie_repository::milvus_bucket::location::{OtherLocation, Sample, setting};
 use eyrie_repository::progress::Reporter;
 use eyrie_repository::wording::quoted;
 use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_text::command;
 
 use super::milvus::MilvusInstances;
 use super::tracker::ObjectTracker;
@@ -63,8 +64,9 @@ pub(crate) async fn check_again(
         let (what, next) = (error.what(), error.next_step());
         if lost.archived {
             reporter.warn(format!(
-                "{what}. The archive has these objects. If that bucket was lost, stop Milvus, then: eyrie backup \
-                 restore --objects-only --into-existing. Otherwise: {next}"
+                "{what}. The archive has these objects. If that bucket was lost, stop Milvus, then: {restore}. \
+                     Otherwise: {next}",
+                restore = command!("restore --objects-only --into-existing")
             ));
         } else if all.iter().filter(|lost| !lost.archived).count() == kept.len() && (ends || changed) {
             return Err(error);

@@ -426,6 +426,7 @@ impl Follower {
 
     /// Reports a failure once it has lasted so long. A queue that Milvus has left is given up.
     async fn report_lasting_failure(&mut self, cause: String, patience: Duration) -> Result<()> {
+        let cause = eyrie_text::remove_typed_flags(&cause);
         let age = self.failing_since.get_or_insert_with(Instant::now).elapsed();
         if age >= ROWS_FAILING_MAX
             && let Some(cause) = self.describe_abandoned_queue()

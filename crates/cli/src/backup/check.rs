@@ -7,6 +7,7 @@ use eyrie_repository::Archive;
 use eyrie_repository::config::Config;
 use eyrie_repository::receipt::{UnfollowedRestore, find_unfollowed_restore};
 use eyrie_restore::live::names::CollectionNames;
+use eyrie_text::{ProposedCommand, command};
 use serde_json::json;
 
 use super::settings::Settings;
@@ -63,7 +64,7 @@ impl Check {
         // the verdict is only that of the catalog
         let mut text = if unusable.is_some() { String::new() } else { protection::text(&verdict, now, &advisor) };
         text.extend(explain_delay(&config, &found, now));
-        let command = |words: &str| advisor.command(words);
+        let command = |command: ProposedCommand| advisor.command(command);
         text.extend(found.iter().filter_map(|problem| advise(problem, command)).map(|next| format!("Next: {next}.\n")));
         let mut lost_writes = WrongRows::list(&verdict);
         lost_writes.retain(|wrong| matches!(wrong, WrongRows::Queue(_)));
@@ -126,23 +127,23 @@ async fn look_for_restore(config: &Config, archive: &Archive, catalog: &Catalog,
     true
 }
 
-/// The next step, unless the verdict has it. `command` completes the words after `eyrie backup`.
-fn advise(problem: &Problem, command: impl Fn(&str) -> String) -> Option<String> {
+/// The next step, unless the verdict has it. `command` writes a command for the user.
+fn advise(problem: &Problem, command: impl Fn(ProposedCommand) -> String) -> Option<String> {
     Some(match problem {
-        Problem::Unnamed(_) => format!("{UNNAMED_ADVICE} {}", command("acknowledge")),
+        Problem::Unnamed(_) => format!("{UNNAMED_ADVICE} {}", command(command!("acknowledge"))),
         Problem::FilesUnusable(files) => files.advise(command),
         Problem::MilvusMoved(_) => MOVED_ADVICE.to_owned(),
         Problem::WrongRows(wrong) => wrong.advise(command),
         Problem::RestoreNotFollowed => format!(
             "start the store and the agent, or run {} if you use no agent. If etcd runs inside Milvus, start Milvus",
-            command("take")
+            command(command!("take"))
         ),
         Problem::StoreNotRestored => {
             "do not start Milvus yet. Stop this store, and start it on the data directory that the restore has written"
                 .to_owned()
         }
         Problem::DrillFailed { .. } => {
-            format!("resolve the cause of the failed test, and repeat it: {}", command("drill"))
+            format!("resolve the cause of the failed test, and repeat it: {}", command(command!("drill")))
         }
         _ => return None,
     })

@@ -10,7 +10,7 @@ use eyrie_repository::archive::catalog::OpenOptions;
 use eyrie_repository::config::Config;
 use eyrie_repository::wording::plural;
 use eyrie_repository::{Archive, ErrorKind, Result};
-use eyrie_text::byte_size;
+use eyrie_text::{byte_size, command};
 use serde_json::json;
 
 use super::settings::{Settings, other_bucket};
@@ -130,7 +130,7 @@ impl CopyArchive {
                 "The archive lacks an intact copy of files that the replica needs. Next: run {}, then this command \
                  again. If the archive no longer has them either, this lasts until the replica's retention, or `forget` \
                  on the replica, has removed the points in time that need them.\n",
-                advisor.command("verify --read-data --repair")
+                advisor.command(command!("verify --read-data --repair"))
             );
         } else {
             page.extend(report.lost_holds.iter().map(|label| {
@@ -138,7 +138,7 @@ impl CopyArchive {
                     "The point of the hold {label} expired before the hold reached this replica, and is not copied \
                      again. Next: for a second copy of it, copy to a new, empty replica. If it is no longer needed, \
                      run {}.\n",
-                    advisor.command(&format!("release {label}"))
+                    advisor.command(command!("release {}", label))
                 )
             }));
         }

@@ -8,6 +8,7 @@ use eyrie_repository::findings::Warning;
 use eyrie_repository::source::Source;
 use eyrie_restore::history::Differences;
 use eyrie_restore::render::{Finding, Renderer};
+use eyrie_text::command;
 use serde_json::json;
 
 use super::settings::{Moment, Settings};
@@ -78,8 +79,9 @@ impl Diff {
         };
         if self.prefix.is_none() && catalog.timelines().any(|line| !line.rows.is_empty()) {
             eprintln!(
-                "warning: inserts and deletes that Milvus had not flushed are not compared; \
-                 `eyrie backup history --kind rows` shows them"
+                "warning: inserts and deletes that Milvus had not flushed are not compared; `{history}` shows \
+                     them",
+                history = command!("history --kind rows")
             );
         }
         if self.output == Output::Json {

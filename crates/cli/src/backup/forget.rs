@@ -6,6 +6,7 @@ use eyrie_capture::maintenance::expire::Deleted;
 use eyrie_capture::maintenance::forget;
 use eyrie_repository::Result;
 use eyrie_repository::wording::plural;
+use eyrie_text::command;
 use serde_json::json;
 
 use super::settings::Settings;
@@ -83,7 +84,7 @@ impl Forget {
             return page + "Nothing was changed. This is a preview.\n";
         }
 
-        let expire = self.settings.advisor(None).command("expire");
+        let expire = self.settings.advisor(None).command(command!("expire"));
         page += &match (deleted, unfinished) {
             (_, Some(why)) => format!("Not all files are deleted: {why}\n"),
             (Some(done), None) => format!("{} deleted.\n", plural(done.files, "file")),

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use eyrie_repository::Result;
 use eyrie_restore::heal::{self, HealReport, HealRequest, PlannedLoss};
-use eyrie_text::shell_word;
+use eyrie_text::{command, shell_word};
 use serde::Serialize;
 
 use super::settings::{Settings, identities, or_found};
@@ -148,7 +148,7 @@ impl Heal {
             .iter()
             .map(|file| format!(" --identity {}", shell_word(file.as_os_str().as_encoded_bytes())))
             .collect();
-        format!("eyrie backup heal {}{keys}", self.settings.advisor(None).flags.trim_start())
+        command!("heal").with_flags(&self.settings.advisor(None).flags) + &keys
     }
 
     fn print(&self, event: &str, value: &impl Serialize, lines: Vec<String>) {

@@ -5,6 +5,7 @@ use eyrie_archive::rows::RowVerdict;
 use eyrie_archive::{Catalog, PointInTime, RecordBody, Verdict};
 use eyrie_capture::maintenance::requests;
 use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_text::command;
 use serde_json::{Value, json};
 
 use super::settings::{Moment, Settings};
@@ -113,7 +114,7 @@ impl Release {
 
         let label = self.label;
         let Some(hold) = catalog.holds().find(|hold| hold.held.label == label) else {
-            let list = self.settings.advisor(None).command("list");
+            let list = self.settings.advisor(None).command(command!("list"));
             return Err(
                 invalid(format!("no hold has the label {label}")).advise(format!("run {list} to see the holds"))
             );

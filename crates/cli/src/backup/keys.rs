@@ -7,6 +7,7 @@ use eyrie_capture::maintenance::keys::{self, KeyChange};
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_repository::archive::key_rings;
 use eyrie_repository::{Archive, Result};
+use eyrie_text::command;
 use serde_json::{Value, json};
 
 use super::settings::{Settings, identities};
@@ -153,7 +154,7 @@ impl Common {
             text += &format!(
                 "Keep the earlier private keys until {} has passed with the new one, also on each replica after its next \
                  copy.\n",
-                self.settings.advisor(None).command("drill --identity FILE")
+                self.settings.advisor(None).command(command!("drill --identity FILE"))
             );
         }
         text
@@ -256,11 +257,10 @@ fn find_problems(change: &KeyChange, plan: &KeyPlan, overview: &Overview) -> Vec
         let lacking: Vec<&str> = wanted.iter().filter(|key| lacks(key, list)).map(String::as_str).collect();
         if lacking.len() == wanted.len() || !lacking.is_empty() && !added.is_empty() {
             problems.push(format!(
-                "{} cannot read the files for {}; keep that private key, or pass it on with `eyrie backup keys add {} \
-                 --identity FILE`",
+                "{} cannot read the files for {}; keep that private key, or pass it on with `{keys}`",
                 lacking.join(" and "),
                 list.join(" or "),
-                lacking.join(" ")
+                keys = command!("keys add").and(lacking.iter().copied()).and(["--identity", "FILE"])
             ));
         }
     }

@@ -15,7 +15,7 @@ use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_repository::archive::archive_reader;
 use eyrie_repository::config::Config;
-use eyrie_text::byte_size;
+use eyrie_text::{byte_size, command};
 use serde_json::json;
 
 use super::settings::Settings;
@@ -182,7 +182,10 @@ fn text(bucket: &Bucket, reading: &Reading, installed: &BTreeMap<TimelineId, Ins
     }
     let (format, newest) = (catalog.format(), eyrie_archive::limits::FORMAT);
     if format < newest {
-        page += &format!("  format {format}; `eyrie backup migrate --dry-run` describes the move to format {newest}\n");
+        page += &format!(
+            "  format {format}; `{migrate}` describes the move to format {newest}\n",
+            migrate = command!("migrate --dry-run")
+        );
     }
     let totals = catalog.totals();
     page += &format!("  {} objects, {} stored\n", totals.objects, byte_size(totals.stored_bytes));
@@ -196,7 +199,10 @@ fn text(bucket: &Bucket, reading: &Reading, installed: &BTreeMap<TimelineId, Ins
                 page += &format!("  Milvus `{}`: {}\n", one.root, archived_text(line, one));
             }
             if !installed.complete && !line.fulls.is_empty() {
-                page += "  to see whether the keys contain another Milvus, run: eyrie backup show\n";
+                page += &format!(
+                    "  to see whether the keys contain another Milvus, run: {show}\n",
+                    show = command!("show")
+                );
             }
         }
         if spans.stretches.is_empty() {

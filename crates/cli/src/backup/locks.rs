@@ -5,6 +5,7 @@ use eyrie_capture::maintenance::locks::read_last_pass;
 use eyrie_object_storage::bucket::{Bucket, ObjectLock};
 use eyrie_repository::Result;
 use eyrie_repository::wording::plural;
+use eyrie_text::command;
 use serde::Serialize;
 
 /// The setting, and what is known to be locked.
@@ -25,7 +26,7 @@ impl LockState {
     }
 
     pub(super) fn text(&self) -> String {
-        let next = "Next: run the agent, or `eyrie backup expire` every day";
+        let next = format!("Next: run the agent, or `{expire}` every day", expire = command!("expire"));
         let state = match self.locked_until_ms {
             Some(until) if until > UnixMillis::now() => format!("No lock ends before {until}"),
             Some(until) => {

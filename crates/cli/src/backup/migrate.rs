@@ -3,6 +3,7 @@
 use eyrie_archive::limits::FORMAT;
 use eyrie_capture::maintenance::migrate::migrate;
 use eyrie_repository::Result;
+use eyrie_text::command;
 use serde_json::json;
 
 use super::settings::Settings;
@@ -74,7 +75,7 @@ impl Migrate {
              its older points in time. After going back to such a release, you would have to start a new archive.\n\
              Upgrade every host that backs up or restores first.\n{replicas}\
              Nothing was changed. To migrate, run {}\n",
-            self.settings.advisor(None).command("migrate")
+            self.settings.advisor(None).command(command!("migrate"))
         )
     }
 }

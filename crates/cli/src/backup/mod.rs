@@ -37,6 +37,7 @@ use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
 use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_text::ArchiveFlags;
 
 use crate::output::describe_error;
 pub(crate) use crate::progress::Output;
@@ -247,7 +248,8 @@ fn parse(args: &[OsString]) -> Result<Arguments, i32> {
     crate::output::set_verbose(arguments.verbose);
     // these have other flags, or run where the user does not type
     if !matches!(arguments.command, Command::Init(_) | Command::Recover(_) | Command::RecoverWorker(_)) {
-        crate::advice::remember(args);
+        let words: Vec<String> = args.iter().map(|word| word.to_string_lossy().into_owned()).collect();
+        ArchiveFlags::from_words(&words).apply_to_commands();
     }
     Ok(arguments)
 }
@@ -327,10 +329,7 @@ fn ended(output: Output, error: &Error) -> i32 {
 fn print_error(output: Output, error: &dyn std::fmt::Display, code: i32) -> i32 {
     let event = if code == REFUSED { "refused" } else { "failed" };
     match output {
-        Output::Json => {
-            let error = crate::advice::complete(&error.to_string());
-            crate::progress::json(&serde_json::json!({"event": event, "error": error}));
-        }
+        Output::Json => crate::progress::json(&serde_json::json!({"event": event, "error": error.to_string()})),
         Output::Text => eprintln!("Error: {}", describe_error(error)),
     }
     code

@@ -6,7 +6,7 @@ use eyrie_archive::{Completeness, HashKind, Verdict};
 use eyrie_repository::archive::point_objects::PointObjects;
 use eyrie_repository::wording::plural;
 use eyrie_repository::{Archive, Result};
-use eyrie_text::byte_size;
+use eyrie_text::{byte_size, command};
 use serde_json::json;
 
 use super::settings::{Moment, Settings};
@@ -92,7 +92,7 @@ impl Get {
         let Some(entry) = objects.get(&self.object) else {
             let cause =
                 format!("the archive has no object {} at revision {revision} of timeline {timeline}", self.object);
-            let ls = self.settings.advisor(None).command(&format!("ls --timeline {timeline} --at {revision}"));
+            let ls = self.settings.advisor(None).command(command!("ls --timeline {} --at {}", timeline, revision));
             return Err(
                 invalid(cause).advise(format!("run {ls} to see its objects, or choose another point with --at"))
             );

@@ -5,6 +5,7 @@ use eyrie_object_storage::bucket::Bucket;
 use eyrie_repository::archive::index::read_index;
 use eyrie_repository::archive::point_in_time::format_at;
 use eyrie_repository::wording::duration;
+use eyrie_text::{ProposedCommand, command, command_name};
 use serde_json::{Value, json};
 
 /// Follows a list that has IDs in the place of names.
@@ -24,20 +25,24 @@ pub(super) struct Advisor {
 
 impl Advisor {
     /// A command of `eyrie backup` on the same archive.
-    pub(super) fn command(&self, words: &str) -> String {
-        format!("`eyrie backup {}`", format!("{words} {}", self.flags).trim_end())
+    pub(super) fn command(&self, command: ProposedCommand) -> String {
+        format!("`{}`", command.with_flags(&self.flags))
     }
 
     /// How the current state gets into the archive.
     pub(super) fn archive_again(&self) -> String {
         if self.is_replica {
-            return "back up to the origin of this replica, then run `eyrie backup copy` there".into();
+            return concat!("back up to the origin of this replica, then run `", command_name!("copy"), "` there")
+                .into();
         }
         if self.is_backup_running {
-            return format!("the running backup does that by itself; see the result with {}", self.command("check"));
+            return format!(
+                "the running backup does that by itself; see the result with {}",
+                self.command(command!("check"))
+            );
         }
         let source = if self.has_source { "" } else { ", with the --etcd and --bucket of your backup" };
-        format!("run {}{source}", self.command("take"))
+        format!("run {}{source}", self.command(command!("take")))
     }
 }
 
@@ -108,11 +113,12 @@ pub(super) fn details(protection: &Protection, now: UnixMillis) -> String {
     }
     if let Some(loss) = &protection.loss {
         page += &format!(
-            "Warning: {loss}.\n  Next: to get that back, restore with --timeline {} --at {}; if it was intended, run \
-             `eyrie backup acknowledge`. In Kubernetes or Compose, `eyrie backup recover` \
-             restores Milvus.\n",
+            "Warning: {loss}.\n  Next: to get that back, restore with --timeline {} --at {}; if it was \
+                 intended, run `{acknowledge}`. In Kubernetes or Compose, `{recover}` restores Milvus.\n",
             loss.timeline,
-            format_at(loss.at())
+            format_at(loss.at()),
+            acknowledge = command!("acknowledge"),
+            recover = command_name!("recover")
         );
     }
     page
@@ -131,18 +137,22 @@ pub(super) fn advice(verdict: &Verdict, advisor: &Advisor) -> Option<String> {
             )
         }
         (None, Some(MissingData::Hole { objects, .. })) if objects.iter().all(|path| is_of_snapshot(path.as_str())) => {
-            "put the objects back into Milvus's bucket, and the backup copies them; until then, a restore with \
-             --partial gives all the others. If they are lost, drop the snapshot of Milvus that they belong to \
-             (drop_snapshot): `eyrie backup heal --dry-run` names it and its collection"
-                .into()
+            format!(
+                "put the objects back into Milvus's bucket, and the backup copies them; until then, a restore with \
+                 --partial gives all the others. If they are lost, drop the snapshot of Milvus that they belong to \
+                 (drop_snapshot): `{heal}` names it and its collection",
+                heal = command!("heal --dry-run")
+            )
         }
         (None, Some(MissingData::Hole { .. })) => {
-            "put the objects back into Milvus's bucket, and the backup copies them; until then, a restore with \
-             --partial gives all the others. If they are lost, `eyrie backup heal --dry-run` shows the smallest loss"
-                .into()
+            format!(
+                "put the objects back into Milvus's bucket, and the backup copies them; until then, a restore with \
+                 --partial gives all the others. If they are lost, `{heal}` shows the smallest loss",
+                heal = command!("heal --dry-run")
+            )
         }
         (None, Some(MissingData::DamagedObjects { .. } | MissingData::DamagedIndex { .. })) => {
-            format!("run {}", advisor.command("verify --read-data --repair"))
+            format!("run {}", advisor.command(command!("verify --read-data --repair")))
         }
     })
 }

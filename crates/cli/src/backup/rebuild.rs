@@ -7,6 +7,7 @@ use eyrie_capture::maintenance::lost_catalog::{self, CatalogPlan};
 use eyrie_repository::Result;
 use eyrie_repository::progress::Reporter;
 use eyrie_repository::wording::plural;
+use eyrie_text::command;
 use serde_json::json;
 
 use super::settings::{Settings, identities};
@@ -98,7 +99,7 @@ impl Rebuild {
         page + &format!(
             "Retention deletes the files that the catalog does not name. Next: run {}, set the holds again, and start the \
              backup; it begins a new timeline.\n",
-            advisor.command("verify --read-data")
+            advisor.command(command!("verify --read-data"))
         )
     }
 }

@@ -16,6 +16,7 @@ use eyrie_restore::whole::{
     Changes, ClusterTarget, InstanceSelection, Invocation, MemberTarget, MetadataTarget, ObjectMode, ObjectRoot,
     ObjectsTarget, OldQueue, OldQueueUse, QueueTarget, Release, Request, Shard,
 };
+use eyrie_text::command_name;
 
 use super::collection::{CollectionRestore, MilvusFlags, SelectionFlags};
 use super::settings::{Moment, Settings, target_bucket};
@@ -358,8 +359,10 @@ impl Restore {
             return Ok(());
         }
         Err(invalid("several targets are missing").advise(format!(
-            "name a target for\n    {}\n  Or let `eyrie backup recover` with the same --archive restore everything to where it was",
-            missing.join("\n    ")
+            "name a target for\n    {}\n  Or let `{recover}` with the same --archive restore everything to \
+                 where it was",
+            missing.join("\n    "),
+            recover = command_name!("recover")
         )))
     }
 

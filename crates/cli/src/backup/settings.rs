@@ -13,6 +13,7 @@ use eyrie_repository::archive::typed_time::parse_start;
 use eyrie_repository::config::{Config, MilvusSection, check_endpoints};
 use eyrie_repository::{Archive, Error, RequestedPoint, Result, When};
 use eyrie_restore::collection::RestorePoint;
+use eyrie_text::command_name;
 
 use super::invalid;
 use super::protection::Advisor;
@@ -351,8 +352,11 @@ fn bucket(address: &str) -> Result<BucketConfig> {
 }
 
 fn missing(flag: &str) -> Error {
-    invalid(format!("neither --config FILE nor {flag} was given"))
-        .advise("add one of them, or set EYRIE_CONFIG; `eyrie backup --help` has examples")
+    invalid(format!("neither --config FILE nor {flag} was given")).advise(concat!(
+        "add one of them, or set EYRIE_CONFIG; `",
+        command_name!("--help"),
+        "` has examples"
+    ))
 }
 
 /// The archive of a configuration, which prints its warnings.

@@ -14,7 +14,7 @@ use eyrie_repository::archive::catalog::OpenOptions;
 use eyrie_repository::config::Config;
 use eyrie_repository::wording::plural;
 use eyrie_repository::{Archive, ErrorKind};
-use eyrie_text::byte_size;
+use eyrie_text::{byte_size, command};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::settings::Settings;
@@ -163,7 +163,7 @@ impl Writing {
         let Some(files) = archive.probe(&catalog).await? else { return Ok(()) };
         let advisor = self.settings.advisor(None);
         let error = eyrie_repository::Error::new(ErrorKind::Damaged, format!("a snapshot was taken, but {files}"));
-        Err(error.advise(files.advise(|words| advisor.command(words))))
+        Err(error.advise(files.advise(|command| advisor.command(command))))
     }
 
     /// Returns the exit code.
@@ -225,7 +225,7 @@ fn describe_shard(shard: Shard, done: &ShardSummary, advisor: &protection::Advis
     }
     format!(
         "Shard {shard} is complete: {work}. Nothing can be restored yet.\n  Next: when all shards have ended, run {}.",
-        advisor.command("take")
+        advisor.command(command!("take"))
     )
 }
 
@@ -263,8 +263,8 @@ fn describe(done: &RunSummary, kept: bool, advisor: &protection::Advisor) -> Str
         }
         Some(verdict) if verdict.is_restorable() => {
             let earlier = match done.holes {
-                0 => "",
-                _ => " Some earlier revisions lack objects; `eyrie backup list` shows them.",
+                0 => String::new(),
+                _ => format!(" Some earlier revisions lack objects; `{list}` shows them.", list = command!("list")),
             };
             format!("The archive is complete up to revision {}: {work}.{earlier}", verdict.revision)
         }

@@ -105,7 +105,7 @@ impl Undo {
                     .check_keys()
                     .err()
                     .into_iter()
-                    .for_each(|error| out(&format!("Next: {}.\n", localize_times(error.next_step()))));
+                    .for_each(|error| out(&format!("Next: {}.\n", localize_times(&error.next_step()))));
             }
             return DONE;
         }

@@ -16,7 +16,7 @@ use eyrie_repository::milvus_bucket::MilvusBucket;
 use eyrie_repository::progress::Reporter;
 use eyrie_repository::wording::plural;
 use eyrie_repository::{Archive, Error, ErrorKind, Result};
-use eyrie_text::byte_size;
+use eyrie_text::{byte_size, command, command_name};
 use serde_json::json;
 
 use super::protection::Advisor;
@@ -177,12 +177,12 @@ impl Verify {
         let advisor = self.settings.advisor(None);
         let conclusion = if is_complete {
             let found = if report.is_damaged() { "has found damage" } else { "has found no damage in its files" };
-            let finish = advisor.command(&format!("verify --read-data --finish-shards {}", shard.count));
+            let finish = advisor.command(command!("verify --read-data --finish-shards {}", shard.count));
             format!("Shard {shard} is complete, and {found}. Next: when all shards are complete, run {finish}.")
         } else if report.is_index_damaged() {
             format!(
                 "Shard {shard} is not complete. Next: run {}, then all shards again.",
-                advisor.command("verify --repair")
+                advisor.command(command!("verify --repair"))
             )
         } else {
             format!("Shard {shard} is not complete: some files could not be checked. Next: run this command again.")
@@ -439,24 +439,28 @@ fn conclusion(report: &Report, repair: Option<&str>, has_copies: bool, advisor: 
         repair.into()
     } else if report.has_lost_records {
         let command = if report.is_replica {
-            "`eyrie backup copy --accept-damage` on its origin".into()
+            concat!("`", command_name!("copy --accept-damage"), "` on its origin").into()
         } else {
-            advisor.command("take --accept-damage")
+            advisor.command(command!("take --accept-damage"))
         };
         format!(
             "a lost record cannot be repaired. Put it back from a copy of the bucket, or continue without it: {command}. {} \
              shows what can be restored",
-            advisor.command("list")
+            advisor.command(command!("list"))
         )
     } else if report.is_newest_restorable() {
-        format!("run {} to see what can be restored", advisor.command("list"))
+        format!("run {} to see what can be restored", advisor.command(command!("list")))
     } else if report.is_replica {
-        format!("run `eyrie backup copy` on its origin. {} shows what can be restored", advisor.command("list"))
+        format!(
+            "run `{copy}` on its origin. {} shows what can be restored",
+            advisor.command(command!("list")),
+            copy = command_name!("copy")
+        )
     } else {
         format!(
             "archive the current state: {}. {} shows what can be restored",
             advisor.archive_again(),
-            advisor.command("list")
+            advisor.command(command!("list"))
         )
     };
 

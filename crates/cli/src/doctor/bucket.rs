@@ -7,6 +7,7 @@ use eyrie_repository::milvus_bucket::MilvusBucket;
 use eyrie_repository::source::{Source, SourceConfig};
 use eyrie_repository::{Error, Result};
 use eyrie_restore::live::{self, BucketReport, BucketVerdict, DamagedCollection};
+use eyrie_text::command;
 
 use super::rules::{Finding, Severity};
 
@@ -73,7 +74,7 @@ impl BucketCheck {
             about: "bucket".into(),
             what,
             then: match &self.heal_flags {
-                Some(flags) => format!("These files are not lost. Move them: eyrie backup heal {flags}"),
+                Some(flags) => format!("These files are not lost. Move them: {}", command!("heal").with_flags(flags)),
                 None => "These files are not lost. Use the release of Milvus that has written them.".into(),
             },
         });
@@ -111,9 +112,9 @@ impl BucketCheck {
                      files. Use a newer snapshot, or restore the objects of the same time."
                 .into(),
             Some(flags) if collection.files().all(|file| file.archived == Some(true)) => {
-                format!("{serves}Copy the files back, while Milvus runs: eyrie backup heal {flags}")
+                format!("{serves}Copy the files back, while Milvus runs: {}", command!("heal").with_flags(flags))
             }
-            Some(flags) => format!("{serves}See the smallest loss: eyrie backup heal {flags} --dry-run"),
+            Some(flags) => format!("{serves}See the smallest loss: {} --dry-run", command!("heal").with_flags(flags)),
         };
         Finding {
             severity: if collection.cannot_load { Severity::Critical } else { Severity::Warning },

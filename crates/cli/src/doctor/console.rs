@@ -29,7 +29,7 @@ async fn inspect(config: Arc<Config>, diagnose: bool) -> ClusterView {
     let client = match config.source().and_then(|source| source.client()) {
         Ok(client) => client,
         Err(error) => {
-            let (what, next) = (error.what(), error.next_step().into());
+            let (what, next) = (error.what(), error.next_step());
             let findings = vec![Finding { severity: "critical".into(), about: "cluster".into(), what, next }];
             return ClusterView { findings, ..ClusterView::default() };
         }

@@ -5,6 +5,7 @@ use eyrie_api::etcdserverpb::RangeRequest;
 use eyrie_api::mvccpb::KeyValue;
 use eyrie_milvus::census::Census;
 use eyrie_milvus::{Catalog, Description, Layout, Roots};
+use eyrie_text::command;
 
 use super::collect::deadline;
 use super::model::{Metadata, Milvus};
@@ -80,8 +81,10 @@ pub(super) async fn metadata(client: &Client, root: &str) -> Option<Metadata> {
     }
     let mut metadata = describe(&pairs)?;
     if !all {
-        metadata.notes =
-            vec![format!("it has {keys} keys, so only its version was read; `eyrie backup show` describes the rest")];
+        metadata.notes = vec![format!(
+            "it has {keys} keys, so only its version was read; `{show}` describes the rest",
+            show = command!("show")
+        )];
     }
     Some(metadata)
 }

@@ -1,18 +1,22 @@
 //! The note on writes that are only in Milvus's message queue, with the ways to protect them.
 
 use eyrie_repository::wording::{duration, plural};
+use eyrie_text::command_name;
 
 use super::model::Metadata;
 use super::rules::{Finding, Severity};
 
 pub(super) const KIND: &str = "milvus-unflushed";
-const ADVICE: &str = "A backup that `eyrie backup init` has set up archives the queue; in others, set `milvus.queue` (docs/rows.md). \
-                      Where that is not possible, limit the loss instead. \
-                      The cheaper way is `dataNode.segment.syncPeriod: 30` in milvus.yaml (since 2.6, \
-                      also lower `streaming.flush.l0.maxLifetime`): it needs a restart of Milvus, and makes more small \
-                      files and a segment every 16 minutes. Or set `milvus.max-unflushed: 60s` and `milvus.address` \
-                      for `eyrie agent`: that needs no restart of Milvus, but makes a segment every minute. Both count \
-                      per written shard and partition; see docs/backup.md";
+const ADVICE: &str = concat!(
+    "A backup that `",
+    command_name!("init"),
+    "` has set up archives the queue; in others, set `milvus.queue` (docs/rows.md). Where that is not possible, \
+     limit the loss instead. The cheaper way is `dataNode.segment.syncPeriod: 30` in milvus.yaml (since 2.6, also \
+     lower `streaming.flush.l0.maxLifetime`): it needs a restart of Milvus, and makes more small files and a \
+     segment every 16 minutes. Or set `milvus.max-unflushed: 60s` and `milvus.address` for `eyrie agent`: that \
+     needs no restart of Milvus, but makes a segment every minute. Both count per written shard and partition; see \
+     docs/backup.md"
+);
 
 /// The note, if a collection may have such writes.
 pub(super) fn finding(milvus: &Metadata) -> Option<Finding> {

@@ -8,6 +8,7 @@ use eyrie_object_storage::progress::Reporter;
 use eyrie_repository::Result;
 use eyrie_repository::wording::plural;
 use eyrie_restore::heal::{self, HealRequest};
+use eyrie_text::command;
 
 use super::ledger::{Outcome, RunState};
 use super::{ActionKind, ActionPlan, ActionRequest, PreparedAction, hash_of};
@@ -57,8 +58,11 @@ pub(super) async fn prepare(shared: &Arc<Shared>, reporter: &Reporter) -> Result
 fn shorten(mut lines: Vec<String>) -> Vec<String> {
     if lines.len() > ACTION_LINES_MAX {
         let left_out = ACTION_LINES_MAX / 2..lines.len() - ACTION_LINES_MAX / 2;
-        let note =
-            format!("… and {}; `eyrie backup heal --dry-run` has all.", plural(left_out.len() as u64, "more line"));
+        let note = format!(
+            "… and {}; `{heal}` has all.",
+            plural(left_out.len() as u64, "more line"),
+            heal = command!("heal --dry-run")
+        );
         lines.splice(left_out, [note]);
     }
     lines

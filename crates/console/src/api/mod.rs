@@ -204,7 +204,7 @@ impl Problem {
 
     /// The problem of an error whose advice is for this request, not for a page that only reads.
     fn with_own_advice(error: Error) -> Self {
-        let next = safe_text(error.next_step());
+        let next = safe_text(&error.next_step());
         Self { next, ..error.into() }
     }
 
@@ -215,15 +215,16 @@ impl Problem {
 
 impl From<Error> for Problem {
     fn from(error: Error) -> Self {
+        let own = error.next_step();
         let (status, next) = match error.kind {
-            ErrorKind::Request => (StatusCode::BAD_REQUEST, error.next_step()),
+            ErrorKind::Request => (StatusCode::BAD_REQUEST, own.as_str()),
             ErrorKind::NotRestorable => (StatusCode::NOT_FOUND, "choose another moment"),
             ErrorKind::Storage(storage::ErrorKind::NoMatchingKey) => (
                 StatusCode::SERVICE_UNAVAILABLE,
                 "to see the content of the past, sign in if the agent has the private key; otherwise run `eyrie console \
                  --identity FILE`, or set `console.identity`",
             ),
-            _ => (StatusCode::SERVICE_UNAVAILABLE, error.next_step()),
+            _ => (StatusCode::SERVICE_UNAVAILABLE, own.as_str()),
         };
         Self::new(status, error.what(), next)
     }

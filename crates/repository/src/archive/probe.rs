@@ -11,6 +11,7 @@ use async_recursion::async_recursion as boxed;
 use eyrie_archive::record::Stored;
 use eyrie_archive::{Catalog, Entry, PointInTime, RestoreRequest, Scope, Seq, StoredPath, UnixMillis, names};
 use eyrie_object_storage::bucket::Bucket;
+use eyrie_text::{ProposedCommand, command};
 use futures::{StreamExt, TryStreamExt};
 
 use super::Archive;
@@ -35,9 +36,9 @@ impl UnusableFiles {
         self.0.first_key_value().map(|(name, what)| format!("{name}: {what}")).unwrap_or_default()
     }
 
-    /// What to do, without a full stop. `command` completes the words after `eyrie backup`.
-    pub fn advise(&self, command: impl Fn(&str) -> String) -> String {
-        let repair = command("verify --repair");
+    /// What to do, without a full stop. `command` writes a command for the user.
+    pub fn advise(&self, command: impl Fn(ProposedCommand) -> String) -> String {
+        let repair = command(command!("verify --repair"));
         if self.0.values().any(|what| what == FROZEN) {
             format!("remove the bucket's rule that moves files to an archive tier, thaw them, and run {repair}")
         } else {

@@ -3,6 +3,7 @@
 use eyrie_archive::{StoredPath, names};
 use eyrie_milvus::ObjectRoot;
 use eyrie_object_storage::bucket::Bucket;
+use eyrie_text::{advice, command};
 use futures::StreamExt;
 
 use super::{Archive, catalog};
@@ -33,9 +34,10 @@ pub async fn has_backup(archive: &Archive) -> Result<bool> {
 pub async fn check_unused(archive: &Bucket, is_shard: bool) -> Result<()> {
     if has_snapshot_file(archive).await? {
         let cause = format!("{archive} has full snapshots, but no catalog");
-        return Err(Error::new(ErrorKind::CatalogDamaged, cause).advise(
-            "put the folder catalog/ back; or run `eyrie backup rebuild`; or choose an empty place for a new archive",
-        ));
+        return Err(Error::new(ErrorKind::CatalogDamaged, cause).advise(advice!(
+            "put the folder catalog/ back; or run `{}`; or choose an empty place for a new archive",
+            command!("rebuild")
+        )));
     }
 
     let mut folders = vec![names::TAIL, names::ROWS, names::INDEX, names::CHECKPOINT];

@@ -2,6 +2,7 @@
 
 use eyrie_archive::{MissingData, Revision, UnixMillis};
 use eyrie_message_queue::QueueConfig;
+use eyrie_text::{Advice, command};
 
 use crate::point::RequestedPoint;
 
@@ -9,6 +10,23 @@ use crate::point::RequestedPoint;
 #[derive(Debug, Clone)]
 #[allow(missing_docs, reason = "the variants explain their fields")]
 pub enum Remedy {
+    /// A step without a command of the backup.
+    Step(String),
+    /// A sentence with commands, for which there is no other variant.
+    Commands(Advice),
+    /// Find the damage.
+    Verify,
+    /// Rebuild the object index.
+    RepairIndex,
+    /// Read all files, and replace the damaged ones.
+    RepairData,
+    /// Begin a new snapshot chain.
+    TakeSnapshot,
+    /// Choose among the points that can be restored.
+    ChooseListedPoint,
+    /// Move the archive to the newest format.
+    Migrate,
+
     /// Some collections lack objects: restore the others to their newest point, or all to the last complete one.
     RestoreAroundGap { is_bucket_used: bool },
     /// The archived copy of an index is damaged. Once the catalog knows that, a restore has Milvus build the index.
@@ -79,6 +97,43 @@ pub enum Remedy {
     AllowNewKeys { may_keep_keys: bool },
     /// Run an undo again after doing this.
     RepeatUndo(String),
+}
+
+impl Remedy {
+    /// Its words; `None` if they depend on the request, which only a `Renderer` knows.
+    pub fn words(&self) -> Option<String> {
+        Some(match self {
+            Self::Step(step) | Self::EmptyQueue { advice: step } | Self::RepeatUndo(step) => step.clone(),
+            Self::Commands(advice) => advice.to_string(),
+            Self::Verify => format!("run `{}`", command!("verify")),
+            Self::RepairIndex => format!("run `{}`", command!("verify --repair")),
+            Self::RepairData => format!("run `{}`", command!("verify --read-data --repair")),
+            Self::TakeSnapshot => format!("take a new full snapshot: {}", command!("take")),
+            Self::ChooseListedPoint => {
+                format!("choose a point in time that `{}` shows as recoverable", command!("list"))
+            }
+            Self::Migrate => format!("run `{}` first", command!("migrate")),
+            _ => return None,
+        })
+    }
+}
+
+impl From<&str> for Remedy {
+    fn from(step: &str) -> Self {
+        Self::Step(step.to_owned())
+    }
+}
+
+impl From<String> for Remedy {
+    fn from(step: String) -> Self {
+        Self::Step(step)
+    }
+}
+
+impl From<Advice> for Remedy {
+    fn from(advice: Advice) -> Self {
+        Self::Commands(advice)
+    }
 }
 
 /// A restore of the objects that exist.

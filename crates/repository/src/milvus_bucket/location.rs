@@ -54,7 +54,7 @@ pub async fn not_there<'r>(
         return Some(match &instead.own {
             Some(own) if at.is_folder() => error.advise(format!("add `{own}` to the address of {setting}")),
             Some(own) => error.advise(format!("set {setting} to `{own}`")),
-            None => error.with_remedy(if_lost(setting)),
+            None => error.advise(if_lost(setting)),
         });
     }
     None

@@ -161,7 +161,7 @@ impl Reader<'_> {
         let lack = self.catalog.lack(self.catalog.required_timeline(collection.timeline)?, revision);
         let loss = describe_missing_binlogs(&name, revision, &causes, (rows, deletes));
         Err(Error::new(ErrorKind::ObjectsMissing, format!("{loss}. Nothing was changed"))
-            .with_remedy(Remedy::SkipMissingBinlogs(lack)))
+            .advise(Remedy::SkipMissingBinlogs(lack)))
     }
 
     /// Warns of what makes an import differ from what the user expects: rows that expire, and repeated primary keys.

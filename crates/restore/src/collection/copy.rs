@@ -84,8 +84,8 @@ pub(super) async fn copy_binlogs(
 /// Says how to go on if a file of the archive is damaged, or cannot be decrypted.
 pub(super) fn advise_on_archive(error: Error) -> Error {
     match error.kind {
-        ErrorKind::Storage(eyrie_object_storage::ErrorKind::NoMatchingKey) => error.with_remedy(Remedy::AddIdentity),
-        _ if is_damage(&error) => error.with_remedy(Remedy::RecordBinlogDamage),
+        ErrorKind::Storage(eyrie_object_storage::ErrorKind::NoMatchingKey) => error.advise(Remedy::AddIdentity),
+        _ if is_damage(&error) => error.advise(Remedy::RecordBinlogDamage),
         _ => error,
     }
 }

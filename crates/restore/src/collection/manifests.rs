@@ -12,6 +12,7 @@ use eyrie_object_storage::progress::Reporter;
 use eyrie_repository::archive::download::is_damage;
 use eyrie_repository::limits::DOCUMENT_BYTES_MAX;
 use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_text::command_name;
 use futures::{StreamExt, TryStreamExt};
 
 use super::contents::{ArchivedLogs, Contents};
@@ -47,10 +48,11 @@ pub(super) async fn read_manifests(
 /// The refusal of rows that the archive has, but only Milvus can read.
 pub(super) fn refuse_rows(name: &CollectionName, why: &str) -> Error {
     let message = format!("{name}: {why}. The archive has these rows");
-    Error::new(ErrorKind::Request, message).advise(
-        "start a second Milvus on `eyrie backup open`, and copy the rows from it, as \
-         docs/runbooks/collection-dropped.md describes",
-    )
+    Error::new(ErrorKind::Request, message).advise(concat!(
+        "start a second Milvus on `",
+        command_name!("open"),
+        "`, and copy the rows from it, as docs/runbooks/collection-dropped.md describes"
+    ))
 }
 
 impl Contents {

@@ -242,7 +242,7 @@ impl<'a> Reader<'a> {
         self.mention_earlier(&drops, &collections);
         if collections.is_empty() {
             let cause = format!("the archive knows of no dropped {}, and of no truncate", self.wanted.describe());
-            return Err(Error::new(ErrorKind::NotRestorable, cause).with_remedy(Remedy::SeeDrops));
+            return Err(Error::new(ErrorKind::NotRestorable, cause).advise(Remedy::SeeDrops));
         }
         Ok(collections)
     }
@@ -485,6 +485,6 @@ impl<'a> Reader<'a> {
             cause += &format!(", only {}", eyrie_text::printable(names.join(", ")));
         }
         let remedy = Remedy::SeeHistory { has_selection: self.wanted.database.is_some() };
-        Error::new(ErrorKind::NotRestorable, cause).with_remedy(remedy)
+        Error::new(ErrorKind::NotRestorable, cause).advise(remedy)
     }
 }

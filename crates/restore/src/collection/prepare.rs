@@ -164,7 +164,7 @@ impl Planner<'_> {
 
         if wanted.is_empty() {
             let cause = format!("Milvus already has every collection of this database: {}", existing.join(", "));
-            return Err(Error::new(ErrorKind::Request, cause).with_remedy(Remedy::RenameOrReplace(self.other_name())));
+            return Err(Error::new(ErrorKind::Request, cause).advise(Remedy::RenameOrReplace(self.other_name())));
         }
         if !existing.is_empty() {
             self.reader.warnings.push(Warning::Existing(existing));
@@ -264,11 +264,11 @@ impl Planner<'_> {
         let (rows, is_loaded) = self.milvus.rows_and_load(target).await.map_err(refusal)?;
         if !self.request.replace {
             let cause = format!("Milvus already has a collection {target}, with {}", plural(rows, "flushed row"));
-            return Err(Error::new(ErrorKind::Request, cause).with_remedy(Remedy::RenameOrReplace(self.other_name())));
+            return Err(Error::new(ErrorKind::Request, cause).advise(Remedy::RenameOrReplace(self.other_name())));
         }
         if !contents.verdict.is_complete() {
             let cause = format!("{target} is not replaced by an incomplete collection");
-            return Err(Error::new(ErrorKind::Request, cause).with_remedy(Remedy::RestoreBeside(self.other_name())));
+            return Err(Error::new(ErrorKind::Request, cause).advise(Remedy::RestoreBeside(self.other_name())));
         }
 
         self.reader.warn(target, CollectionWarning::Replaced(rows));
@@ -303,7 +303,7 @@ impl Planner<'_> {
         };
         let cause =
             format!("{} already has a partition {partition}, and Milvus cannot exchange partitions", job.target);
-        Error::new(ErrorKind::Request, cause).with_remedy(Remedy::PlacePartition {
+        Error::new(ErrorKind::Request, cause).advise(Remedy::PlacePartition {
             point,
             other_name: self.other_name(),
             swap,

@@ -19,7 +19,7 @@ use eyrie_repository::archive::rows::millis_of;
 use eyrie_repository::findings::{ChangeOutcome, ChangeWarning, CollectionWarning, Remedy, RowWarning, Warning};
 use eyrie_repository::limits::MILVUS_CLOCK_LEAD_MAX_MS;
 use eyrie_repository::{Archive, Error, ErrorKind, Point, Result};
-use eyrie_text::printable;
+use eyrie_text::{command, printable};
 
 use super::ReplayedWrites;
 use super::copy::Binlog;
@@ -108,7 +108,7 @@ impl Reader<'_> {
         let conversion = loop {
             let Selected { rows, gap, is_damaged } = self.select(&catalog, instance, cut, &wanted).await?;
             if is_damaged && !self.partial {
-                return Err(refuse_damage("see `eyrie backup list`"));
+                return Err(refuse_damage(&format!("see `{list}`", list = command!("list"))));
             }
             for collection in collections.iter_mut() {
                 collection.is_row_log_damaged = is_damaged;
@@ -350,7 +350,7 @@ impl Reader<'_> {
 
 fn refuse_damage(what: &str) -> Error {
     let cause = format!("a file of the row log is damaged: {what}. Nothing was changed");
-    Error::new(ErrorKind::ObjectsMissing, cause).with_remedy(Remedy::SkipDamagedWrites)
+    Error::new(ErrorKind::ObjectsMissing, cause).advise(Remedy::SkipDamagedWrites)
 }
 
 impl<'a> Conversion<'a> {

@@ -11,6 +11,7 @@ use eyrie_milvus::Key;
 use eyrie_repository::config::Config;
 use eyrie_repository::limits::ASK_LIMIT;
 use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_text::{advice, command};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -41,9 +42,10 @@ pub(super) fn plan_changes(checked: &Checked, losses: &[PlannedLoss], now_ms: u6
             });
             let Some((value, key, name)) = found else {
                 return Err(Error::new(ErrorKind::Request, format!("the key that names {} was not found", file.path))
-                    .advise(
-                        "restore its collection instead, with `eyrie backup restore --collection NAME --replace`",
-                    ));
+                    .advise(advice!(
+                        "restore its collection instead, with `{}`",
+                        command!("restore --collection NAME --replace")
+                    )));
             };
 
             let (before, after, sessions) = (value.to_vec(), value.to_vec(), sessions.clone());

@@ -15,6 +15,7 @@ use eyrie_repository::config::Config;
 use eyrie_repository::source::Source;
 use eyrie_repository::wording::plural;
 use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_text::{advice, command};
 use serde::{Deserialize, Serialize};
 
 use super::keys::{self, KeyChange};
@@ -143,7 +144,7 @@ fn read(path: &Path) -> Result<Vec<KeyChange>> {
     let invalid = |why: String| {
         Error::new(ErrorKind::Request, why)
             .context(format!("cannot use {}", path.display()))
-            .advise("pass the file that `eyrie backup heal` has named")
+            .advise(advice!("pass the file that `{}` has named", command!("heal")))
     };
     let bytes = std::fs::read(path).map_err(|cause| invalid(cause.to_string()))?;
     let file: UndoFile = serde_json::from_slice(&bytes).map_err(|_| invalid("it is not an undo file".into()))?;

@@ -9,7 +9,7 @@ use eyrie_repository::Result;
 use eyrie_repository::milvus_bucket::MilvusBucket;
 use eyrie_repository::milvus_bucket::elsewhere::INSERT_LOGS;
 use eyrie_repository::milvus_bucket::local_storage::Nesting;
-use eyrie_text::printable;
+use eyrie_text::{command, printable};
 use serde::Serialize;
 
 use super::archived::ArchivedFiles;
@@ -116,9 +116,10 @@ fn describe_unknown_layout(
         let is_downgraded = instances.iter().any(|one| one.is_running() && is_nesting(&one.layout));
         return is_downgraded.then(|| {
             format!(
-                "Milvus 3.0.0 or 3.0.1 runs on a folder whose files a later release has moved: start that release \
-                 again, or delete {} and run eyrie backup heal",
-                folder.join(MIGRATION_LOCK).display()
+                "Milvus 3.0.0 or 3.0.1 runs on a folder whose files a later release has moved: start that \
+                     release again, or delete {} and run {heal}",
+                folder.join(MIGRATION_LOCK).display(),
+                heal = command!("heal")
             )
         });
     }

@@ -15,6 +15,7 @@ use eyrie_repository::archive::download::{self, Check};
 use eyrie_repository::limits::SMALL_OBJECT_LEN_MAX;
 use eyrie_repository::{Archive, Error, ErrorKind, Result};
 use eyrie_s3_endpoint::{ByteStream, Origin, OriginObject, Selection, Verification};
+use eyrie_text::{advice, command};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
@@ -196,9 +197,10 @@ async fn read_range(bucket: &Bucket, name: &str, range: Range<u64>) -> Result<Ve
 
 fn explained(error: Error) -> Error {
     match error.kind {
-        ErrorKind::Storage(eyrie_object_storage::ErrorKind::NotFound) => error.advise(
-            "check the archive's address; `eyrie backup list` shows whether retention has deleted this point in time",
-        ),
+        ErrorKind::Storage(eyrie_object_storage::ErrorKind::NotFound) => error.advise(advice!(
+            "check the archive's address; `{}` shows whether retention has deleted this point in time",
+            command!("list")
+        )),
         _ => error,
     }
 }

@@ -4,7 +4,7 @@ use eyrie_archive::Revision;
 use eyrie_milvus::logical::CollectionName;
 use eyrie_repository::findings::CollectionWarning as Warning;
 use eyrie_repository::wording::{duration, name_part, plural};
-use eyrie_text::printable;
+use eyrie_text::{command_name, printable};
 
 use super::{CommandLine, Renderer};
 
@@ -51,10 +51,11 @@ impl Renderer {
                 format!("the rows of {name} expire at the times in its field {}", printable(field))
             }
             Warning::RepeatedKeys(count) => format!(
-                "{name} has primary keys that were inserted more than once: at least {} with the key of another. All are \
-                 restored, but without their order, so a query may return the older row of such a key. A restore of all of \
-                 Milvus, or `eyrie backup open`, keeps the order",
-                plural(*count, "row")
+                "{name} has primary keys that were inserted more than once: at least {} with the key of \
+                     another. All are restored, but without their order, so a query may return the older row of \
+                     such a key. A restore of all of Milvus, or `{open}`, keeps the order",
+                plural(*count, "row"),
+                open = command_name!("open")
             ),
             Warning::Unflushed(period_ms) => format!(
                 "{name} was not flushed: inserts and deletes of the last {} before this point in time were only in the \

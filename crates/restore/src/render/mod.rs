@@ -99,11 +99,10 @@ impl Renderer {
         Findings { values, renderer: self.clone() }
     }
 
-    /// Makes an error's remedy its next step.
+    /// Words an error's remedy for this request.
     pub(crate) fn complete(&self, error: Error) -> Error {
-        let Some(remedy) = error.remedy() else { return error };
-        let next = safe_text(&remedy.describe(self));
-        error.with_next_step(next)
+        let next = error.remedy().describe(self);
+        error.advise(safe_text(&next))
     }
 
     /// The command for a shell.
@@ -183,7 +182,7 @@ mod tests {
 
     fn advise(operation: Operation, words: &[&str], remedy: Remedy) -> String {
         let renderer = Renderer::new(operation, words.iter().map(|word| (*word).to_owned()));
-        renderer.complete(Error::new(ErrorKind::Request, "refused").with_remedy(remedy)).next_step().to_owned()
+        renderer.complete(Error::new(ErrorKind::Request, "refused").advise(remedy)).next_step()
     }
 
     #[test]

@@ -5,6 +5,7 @@ use eyrie_message_queue::QueueConfig;
 use eyrie_repository::RequestedPoint;
 use eyrie_repository::findings::{ArchivedShare, FollowUp, PartialRestore, PartitionSwap, Remedy};
 use eyrie_repository::wording::quoted;
+use eyrie_text::command;
 
 use super::{CommandLine, Finding, Operation, Renderer};
 
@@ -26,6 +27,15 @@ impl Finding for Remedy {
         // Long because it is a table.
         let typed = &renderer.typed;
         match self {
+            Self::Step(_)
+            | Self::Commands(_)
+            | Self::Verify
+            | Self::RepairIndex
+            | Self::RepairData
+            | Self::TakeSnapshot
+            | Self::ChooseListedPoint
+            | Self::Migrate => self.words().unwrap_or_default(),
+
             Self::ChooseSideOfLoss { before, is_partial, may_restore_collections } => {
                 renderer.offer_sides_of_loss(&renderer.repeat_at(*before, *is_partial), *may_restore_collections)
             }
@@ -55,8 +65,9 @@ impl Finding for Remedy {
                 renderer.offer_part("; or, for all keys and the objects that known keys reference", *partial)
             ),
             Self::UseUnverifiedObjects(partial) => format!(
-                "if Milvus's bucket still exists, `eyrie backup verify --repair` compares them with it{}",
-                renderer.offer_part("; to use them without verification", *partial)
+                "if Milvus's bucket still exists, `{verify}` compares them with it{}",
+                renderer.offer_part("; to use them without verification", *partial),
+                verify = command!("verify --repair")
             ),
             Self::SkipDamagedRows if renderer.is_drill() => {
                 format!("run {}, which records the damage", renderer.verify(&[]))

@@ -3,6 +3,7 @@
 use eyrie_message_queue::Preparation;
 use eyrie_repository::findings::{QueueWarning, RowWarning};
 use eyrie_repository::wording::{duration, plural};
+use eyrie_text::command;
 
 use super::warnings::list_names;
 use super::{Finding, Renderer};
@@ -131,10 +132,13 @@ impl Finding for RowWarning {
                 plural(*count, "write")
             ),
             Self::FlushMayBeSkipped => {
-                "early releases of Milvus 2.6 can lose the replayed rows of a shard if their store is slow at their start, and \
-                 serve them until the next one. A backup that runs before Milvus starts notices that: let clients write \
-                 if `eyrie backup check` passes two minutes after Milvus is ready. If not, follow the advice that `check` prints"
-                    .into()
+                format!(
+                    "early releases of Milvus 2.6 can lose the replayed rows of a shard if their store is slow at \
+                     their start, and serve them until the next one. A backup that runs before Milvus starts \
+                     notices that: let clients write if `{check}` passes two minutes after Milvus is ready. If not, \
+                     follow the advice that `check` prints",
+                    check = command!("check")
+                )
             }
             Self::HiddenDeletes(names) => format!(
                 "Milvus may at first serve deleted rows of {}: it loads their deletes out of order, and can then ignore the \

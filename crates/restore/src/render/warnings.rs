@@ -6,7 +6,7 @@ use eyrie_milvus::local_storage;
 use eyrie_repository::RequestedPoint;
 use eyrie_repository::findings::{ObjectDoubt, PartialRestore, UnknownObjects, Warning};
 use eyrie_repository::write_checks::warn_of_missing_writes;
-use eyrie_text::printable;
+use eyrie_text::{command, printable};
 
 use super::{Finding, Renderer};
 
@@ -134,9 +134,12 @@ pub(super) fn list_names(names: &[String]) -> String {
 
 fn describe_missing_indexes(collections: &[String], is_rebuilt: bool) -> String {
     let next = if is_rebuilt {
-        "Milvus rebuilds them after its start, so these collections take longer to load"
+        "Milvus rebuilds them after its start, so these collections take longer to load".to_owned()
     } else {
-        "If these collections do not load, stop Milvus and run `eyrie backup heal --rebuild-indexes`"
+        format!(
+            "If these collections do not load, stop Milvus and run `{heal}`",
+            heal = command!("heal --rebuild-indexes")
+        )
     };
     format!(
         "files of indexes or statistics of {} are not restored, which loses no row. {next}",
@@ -156,9 +159,10 @@ fn describe_unloadable_statistics(collections: &[String]) -> String {
 
 fn describe_outage(timeline: TimelineId, Outage { from_ms, to_ms, after, until, .. }: Outage) -> String {
     format!(
-        "the state at the requested time is not known: the backup had an outage from {from_ms} to {to_ms}. It is one of the \
-         revisions {after} to {until} of timeline {timeline}; the first is used. `eyrie backup history` shows what each of \
-         them changed; select one with --at REVISION"
+        "the state at the requested time is not known: the backup had an outage from {from_ms} to {to_ms}. It \
+             is one of the revisions {after} to {until} of timeline {timeline}; the first is used. `{history}` \
+             shows what each of them changed; select one with --at REVISION",
+        history = command!("history")
     )
 }
 

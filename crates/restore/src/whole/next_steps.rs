@@ -10,7 +10,7 @@ use eyrie_platform::init::AgentFolder;
 use eyrie_repository::archive::installation::find_user_name;
 use eyrie_repository::findings::FollowUp;
 use eyrie_repository::wording::quoted;
-use eyrie_text::{printable, shell_word};
+use eyrie_text::{command, command_name, printable, shell_word};
 
 use super::agent::PlannedAgent;
 use super::object_findings::ObjectFindings;
@@ -231,10 +231,11 @@ impl Outcome<'_> {
         }
         if self.findings.has_lost() {
             return Some(NextStep::new(format!(
-                "Milvus cannot load {}; the other collections have their objects. Before you run it, put the missing objects \
-                 into the bucket if another copy has them. Otherwise, `eyrie backup heal` shows how to give up only the \
-                 segments that lack them",
-                self.findings.incomplete_collections()
+                "Milvus cannot load {}; the other collections have their objects. Before you run it, put the \
+                     missing objects into the bucket if another copy has them. Otherwise, `{heal}` shows how to \
+                     give up only the segments that lack them",
+                self.findings.incomplete_collections(),
+                heal = command!("heal")
             )));
         }
         self.findings.is_uncertain.then(|| {
@@ -306,10 +307,11 @@ impl Outcome<'_> {
     fn continue_backup(&self) -> NextStep {
         let invocation = &self.request.invocation;
         if invocation.archive.as_ref().is_some_and(|archive| archive.as_of.is_some()) {
-            return NextStep::new(
-                "do NOT continue the backup in this archive: copy its earlier state to a new bucket (`eyrie backup copy` with \
-                 --as-of and --to), and make that the `archive` of the agent (docs/buckets.md)",
-            );
+            return NextStep::new(concat!(
+                "do NOT continue the backup in this archive: copy its earlier state to a new bucket (`",
+                command_name!("copy"),
+                "` with --as-of and --to), and make that the `archive` of the agent (docs/buckets.md)"
+            ));
         }
         if invocation.is_replica {
             return NextStep::new(

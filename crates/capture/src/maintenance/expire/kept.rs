@@ -6,6 +6,7 @@ use eyrie_archive::retention::ExpirePlan;
 use eyrie_archive::{Catalog, PointInTime, RestoreRequest, Scope};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_repository::archive::download;
+use eyrie_repository::findings::Remedy;
 use eyrie_repository::{Error, ErrorKind, Result};
 
 /// # Errors
@@ -21,7 +22,7 @@ pub(super) async fn check_snapshots(bucket: &Bucket, catalog: &Catalog, plan: &E
     for file in snapshots.values() {
         if let Some(what) = download::find_fault(bucket, file).await? {
             let cause = format!("retention has deleted nothing, because {} is damaged: {what}", file.path);
-            return Err(Error::new(ErrorKind::Damaged, cause).advise("run `eyrie backup verify --read-data --repair`"));
+            return Err(Error::new(ErrorKind::Damaged, cause).advise(Remedy::RepairData));
         }
     }
     Ok(())

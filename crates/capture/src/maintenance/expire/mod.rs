@@ -33,6 +33,7 @@ use eyrie_repository::archive::modified_at;
 use eyrie_repository::archive::readers::with_readers;
 use eyrie_repository::progress::Reporter;
 use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_text::command;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::background::{Background, Repacking};
@@ -176,7 +177,7 @@ fn miscount(read: u64, counted: u64) -> String {
 }
 
 fn with_repair_advice(problem: &str) -> String {
-    format!("{problem}. Next: eyrie backup verify --repair")
+    format!("{problem}. Next: {verify}", verify = command!("verify --repair"))
 }
 
 /// The time for retention: this machine's, unless it is far ahead of the time at which the store wrote the newest
@@ -219,7 +220,10 @@ fn plan_with(
     let (object_plan, objects_unknown) = match index {
         Ok(_) if nothing_verified => (
             ObjectPlan::default(),
-            Some("no snapshot chain has been verified yet. Next: eyrie backup verify --sample 5%".to_owned()),
+            Some(format!(
+                "no snapshot chain has been verified yet. Next: {verify}",
+                verify = command!("verify --sample 5%")
+            )),
         ),
         Ok(index) => (select_objects(&plan, index), None),
         Err(why) => (ObjectPlan::default(), Some(why)),

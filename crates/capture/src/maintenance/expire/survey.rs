@@ -8,6 +8,7 @@ use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::PagedSet;
 use eyrie_repository::archive::index::read_index;
 use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_text::{advice, command};
 
 use super::Prepared;
 use crate::maintenance::compute;
@@ -50,12 +51,12 @@ impl Survey {
         if let Some(damage) = reading.damage.iter().find(|damage| !matches!(damage, Damage::Checkpoint { .. })) {
             let cause = format!("retention has deleted nothing, because the catalog is damaged: {damage}");
             let error = Error::new(ErrorKind::CatalogDamaged, cause);
-            return Err(error.advise("run `eyrie backup verify` to see the damage"));
+            return Err(error.advise(advice!("run `{}` to see the damage", command!("verify"))));
         }
         let catalog = reading.catalog;
         if let Some(seq) = catalog.lost_records().next() {
             let cause = format!("retention has deleted nothing, because catalog record {seq} is lost");
-            return Err(Error::new(ErrorKind::IndexDamaged, cause).advise("run `eyrie backup verify --repair`"));
+            return Err(Error::new(ErrorKind::IndexDamaged, cause));
         }
 
         let index = read_index(bucket, &catalog).await?;

@@ -23,6 +23,7 @@ use eyrie_repository::config::Config;
 use eyrie_repository::limits::WRITER_QUIET;
 use eyrie_repository::progress::Reporter;
 use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_text::{advice, command};
 
 use super::repair;
 
@@ -183,8 +184,9 @@ async fn list_paths(bucket: &Bucket, folder: &str) -> Result<BTreeSet<StoredPath
 }
 
 fn has_catalog(bucket: &Bucket) -> Error {
-    Error::new(ErrorKind::Request, format!("the archive in {bucket} has a catalog that can be read")).advise(
-        "run `eyrie backup verify` to see whether it is damaged; if it lacks backups whose files exist, stop the backup, \
-         move the folder catalog/ out of the archive, and run this command again",
-    )
+    Error::new(ErrorKind::Request, format!("the archive in {bucket} has a catalog that can be read")).advise(advice!(
+        "run `{}` to see whether it is damaged; if it lacks backups whose files exist, stop the backup, move \
+             the folder catalog/ out of the archive, and run this command again",
+        command!("verify")
+    ))
 }

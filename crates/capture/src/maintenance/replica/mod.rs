@@ -25,6 +25,7 @@ use eyrie_repository::archive::catalog::{self, OpenOptions, Writer, is_guest};
 use eyrie_repository::archive::running_backup::is_active;
 use eyrie_repository::archive::traces;
 use eyrie_repository::{Archive, Error, ErrorKind, Result, progress};
+use eyrie_text::{advice, command, command_name};
 use serde::Serialize;
 
 use self::round::{ObjectState, Round};
@@ -235,7 +236,7 @@ impl Copier {
         match damage.map(ToString::to_string).or_else(lost) {
             None => Ok(reading),
             Some(what) => Err(Error::new(ErrorKind::CatalogDamaged, format!("the origin is damaged: {what}"))
-                .advise("run `eyrie backup verify` on the origin; the replica keeps what it has")),
+                .advise(concat!("run `", command_name!("verify"), "` on the origin; the replica keeps what it has"))),
         }
     }
 
@@ -286,10 +287,11 @@ impl Copier {
         }
 
         Writer::visit(&self.replica, reading, &self.options).await.map_err(|error| match error.kind {
-            ErrorKind::CatalogDamaged => about_replica(error.advise(
-                "to continue despite the damage, run `eyrie backup copy` with --accept-damage; to see it, run `eyrie \
-                 backup verify`",
-            )),
+            ErrorKind::CatalogDamaged => about_replica(error.advise(advice!(
+                "to continue despite the damage, run `{}` with --accept-damage; to see it, run `{}`",
+                command_name!("copy").to_owned(),
+                command!("verify")
+            ))),
             ErrorKind::WriterActive => error.advise("make sure that no backup uses the replica as its archive"),
             _ => error,
         })

@@ -11,6 +11,7 @@ use eyrie_object_storage::ids;
 use eyrie_repository::archive::catalog::{self, is_dead};
 use eyrie_repository::archive::running_backup::FOLDER;
 use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_text::{command, remove_typed_flags};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -78,10 +79,13 @@ async fn await_response(bucket: &Bucket, to: &WriterId, file: &str, limit: Durat
         };
 
         match response {
-            Some(Response::Done(result)) => return Ok(Delivery::Done(result)),
+            Some(Response::Done(mut result)) => {
+                edit_texts(&mut result, add_typed_flags);
+                return Ok(Delivery::Done(result));
+            }
             Some(Response::Failed { what, next }) => {
                 let error = Error::new(ErrorKind::Internal, what).context(format!("the archive's writer {to} reports"));
-                return Err(error.advise(next));
+                return Err(error.advise(add_typed_flags(&next)));
             }
             Some(Response::Working(count)) if heartbeat != Some(count) => {
                 heartbeat = Some(count);
@@ -137,10 +141,43 @@ where
         }
     };
     let response = match tokio::join!(work, heartbeats).0 {
-        Ok(result) => Response::Done(result),
-        Err(error) => Response::Failed { what: error.what(), next: error.next_step().to_owned() },
+        Ok(mut result) => {
+            edit_texts(&mut result, remove_typed_flags);
+            Response::Done(result)
+        }
+        Err(error) => {
+            Response::Failed { what: remove_typed_flags(&error.what()), next: remove_typed_flags(&error.next_step()) }
+        }
     };
     Ok(bucket.put(&response_file, encode(&response)).await?)
+}
+
+/// Gives the commands that a writer can propose in its response the flags of this process.
+fn add_typed_flags(stored: &str) -> String {
+    let known = [
+        command!("verify"),
+        command!("verify --repair"),
+        command!("verify --read-data --repair"),
+        command!("verify --sample 5%"),
+        command!("keys list"),
+        command!("list"),
+    ];
+    known.iter().fold(stored.to_owned(), |text, command| {
+        let bare = command.with_flags("");
+        match text.strip_suffix(&bare) {
+            Some(start) => format!("{start}{command}"),
+            None => text.replace(&format!("`{bare}`"), &format!("`{command}`")),
+        }
+    })
+}
+
+fn edit_texts(value: &mut Value, edit: fn(&str) -> String) {
+    match value {
+        Value::String(text) => *text = edit(text),
+        Value::Array(items) => items.iter_mut().for_each(|item| edit_texts(item, edit)),
+        Value::Object(fields) => fields.values_mut().for_each(|field| edit_texts(field, edit)),
+        _ => {}
+    }
 }
 
 fn unknown_request(cause: serde_json::Error) -> Error {

@@ -15,6 +15,7 @@ use eyrie_object_storage::bucket::Bucket;
 use eyrie_repository::archive::catalog;
 use eyrie_repository::progress::Reporter;
 use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_text::{advice, command};
 
 use super::{CheckDepth, Options, Report, verify_state};
 use crate::limits::FINDINGS_LISTED_MAX;
@@ -90,7 +91,7 @@ pub async fn finish(archive: &Archive, count: u32, reporter: &Reporter) -> Resul
 
 /// Why the final step can't run. Without any result, it has probably run already.
 fn incomplete(catalog: &Catalog, count: u32, faults: &[(Shard, &str)]) -> Error {
-    let command = format!("`eyrie backup verify --read-data --shard I/{count}`");
+    let command = command!("verify --read-data --shard {}", format!("I/{count}"));
     let has_no_result = faults.iter().filter(|(_, why)| *why == NOT_RUN).count() == count as usize;
     let last = catalog.verifications().iter().rfind(|past| past.what.depth == Depth::Data);
     if has_no_result && let Some(last) = last {
@@ -99,8 +100,10 @@ fn incomplete(catalog: &Catalog, count: u32, faults: &[(Shard, &str)]) -> Error 
              data was recorded, at {}",
             last.at_ms
         );
-        return Error::new(ErrorKind::Request, cause).advise(format!(
-            "`eyrie backup list` shows what can be restored. To verify again, run {command} for each I, then this command"
+        return Error::new(ErrorKind::Request, cause).advise(advice!(
+            "`{}` shows what can be restored. To verify again, run `{}` for each I, then this command",
+            command!("list"),
+            command
         ));
     }
 
@@ -111,7 +114,7 @@ fn incomplete(catalog: &Catalog, count: u32, faults: &[(Shard, &str)]) -> Error 
         faults.len(),
         shown.join("; ")
     );
-    Error::new(ErrorKind::Request, cause).advise(format!("run {command} for these, then this command again"))
+    Error::new(ErrorKind::Request, cause).advise(format!("run `{command}` for these, then this command again"))
 }
 
 /// Withdraws the results after they were recorded, so that no later verification counts them again.

@@ -13,7 +13,7 @@ use eyrie_object_storage as storage;
 use eyrie_paged::{PagedMap, Sorter};
 use eyrie_repository::progress::{Event, Reporter};
 use eyrie_repository::{ErrorKind, Result};
-use eyrie_text::{byte_size, plural};
+use eyrie_text::{byte_size, command, plural};
 use serde::Serialize;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
@@ -288,9 +288,10 @@ fn report_unusable(confirmed: &Confirmed, files: &[ReceiptFile], sealed_to: &[St
         reporter.warn(format!("not adopted from the shards, and copied again if needed: {}", reasons.join("; ")));
     }
     if has_clear {
-        reporter.warn(
-            "a shard has stored objects without encryption. They stay readable in the archive's bucket until `eyrie \
-             backup expire` deletes them as orphans, while no backup is running",
-        );
+        reporter.warn(format!(
+            "a shard has stored objects without encryption. They stay readable in the archive's bucket until \
+                 `{expire}` deletes them as orphans, while no backup is running",
+            expire = command!("expire")
+        ));
     }
 }

@@ -17,6 +17,7 @@ use eyrie_archive::receipts::has_first_backup;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_repository::archive::{catalog, traces};
+use eyrie_repository::findings::Remedy;
 use eyrie_repository::{Archive, Error, ErrorKind, Result};
 
 pub use self::adoption::AdoptionSummary;
@@ -51,7 +52,7 @@ pub(crate) async fn check_archive(opened: &Archive) -> Result<Option<Catalog>> {
     }
     if !catalog.is_format_2() {
         let cause = format!("--shard needs an archive of format 2 or later, and {archive} has format 1");
-        return Err(Error::new(ErrorKind::Request, cause).advise("run `eyrie backup migrate` first"));
+        return Err(Error::new(ErrorKind::Request, cause).advise(Remedy::Migrate));
     }
     let next = "that backup copies the objects itself. To use shards, stop it, wait a minute, and run them again";
     catalog::check_inactive(&catalog).map_err(|error| error.advise(next))?;

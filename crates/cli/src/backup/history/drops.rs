@@ -5,9 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use eyrie_archive::{Revision, TimelineId};
 use eyrie_milvus::history::{Action, MilvusEvent, Subject};
 use eyrie_restore::history::HistoryEntry;
-use eyrie_text::shell_word;
-
-use super::begin_command;
+use eyrie_text::{command, shell_word};
 
 /// The newest drops whose commands follow a history.
 const DROPS_SHOWN_MAX: usize = 10;
@@ -70,7 +68,7 @@ impl Drops {
         eprintln!(
             "\nTo start a Milvus on the state before the last {change}:\n  {} --at {before}{} \
              --listen-etcd 127.0.0.1:0 --listen-s3 127.0.0.1:0",
-            begin_command("open", &self.flags),
+            command!("open").with_flags(&self.flags),
             self.write_timeline(last)
         );
     }
@@ -82,7 +80,7 @@ impl Drops {
             Some(database) => shell_word(format!("{database}.{collection}")),
         };
 
-        let mut command = format!("{} --collection {name}", begin_command("restore", &self.flags));
+        let mut command = format!("{} --collection {name}", command!("restore").with_flags(&self.flags));
         if event.kind == Subject::Partition {
             command += &format!(" --partition {}", shell_word(&event.name));
         }

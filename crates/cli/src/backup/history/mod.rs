@@ -17,7 +17,7 @@ use eyrie_repository::{Archive, Error, ErrorKind, Result};
 use eyrie_restore::collection::undo::{UnusualRequests, list_written_seconds};
 use eyrie_restore::history::{self, HistoryEntry, HistoryQuery, KeySelection, KindFilter, WriteRun, WriteRuns};
 use eyrie_restore::limits::FOLLOW_EVERY;
-use eyrie_text::shell_word;
+use eyrie_text::{command, shell_word};
 use serde_json::json;
 
 use self::drops::Drops;
@@ -182,7 +182,7 @@ impl History {
         let name = database.chain([&run.collection]).map(String::as_str).collect::<Vec<_>>().join(".");
         let write_time = |at_ms: UnixMillis| localize_times(&at_ms.to_rfc3339_millis());
         let [from, to] = [from_ms, to_ms].map(write_time);
-        let mut command = begin_command("undo", &self.settings.flags(&self.identity));
+        let mut command = command!("undo").with_flags(&self.settings.flags(&self.identity));
         command += &format!(" --collection {} --from {from} --to {to}", shell_word(&name));
         command.extend(min_rows.map(|rows| format!(" --min-rows {rows}")));
 
@@ -209,7 +209,10 @@ impl History {
 
     async fn conclude(&self, archive: &Archive, reading: &Reading, printer: &Printer) {
         if printer.count == 0 {
-            eprintln!("No change matches. The history begins at the oldest full snapshot; see `eyrie backup list`.");
+            eprintln!(
+                "No change matches. The history begins at the oldest full snapshot; see `{list}`.",
+                list = command!("list")
+            );
             if self.collection.is_some() {
                 eprintln!("--collection takes the name that a collection had at the time, not an alias.");
             }
@@ -230,7 +233,7 @@ impl History {
                 "\nTo start a Milvus on the state before the largest run of deletes in `{}`:\n  {} --at {} \
                  --timeline {timeline} --listen-etcd 127.0.0.1:0 --listen-s3 127.0.0.1:0",
                 eyrie_text::printable(collection),
-                begin_command("open", &self.settings.flags(&self.identity)),
+                command!("open").with_flags(&self.settings.flags(&self.identity)),
                 localize_times(&before_ms.to_string()),
             );
             eprintln!("That state also lacks the other writes of the same second, even those just before the deletes.");
@@ -248,11 +251,6 @@ impl History {
         let last = printer.drops.newest.front().and_then(|entry| entry.what.in_milvus());
         last.is_some_and(|event| event.is_task) && !shows_drops
     }
-}
-
-/// A command of the backup with the user's flags for the archive, of which there may be none.
-fn begin_command(verb: &str, flags: &str) -> String {
-    format!("eyrie backup {verb} {flags}").trim_end().to_owned()
 }
 
 impl Printer {

@@ -16,6 +16,7 @@ use eyrie_repository::archive::archive_reader::{create_temporary, nameless};
 use eyrie_repository::config::Config;
 use eyrie_repository::{Error, ErrorKind, Result};
 use eyrie_restore::live::ApiState;
+use eyrie_text::command_name;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -142,11 +143,13 @@ impl Step {
     pub(super) async fn run(self) -> i32 {
         let request: Request = match serde_json::from_reader(std::io::stdin()) {
             Ok(request) => request,
-            Err(error) => return refused(&format!("--inside is for `eyrie backup init` itself: {error}")),
+            Err(error) => {
+                return refused(&format!("--inside is for `{init}` itself: {error}", init = command_name!("init")));
+            }
         };
         let response = match self.execute(&request).await {
             Ok(value) => Response::Done(value),
-            Err(error) => Response::Failed { what: error.what(), next: error.next_step().to_owned() },
+            Err(error) => Response::Failed { what: error.what(), next: error.next_step() },
         };
         out(&format!("{}\n", json!(response)));
         DONE

@@ -7,6 +7,7 @@ use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
 use eyrie_platform::Result;
 use eyrie_platform::init::config::{IDENTITY, Keys};
 use eyrie_platform::init::{AgentFiles, parse_config};
+use eyrie_text::command_name;
 use serde::Deserialize;
 
 use super::invalid;
@@ -138,8 +139,9 @@ fn read_file(path: &Path) -> Result<Keys> {
 }
 
 fn parse(text: &str) -> Result<Keys> {
-    let identities = Identities::parse(text)
-        .map_err(|error| invalid(error.cause, "name a file of `eyrie backup keygen` in --identity"))?;
+    let identities = Identities::parse(text).map_err(|error| {
+        invalid(error.cause, concat!("name a file of `", command_name!("keygen"), "` in --identity"))
+    })?;
     let recipients = identities.recipients().iter().map(ToString::to_string).collect();
     Ok(Keys { recipients, identity: Some(text.to_owned()) })
 }

@@ -9,6 +9,7 @@ use eyrie_platform::recover::task::Rehearsed;
 use eyrie_platform::recover::{Choice, Options, Recovery, Site};
 use eyrie_platform::settings::Secret;
 use eyrie_platform::{Error, ErrorKind, Result};
+use eyrie_text::command_name;
 
 use super::prepare::Prepared;
 use super::{Init, find_project, inside};
@@ -59,8 +60,9 @@ impl Init {
                 let site = ComposeSite::open(find_project(&self.compose, self.container.as_deref())?)?;
                 warnings.extend(site.find_data_without_volume().map(|path| {
                     format!(
-                        "etcd has its data in {path}, which is on no volume. Whenever its container is replaced, as for \
-                         a new image, Milvus loses ALL collections, and needs `eyrie backup recover`"
+                        "etcd has its data in {path}, which is on no volume. Whenever its container is \
+                             replaced, as for a new image, Milvus loses ALL collections, and needs `{recover}`",
+                        recover = command_name!("recover")
                     )
                 }));
                 Box::new(site)

@@ -4,7 +4,7 @@ use eyrie_platform::init::config::{IDENTITY, first_policy};
 use eyrie_platform::init::{Milvus, parse_config};
 use eyrie_platform::settings::{Queue, Storage};
 use eyrie_restore::live::ApiState;
-use eyrie_text::{plural, printable};
+use eyrie_text::{command_name, plural, printable};
 
 use super::access::LOGIN_ADVICE;
 use super::inside::Findings;
@@ -59,8 +59,10 @@ pub(super) fn describe_findings(findings: &Findings) -> String {
 pub(super) fn describe_awaited_recovery(prepared: &Prepared, is_on_host: bool) -> String {
     let config = eyrie_text::shell_word(prepared.site.layout().config.as_os_str().as_encoded_bytes());
     let restore = match is_on_host {
-        true => format!("run `eyrie backup recover --config {config}`"),
-        false => "run `eyrie backup recover`; with --beside, if their Milvus still exists".to_owned(),
+        true => format!("run `{recover} --config {config}`", recover = command_name!("recover")),
+        false => {
+            concat!("run `", command_name!("recover"), "`; with --beside, if their Milvus still exists").to_owned()
+        }
     };
     let (state, otherwise) = match prepared.findings.is_etcd_down {
         true => ("Milvus's etcd does not respond", "If etcd still has its data, start it and run this again"),
@@ -129,7 +131,7 @@ pub(super) fn describe_agent(prepared: &Prepared) {
 fn find_obstacle(findings: &Findings, rehearsal: &Rehearsal) -> Option<(String, String)> {
     if !rehearsal.found.damage.is_empty() {
         let cause = format!("MILVUS HAS LOST FILES: {}", printable(rehearsal.found.damage.join("; ")));
-        return Some((cause, "run `eyrie backup recover` with the same flag for Milvus".to_owned()));
+        return Some((cause, concat!("run `", command_name!("recover"), "` with the same flag for Milvus").to_owned()));
     }
 
     let unchecked = |why: &str| format!("`recover` could not check the restored rows: {}", printable(why));

@@ -5,7 +5,7 @@ use eyrie_milvus::{Catalog, Key, ReleaseFault, Roots};
 use eyrie_repository::Result;
 use eyrie_repository::config::Config;
 use eyrie_repository::source::Source;
-use eyrie_text::printable;
+use eyrie_text::{command, printable};
 
 /// The only release of its line that was run.
 const TESTED_RELEASE_OF_3_0: &str = "3.0.0";
@@ -27,8 +27,9 @@ pub(super) async fn warn_of_parts(config: &Config, roots: &Roots) -> Result<Vec<
     let parts = list_untested_parts(roots, &pairs);
     let untested = (!parts.is_empty()).then(|| {
         format!(
-            "Eyrie has not been tested with {}. Test a restore with your own Milvus: eyrie backup drill --milvus COMMAND",
-            parts.join(", or with ")
+            "Eyrie has not been tested with {}. Test a restore with your own Milvus: {drill}",
+            parts.join(", or with "),
+            drill = command!("drill --milvus COMMAND")
         )
     });
     let is_local = config.milvus.as_ref().is_some_and(|milvus| milvus.objects_at().is_folder());

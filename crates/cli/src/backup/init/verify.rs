@@ -6,6 +6,7 @@ use eyrie_platform::init::config::IDENTITY;
 use eyrie_platform::init::{AgentFiles, AgentState, Site};
 use eyrie_platform::{Error, ErrorKind, Result};
 use eyrie_repository::wording::duration;
+use eyrie_text::{command, command_name};
 use serde_json::Value;
 
 use super::inside;
@@ -76,10 +77,10 @@ pub(super) fn verify(site: &dyn Site, files: &AgentFiles, is_new: bool) -> Resul
 
     let mut warnings = alarms(&status);
     if !has_key {
-        warnings.push(
-            "the agent has no private key, so it runs no drills. Run `eyrie backup drill --identity FILE` yourself"
-                .into(),
-        );
+        warnings.push(format!(
+            "the agent has no private key, so it runs no drills. Run `{drill}` yourself",
+            drill = command!("drill --identity FILE")
+        ));
     }
     warnings.extend(warn_of_clear_data(&status));
     let has_ill_source = status["running"] == true && is_only_the_source_critical(&status);
@@ -129,7 +130,11 @@ fn wait_for_point(site: &dyn Site, files: &AgentFiles) -> Result<(Value, String)
         if critical_states(&status).any(|state| state == "source_emptied") {
             return Err(Error::new(ErrorKind::Failed, alarms(&status).join("; "))
                 .safe("The archive keeps what was lost")
-                .advise("to restore Milvus, run `eyrie backup recover` with the same flag for Milvus"));
+                .advise(concat!(
+                    "to restore Milvus, run `",
+                    command_name!("recover"),
+                    "` with the same flag for Milvus"
+                )));
         }
         let pending = match pending {
             Some(pending) => pending,

@@ -7,6 +7,7 @@ use eyrie_platform::limits::WORKER_START_LIMIT;
 use eyrie_platform::recover::task::{Member, Order, PROTOCOL, RECEIVED, Reply, StoreFormat};
 use eyrie_repository::Result;
 use eyrie_restore::whole::{ClusterTarget, MemberTarget};
+use eyrie_text::command_name;
 
 use crate::backup::settings::{Settings, or_found};
 use crate::backup::{DONE, invalid};
@@ -51,7 +52,11 @@ fn read_order() -> Result<Order> {
     let (sender, receiver) = std::sync::mpsc::sync_channel(1);
     std::thread::spawn(move || sender.send(std::io::stdin().lines().next()));
     let Ok(Some(Ok(line))) = receiver.recv_timeout(WORKER_START_LIMIT) else {
-        return Err(invalid("the worker has got no order").advise("run `eyrie backup recover` again"));
+        return Err(invalid("the worker has got no order").advise(concat!(
+            "run `",
+            command_name!("recover"),
+            "` again"
+        )));
     };
 
     // The parser's error could quote the key.

@@ -7,6 +7,7 @@ use async_recursion::async_recursion as boxed;
 use eyrie_archive::catalog::HistoryFiles;
 use eyrie_archive::{Catalog, Damage, Link, Load, Reading, Record, Seq, Step, StoredPath, codec, names};
 use eyrie_object_storage::bucket::{Bucket, ByteRange, Entry};
+use eyrie_text::{advice, command, command_name};
 use futures::{StreamExt, TryStreamExt};
 
 use super::{listing, old_pin};
@@ -199,10 +200,13 @@ pub(in crate::archive) async fn read_newer(bucket: &Bucket, known: &Reading) -> 
 pub(super) fn unreadable(bucket: &Bucket, cause: &eyrie_archive::Error) -> Error {
     let error = Error::from(cause.clone()).context(format!("the archive in {bucket} cannot be used"));
     if cause.kind == eyrie_archive::ErrorKind::CatalogDamaged {
-        return error.advise(
-            "run `eyrie backup verify` to see the damage; to continue despite it, run `eyrie backup take \
-             --accept-damage`, or for a replica `eyrie backup copy` with that flag; intact data stays usable",
-        );
+        return error.advise(advice!(
+            "run `{}` to see the damage; to continue despite it, run `{}`, or for a replica `{}` with that \
+                 flag; intact data stays usable",
+            command!("verify"),
+            command!("take --accept-damage"),
+            command_name!("copy").to_owned()
+        ));
     }
     if error.kind == ErrorKind::NoArchive && bucket.is_earlier_state() {
         return error.advise("there was no archive at that time: give --as-of a later one, or check the address");
@@ -210,9 +214,11 @@ pub(super) fn unreadable(bucket: &Bucket, cause: &eyrie_archive::Error) -> Error
     if error.kind != ErrorKind::ArchiveVanished {
         return error;
     }
-    error.advise(format!(
-        "check the address; in a bucket with versions or Object Lock, add --as-of with a time before the loss (docs/buckets.md); if only \
-         its catalog is lost, run `eyrie backup rebuild`; if the archive was really deleted, remove {} from the folder `pins` in `state` (by default ~/.local/state/eyrie) to start a new one",
-        PinFile::name(bucket)
+    error.advise(advice!(
+        "check the address; in a bucket with versions or Object Lock, add --as-of with a time before the loss \
+             (docs/buckets.md); if only its catalog is lost, run `{}`; if the archive was really deleted, remove {} \
+             from the folder `pins` in `state` (by default ~/.local/state/eyrie) to start a new one",
+        command!("rebuild"),
+        PinFile::name(bucket).to_string()
     ))
 }

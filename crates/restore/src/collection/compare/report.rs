@@ -5,13 +5,8 @@ use std::fmt;
 
 use eyrie_archive::record::ComparisonTurn;
 use eyrie_milvus::comparison::Judgement;
-use eyrie_text::{byte_size, plural, printable};
+use eyrie_text::{byte_size, command, plural, printable};
 use serde::Serialize;
-
-const ADVICE: &str = "A restore would not return the rows that Milvus serves. Nothing was changed. Flush the collection \
-                      in Milvus, so that the backup gets its rows from Milvus's files, and run `eyrie backup drill` a \
-                      minute later. If they still differ, do not release the collection or restart Milvus before you \
-                      have saved its rows with a query, and run `eyrie doctor`";
 
 /// What a drill has compared with the running Milvus.
 #[derive(Debug, Clone, Default, Serialize)]
@@ -120,7 +115,7 @@ impl ComparisonReport {
 
     fn describe_problems(&self, name: impl Fn(&CollectionComparison) -> String) -> Vec<String> {
         let mut problems = Vec::new();
-        let mut advice = Some(format!(". {ADVICE}"));
+        let mut advice = Some(format!(". {}", advise_on_difference()));
         let mut unresolved = self.turn.differing.clone();
         for one in &self.collections {
             problems.push(match &one.outcome {
@@ -129,8 +124,9 @@ impl ComparisonReport {
                     format!("the archive differs from the running Milvus in {}: {rows}{advice}", name(one))
                 }
                 ComparisonOutcome::Damaged { reason } => format!(
-                    "an archived file of {} is damaged: {reason}. Run `eyrie backup verify --read-data --repair`",
-                    name(one)
+                    "an archived file of {} is damaged: {reason}. Run `{verify}`",
+                    name(one),
+                    verify = command!("verify --read-data --repair")
                 ),
                 ComparisonOutcome::Equal(_) | ComparisonOutcome::NotCompared { .. } => continue,
             });
@@ -154,10 +150,11 @@ impl ComparisonOutcome {
 pub fn describe_unresolved(ids: &BTreeSet<i64>) -> Option<String> {
     let others = if ids.len() > 1 { format!(" and {} more", ids.len() - 1) } else { String::new() };
     Some(format!(
-        "an earlier drill found that the archive differs from the running Milvus in the collection with ID {}{others}, \
-         and this drill has not compared that again. Run `eyrie backup drill` while the backup runs and the collection is \
-         loaded",
-        ids.first()?
+        "an earlier drill found that the archive differs from the running Milvus in the collection with ID \
+             {}{others}, and this drill has not compared that again. Run `{drill}` while the backup runs and the \
+             collection is loaded",
+        ids.first()?,
+        drill = command!("drill")
     ))
 }
 
@@ -227,4 +224,14 @@ impl fmt::Display for ComparedRows {
 fn list_counts<const N: usize>(counts: [(u64, &str); N]) -> String {
     let listed = counts.iter().filter(|(count, _)| *count > 0).map(|(count, label)| format!("{count} {label}"));
     listed.collect::<Vec<_>>().join(", ")
+}
+
+fn advise_on_difference() -> String {
+    format!(
+        "A restore would not return the rows that Milvus serves. Nothing was changed. Flush the collection in \
+         Milvus, so that the backup gets its rows from Milvus's files, and run `{drill}` a minute later. If they \
+         still differ, do not release the collection or restart Milvus before you have saved its rows with a query, \
+         and run `eyrie doctor`",
+        drill = command!("drill")
+    )
 }

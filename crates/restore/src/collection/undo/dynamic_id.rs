@@ -6,6 +6,7 @@ use eyrie_milvus::logical::meta::{CollectionBackup, CollectionSchema};
 use eyrie_milvus::logical::{MAX_FIELD_ID, find_max_field_id};
 use eyrie_milvus_backup::client::rows::LiveCollection;
 use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_text::{advice, command};
 
 use super::super::metadata::Instance;
 use super::super::point::{Reader, Wanted};
@@ -28,9 +29,10 @@ pub(super) async fn complete_schema(
     let stored = instance.map(|instance| instance.describe(collection.id, &Wanted::default())).transpose()?;
     let id = stored.and_then(|stored| find_id(&stored.archived.backup, max_field_id)).ok_or_else(|| {
         let cause = format!("the archive does not have the present fields of {} yet", collection.name);
-        Error::new(ErrorKind::Request, cause).advise(
-            "see with `eyrie backup check` that the backup of this Milvus runs, then run the same command again",
-        )
+        Error::new(ErrorKind::Request, cause).advise(advice!(
+            "see with `{}` that the backup of this Milvus runs, then run the same command again",
+            command!("check")
+        ))
     })?;
     schema.set_dynamic_field(id);
     Ok(schema)

@@ -18,6 +18,7 @@ use eyrie_repository::findings::Remedy;
 use eyrie_repository::limits::MILVUS_CLOCK_LEAD_MAX_MS;
 use eyrie_repository::wording::plural;
 use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_text::{advice, command};
 
 use super::journal::{Intent, Line};
 use super::ledger::{KeyIndex, hash_write};
@@ -300,8 +301,9 @@ impl Writer<'_> {
         }
         let name = &collection.name;
         let cause = format!("another collection has got the name {name}, and may have received the last request");
-        Err(Error::new(ErrorKind::Unverified, cause).advise(format!(
-            "look for that write with `eyrie backup history --collection {name} --kind rows`, and undo it; give the first collection its name back"
+        Err(Error::new(ErrorKind::Unverified, cause).advise(advice!(
+            "look for that write with `{}`, and undo it; give the first collection its name back",
+            command!("history --collection {} --kind rows", name)
         )))
     }
 
@@ -431,9 +433,10 @@ impl Writer<'_> {
                     "the row log does not show the newest writes; it ends at {}",
                     self.session.log.mark.until_ms
                 );
-                return Err(Error::new(ErrorKind::Unverified, cause).advise(
-                    "see that the backup of this very Milvus runs, and that `eyrie backup check` finds it current",
-                ));
+                return Err(Error::new(ErrorKind::Unverified, cause).advise(advice!(
+                    "see that the backup of this very Milvus runs, and that `{}` finds it current",
+                    command!("check")
+                )));
             }
             tokio::time::sleep(UNDO_POLL).await;
             self.poll().await?;
@@ -491,8 +494,8 @@ fn describe_interruption(error: Error, copy: Remedy) -> Error {
     let interrupted = Error::new(ErrorKind::Unverified, format!("{}. {state}", error.what()));
     match error.kind {
         // a gap stays
-        ErrorKind::NotRestorable => interrupted.with_remedy(copy),
-        _ => interrupted.with_remedy(Remedy::RepeatUndo(error.next_step().to_owned())),
+        ErrorKind::NotRestorable => interrupted.advise(copy),
+        _ => interrupted.advise(Remedy::RepeatUndo(error.next_step())),
     }
     .caused_by(error)
 }

@@ -23,6 +23,7 @@ use eyrie_repository::config::Config;
 use eyrie_repository::findings::Remedy;
 use eyrie_repository::limits::MILVUS_CLOCK_LEAD_MAX_MS;
 use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_text::{Advice, advice, command};
 
 use super::super::copy::advise_on_archive;
 use super::super::metadata::Instance;
@@ -50,9 +51,6 @@ pub(super) const ACCEPTS_EMBEDDINGS: &str = "collection.function.allowInsertNonB
 const TTL_SECS: &str = "collection.ttl.seconds";
 /// A period may end this far in the future: `--to` includes its whole second.
 const FUTURE_MAX_MS: u64 = 2000;
-
-const CORRECT_THE_PERIOD: &str = "correct --from and --to: a time without a date is local, and within the last 24 \
-                                  hours. `eyrie backup history --kind rows` shows when rows were written";
 
 /// The step in which the undo waits for the row log.
 pub(super) const WAITING: &str = "waiting for the backup to archive the newest writes";
@@ -139,7 +137,7 @@ impl PreparedUndo {
         }
         let cause = format!("Milvus generates the keys of {}, and cannot give a row its old key back", collection.name);
         let remedy = Remedy::AllowNewKeys { may_keep_keys: milvus.version() >= ACCEPTS_KEYS_SINCE };
-        Err(request.renderer.complete(Error::new(ErrorKind::Request, cause).with_remedy(remedy)))
+        Err(request.renderer.complete(Error::new(ErrorKind::Request, cause).advise(remedy)))
     }
 }
 
@@ -164,7 +162,7 @@ pub async fn prepare(
 /// Completes an error from before the first write.
 pub(super) fn advise(error: Error, request: &UndoRequest, collection: &CollectionName) -> Error {
     request.renderer.complete(match error.kind {
-        ErrorKind::NotRestorable | ErrorKind::ObjectsMissing => error.with_remedy(offer_copy(request, collection)),
+        ErrorKind::NotRestorable | ErrorKind::ObjectsMissing => error.advise(offer_copy(request, collection)),
         _ => advise_on_archive(error),
     })
 }
@@ -185,15 +183,17 @@ impl<'a> Start<'a> {
         if from_ms > to_ms || to_ms.since(began_ms) > FUTURE_MAX_MS {
             let fault = if from_ms > to_ms { "ends before it begins" } else { "has not ended yet" };
             return Err(Error::new(ErrorKind::Request, format!("the period from {from_ms} to {to_ms} {fault}"))
-                .advise(CORRECT_THE_PERIOD));
+                .advise(offer_other_period()));
         }
 
         let name = parse_name(&request.collection, "default", "--collection")?;
         let milvus = Milvus::connect(&require_address(config)?.connection()?).await.map_err(refuse_connection)?;
         let collection = rows::describe(&milvus, &name).await.map_err(|error| match error.kind {
             eyrie_milvus_backup::ErrorKind::NotFound => {
-                Error::new(ErrorKind::Request, format!("Milvus has no collection {name}")).advise(format!(
-                    "use its present name, as DATABASE.NAME if its database is not `default`; after a drop, run `eyrie backup restore --collection {name} --at before-drop`"
+                Error::new(ErrorKind::Request, format!("Milvus has no collection {name}")).advise(advice!(
+                    "use its present name, as DATABASE.NAME if its database is not `default`; after a drop, run \
+                         `{}`",
+                    command!("restore --collection {} --at before-drop", name)
                 ))
             }
             _ => refusal(error),
@@ -291,9 +291,10 @@ impl<'a> Start<'a> {
              this is another Milvus",
             keys.at_ms
         );
-        Error::new(ErrorKind::Request, cause).advise(format!(
-            "choose a period after its creation, which `eyrie backup history --collection {name}` shows; for rows of an \
-             earlier collection, use `eyrie backup restore --collection {name} --at TIME --as NAME`"
+        Error::new(ErrorKind::Request, cause).advise(advice!(
+            "choose a period after its creation, which `{}` shows; for rows of an earlier collection, use `{}`",
+            command!("history --collection {}", name),
+            command!("restore --collection {} --at TIME --as NAME", name)
         ))
     }
 
@@ -445,7 +446,7 @@ async fn read_keys_before(reader: &mut Reader<'_>, from_ms: UnixMillis) -> Resul
     let at = newest.map_or(PointInTime::Time(UnixMillis(from_ms.0 - 1)), PointInTime::Revision);
     let (timeline, keys) = reader.keys(at, None).await.map_err(|error| match error.kind {
         // a copy of that time cannot be restored either
-        ErrorKind::NotRestorable => Error::new(ErrorKind::Request, error.what()).advise(CORRECT_THE_PERIOD),
+        ErrorKind::NotRestorable => Error::new(ErrorKind::Request, error.what()).advise(offer_other_period()),
         _ => error,
     })?;
     let roots = crate::live::layouts_of(&keys, None);
@@ -477,4 +478,12 @@ fn has_property(collection: &LiveCollection, key: &str) -> bool {
 pub(super) fn find_ttl_ms(collection: &LiveCollection) -> Option<u64> {
     let secs: u64 = collection.properties.get(TTL_SECS)?.parse().ok()?;
     (secs > 0).then(|| secs.saturating_mul(1000))
+}
+
+fn offer_other_period() -> Advice {
+    advice!(
+        "correct --from and --to: a time without a date is local, and within the last 24 hours. `{}` shows when \
+         rows were written",
+        command!("history --kind rows")
+    )
 }

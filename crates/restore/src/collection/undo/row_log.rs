@@ -15,6 +15,7 @@ use eyrie_repository::archive::running_backup::request_renewal;
 use eyrie_repository::findings::Remedy;
 use eyrie_repository::limits::MILVUS_CLOCK_LEAD_MAX_MS;
 use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_text::command;
 
 use crate::limits::{UNDO_MARK_AGE_MAX_MS, UNDO_POLL, UNDO_SILENCE_MAX, UNDO_WAIT_MAX};
 use crate::whole::{Resends, decode_all};
@@ -124,8 +125,11 @@ impl RowLogReader {
                 let reason = stopped.map(|stopped| format!(": {}", stopped.cause)).unwrap_or_default();
                 let cause =
                     format!("the row log ends at {}, so later writes are not known{reason}", self.mark.until_ms);
-                let before = "start the backup if it is stopped, and see that `eyrie backup check` finds it current";
-                return Err(Error::new(ErrorKind::Request, cause).with_remedy(Remedy::RepeatUndo(before.into())));
+                let before = format!(
+                    "start the backup if it is stopped, and see that `{check}` finds it current",
+                    check = command!("check")
+                );
+                return Err(Error::new(ErrorKind::Request, cause).advise(Remedy::RepeatUndo(before)));
             }
             tokio::time::sleep(UNDO_POLL).await;
         }

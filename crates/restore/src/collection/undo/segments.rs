@@ -17,6 +17,7 @@ use eyrie_milvus::wal::Shard;
 use eyrie_milvus::{LogKind, ObjectName, ObjectRoot, References};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_repository::{Archive, Result};
+use eyrie_text::{Advice, advice, command};
 use futures::{StreamExt, TryStreamExt};
 
 use super::super::contents::{ArchivedLogs, Contents, archived_logs, find_log};
@@ -27,10 +28,6 @@ use super::super::temporary_log::TemporaryFile;
 use super::ledger::{KeyIndex, Ledger};
 use super::log_files::{LogFile, assemble, count_rows_at_once, download_log, invalid};
 use crate::limits::SEGMENTS_COUNTED_AT_ONCE;
-
-/// What works where an undo cannot read the earlier rows.
-const RESTORE_BESIDE: &str = "restore the earlier rows beside the collection: `eyrie backup restore --collection NAME \
-                              --at TIME --as OTHER_NAME`";
 
 /// Reads the binlogs of one collection.
 struct SegmentReader<'a> {
@@ -49,7 +46,7 @@ pub(super) async fn read_earlier_rows(
 ) -> Result<u64> {
     let fields = collection.archived.backup.schema.clone().unwrap_or_default().list_stored_fields();
     if fields.iter().any(|field| field.is_dynamic && ledger.layout.field_ids().all(|id| id != field.field_id)) {
-        return Err(invalid("the dynamic field of the collection was disabled since").advise(RESTORE_BESIDE));
+        return Err(invalid("the dynamic field of the collection was disabled since").advise(offer_restore_beside()));
     }
 
     let index = reader.read_index().await?;
@@ -134,7 +131,7 @@ impl SegmentReader<'_> {
         let unaligned = segment.list_unaligned_groups();
         let find_group = |field: i64| segment.folder.as_ref()?.group_of(field);
         if self.ledger.layout.field_ids().filter_map(find_group).any(|group| unaligned.contains(&group)) {
-            return Err(invalid("the files of its fields end at different rows").advise(RESTORE_BESIDE));
+            return Err(invalid("the files of its fields end at different rows").advise(offer_restore_beside()));
         }
 
         let list_logs = |group| (group, layout::field_logs(segment, Grouping::Groups, FieldId(group)));
@@ -249,4 +246,12 @@ impl SegmentReader<'_> {
 
 fn describe(segment: &SegmentBackup) -> String {
     format!("cannot read segment {}", segment.segment_id)
+}
+
+/// What works where an undo cannot read the earlier rows.
+fn offer_restore_beside() -> Advice {
+    advice!(
+        "restore the earlier rows beside the collection: `{}`",
+        command!("restore --collection NAME --at TIME --as OTHER_NAME")
+    )
 }

@@ -202,6 +202,6 @@ impl Copying<'_> {
         } else {
             Remedy::SkipDamagedObjects(self.restore.plan.point.into())
         };
-        Error::new(ErrorKind::Damaged, cause).with_remedy(remedy).caused_by(error)
+        Error::new(ErrorKind::Damaged, cause).advise(remedy).caused_by(error)
     }
 }

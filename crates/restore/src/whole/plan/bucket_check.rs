@@ -155,8 +155,7 @@ impl BucketCheck<'_> {
 
         let bucket = self.target.bucket;
         if listing.is_bucket_missing {
-            return Error::new(ErrorKind::Request, format!("the bucket {bucket} does not exist"))
-                .with_remedy(remedy(None));
+            return Error::new(ErrorKind::Request, format!("the bucket {bucket} does not exist")).advise(remedy(None));
         }
         let references = self.instances.iter().filter_map(|instance| instance.references.as_ref());
         if let Some(error) = not_there(bucket, references, &self.target.at, |setting| remedy(Some(setting))).await {
@@ -167,7 +166,7 @@ impl BucketCheck<'_> {
              its garbage collection could delete their remaining objects",
             findings.describe_lost()
         );
-        Error::new(ErrorKind::Request, cause).with_remedy(remedy(None))
+        Error::new(ErrorKind::Request, cause).advise(remedy(None))
     }
 }
 

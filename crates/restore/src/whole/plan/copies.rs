@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 
 use super::milvus::{self, MilvusInstance, WantedObject, WantedObjects};
 use super::objects::{self, Listing, ObjectTarget};
-use super::sameness::{ContentCheck, Sameness, UNREAD_NOTE};
+use super::sameness::{ContentCheck, Sameness, describe_unread};
 use crate::whole::object_findings::{ObjectFindings, Owner, Owners};
 use crate::whole::request::Request;
 use crate::whole::shards::{Receipt, VerifiedRanges};
@@ -271,7 +271,7 @@ impl Comparison<'_> {
 
     fn not_empty(&self, why: &str) -> Error {
         let cause = format!("{} is not empty: {why}", self.target.bucket);
-        Error::new(ErrorKind::Request, cause).with_remedy(Remedy::UseExistingBucket)
+        Error::new(ErrorKind::Request, cause).advise(Remedy::UseExistingBucket)
     }
 }
 
@@ -374,7 +374,7 @@ impl CopyPlan {
             });
         }
         if self.unread > 0 {
-            self.notes.push(UNREAD_NOTE.to_owned());
+            self.notes.push(describe_unread());
         }
         if let Some((first, _)) = self.kept.first() {
             self.notes.push(format!(

@@ -42,7 +42,7 @@ impl Attempt<'_> {
             prepared.plan.revision, prepared.plan.at_ms
         );
         let remedy = Remedy::RestoreAroundGap { is_bucket_used: newer.is_bucket_used };
-        Err(Error::new(ErrorKind::ObjectsMissing, cause).with_remedy(remedy))
+        Err(Error::new(ErrorKind::ObjectsMissing, cause).advise(remedy))
     }
 
     /// The newer point that a plan has passed over because it lacks objects, unless the user has chosen.

@@ -16,6 +16,7 @@ use eyrie_object_storage::progress::Reporter;
 use eyrie_repository::archive::archive_reader::{self, invalid_database, temporary_fault};
 use eyrie_repository::findings::ChangeWarning;
 use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_text::{advice, command};
 
 use crate::whole::Digest;
 use crate::whole::live_keys::{History, LiveKeys, LoadFault};
@@ -144,8 +145,10 @@ fn compare(hash: HashKv, taken: &FullTaken) -> Result<()> {
                  taken. Nothing was changed",
                 member.revision, hash.hash, member.member, member.hash
             );
-            return Err(Error::new(ErrorKind::Damaged, cause)
-                .advise("run `eyrie backup verify`, then choose a point in time that uses another full snapshot"));
+            return Err(Error::new(ErrorKind::Damaged, cause).advise(advice!(
+                "run `{}`, then choose a point in time that uses another full snapshot",
+                command!("verify")
+            )));
         }
     }
     Ok(())

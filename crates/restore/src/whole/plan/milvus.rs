@@ -276,7 +276,7 @@ pub(super) fn edits(
         for (key, value) in keys.pairs() {
             let outcome = transform
                 .apply(&key, &value)
-                .map_err(|bad| Error::new(ErrorKind::Request, bad.to_string()).with_remedy(Remedy::RestoreVerbatim))?;
+                .map_err(|bad| Error::new(ErrorKind::Request, bad.to_string()).advise(Remedy::RestoreVerbatim))?;
             let to = match outcome {
                 Outcome::Keep => continue,
                 Outcome::Change { key, value } => Some((Bytes::from(key), Bytes::from(value))),

@@ -178,7 +178,7 @@ impl Planner<'_> {
             return Ok(true);
         }
         let remedy = Remedy::SkipUnknownObjects(restore_in_part(self.request, self.chosen).await);
-        Err(Error::new(ErrorKind::Request, describe_unknown_metadata(&problem)).with_remedy(remedy))
+        Err(Error::new(ErrorKind::Request, describe_unknown_metadata(&problem)).advise(remedy))
     }
 
     /// Determines the objects to copy into the target.
@@ -233,7 +233,7 @@ impl Planner<'_> {
         let lost = findings.describe_lost();
         let cause = format!("this point in time cannot be restored completely: {lost}. Nothing was changed");
         let remedy = Remedy::SkipLostObjects(restore_in_part(self.request, self.chosen).await);
-        Error::new(ErrorKind::ObjectsMissing, cause).with_remedy(remedy)
+        Error::new(ErrorKind::ObjectsMissing, cause).advise(remedy)
     }
 
     /// Refuses to copy objects that may be damaged without a way to tell.
@@ -246,6 +246,6 @@ impl Planner<'_> {
             plan.unverifiable.count
         );
         let remedy = Remedy::UseUnverifiedObjects(restore_in_part(self.request, self.chosen).await);
-        Err(Error::new(ErrorKind::ObjectsMissing, cause).with_remedy(remedy))
+        Err(Error::new(ErrorKind::ObjectsMissing, cause).advise(remedy))
     }
 }

@@ -125,7 +125,7 @@ impl Choice<'_> {
             is_partial,
             may_restore_collections: may_run && matches!(loss.what, LostData::Collections { .. }),
         };
-        Err(Error::new(ErrorKind::NotRestorable, format!("the source has lost data: {loss}")).with_remedy(remedy))
+        Err(Error::new(ErrorKind::NotRestorable, format!("the source has lost data: {loss}")).advise(remedy))
     }
 
     /// Whether the requested revision has suffered the loss.
@@ -211,7 +211,7 @@ impl Choice<'_> {
                 }
                 _ => Remedy::ChooseRevision { complete: chosen, point },
             };
-            return Err(Error::new(ErrorKind::NotRestorable, cause).with_remedy(remedy));
+            return Err(Error::new(ErrorKind::NotRestorable, cause).advise(remedy));
         }
         Ok(Some(Warning::NotNewest { chosen, newest, verdict: Box::new(verdict), partial }))
     }
@@ -224,7 +224,7 @@ impl Choice<'_> {
         let complete =
             earlier.find_map(|line| Some(RequestedPoint::revision(line.id, self.catalog.newest_restorable(line)?)));
 
-        error.with_remedy(Remedy::AvoidMissingObjects {
+        error.advise(Remedy::AvoidMissingObjects {
             may_use_bucket: is_in_bucket && self.request.metadata.is_some(),
             partial: restore_in_part(self.request, self.asked).await,
             complete,

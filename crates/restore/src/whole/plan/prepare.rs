@@ -276,7 +276,7 @@ async fn read_and_plan(mut planner: Planner<'_>, reporter: &Reporter, began: Ins
     let request = planner.request;
     if request.shard.is_some() && !request.point.is_fixed() {
         let cause = "--shard needs a fixed point in time, because this one would differ between the shards";
-        return Err(Error::new(ErrorKind::Request, cause).with_remedy(Remedy::FixPoint(chosen.into())));
+        return Err(Error::new(ErrorKind::Request, cause).advise(Remedy::FixPoint(chosen.into())));
     }
 
     if let Some((point, metadata, note)) = earlier {
@@ -305,7 +305,7 @@ impl Planner<'_> {
         let read =
             metadata::read(&self.archive.bucket, point, &self.archive.identities, &self.request.scratch, reporter)
                 .await;
-        read.map_err(|error| if is_damage(&error) { error.with_remedy(Remedy::RecordMetadataDamage) } else { error })
+        read.map_err(|error| if is_damage(&error) { error.advise(Remedy::RecordMetadataDamage) } else { error })
     }
 
     /// Decides about the old queue, and takes back unfinished changes.

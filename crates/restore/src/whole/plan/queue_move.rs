@@ -7,7 +7,7 @@ use eyrie_repository::{Error, ErrorKind, Result};
 use super::milvus::MilvusInstance;
 use super::planner::Planner;
 use crate::whole::next_steps::StepContext;
-use crate::whole::rows::{OldQueueUse, PreparedRows, QueueAction, QueueTarget, refusal};
+use crate::whole::rows::{OldQueueUse, PreparedRows, QueueAction, QueueTarget};
 
 impl Planner<'_> {
     /// Returns the queue to move aside, so that Milvus starts on a rebuilt or an empty one.
@@ -39,11 +39,11 @@ impl Planner<'_> {
         }
         let config = self.find_movable(&changes.queue, found)?;
 
-        let queue = Queue::new(config, None).map_err(refusal)?;
-        queue.check_unlocked().await.map_err(refusal)?;
+        let queue = Queue::new(config, None).map_err(Error::refusal)?;
+        queue.check_unlocked().await.map_err(Error::refusal)?;
         // An empty queue may be the work of an earlier run.
         context.may_be_moved_aside = true;
-        if queue.is_empty(&[]).await.map_err(refusal)? {
+        if queue.is_empty(&[]).await.map_err(Error::refusal)? {
             self.notes
                 .push(format!("the message queue {config} is empty or does not exist, so nothing is moved aside"));
             return Ok(None);

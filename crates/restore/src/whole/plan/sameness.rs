@@ -10,14 +10,11 @@ use eyrie_object_storage::bucket::ByteRange;
 use eyrie_repository::Result;
 use eyrie_repository::archive::download;
 use eyrie_repository::milvus_bucket::proofs::{RestoredProofs, prove_current};
+use eyrie_text::command;
 use rustix::fs::{SeekFrom, seek};
 
 use super::objects::{self, ExistingObject, Listing, ObjectTarget};
 use crate::limits::{PROVEN_BY_REQUEST_LEN_MIN, ZEROED_END_LEN};
-
-/// What a plan and its report say if the listing has decided.
-pub(super) const UNREAD_NOTE: &str = "objects that the bucket lists as unchanged are not read. To read them, run \
-    `eyrie backup heal --read-data` when the store runs";
 
 /// How an object in the target relates to its archived content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -101,4 +98,12 @@ impl<'a> ContentCheck<'a> {
 /// Whether the file system has no data for a part of the first `len` bytes of a file.
 fn has_hole(path: &Path, len: u64) -> bool {
     File::open(path).is_ok_and(|file| seek(&file, SeekFrom::Hole(0)).is_ok_and(|offset| offset < len))
+}
+
+/// What a plan and its report say if the listing has decided.
+pub(super) fn describe_unread() -> String {
+    format!(
+        "objects that the bucket lists as unchanged are not read. To read them, run `{heal}` when the store runs",
+        heal = command!("heal --read-data")
+    )
 }

@@ -73,7 +73,7 @@ impl RowPlanner<'_> {
              Milvus would lose the rows that were written after it"
         );
         let is_broker = self.milvus.queue().is_some_and(QueueKind::is_broker);
-        Error::new(ErrorKind::Request, cause).with_remedy(Remedy::ReplaceQueue { is_broker })
+        Error::new(ErrorKind::Request, cause).advise(Remedy::ReplaceQueue { is_broker })
     }
 
     /// Milvus completes a change in its queue only if it has the key of its task, and passes the commit of an import
@@ -144,5 +144,5 @@ fn refuse_to_keep(config: &QueueConfig) -> Error {
         "the message queue {config} cannot be kept: it lacks the messages at Milvus's checkpoints. It was emptied, or a \
          restore has replaced it"
     );
-    Error::new(ErrorKind::Request, cause).with_remedy(Remedy::RebuildQueue)
+    Error::new(ErrorKind::Request, cause).advise(Remedy::RebuildQueue)
 }

@@ -42,7 +42,7 @@ pub(super) use self::choice::QueueAction;
 pub(crate) use self::files::LogFile;
 pub use self::old_queue::OldQueue;
 pub(super) use self::old_queue::{QueueSurvey, Surveyor};
-pub(super) use self::plan::{PreparedRows, RowPlanner, refusal, warn_of_hidden_deletes};
+pub(super) use self::plan::{PreparedRows, RowPlanner, warn_of_hidden_deletes};
 pub use self::replay_keys::ReplayKeys;
 pub(crate) use self::requests::{Requests, decode_all};
 pub(crate) use self::resends::Resends;

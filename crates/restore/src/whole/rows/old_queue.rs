@@ -184,7 +184,7 @@ impl Surveyor<'_> {
         } else {
             format!("{}. If the queue is lost for good, see docs/runbooks/queue-corrupt.md", error.next_step())
         };
-        Err(Error::new(ErrorKind::Request, cause).with_remedy(Remedy::EmptyQueue { advice }))
+        Err(Error::new(ErrorKind::Request, cause).advise(Remedy::EmptyQueue { advice }))
     }
 
     /// The time of the newest write after `end`, in a queue that does not continue the archive.

@@ -108,14 +108,14 @@ impl RowPlanner<'_> {
             self.add_sealing(&mut needs, &archived.positions);
         }
 
-        let queue = Queue::new(&config, self.bucket()).map_err(refusal)?.with_needs(needs.clone());
+        let queue = Queue::new(&config, self.bucket()).map_err(Error::refusal)?.with_needs(needs.clone());
         if config == QueueConfig::Woodpecker {
             let is_new = woodpecker.is_some();
             warnings.extend(self.choose_logs(&queue, &mut channels, &archived.positions, used_log_id, is_new).await?);
         }
         let present = self.check_unused(&queue, &config, &channels).await?;
         let moves_aside = present == PresentMessages::MoveAside;
-        let preparations = queue.check_needs(&channels).await.map_err(refusal)?;
+        let preparations = queue.check_needs(&channels).await.map_err(Error::refusal)?;
         needs.longer_retention = preparations.iter().any(|one| matches!(one, Preparation::SetsRetention { .. }));
         warnings.extend(preparations.into_iter().map(QueueWarning::Prepared).map(Warning::Queue));
 
@@ -204,7 +204,7 @@ impl RowPlanner<'_> {
         }
         let read = self.source.read(self.roots, keys.pairs(), self.request.partial).await;
         read.map_err(
-            |error| if error.kind == ErrorKind::Damaged { error.with_remedy(Remedy::SkipDamagedRows) } else { error },
+            |error| if error.kind == ErrorKind::Damaged { error.advise(Remedy::SkipDamagedRows) } else { error },
         )
     }
 
@@ -218,7 +218,7 @@ impl RowPlanner<'_> {
     ) -> Result<Option<Warning>> {
         let (mut next, mut last_used) = (channels.clone(), None);
         for first_id in (used_log_id + 1..used_log_id + LOG_IDS_PER_TIMELINE).step_by(LOG_IDS_PER_RESTORE as usize) {
-            if queue.is_empty(&next).await.map_err(refusal)? {
+            if queue.is_empty(&next).await.map_err(Error::refusal)? {
                 break;
             }
             // the first logs are those of the old Milvus
@@ -278,7 +278,7 @@ impl RowPlanner<'_> {
                 rows.kind.setting()
             );
             let advice = "name a queue of another kind".to_owned();
-            Error::new(ErrorKind::Request, cause).with_remedy(Remedy::EmptyQueue { advice })
+            Error::new(ErrorKind::Request, cause).advise(Remedy::EmptyQueue { advice })
         })
     }
 
@@ -313,14 +313,14 @@ impl RowPlanner<'_> {
         }
         let is_empty = queue.is_empty(channels).await.map_err(|error| {
             let advice = error.kind.next_step().to_owned();
-            refusal(error).with_remedy(Remedy::EmptyQueue { advice })
+            Error::refusal(error).advise(Remedy::EmptyQueue { advice })
         })?;
 
         let may_move = self.survey.choice.action == QueueAction::Replace && config.folder().is_some();
         // each member of a cluster may be restored by a command of its own
         let is_shared = matches!(self.changes.queue, QueueTarget::Named(_)) && !config.kind().shares_files();
         if is_empty || may_move || is_shared {
-            queue.check_unlocked().await.map_err(refusal)?;
+            queue.check_unlocked().await.map_err(Error::refusal)?;
             return Ok(match (is_empty, may_move) {
                 (true, _) => PresentMessages::Ignore,
                 (false, true) => PresentMessages::MoveAside,
@@ -344,7 +344,7 @@ impl RowPlanner<'_> {
         let has_later_writes = self.survey.later_write_ms.is_some();
         let topics = channels.iter().map(|channel| channel.name.clone()).collect();
         let remedy = Remedy::FreeQueue { queue: config.clone(), topics, may_keep, has_later_writes };
-        Error::new(ErrorKind::Request, cause).with_remedy(remedy)
+        Error::new(ErrorKind::Request, cause).advise(remedy)
     }
 
     /// Rebuilds the queue without storing anything. Returns the keys of Woodpecker's logs.
@@ -404,11 +404,11 @@ impl PreparedRows {
 
     /// Checks the rights and limits of a broker that is to get these messages.
     pub(in crate::whole) async fn check_broker(&self, broker: &QueueConfig) -> Result<()> {
-        let queue = Queue::new(broker, None).map_err(refusal)?.with_needs(describe_needs(&self.archived));
+        let queue = Queue::new(broker, None).map_err(Error::refusal)?.with_needs(describe_needs(&self.archived));
         match queue.check_needs(&self.channels).await {
             // a rollback with Compose starts the broker later
             Err(error) if error.kind == eyrie_message_queue::ErrorKind::Unavailable => Ok(()),
-            checked => checked.map(drop).map_err(refusal),
+            checked => checked.map(drop).map_err(Error::refusal),
         }
     }
 
@@ -447,10 +447,4 @@ fn describe_needs(archived: &ArchivedRows) -> Needs {
         other_topics: archived.positions.list_other_topics(),
         ..Needs::default()
     }
-}
-
-/// A failure of the queue before anything is written.
-pub(in crate::whole) fn refusal(error: eyrie_message_queue::Error) -> Error {
-    let error = Error::from(error);
-    Error::new(ErrorKind::Request, error.what()).advise(error.next_step().to_owned()).caused_by(error)
 }

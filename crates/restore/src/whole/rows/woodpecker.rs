@@ -3,11 +3,11 @@
 use eyrie_message_queue::{Channel, Needs, Queue, QueueConfig};
 use eyrie_milvus::Generation;
 use eyrie_milvus::wal::{LogPositions, WoodpeckerFormat};
-use eyrie_repository::Result;
 use eyrie_repository::findings::Warning;
+use eyrie_repository::{Error, Result};
 
 use super::QueueAction;
-use super::plan::{RowPlanner, refusal};
+use super::plan::RowPlanner;
 use crate::limits::{LOG_IDS_PER_RESTORE, LOG_IDS_PER_TIMELINE};
 
 impl RowPlanner<'_> {
@@ -40,7 +40,10 @@ impl RowPlanner<'_> {
     ) -> Result<Option<Warning>> {
         let replaces = is_new || self.survey.choice.action == QueueAction::Replace;
         if positions.is_woodpecker_service() || self.survey.service.is_some() {
-            if !replaces && !self.changes.queue.is_private() && !queue.is_empty(channels).await.map_err(refusal)? {
+            if !replaces
+                && !self.changes.queue.is_private()
+                && !queue.is_empty(channels).await.map_err(Error::refusal)?
+            {
                 return Err(self.in_use(&QueueConfig::Woodpecker, channels, self.survey.is_intact));
             }
             used_log_id = skip_logs_on_servers(queue, channels, used_log_id).await;

@@ -26,6 +26,7 @@ use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::{Bucket, ByteRange, Hash, Hasher};
 use eyrie_object_storage::crypto::{Identities, open};
 use eyrie_paged::{PagedList, PagedMap, PagedSet};
+use eyrie_text::{Advice, advice, command};
 use futures::{StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
 
@@ -291,7 +292,7 @@ impl Adoption<'_> {
                     && !self.lost_files.is_empty() =>
             {
                 let cause = format!("{path}, which no readable index file lists, cannot be opened: {}", error.what());
-                Err(unusable_index(cause).advise(KEY_ADVICE))
+                Err(unusable_index(cause).advise(offer_keys()))
             }
             Err(error) if is_damage(&error) => Ok(None),
             Err(error) => Err(error),
@@ -387,13 +388,15 @@ impl BothHashers {
     }
 }
 
-const KEY_ADVICE: &str = "run `eyrie backup verify --repair --identity FILE` with each private key of the archive";
-
 fn needs_a_key(damaged: &[(StoredPath, String)]) -> Error {
     let (path, what) = &damaged[0];
     unusable_index(format!(
         "index file {path} is damaged: {what}; the objects that it listed are encrypted and can only be checked with a \
          private key"
     ))
-    .advise(KEY_ADVICE)
+    .advise(offer_keys())
+}
+
+fn offer_keys() -> Advice {
+    advice!("run `{}` with each private key of the archive", command!("verify --repair --identity FILE"))
 }
