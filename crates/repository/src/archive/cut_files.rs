@@ -16,11 +16,9 @@ use eyrie_object_storage::crypto::Identities;
 use futures::TryStreamExt;
 
 use super::download;
+use super::hole_cause::HoleCause;
 use super::zeroed_logs::is_zeroed_log;
 use crate::Result;
-
-/// How the cause of a missing object begins if the bucket has a file of that name. Archives store this text.
-pub const EXISTS_CAUSE: &str = "Milvus's bucket has ";
 
 /// The archived files whose size or end is in doubt.
 #[derive(Debug, Clone, Default)]
@@ -86,7 +84,7 @@ impl SuspectFiles {
 
 /// Whether the objects of a record were in Milvus's bucket, but were not accepted.
 pub fn names_existing_files(hole: &HoleFound) -> bool {
-    hole.cause.starts_with(EXISTS_CAUSE)
+    HoleCause::parse(&hole.cause) == HoleCause::NotAccepted
 }
 
 /// Reads both ends of a file of `len` bytes in Milvus's bucket.

@@ -7,6 +7,7 @@ mod copies;
 pub mod cut_files;
 pub mod detour;
 pub mod download;
+pub mod hole_cause;
 pub mod index;
 pub mod installation;
 pub mod key_rings;

@@ -17,6 +17,7 @@ use eyrie_basics::UnixMillis;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::{PagedList, Sorter};
 use eyrie_repository::archive::catalog::{self, Writer};
+use eyrie_repository::archive::hole_cause::HoleCause;
 use eyrie_repository::archive::index::store_sorted;
 use eyrie_repository::archive::pack::PackWriter;
 use eyrie_repository::{Error, ErrorKind, Result};
@@ -57,7 +58,7 @@ pub(super) async fn select(
     }
     // what a rebuilt index lacks may be among the objects of a pack that look unused
     let mut holes = catalog.timelines().flat_map(|line| line.holes.values());
-    if holes.any(|hole| hole.found.cause.starts_with(eyrie_archive::replica::INDEX_FILE_LOST)) {
+    if holes.any(|hole| HoleCause::parse(&hole.found.cause).may_hide_objects()) {
         return Ok(PagedList::new());
     }
     let listed = catalog::list(bucket, names::PACKS).await?.into_iter();

@@ -8,7 +8,8 @@ use eyrie_archive::limits::NAMED_MAX;
 use eyrie_archive::record::{HoleFound, MissingObject};
 use eyrie_archive::{Revision, Seq, SourcePath};
 use eyrie_milvus::object::is_written_again;
-use eyrie_repository::archive::cut_files::{EXISTS_CAUSE, names_existing_files};
+use eyrie_repository::archive::cut_files::names_existing_files;
+use eyrie_repository::archive::hole_cause::HoleCause;
 
 use crate::limits::HOLE_RECORDS_MAX;
 
@@ -103,7 +104,7 @@ impl Absences {
             |old: &&mut Absence| old.to.is_none_or(|to| to >= new.from) && new.to.is_none_or(|to| to >= old.from);
         match ranges.iter_mut().find(overlaps) {
             Some(old) => {
-                if new.cause.starts_with(EXISTS_CAUSE) {
+                if HoleCause::parse(&new.cause) == HoleCause::NotAccepted {
                     old.cause = new.cause;
                 }
                 old.from = old.from.min(new.from);

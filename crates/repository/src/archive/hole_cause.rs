@@ -1,0 +1,56 @@
+//! Reads the sentence that a record of missing objects stores as its cause.
+
+use eyrie_archive::replica::INDEX_FILE_LOST;
+
+/// How the cause of a missing object begins if the bucket has a file of that name. Archives store this text.
+pub const EXISTS_CAUSE: &str = "Milvus's bucket has ";
+
+/// How the stored sentences begin. Archives keep them for ever, so none may change.
+const SENTENCES: [(&str, HoleCause); 8] = [
+    (INDEX_FILE_LOST, HoleCause::IndexLost),
+    (EXISTS_CAUSE, HoleCause::NotAccepted),
+    ("not found in Milvus's bucket", HoleCause::NotCopied),
+    ("a Milvus appeared at ", HoleCause::NotCopied),
+    ("an object cannot be archived: ", HoleCause::NotCopied),
+    ("objects may be missing: ", HoleCause::NotCopied),
+    ("the backup was interrupted before their objects were copied", HoleCause::NotCopied),
+    ("the origin of this replica expired or lost them", HoleCause::NotCopied),
+];
+
+/// Why an archive lacks objects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HoleCause {
+    /// A file of the object index was lost.
+    IndexLost,
+    /// Milvus's bucket had the files, but they were cut off or had another size.
+    NotAccepted,
+    /// The objects have never reached the archive.
+    NotCopied,
+    /// Any other sentence, such as one of a later release.
+    Unknown,
+}
+
+impl HoleCause {
+    /// The meaning of a stored sentence.
+    pub fn parse(stored: &str) -> Self {
+        SENTENCES.iter().find(|(start, _)| stored.starts_with(start)).map_or(Self::Unknown, |(_, cause)| *cause)
+    }
+
+    /// Whether the archive may have the bytes of these objects although its index does not list them.
+    pub fn may_hide_objects(self) -> bool {
+        matches!(self, Self::IndexLost | Self::Unknown)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_known_sentence_lets_unlisted_bytes_go() {
+        let may_hide = |stored| HoleCause::parse(stored).may_hide_objects();
+        assert!(may_hide("an object index file was lost, and at least 1 object that it listed is missing"));
+        assert!(may_hide("a sentence of a later release"));
+        assert!(!may_hide("not found in Milvus's bucket"));
+    }
+}
