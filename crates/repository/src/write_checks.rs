@@ -27,15 +27,14 @@ pub fn describe_write_check(check: &WriteCheck) -> String {
 
 /// What to do about a check, without a full stop. `command` writes a command for the user.
 pub fn advise_on_write_check(check: &WriteCheck, command: impl Fn(ProposedCommand) -> String) -> String {
-    let flags = check.point.as_ref().map(name_point);
     let acknowledge = command(command!("acknowledge"));
     if !check.is_of_restore() {
-        let cure = match flags {
-            Some(flags) => format!(
+        let cure = match &check.point {
+            Some(point) => format!(
                 "The archive has them: to get a copy of a collection as it was before the loss, run {}; to take all of Milvus \
                  back, without later writes, run {}",
-                command(command!("restore --collection NAME --as NEW_NAME").and(flags.split(' '))),
-                command(command!("recover").and(flags.split(' ')))
+                command(add_point(command!("restore --collection NAME --as NEW_NAME"), point)),
+                command(add_point(command!("recover"), point))
             ),
             None => format!("{} shows the times to which you can go back", command(command!("history"))),
         };
@@ -45,9 +44,9 @@ pub fn advise_on_write_check(check: &WriteCheck, command: impl Fn(ProposedComman
         );
     }
 
-    let cure = match flags {
-        Some(flags) => {
-            format!("run {}, which undoes all later writes", command(command!("recover").and(flags.split(' '))))
+    let cure = match &check.point {
+        Some(point) => {
+            format!("run {}, which undoes all later writes", command(add_point(command!("recover"), point)))
         }
         None => "repeat the restore from the archive that it has used".to_owned(),
     };
@@ -71,7 +70,9 @@ pub fn advise_on_write_check(check: &WriteCheck, command: impl Fn(ProposedComman
 
 /// The warning for a restore of a timeline whose Milvus may have been missing writes.
 pub fn warn_of_missing_writes(check: &WriteCheck) -> String {
-    let other = check.point.as_ref().map(|point| format!(". The point in time {} has them", name_point(point)));
+    let other = check.point.as_ref().map(|point| {
+        format!(". The point in time --timeline {} --at {} has them", point.timeline, shell_word(&point.at))
+    });
     let what = match check.is_of_restore() {
         true => {
             "this timeline began with a restore, and may be missing the writes which that restore had replayed".into()
@@ -81,8 +82,8 @@ pub fn warn_of_missing_writes(check: &WriteCheck) -> String {
     what + &other.unwrap_or_default()
 }
 
-fn name_point(point: &NamedPoint) -> String {
-    format!("--timeline {} --at {}", point.timeline, shell_word(&point.at))
+fn add_point(command: ProposedCommand, point: &NamedPoint) -> ProposedCommand {
+    command.and(["--timeline", &point.timeline.to_string(), "--at", &point.at])
 }
 
 fn describe_writes(writes: &MissingWrites) -> String {

@@ -10,6 +10,7 @@ use eyrie_repository::wording::duration;
 use eyrie_restore::collection::compare::{ComparisonReport, describe_unresolved};
 use eyrie_restore::render::Findings;
 use eyrie_restore::whole::{Digest, RowsPlan, Rpo};
+use eyrie_text::remove_typed_flags;
 use serde::Serialize;
 
 use super::MilvusReport;
@@ -91,11 +92,11 @@ impl DrillReport {
             ok: self.ok && unresolved.is_none(),
             rpo_ms: self.rpo_ms.unwrap_or_default(),
             rto_ms: self.rto_ms.unwrap_or_default(),
-            detail: eyrie_text::remove_typed_flags(&if self.ok {
-                unresolved.unwrap_or_else(|| self.summary())
+            detail: if self.ok {
+                unresolved.map_or_else(|| self.summary(), |why| remove_typed_flags(&why))
             } else {
                 self.problems()
-            }),
+            },
             turn: self.turn.clone().filter(|turn| *turn != ComparisonTurn::default()),
         })
     }
@@ -139,10 +140,7 @@ impl DrillReport {
     /// The problems on one line.
     fn problems(&self) -> String {
         let of_comparison = self.comparison.as_ref().map(ComparisonReport::list_recorded_problems);
-        of_comparison
-            .as_ref()
-            .unwrap_or(&self.wrong)
-            .join("; ")
+        remove_typed_flags(&of_comparison.as_ref().unwrap_or(&self.wrong).join("; "))
             .replace("\n  ", " ")
             .chars()
             .take(DETAIL_CHARS_MAX)

@@ -114,7 +114,7 @@ fn incomplete(catalog: &Catalog, count: u32, faults: &[(Shard, &str)]) -> Error 
         faults.len(),
         shown.join("; ")
     );
-    Error::new(ErrorKind::Request, cause).advise(format!("run `{command}` for these, then this command again"))
+    Error::new(ErrorKind::Request, cause).advise(advice!("run `{}` for these, then this command again", command))
 }
 
 /// Withdraws the results after they were recorded, so that no later verification counts them again.
