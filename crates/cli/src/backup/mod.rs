@@ -20,6 +20,8 @@ mod locks;
 mod migrate;
 mod objects;
 mod open;
+#[cfg(test)]
+mod proposal_tests;
 mod protection;
 mod rebuild;
 mod recover;

@@ -106,7 +106,7 @@ impl Renderer {
     }
 
     /// The command for a shell.
-    pub(crate) fn write_command(&self, follow_up: FollowUp) -> String {
+    pub fn write_command(&self, follow_up: FollowUp) -> String {
         safe_text(&self.follow_up(follow_up).to_shell())
     }
 
