@@ -2,6 +2,8 @@
 
 use std::{borrow::Cow, fmt};
 
+use eyrie_text::command;
+
 use crate::catalog::{Damage, Fault};
 
 /// Kinds of errors, by what the caller or the user must do.
@@ -51,16 +53,17 @@ impl Error {
     /// Creates an error with the advice of its kind.
     pub(crate) fn new(kind: ErrorKind, what: impl Into<String>) -> Self {
         let next = match kind {
-            ErrorKind::Newer => Some("use that newer version of eyrie"),
-            ErrorKind::NoBeginning => Some(
-                "in a bucket with versions, add --as-of with an earlier time; otherwise restore the catalog files from a copy of the bucket, \
- or run `eyrie backup rebuild --dry-run`",
-            ),
-            ErrorKind::TakenOver => Some("only one writer may be active: stop one of the two"),
-            ErrorKind::Occupied => Some("restore into an empty bucket or under another root path"),
+            ErrorKind::Newer => Some("use that newer version of eyrie".into()),
+            ErrorKind::NoBeginning => Some(Cow::Owned(format!(
+                "in a bucket with versions, add --as-of with an earlier time; otherwise restore the catalog files from a \
+                 copy of the bucket, or run `{}`",
+                command!("rebuild --dry-run")
+            ))),
+            ErrorKind::TakenOver => Some("only one writer may be active: stop one of the two".into()),
+            ErrorKind::Occupied => Some("restore into an empty bucket or under another root path".into()),
             _ => None,
         };
-        Self { kind, what: what.into(), damage: Vec::new(), next: next.map(Cow::Borrowed) }
+        Self { kind, what: what.into(), damage: Vec::new(), next }
     }
 
     pub(crate) fn no_beginning(damage: Vec<Damage>) -> Self {

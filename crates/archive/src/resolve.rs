@@ -1,6 +1,7 @@
 //! Resolves a point in time to the files needed to restore it, or explains why it can't be restored and suggests
 //! alternatives.
 
+use eyrie_text::command;
 use serde::Serialize;
 
 use crate::record::Stored;
@@ -159,10 +160,11 @@ fn lost(cause: &Cause, before: Option<RevisionPoint>, after: Option<RevisionPoin
 fn incomplete(lack: &MissingData, before: Option<RevisionPoint>, after: Option<RevisionPoint>) -> Error {
     let nearest = nearest(&before, &after);
     let what = format!("this point in time cannot be restored completely: {lack}. Nearest that can: {nearest}");
-    Error::new(ErrorKind::ObjectsMissing, what).advise(
-        "restore everything else with --partial; or choose another point in time (eyrie backup list); or, if Milvus's \
-         bucket is intact, use --metadata-only",
-    )
+    Error::new(ErrorKind::ObjectsMissing, what).advise(format!(
+        "restore everything else with --partial; or choose another point in time ({}); or, if Milvus's bucket is \
+         intact, use --metadata-only",
+        command!("list")
+    ))
 }
 
 fn nearest(before: &Option<RevisionPoint>, after: &Option<RevisionPoint>) -> String {

@@ -1,5 +1,6 @@
 //! The steps of a restore, as its plan lists them before anything is changed.
 
+use eyrie_text::command;
 use serde::Serialize;
 
 use crate::{
@@ -137,8 +138,8 @@ fn lost_by_time(target: &RecoveryPoint) -> Vec<String> {
     }
     if let Some(newest) = target.later_timeline {
         lost.push(format!(
-            "all changes on later timelines, up to timeline {newest}: they stay in the archive, and \
-             `eyrie backup list` shows them"
+            "all changes on later timelines, up to timeline {newest}: they stay in the archive, and `{}` shows them",
+            command!("list")
         ));
     }
     if let Some(lack) = &target.lacks {

@@ -10,6 +10,7 @@
 
 use std::collections::BTreeSet;
 
+use eyrie_text::command_name;
 use serde::Serialize;
 
 use crate::{
@@ -292,9 +293,10 @@ impl Catalog {
         // a later timeline goes on using objects that it does not know to be damaged
         let may_need = |one: &ReferencedRange| one.meets(line.id, revision, revision) || one.timeline < line.id;
         if self.damaged_unnamed.values().flatten().any(may_need) {
-            let what =
-                "more objects are damaged than the catalog can list; run: eyrie backup verify --read-data --repair";
-            return Some(MissingData::DamagedObjects { path: None, what: what.into(), count: 0 });
+            // without the user's flags: the text becomes part of the agent's alarms
+            let repair = command_name!("verify --read-data --repair");
+            let what = format!("more objects are damaged than the catalog can list; run: {repair}");
+            return Some(MissingData::DamagedObjects { path: None, what, count: 0 });
         }
 
         // the names of index files and records sort before those of objects

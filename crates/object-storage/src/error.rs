@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use eyrie_text::command_name;
+
 use crate::bucket::{Action, Bucket};
 
 /// Result of this crate's operations.
@@ -107,9 +109,17 @@ impl ErrorKind {
             Self::EmptySource => {
                 "check the source's address; if it is meant to be empty, add --remove-all-if-source-is-empty"
             }
-            Self::Recipient => "use a public key (age1…) printed by `eyrie backup keygen` or `age-keygen`",
+            Self::Recipient => {
+                concat!("use a public key (age1…) printed by `", command_name!("keygen"), "` or `age-keygen`")
+            }
             Self::Identity => {
-                "give a file with the private key from `eyrie backup init` or `eyrie backup keygen` (AGE-SECRET-KEY-1…)"
+                concat!(
+                    "give a file with the private key from `",
+                    command_name!("init"),
+                    "` or `",
+                    command_name!("keygen"),
+                    "` (AGE-SECRET-KEY-1…)"
+                )
             }
             Self::KeyFile => "choose another file in a writable folder",
             Self::NoMatchingKey => "give the identity file of one of its recipients",

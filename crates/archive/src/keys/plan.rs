@@ -1,5 +1,7 @@
 //! Plans the addition and the removal of recipients.
 
+use eyrie_text::{command, command_name};
+
 use super::{Exposure, KeyRing, KeyState};
 use crate::{Catalog, Error, ErrorKind};
 
@@ -47,7 +49,8 @@ impl Catalog {
             }
         }
         if recipients.is_empty() {
-            return Err(refused("no recipient would be left").advise("replace the key with `eyrie backup keys rotate`"));
+            return Err(refused("no recipient would be left")
+                .advise(format!("replace the key with `{}`", command!("keys rotate"))));
         }
 
         let holds = self.select_ring_keys(keys, request, &recipients)?;
@@ -55,9 +58,8 @@ impl Catalog {
         if let Some(Exposure { removed, recipient }) = after.find_exposure(&recipients) {
             let cause =
                 format!("{removed} could still read new files: a key ring gives it the private key of {recipient}");
-            return Err(refused(cause).advise(format!(
-                "replace that key too: `eyrie backup keys rotate --from {removed} --from {recipient} --to NEW --identity FILE`"
-            )));
+            let rotate = command!("keys rotate --from {} --from {} --to NEW --identity FILE", removed, recipient);
+            return Err(refused(cause).advise(format!("replace that key too: `{rotate}`")));
         }
 
         let in_use = after.find_exposure(&self.sealed_to).filter(|_| request.is_backup_running);
@@ -67,7 +69,7 @@ impl Catalog {
     fn check_key_request(&self, keys: &KeyState, request: &KeyRequest) -> Result<(), Error> {
         if !self.is_format_2() {
             return Err(refused("this archive has format 1, which has no key rings")
-                .advise("run `eyrie backup migrate`, then this command again"));
+                .advise(format!("run `{}`, then this command again", command!("migrate"))));
         }
         if self.replica().is_some() {
             return Err(refused("this archive is a replica")
@@ -79,13 +81,16 @@ impl Catalog {
         }
 
         if let Some(key) = request.add.iter().find(|key| keys.removed.contains(*key) || request.remove.contains(key)) {
-            return Err(refused(format!("{key} cannot be both removed and a recipient"))
-                .advise("create a new key with `eyrie backup keygen`"));
+            return Err(refused(format!("{key} cannot be both removed and a recipient")).advise(concat!(
+                "create a new key with `",
+                command_name!("keygen"),
+                "`"
+            )));
         }
         let named = self.named_keys(keys);
         match request.remove.iter().find(|key| !named.contains(key) && !request.configured.contains(key)) {
             Some(key) => Err(refused(format!("{key} is not a key of this archive"))
-                .advise("run `eyrie backup keys list` to see its keys")),
+                .advise(format!("run `{}` to see its keys", command!("keys list")))),
             None => Ok(()),
         }
     }

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use eyrie_text::command;
 use serde::{Deserialize, Serialize};
 
 use super::Period;
@@ -102,10 +103,10 @@ impl fmt::Display for KeepReason {
             Self::Held => f.write_str("needed for a hold, or by a running restore"),
             Self::Newest => f.write_str("part of the newest snapshot chain"),
             Self::NothingVerified => {
-                f.write_str("no snapshot chain is verified yet; run: eyrie backup verify --sample 5%")
+                write!(f, "no snapshot chain is verified yet; run: {}", command!("verify --sample 5%"))
             }
             Self::NoneVerifiedSince => {
-                f.write_str("no newer snapshot chain is verified; run: eyrie backup verify --sample 5%")
+                write!(f, "no newer snapshot chain is verified; run: {}", command!("verify --sample 5%"))
             }
             Self::BeforeLoss => f.write_str(
                 "the source has lost most of its data since then; if that was intended, set keep-before-loss: false",

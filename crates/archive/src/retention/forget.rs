@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use eyrie_text::{command, command_name};
 use serde::Serialize;
 
 use super::points::kept_points;
@@ -72,12 +73,16 @@ pub fn check_forget(catalog: &Catalog, expired: &Expired) -> Result<(), Error> {
     let (what, next) = if reasons.iter().any(|why| *why != KeepReason::Held) || catalog.deletes_last_chain(expired) {
         (
             "the newest point in time, or the newest verified one, needs these files",
-            "take a new full snapshot and verify it with --sample 5%, then run this command again",
+            "take a new full snapshot and verify it with --sample 5%, then run this command again".to_owned(),
         )
     } else if !reasons.is_empty() {
         (
             "a hold or a running restore needs these files",
-            "release the hold, or wait for the restore; `eyrie backup list` shows the holds. A restore that was killed counts for another hour",
+            format!(
+                "release the hold, or wait for the restore; `{}` shows the holds. A restore that was killed counts \
+                 for another hour",
+                command!("list")
+            ),
         )
     } else {
         return Ok(());
@@ -98,5 +103,5 @@ fn between(line: &Timeline, base: Revision, next: Option<Revision>) -> Expired {
             _ => tails.push(TailRange { timeline: line.id, first: segment.first, last: segment.last }),
         }
     }
-    Expired { fulls, tails, policy: "eyrie backup forget".into(), ..Expired::default() }
+    Expired { fulls, tails, policy: command_name!("forget").into(), ..Expired::default() }
 }

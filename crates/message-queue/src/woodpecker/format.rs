@@ -2,6 +2,7 @@
 
 use bytes::{BufMut, Bytes};
 use eyrie_milvus::wal::WoodpeckerFormat;
+use eyrie_text::command;
 
 use crate::input::Input;
 use crate::{Error, Result};
@@ -352,7 +353,8 @@ fn check_version(version: u16) -> Result<Option<String>> {
     Ok((!FORMATS.map(version_of).contains(&version)).then(|| {
         format!(
             "Woodpecker's files have version {version}, which this release does not know. Their messages are archived, \
-             but a restore writes an older version; test one with `eyrie backup drill --milvus`"
+             but a restore writes an older version; test one with `{}`",
+            command!("drill --milvus")
         )
     }))
 }

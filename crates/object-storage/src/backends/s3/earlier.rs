@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
 use bytes::Bytes;
+use eyrie_text::command_name;
 use futures::stream::{BoxStream, try_unfold};
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use reqwest::Method;
@@ -218,7 +219,8 @@ impl ObjectStore for EarlierState {
 }
 
 fn refuse_change<'a, T>() -> StoreFuture<'a, T> {
-    let advice = "leave out --as-of; or first copy that state to a new archive, with `eyrie backup copy`";
+    let advice =
+        concat!("leave out --as-of; or first copy that state to a new archive, with `", command_name!("copy"), "`");
     Box::pin(async move {
         Err(StoreError::permanent(ErrorKind::Config, "an earlier state of a bucket can only be read").advising(advice))
     })
