@@ -155,6 +155,7 @@ pub struct Error {
     pub cause: String,
     /// Overrides the advice of `kind`.
     next: Option<&'static str>,
+    pub(crate) is_frozen: bool,
 }
 
 /// An operation on a bucket or one of its objects.
@@ -171,7 +172,7 @@ pub struct Operation {
 impl Error {
     /// Creates an error that concerns no bucket.
     pub fn new(kind: ErrorKind, cause: impl Into<String>) -> Self {
-        Self { kind, operation: None, cause: cause.into(), next: None }
+        Self { kind, operation: None, cause: cause.into(), next: None, is_frozen: false }
     }
 
     /// Sets the failed operation.
@@ -212,7 +213,7 @@ impl Error {
 
     /// Whether the object is in an archive tier, and must be thawed first.
     pub fn is_frozen(&self) -> bool {
-        self.next == Some(crate::store_error::THAW)
+        self.is_frozen
     }
 
     /// Name of the object that the failed operation concerns. Empty if it concerns no object.

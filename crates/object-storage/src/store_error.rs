@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::error::{Error, ErrorKind};
 
 /// Advice for an object that is frozen.
-pub(crate) const THAW: &str = "have the store restore the object from its archive tier (Glacier) first, then run again";
+const THAW: &str = "have the store restore the object from its archive tier (Glacier) first, then run again";
 
 /// The operation that failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,6 +58,8 @@ pub(crate) struct StoreError {
     pub(crate) retry_after: Option<Duration>,
     /// Whether the store has said that it works, and only limits the rate of requests.
     pub(crate) is_throttled: bool,
+    /// Whether the object is in an archive tier.
+    pub(crate) is_frozen: bool,
     /// Overrides the advice of `kind`.
     pub(crate) advice: Option<&'static str>,
 }
@@ -65,7 +67,15 @@ pub(crate) struct StoreError {
 impl StoreError {
     /// Creates an error that a retry would not resolve.
     pub(crate) fn permanent(kind: ErrorKind, cause: impl Into<String>) -> Self {
-        Self { kind, cause: cause.into(), passing: false, retry_after: None, is_throttled: false, advice: None }
+        Self {
+            kind,
+            cause: cause.into(),
+            passing: false,
+            retry_after: None,
+            is_throttled: false,
+            is_frozen: false,
+            advice: None,
+        }
     }
 
     /// Creates an error that a retry may resolve.
@@ -78,6 +88,11 @@ impl StoreError {
         Self { retry_after: Some(Duration::ZERO), is_throttled: true, ..Self::transient(cause) }
     }
 
+    /// Creates the error for an object that must be thawed first.
+    pub(crate) fn frozen(cause: impl Into<String>) -> Self {
+        Self { is_frozen: true, ..Self::permanent(ErrorKind::Config, cause).advising(THAW) }
+    }
+
     /// Sets specific advice.
     pub(crate) fn advising(self, advice: &'static str) -> Self {
         Self { advice: Some(advice), ..self }
@@ -85,7 +100,9 @@ impl StoreError {
 
     /// Adds the bucket, operation and object.
     pub(crate) fn at(self, bucket: &str, action: Action, key: &str) -> Error {
-        Error::new(self.kind, self.cause).of(action, bucket, key).advise(self.advice)
+        let mut error = Error::new(self.kind, self.cause).of(action, bucket, key).advise(self.advice);
+        error.is_frozen = self.is_frozen;
+        error
     }
 }
 

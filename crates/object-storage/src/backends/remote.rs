@@ -32,7 +32,7 @@ use crate::object_store::{
     ByteRange, Conditional, CopySource, Entry, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreFuture, StoreId,
     empty,
 };
-use crate::store_error::{StoreError, THAW};
+use crate::store_error::StoreError;
 
 /// A GCS bucket or an Azure container.
 pub(crate) struct Remote {
@@ -401,7 +401,7 @@ fn fault(error: &opendal::Error) -> StoreError {
         return StoreError { passing: true, ..StoreError::permanent(ErrorKind::Denied, text) };
     }
     if code == "BlobArchived" {
-        return StoreError::permanent(ErrorKind::Config, text).advising(THAW);
+        return StoreError::frozen(text);
     }
     if let Some(kind) = kind_of(&code, &text) {
         return StoreError::permanent(kind, text);

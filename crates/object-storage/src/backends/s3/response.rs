@@ -9,7 +9,7 @@ use reqwest::header::HeaderMap;
 use crate::ErrorKind;
 use crate::backends::xml;
 use crate::object_store::{Entry, Stat};
-use crate::store_error::{StoreError, THAW};
+use crate::store_error::StoreError;
 
 /// An error response.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -107,6 +107,7 @@ impl ErrorResponse {
                 _,
                 "InternalError" | "RequestTimeout" | "OperationAborted" | "ConditionalRequestConflict" | "BadDigest",
             ) => StoreError::transient(cause),
+            (_, "InvalidObjectState") => StoreError::frozen(cause),
             (429 | 503, _) => busy(cause),
             (401 | 403, _) => StoreError::permanent(ErrorKind::Denied, cause),
             (404, _) => StoreError::permanent(ErrorKind::NotFound, cause),
@@ -143,7 +144,6 @@ fn kind_of(code: &str) -> Option<(ErrorKind, Option<&'static str>)> {
             (ErrorKind::Expired, None)
         }
         "RequestTimeTooSkewed" => (ErrorKind::Config, Some(CLOCK)),
-        "InvalidObjectState" => (ErrorKind::Config, Some(THAW)),
         "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "AuthorizationHeaderMalformed" | "AccountProblem" => {
             (ErrorKind::Denied, None)
         }
