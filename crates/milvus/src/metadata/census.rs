@@ -26,6 +26,7 @@ use crate::metadata::roots::{Part, Roots};
 use crate::metadata::value::{SegmentState, TOMBSTONE};
 use crate::proto;
 use crate::restore_names::{target_of_replaced, target_of_temporary};
+use crate::wal::LogPositions;
 
 /// The greatest age of an idle channel's checkpoint. Milvus updates it every 60 s, sends the updates in batches every
 /// 10 s (since 2.4), and saves its clock 3 s ahead; the rest is a margin.
@@ -321,8 +322,7 @@ impl Census {
         let Some((prefix, key)) = classify(key) else { return };
         match key {
             CensusKey::Clock => {
-                let nanoseconds = value.and_then(|value| value.try_into().ok()).map(u64::from_be_bytes);
-                set(&mut self.clocks_ms, prefix.to_owned(), nanoseconds.map(|ns| ns / 1_000_000));
+                set(&mut self.clocks_ms, prefix.to_owned(), value.and_then(LogPositions::read_clock_ms));
             }
             CensusKey::BroadcastTask(id) => {
                 let drop =

@@ -16,6 +16,7 @@ use super::broadcast::{Broadcast, BroadcastKind, list_deliveries};
 use super::wire::{put_bytes, remove_fields, set_number};
 use crate::ids::{CollectionId, HybridTs, SegmentId, TaskId, physical_of};
 use crate::limits::FAILED_IMPORT_KEPT_MS;
+use crate::wal::LogPositions;
 use crate::{Error, Key, proto};
 
 /// Protobuf numbers of the states of a job.
@@ -126,7 +127,7 @@ impl ImportKeys {
                 }
             }
             Key::Clock(name) if name == "gid/timestamp" => {
-                self.clock = HybridTs::from_unix_ms(value.try_into().map_or(0, u64::from_be_bytes) / 1_000_000);
+                self.clock = HybridTs::from_unix_ms(LogPositions::read_clock_ms(value).unwrap_or(0));
             }
             _ => {}
         }

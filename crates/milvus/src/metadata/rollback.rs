@@ -75,10 +75,10 @@ impl Rollback {
     #[must_use]
     pub fn is_overtaken(&self, before: &Pairs, now: &Pairs) -> bool {
         let clock_key = LogPositions::clock_key(&self.roots);
-        let read_clock = |pairs: &Pairs| Some(u64::from_be_bytes(*pairs.get(clock_key.as_bytes())?.first_chunk()?));
+        let read_clock = |pairs: &Pairs| LogPositions::read_clock_ms(pairs.get(clock_key.as_bytes())?);
         let open_for = read_clock(now)
             .zip(read_clock(before))
-            .map(|(now, before)| Duration::from_nanos(now.saturating_sub(before)));
+            .map(|(now, before)| Duration::from_millis(now.saturating_sub(before)));
         let may_last = match self.kind {
             BroadcastKind::Unknown(_) => true,
             BroadcastKind::DropCollection => false,

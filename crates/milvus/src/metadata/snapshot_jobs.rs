@@ -11,13 +11,14 @@ use std::fmt;
 
 use eyrie_text::printable;
 use prost::Message;
+use prost::encoding::encode_varint;
 use serde::Serialize;
 
 use super::broadcast::{is_finished_task, read_header};
 use super::catalog::{Catalog, CollectionState};
 use super::key::{Key, SnapshotWork};
 use super::value::{SNAPSHOT_COMMITTED, SegmentState};
-use super::wire::{put_bytes, put_varint, read_bytes, read_number, read_packed, retain_bytes};
+use super::wire::{put_bytes, read_bytes, read_number, read_packed, retain_bytes};
 use crate::ids::{CollectionId, SegmentId, TaskId};
 use crate::{Error, proto};
 
@@ -259,7 +260,7 @@ impl JobCleanup {
         let mut new = retain_bytes(&unpinned, EXPIRIES_OF_SNAPSHOT, &is_of_user)?;
 
         let mut of_users = Vec::new();
-        pins().filter(|pin| !self.pins.contains(pin)).for_each(|pin| put_varint(&mut of_users, pin));
+        pins().filter(|pin| !self.pins.contains(pin)).for_each(|pin| encode_varint(pin, &mut of_users));
         if !of_users.is_empty() {
             put_bytes(&mut new, PINS_OF_SNAPSHOT, &of_users);
         }

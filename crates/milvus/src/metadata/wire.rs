@@ -3,8 +3,13 @@
 //! Decoding and encoding a message would lose fields that newer Milvus releases add. An edit therefore follows a path
 //! of field numbers through the encoded bytes and replaces only the value at its end.
 
+use prost::encoding::{decode_varint, encode_varint};
+
 use crate::limits::WIRE_DEPTH_MAX;
 use crate::{Error, ErrorKind};
+
+/// The most bytes that a varint of 64 bits has.
+const VARINT_LEN_MAX: usize = 10;
 
 /// One field of a message: number, value, and the encoded bytes with the tag.
 pub(crate) struct Field<'m> {
@@ -158,33 +163,18 @@ fn take<'m>(rest: &mut &'m [u8], length: usize) -> Result<&'m [u8], Error> {
 }
 
 fn varint(rest: &mut &[u8]) -> Result<u64, Error> {
-    let mut value = 0u64;
-    for shift in (0..64).step_by(7) {
-        let byte = take(rest, 1)?[0];
-        value |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Ok(value);
-        }
-    }
-    Err(Error::new(ErrorKind::Protobuf, "number too long"))
-}
-
-pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
+    let cause = if rest.len() < VARINT_LEN_MAX { "truncated" } else { "number too long" };
+    decode_varint(rest).map_err(|_| Error::new(ErrorKind::Protobuf, cause))
 }
 
 pub(crate) fn put_number(out: &mut Vec<u8>, number: u32, value: u64) {
-    put_varint(out, u64::from(number) << 3);
-    put_varint(out, value);
+    encode_varint(u64::from(number) << 3, out);
+    encode_varint(value, out);
 }
 
 pub(crate) fn put_bytes(out: &mut Vec<u8>, number: u32, bytes: &[u8]) {
-    put_varint(out, u64::from(number) << 3 | 2);
-    put_varint(out, bytes.len() as u64);
+    encode_varint(u64::from(number) << 3 | 2, out);
+    encode_varint(bytes.len() as u64, out);
     out.extend_from_slice(bytes);
 }
 

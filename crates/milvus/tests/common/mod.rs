@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 
 use escape::unescape;
 use eyrie_milvus::ObjectRoot;
+use prost::encoding::encode_varint;
 
 pub(crate) struct Fixture {
     pub(crate) name: String,
@@ -102,15 +103,15 @@ fn message(rest: &mut &str) -> Vec<u8> {
         };
         match bytes {
             Some(bytes) => {
-                varint(&mut out, number << 3 | 2);
-                varint(&mut out, bytes.len() as u64);
+                encode_varint(number << 3 | 2, &mut out);
+                encode_varint(bytes.len() as u64, &mut out);
                 out.extend(bytes);
             }
             None => {
                 let word = word(after);
                 *rest = &after[word.len()..];
-                varint(&mut out, number << 3);
-                varint(&mut out, word.parse::<i128>().unwrap_or_else(|_| panic!("no number: `{word}`")) as u64);
+                encode_varint(number << 3, &mut out);
+                encode_varint(word.parse::<i128>().unwrap_or_else(|_| panic!("no number: `{word}`")) as u64, &mut out);
             }
         }
         *rest = rest.trim_start();
@@ -120,12 +121,4 @@ fn message(rest: &mut &str) -> Vec<u8> {
 
 fn word(text: &str) -> &str {
     text.split([' ', '}']).next().unwrap()
-}
-
-fn varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
 }

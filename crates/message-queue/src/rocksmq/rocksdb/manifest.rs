@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use prost::encoding::encode_varint;
 
 use super::log::LogReader;
-use super::{put_string, put_varint, unsupported, user_key};
+use super::{put_string, unsupported, user_key};
 use crate::input::Input;
 use crate::{Error, Result};
 
@@ -152,11 +153,11 @@ fn decode_new_file(input: &mut Input, tag: u64) -> Result<(u64, KeyBounds)> {
 /// The only edit of a database without tables, whose files have numbers up to `log_number`.
 pub(crate) fn encode_first_edit(log_number: u64) -> Vec<u8> {
     let mut edit = Vec::new();
-    put_varint(&mut edit, COMPARATOR);
+    encode_varint(COMPARATOR, &mut edit);
     put_string(&mut edit, BYTEWISE);
     for (tag, value) in [(LOG_NUMBER, log_number), (NEXT_FILE_NUMBER, log_number + 1), (LAST_SEQUENCE, 0)] {
-        put_varint(&mut edit, tag);
-        put_varint(&mut edit, value);
+        encode_varint(tag, &mut edit);
+        encode_varint(value, &mut edit);
     }
     edit
 }

@@ -9,6 +9,7 @@ pub(super) mod write_batch;
 use std::ops::Range;
 
 use bytes::Bytes;
+use prost::encoding::encode_varint;
 
 use crate::{Error, Result};
 
@@ -30,12 +31,8 @@ fn user_key(key: &Bytes) -> Result<Vec<u8>> {
     Ok(split_internal_key(key)?.0.to_vec())
 }
 
-fn put_varint(output: &mut Vec<u8>, number: u64) {
-    prost::encoding::encode_varint(number, output);
-}
-
 fn put_string(output: &mut Vec<u8>, string: &[u8]) {
-    put_varint(output, string.len() as u64);
+    encode_varint(string.len() as u64, output);
     output.extend_from_slice(string);
 }
 

@@ -3,6 +3,7 @@
 //! Field numbers are those of `schema.proto` in milvus-proto v3.0.0.
 
 use chrono::{DateTime, SecondsFormat};
+use prost::encoding::encode_varint;
 
 use super::layout::{Field, RowLayout, invalid, take_value};
 use crate::Error;
@@ -10,7 +11,7 @@ use crate::data::binlog::Physical;
 use crate::data::salvage::PrimaryKey;
 use crate::data::salvage::schema::type_name;
 use crate::data::wal::columns::{ARRAY_OF_VECTORS, FLOAT_VECTORS, GEOMETRY, TIMESTAMPTZ};
-use crate::metadata::wire::{put_bytes, put_number, put_varint};
+use crate::metadata::wire::{put_bytes, put_number};
 
 const TYPE_OF_COLUMN: u32 = 1;
 const NAME_OF_COLUMN: u32 = 2;
@@ -182,7 +183,7 @@ fn encode_structs(name: &str, members: &[Vec<u8>]) -> Vec<u8> {
 
 fn pack_integers(values: &[&[u8]]) -> Vec<u8> {
     let mut packed = Vec::new();
-    values.iter().for_each(|value| put_varint(&mut packed, read_integer(value).cast_unsigned()));
+    values.iter().for_each(|value| encode_varint(read_integer(value).cast_unsigned(), &mut packed));
     packed
 }
 

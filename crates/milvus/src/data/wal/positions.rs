@@ -115,6 +115,11 @@ impl LogPositions {
         Key::Clock("gid/timestamp".into()).print(roots)
     }
 
+    /// The value of [`Self::clock_key`] in milliseconds; `None` if it has another length.
+    pub fn read_clock_ms(value: &[u8]) -> Option<u64> {
+        Some(u64::from_be_bytes(value.try_into().ok()?) / 1_000_000)
+    }
+
     /// Reads the keys of the Milvus at `roots`, and ignores all others.
     pub fn read<B: AsRef<[u8]>>(roots: &Roots, pairs: impl IntoIterator<Item = (B, B)>) -> Self {
         let (mut positions, mut checkpoints) = (Self::default(), BTreeMap::new());

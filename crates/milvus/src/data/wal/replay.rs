@@ -15,7 +15,7 @@ use super::positions::DROPPED_STATES;
 use super::schemas::{ID_OF_FIELD, Schemas};
 use super::segment_folders::{SegmentFolders, describe_empty_folder};
 use super::stored_segments::{MANIFEST_STORAGE_VERSION, count_rows};
-use super::{Body, KeySample, LogMessage, ReplayedSegment, ReplayedShard, Rows, Shard};
+use super::{Body, KeySample, LogMessage, LogPositions, ReplayedSegment, ReplayedShard, Rows, Shard};
 use crate::broadcast::{Broadcast, BroadcastKind, is_finished_task};
 use crate::data::object::ObjectRoot;
 use crate::ids::{CollectionId, FieldId, HybridTs, PartitionId, SegmentPath, TaskId};
@@ -469,7 +469,7 @@ impl Replay {
                 self.import_states.insert(*job, read_number(value, STATE_OF_JOB).try_into().unwrap_or(0));
             }
             Key::Clock(name) if name == "gid/timestamp" => {
-                self.clock_ms = value.try_into().map_or(0, u64::from_be_bytes) / 1_000_000;
+                self.clock_ms = LogPositions::read_clock_ms(value).unwrap_or(0);
             }
             Key::Pchannel(_) | Key::Wal(..) => self.is_streaming = true,
             Key::Release => {
