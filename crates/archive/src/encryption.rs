@@ -61,16 +61,6 @@ impl KeysNeeded {
         self.clear_files > 0 || self.clear_objects > 0
     }
 
-    /// Whether a private key of each of these recipients decrypts everything, and nothing is in clear unless there
-    /// are none.
-    pub fn is_covered_by(&self, recipients: &[String]) -> bool {
-        let is_shared = |needed: &Vec<String>| recipients.iter().all(|recipient| needed.contains(recipient));
-        match recipients {
-            [] => !self.is_encrypted(),
-            _ => !self.has_clear_data() && !self.has_unknown_recipients && self.recipients.iter().all(is_shared),
-        }
-    }
-
     fn require(&mut self, recipients: &[String]) {
         if recipients.is_empty() {
             self.has_unknown_recipients = true;

@@ -20,9 +20,6 @@ pub struct KeyPartition {
 }
 
 impl KeyPartition {
-    /// The set of all keys.
-    pub const WHOLE: KeyPartition = KeyPartition { nth: 0, of: 1 };
-
     /// Whether a key belongs to this set.
     pub fn has(self, key: &PrimaryKey) -> bool {
         self.of <= 1 || key.spread() % self.of == self.nth
