@@ -18,11 +18,12 @@ pub fn byte_size(bytes: impl TryInto<u64>) -> String {
     format!("{size:.2} {}", UNITS[unit])
 }
 
-/// A count with its noun, which gets the regular plural: `1 key`, `2 keys`, `2 entries`.
+/// A count with its noun, which gets the regular plural: `1 key`, `2 keys`, `2 entries`, `2 indexes`.
 pub fn plural(count: u64, noun: &str) -> String {
     match (count, noun.strip_suffix("ry")) {
         (1, _) => format!("1 {noun}"),
         (_, Some(stem)) => format!("{count} {stem}ries"),
+        (_, None) if noun.ends_with('x') => format!("{count} {noun}es"),
         (_, None) => format!("{count} {noun}s"),
     }
 }
