@@ -12,6 +12,12 @@ pub enum ErrorKind {
     Protobuf,
     /// The metadata of a logical backup is not valid.
     BackupMetadata,
+    /// A manifest, or a file of a snapshot or an export, is not valid or not supported.
+    Document,
+    /// A text is not a backup name, a filter or a rule for new names.
+    Name,
+    /// Rows do not fit the schema.
+    Schema,
     /// A text is not a version of Milvus.
     Release,
     /// A message of the queue cannot be turned into binlogs.
@@ -38,6 +44,10 @@ impl Error {
 
     pub(crate) fn in_file(file: &'static str, cause: String) -> Self {
         Self { file: Some(file), ..Self::new(ErrorKind::BackupMetadata, cause) }
+    }
+
+    pub(crate) fn document(cause: impl fmt::Display) -> Self {
+        Self::new(ErrorKind::Document, cause.to_string())
     }
 
     /// A binlog is not valid. Does not allocate.

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Deserialize;
 
 use super::manifest::{foreign_folder, locate, read_record};
+use crate::Error;
 use crate::data::object::{Listed, ObjectRoot};
 
 /// The only format of column groups that is read.
@@ -72,32 +73,36 @@ struct LobFile {
 ///
 /// # Errors
 /// Why its rows cannot be read.
-pub(crate) fn list_rows(path: &str, bytes: &[u8]) -> Result<ListedRows, String> {
-    let manifest: Manifest = read_record(bytes).map_err(|why| format!("its manifest is not valid: {why}"))?;
+pub(crate) fn list_rows(path: &str, bytes: &[u8]) -> Result<ListedRows, Error> {
+    let manifest: Manifest =
+        read_record(bytes).map_err(|why| Error::document(format!("its manifest is not valid: {why}")))?;
     let list = |listed: Listed, file: &str, entries: i64| match foreign_folder(file) {
-        Some(folder) => Err(format!("it has a file in {folder}")),
+        Some(folder) => Err(Error::document(format!("it has a file in {folder}"))),
         None => Ok(ListedFile { path: locate(path, listed, file, &ObjectRoot::bucket(""))?.into(), entries }),
     };
 
     let mut rows = ListedRows::default();
     for ColumnGroup { columns, files, format } in manifest.column_groups {
         if format != PARQUET {
-            return Err(format!("its rows have the format `{}`, and not Parquet", format.escape_debug()));
+            return Err(Error::document(format!(
+                "its rows have the format `{}`, and not Parquet",
+                format.escape_debug()
+            )));
         }
         if files.iter().any(|file| file.start_index != 0 || file.end_index < 0) {
-            return Err("it uses only a part of a file".into());
+            return Err(Error::document("it uses only a part of a file"));
         }
         let fields: Result<Vec<i64>, _> = columns.iter().map(|column| column.parse()).collect();
-        let fields = fields.map_err(|_| "its columns are not named by the IDs of fields")?;
+        let fields = fields.map_err(|_| Error::document("its columns are not named by the IDs of fields"))?;
         let files = files.iter().filter(|file| file.end_index > 0);
         let files = files.map(|file| list(Listed::Rows, &file.path, file.end_index));
-        rows.groups.push((fields, files.collect::<Result<_, String>>()?));
+        rows.groups.push((fields, files.collect::<Result<_, Error>>()?));
     }
 
     // An entry without deletes has no file.
     for log in manifest.delta_logs.iter().filter(|log| log.num_entries > 0) {
         if log.kind != BY_KEY {
-            return Err("it has deletes that do not name primary keys".into());
+            return Err(Error::document("it has deletes that do not name primary keys"));
         }
         rows.deletes.push(list(Listed::Deletes, &log.path, log.num_entries)?);
     }

@@ -22,6 +22,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use super::Contents;
+use crate::Error;
 use crate::data::object::{Listed, ObjectName, ObjectRoot};
 use crate::limits::MANIFEST_TEXT_BYTES_MAX;
 use crate::metadata::references::named::{safe, written};
@@ -65,9 +66,9 @@ impl From<Statistics> for Vec<String> {
 }
 
 /// Parses the objects listed by a manifest.
-pub(super) fn read(path: &str, bytes: &[u8], at: &ObjectRoot) -> Result<Contents, String> {
+pub(super) fn read(path: &str, bytes: &[u8], at: &ObjectRoot) -> Result<Contents, Error> {
     // Before format 3, statistics are plain lists of paths.
-    let with_lists = |error: String| read_record::<Manifest<Vec<String>>>(bytes).map(files).map_err(|_| error);
+    let with_lists = |error: Error| read_record::<Manifest<Vec<String>>>(bytes).map(files).map_err(|_| error);
     let files = read_record::<Manifest<Statistics>>(bytes).map(files).or_else(with_lists)?;
     let mut contents = Contents::default();
     let mut seen = BTreeSet::new();
@@ -85,8 +86,9 @@ pub(super) fn read(path: &str, bytes: &[u8], at: &ObjectRoot) -> Result<Contents
 }
 
 /// The path of a file that the manifest at `path` lists, relative to the bucket.
-pub(super) fn locate(path: &str, listed: Listed, file: &str, at: &ObjectRoot) -> Result<Box<str>, String> {
-    let (folder, _) = path.rsplit_once("/_metadata/").ok_or_else(|| format!("`{path}` is not a manifest path"))?;
+pub(super) fn locate(path: &str, listed: Listed, file: &str, at: &ObjectRoot) -> Result<Box<str>, Error> {
+    let (folder, _) =
+        path.rsplit_once("/_metadata/").ok_or_else(|| Error::document(format!("`{path}` is not a manifest path")))?;
     let place = if file.starts_with('/') {
         written(file, at)?.path(at)
     } else {
@@ -96,41 +98,46 @@ pub(super) fn locate(path: &str, listed: Listed, file: &str, at: &ObjectRoot) ->
 }
 
 /// Decodes the one record of a manifest, with or without a container.
-pub(super) fn read_record<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+pub(super) fn read_record<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     // Prevents large allocations for corrupt lengths. This is a global setting; only the first call has an effect.
     max_allocation_bytes(MANIFEST_TEXT_BYTES_MAX);
     let record = if bytes.starts_with(CONTAINER) { in_container(bytes)? } else { bare(bytes)? };
-    from_value::<T>(&record).map_err(|error| error.to_string())
+    from_value::<T>(&record).map_err(Error::document)
 }
 
-fn in_container(bytes: &[u8]) -> Result<Value, String> {
-    let mut records = Reader::new(bytes).map_err(|error| error.to_string())?;
-    let manifest = records.next().ok_or("the file contains no record")?.map_err(|error| error.to_string())?;
+fn in_container(bytes: &[u8]) -> Result<Value, Error> {
+    let mut records = Reader::new(bytes).map_err(Error::document)?;
+    let manifest =
+        records.next().ok_or_else(|| Error::document("the file contains no record"))?.map_err(Error::document)?;
     match records.next() {
         None => Ok(manifest),
-        Some(_) => Err("the file contains more than one record".into()),
+        Some(_) => Err(Error::document("the file contains more than one record")),
     }
 }
 
-fn bare(mut bytes: &[u8]) -> Result<Value, String> {
+fn bare(mut bytes: &[u8]) -> Result<Value, Error> {
     let number = Schema::Int;
-    let reader = GenericDatumReader::builder(&number).build().map_err(|error| error.to_string())?;
-    let magic: i32 = reader.read_deser(&mut bytes).map_err(|_| "the file is not an Avro file")?;
+    let reader = GenericDatumReader::builder(&number).build().map_err(Error::document)?;
+    let magic: i32 = reader.read_deser(&mut bytes).map_err(|_| Error::document("the file is not an Avro file"))?;
     if magic != BARE_MAGIC {
-        return Err("the file is not an Avro file".into());
+        return Err(Error::document("the file is not an Avro file"));
     }
-    let version: i32 = reader.read_deser(&mut bytes).map_err(|error| error.to_string())?;
+    let version: i32 = reader.read_deser(&mut bytes).map_err(Error::document)?;
     if !BARE_VERSIONS.contains(&version) {
-        return Err(format!("format {version} is not supported"));
+        return Err(Error::document(format!("format {version} is not supported")));
     }
-    let schema = Schema::parse(bare_schema(version)).map_err(|error| error.to_string())?;
+    let schema = Schema::parse(bare_schema(version)).map_err(Error::document)?;
     datum(&schema, bytes)
 }
 
-fn datum(schema: &Schema, mut bytes: &[u8]) -> Result<Value, String> {
-    let reader = GenericDatumReader::builder(schema).build().map_err(|error| error.to_string())?;
-    let manifest = reader.read_value(&mut bytes).map_err(|error| error.to_string())?;
-    if bytes.is_empty() { Ok(manifest) } else { Err(format!("there are {} extra bytes after the record", bytes.len())) }
+fn datum(schema: &Schema, mut bytes: &[u8]) -> Result<Value, Error> {
+    let reader = GenericDatumReader::builder(schema).build().map_err(Error::document)?;
+    let manifest = reader.read_value(&mut bytes).map_err(Error::document)?;
+    if bytes.is_empty() {
+        Ok(manifest)
+    } else {
+        Err(Error::document(format!("there are {} extra bytes after the record", bytes.len())))
+    }
 }
 
 fn files<S: Into<Vec<String>>>(manifest: Manifest<S>) -> Vec<(Listed, String)> {
@@ -187,13 +194,15 @@ pub(crate) fn foreign_folder(path: &str) -> Option<String> {
 }
 
 /// Resolves `..` within the bucket.
-fn normal(path: &str) -> Result<String, String> {
+fn normal(path: &str) -> Result<String, Error> {
     let mut parts: Vec<&str> = Vec::new();
     for part in path.split('/') {
         match part {
             "" | "." => {}
             ".." => {
-                parts.pop().ok_or_else(|| format!("the path `{}` leads out of the bucket", path.escape_debug()))?;
+                parts.pop().ok_or_else(|| {
+                    Error::document(format!("the path `{}` leads out of the bucket", path.escape_debug()))
+                })?;
             }
             part => parts.push(part),
         }
@@ -324,7 +333,7 @@ mod tests {
             (cut, ""),
         ] {
             let error = read(PATH, bytes, &at).unwrap_err();
-            assert!(error.contains(why), "{error}");
+            assert!(error.cause.contains(why), "{error}");
         }
     }
 

@@ -15,8 +15,10 @@ pub(crate) use self::listed_rows::{ListedFile, ListedRows, list_rows};
 pub(crate) use self::manifest::foreign_folder;
 pub use self::moved::SnapshotPart;
 pub(crate) use self::moved::moved_manifest;
+use crate::Error;
 use crate::data::object::{Document, ObjectName, ObjectRoot};
 use crate::ids::{BuildId, SegmentId};
+use crate::metadata::references::named::Unnamed;
 
 /// The contents of a document.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -36,11 +38,17 @@ pub(crate) struct Holds {
     pub(crate) builds: BTreeSet<BuildId>,
 }
 
+impl From<Unnamed> for Error {
+    fn from(unnamed: Unnamed) -> Self {
+        Self::document(String::from(unnamed))
+    }
+}
+
 /// Parses a document; `path` is its own path, relative to the bucket.
 ///
 /// # Errors
 /// The reason why the document is invalid.
-pub(crate) fn read(document: Document, path: &str, bytes: &[u8], at: &ObjectRoot) -> Result<Contents, String> {
+pub(crate) fn read(document: Document, path: &str, bytes: &[u8], at: &ObjectRoot) -> Result<Contents, Error> {
     match document {
         Document::Manifest => manifest::read(path, bytes, at),
         Document::Snapshot => snapshot::read(bytes, at),

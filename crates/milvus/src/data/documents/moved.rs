@@ -8,6 +8,7 @@ use std::cell::Cell;
 use serde::Deserialize;
 
 use super::segment_file::SegmentFile;
+use crate::Error;
 use crate::data::object::{FOLDERS, ObjectRoot, is_safe_path};
 
 /// The folder of snapshots, below the root.
@@ -30,14 +31,13 @@ impl SnapshotPart {
     ///
     /// # Errors
     /// The reason why the JSON file is invalid.
-    pub fn segment_of(description: &[u8]) -> Result<SnapshotPart, String> {
+    pub fn segment_of(description: &[u8]) -> Result<SnapshotPart, Error> {
         #[derive(Deserialize)]
         struct Description {
             #[serde(default)]
             format_version: i32,
         }
-        let Description { format_version: format } =
-            serde_json::from_slice(description).map_err(|error| error.to_string())?;
+        let Description { format_version: format } = serde_json::from_slice(description).map_err(Error::document)?;
         Ok(SnapshotPart::Segment { format })
     }
 
@@ -54,7 +54,7 @@ impl SnapshotPart {
     ///
     /// # Errors
     /// The reason why the file is invalid.
-    pub fn moved(self, bytes: &[u8], from: &ObjectRoot, to: &ObjectRoot) -> Result<Option<Vec<u8>>, String> {
+    pub fn moved(self, bytes: &[u8], from: &ObjectRoot, to: &ObjectRoot) -> Result<Option<Vec<u8>>, Error> {
         let changed = Cell::new(false);
         let place = |text: &str| {
             let moved = moved_path(text, from, to).or_else(|| moved_manifest(text, from, to));
@@ -98,14 +98,14 @@ pub(crate) fn moved_manifest(text: &str, from: &ObjectRoot, to: &ObjectRoot) -> 
 }
 
 /// Edits the strings of a JSON document.
-fn edit_texts(json: &[u8], edit: &impl Fn(&str) -> Option<String>) -> Result<Vec<u8>, String> {
-    serde_json::from_slice::<serde::de::IgnoredAny>(json).map_err(|error| error.to_string())?;
+fn edit_texts(json: &[u8], edit: &impl Fn(&str) -> Option<String>) -> Result<Vec<u8>, Error> {
+    serde_json::from_slice::<serde::de::IgnoredAny>(json).map_err(Error::document)?;
     let mut out = Vec::with_capacity(json.len());
     let mut rest = json;
     while let Some(start) = rest.iter().position(|byte| *byte == b'"') {
         out.extend_from_slice(&rest[..start]);
         let mut texts = serde_json::Deserializer::from_slice(&rest[start..]).into_iter::<String>();
-        let text = texts.next().ok_or("a string is truncated")?.map_err(|error| error.to_string())?;
+        let text = texts.next().ok_or_else(|| Error::document("a string is truncated"))?.map_err(Error::document)?;
         let end = start + texts.byte_offset();
         match edit(&text) {
             Some(new) => out.extend(serde_json::Value::from(new).to_string().into_bytes()),

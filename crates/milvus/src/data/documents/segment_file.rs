@@ -10,6 +10,7 @@ use apache_avro::{Schema, from_value};
 use serde::Deserialize;
 use serde_json::json;
 
+use crate::Error;
 use crate::limits::MANIFEST_TEXT_BYTES_MAX;
 
 /// Supported format versions of a snapshot's JSON file; 0 means version 1.
@@ -71,18 +72,18 @@ impl SegmentFile {
     ///
     /// # Errors
     /// The reason why the file is invalid.
-    pub(crate) fn read(mut bytes: &[u8], format: i32) -> Result<SegmentFile, String> {
+    pub(crate) fn read(mut bytes: &[u8], format: i32) -> Result<SegmentFile, Error> {
         max_allocation_bytes(MANIFEST_TEXT_BYTES_MAX);
         if !FORMATS.contains(&format) {
-            return Err(format!("snapshot format {format} is not supported"));
+            return Err(Error::document(format!("snapshot format {format} is not supported")));
         }
-        let schema = Schema::parse(schema(format)).map_err(|error| error.to_string())?;
-        let reader = GenericDatumReader::builder(&schema).build().map_err(|error| error.to_string())?;
-        let record = reader.read_value(&mut bytes).map_err(|error| error.to_string())?;
+        let schema = Schema::parse(schema(format)).map_err(Error::document)?;
+        let reader = GenericDatumReader::builder(&schema).build().map_err(Error::document)?;
+        let record = reader.read_value(&mut bytes).map_err(Error::document)?;
         if !bytes.is_empty() {
-            return Err(format!("there are {} extra bytes after the record", bytes.len()));
+            return Err(Error::document(format!("there are {} extra bytes after the record", bytes.len())));
         }
-        let segment = from_value::<Segment>(&record).map_err(|error| error.to_string())?;
+        let segment = from_value::<Segment>(&record).map_err(Error::document)?;
         Ok(SegmentFile { schema, record, segment })
     }
 
@@ -115,10 +116,10 @@ impl SegmentFile {
     ///
     /// # Errors
     /// The reason why the segment cannot be encoded.
-    pub(crate) fn moved(mut self, place: &impl Fn(&str) -> Option<String>) -> Result<Vec<u8>, String> {
+    pub(crate) fn moved(mut self, place: &impl Fn(&str) -> Option<String>) -> Result<Vec<u8>, Error> {
         change(&mut self.record, false, place);
-        let writer = GenericDatumWriter::builder(&self.schema).build().map_err(|error| error.to_string())?;
-        writer.write_value_to_vec(self.record).map_err(|error| error.to_string())
+        let writer = GenericDatumWriter::builder(&self.schema).build().map_err(Error::document)?;
+        writer.write_value_to_vec(self.record).map_err(Error::document)
     }
 }
 
@@ -291,8 +292,8 @@ mod tests {
     fn what_is_none_is_reported() {
         let bytes = written(4, 2);
         assert!(SegmentFile::read(&bytes[..bytes.len() - 1], 4).is_err());
-        assert!(SegmentFile::read(&[&bytes[..], b"x"].concat(), 4).unwrap_err().contains("1 extra bytes"));
-        assert!(SegmentFile::read(&bytes, 6).unwrap_err().contains("format 6"));
+        assert!(SegmentFile::read(&[&bytes[..], b"x"].concat(), 4).unwrap_err().cause.contains("1 extra bytes"));
+        assert!(SegmentFile::read(&bytes, 6).unwrap_err().cause.contains("format 6"));
         assert!(SegmentFile::read(b"", 4).is_err());
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 
 use super::{Contents, SnapshotPart};
+use crate::Error;
 use crate::data::object::{Document, ObjectName, ObjectRoot};
 use crate::ids::{BuildId, SegmentId};
 use crate::metadata::key::LogKind;
@@ -33,10 +34,12 @@ enum Id {
 }
 
 impl Id {
-    fn number(&self) -> Result<i64, String> {
+    fn number(&self) -> Result<i64, Error> {
         match self {
             Id::Number(number) => Ok(*number),
-            Id::Text(text) => text.parse().map_err(|_| format!("`{}` is not a valid ID", text.escape_debug())),
+            Id::Text(text) => {
+                text.parse().map_err(|_| Error::document(format!("`{}` is not a valid ID", text.escape_debug())))
+            }
         }
     }
 }
@@ -50,8 +53,8 @@ struct OfSegment {
 
 /// Parses the files listed by a snapshot, and the segments and indexes it retains. These have their own keys as long as
 /// the snapshot exists.
-pub(super) fn read(bytes: &[u8], at: &ObjectRoot) -> Result<Contents, String> {
-    let snapshot: Snapshot = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
+pub(super) fn read(bytes: &[u8], at: &ObjectRoot) -> Result<Contents, Error> {
+    let snapshot: Snapshot = serde_json::from_slice(bytes).map_err(Error::document)?;
     let mut contents = Contents::default();
     contents.holds.segments =
         snapshot.segment_ids.iter().map(|id| id.number().map(SegmentId)).collect::<Result<_, _>>()?;

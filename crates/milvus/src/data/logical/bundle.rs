@@ -10,6 +10,7 @@
 
 use serde::Deserialize;
 
+use crate::Error;
 use crate::data::documents::segment_file::SegmentFile;
 
 /// The folder of all exports, below the backup's folder.
@@ -76,9 +77,10 @@ impl Bundle {
     ///
     /// # Errors
     /// The reason why the file is invalid.
-    pub fn read(key: &str, bytes: &[u8]) -> Result<Bundle, String> {
-        let description: Description = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
-        let (root, place) = split(key).ok_or_else(|| format!("`{key}` is not a path of export metadata"))?;
+    pub fn read(key: &str, bytes: &[u8]) -> Result<Bundle, Error> {
+        let description: Description = serde_json::from_slice(bytes).map_err(Error::document)?;
+        let (root, place) =
+            split(key).ok_or_else(|| Error::document(format!("`{key}` is not a path of export metadata")))?;
         let location = &description.snapshot_info.s3_location;
         let written = location.strip_suffix(place).or_else(|| {
             // If the metadata file does not contain its location, derive it from a segment file.
@@ -106,7 +108,7 @@ impl Bundle {
     ///
     /// # Errors
     /// A file is outside of the export.
-    pub fn segments(&self) -> Result<Vec<String>, String> {
+    pub fn segments(&self) -> Result<Vec<String>, Error> {
         self.segments.iter().map(|path| self.place(path)).collect()
     }
 
@@ -114,7 +116,7 @@ impl Bundle {
     ///
     /// # Errors
     /// A folder is outside of the export.
-    pub fn folders(&self) -> Result<Vec<String>, String> {
+    pub fn folders(&self) -> Result<Vec<String>, Error> {
         self.folders.iter().map(|path| self.place(path)).collect()
     }
 
@@ -122,20 +124,20 @@ impl Bundle {
     ///
     /// # Errors
     /// The file is invalid, or references files outside of the export.
-    pub fn segment(&self, bytes: &[u8]) -> Result<ExportedSegment, String> {
+    pub fn segment(&self, bytes: &[u8]) -> Result<ExportedSegment, Error> {
         let segment = SegmentFile::read(bytes, self.format)?;
         let files = segment.files().into_iter().map(|path| self.place(path)).collect::<Result<_, _>>()?;
         Ok(ExportedSegment { rows: segment.rows(), files })
     }
 
     /// Maps an original path, which is a URL or an object key, to the current one.
-    fn place(&self, path: &str) -> Result<String, String> {
+    fn place(&self, path: &str) -> Result<String, Error> {
         let folder = bare(&self.written_in);
         let below = path.strip_prefix(&self.written_in).or_else(|| bare(path).strip_prefix(folder));
         // In path-style URLs, the bucket is part of the path.
         let below =
             below.or_else(|| path.split_once("://")?.1.split_once(&format!("/{folder}")).map(|(_, below)| below));
-        let below = below.ok_or_else(|| format!("`{}` is not in the backup", path.escape_debug()))?;
+        let below = below.ok_or_else(|| Error::document(format!("`{}` is not in the backup", path.escape_debug())))?;
         Ok(format!("{}{below}", self.root))
     }
 }
@@ -185,14 +187,14 @@ mod tests {
             assert_eq!(bundle.segments().unwrap(), ["bundle/exports/u1/snapshots/7/manifests/9/3.avro"], "{location}");
             assert_eq!(bundle.folders().unwrap(), ["bundle/exports/u1/files/insert_log/7/2/3"], "{location}");
             assert_eq!(bundle.place(&format!("s3://b/{old}/files/a")).unwrap(), "bundle/exports/u1/files/a");
-            assert!(bundle.place("files/insert_log/7/2/3/0/1").unwrap_err().contains("not in the backup"));
+            assert!(bundle.place("files/insert_log/7/2/3/0/1").unwrap_err().cause.contains("not in the backup"));
         }
     }
 
     #[test]
     fn what_is_no_description_is_reported() {
         assert!(Bundle::read(KEY, b"<html>").is_err());
-        assert!(Bundle::read("bundle/x.json", b"{}").unwrap_err().contains("is not a path of export metadata"));
+        assert!(Bundle::read("bundle/x.json", b"{}").unwrap_err().cause.contains("is not a path of export metadata"));
         assert_eq!(Bundle::read(KEY, b"{}").unwrap().segments().unwrap(), Vec::<String>::new());
     }
 }

@@ -116,7 +116,7 @@ impl SegmentBackup {
 }
 
 fn apply_manifest(segment: &mut SegmentBackup, path: &str, manifest: &[u8], key: i64) -> Result<(), String> {
-    let ListedRows { groups, deletes, long_texts } = list_rows(path, manifest)?;
+    let ListedRows { groups, deletes, long_texts } = list_rows(path, manifest).map_err(|error| error.cause)?;
     let stated = segment.binlogs.iter().flat_map(|field| &field.binlogs);
     let times = Log {
         timestamp_from: stated.clone().map(|log| log.timestamp_from).min().unwrap_or(0),

@@ -5,6 +5,7 @@ use std::fmt;
 use super::meta::{ALL_PARTITIONS, CollectionBackup, SegmentBackup};
 use crate::ids::{FieldId, LogId};
 use crate::limits::BACKUP_NAME_LEN_MAX;
+use crate::{Error, ErrorKind};
 
 /// A valid backup name: at most 128 bytes; letters, digits and `_`; no digit first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -15,7 +16,7 @@ impl BackupName {
     ///
     /// # Errors
     /// A description of valid names.
-    pub fn parse(name: &str) -> Result<BackupName, String> {
+    pub fn parse(name: &str) -> Result<BackupName, Error> {
         let first = name.bytes().next();
         let good = first.is_some_and(|c| c.is_ascii_alphabetic() || c == b'_')
             && name.bytes().all(|c| c.is_ascii_alphanumeric() || c == b'_')
@@ -23,8 +24,11 @@ impl BackupName {
         if good {
             return Ok(BackupName(name.to_owned()));
         }
-        Err(format!(
-            "`{name}` is not a valid backup name: use letters, digits and `_`, no digit at the start, and at most {BACKUP_NAME_LEN_MAX} characters"
+        Err(Error::new(
+            ErrorKind::Name,
+            format!(
+                "`{name}` is not a valid backup name: use letters, digits and `_`, no digit at the start, and at most {BACKUP_NAME_LEN_MAX} characters"
+            ),
         ))
     }
 

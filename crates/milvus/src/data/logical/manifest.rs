@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::Error;
+
 /// Format version of a manifest.
 pub const MANIFEST_VERSION: u32 = 1;
 /// Format version of an encrypted backup, so that older programs do not treat the objects as plain.
@@ -75,19 +77,19 @@ impl Manifest {
     ///
     /// # Errors
     /// The manifest is invalid, or was written by a newer program.
-    pub fn read(bytes: &[u8]) -> Result<Manifest, String> {
+    pub fn read(bytes: &[u8]) -> Result<Manifest, Error> {
         #[derive(Deserialize)]
         struct Version {
             version: u32,
         }
-        let version: Version = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
+        let version: Version = serde_json::from_slice(bytes).map_err(Error::document)?;
         if !matches!(version.version, MANIFEST_VERSION | SEALED_VERSION) {
-            return Err(format!(
+            return Err(Error::document(format!(
                 "version {} is from a newer version of this program; this one supports up to {SEALED_VERSION}",
                 version.version
-            ));
+            )));
         }
-        serde_json::from_slice(bytes).map_err(|error| error.to_string())
+        serde_json::from_slice(bytes).map_err(Error::document)
     }
 
     /// Whether the backup is encrypted.

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use crate::{Error, ErrorKind};
+
 /// The database used if none is given.
 pub const DEFAULT_DATABASE: &str = "default";
 
@@ -55,13 +57,14 @@ impl Filter {
     ///
     /// # Errors
     /// Names the invalid item.
-    pub fn parse(text: &str) -> Result<Filter, String> {
+    pub fn parse(text: &str) -> Result<Filter, Error> {
         let mut filter = Filter::default();
         for piece in text.split(',').map(str::trim).filter(|piece| !piece.is_empty()) {
             let name = CollectionName::parse(piece);
             if name.name.contains('.') || (name.name.is_empty() && !piece.ends_with('.')) {
-                return Err(format!(
-                    "`{piece}` is not a valid filter: use collection, database.collection or database.*"
+                return Err(Error::new(
+                    ErrorKind::Name,
+                    format!("`{piece}` is not a valid filter: use collection, database.collection or database.*"),
                 ));
             }
             match name.name.as_str() {
@@ -78,9 +81,10 @@ impl Filter {
     ///
     /// # Errors
     /// Describes the expected format.
-    pub fn parse_json(text: &str) -> Result<Filter, String> {
-        let wanted: BTreeMap<String, Vec<String>> = serde_json::from_str(text)
-            .map_err(|error| format!("`{text}`: {error}; use the form {{\"database\": [\"collection\"]}}"))?;
+    pub fn parse_json(text: &str) -> Result<Filter, Error> {
+        let wanted: BTreeMap<String, Vec<String>> = serde_json::from_str(text).map_err(|error| {
+            Error::new(ErrorKind::Name, format!("`{text}`: {error}; use the form {{\"database\": [\"collection\"]}}"))
+        })?;
         let mut filter = Filter::default();
         for (database, names) in wanted {
             let database = CollectionName::new(&database, "").database;
@@ -169,13 +173,14 @@ impl Renames {
     ///
     /// # Errors
     /// Names the invalid pair.
-    pub fn parse(rules: &str, suffix: &str) -> Result<Renames, String> {
+    pub fn parse(rules: &str, suffix: &str) -> Result<Renames, Error> {
         let pieces = rules.split(',').map(str::trim).filter(|piece| !piece.is_empty());
-        let rules: Result<Vec<Rename>, String> = pieces.map(rule).collect();
+        let rules: Result<Vec<Rename>, Error> = pieces.map(rule).collect();
         let bad = suffix.bytes().any(|c| !c.is_ascii_alphanumeric() && c != b'_');
         if bad {
-            return Err(format!(
-                "`{suffix}` is not a valid suffix: collection names contain only letters, digits and `_`"
+            return Err(Error::new(
+                ErrorKind::Name,
+                format!("`{suffix}` is not a valid suffix: collection names contain only letters, digits and `_`"),
             ));
         }
         Ok(Renames { rules: rules?, suffix: suffix.to_owned() })
@@ -209,9 +214,10 @@ impl Renames {
     }
 }
 
-fn rule(piece: &str) -> Result<Rename, String> {
+fn rule(piece: &str) -> Result<Rename, Error> {
     let wrong = || {
-        format!("`{piece}` is not valid in --rename: use old:new, database.old:database.new or database.*:database.*")
+        let forms = "old:new, database.old:database.new or database.*:database.*";
+        Error::new(ErrorKind::Name, format!("`{piece}` is not valid in --rename: use {forms}"))
     };
     let (old, new) = piece.split_once(':').ok_or_else(wrong)?;
     let (old, new) = (CollectionName::parse(old.trim()), CollectionName::parse(new.trim()));
@@ -241,10 +247,10 @@ mod tests {
         assert_eq!(filter.databases().collect::<Vec<_>>(), ["default", "x", "y", "z"]);
         assert_eq!(filter.named().map(|n| n.to_string()).collect::<Vec<_>>(), ["default.a", "x.b"]);
         assert!(Filter::parse("").unwrap().has(&name("any.thing")));
-        assert!(Filter::parse("a.b.c").unwrap_err().contains("a.b.c"));
+        assert!(Filter::parse("a.b.c").unwrap_err().cause.contains("a.b.c"));
         let json = Filter::parse_json(r#"{"":["a"],"db":[]}"#).unwrap();
         assert!(json.has(&name("a")) && !json.has(&name("b")) && json.has(&name("db.any")));
-        assert!(Filter::parse_json("a").unwrap_err().contains("use the form"));
+        assert!(Filter::parse_json("a").unwrap_err().cause.contains("use the form"));
     }
 
     #[test]

@@ -130,7 +130,8 @@ impl References {
     fn contents(&self, name: &ObjectName, bytes: &[u8]) -> Result<Contents, UnparsedKey> {
         let ObjectName::Document(kind, path) = name else { return Ok(Contents::default()) };
         let read = documents::read(*kind, path, bytes, &self.objects_at);
-        let mut contents = read.map_err(|what| UnparsedKey::Document { path: path.to_string(), what })?;
+        let mut contents =
+            read.map_err(|error| UnparsedKey::Document { path: path.to_string(), what: error.to_string() })?;
         if matches!(kind, Document::SnapshotSegment(_)) {
             // Milvus restores a snapshot without the segments that have no key.
             contents.objects.retain(|log| log.segment().is_some_and(|segment| self.segments.contains_key(&segment)));

@@ -8,6 +8,7 @@ use super::structs::split_name;
 use super::{ARRAY, DYNAMIC_NAME, INT64, JSON, SPARSE, Schema, VARCHAR, type_name, type_number};
 use crate::data::binlog::{Annotation, Column, ColumnType, Physical, Values};
 use crate::data::wal::columns::{ARRAY_OF_VECTORS, GEOMETRY, TIMESTAMPTZ};
+use crate::{Error, ErrorKind};
 
 const BINARY_VECTOR: i32 = 100;
 const FLOAT_VECTOR: i32 = 101;
@@ -134,11 +135,11 @@ impl Schema {
     ///
     /// # Errors
     /// What does not fit, and what to change in the schema.
-    pub fn check_rows(&self, id: i64, column: &Column) -> Result<(), String> {
+    pub fn check_rows(&self, id: i64, column: &Column) -> Result<(), Error> {
         let Some(field) = self.fields.iter().find(|field| field.id == id) else { return Ok(()) };
         let name = &field.name;
         if !field.nullable && !field.dynamic && column.valid.contains(&false) {
-            return Err(format!("field {name} has nulls, and needs `nullable: true`"));
+            return Err(Error::new(ErrorKind::Schema, format!("field {name} has nulls, and needs `nullable: true`")));
         }
 
         let Values::Texts(values) = &column.values else { return Ok(()) };
@@ -175,7 +176,10 @@ impl Schema {
         };
         let declared =
             field.element_type.as_ref().map_or(field.kind.clone(), |element| format!("{} of {element}", field.kind));
-        Err(format!("field {name} is {declared} in the schema, but has a value that looks like {likely}"))
+        Err(Error::new(
+            ErrorKind::Schema,
+            format!("field {name} is {declared} in the schema, but has a value that looks like {likely}"),
+        ))
     }
 }
 
