@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
+use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -10,6 +11,7 @@ use clap::Parser;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl, RateLimiter};
 use eyrie_object_storage::mirror::{self, Event, Gap, MirrorPlan, Options, Report, Round, Side};
 use eyrie_object_storage::progress::Reporter;
+use eyrie_object_storage::{Error as StorageError, ErrorKind};
 use eyrie_text::{byte_size, printable};
 use serde_json::json;
 
@@ -104,6 +106,32 @@ pub(super) struct Arguments {
     output: Output,
 }
 
+/// Why a bucket is not opened, or the mirror does not start.
+#[derive(Debug)]
+pub(crate) enum Refusal {
+    Storage(StorageError),
+    SettingsFile(PathBuf, BoxedError),
+    Overlap(BucketUrl, BucketUrl),
+    Runtime(std::io::Error),
+}
+
+type BoxedError = Box<dyn std::error::Error + Send + Sync>;
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Storage(error) => write!(f, "{error}"),
+            Self::SettingsFile(path, error) => write!(f, "invalid settings in {}: {error}", path.display()),
+            Self::Overlap(source, target) => write!(
+                f,
+                "{source} and {target} overlap: the mirror would copy its own copies.\n  Next: give two locations of \
+                 which neither is inside the other."
+            ),
+            Self::Runtime(error) => write!(f, "cannot start: {error}"),
+        }
+    }
+}
+
 /// Runs the command and returns the exit code.
 pub(crate) fn run(program: &str, args: Vec<OsString>) -> i32 {
     let args = std::iter::once(OsString::from(format!("{program} mirror"))).chain(args);
@@ -123,44 +151,41 @@ pub(crate) fn run(program: &str, args: Vec<OsString>) -> i32 {
     }
 }
 
-fn runtime() -> Result<tokio::runtime::Runtime, String> {
-    tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(|error| format!("cannot start: {error}"))
+fn runtime() -> Result<tokio::runtime::Runtime, Refusal> {
+    tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(Refusal::Runtime)
 }
 
-fn refused(output: Output, error: &str) -> i32 {
+fn refused(output: Output, error: &Refusal) -> i32 {
+    let says_what_is_safe = matches!(error, Refusal::Storage(error) if error.kind == ErrorKind::Config);
     match output {
-        Output::Json => json(&json!({ "event": "refused", "error": error })),
-        Output::Text if error.contains("Nothing was changed") => eprintln!("{error}"),
+        Output::Json => json(&json!({ "event": "refused", "error": error.to_string() })),
+        Output::Text if says_what_is_safe => eprintln!("{error}"),
         Output::Text => eprintln!("{error}\nNothing was changed."),
     }
     REFUSED
 }
 
-fn open(arguments: &Arguments) -> Result<(Bucket, Bucket), String> {
+fn open(arguments: &Arguments) -> Result<(Bucket, Bucket), Refusal> {
     let source = config(&arguments.source, arguments.source_config.as_deref(), arguments.source_endpoint.as_ref())?;
     let target = config(&arguments.target, arguments.target_config.as_deref(), arguments.target_endpoint.as_ref())?;
     if source.endpoint == target.endpoint && source.url.overlaps(&target.url) {
-        return Err(format!(
-            "{} and {} overlap: the mirror would copy its own copies.\n  Next: give two locations of which neither is inside \
-             the other.",
-            source.url, target.url
-        ));
+        return Err(Refusal::Overlap(source.url, target.url));
     }
     eyrie_object_storage::bucket::outlast_throttling();
-    let open = |config: &BucketConfig| Bucket::open(config).map_err(|error| error.to_string());
+    let open = |config: &BucketConfig| Bucket::open(config).map_err(Refusal::Storage);
     Ok((open(&source)?, open(&target)?))
 }
 
 /// The configuration of the bucket at a URL, with settings from a file.
-pub(crate) fn config(url: &str, file: Option<&Path>, endpoint: Option<&String>) -> Result<BucketConfig, String> {
-    let url = BucketUrl::parse(url).map_err(|error| error.to_string())?;
+pub(crate) fn config(url: &str, file: Option<&Path>, endpoint: Option<&String>) -> Result<BucketConfig, Refusal> {
+    let url = BucketUrl::parse(url).map_err(Refusal::Storage)?;
     let mut config = match file {
         None => BucketConfig::new(url),
         Some(path) => {
-            let wrong = |error: String| format!("invalid settings in {}: {error}", path.display());
+            let wrong = |error: BoxedError| Refusal::SettingsFile(path.to_owned(), error);
             let text = eyrie_text::read(path).or_else(|error| match path.metadata() {
                 Ok(meta) if meta.is_file() && meta.len() == 0 => Ok(String::new()),
-                _ => Err(wrong(error.to_string())),
+                _ => Err(wrong(error.into())),
             })?;
             with_url(&text, &url).map_err(wrong)?
         }
@@ -172,15 +197,15 @@ pub(crate) fn config(url: &str, file: Option<&Path>, endpoint: Option<&String>) 
 }
 
 /// Parses settings that have no `url`. Errors do not quote values, which may be secrets.
-fn with_url(text: &str, url: &BucketUrl) -> Result<BucketConfig, String> {
+fn with_url(text: &str, url: &BucketUrl) -> Result<BucketConfig, BoxedError> {
     eyrie_text::yaml::node(text)?;
     let mut fields: yaml_serde::Mapping =
         yaml_serde::from_str(text).map_err(|_| "expected settings of the form `key: value`")?;
     fields.insert("url".into(), url.to_string().into());
 
     // The lines of this text are not those of the file.
-    let complete = yaml_serde::to_string(&fields).map_err(|error| error.to_string())?;
-    eyrie_text::yaml::parse_data(&complete).map_err(|why| why.split(" at line ").next().unwrap_or_default().to_owned())
+    let complete = yaml_serde::to_string(&fields)?;
+    eyrie_text::yaml::parse_data(&complete).map_err(|error| error.without_position().into())
 }
 
 async fn work(arguments: &Arguments, source: &Bucket, target: &Bucket) -> i32 {
@@ -428,7 +453,7 @@ mod tests {
     fn places_within_each_other_are_refused() {
         let parse = |args: &[&str]| Arguments::try_parse_from([&["eyrie mirror"][..], args].concat()).unwrap();
         let error = open(&parse(&["s3://b/x", "s3://b/x/y"])).unwrap_err();
-        assert!(error.contains("overlap"), "{error}");
+        assert!(matches!(error, Refusal::Overlap(..)), "{error}");
         assert!(open(&parse(&["/tmp", "/tmp/below"])).is_err());
         assert!(open(&parse(&["/tmp/one-of-two", "/tmp/two-of-two"])).is_ok());
     }

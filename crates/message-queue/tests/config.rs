@@ -48,7 +48,7 @@ fn password_is_a_reference_to_a_secret() {
     assert_eq!((sasl.mechanism, sasl.password), (SaslMechanism::ScramSha512, SecretSource::Env("P".into())));
     assert!(kafka.tls.is_some());
 
-    let error = yaml::parse::<QueueConfig>(&text.replace("!env P", "hunter2")).unwrap_err();
+    let error = yaml::parse::<QueueConfig>(&text.replace("!env P", "hunter2")).unwrap_err().to_string();
     assert!(error.contains("!file") && !error.contains("hunter2"), "{error}");
 }
 

@@ -103,7 +103,7 @@ impl SecretSource {
         let text = match self {
             Self::File(path) => {
                 let wrong = |why: String| format!("the secret {self} cannot be used: {why}");
-                eyrie_text::path(&path.to_string_lossy()).map_err(wrong)?;
+                eyrie_text::path(&path.to_string_lossy()).map_err(|flaw| wrong(flaw.to_string()))?;
                 eyrie_text::read_secret(path).map_err(|error| wrong(error.to_string()))?
             }
             Self::Env(name) => {

@@ -80,7 +80,7 @@ impl BucketUrl {
             if text.split('/').next().is_some_and(|first| first.contains(':')) {
                 return Err(wrong("it has a colon but no `://`"));
             }
-            eyrie_text::path(text).map_err(|why| wrong(&why))?;
+            eyrie_text::path(text).map_err(|flaw| wrong(&flaw.to_string()))?;
             return Ok(Self::File(PathBuf::from(text)));
         };
         if rest.contains('@') && scheme != "file" {

@@ -21,8 +21,9 @@ pub fn read_secret(path: &Path) -> Result<String, ReadError> {
 /// It has invisible characters from copying, or is in quotes, which Docker and systemd can pass on as part of the
 /// value.
 pub fn secret_of_variable(text: &str) -> Result<String, Flaw> {
-    value::variable(text.trim())
-        .map_err(|why| Flaw::new(None, why, "if the quotes are part of the secret, put it into a file"))?;
+    value::variable(text.trim()).map_err(|flaw| {
+        Flaw::new(None, flaw.to_string(), "if the quotes are part of the secret, put it into a file")
+    })?;
     checked(text)
 }
 

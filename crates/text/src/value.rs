@@ -4,6 +4,7 @@ use std::net::Ipv6Addr;
 
 use yaml_serde::Number;
 
+use crate::Flaw;
 use crate::flaws::is_curly;
 
 /// 2^53: up to here an `f64` represents every integer exactly.
@@ -14,22 +15,23 @@ const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
 ///
 /// # Errors
 /// The cause and the solution, without the value, which may be a secret.
-pub fn variable(value: &str) -> Result<(), String> {
+pub fn variable(value: &str) -> Result<(), Flaw> {
     if value.ends_with("\r") || value.ends_with("\r\n") {
-        return Err(
-            "the value ends with a line break, probably from a file saved on Windows; save the file with Unix line \
-             ends (LF)"
-                .into(),
-        );
+        let cause = "the value ends with a line break, probably from a file saved on Windows";
+        return Err(Flaw::new(None, cause, "save the file with Unix line ends (LF)"));
     }
     if value.ends_with('\n') {
-        return Err("the value ends with a line break; remove it (in YAML, write `|-` instead of `|`)".into());
+        return Err(Flaw::new(
+            None,
+            "the value ends with a line break",
+            "remove it (in YAML, write `|-` instead of `|`)",
+        ));
     }
     let mut letters = value.chars();
     if let (Some(first), Some(last)) = (letters.next(), letters.next_back())
         && ((first == last && matches!(first, '"' | '\'')) || (is_curly(first) && is_curly(last)))
     {
-        return Err("the quotes are part of the value; write the value without quotes".into());
+        return Err(Flaw::new(None, "the quotes are part of the value", "write the value without quotes"));
     }
     Ok(())
 }
@@ -39,24 +41,25 @@ pub fn variable(value: &str) -> Result<(), String> {
 ///
 /// # Errors
 /// The cause and the correct form. A name that is meant literally is accepted after `./`.
-pub fn path(value: &str) -> Result<(), String> {
+pub fn path(value: &str) -> Result<(), Flaw> {
     variable(value)?;
     if value.trim() != value {
-        return Err("the path begins or ends with a space; remove the space".into());
+        return Err(Flaw::new(None, "the path begins or ends with a space", "remove the space"));
     }
     if value.starts_with("./") || value.contains("/./") {
         return Ok(());
     }
     let expanded = "write the full path, such as /var/lib/NAME";
     if value.starts_with('~') {
-        return Err(format!("`~` is not expanded here; {expanded} (if the name begins with `~`, write ./~…)"));
+        let advice = format!("{expanded} (if the name begins with `~`, write ./~…)");
+        return Err(Flaw::new(None, "`~` is not expanded here", advice));
     }
     let variable = value.match_indices('$').any(|(at, _)| {
         let next = value[at + 1..].chars().next();
         next.is_some_and(|next| next.is_ascii_uppercase() || matches!(next, '{' | '(' | '_'))
     });
     if variable {
-        return Err(format!("the variable after `$` was not replaced by its value; {expanded}"));
+        return Err(Flaw::new(None, "the variable after `$` was not replaced by its value", expanded));
     }
     Ok(())
 }
@@ -130,7 +133,7 @@ mod tests {
             ("a\r\n", "Windows"),
             ("a\n", "`|-`"),
         ] {
-            assert!(variable(bad).unwrap_err().contains(why), "{bad}");
+            assert!(variable(bad).unwrap_err().to_string().contains(why), "{bad}");
         }
     }
 

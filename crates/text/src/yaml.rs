@@ -12,14 +12,35 @@ pub use node::{Kind, Node};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use yaml_serde::Deserializer;
 
-use crate::flaws;
+use crate::{Flaw, flaws};
+
+/// Why a text cannot be parsed. The parser's own error is not kept, because it may quote a secret.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// The text has a mistake that copying or an editor typically causes.
+    #[error(transparent)]
+    Flaw(#[from] Flaw),
+    /// The text would take too long to read.
+    #[error("{0}")]
+    TooComplex(String),
+    /// The text is not YAML, or does not have the expected keys and types.
+    #[error("{0}")]
+    Invalid(String),
+}
+
+impl Error {
+    /// The message without the position that the parser appends, for a text that the user has not written.
+    pub fn without_position(&self) -> String {
+        self.to_string().split(" at line ").next().unwrap_or_default().to_owned()
+    }
+}
 
 /// Parses settings.
 ///
 /// # Errors
 /// The cause and its line. Also rejects characters that are never intended in settings, such as no-break spaces.
-pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T, String> {
-    flaws::settings(text).map_err(|flaw| flaw.to_string())?;
+pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T, Error> {
+    flaws::settings(text)?;
     parse_data(text)
 }
 
@@ -27,7 +48,7 @@ pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T, String> {
 ///
 /// # Errors
 /// The cause and its line.
-pub fn parse_data<T: DeserializeOwned>(text: &str) -> Result<T, String> {
+pub fn parse_data<T: DeserializeOwned>(text: &str) -> Result<T, Error> {
     check_cost(text)?;
     T::deserialize(lenient::Lenient(Deserializer::from_str(text))).map_err(|error| explained(text, &error))
 }
@@ -36,54 +57,57 @@ pub fn parse_data<T: DeserializeOwned>(text: &str) -> Result<T, String> {
 ///
 /// # Errors
 /// As [`parse`]; also for duplicate keys.
-pub fn node(text: &str) -> Result<Node, String> {
-    flaws::settings(text).map_err(|flaw| flaw.to_string())?;
+pub fn node(text: &str) -> Result<Node, Error> {
+    flaws::settings(text)?;
     check_cost(text)?;
     node::read(text).map_err(|error| explained(text, &error))
 }
 
 /// Rejects a text that would take far longer to read than its size suggests.
-fn check_cost(text: &str) -> Result<(), String> {
+fn check_cost(text: &str) -> Result<(), Error> {
     cost::check_nesting(text)?;
     match cost::has_small_expansion(text) {
         Ok(true) => Ok(()),
-        Ok(false) => Err("the aliases (*name) repeat too much of the file: use fewer, or write out the values".into()),
+        Ok(false) => Err(Error::TooComplex(
+            "the aliases (*name) repeat too much of the file: use fewer, or write out the values".into(),
+        )),
         Err(error) => Err(explained(text, &error)),
     }
 }
 
 /// The parser's error, or a more precise cause if one is found.
-fn explained(text: &str, error: &yaml_serde::Error) -> String {
+fn explained(text: &str, error: &yaml_serde::Error) -> Error {
     let message = with_plain_type(&without_value(&error.to_string()));
     if message.contains("more than one document") {
-        return "there is more than one document in the file; keep only one of the parts separated by `---`".into();
+        let advice = "keep only one of the parts separated by `---`";
+        return Flaw::new(None, "there is more than one document in the file", advice).into();
     }
     if message.contains("unknown field `<<`") {
-        return format!("{message}. Merge keys (<<) are not supported here: write out the settings");
+        return Error::Invalid(format!("{message}. Merge keys (<<) are not supported here: write out the settings"));
     }
     if let Some(flaw) = flaws::quoted(text) {
-        return flaw.to_string();
+        return flaw.into();
     }
     if yaml_serde::from_str::<IgnoredAny>(text).is_ok() {
         // The file has no settings, probably because the path is wrong. The parser's error would contain the text,
         // which may be a secret.
         let no_settings = matches!(node::read(text), Ok(Node::Scalar { kind, .. }) if kind != Kind::Null);
-        return if no_settings {
+        return Error::Invalid(if no_settings {
             "the file has no settings: no line has the form `key: value`".into()
         } else {
             message
-        };
+        });
     }
     if let Some(flaw) = flaws::of_yaml(text) {
-        return flaw.to_string();
+        return flaw.into();
     }
     let line = error.location().and_then(|place| text.lines().nth(place.line().saturating_sub(1)));
     let value = line.and_then(|line| line.split_once(": ")).map(|(_, value)| value.trim_start());
     match value {
         Some(value) if value.starts_with(['@', '`', '%', '*', '&']) => {
-            format!("{message}: a value that begins with one of @ ` % * & must be in quotes")
+            Error::Invalid(format!("{message}: a value that begins with one of @ ` % * & must be in quotes"))
         }
-        _ => message,
+        _ => Error::Invalid(message),
     }
 }
 
@@ -165,7 +189,7 @@ mod tests {
 
     #[test]
     fn what_is_no_number_is_reported_with_its_line() {
-        let why = |text: &str| parse::<Settings>(text).unwrap_err();
+        let why = |text: &str| parse::<Settings>(text).unwrap_err().to_string();
         assert!(why("name: a\ncount: many").contains("line 2"), "{}", why("name: a\ncount: many"));
         assert!(why("name: a\ncount: 70000").contains("line 2"));
         assert!(
@@ -186,14 +210,14 @@ mod tests {
     fn errors_do_not_quote_values() {
         for text in ["count: canary", "words: canary", "inner: \"a\\\", canary\"", "inner: {name:canary}", "on: canary"]
         {
-            let why = parse::<Settings>(&format!("name: a\n{text}")).unwrap_err();
+            let why = parse::<Settings>(&format!("name: a\n{text}")).unwrap_err().to_string();
             assert!(why.contains("line 2") && !why.contains("canary"), "{why}");
         }
     }
 
     #[test]
     fn what_is_no_yaml_is_explained() {
-        let why = |text: &str| parse::<Settings>(text).unwrap_err();
+        let why = |text: &str| parse::<Settings>(text).unwrap_err().to_string();
         assert!(why("```yaml\nname: a\n```").contains("code fence"));
         assert!(why("name: a\ninner:\n\tname: b").contains("tab"));
         assert!(why("name: a\n---\nname: b").contains("more than one document"));
@@ -239,7 +263,7 @@ mod tests {
         };
         assert_eq!(pairs(&map[1].1), ["y=03", "x=01"]);
         assert_eq!(pairs(&map[2].1), ["x=01", "y=2"]);
-        assert!(node("a: 1\nb: 2\na: 3").unwrap_err().contains("duplicate key `a`"));
+        assert!(node("a: 1\nb: 2\na: 3").unwrap_err().to_string().contains("duplicate key `a`"));
         assert!(node("<<: 3").is_err());
         assert!(node(&"[".repeat(100_000)).is_err());
     }

@@ -67,7 +67,7 @@ impl Recipients {
                 continue;
             };
             let wrong = |why: String| invalid_recipient(format!("cannot read the recipients in {path}: {why}"));
-            eyrie_text::path(path).map_err(wrong)?;
+            eyrie_text::path(path).map_err(|flaw| wrong(flaw.to_string()))?;
             let lines = eyrie_text::read(Path::new(path)).map_err(|error| wrong(error.to_string()))?;
             let before = all.len();
             for (number, line) in lines.lines().enumerate().map(|(number, line)| (number + 1, line.trim())) {

@@ -40,7 +40,7 @@ const TOKENS: [Token; 10] = {
 /// Only a parser knows which bracket is the outermost one, but the tokens inside it are simple. So every bracket is taken as a
 /// possible beginning, and for each kind of token the deepest reading is kept. A reading ends where the parser
 /// would fail. That never finds too small a depth.
-pub(super) fn check_nesting(text: &str) -> Result<(), String> {
+pub(super) fn check_nesting(text: &str) -> Result<(), super::Error> {
     let mut depths = [0; TOKENS.len()];
     let mut characters = text.char_indices().peekable();
     while let Some((at, character)) = characters.next() {
@@ -55,7 +55,8 @@ pub(super) fn check_nesting(text: &str) -> Result<(), String> {
 
         if depths[Token::Space as usize] > DEPTH_MAX {
             let line = text[..at].matches('\n').count() + 1;
-            return Err(format!("more than {DEPTH_MAX} brackets are open at line {line}: close them, or use quotes"));
+            let cause = format!("more than {DEPTH_MAX} brackets are open at line {line}: close them, or use quotes");
+            return Err(super::Error::TooComplex(cause));
         }
     }
     Ok(())
@@ -213,7 +214,10 @@ mod tests {
         for level in levels {
             let text = format!("note: it's\nkey: {}", level.repeat(200_000 / level.len()));
             for why in [node(&text).err(), parse::<Value>(&text).err(), parse_data::<Value>(&text).err()] {
-                assert!(why.as_ref().is_some_and(|why| why.contains("brackets are open")), "{level}: {why:?}");
+                assert!(
+                    why.as_ref().is_some_and(|why| why.to_string().contains("brackets are open")),
+                    "{level}: {why:?}"
+                );
             }
         }
     }
@@ -239,7 +243,7 @@ mod tests {
         ];
         for text in texts {
             for why in [node(&text).err(), parse_data::<Value>(&text).err()] {
-                assert!(why.as_ref().is_some_and(|why| why.contains("repeat too much")), "{why:?}");
+                assert!(why.as_ref().is_some_and(|why| why.to_string().contains("repeat too much")), "{why:?}");
             }
         }
     }
