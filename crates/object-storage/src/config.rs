@@ -17,7 +17,7 @@ use crate::bucket::{Bucket, BucketUrl};
 use crate::secret::SecretSource;
 use crate::store_error::{Action, StoreError};
 use crate::write_settings::{ObjectLock, ServerSideEncryption, WriteSettings};
-use crate::{ErrorKind, Result, limits};
+use crate::{Result, limits};
 
 /// Configuration of a bucket. Only the address is required; the rest has defaults or comes from the environment.
 ///
@@ -171,8 +171,7 @@ impl BucketConfig {
             BucketUrl::File(_) => self.url.to_string(),
             url => url.to_string().trim_end_matches(url.prefix()).trim_end_matches('/').to_owned(),
         };
-        let wrong =
-            |cause: String| StoreError::permanent(ErrorKind::Config, cause).at(&self.url.to_string(), Action::Open, "");
+        let wrong = |fault: StoreError| fault.at(&self.url.to_string(), Action::Open, "");
         self.check().map_err(wrong)?;
         let bucket = match &self.url {
             BucketUrl::File(path) => Bucket::over(Arc::new(Folder::new(path, self.bypass_page_cache)), root, self),
@@ -188,7 +187,7 @@ impl BucketConfig {
         bucket.below(self.url.prefix())
     }
 
-    fn check(&self) -> Result<(), String> {
+    fn check(&self) -> Result<(), StoreError> {
         let zero = [
             ("timeout-secs", self.timeout_secs),
             ("parallel", self.parallel as u64),
@@ -197,21 +196,25 @@ impl BucketConfig {
             ("requests-per-sec", self.requests_per_sec.unwrap_or(1)),
         ];
         if let Some((name, _)) = zero.iter().find(|(_, value)| *value == 0) {
-            return Err(format!("`{name}` is 0; it must be at least 1"));
+            return Err(StoreError::config(format!("`{name}` is 0; it must be at least 1")));
         }
         if self.parallel > limits::PARALLEL_MAX {
-            return Err(format!("`parallel` is {}, more than {}", self.parallel, limits::PARALLEL_MAX));
+            return Err(StoreError::config(format!(
+                "`parallel` is {}, more than {}",
+                self.parallel,
+                limits::PARALLEL_MAX
+            )));
         }
         if self.as_of.is_some() && !matches!(self.url, BucketUrl::S3 { .. }) {
-            return Err("--as-of needs a bucket of S3 that keeps versions".into());
+            return Err(StoreError::config("--as-of needs a bucket of S3 that keeps versions"));
         }
         WriteSettings::of(self).check(&self.url)?;
         match &self.endpoint {
             Some(endpoint) if !endpoint.starts_with("http://") && !endpoint.starts_with("https://") => {
-                Err("`endpoint` must begin with http:// or https://".into())
+                Err(StoreError::config("`endpoint` must begin with http:// or https://"))
             }
             Some(endpoint) if endpoint.contains('@') => {
-                Err("`endpoint` must not contain secrets; set `access-key` and `secret-key`".into())
+                Err(StoreError::config("`endpoint` must not contain secrets; set `access-key` and `secret-key`"))
             }
             _ => Ok(()),
         }

@@ -78,6 +78,11 @@ impl StoreError {
         }
     }
 
+    /// Creates the error for an invalid setting or secret.
+    pub(crate) fn config(cause: impl Into<String>) -> Self {
+        Self::permanent(ErrorKind::Config, cause)
+    }
+
     /// Creates an error that a retry may resolve.
     pub(crate) fn transient(cause: impl Into<String>) -> Self {
         Self { passing: true, ..Self::permanent(ErrorKind::Unavailable, cause) }

@@ -5,6 +5,7 @@ use eyrie_basics::UnixMillis;
 use serde::{Deserialize, Serialize};
 
 use crate::bucket::{BucketConfig, BucketUrl};
+use crate::store_error::StoreError;
 
 /// Smaller objects keep the default storage class: the cheaper classes bill them as if they had this size.
 const STORAGE_CLASS_BYTES_MIN: u64 = 128 << 10;
@@ -82,20 +83,24 @@ impl WriteSettings {
     }
 
     /// A setting that another store would ignore is refused: its user relies on it.
-    pub(crate) fn check(&self, url: &BucketUrl) -> Result<(), String> {
+    pub(crate) fn check(&self, url: &BucketUrl) -> Result<(), StoreError> {
         let is_set = self.lock.is_some() || self.storage_class.is_some() || self.encryption.is_some();
         if is_set && !matches!(url, BucketUrl::S3 { .. }) {
-            return Err("`object-lock`, `storage-class` and `server-side-encryption` are supported only for S3".into());
+            return Err(StoreError::config(
+                "`object-lock`, `storage-class` and `server-side-encryption` are supported only for S3",
+            ));
         }
         if self.kms_key.is_some() && self.encryption != Some(ServerSideEncryption::Kms) {
-            return Err("`kms-key` needs `server-side-encryption: kms`".into());
+            return Err(StoreError::config("`kms-key` needs `server-side-encryption: kms`"));
         }
         if self.lock.is_some_and(|lock| !(1..=LOCK_DAYS_MAX).contains(&lock.days)) {
-            return Err(format!("`object-lock.days` must be between 1 and {LOCK_DAYS_MAX}"));
+            return Err(StoreError::config(format!("`object-lock.days` must be between 1 and {LOCK_DAYS_MAX}")));
         }
         match &self.storage_class {
             Some(class) if OFFLINE_CLASSES.iter().any(|offline| offline.eq_ignore_ascii_case(class)) => {
-                Err(format!("objects of `storage-class: {class}` cannot be read at once; use GLACIER_IR"))
+                Err(StoreError::config(format!(
+                    "objects of `storage-class: {class}` cannot be read at once; use GLACIER_IR"
+                )))
             }
             _ => Ok(()),
         }

@@ -16,6 +16,7 @@ use reqsign_core::time::Timestamp;
 
 use super::remote_names::{passed, passed_prefix};
 use super::xml;
+use crate::store_error::StoreError;
 
 /// Prefix of an authorization header that is signed with an account key.
 const SCHEME: &str = "SharedKey ";
@@ -31,11 +32,11 @@ impl SharedKey {
     ///
     /// # Errors
     /// If it is not valid base64.
-    pub(crate) fn new(key: &str) -> Result<Self, String> {
+    pub(crate) fn new(key: &str) -> Result<Self, StoreError> {
         STANDARD
             .decode(key.trim())
             .map(Self)
-            .map_err(|_| "`secret-key` is not a valid storage account key (base64)".into())
+            .map_err(|_| StoreError::config("`secret-key` is not a valid storage account key (base64)"))
     }
 
     /// Whether a request is signed with an account's key.

@@ -24,7 +24,7 @@ const UNTRUSTED: &str = "set `ca-file` to the certificate (PEM) of the server or
 ///
 /// # Errors
 /// A description of the problem with `ca-file`.
-pub(crate) fn client(config: &BucketConfig, redirects: Policy) -> Result<reqwest::Client, String> {
+pub(crate) fn client(config: &BucketConfig, redirects: Policy) -> Result<reqwest::Client, StoreError> {
     // Fails if a provider is already installed, which is fine.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let system_file = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
@@ -35,12 +35,12 @@ pub(crate) fn client(config: &BucketConfig, redirects: Policy) -> Result<reqwest
         // No read timeout: it would include the upload time. `Bucket` limits each call by its size.
         .connect_timeout(CONNECT_TIMEOUT)
         .pool_max_idle_per_host(PARALLEL_MAX);
-    builder.build().map_err(|error| format!("cannot create an HTTP client: {}", chain(&error)))
+    builder.build().map_err(|error| StoreError::config(format!("cannot create an HTTP client: {}", chain(&error))))
 }
 
 /// Trusts the system's certificates and `ca_file`. Without that, the file of `SSL_CERT_FILE` takes its place, so that
 /// it may be a server's self-signed certificate, as for programs in Go.
-fn trust(ca_file: Option<&Path>, system_file: Option<&Path>) -> Result<rustls::ClientConfig, String> {
+fn trust(ca_file: Option<&Path>, system_file: Option<&Path>) -> Result<rustls::ClientConfig, StoreError> {
     // A bundle may have certificates that cannot be parsed. It still counts as the system's, where they are skipped.
     if ca_file.is_none()
         && system_file.is_some()
@@ -48,22 +48,24 @@ fn trust(ca_file: Option<&Path>, system_file: Option<&Path>) -> Result<rustls::C
     {
         return Ok(trust);
     }
-    Tls::trusting(ca_file).map_err(|error| format!("`ca-file`: {error}"))
+    Tls::trusting(ca_file).map_err(|error| StoreError::config(format!("`ca-file`: {error}")))
 }
 
 /// Creates a client for services on this machine or in its cluster, which use plain HTTP without a proxy.
 ///
 /// # Errors
 /// If the client can't be built; no cause is known.
-pub(crate) fn local_client() -> Result<reqwest::Client, String> {
+pub(crate) fn local_client() -> Result<reqwest::Client, StoreError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let builder = builder.map_err(|error| error.to_string())?.with_root_certificates(rustls::RootCertStore::empty());
+    let builder = builder
+        .map_err(|error| StoreError::config(error.to_string()))?
+        .with_root_certificates(rustls::RootCertStore::empty());
     let client = reqwest::Client::builder()
         .tls_backend_preconfigured(builder.with_no_client_auth())
         .no_proxy()
         .connect_timeout(LOCAL_CONNECT_TIMEOUT);
-    client.build().map_err(|error| format!("cannot create an HTTP client: {}", chain(&error)))
+    client.build().map_err(|error| StoreError::config(format!("cannot create an HTTP client: {}", chain(&error))))
 }
 
 /// Classifies a request to `server` that got no complete response.

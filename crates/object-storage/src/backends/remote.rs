@@ -49,12 +49,12 @@ impl Remote {
     ///
     /// # Errors
     /// A description of the invalid setting or secret.
-    pub(crate) fn new(config: &BucketConfig) -> Result<Self, String> {
+    pub(crate) fn new(config: &BucketConfig) -> Result<Self, StoreError> {
         let sender = ReqwestTransport::new(client(config, reqwest::redirect::Policy::default())?);
         let built = match &config.url {
             BucketUrl::Gcs { bucket, .. } => gcs(config, bucket)?,
             BucketUrl::Azure { bucket, .. } => azure(config, bucket)?,
-            _ => return Err("internal error: wrong client for this address".into()),
+            _ => return Err(StoreError::config("internal error: wrong client for this address")),
         };
         let attempts = Attempts::of(config);
         let sender = Counting { sender, link: attempts.link };
@@ -110,20 +110,22 @@ struct Built {
     cloud: Cloud,
 }
 
-fn gcs(config: &BucketConfig, bucket: &str) -> Result<Built, String> {
+fn gcs(config: &BucketConfig, bucket: &str) -> Result<Built, StoreError> {
     if config.access_key.is_some() || config.session_token.is_some() {
-        return Err(
-            "for gs://, set `secret-key` to the service account's JSON; `access-key` and `session-token` are not supported".into()
-        );
+        return Err(StoreError::config(
+            "for gs://, set `secret-key` to the service account's JSON; `access-key` and `session-token` are not supported",
+        ));
     }
     let mut builder = services::Gcs::default().bucket(bucket);
     if let Some(endpoint) = &config.endpoint {
         builder = builder.endpoint(endpoint);
     }
     if let Some(source) = &config.secret_key {
-        let account = source.resolve().map_err(|error| error.cause)?;
+        let account = source.resolve().map_err(|error| StoreError::config(error.cause))?;
         if !is_google_account(account.reveal()) {
-            return Err(format!("`secret-key` ({source}) is not a Google service account key (JSON)"));
+            return Err(StoreError::config(format!(
+                "`secret-key` ({source}) is not a Google service account key (JSON)"
+            )));
         }
         // The library ignores invalid accounts and would use other credentials found on this machine.
         let account = base64::engine::general_purpose::STANDARD.encode(account.reveal());
@@ -142,24 +144,29 @@ fn is_google_account(text: &str) -> bool {
     serde_json::from_str::<serde_json::Value>(text).is_ok_and(|account| account["type"].is_string())
 }
 
-fn azure(config: &BucketConfig, bucket: &str) -> Result<Built, String> {
+fn azure(config: &BucketConfig, bucket: &str) -> Result<Built, StoreError> {
     if config.session_token.is_some() {
-        return Err("for az://, set `access-key` to the storage account and `secret-key` to its key; `session-token` is not supported".into());
+        return Err(StoreError::config(
+            "for az://, set `access-key` to the storage account and `secret-key` to its key; `session-token` is not supported",
+        ));
     }
     let env = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let mut builder = services::Azblob::default().container(bucket);
     let account = match &config.access_key {
-        Some(source) => Some(source.resolve().map_err(|error| error.cause)?.reveal().to_owned()),
+        Some(source) => Some(source.resolve().map_err(|error| StoreError::config(error.cause))?.reveal().to_owned()),
         None => env("AZURE_STORAGE_ACCOUNT_NAME").or_else(|| env("AZURE_STORAGE_ACCOUNT")),
     };
     let key = match &config.secret_key {
-        Some(source) => Some(source.resolve().map_err(|error| error.cause)?.reveal().to_owned()),
+        Some(source) => Some(source.resolve().map_err(|error| StoreError::config(error.cause))?.reveal().to_owned()),
         None => env("AZURE_STORAGE_ACCOUNT_KEY").or_else(|| env("AZURE_STORAGE_KEY")),
     };
     let endpoint =
         config.endpoint.clone().or_else(|| account.as_ref().map(|a| format!("https://{a}.blob.core.windows.net")));
-    let endpoint = endpoint
-        .ok_or("az:// needs the storage account: set `access-key`, `endpoint` or AZURE_STORAGE_ACCOUNT_NAME")?;
+    let endpoint = endpoint.ok_or_else(|| {
+        StoreError::config(
+            "az:// needs the storage account: set `access-key`, `endpoint` or AZURE_STORAGE_ACCOUNT_NAME",
+        )
+    })?;
     builder = builder.endpoint(&endpoint);
     if let Some(account) = account {
         builder = builder.account_name(&account);
@@ -173,8 +180,8 @@ fn azure(config: &BucketConfig, bucket: &str) -> Result<Built, String> {
     Ok(Built { operator: operator(builder)?, store, cloud: Cloud::Azure(signing) })
 }
 
-fn operator(builder: impl opendal::Builder) -> Result<Operator, String> {
-    Operator::new(builder).map_err(|error| ErrorMessage::of(&error).text)
+fn operator(builder: impl opendal::Builder) -> Result<Operator, StoreError> {
+    Operator::new(builder).map_err(|error| StoreError::config(ErrorMessage::of(&error).text))
 }
 
 /// The name in the form that the library accepts.

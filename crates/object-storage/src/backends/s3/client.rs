@@ -95,7 +95,7 @@ impl Client {
     ///
     /// # Errors
     /// A description of the invalid setting or secret.
-    pub(super) fn new(config: &BucketConfig, bucket: &str) -> Result<Self, String> {
+    pub(super) fn new(config: &BucketConfig, bucket: &str) -> Result<Self, StoreError> {
         // A request signed for one server is invalid on another.
         let http = client(config, Policy::none())?;
         let (place, region) = BucketAddress::of(config, bucket, |name| std::env::var(name).ok());
@@ -124,7 +124,7 @@ impl Client {
     ///
     /// # Errors
     /// If a secret can't be read.
-    pub(super) fn identity(&self) -> Result<String, String> {
+    pub(super) fn identity(&self) -> Result<String, StoreError> {
         self.0.identity.name()
     }
 

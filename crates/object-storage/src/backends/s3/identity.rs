@@ -52,7 +52,7 @@ impl Identity {
     ///
     /// # Errors
     /// If only one of access key and secret key is configured.
-    pub(super) fn of(config: &BucketConfig, http: &reqwest::Client) -> Result<Self, String> {
+    pub(super) fn of(config: &BucketConfig, http: &reqwest::Client) -> Result<Self, StoreError> {
         let source = match (&config.access_key, &config.secret_key) {
             (Some(access_key), Some(secret_key)) => Source::Settings {
                 access_key: access_key.clone(),
@@ -60,10 +60,10 @@ impl Identity {
                 session_token: config.session_token.clone(),
             },
             (None, None) if config.session_token.is_some() => {
-                return Err("`session-token` is given without `access-key` and `secret-key`".into());
+                return Err(StoreError::config("`session-token` is given without `access-key` and `secret-key`"));
             }
             (None, None) => Source::Machine(Box::new(Machine::new(http, OsEnv)?)),
-            _ => return Err("only one of `access-key` and `secret-key` is given; set both".into()),
+            _ => return Err(StoreError::config("only one of `access-key` and `secret-key` is given; set both")),
         };
         Ok(Self { source, held: Mutex::new(None) })
     }
@@ -72,7 +72,7 @@ impl Identity {
     ///
     /// # Errors
     /// If a configured secret can't be read.
-    pub(super) fn name(&self) -> Result<String, String> {
+    pub(super) fn name(&self) -> Result<String, StoreError> {
         match &self.source {
             source @ Source::Settings { .. } => Ok(source.settings()?.access_key_id),
             Source::Machine(_) => Ok(String::new()),
@@ -118,7 +118,7 @@ impl Identity {
     async fn read(&self, held: &mut Option<Held>) -> Result<Credential, StoreError> {
         let credential = match &self.source {
             source @ Source::Settings { .. } => {
-                source.settings().map_err(|error| StoreError::permanent(ErrorKind::Denied, error))?
+                source.settings().map_err(|error| StoreError { kind: ErrorKind::Denied, ..error })?
             }
             Source::Machine(machine) => machine.credential().await?,
         };
@@ -128,10 +128,10 @@ impl Identity {
 }
 
 impl Source {
-    fn settings(&self) -> Result<Credential, String> {
+    fn settings(&self) -> Result<Credential, StoreError> {
         let Self::Settings { access_key, secret_key, session_token } = self else { return Ok(Credential::default()) };
         let text = |source: &SecretSource| {
-            source.resolve().map(|secret| secret.reveal().to_owned()).map_err(|error| error.cause)
+            source.resolve().map(|secret| secret.reveal().to_owned()).map_err(|error| StoreError::config(error.cause))
         };
         Ok(Credential {
             access_key_id: text(access_key)?,
@@ -158,11 +158,12 @@ pub(super) struct Machine {
 }
 
 impl Machine {
-    pub(super) fn new(http: &reqwest::Client, env: impl Env) -> Result<Self, String> {
+    pub(super) fn new(http: &reqwest::Client, env: impl Env) -> Result<Self, StoreError> {
         let responded = Arc::<AtomicBool>::default();
         let sts = env.var("AWS_ENDPOINT_URL_STS").filter(|url| !url.is_empty());
-        let sts =
-            sts.map(|url| url.parse().map_err(|_| format!("AWS_ENDPOINT_URL_STS is not a URL: {url}"))).transpose()?;
+        let sts = sts
+            .map(|url| url.parse().map_err(|_| StoreError::config(format!("AWS_ENDPOINT_URL_STS is not a URL: {url}"))))
+            .transpose()?;
         let sender = Sender { http: http.clone(), local: local_client()?, responded: responded.clone(), sts };
         let context = Context::new().with_file_read(TokioFileRead).with_env(env).with_http_send(sender);
         let context = context.with_command_execute(Shell);

@@ -50,7 +50,7 @@ impl S3 {
     ///
     /// # Errors
     /// A description of the invalid setting or secret.
-    pub(crate) fn new(config: &BucketConfig, bucket: &str) -> Result<Self, String> {
+    pub(crate) fn new(config: &BucketConfig, bucket: &str) -> Result<Self, StoreError> {
         let client = Client::new(config, bucket)?;
         let store =
             StoreId::S3 { endpoint: client.server(), bucket: bucket.to_owned(), access_key: client.identity()? };
