@@ -30,12 +30,6 @@ impl Unnamed {
     }
 }
 
-impl From<Unnamed> for String {
-    fn from(unnamed: Unnamed) -> Self {
-        unnamed.to_string()
-    }
-}
-
 /// Objects referenced by a segment's own value: logs in old values, text and JSON indexes, and the manifest of storage
 /// version 3.
 pub(super) fn of_segment(path: SegmentPath, segment: &proto::SegmentInfo, at: &ObjectRoot) -> Named {
