@@ -8,3 +8,4 @@ pub mod object_servers;
 pub mod peers;
 pub mod ports;
 pub mod tiers;
+pub mod wording;
