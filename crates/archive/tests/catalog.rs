@@ -3,6 +3,7 @@
 use eyrie_archive::{
     Catalog, Damage, Error, ErrorKind, Link, Load, RecordBody, Revision, Seq, Start, Step, StoredPath, record,
 };
+use eyrie_test_support::assert_says;
 
 use crate::common;
 use crate::common::{Archive, hash};
@@ -239,7 +240,7 @@ fn a_newer_version_is_refused_with_a_message() {
         archive.put_reframed(2, &text.replace(old, new));
         let error = archive.load(None).unwrap_err();
         assert!(matches!(error, Error { kind: ErrorKind::Newer, .. }));
-        assert!(error.to_string().contains("newer version"), "{error}");
+        assert_says!(error, "newer_version");
     }
     // Unknown fields are ignored.
     archive.put_reframed(2, &text.replace("{\"v\":3,", "{\"v\":3,\"mood\":\"fine\","));
@@ -253,7 +254,7 @@ fn a_writer_that_was_replaced_is_fenced() {
     let old = archive.writer.clone();
     archive.take_over("second");
     let refused = archive.catalog.draft(&old, archive.now, common::cut_record(11, 20)).unwrap_err();
-    assert!(refused.to_string().contains("second"), "{refused}");
+    assert_says!(refused, "second_record");
     archive.cut(11, 20);
     assert_eq!(archive.read().damage, []);
 }
@@ -270,7 +271,7 @@ fn members_that_differ_make_no_full() {
     let RecordBody::FullTaken(mut full) = common::full_record(10, archive.now) else { unreachable!() };
     full.members = vec![digest("a", 1), digest("b", 2)];
     let refused = archive.catalog.draft(&archive.writer, archive.now, RecordBody::FullTaken(full.clone())).unwrap_err();
-    assert!(refused.to_string().contains("members a and b"), "{refused}");
+    assert_says!(refused, "members_are_named", "a", "b");
     full.members[1].hash = 1;
     archive.catalog.draft(&archive.writer, archive.now, RecordBody::FullTaken(full)).unwrap();
 }

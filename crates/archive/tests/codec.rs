@@ -14,6 +14,7 @@ use eyrie_archive::{
     },
     retention::plan,
 };
+use eyrie_test_support::assert_says;
 use proptest::{collection::vec, option, prelude::*, sample::select};
 
 use crate::common;
@@ -410,7 +411,7 @@ fn a_record_too_large_is_refused() {
         HoleFound { from: Revision(1), to: None, cause: String::new(), objects, count: 1100, details: Vec::new() };
     let mut record = kit_record();
     record.what = RecordBody::HoleFound(found);
-    assert!(encode_record(&record).unwrap_err().to_string().contains("more than"));
+    assert_says!(encode_record(&record).unwrap_err(), "record_is_too_large");
 }
 
 /// A record as written by the first release, which every release must be able to read.

@@ -2,6 +2,7 @@
 
 use eyrie_archive::record::{CollectionPeak, Decrease, MilvusSummary, TailCut, TimelineBegan};
 use eyrie_archive::{EarlierDrops, RecordBody, Revision, SourceLoss, TimelineId, UnixMillis};
+use eyrie_test_support::phrase;
 
 use crate::common::{Archive, segment, source};
 
@@ -74,7 +75,7 @@ fn an_earlier_drop_does_not_cost_the_rows_that_were_written_since() {
 
     assert_eq!(loss.revision, Revision(25));
     assert_eq!(loss.earlier_drops, Some(EarlierDrops { revision: Revision(15), collections: 5 }));
-    assert!(loss.to_string().ends_with("has 4; revision 15, before earlier drops, has 5, with older rows"), "{loss}");
+    assert!(loss.to_string().ends_with(&phrase!("earlier_drops", 4, 15, 5)), "{loss}");
 }
 
 #[test]

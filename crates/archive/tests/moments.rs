@@ -9,6 +9,7 @@ use eyrie_archive::{
         Verified,
     },
 };
+use eyrie_test_support::{assert_says, phrase};
 
 use crate::common;
 use crate::common::{Archive, Chance, source};
@@ -59,7 +60,7 @@ fn a_gap_ends_a_span_and_a_full_begins_the_next() {
     archive.full(15);
     archive.cut(21, 30);
     archive.gap(31);
-    let lost = "lost, the revisions were never read from the source: required revision has been compacted";
+    let lost = format!("lost, {}", phrase!("revisions_never_read", "required revision has been compacted"));
     progress(&mut archive, 30, 30);
     assert_eq!(told(&archive), ["10-30: whole".into(), format!("31-…: {lost}")]);
     archive.full(50);
@@ -72,10 +73,12 @@ fn a_gap_ends_a_span_and_a_full_begins_the_next() {
     assert_eq!(revision(&archive, 15), "15: full 15 tail []");
     assert_eq!(revision(&archive, 25), "25: full 15 tail [11-20 21-30]");
     assert_eq!(revision(&archive, 52), "52: full 50 tail [51-52]");
-    assert!(revision(&archive, 9).contains("which is revision 10 ("));
+    assert_says!(revision(&archive, 9), "oldest_revision_with_time", 10);
     assert!(revision(&archive, 53).contains("--at latest"));
     let said = revision(&archive, 40);
-    assert!(said.contains("never read") && said.contains("revision 30") && said.contains("50"), "{said}");
+    assert!(said.contains("50"), "{said}");
+    assert_says!(said, "never_read");
+    assert_says!(said, "revision_is_named", 30);
 }
 
 #[test]
@@ -108,13 +111,13 @@ fn a_time_finds_its_revision() {
     let at = |at: i64| ask(&archive, PointInTime::Time(UnixMillis(at)), Scope::Everything);
     let tail = archive.catalog.current().tail.clone();
     let (one, two) = (&tail[&Revision(11)].segment, &tail[&Revision(21)].segment);
-    assert!(at(full_at - 1).contains("which is revision 10"));
+    assert_says!(at(full_at - 1), "oldest_revision", 10);
     assert_eq!(at(full_at), "10: full 10 tail []");
     assert_eq!(at(one.first_at_ms.0 + 1), "one of 11-20: full 10 tail [11-20]");
     assert_eq!(at(one.last_at_ms.0), "20: full 10 tail [11-20]");
     assert_eq!(at(two.first_at_ms.0 - 1), "20: full 10 tail [11-20]");
     assert_eq!(at(two.last_at_ms.0 + 1), "30: full 10 tail [11-20 21-30]");
-    assert!(at(archive.now.0 + 1).contains("newer than the archived data"), "{}", at(archive.now.0 + 1));
+    assert_says!(at(archive.now.0 + 1), "point_is_too_new");
 }
 
 #[test]
@@ -127,7 +130,7 @@ fn a_quiet_time_is_known_as_far_as_the_source_was_received() {
     let progress =
         |at: i64| RecordBody::Progress(Progress { revision, mirrored_to: None, up_to_date_ms: Some(UnixMillis(at)) });
     let at = |archive: &Archive, at: i64| ask(archive, PointInTime::Time(UnixMillis(at)), Scope::MetadataOnly);
-    assert!(at(&archive, cut_at + 1).contains("newer than the archived data"));
+    assert_says!(at(&archive, cut_at + 1), "point_is_too_new");
     archive.write(progress(cut_at + 500));
     assert_eq!(at(&archive, cut_at + 500), last);
     // The source is unavailable: records continue, but the known state does not advance.
@@ -135,7 +138,8 @@ fn a_quiet_time_is_known_as_far_as_the_source_was_received() {
     archive.write(progress(cut_at + 500));
     let said = at(&archive, cut_at + 501);
     let known = UnixMillis(cut_at + 500).to_string();
-    assert!(said.contains(&known) && said.contains("revision 20") && said.contains("--at latest"), "{said}");
+    assert!(said.contains(&known) && said.contains("--at latest"), "{said}");
+    assert_says!(said, "revision_is_named", 20);
     // A change-log segment can contain the same information.
     let later = cut_at + 61_000;
     let segment = common::segment(TimelineId(1), 21, 30, (UnixMillis(later - 900), UnixMillis(later - 800)), "b");
@@ -148,7 +152,7 @@ fn a_quiet_time_is_known_as_far_as_the_source_was_received() {
         rows: None,
     }));
     assert_eq!(at(&archive, later), "30: full 10 tail [11-20 21-30]");
-    assert!(at(&archive, later + 1).contains("newer than the archived data"));
+    assert_says!(at(&archive, later + 1), "point_is_too_new");
 }
 
 #[test]
@@ -163,7 +167,7 @@ fn a_time_behind_the_end_of_a_span_is_refused() {
     archive.full(50);
     let at = |at: i64| ask(&archive, PointInTime::Time(UnixMillis(at)), Scope::MetadataOnly);
     assert_eq!(at(end.0), "20: full 10 tail [11-20]");
-    assert!(at(end.0 + 1000).contains("never read"), "{}", at(end.0 + 1000));
+    assert_says!(at(end.0 + 1000), "never_read");
 }
 
 #[test]
@@ -171,16 +175,17 @@ fn revisions_are_whole_once_their_objects_are_mirrored() {
     let mut archive = Archive::open();
     archive.full(10);
     archive.cut(11, 20);
-    let copying = "the objects are still being copied";
+    let copying = phrase!("objects_are_being_copied");
     assert_eq!(told(&archive), [format!("10-20: {copying}")]);
     let said = ask(&archive, PointInTime::Latest, Scope::Everything);
-    assert!(said.contains(copying) && said.contains("--metadata-only"), "{said}");
+    assert!(said.contains("--metadata-only"), "{said}");
+    assert_says!(said, "objects_are_being_copied");
     archive.cut_mirrored(21, 30, Some(15));
     assert_eq!(told(&archive), ["10-15: whole".into(), format!("16-30: {copying}")]);
     assert_eq!(ask(&archive, PointInTime::Latest, Scope::Everything), "15: full 10 tail [11-20]");
     assert_eq!(ask(&archive, PointInTime::Latest, Scope::MetadataOnly), "30: full 10 tail [11-20 21-30]");
     let said = ask(&archive, PointInTime::Revision(Revision(16)), Scope::Everything);
-    assert!(said.contains("revision 15 before it"), "{said}");
+    assert_says!(said, "revision_before", 15);
 }
 
 #[test]
@@ -199,12 +204,12 @@ fn a_hole_is_named_closed_and_healed() {
         details: Vec::new(),
     };
     let hole = archive.write(RecordBody::HoleFound(found));
-    let missing = "1 object is missing (files/insert_log/1): gone before it was copied";
+    let missing = phrase!("object_is_missing", 1, "files/insert_log/1", "gone before it was copied");
     assert_eq!(told(&archive), ["10-12: whole".into(), format!("13-20: {missing}")]);
     archive.write(RecordBody::HoleClosed(HoleClosed { hole, to: Revision(16) }));
     assert_eq!(told(&archive), ["10-12: whole".into(), format!("13-16: {missing}"), "17-20: whole".into()]);
     let said = ask(&archive, PointInTime::Revision(Revision(14)), Scope::Everything);
-    assert!(said.contains("revision 12 before it, revision 17 after it"), "{said}");
+    assert_says!(said, "revisions_around", 12, 17);
     assert_eq!(ask(&archive, PointInTime::Revision(Revision(14)), Scope::Partial), "14: full 10 tail [11-20]");
     archive.write(RecordBody::HoleHealed(HoleHealed { hole, how: "found in a replica".into() }));
     assert_eq!(told(&archive), ["10-20: whole"]);
@@ -237,7 +242,10 @@ fn a_damaged_file_breaks_the_span_until_it_is_found_well() {
         })
     };
     archive.write(verified(bad));
-    let damaged = "lost, tail/0001/0000000000000011-0000000000000020-n2.tail is damaged: hash differs";
+    let damaged = format!(
+        "lost, {}",
+        phrase!("file_is_damaged", "tail/0001/0000000000000011-0000000000000020-n2.tail", "hash differs")
+    );
     assert_eq!(told(&archive), ["10-10: whole".into(), format!("11-24: {damaged}"), "25-40: whole".into()]);
     assert_eq!(archive.catalog.last_verified(), None);
     archive.write(verified(Vec::new()));
@@ -255,11 +263,12 @@ fn histories_never_mix() {
     let parent = Some(eyrie_archive::record::Branch { timeline: TimelineId(1), revision: Revision(15) });
     archive.write(RecordBody::TimelineBegan(TimelineBegan { parent, why: "restored".into(), source: source() }));
     let said = ask(&archive, PointInTime::Latest, Scope::MetadataOnly);
-    assert!(said.contains("timeline 2 has no full") && said.contains("--timeline 1"), "{said}");
+    assert!(said.contains("--timeline 1"), "{said}");
+    assert_says!(said, "timeline_has_no_full", 2);
     archive.full(16);
     archive.cut(17, 18);
     assert_eq!(revision(&archive, 18), "18: full 16 tail [17-18]");
-    assert!(revision(&archive, 12).contains("which is revision 16"));
+    assert_says!(revision(&archive, 12), "oldest_revision", 16);
     let of =
         |at, timeline| archive.catalog.resolve(RestoreRequest { at, timeline, scope: Scope::MetadataOnly }).unwrap();
     let old = of(PointInTime::Revision(Revision(18)), Some(TimelineId(1)));
@@ -281,23 +290,21 @@ fn what_retention_removed_says_so() {
     progress(&mut archive, 30, 30);
     let tails = vec![TailRange { timeline: TimelineId(1), first: Revision(11), last: Revision(20) }];
     archive.write(RecordBody::Expired(Expired { tails, ..Expired::default() }));
-    assert_eq!(
-        told(&archive),
-        ["10-10: whole", "11-19: lost, the revisions were deleted by the retention policy", "20-30: whole"]
-    );
+    let expired = format!("11-19: lost, {}", phrase!("revisions_expired"));
+    assert_eq!(told(&archive), ["10-10: whole", expired.as_str(), "20-30: whole"]);
     archive.write(RecordBody::Expired(Expired { fulls: vec![first], ..Expired::default() }));
     assert_eq!(told(&archive), ["20-30: whole"]);
     let cut = TailRange { timeline: TimelineId(1), first: Revision(21), last: Revision(30) };
     let expired = RecordBody::Expired(Expired { tails: vec![cut], ..Expired::default() });
     let refused = archive.catalog.draft(&archive.writer, archive.now, expired).unwrap_err();
-    assert!(refused.to_string().contains("last verified or the newest snapshot chain"), "{refused}");
+    assert_says!(refused, "chain_is_protected");
 }
 
 #[test]
 fn an_empty_archive_has_nothing() {
     let archive = Archive::open();
     assert_eq!(told(&archive), Vec::<String>::new());
-    assert!(ask(&archive, PointInTime::Latest, Scope::Everything).contains("no full snapshot yet"));
+    assert_says!(ask(&archive, PointInTime::Latest, Scope::Everything), "no_full_yet");
     assert_eq!(archive.catalog.head().seq, Seq(1));
 }
 
@@ -444,10 +451,11 @@ fn every_milvus_is_known_with_what_the_archive_has_of_it() {
     };
     // Full snapshots of the first release do not list the Milvus instances.
     archive.full(10);
-    assert_eq!(known(&archive), ("by-dev: keys and objects".into(), false));
+    let (all, keys) = (phrase!("keys_and_objects"), phrase!("keys_only"));
+    assert_eq!(known(&archive), (format!("by-dev: {all}"), false));
     let at = UnixMillis(0);
     let RecordBody::FullTaken(mut full) = common::full_record(20, at) else { unreachable!() };
     full.milvus_roots = Some(vec!["by-dev".into(), "test".into()]);
     archive.write(RecordBody::FullTaken(full));
-    assert_eq!(known(&archive), ("by-dev: keys and objects, test: keys only".into(), true));
+    assert_eq!(known(&archive), (format!("by-dev: {all}, test: {keys}"), true));
 }

@@ -13,6 +13,7 @@ use eyrie_archive::{
     restore::{RestoreSteps, Step},
     verify::{Coverage, Listing, verify_plan},
 };
+use eyrie_test_support::{assert_says, phrase, says};
 
 use crate::common;
 use crate::common::{Archive, hash};
@@ -80,7 +81,7 @@ fn a_restore_reads_the_full_the_tail_and_the_objects_that_are_not_there() {
         .collect();
     assert_eq!(steps, ["full 20", "tail after 20", "copy files/a", "write m1", "write m2", "verify"]);
     assert_eq!((plan.objects, plan.object_bytes, plan.read_bytes), (1, 1, 3000));
-    assert!(plan.lost[0].starts_with("revisions 26 to 30"), "{:?}", plan.lost);
+    assert!(plan.lost[0].starts_with(&phrase!("lost_revisions", 26, 30)), "{:?}", plan.lost);
 
     let another = entry("files/b", 2, &[]);
     (0..PLANNED_COPIES_LISTED_MAX).for_each(|_| plan.add_copy(&another));
@@ -97,7 +98,8 @@ fn a_restore_of_an_earlier_timeline_does_not_say_that_the_archive_ends_there() {
 
     let lost = RestoreSteps::new(&target, &[]).lost.join("; ");
 
-    assert!(lost.contains("up to timeline 6") && !lost.contains("the archive is complete"), "{lost}");
+    assert!(!says!(lost, "archive_is_complete"), "{lost}");
+    assert_says!(lost, "up_to_timeline", 6);
 }
 
 #[test]
@@ -303,15 +305,15 @@ fn a_piece_that_is_not_what_was_written_is_refused() {
     assert_eq!(decode_piece(&good).unwrap().len(), 2);
     let text = String::from_utf8(good).unwrap();
     let refused = |text: &str| decode_piece(text.as_bytes()).unwrap_err().to_string();
-    assert!(refused(&text.replace("{\"index\":1}", "{\"index\":4}")).contains("newer version"));
-    assert!(refused(text.trim_end()).contains("end of the file is missing"));
-    assert!(refused(&text.replace("files/b", "../../etc/passwd")).contains("not a source path"));
-    assert!(
-        refused(&text.replace("\"path\":\"objects/files/b", "\"path\":\"/objects/files/b"))
-            .contains("not a path in the archive")
+    assert_says!(refused(&text.replace("{\"index\":1}", "{\"index\":4}")), "newer_version");
+    assert_says!(refused(text.trim_end()), "file_is_cut");
+    assert_says!(refused(&text.replace("files/b", "../../etc/passwd")), "bad_source_path");
+    assert_says!(
+        refused(&text.replace("\"path\":\"objects/files/b", "\"path\":\"/objects/files/b")),
+        "bad_archive_path"
     );
-    assert!(refused(&text.replace("files/a", "files/c")).contains("out of order"));
-    assert!(refused("").contains("end of the file is missing"));
+    assert_says!(refused(&text.replace("files/a", "files/c")), "out_of_order");
+    assert_says!(refused(""), "file_is_cut");
 }
 
 #[test]

@@ -11,6 +11,7 @@ use eyrie_archive::{
     record::DeletionDone,
     retention::{Decision, KeepReason, Kept, Listed, LockPass, Period, Policy, RetainedItem, Rule, plan},
 };
+use eyrie_test_support::{assert_says, phrase};
 
 use crate::common::{Archive, unused_object};
 use crate::random_history::RandomHistory;
@@ -74,10 +75,7 @@ fn the_default_is_the_table_of_the_runbooks() {
     let fulls: u64 = by_rule.values().sum();
     // 28 of one week, 23 further days, 9 further weeks, and one or two at the boundaries.
     assert!((58..=64).contains(&fulls), "{by_rule:?}");
-    assert!(
-        by_rule["6h"] + by_rule.get("one of the newest snapshots (keep-last)").copied().unwrap_or(0) >= 26,
-        "{by_rule:?}"
-    );
+    assert!(by_rule["6h"] + by_rule.get(phrase!("kept_as_newest").as_str()).copied().unwrap_or(0) >= 26, "{by_rule:?}");
     assert!((22..=24).contains(&by_rule["1d"]), "{by_rule:?}");
     assert!((8..=10).contains(&by_rule["7d"]), "{by_rule:?}");
 }
@@ -134,24 +132,22 @@ fn an_expiry_of_very_many_snapshots_is_split_into_runs() {
 fn a_policy_that_cannot_be_meant_is_refused() {
     let rule = |every: Period, keep: Period| Policy { fulls: vec![Rule { every, keep }], ..Policy::default() };
     let none = Policy { fulls: Vec::new(), keep_last: 0, ..Policy::default() };
-    assert!(none.check().unwrap_err().to_string().contains("keeps no full snapshots"));
-    assert!(
-        rule(Period::days(7), Period::days(1)).check().unwrap_err().to_string().contains("keeps no full snapshots")
-    );
+    assert_says!(none.check().unwrap_err(), "policy_keeps_nothing");
+    assert_says!(rule(Period::days(7), Period::days(1)).check().unwrap_err(), "policy_keeps_nothing");
     for (text, why) in [
-        ("0d", "zero"),
-        ("-7d", "negative"),
-        ("", "empty"),
-        ("d", "whole number"),
-        ("7", "must end"),
-        ("1.5h", "whole number"),
-        ("9999999999w", "100 years"),
-        ("99999999999999999999999d", "100 years"),
-        ("7 d", "whole number"),
-        ("7é", "must end"),
+        ("0d", "period_is_zero"),
+        ("-7d", "period_is_negative"),
+        ("", "period_is_empty"),
+        ("d", "period_needs_whole_number"),
+        ("7", "period_needs_unit"),
+        ("1.5h", "period_needs_whole_number"),
+        ("9999999999w", "period_is_too_long"),
+        ("99999999999999999999999d", "period_is_too_long"),
+        ("7 d", "period_needs_whole_number"),
+        ("7é", "period_needs_unit"),
     ] {
         let error = text.parse::<Period>().unwrap_err().to_string();
-        assert!(error.contains(why), "{text}: {error}");
+        assert_says!(error, why);
     }
     for (text, same) in [("6h", "6h"), ("48h", "2d"), ("2w", "14d"), ("90m", "90m"), ("61s", "61s")] {
         assert_eq!(text.parse::<Period>().unwrap().to_string(), same);
