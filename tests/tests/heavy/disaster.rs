@@ -7,6 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
+use eyrie_test_support::says;
 use eyrie_tests::backup::{Backup, value};
 use eyrie_tests::binaries::Program;
 use eyrie_tests::load::Rng;
@@ -229,8 +230,9 @@ impl Life {
         ensure!(done["objects_whole"].as_u64() > Some(5), "{done:#}");
         let lost = done["lost"].as_array().context("what is lost")?;
         let names_birds = |line: &Value| {
-            let words = ["default.birds", " after ", " and before ", "only in the message queue"];
-            line.as_str().is_some_and(|line| words.iter().all(|word| line.contains(word)))
+            let names = ["loss_begins", "loss_ends", "only_in_queue"];
+            line.as_str()
+                .is_some_and(|line| line.contains("default.birds") && names.iter().all(|name| says!(line, name)))
         };
         let unflushed = done["rpo"]["unflushed"].as_array().context("the unflushed collections")?;
         let is_unflushed = unflushed.iter().any(|one| one["collection"] == "birds");

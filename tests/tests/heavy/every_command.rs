@@ -7,6 +7,7 @@ use std::process::{Command, ExitStatus, Output};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use eyrie_test_support::says;
 use eyrie_tests::backup::write_settings;
 use eyrie_tests::binaries::Program;
 use eyrie_tests::milvus::{Milvus, Storage};
@@ -283,7 +284,7 @@ fn is_expected(expected: &str, status: ExitStatus, said: &str, told: &str) -> bo
         // It needs more members, or is a difference that is meant; that it says so is enough.
         "fails" => status.code() == Some(1) && told.contains("rror"),
         // It needs a running backup with a row log, which `rows::undo` has.
-        "refuses" => status.code() == Some(2) && told.contains("Nothing was changed"),
+        "refuses" => status.code() == Some(2) && says!(told, "nothing_changed"),
         // As upstream, the store and its client end by the signal.
         _ => status.success() || status.signal() == Some(Signal::INT.as_raw()),
     }

@@ -4,6 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use eyrie_test_support::assert_says;
 use eyrie_tests::files::files;
 use eyrie_tests::load::Rng;
 use eyrie_tests::object_servers::{BUCKET, ObjectServer, Product};
@@ -48,9 +49,9 @@ fn every_reading_command_uses_the_archive_as_it_was_before_an_attack() -> Result
     let enable = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
     milvus.configure_archive(&server.settings("archive"), &format!("recipients: [{}]", keygen(&milvus)?))?;
     let too_early = "list --as-of 2020-01-01T00:00:00Z";
-    ensure!(milvus.backup(too_early)?.text.contains("has never kept versions"));
+    assert_says!(milvus.backup(too_early)?.text, "bucket_has_no_versions");
     server.request("PUT", &format!("{BUCKET}?versioning="), &["-d", enable])?;
-    ensure!(milvus.backup(too_early)?.text.contains("no archive at that time"));
+    assert_says!(milvus.backup(too_early)?.text, "no_archive_at_time");
     for segment in [1, 2] {
         milvus.flush(segment)?;
         milvus.backup_ok("take")?;
@@ -83,7 +84,7 @@ fn every_reading_command_uses_the_archive_as_it_was_before_an_attack() -> Result
     restore(&milvus, &format!("{as_of} --identity key"), &[1, 2])?;
     let report =
         milvus.backup_ok(&format!("restore {as_of} --identity key --data-dir other --to-bucket ./other-bucket"))?;
-    ensure!(report.contains("Do NOT continue the backup in this archive"), "{report}");
+    assert_says!(report, "do_not_continue");
     restore(&milvus, "--archive ./saved --identity key", &[1, 2])?;
     ensure!(milvus.backup(&format!("take {as_of}"))?.code != 0);
     ensure!(server.request("GET", &format!("{BUCKET}?versions="), &[])? == versions, "the bucket was changed");
@@ -150,7 +151,8 @@ fn live_on(product: Product) -> Result<()> {
         std::thread::sleep(Duration::from_millis(1200));
         said += &milvus.backup_ok("expire")?;
     }
-    ensure!(said.contains("116 objects") && said.contains("pack"), "{said}");
+    ensure!(said.contains("pack"), "{said}");
+    assert_says!(said, "object_count", 116);
     let expired =
         milvus.backup(&format!("restore --identity key --at {revision} --data-dir expired --metadata-only"))?;
     ensure!(expired.code == 2, "{expired:?}");

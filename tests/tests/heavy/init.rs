@@ -5,6 +5,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::{assert_says, says};
 use eyrie_tests::binaries::Program;
 use eyrie_tests::milvus::{Milvus, Storage};
 use eyrie_tests::place::{Place, wait_until};
@@ -13,7 +14,6 @@ use rustix::process::{Pid, Signal, kill_process};
 
 const LIMIT: Duration = Duration::from_secs(240);
 const INIT: &str = "init --from milvus/configs/milvus.yaml --archive archive";
-const CLEAR: &str = "files that are NOT ENCRYPTED";
 const READ: &str = "--config eyrie-backup/eyrie.yaml --identity eyrie-backup.key";
 
 /// The working directory of `init`. The agent that was started there is killed with it.
@@ -23,17 +23,13 @@ struct Machine {
 }
 
 impl Machine {
-    /// Runs `eyrie backup`, which must end with `code` and print `expected`.
-    fn backup(&self, line: &str, code: i32, expected: &str) -> Result<String> {
+    /// Runs `eyrie backup`, which must end with `code`. Returns what it printed.
+    fn backup(&self, line: &str, code: i32) -> Result<String> {
         let mut command = self.place.command(&Program::under_test()?.serve[0]);
         command.arg("backup").args(line.split(' ')).current_dir(self.dir.path());
         let output = bounded(command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()), LIMIT)?;
         let printed = String::from_utf8([output.stdout, output.stderr].concat())?;
-        ensure!(
-            output.status.code() == Some(code) && printed.contains(expected),
-            "{line}: {}\n{printed}",
-            output.status
-        );
+        ensure!(output.status.code() == Some(code), "{line}: {}\n{printed}", output.status);
         Ok(printed)
     }
 
@@ -74,42 +70,50 @@ fn one_command_protects_a_real_milvus_with_an_embedded_etcd() -> Result<()> {
     milvus.session("small", "birds")?;
 
     refuse_wrong_settings(&machine)?;
-    let printed = machine.backup(INIT, 0, "Milvus is protected")?;
-    for expected in ["The drill succeeded", "on the same disk", "eyrie-backup.key"] {
-        ensure!(printed.contains(expected), "no `{expected}` in\n{printed}");
-    }
+    let printed = machine.backup(INIT, 0)?;
+    assert_says!(printed, "milvus_is_protected");
+    assert_says!(printed, "drill_succeeded");
+    assert_says!(printed, "same_disk");
+    ensure!(printed.contains("eyrie-backup.key"), "{printed}");
     // with the agent's configuration and its copy of the key
-    machine.backup("show", 0, "birds")?;
-    machine.backup("drill", 0, "The drill succeeded")?;
+    let shown = machine.backup("show", 0)?;
+    ensure!(shown.contains("birds"), "{shown}");
+    assert_says!(machine.backup("drill", 0)?, "drill_succeeded");
 
     let installed = || -> Result<_> {
         let config = machine.path("eyrie-backup/eyrie.yaml").metadata()?.modified()?;
         Ok((machine.agents(), config, std::fs::read(machine.path("eyrie-backup.key"))?))
     };
     let before = installed()?;
-    machine.backup(INIT, 0, "the last one succeeded")?;
+    assert_says!(machine.backup(INIT, 0)?, "last_drill_succeeded");
     ensure!(before.0.len() == 1 && installed()? == before, "the second run has changed something");
 
     milvus.python("milvus_session.py", &["unflushed", "birds"])?;
-    let has_rows = || machine.backup(&format!("history {READ}"), 0, "20 rows inserted");
+    let has_rows = || -> Result<()> {
+        let history = machine.backup(&format!("history {READ}"), 0)?;
+        ensure!(says!(history, "rows_inserted", 20), "{history}");
+        Ok(())
+    };
     wait_until(LIMIT, || has_rows().is_ok());
     has_rows()?;
 
     let (logs, away) = (machine.path("milvus/objects/stats_log"), machine.path("milvus/away"));
     std::fs::rename(&logs, &away)?;
-    machine.backup(INIT, 1, "MILVUS HAS LOST FILES")?;
+    assert_says!(machine.backup(INIT, 1)?, "files_are_lost");
     std::fs::rename(&away, &logs)?;
 
     end_agent(&machine)?;
-    machine.backup(INIT, 2, "--continue-archive")?;
-    machine.backup(&format!("{INIT} --continue-archive"), 0, "Milvus is protected")?;
+    let refusal = machine.backup(INIT, 2)?;
+    ensure!(refusal.contains("--continue-archive"), "{refusal}");
+    assert_says!(machine.backup(&format!("{INIT} --continue-archive"), 0)?, "milvus_is_protected");
 
     end_agent(&machine)?;
-    ensure!(!printed.contains(CLEAR), "{printed}");
+    ensure!(!says!(printed, "archive_is_not_encrypted"), "{printed}");
     continue_clear_archive(&machine)?;
 
     drop(milvus);
-    machine.backup(INIT, 1, "etcd does not respond, so Milvus's collections are unknown").map(drop)
+    assert_says!(machine.backup(INIT, 1)?, "etcd_does_not_respond");
+    Ok(())
 }
 
 #[test]
@@ -124,9 +128,9 @@ fn a_pulsar_that_cannot_be_read_is_left_out_until_a_setting_is_stated() -> Resul
     let file = machine.path("milvus/configs/user.yaml");
     let settings = std::fs::read_to_string(&file).unwrap_or_default().replace("mq: { type: rocksmq }", "");
     std::fs::write(file, settings + "\nmq: {type: pulsar}\npulsar: {address: 127.0.0.1}")?;
-    let printed =
-        machine.backup(INIT, 0, "the message queue is not archived (Pulsar at 127.0.0.1:6650: Connection refused")?;
-    ensure!(printed.contains("a restore can lose the writes of the last 60s"), "{printed}");
+    let printed = machine.backup(INIT, 0)?;
+    assert_says!(printed, "queue_is_not_archived", "127.0.0.1:6650", "Connection refused");
+    assert_says!(printed, "restore_can_lose_writes", "60s");
 
     keep_edits_and_overrides(&machine)?;
     follow_stored_queue(&machine)
@@ -138,19 +142,21 @@ fn follow_stored_queue(machine: &Machine) -> Result<()> {
     put.args(["ctl", "--endpoints=127.0.0.1:2379", "put", "by-dev/config/mqtype", "rocksmq"]);
     ensure!(bounded(&mut put, LIMIT)?.status.success(), "the key was not written");
 
-    let printed = machine.backup(&format!("{INIT} --set mq.type"), 0, "etcd sets mq.type to rocksmq")?;
-    ensure!(printed.contains("the writes of the last few seconds"), "{printed}");
+    let printed = machine.backup(&format!("{INIT} --set mq.type"), 0)?;
+    assert_says!(printed, "etcd_overrides_setting", "mq.type", "rocksmq");
+    assert_says!(printed, "loss_of_few_seconds");
     Ok(())
 }
 
 fn keep_edits_and_overrides(machine: &Machine) -> Result<()> {
     let file = machine.path("eyrie-backup/eyrie.yaml");
     std::fs::write(&file, std::fs::read_to_string(&file)?.replace("max-unflushed: 60s", "max-unflushed: 90s"))?;
-    machine.backup(&format!("{INIT} --replace"), 0, "the writes of the last 90s")?;
+    assert_says!(machine.backup(&format!("{INIT} --replace"), 0)?, "loss_of_period", "90s");
 
-    machine.backup(&format!("{INIT} --set mq.type=rocksmq"), 0, "the writes of the last few seconds")?;
-    machine.backup(&format!("{INIT} --replace"), 0, "the writes of the last few seconds")?;
-    machine.backup(&format!("{INIT} --notify http://127.0.0.1:9/hook"), 2, "a test notice was not delivered").map(drop)
+    assert_says!(machine.backup(&format!("{INIT} --set mq.type=rocksmq"), 0)?, "loss_of_few_seconds");
+    assert_says!(machine.backup(&format!("{INIT} --replace"), 0)?, "loss_of_few_seconds");
+    assert_says!(machine.backup(&format!("{INIT} --notify http://127.0.0.1:9/hook"), 2)?, "notice_not_delivered");
+    Ok(())
 }
 
 /// Continues an archive that was begun without a key, and follows the warning back to the encrypted archive.
@@ -162,12 +168,16 @@ fn continue_clear_archive(machine: &Machine) -> Result<()> {
         objects.display()
     );
     std::fs::write(machine.path("clear.yaml"), config)?;
-    machine.backup("take --config clear.yaml", 0, "")?;
+    machine.backup("take --config clear.yaml", 0)?;
 
-    machine.backup("init --from milvus/configs/milvus.yaml --archive clear --replace --continue-archive", 0, CLEAR)?;
+    assert_says!(
+        machine.backup("init --from milvus/configs/milvus.yaml --archive clear --replace --continue-archive", 0)?,
+        "archive_is_not_encrypted"
+    );
     end_agent(machine)?;
-    let printed = machine.backup(&format!("{INIT} --replace --continue-archive"), 0, "Milvus is protected")?;
-    ensure!(!printed.contains(CLEAR), "{printed}");
+    let printed = machine.backup(&format!("{INIT} --replace --continue-archive"), 0)?;
+    assert_says!(printed, "milvus_is_protected");
+    ensure!(!says!(printed, "archive_is_not_encrypted"), "{printed}");
     end_agent(machine)
 }
 
@@ -185,17 +195,19 @@ fn refuse_wrong_settings(machine: &Machine) -> Result<()> {
     let user = machine.path("milvus/configs/user.yaml");
     let own = std::fs::read_to_string(&user).ok();
     let settings = own.clone().map_or_else(|| std::fs::read_to_string(user.with_file_name("milvus.yaml")), Ok)?;
-    let wrong = [
-        ("rootPath: by-dev", "rootPath: other", "no Milvus at the root path"),
-        ("/rocksmq }", "/nowhere }", "--no-queue"),
-    ];
-    for (right, wrong, expected) in wrong {
+    let refuse = |right: &str, wrong: &str| {
         std::fs::write(&user, settings.replace(right, wrong))?;
-        machine.backup(INIT, 2, expected)?;
-    }
+        machine.backup(INIT, 2)
+    };
+    assert_says!(refuse("rootPath: by-dev", "rootPath: other")?, "no_milvus_at_root");
+    let refusal = refuse("/rocksmq }", "/nowhere }")?;
+    ensure!(refusal.contains("--no-queue"), "{refusal}");
     own.map_or_else(|| std::fs::remove_file(&user), |own| std::fs::write(&user, own))?;
 
-    machine.backup("init --from milvus/configs/milvus.yaml --archive milvus/objects/archive", 2, "overlaps")?;
+    assert_says!(
+        machine.backup("init --from milvus/configs/milvus.yaml --archive milvus/objects/archive", 2)?,
+        "archive_overlaps"
+    );
     ensure!(std::fs::read_dir(machine.dir.path())?.count() == 1, "a refused run has left files");
     Ok(())
 }

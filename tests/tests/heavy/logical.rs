@@ -7,6 +7,7 @@ use std::process::Stdio;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::{assert_says, phrase};
 use eyrie_tests::backup::{milvus_backup, milvus_backup_command};
 use eyrie_tests::binaries::Program;
 use eyrie_tests::certificates::{Authority, Says};
@@ -46,10 +47,12 @@ fn round_trip(storage: Storage) -> Result<()> {
     ensure!(created["event"] == "created" && created["collections"] == 5, "{created:#}");
     if storage == Storage::S3 {
         let denied = world.refused(&["check", "--set", "milvus.password=wrong"])?;
-        ensure!(denied.contains("check milvus.user and milvus.password") && !denied.contains("wrong"), "{denied}");
+        ensure!(!denied.contains("wrong"), "{denied}");
+        assert_says!(denied, "check_credentials", "milvus.user", "milvus.password");
     }
     let list = world.tool(&["list"])?;
-    ensure!(list.contains("first") && list.contains("complete"), "{list}");
+    ensure!(list.contains("first"), "{list}");
+    assert_says!(list, "state_complete");
     let verified = last_json(&world.tool(&["verify", "-n", "first", "-w", "json"])?)?;
     ensure!(verified["faults"].as_array().is_some_and(Vec::is_empty), "{verified:#}");
     let after = world.digest("", &ALL)?;
@@ -57,7 +60,7 @@ fn round_trip(storage: Storage) -> Result<()> {
 
     // beside the old ones, under another name
     let plan = world.tool(&["restore", "-n", "first", "-s", "_r", "--rebuild_index", "--dry-run"])?;
-    ensure!(plan.matches("would create").count() == 5, "{plan}");
+    ensure!(plan.matches(&phrase!("would_create")).count() == 5, "{plan}");
     ensure!(world.names()?.len() == 5, "a dry run made something");
     let restored = last_json(&world.tool(&["restore", "-n", "first", "-s", "_r", "--rebuild_index", "-w", "json"])?)?;
     ensure!(restored["failed"].as_array().is_some_and(Vec::is_empty), "{restored:#}");
@@ -68,7 +71,8 @@ fn round_trip(storage: Storage) -> Result<()> {
 
     // names that are taken are refused with nothing changed
     let refused = world.refused(&["restore", "-n", "first"])?;
-    ensure!(refused.contains("already") && refused.contains("--drop_exist_collection"), "{refused}");
+    ensure!(refused.contains("--drop_exist_collection"), "{refused}");
+    assert_says!(refused, "target_exists");
 
     // under their own names, when they are gone, with the second database and the roles
     world.session(&[&["drop"], &names[..]].concat())?;
@@ -76,7 +80,7 @@ fn round_trip(storage: Storage) -> Result<()> {
     let dropped = world.session(&["rbac", "drop"])?;
     ensure!(!dropped.contains("keeper"), "{dropped}");
     let restored = world.tool(&["restore", "-n", "first", "--rebuild_index", "--rbac"])?;
-    ensure!(restored.contains("default.birds restored: "), "{restored}");
+    assert_says!(restored, "collection_is_restored", "default.birds");
     same(&world.digest("", &ALL)?, &before)?;
     all_turns(&world.milvus, "default.again")?;
     ensure!(world.session(&["aliases", "default.birds"])? == r#"["fowl"]"#, "its alias is not back");
@@ -90,7 +94,7 @@ fn round_trip(storage: Storage) -> Result<()> {
     }
     world.tool(&["delete", "-n", "first"])?;
     let list = world.tool(&["list"])?;
-    ensure!(list.contains("No backups"), "{list}");
+    assert_says!(list, "no_backups");
     let left = walk(&world.dir.path().join("backup"));
     ensure!(storage == Storage::S3 || left.is_empty(), "delete left {left:?}");
     let written = walk(&world.dir.path().join("milvus/objects")).into_iter();
@@ -200,7 +204,7 @@ fn moves() -> Result<()> {
     let nowhere = world.refused(&["move"])?;
     ensure!(nowhere.contains("--to-config"), "{nowhere}");
     let plan = world.tool(&["move", "--to-config", to, "-s", "_m", "--dry-run"])?;
-    ensure!(plan.contains("default.birds to default.birds_m"), "{plan}");
+    assert_says!(plan, "renaming_is_planned", "default.birds", "default.birds_m");
 
     // killed when the rows are on their way, and typed once more
     let kill = world.dir.path().join("other-backup");
@@ -223,7 +227,8 @@ fn moves() -> Result<()> {
         0 => out,
         // It was killed just as it handed a segment over: it says so, and what to type.
         _ => {
-            ensure!(out.contains("it is unknown"), "exit {code}\n{out}\n{err}\n{}", other.session_log());
+            println!("exit {code}\n{err}\n{}", other.session_log());
+            assert_says!(out, "outcome_is_unknown");
             world.tool(&["move", "--to-config", to, "--drop_exist_collection", "-w", "json"])?
         }
     };
@@ -237,7 +242,8 @@ fn moves() -> Result<()> {
     ensure!(world.digest("", &ALL)? == before, "the source is not what it was");
     ensure!(walk(&kill).is_empty(), "the backup in between is left: {:?}", walk(&kill));
     let again = world.refused(&["move", "--to-config", to])?;
-    ensure!(again.contains("already") && again.contains("nothing was changed"), "{again}");
+    assert_says!(again, "target_exists");
+    assert_says!(again, "nothing_was_changed");
     Ok(())
 }
 
@@ -291,15 +297,17 @@ fn encrypted() -> Result<()> {
 /// What people do wrong, and what breaks.
 fn mistakes(world: &World) -> Result<()> {
     let missing = world.refused(&["create", "-n", "second", "--filter", "nowhere"])?;
-    ensure!(missing.contains("default.nowhere") && missing.contains("Next:"), "{missing}");
+    ensure!(missing.contains("default.nowhere"), "{missing}");
+    assert_says!(missing, "next_step");
     let taken = world.refused(&["create", "-n", "first"])?;
-    ensure!(taken.contains("the backup first already exists"), "{taken}");
+    assert_says!(taken, "backup_exists", "first");
     let name = world.refused(&["create", "-n", "1-bad"])?;
-    ensure!(name.contains("is not a valid backup name"), "{name}");
+    assert_says!(name, "invalid_name");
     let away = world.refused(&["check", "--set", "milvus.port=19999"])?;
-    ensure!(away.contains("cannot connect to Milvus") && away.contains("milvus.address"), "{away}");
+    ensure!(away.contains("milvus.address"), "{away}");
+    assert_says!(away, "cannot_connect");
     let nothing = world.refused(&["restore", "-n", "nothing", "-s", "_x"])?;
-    ensure!(nothing.contains("there is no backup nothing"), "{nothing}");
+    assert_says!(nothing, "no_such_backup", "nothing");
 
     // a collection that is there with another schema takes no rows
     let conflict = world.tool_fails(&[
@@ -312,7 +320,7 @@ fn mistakes(world: &World) -> Result<()> {
         "birds",
         "--skip_create_collection",
     ])?;
-    ensure!(conflict.contains("a different schema"), "{conflict}");
+    assert_says!(conflict, "schema_differs");
 
     let folder = world.dir.path().join("backup/first");
     damaged_logs(world, &folder)?;
@@ -322,7 +330,7 @@ fn mistakes(world: &World) -> Result<()> {
     std::fs::create_dir_all(&moved)?;
     std::fs::rename(&folder, moved.join("first"))?;
     let gone = world.refused(&["restore", "-n", "first", "-s", "_g"])?;
-    ensure!(gone.contains("there is no backup first"), "{gone}");
+    assert_says!(gone, "no_such_backup", "first");
     std::fs::rename(moved.join("first"), &folder)?;
 
     // the marker is what makes it a backup, and the same create goes on with what is there
@@ -331,16 +339,17 @@ fn mistakes(world: &World) -> Result<()> {
     let marker = world.dir.path().join("backup/second/meta/backup_meta.json");
     std::fs::remove_file(&marker)?;
     let list = world.tool(&["list"])?;
-    ensure!(list.contains("incomplete") && list.contains("unfinished"), "{list}");
+    ensure!(list.contains("unfinished"), "{list}");
+    assert_says!(list, "state_incomplete");
     let again = last_json(&world.tool(&only)?)?;
     ensure!(again["objects_copied"] == 0 && again["objects_kept"] == first["objects_copied"], "{again:#}\n{first:#}");
-    ensure!(world.tool(&["verify", "-n", "second"])?.contains("is intact"), "the finished backup is not sound");
+    assert_says!(world.tool(&["verify", "-n", "second"])?, "backup_is_intact");
 
     // rows that the newest backup has are not copied again, apart from those that Milvus has compacted since
     let third = last_json(&world.tool(&["create", "-n", "third", "--incremental", "-w", "json"])?)?;
     ensure!(third["objects_held"].as_u64() > Some(0), "{third:#}");
     let needed = world.refused(&["delete", "-n", "second"])?;
-    ensure!(needed.contains("contains binlogs of third"), "{needed}");
+    assert_says!(needed, "backup_is_needed", "third");
     world.tool(&["restore", "-n", "third", "-c", "keyed", "-s", "_t", "--rebuild_index"])?;
     same(&world.digest("_t", &["default.keyed_t"])?, &world.digest("", &["default.keyed"])?)?;
     world.tool(&["delete", "-n", "third"])?;
@@ -358,21 +367,16 @@ fn damaged_logs(world: &World, folder: &Path) -> Result<()> {
     let bytes = std::fs::read(log)?;
     std::fs::write(log, &bytes[..bytes.len() - 1])?;
     let damaged = world.refused(&["restore", "-n", "first", "-s", "_d"])?;
-    ensure!(damaged.contains("bytes instead of") && damaged.contains("nothing was changed"), "{damaged}");
-    ensure!(
-        world.tool_fails(&["verify", "-n", "first", "--quick"])?.contains("is DAMAGED"),
-        "verify did not see the cut"
-    );
+    assert_says!(damaged, "size_differs");
+    assert_says!(damaged, "nothing_was_changed");
+    assert_says!(world.tool_fails(&["verify", "-n", "first", "--quick"])?, "backup_is_damaged");
     let mut flipped = bytes.clone();
     let middle = flipped.len() / 2;
     flipped[middle] ^= 1;
     std::fs::write(log, &flipped)?;
-    ensure!(
-        world.tool_fails(&["verify", "-n", "first"])?.contains("does not match its checksum"),
-        "verify did not see the flip"
-    );
+    assert_says!(world.tool_fails(&["verify", "-n", "first"])?, "checksum_differs");
     std::fs::write(log, &bytes)?;
-    ensure!(world.tool(&["verify", "-n", "first"])?.contains("is intact"), "the backup is whole again");
+    assert_says!(world.tool(&["verify", "-n", "first"])?, "backup_is_intact");
     Ok(())
 }
 
@@ -445,7 +449,8 @@ impl World {
     /// It refuses with an error that says what to do next.
     fn refused(&self, args: &[&str]) -> Result<String> {
         let (code, out, err) = self.run(args)?;
-        ensure!(code == 1 && out.is_empty() && err.contains("Next:"), "{args:?}: exit {code}\n{out}\n{err}");
+        ensure!(code == 1 && out.is_empty(), "{args:?}: exit {code}\n{out}\n{err}");
+        assert_says!(err, "next_step");
         Ok(err)
     }
 }

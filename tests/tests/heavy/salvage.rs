@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::assert_says;
 use eyrie_tests::backup::milvus_backup;
 use eyrie_tests::binaries::{Program, source_dir};
 use eyrie_tests::milvus::{Milvus, Storage, has_woodpecker, is_cluster};
@@ -78,7 +79,7 @@ fn salvage_column_groups(used: World, before: &Value, objects: &Path) -> Result<
         ensure!(["id", "key"].map(Value::from).contains(&collection["guess"]["fields"][0]["name"]), "{collection:#}");
     }
     let page = new.tool(&["salvage", "list", "--bucket", &bucket])?;
-    ensure!(page.contains("Guess      field 101 FloatVector(16); it may also be Float16Vector"), "{page}");
+    assert_says!(page, "guess_is_shown", 101, "FloatVector(16)", "Float16Vector");
     salvaged(&new, before, &bucket)
 }
 
@@ -130,7 +131,8 @@ fn filled(old: &World) -> Result<Value> {
 /// What lies in a bucket is listed, refused with a wrong schema, and brought into a Milvus that knows nothing.
 fn salvaged(new: &World, before: &Value, bucket: &str) -> Result<()> {
     let page = new.tool(&["salvage", "list", "--bucket", bucket])?;
-    ensure!(page.contains("652 live rows") && page.contains("by a compaction: all its living rows are in"), "{page}");
+    assert_says!(page, "live_rows", 652);
+    assert_says!(page, "segment_was_compacted");
     let found = list_collections(new, bucket)?;
     let of = |rows: u64| found.iter().find(|one| one["rows"] == rows).with_context(|| format!("{rows} in {found:#?}"));
     let numbers = of(652)?;
@@ -164,14 +166,14 @@ fn salvaged(new: &World, before: &Value, bucket: &str) -> Result<()> {
         wrong["fields"][vector]["dim"] = json!(8);
         std::fs::write(&file, wrong.to_string())?;
         let refused = new.refused(&args)?;
-        ensure!(refused.contains("dim 8 in the schema, but 16 in the binlogs"), "{refused}");
+        assert_says!(refused, "dimension_differs", 8, 16);
         std::fs::write(&file, schema.to_string())?;
         let planned = new.tool(&[&args[..], &["--dry-run"]].concat())?;
-        ensure!(planned.contains(&format!("import {} rows, without duplicates", one["rows"])), "{planned}");
+        assert_says!(planned, "import_is_planned", one["rows"]);
         let said = new.tool(&args)?;
-        ensure!(said.contains(&format!("{name} restored: {} rows", one["rows"])), "{said}");
+        assert_says!(said, "rows_are_restored", name, one["rows"]);
         let taken = new.refused(&args)?;
-        ensure!(taken.contains("Milvus already has"), "{taken}");
+        assert_says!(taken, "milvus_has_collection");
     }
     let after = new.digest()?;
     ensure!(after == *before, "{after:#}\ninstead of\n{before:#}");
@@ -248,7 +250,8 @@ impl World {
     /// It refuses with an error that says what to do next.
     fn refused(&self, args: &[&str]) -> Result<String> {
         let (code, out, err) = self.run(args)?;
-        ensure!(code == 1 && out.is_empty() && err.contains("Next:"), "{args:?}: exit {code}\n{out}\n{err}");
+        ensure!(code == 1 && out.is_empty(), "{args:?}: exit {code}\n{out}\n{err}");
+        assert_says!(err, "next_step");
         Ok(err)
     }
 }

@@ -7,6 +7,7 @@ use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::says;
 use eyrie_tests::backup::Backup;
 use eyrie_tests::binaries::Program;
 use eyrie_tests::file_traffic::{Amount, FileTraffic};
@@ -147,7 +148,7 @@ console: {{ listen: \"127.0.0.1:{console_port}\", admin-token: !env TOKEN }}
         let words = ["open", "--listen-etcd", &addresses[0], "--listen-s3", &addresses[1]];
         let running = self.spawn(self.eyrie.command(&words)?)?;
         let has_ended = || running.peak_megabytes().is_none();
-        let serves = || std::fs::read_to_string(self.dir.join("output")).is_ok_and(|text| text.contains(" is open."));
+        let serves = || std::fs::read_to_string(self.dir.join("output")).is_ok_and(|text| says!(text, "point_is_open"));
         wait_until(self.time_limit(), || has_ended() || serves());
 
         let megabytes = running.peak_megabytes().filter(|_| serves());

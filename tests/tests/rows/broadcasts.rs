@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context, Result, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use eyrie_test_support::{assert_says, phrase};
 use eyrie_tests::load::Rng;
 use eyrie_tests::milvus::Storage;
 use eyrie_tests::small_milvus::Message;
@@ -41,10 +42,10 @@ fn each_drop_and_truncate_is_one_event_whose_command_has_all_rows() -> Result<()
     let text_of = |drop: &Value| drop["text"].as_str().unwrap_or_default().to_owned();
     let mut texts: Vec<String> = drops.iter().map(text_of).collect();
     texts.sort();
-    let mut expected = Vec::from(DROPPED.map(|name| format!("collection `{name}` dropped (3")));
+    let mut expected = Vec::from(DROPPED.map(|name| phrase!("collection_dropped_with_count", name, 3)));
     expected.extend([
-        "collection `refilled` truncated (35 rows; began at revision 579)".into(),
-        "partition `winter` of `seasons` dropped (2".into(),
+        phrase!("collection_truncated", "refilled", 35, 579),
+        phrase!("partition_dropped", "winter", "seasons", 2),
     ]);
     ensure!(texts.len() == 6 && texts.iter().zip(&expected).all(|(text, start)| text.starts_with(start)), "{texts:#?}");
 
@@ -100,7 +101,7 @@ fn the_revision_advised_after_a_loss_precedes_the_first_step_of_all_drops() -> R
     let before = of_collections.filter_map(|drop| drop["before_revision"].as_u64()).min().context("a drop")?;
 
     let (_, said) = scene.machine.try_run("eyrie backup check --config eyrie.yaml")?;
-    ensure!(said.contains(&format!("revision {before} of timeline 1")), "not {before}: {said}");
+    assert_says!(said, "revision_of_timeline", before, 1);
     Ok(())
 }
 
@@ -114,12 +115,12 @@ fn a_replay_applies_a_later_truncate_and_names_the_drops_that_it_leaves_out() ->
     let plan = scene.plan("")?;
     let found = list_collections(&plan);
     ensure!([found["refilled"].0, found["seasons"].0, found["ants"].0] == [10, 33, 35], "{found:?}");
-    let changes =
-        ["truncate of default.refilled", "drop of partition winter of default.seasons", "drop of default.ants"];
-    ensure!(changes.iter().all(|change| plan["warnings"].to_string().contains(change)), "{}", plan["warnings"]);
+    assert_says!(plan["warnings"], "truncate_is_named", "default.refilled");
+    assert_says!(plan["warnings"], "partition_drop_is_named", "winter", "default.seasons");
+    assert_says!(plan["warnings"], "drop_is_named", "default.ants");
 
     let exported = scene.backup("export --collection refilled --at before-drop --to ./exports --name old")?;
-    ensure!(exported.contains("35 rows"), "{exported}");
+    assert_says!(exported, "row_count", 35);
 
     expect_that_the_queue_is_not_kept(&scene)
 }
@@ -167,18 +168,19 @@ fn a_task_of_an_unknown_type_that_stays_open_costs_no_flushed_rows() -> Result<(
 
     let plan = scene.plan("--at latest --empty-queue")?;
     ensure!(list_collections(&plan)["indexed"].0 == 1100, "{plan}");
-    ensure!(plan["warnings"].to_string().contains("unknown type (99) was still in progress"), "{plan}");
+    assert_says!(plan["warnings"], "broadcast_of_unknown_type", 99);
     Ok(())
 }
 
 fn expect_that_the_queue_is_not_kept(scene: &Scene) -> Result<()> {
     let restore = "eyrie backup restore --config eyrie.yaml --metadata-only --data-dir kept --keep-queue";
     let (is_restored, refusal) = scene.machine.try_run(restore)?;
-    ensure!(!is_restored && refusal.contains("truncate of default.refilled"), "{refusal}");
+    ensure!(!is_restored, "{refusal}");
+    assert_says!(refusal, "truncate_is_named", "default.refilled");
 
     let advice = eyrie_tests::runbook::list_advice(&refusal).next().context("an advice")?;
     let report = scene.machine.run(advice)?;
-    ensure!(report.contains("is replayed, with the writes after it"), "{report}");
+    assert_says!(report, "broadcast_is_replayed");
     Ok(())
 }
 

@@ -8,6 +8,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use eyrie_test_support::{phrase, says};
 use eyrie_tests::binaries::source_dir;
 use eyrie_tests::load::Rng;
 use eyrie_tests::milvus::{Milvus, Storage, has_woodpecker, is_cluster};
@@ -25,8 +26,6 @@ const BUCKET: &str = "a-bucket";
 const DELAY_MAX_MS: u64 = 3000;
 /// Milvus's clock advances in steps, and later on a busy machine. So a write can get an earlier time than its start.
 const CLOCK_STEP_MAX_MS: u64 = 300;
-/// The warning of a restore names collections after these words.
-const HIDDEN_DELETES: &str = "may at first serve deleted rows of ";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Queue {
@@ -216,10 +215,10 @@ impl Deployment {
     fn check_history(&self) -> Result<()> {
         let history = self.machine.run("eyrie backup history --config eyrie.yaml --kind rows.dropped")?;
         let revoked = std::fs::read_to_string(self.machine.path("journal"))?.matches("is_revoked").count();
-        let dropped = history.lines().filter(|line| line.contains("rows dropped") && !line.contains("brief"));
+        let dropped = history.lines().filter(|line| says!(line, "rows_dropped") && !line.contains("brief"));
         ensure!(dropped.count() <= revoked, "{history}");
         let list = self.machine.run("eyrie backup list --config eyrie.yaml")?;
-        ensure!(!list.contains("GAP"), "{list}");
+        ensure!(!says!(list, "gap_label"), "{list}");
         Ok(())
     }
 
@@ -233,7 +232,10 @@ impl Deployment {
         let report =
             self.machine.run(&format!("eyrie backup restore --config eyrie.yaml --data-dir {DATA_DIR} --at {at}"))?;
         self.start_store_and_milvus()?;
-        let warned = report.split_once(HIDDEN_DELETES).and_then(|(_, rest)| rest.split(':').next()).unwrap_or_default();
+        let warned = report
+            .split_once(&phrase!("deleted_rows_may_be_served_of"))
+            .and_then(|(_, rest)| rest.split(':').next())
+            .unwrap_or_default();
         let found = self.compare_or_reload(at_ms, |name| warned.contains(name)).with_context(|| report.clone())?;
         ensure!(found.lost_acked_ms.is_none_or(|acked_ms| acked_ms >= at_ms), "before {at_ms}: {found:?}\n{report}");
         ensure!(found.last_began_ms <= at_ms + CLOCK_STEP_MAX_MS, "after {at_ms}: {found:?}\n{report}");

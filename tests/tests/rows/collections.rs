@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::{assert_says, phrase, says};
 use eyrie_tests::binaries::source_dir;
 use eyrie_tests::peers;
 use eyrie_tests::small_milvus::{self, Message};
@@ -79,7 +80,8 @@ fn a_dropped_partition_has_its_own_writes_up_to_the_drop() -> Result<()> {
     queue.take_ok()?;
 
     let (plan, found) = export(&queue, "winter", "--collection birds --partition winter --at before-drop")?;
-    ensure!(plan.contains("3 inserts, 1 delete") && !plan.contains("WARNING"), "{plan}");
+    ensure!(!says!(plan, "warning_label"), "{plan}");
+    assert_says!(plan, "inserts_and_one_delete", 3, 1);
     ensure!(found["100"] == json!(["int64", 1, 2, 3]), "{found}");
     ensure!(found["-1"][1].as_str().is_some_and(|entry| entry.starts_with(r#"{"pk":1,"#)), "{found}");
 
@@ -108,7 +110,8 @@ fn damage_is_refused_and_a_partial_export_says_where_it_ends() -> Result<()> {
     ensure!(refused.code != 0 && refused.text.contains("--partial"), "{}", refused.text);
     ensure!(!queue.milvus.path("backups/refused").exists());
     let (plan, found) = export(&queue, "partial", "--partial")?;
-    ensure!(plan.contains("WARNING: default.birds: the row log ends at") && plan.contains("1 insert,"), "{plan}");
+    assert_says!(plan, "warning_of_early_end", "default.birds");
+    assert_says!(plan, "one_insert", 1);
     ensure!(found["100"] == json!(["int64", 1]), "{found}");
 
     ensure!(queue.milvus.backup("verify --read-data")?.code == 1);
@@ -129,7 +132,7 @@ fn a_partial_export_has_the_writes_after_a_damaged_file() -> Result<()> {
     std::fs::remove_file(second_file.context("a file of the row log")?)?;
 
     let (plan, found) = export(&queue, "partial", "--partial")?;
-    ensure!(plan.contains("WARNING: default.birds:"), "{plan}");
+    assert_says!(plan, "warning_of_collection_with_cause", "default.birds");
     ensure!(found["100"] == json!(["int64", 1, 3]), "{found}");
     Ok(())
 }
@@ -145,8 +148,10 @@ fn messages_that_the_queue_dropped_unread_are_not_claimed() -> Result<()> {
     queue.take()?;
 
     let (plan, found) = export(&queue, "gap", "")?;
-    ensure!(plan.contains("WARNING: default.birds") && plan.contains("the row log has a gap from"), "{plan}");
-    ensure!(plan.contains("1 insert,") && found["100"] == json!(["int64", 1]), "{plan}{found}");
+    assert_says!(plan, "warning_of_collection", "default.birds");
+    assert_says!(plan, "row_log_has_gap");
+    ensure!(found["100"] == json!(["int64", 1]), "{plan}{found}");
+    assert_says!(plan, "one_insert", 1);
     Ok(())
 }
 
@@ -164,7 +169,8 @@ fn rows_with_an_analyzer_that_their_milvus_cannot_run_are_left_out_with_their_de
     queue.take_ok()?;
 
     let (plan, found) = export(&queue, "bm25", "")?;
-    ensure!(plan.contains("only Milvus can compute the BM25 field") && !plan.contains("from the row log"), "{plan}");
+    ensure!(!says!(plan, "from_row_log"), "{plan}");
+    assert_says!(plan, "bm25_needs_milvus");
     ensure!(found == json!({}), "{found}");
     Ok(())
 }
@@ -189,19 +195,22 @@ fn binlogs_that_are_newer_than_the_row_log_are_not_used() -> Result<()> {
     queue.milvus.backup_ok("take")?;
 
     let (plan, found) = export(&queue, "consistent", "")?;
-    ensure!(plan.contains("is used instead of") && !plan.contains("WARNING"), "{plan}");
+    ensure!(!says!(plan, "warning_label"), "{plan}");
+    assert_says!(plan, "other_revision_is_used");
     ensure!(found["100"] == json!(["int64", 1]) && found["-1"].is_null(), "{found}");
 
     // a full restore steps back too, unless it leaves out the row log
     let restore = "restore --dry-run --data-dir new --to-bucket ./new-bucket";
     let to_queue = format!("{restore} --to-queue rocksmq://{}", queue.milvus.path("new-queue").display());
     let plan = queue.milvus.backup_ok(&to_queue)?;
-    let earlier = plan.split(" is used instead of").next().and_then(|text| text.rsplit(' ').next()).unwrap_or_default();
-    ensure!(plan.contains(&format!("(revision {earlier} of timeline 1)")) && !plan.contains("WARNING"), "{plan}");
+    let earlier =
+        plan.split(&phrase!("after_used_revision")).next().and_then(|text| text.rsplit(' ').next()).unwrap_or_default();
+    ensure!(!says!(plan, "warning_label"), "{plan}");
+    assert_says!(plan, "plan_names_revision", earlier, 1);
     let refusal = queue.milvus.backup(&format!("{to_queue} --shard 1/2"))?.text;
     ensure!(refusal.contains(&format!("--at {earlier}`")), "{refusal}");
     let plan = queue.milvus.backup_ok(&format!("{restore} --empty-queue"))?;
-    ensure!(!plan.contains("is used instead of"), "{plan}");
+    ensure!(!says!(plan, "other_revision_is_used"), "{plan}");
     Ok(())
 }
 
@@ -248,8 +257,8 @@ fn nest(number: u32, content: Vec<u8>) -> Vec<u8> {
 fn export(queue: &SmallQueue, name: &str, flags: &str) -> Result<(String, Value)> {
     let exported = queue.milvus.backup(&format!("export --to backups --name {name} {flags}"))?;
     let plan = exported.text;
-    let lacks_writes = plan.contains("WARNING");
-    ensure!(exported.code == i32::from(lacks_writes) && plan.contains("Exported IN PART") == lacks_writes, "{plan}");
+    let lacks_writes = says!(plan, "warning_label");
+    ensure!(exported.code == i32::from(lacks_writes) && says!(plan, "export_is_partial") == lacks_writes, "{plan}");
 
     let mut python = Command::new(peers::milvus()?.join("bin/python"));
     python.arg("-B").arg(source_dir().join("python/read_binlogs.py")).arg(queue.milvus.path("backups").join(name));

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
+use eyrie_test_support::assert_says;
 use eyrie_tests::binaries::source_dir;
 
 use super::small_queue::SmallQueue;
@@ -14,7 +15,8 @@ fn format_1_is_verified_and_restored() -> Result<()> {
 
     queue.milvus.backup_ok("verify --read-data")?;
     let history = queue.milvus.backup_ok("history --kind rows --identity identity")?;
-    ensure!(history.contains("30 rows inserted") && history.contains("20 rows deleted"), "{history}");
+    assert_says!(history, "rows_inserted", 30);
+    assert_says!(history, "rows_deleted", 20);
     queue.milvus.backup_ok(&format!("restore {} --identity identity", queue.targets("new")))?;
     ensure!(queue.read_writes("new-queue")?.join("\n") == std::fs::read_to_string(queue.milvus.path("writes"))?);
     Ok(())

@@ -1,6 +1,7 @@
 //! What the keys of a recorded Milvus 2.6.20 say about its files is a hint, and its indexes can be built again.
 
 use anyhow::{Result, ensure};
+use eyrie_test_support::assert_says;
 use eyrie_tests::backup::run_concurrently;
 use eyrie_tests::load::Rng;
 use eyrie_tests::small_milvus::Message;
@@ -28,10 +29,8 @@ fn flushed_deletes_and_indexes_in_the_working_directory_are_no_damage() -> Resul
     let scene = Scene::unpack(RECORDING, true)?;
     scene.put_revisions_around("before", "before_changes")?;
     let report = expect_complete(&scene)?;
-    ensure!(
-        report.contains("indexes or statistics of default.indexed") && report.contains("Milvus rebuilds"),
-        "{report}"
-    );
+    assert_says!(report, "indexes_are_missing", "default.indexed");
+    assert_says!(report, "milvus_rebuilds");
     scene.backup("export --collection indexed --to ./exports --name one")?;
 
     ensure!(!read_restored_keys(scene)?.contains("milvus_packed"));
@@ -52,7 +51,7 @@ fn any_sizes_counts_and_unknown_fields_leave_the_backup_complete() -> Result<()>
         scene.backup("take")?;
         scene.machine.run("cd milvus/objects && rm -r delta_log stats_log insert_log")?;
         scene.backup("take")?;
-        ensure!(scene.backup("heal")?.contains("Healed"));
+        assert_says!(scene.backup("heal")?, "healed");
     }
     Ok(())
 }
@@ -116,19 +115,21 @@ fn an_index_that_the_archive_has_lost_is_built_again() -> Result<()> {
 
     let restore = "restore --data-dir new --to-bucket ./objects";
     let (is_restored, refusal) = scene.machine.try_run(&format!("eyrie backup {restore} --config eyrie.yaml"))?;
-    ensure!(!is_restored && refusal.contains("no row is lost"), "{refusal}");
+    ensure!(!is_restored, "{refusal}");
+    assert_says!(refusal, "no_row_is_lost");
     let mut report = String::new();
     for command in eyrie_tests::runbook::list_advice(&refusal).filter(|advice| advice.starts_with("eyrie ")) {
         report = scene.machine.try_run(command)?.1;
     }
-    ensure!(report.contains("Restored and verified") && report.contains("Milvus rebuilds"), "{report}");
+    assert_says!(report, "restored_and_verified");
+    assert_says!(report, "milvus_rebuilds");
     Ok(())
 }
 
 /// Takes a backup, and restores every log from it. Returns the report.
 fn expect_complete(scene: &Scene) -> Result<String> {
     scene.backup("take")?;
-    ensure!(scene.backup("heal --dry-run")?.contains("Nothing to heal"));
+    assert_says!(scene.backup("heal --dry-run")?, "nothing_to_heal");
     scene.backup("restore --data-dir checked --metadata-only --empty-queue --dry-run")?;
 
     let report = scene.backup("restore --data-dir new --to-bucket ./objects --empty-queue")?;

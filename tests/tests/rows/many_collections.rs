@@ -4,6 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use eyrie_test_support::assert_says;
 use eyrie_tests::distance::Relay;
 use eyrie_tests::invented_milvus::{BUCKET, InventedMilvus, describe_bucket};
 use eyrie_tests::object_servers::Product;
@@ -57,7 +58,8 @@ fn lose_store_and_recover(collections: u64) -> Result<()> {
     let round_trips = relay.take_round_trips();
 
     // ten flushed rows, and ten of the queue
-    ensure!(report.contains("Restored and verified") && report.contains("c1008  20 rows"), "{report}");
+    assert_says!(report, "restored_and_verified");
+    assert_says!(report, "rows_of_collection", "c1008", 20);
     println!("{collections} collections: {round_trips} round trips");
     ensure!(round_trips <= ROUND_TRIPS_MAX, "{round_trips} round trips");
     Ok(())

@@ -1,6 +1,7 @@
 //! Mistakes in a real Milvus are taken back while it runs.
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::{assert_says, says};
 use eyrie_tests::binaries::source_dir;
 use eyrie_tests::files::files;
 use eyrie_tests::milvus::{Milvus, Storage, queue_setting};
@@ -20,13 +21,14 @@ fn heavy_the_buttons_of_the_console_bring_back_the_rows_of_a_real_milvus_and_pla
     machine.backup = Some(machine.start("backup.log", "eyrie agent")?);
     machine.poll("the backup is current", || Ok(machine.try_run("eyrie backup check")?.0))?;
     script(&["delete"])?;
-    machine.poll("the delete is archived", || Ok(machine.run("eyrie backup history")?.contains("600 rows deleted")))?;
+    machine.poll("the delete is archived", || Ok(says!(machine.run("eyrie backup history")?, "rows_deleted", 600)))?;
 
     let plan = |name: &str| machine.run(&format!("eyrie backup restore --collection {name} --as copy --dry-run"));
     let (twice, brief, birds) = (plan("twice")?, plan("brief")?, plan("birds")?);
-    ensure!(twice.contains("inserted more than once: at least 1 row"), "{twice}");
-    ensure!(brief.contains("has a TTL") && !brief.contains("more than once"), "{brief}");
-    ensure!(!birds.contains("WARNING"), "{birds}");
+    assert_says!(twice, "duplicate_keys_are_counted", 1);
+    ensure!(!says!(brief, "duplicate_keys"), "{brief}");
+    assert_says!(brief, "has_ttl");
+    ensure!(!says!(birds, "warning_label"), "{birds}");
 
     press(&machine, "changeArchive takeBackBeside")?;
     assert_eq!([script(&["count", "birds"])?, script(&["count", "birds_before"])?], ["400", "1000"]);

@@ -1,7 +1,7 @@
 //! What a restore does with the queue that Milvus had, and the row log where that queue has dropped messages.
 
 use anyhow::{Result, ensure};
-use eyrie_tests::runbook::RESTORED;
+use eyrie_test_support::{assert_says, says};
 use eyrie_tests::small_milvus::GROWING;
 
 use super::small_queue::SmallQueue;
@@ -19,7 +19,8 @@ fn after_a_lost_store_the_writes_that_only_the_old_queue_has_are_restored() -> R
     queue.lose_store()?;
 
     let report = queue.milvus.backup_ok("recover --yes")?;
-    ensure!(report.contains(RESTORED) && report.contains("6 to 7 rows"), "{report}");
+    assert_says!(report, "restore_is_verified");
+    assert_says!(report, "row_range", 6, 7);
     let all = [&[archived], &later[..]].concat();
     ensure!(queue.read_writes("rdb_data")? == all, "{report}");
 
@@ -58,11 +59,11 @@ fn writes_after_the_deletion_of_the_keys_are_restored_or_warned_of() -> Result<(
     let (folder, hidden) = (queue.milvus.path("rdb_data"), queue.milvus.path("hidden"));
     std::fs::rename(&folder, &hidden)?;
     let plan = queue.milvus.backup_ok("recover --dry-run")?;
-    ensure!(plan.contains("Writes that Milvus acknowledged afterwards"), "{plan}");
+    assert_says!(plan, "later_writes_are_named");
     std::fs::rename(hidden, folder)?;
 
     let report = queue.milvus.backup_ok("recover --yes")?;
-    ensure!(queue.read_writes("rdb_data")? == [before, after] && !report.contains("NOT RESTORED"), "{report}");
+    ensure!(queue.read_writes("rdb_data")? == [before, after] && !says!(report, "not_restored"), "{report}");
     Ok(())
 }
 
@@ -74,7 +75,7 @@ fn rows_of_a_collection_that_the_archive_lacks_are_named() -> Result<()> {
     queue.lose_store()?;
 
     let plan = queue.milvus.backup_ok("recover --dry-run")?;
-    ensure!(plan.contains("has 500 rows of collections that were created after"), "{plan}");
+    assert_says!(plan, "rows_of_later_collections", 500);
     Ok(())
 }
 
@@ -96,10 +97,11 @@ fn heavy_writes_since_an_earlier_restore_are_not_given_up_silently() -> Result<(
 
         let second = "restore --metadata-only --data-dir second";
         let refused = queue.milvus.backup(second)?;
-        ensure!(refused.code == 2 && refused.text.contains("would be NOT RESTORED"), "{}", refused.text);
+        ensure!(refused.code == 2, "{}", refused.text);
+        assert_says!(refused.text, "would_not_be_restored");
         for command in [&format!("{second} --move-queue-aside --dry-run"), "recover --dry-run"] {
             let plan = queue.milvus.backup_ok(command)?;
-            ensure!(plan.contains("that are NOT RESTORED"), "{plan}");
+            assert_says!(plan, "are_not_restored");
         }
     }
     Ok(())
@@ -115,7 +117,8 @@ fn a_store_whose_password_cannot_be_read_does_not_count_as_lost() -> Result<()> 
     std::fs::write(file, config)?;
 
     let refused = queue.milvus.backup("restore --metadata-only --data-dir new")?;
-    ensure!(refused.code == 2 && refused.text.contains("variable UNSET"), "{}", refused.text);
+    ensure!(refused.code == 2, "{}", refused.text);
+    assert_says!(refused.text, "variable_is_named", "UNSET");
     Ok(())
 }
 
@@ -132,8 +135,8 @@ fn a_queue_that_cannot_be_opened_does_not_count_as_lost() -> Result<()> {
 
     for command in ["recover --yes", "restore --metadata-only", "restore --metadata-only --keep-queue"] {
         let refused = queue.milvus.backup(&format!("{command} --data-dir new"))?;
-        let has_cause = refused.text.contains("may have writes") && refused.text.contains("symbolic links");
-        ensure!(refused.code == 2 && has_cause, "{}", refused.text);
+        ensure!(refused.code == 2 && refused.text.contains("symbolic links"), "{}", refused.text);
+        assert_says!(refused.text, "queue_may_have_writes");
         ensure!(!queue.milvus.path("new").exists() && !queue.milvus.path("archive/readers").exists());
     }
     queue.milvus.backup_ok(&format!("restore {}", queue.targets("other"))).map(drop)
@@ -178,7 +181,7 @@ fn replayed_rows_have_live_segments_and_those_of_a_later_partition_are_named() -
     queue.lose_store()?;
 
     let report = queue.milvus.backup_ok("restore --metadata-only --data-dir new")?;
-    ensure!(report.contains("6 rows of collections, partitions or fields"), "{report}");
+    assert_says!(report, "rows_of_unknown_schema", 6);
     queue.milvus.start_store_on("new")?;
     for segment in [3, 4] {
         let key = format!("by-dev/meta/datacoord-meta/s/1/2/{segment}");
@@ -216,7 +219,7 @@ fn the_log_begins_again_after_a_gap_without_a_flush() -> Result<()> {
     queue.take()?;
 
     let report = queue.milvus.backup_ok(&format!("restore {}", queue.targets("new")))?;
-    ensure!(report.contains("the row log has a gap from"), "{report}");
+    assert_says!(report, "row_log_has_gap");
     ensure!(queue.read_writes("new-queue")? == [before, after], "{report}");
     ensure!(queue.milvus.backup("check")?.code == 1, "the gap has writes that Milvus has not flushed");
     Ok(())

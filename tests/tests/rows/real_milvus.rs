@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::{assert_says, says};
 use eyrie_tests::binaries::source_dir;
 use eyrie_tests::broker::{BrokerSetup, CHANNEL_VARIABLES, Product, RunningBroker};
 use eyrie_tests::load::Rng;
@@ -270,8 +271,9 @@ impl Deployment {
         let Disaster { safe_ms, at_ms: ended_ms } = disaster;
         let shown_ms = self.check()?["rows_until_ms"].as_u64().context("the time up to which rows are safe")?;
         let restore = format!("eyrie backup restore --config eyrie.yaml --identity identity --data-dir {DATA_DIR}");
-        let report = self.machine.run_expecting(&restore, "on the rebuilt message queue")?;
-        ensure!(!report.contains("only in the message queue") && !report.contains("empty queue:"), "{report}");
+        let report = self.machine.run(&restore)?;
+        assert_says!(report, "queue_is_rebuilt");
+        ensure!(!says!(report, "only_in_queue") && !says!(report, "empty_queue"), "{report}");
         self.start_store()?;
         self.restart_milvus()?;
 

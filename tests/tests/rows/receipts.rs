@@ -4,27 +4,25 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::{assert_says, phrase, says};
 use eyrie_tests::small_milvus::{FLUSHED, Message};
 use serde_json::Value;
 
 use super::small_queue::SmallQueue;
 
 const RECEIPT: &str = "__eyrie/restore-receipt";
-const RESTORED: &str = "the source was restored from revision";
-const HISTORY_BROKE: &str = "taking a new full snapshot";
 const CURE: &str = "recover --timeline 1 --at latest";
-const WRITES_LOST: &str = "has lost writes that were not flushed";
 
 #[test]
 fn check_passes_only_once_milvus_has_opened_the_rebuilt_queue() -> Result<()> {
     let (mut queue, _) = restore_four_rows()?;
     let unfollowed = check(&queue, 1)?;
-    ensure!(unfollowed.contains("the store was restored"), "{unfollowed}");
+    assert_says!(unfollowed, "store_was_restored");
 
     queue.milvus.backup_ok("take")?;
     queue.milvus.backup_ok("acknowledge")?;
     let waiting = check(&queue, 1)?;
-    ensure!(waiting.starts_with("WAITING"), "{waiting}");
+    ensure!(waiting.starts_with(&phrase!("verdict_waiting")), "{waiting}");
 
     queue.take_ok()?;
     check(&queue, 0).map(drop)
@@ -38,17 +36,17 @@ fn check_knows_of_a_recovery_while_the_restored_store_is_down_or_another_one_run
     queue.lose_store()?;
     queue.milvus.backup_ok(&format!("restore {}", queue.targets("rehearsal")))?;
     let checked = check(&queue, 0)?;
-    ensure!(checked.starts_with("OK for the archive only"), "{checked}");
+    ensure!(checked.starts_with(&phrase!("verdict_archive_only")), "{checked}");
     ensure!(queue.milvus.backup("check -w json")?.text.contains(r#""archive_only":true"#));
 
     queue.milvus.backup_ok("recover --yes --data-dir recovered")?;
     let checked = check(&queue, 1)?;
-    ensure!(checked.contains("the store was restored"), "{checked}");
+    assert_says!(checked, "store_was_restored");
 
     for other in ["lost-data", "empty"] {
         queue.milvus.start_store_on(other)?;
         let checked = check(&queue, 1)?;
-        ensure!(checked.contains("does not have the receipt"), "{checked}");
+        assert_says!(checked, "receipt_is_missing");
     }
     Ok(())
 }
@@ -59,7 +57,8 @@ fn a_milvus_on_an_empty_queue_fails_check_and_the_cure_brings_its_rows_back() ->
     move_to(&mut queue, "empty")?;
     queue.take()?;
     let checked = check(&queue, 1)?;
-    ensure!(checked.contains("4 inserts in the collection birds") && checked.contains(CURE), "{checked}");
+    ensure!(checked.contains(CURE), "{checked}");
+    assert_says!(checked, "inserts_in_collection", 4, "birds");
     let diagnosis = queue.milvus.backup("recover --dry-run")?;
     ensure!(diagnosis.code != 0 && diagnosis.text.contains(CURE), "{}", diagnosis.text);
 
@@ -92,11 +91,11 @@ fn the_cure_has_the_writes_after_a_deletion_of_the_keys_or_says_that_they_are_la
     let aside = names.into_iter().find(|name| name.starts_with("rdb_data.before-")).context("no old queue")?;
     std::fs::rename(queue.milvus.path(&aside), queue.milvus.path("hidden"))?;
     let plan = queue.milvus.backup_ok(&format!("{cure} --dry-run"))?;
-    ensure!(plan.contains("NOT RESTORED: at least 4 writes"), "{plan}");
+    assert_says!(plan, "writes_not_restored", 4);
     std::fs::rename(queue.milvus.path("hidden"), queue.milvus.path(&aside))?;
 
     let report = queue.milvus.backup_ok(&format!("{cure} --yes --store eyrie --data-dir cured"))?;
-    ensure!(queue.read_writes("rdb_data")? == [before, after] && !report.contains("NOT RESTORED"), "{report}");
+    ensure!(queue.read_writes("rdb_data")? == [before, after] && !says!(report, "not_restored"), "{report}");
     Ok(())
 }
 
@@ -141,7 +140,7 @@ fn a_backup_that_starts_after_the_retention_of_the_queue_reads_the_segments() ->
 
         queue.take_ok()?;
         let checked = check(&queue, code)?;
-        ensure!(checked.contains("Milvus is missing") == (code == 1), "{checked}");
+        ensure!(says!(checked, "milvus_is_missing") == (code == 1), "{checked}");
     }
     Ok(())
 }
@@ -159,12 +158,14 @@ fn a_repeated_restore_has_the_same_receipt_and_that_counts_only_once() -> Result
     queue.configure("again-queue", "")?;
     ensure!(receipt.contains("replay") && queue.milvus.store.etcdctl_ok(&["get", RECEIPT])? == receipt);
     let first = queue.take()?.text;
-    ensure!(first.contains(RESTORED) && !first.contains(HISTORY_BROKE), "{first}");
+    ensure!(!says!(first, "new_full_snapshot"), "{first}");
+    assert_says!(first, "source_was_restored");
 
     queue.continue_on("new")?;
     queue.configure("new-queue", "")?;
     let second = queue.take()?.text;
-    ensure!(!second.contains(RESTORED) && second.contains(HISTORY_BROKE), "{second}");
+    ensure!(!says!(second, "source_was_restored"), "{second}");
+    assert_says!(second, "new_full_snapshot");
     Ok(())
 }
 
@@ -218,22 +219,27 @@ fn the_row_log_continues_in_a_queue_that_lost_its_end_and_the_lost_writes_are_na
     let later = queue.insert(7)?;
     queue.take_ok()?;
     let checked = check(&queue, 0)?;
-    ensure!(checked.contains(WRITES_LOST) && checked.contains(" 5 inserts in the collection birds"), "{checked}");
+    assert_says!(checked, "writes_are_lost");
+    assert_says!(checked, "exactly_inserts_in_collection", 5, "birds");
 
     let json = queue.milvus.backup("check -w json")?.text;
-    ensure!(checked.starts_with("WARNING") && json.contains(r#""lost_writes":["Milvus"#), "{checked}{json}");
+    ensure!(
+        checked.starts_with(&phrase!("warning_label")) && json.contains(r#""lost_writes":["Milvus"#),
+        "{checked}{json}"
+    );
 
     let (_, cure) = checked.split_once("backup recover ").context("a cure")?;
     let point = cure.split([' ', '`']).take(4).collect::<Vec<_>>().join(" ");
     let report = queue.milvus.backup_ok(&format!("restore {point} {}", queue.targets("before")))?;
-    ensure!(!report.contains(WRITES_LOST), "{report}");
+    ensure!(!says!(report, "writes_are_lost"), "{report}");
     ensure!(queue.read_writes("before-queue")? == [kept.clone(), lost]);
     let report = queue.milvus.backup_ok(&format!("restore {}", queue.targets("now")))?;
     ensure!(queue.read_writes("now-queue")? == [kept, later]);
-    ensure!(report.contains(WRITES_LOST) && report.contains(&point), "{report}");
+    ensure!(report.contains(&point), "{report}");
+    assert_says!(report, "writes_are_lost");
 
     queue.milvus.backup_ok("acknowledge")?;
-    ensure!(!check(&queue, 0)?.contains(WRITES_LOST));
+    ensure!(!says!(check(&queue, 0)?, "writes_are_lost"));
     Ok(())
 }
 
@@ -263,7 +269,8 @@ fn the_writes_of_an_emptied_queue_are_named_although_the_checkpoint_has_passed_t
     queue.save_checkpoint()?;
     queue.take_ok()?;
     let checked = check(&queue, 0)?;
-    ensure!(checked.contains(WRITES_LOST) && checked.contains(" 5 inserts"), "{checked}");
+    assert_says!(checked, "writes_are_lost");
+    assert_says!(checked, "exactly_inserts", 5);
     Ok(())
 }
 
@@ -289,7 +296,7 @@ fn the_row_log_continues_in_an_emptied_queue_that_reuses_the_id_of_an_unread_che
     queue.reuse_last_id()?;
     let later = queue.insert(7)?;
     let taken = queue.take()?.text;
-    ensure!(!taken.contains("lacks the message at"), "{taken}");
+    ensure!(!says!(taken, "queue_lacks_message"), "{taken}");
     queue.milvus.backup_ok(&format!("restore {}", queue.targets("now")))?;
     ensure!(queue.read_writes("now-queue")? == [later]);
     Ok(())
@@ -307,7 +314,8 @@ fn an_idle_channel_does_not_block_the_row_log_of_an_emptied_queue() -> Result<()
     // an unused queue, and then one with a tick, as any other Milvus writes it
     move_to(&mut queue, "empty")?;
     for refused in [queue.milvus.backup("take")?, queue.take()?] {
-        ensure!(refused.code == 1 && refused.text.contains("lacks the message at"), "{}", refused.text);
+        ensure!(refused.code == 1, "{}", refused.text);
+        assert_says!(refused.text, "queue_lacks_message");
     }
 
     queue.insert(7)?;
@@ -319,7 +327,7 @@ fn an_idle_channel_does_not_block_the_row_log_of_an_emptied_queue() -> Result<()
     // Milvus has written to the idle channel, but not in this queue
     put_idle_collection(&queue, queue.last_time())?;
     let refused = queue.take()?.text;
-    ensure!(refused.contains("ends before"), "{refused}");
+    assert_says!(refused, "queue_ends_early");
     Ok(())
 }
 
@@ -337,8 +345,8 @@ fn deletes_that_the_checkpoint_has_passed_are_named_if_a_deltalog_would_show_the
         queue.save_checkpoint()?;
         queue.take_ok()?;
         let checked = check(&queue, 0)?;
-        ensure!(checked.contains("at least 1 delete in") == (is_streaming && !is_flushed), "{checked}");
-        ensure!(!checked.starts_with("OK\n"), "{checked}");
+        ensure!(says!(checked, "delete_is_counted", 1) == (is_streaming && !is_flushed), "{checked}");
+        ensure!(!checked.starts_with(&phrase!("verdict_only_ok")), "{checked}");
     }
     Ok(())
 }

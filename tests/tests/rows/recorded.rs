@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use eyrie_test_support::{assert_says, phrase, says};
 use eyrie_tests::binaries::source_dir;
 use eyrie_tests::files::paths_below;
 use eyrie_tests::milvus::{Milvus, Storage, has_woodpecker};
@@ -86,7 +87,7 @@ fn a_snapshot_of_milvus_and_its_long_texts_move_to_another_root() -> Result<()> 
     scene.create_bucket("other")?;
     let targets = "--to-bucket s3://other --to-bucket-root moved --to-queue rocksmq:///var/lib/rebuilt";
     let report = scene.backup(&format!("restore --data-dir new {targets}"))?;
-    ensure!(!report.contains("snapshot default.birds"), "{report}");
+    ensure!(!says!(report, "snapshot_is_named", "default.birds"), "{report}");
 
     let machine = &mut scene.machine;
     machine.run("eyrie mirror s3://other/moved copy")?;
@@ -149,7 +150,7 @@ fn keeping_woodpecker_for_a_bucket_without_its_files_is_warned_of() -> Result<()
     scene.backup("take")?;
 
     let report = scene.backup("restore --data-dir new --to-bucket ./elsewhere --keep-queue")?;
-    ensure!(report.contains("copy the folder wp/"), "{report}");
+    assert_says!(report, "copy_woodpecker_folder", "wp/");
     Ok(())
 }
 
@@ -163,7 +164,7 @@ fn heavy_an_archive_of_an_earlier_release_that_did_not_know_one_key_is_complete(
     ensure!(said.contains("meta/idTimestamp"), "{said}");
 
     let restore = "restore -v --data-dir restored --to-bucket ./objects";
-    ensure!(scene.backup(restore)?.contains("objects exist with the correct size and hash"));
+    assert_says!(scene.backup(restore)?, "objects_are_intact");
     scene.backup("take")?;
     ensure!(!scene.backup("list")?.contains("idTimestamp"));
     Ok(())
@@ -208,13 +209,14 @@ fn archive_and_restore(name: &str) -> Result<()> {
     scene.put_revisions("from")?;
     let taken = scene.backup("take")?;
     let is_nested = name == NESTED_RECORDING;
-    ensure!(taken.matches("Warning").count() == usize::from(is_nested), "{taken}");
+    ensure!(taken.matches(&phrase!("warning_prefix")).count() == usize::from(is_nested), "{taken}");
     scene.backup("check --max-row-age 1m")?;
 
     let history = scene.backup("history")?;
-    let events = ["40 rows flushed in `clustered`", "40 rows compacted in `clustered`", "privilege group `reading`"];
-    ensure!(events.iter().all(|event| history.contains(event)), "{history}");
-    ensure!(history.lines().all(|line| !line.contains("rows dropped") || line.contains("`brief`")), "{history}");
+    assert_says!(history, "rows_flushed", 40, "clustered");
+    assert_says!(history, "rows_compacted", 40, "clustered");
+    assert_says!(history, "privilege_group", "reading");
+    ensure!(history.lines().all(|line| !says!(line, "rows_dropped") || line.contains("`brief`")), "{history}");
 
     // ten inserts, five upserts and three deletes
     let plan = scene.plan("--move-queue-aside")?;
@@ -222,13 +224,20 @@ fn archive_and_restore(name: &str) -> Result<()> {
     ensure!(plan["rows"]["collections"] == json!([writes("default.birds"), writes("default.texts")]), "{plan}");
     let warnings = plan["warnings"].as_array().context("warnings")?.iter().filter_map(Value::as_str);
     // Only rows and deletes are searched for in other folders, so a nested text index may be missing.
-    let warnings: Vec<&str> = warnings.filter(|text| !(is_nested && text.contains("Milvus rebuilds them"))).collect();
-    let expected = if is_nested { "those of default.texts are left out" } else { "can lose the replayed rows" };
+    let warnings: Vec<&str> = warnings.filter(|text| !(is_nested && says!(text, "milvus_rebuilds_them"))).collect();
     let count = usize::from(is_nested || name.starts_with("2.6"));
-    ensure!(warnings.len() == count && warnings.iter().all(|text| text.contains(expected)), "{warnings:?}");
+    ensure!(warnings.len() == count, "{warnings:?}");
+    for warning in warnings {
+        if is_nested {
+            assert_says!(warning, "indexes_are_left_out", "default.texts");
+        } else {
+            assert_says!(warning, "replayed_rows_at_risk");
+        }
+    }
 
     let exported = scene.backup("export --to exported --name all")?;
-    ensure!(exported.contains("from the row log") && !exported.contains("only the writes"), "{exported}");
+    ensure!(!says!(exported, "only_the_writes"), "{exported}");
+    assert_says!(exported, "from_row_log");
     scene.backup("drill").map(drop)
 }
 
@@ -243,7 +252,7 @@ fn only_a_release_that_can_skip_a_flush_gets_that_warning() -> Result<()> {
         scene.backup("take")?;
 
         let report = scene.backup("restore --metadata-only --data-dir new --to-queue rocksmq:///var/lib/rebuilt")?;
-        ensure!(report.contains("can lose the replayed rows") == is_affected, "{version}: {report}");
+        ensure!(says!(report, "replayed_rows_at_risk") == is_affected, "{version}: {report}");
     }
     Ok(())
 }
@@ -259,11 +268,12 @@ fn heavy_rocksmq_becomes_a_woodpecker_that_its_own_module_reads_at_the_printed_s
     };
 
     let report = restore("unused", "elsewhere")?;
-    ensure!(report.contains("FIRST move or mount"), "{report}");
+    assert_says!(report, "move_or_mount_first");
     let report = restore("new", "milvus/wp/files/wp")?;
     let root = format!("woodpecker.storage.rootPath: {}", scene.machine.path("milvus/wp").display());
-    let words = ["woodpecker.storage.type: local", &root, r#"the new queue: {"type":"woodpecker""#];
-    ensure!(words.iter().all(|words| report.contains(words)) && !report.contains("FIRST move"), "{report}");
+    let words = ["woodpecker.storage.type: local", &root];
+    assert_says!(report, "new_queue_is_named", r#"{"type":"woodpecker""#);
+    ensure!(words.iter().all(|words| report.contains(words)) && !says!(report, "move_first"), "{report}");
 
     scene.machine.store = None;
     scene.machine.start_store("eyrie serve --data-dir new")?;

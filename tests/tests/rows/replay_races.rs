@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::assert_says;
 use eyrie_tests::binaries::source_dir;
 use eyrie_tests::broker::{BrokerSetup, RunningBroker};
 use eyrie_tests::milvus::{Milvus, SESSION_TTL_SECS, Storage, has_woodpecker, queue_setting};
@@ -41,9 +42,11 @@ fn heavy_check_notices_what_a_real_milvus_stores_wrongly_at_its_start_and_its_ad
     deployment.start_milvus(&format!("127.0.0.1:{PROXY_PORT}"))?;
     deployment.machine.poll("the fault is noticed", || Ok(deployment.check()?["segment_faults"][0]["kind"] == kind))?;
     let (is_ok, checked) = deployment.machine.try_run("eyrie backup check")?;
-    ensure!(!is_ok && checked.contains("of the collection batches"), "{checked}");
+    ensure!(!is_ok, "{checked}");
+    assert_says!(checked, "collection_is_named", "batches");
     let (is_intact, refused) = deployment.machine.try_run("eyrie backup recover --dry-run")?;
-    ensure!(!is_intact && refused.contains("of the collection batches"), "{refused}");
+    ensure!(!is_intact, "{refused}");
+    assert_says!(refused, "collection_is_named", "batches");
 
     deployment.kill_milvus();
     deployment.start_milvus(ENDPOINT)?;

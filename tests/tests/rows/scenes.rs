@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::{assert_says, phrase, says};
 use serde_json::Value;
 
 use super::small_queue::{SmallQueue, now_ms};
@@ -23,14 +24,14 @@ fn a_restore_has_the_writes_up_to_its_time_and_no_later_ones() -> Result<()> {
         serde_json::from_str(&queue.milvus.backup("history --min-rows 1000 --kind rows.deleted -w json")?.stdout)?;
     ensure!(entry["collection"] == "birds" && entry["rows"] == 40_000, "{entry}");
     let advice = queue.milvus.backup("history")?.text;
-    ensure!(advice.contains("also lacks the other writes of the same second"), "{advice}");
+    assert_says!(advice, "same_second_is_lost");
     let before = format_time(entry["before_ms"].as_u64().context("the time before it")?)?;
 
     queue.milvus.backup_ok(&format!("restore {} --at {before}", queue.targets("before")))?;
     ensure!(queue.read_writes("before-queue")? == [insert.as_str()]);
     let report = queue.milvus.backup_ok(&format!("restore {}", queue.targets("latest")))?;
     ensure!(queue.read_writes("latest-queue")? == [insert, delete]);
-    ensure!(report.contains("birds  10,000 to 50,000 rows"), "{report}");
+    assert_says!(report, "row_range_of_collection", "birds", "10,000", "50,000");
     Ok(())
 }
 
@@ -63,7 +64,8 @@ fn a_label_does_not_hold_two_times_of_one_revision() -> Result<()> {
     queue.milvus.backup_ok(&format!("hold kept --at {first}"))?;
     queue.milvus.backup_ok(&format!("hold kept --at {first}"))?;
     let refused = queue.milvus.backup(&format!("hold kept --at {second}"))?;
-    ensure!(refused.code != 0 && refused.text.contains("another time"), "{}", refused.text);
+    ensure!(refused.code != 0, "{}", refused.text);
+    assert_says!(refused.text, "queue_of_another_time");
     Ok(())
 }
 
@@ -99,7 +101,8 @@ fn a_queue_in_use_is_not_replaced_unless_asked() -> Result<()> {
     let report = queue.milvus.backup_ok(&format!("{restore} --move-queue-aside"))?;
     ensure!(queue.read_writes("old")? == [insert.as_str(), later.as_str()], "{report}");
     let kept = queue.milvus.backup("restore --data-dir second --metadata-only --keep-queue")?;
-    ensure!(kept.code != 0 && kept.text.contains("cannot be kept"), "{}", kept.text);
+    ensure!(kept.code != 0, "{}", kept.text);
+    assert_says!(kept.text, "queue_cannot_be_kept");
     let aside = report.split_whitespace().find(|word| word.contains("old.before-restore")).context("the new place")?;
     ensure!(queue.read_writes(aside.trim_end_matches([',', '.', ';']))? == [insert, later]);
     Ok(())
@@ -118,13 +121,16 @@ fn a_queue_is_moved_aside_and_rebuilt_also_without_a_row_log() -> Result<()> {
     };
 
     let refused = queue.milvus.backup(&restore(&queue, "new", "rdb_data"))?;
-    ensure!(refused.code == 2 && refused.text.contains("in use by Milvus"), "{}", refused.text);
+    ensure!(refused.code == 2, "{}", refused.text);
+    assert_says!(refused.text, "queue_in_use");
     let refused = queue.milvus.backup("restore --data-dir new --metadata-only --move-queue-aside")?;
-    ensure!(refused.code == 2 && refused.text.contains("add --to-queue rocksmq:"), "{}", refused.text);
+    ensure!(refused.code == 2, "{}", refused.text);
+    assert_says!(refused.text, "add_to_queue", "--to-queue rocksmq:");
     let plan = queue.milvus.backup_ok("restore --data-dir new --metadata-only --keep-queue --dry-run")?;
-    ensure!(plan.contains("the kept queue is not checked"), "{plan}");
+    assert_says!(plan, "kept_queue_is_unchecked");
     let plan = queue.milvus.backup_ok(&format!("{} --dry-run", restore(&queue, "new", "old")))?;
-    ensure!(plan.contains("moved aside") && queue.milvus.path("old").exists(), "{plan}");
+    ensure!(queue.milvus.path("old").exists(), "{plan}");
+    assert_says!(plan, "queue_is_moved_aside");
 
     let report = queue.milvus.backup_ok(&restore(&queue, "new", "old"))?;
     let aside = report.split_whitespace().find(|word| word.contains("old.before-restore")).context("the new place")?;
@@ -135,7 +141,8 @@ fn a_queue_is_moved_aside_and_rebuilt_also_without_a_row_log() -> Result<()> {
     queue.tick()?;
     queue.milvus.backup_ok("take")?;
     let report = queue.milvus.backup_ok(&format!("{} --at {earlier}", restore(&queue, "second", "old")))?;
-    ensure!(!queue.milvus.path("old").exists() && report.contains("old, which is empty now"), "{report}");
+    ensure!(!queue.milvus.path("old").exists(), "{report}");
+    assert_says!(report, "queue_is_empty_now", "old");
     Ok(())
 }
 
@@ -144,7 +151,8 @@ fn the_queue_of_a_running_milvus_is_not_moved() -> Result<()> {
     let mut queue = SmallQueue::start("")?;
     queue.take_ok()?;
     let refused = queue.milvus.backup("restore --data-dir new --to-bucket ./restored --move-queue-aside")?;
-    ensure!(refused.code == 2 && refused.text.contains("in use by Milvus"), "{}", refused.text);
+    ensure!(refused.code == 2, "{}", refused.text);
+    assert_says!(refused.text, "queue_in_use");
     Ok(())
 }
 
@@ -161,16 +169,17 @@ fn the_backup_after_a_restore_refuses_the_old_queue_and_has_the_rows_of_the_new_
     }
     queue.take_ok()?;
     let history = queue.milvus.backup_ok("history")?;
-    ensure!(history.contains("(4100 rows in `birds`)"), "{history}");
+    assert_says!(history, "rows_in_collection", 4100, "birds");
     queue.milvus.store.kill9()?;
     let objects = queue.milvus.backup_ok(&format!("restore --objects-only --to-bucket ./objects --at {before}"))?;
     ensure!(objects.contains(&format!("--at {}", &before[..19])), "{objects}");
 
     let report = queue.milvus.backup_ok(&format!("restore {} --at {before}", queue.targets("first")))?;
-    ensure!(report.contains("`milvus.queue` must name"), "{report}");
+    assert_says!(report, "setting_must_name_queue", "milvus.queue");
     queue.continue_on("first")?;
     let taken = queue.milvus.backup("take")?;
-    ensure!(taken.code == 1 && taken.text.contains("from before the restore"), "{}", taken.text);
+    ensure!(taken.code == 1, "{}", taken.text);
+    assert_says!(taken.text, "queue_predates_restore");
 
     // Milvus has not started yet
     queue.configure("first-queue", "")?;
@@ -190,11 +199,12 @@ fn messages_that_were_dropped_unread_are_a_gap_until_milvus_has_flushed() -> Res
     queue.drop_earlier_messages()?;
 
     let taken = queue.take()?;
-    ensure!(taken.code == 1 && taken.text.contains("no longer has the messages"), "{}", taken.text);
+    ensure!(taken.code == 1, "{}", taken.text);
+    assert_says!(taken.text, "queue_dropped_messages");
     let checked = check(&queue)?;
     ensure!(checked["ok"] == false && checked["rows_until_ms"].as_u64() <= Some(dropped_ms), "{checked}");
     let report = queue.milvus.backup_ok(&format!("restore {}", queue.targets("gap")))?;
-    ensure!(report.contains("the row log has a gap from"), "{report}");
+    assert_says!(report, "row_log_has_gap");
 
     queue.save_checkpoint()?;
     let insert = queue.insert(2)?;
@@ -204,7 +214,7 @@ fn messages_that_were_dropped_unread_are_a_gap_until_milvus_has_flushed() -> Res
     queue.milvus.backup_ok(&format!("restore {}", queue.targets("new")))?;
     ensure!(queue.read_writes("new-queue")? == [insert]);
     let list = queue.milvus.backup_ok("list")?;
-    ensure!(list.contains("no longer has the messages"), "{list}");
+    assert_says!(list, "queue_dropped_messages");
     Ok(())
 }
 
@@ -307,7 +317,8 @@ fn an_l0_segment_that_would_hide_a_replayed_delete_is_dropped() -> Result<()> {
     queue.take_ok()?;
 
     let report = queue.milvus.backup_ok(&format!("restore -v {}", queue.targets("new")))?;
-    ensure!(report.contains("segments of deletes are dropped") && !report.contains("serve deleted rows"), "{report}");
+    ensure!(!says!(report, "serves_deleted_rows"), "{report}");
+    assert_says!(report, "delete_segments_are_dropped");
     ensure!(queue.read_writes("new-queue")? == deletes);
     Ok(())
 }
@@ -323,7 +334,7 @@ fn a_restore_warns_of_hidden_deletes_with_and_without_the_row_log() -> Result<()
 
     for targets in [queue.targets("new").as_str(), "--data-dir bare-data --to-bucket ./bare-bucket --empty-queue"] {
         let report = queue.milvus.backup_ok(&format!("restore {targets}"))?;
-        ensure!(report.contains("may at first serve deleted rows of default.birds"), "{report}");
+        assert_says!(report, "deleted_rows_may_be_served", "default.birds");
     }
     Ok(())
 }
@@ -339,7 +350,8 @@ fn an_old_copy_of_the_queue_protects_nothing() -> Result<()> {
     queue.insert(1)?;
 
     let taken = queue.take()?;
-    ensure!(taken.code == 1 && taken.text.contains("not a copy"), "{}", taken.text);
+    ensure!(taken.code == 1, "{}", taken.text);
+    assert_says!(taken.text, "queue_is_no_copy");
     ensure!(check(&queue)?["row_log"]["until_ms"].as_u64() <= Some(written_ms));
 
     queue.configure("rdb_data", "")?;
@@ -365,8 +377,8 @@ fn damage_is_refused_and_the_next_backup_reads_the_queue_again() -> Result<()> {
     ensure!(refused.code != 0 && refused.text.contains("--partial"), "{}", refused.text);
     ensure!(!queue.milvus.path("partial-data").exists() && !queue.milvus.path("partial-queue").exists());
     let partial = queue.milvus.backup(&format!("{restore} --partial"))?;
-    let end = partial.text.split_once("the row log ends at ").and_then(|(_, rest)| rest.split_once(" ("));
-    ensure!(end.is_some_and(|(end, _)| partial.text.contains(&format!("as of {end}"))), "{}", partial.text);
+    let end = partial.text.split_once(&phrase!("row_log_ends_at")).and_then(|(_, rest)| rest.split_once(" ("));
+    assert_says!(partial.text, "as_of", end.with_context(|| partial.text.clone())?.0);
     ensure!(queue.read_writes("partial-queue")? == [first.as_str()]);
 
     ensure!(queue.milvus.backup("verify --read-data")?.code == 1);

@@ -1,6 +1,7 @@
 //! What `check` says about segments whose binlogs differ from the queue. `replay_races` has the same with a real Milvus.
 
 use anyhow::{Result, ensure};
+use eyrie_test_support::{assert_says, phrase, says};
 use eyrie_tests::small_milvus::{FLUSHED, Message};
 
 use super::small_queue::SmallQueue;
@@ -8,8 +9,6 @@ use super::small_queue::SmallQueue;
 const GROWING: u64 = 2;
 const START_POSITION: u32 = 9;
 const IS_IMPORTING: u32 = 17;
-const TWICE: &str = "has stored rows of the collection birds twice";
-const SKIPPED: &str = "has skipped a flush of the collection birds";
 
 /// The output of `check` after a `take`.
 fn take_and_check(queue: &mut SmallQueue) -> Result<String> {
@@ -23,11 +22,12 @@ fn a_repeated_binlog_is_noticed_in_an_open_and_in_a_closed_segment() -> Result<(
         let mut queue = SmallQueue::start("")?;
         queue.put_segment(state, &[(10, 20), (30, 30)])?;
         let checked = take_and_check(&mut queue)?;
-        ensure!(checked.starts_with("OK"), "{checked}");
+        ensure!(checked.starts_with(&phrase!("verdict_ok")), "{checked}");
 
         queue.put_segment(state, &[(10, 20), (30, 30), (30, 30)])?;
         let checked = take_and_check(&mut queue)?;
-        ensure!(checked.contains(TWICE) && checked.contains("recover --timeline 1 --at "), "{checked}");
+        ensure!(checked.contains("recover --timeline 1 --at "), "{checked}");
+        assert_says!(checked, "rows_stored_twice", "birds");
     }
     Ok(())
 }
@@ -42,7 +42,7 @@ fn the_binlogs_of_a_compaction_or_an_import_may_begin_at_the_same_time() -> Resu
         queue.put_segment_with(Message::default().number(6, FLUSHED).number(IS_IMPORTING, is_importing), first)?;
         queue.put_segment(FLUSHED, &binlogs)?;
         let checked = take_and_check(&mut queue)?;
-        ensure!(checked.starts_with("OK"), "{checked}");
+        ensure!(checked.starts_with(&phrase!("verdict_ok")), "{checked}");
     }
     Ok(())
 }
@@ -51,16 +51,16 @@ fn the_binlogs_of_a_compaction_or_an_import_may_begin_at_the_same_time() -> Resu
 fn an_acknowledged_fault_is_a_warning_of_a_restore_and_no_alarm_after_it() -> Result<()> {
     let mut queue = SmallQueue::start("")?;
     queue.put_segment(GROWING, &[(10, 20), (10, 20)])?;
-    ensure!(take_and_check(&mut queue)?.contains(TWICE));
+    assert_says!(take_and_check(&mut queue)?, "rows_stored_twice", "birds");
     queue.milvus.backup_ok("acknowledge")?;
-    ensure!(take_and_check(&mut queue)?.starts_with("OK"));
+    ensure!(take_and_check(&mut queue)?.starts_with(&phrase!("verdict_ok")));
 
     let report = queue.milvus.backup_ok(&format!("restore {}", queue.targets("new")))?;
-    ensure!(report.contains(TWICE), "{report}");
+    assert_says!(report, "rows_stored_twice", "birds");
     queue.continue_on("new")?;
     queue.configure("new-queue", "")?;
     let checked = take_and_check(&mut queue)?;
-    ensure!(!checked.contains(TWICE), "{checked}");
+    ensure!(!says!(checked, "rows_stored_twice", "birds"), "{checked}");
     Ok(())
 }
 
@@ -78,16 +78,17 @@ fn a_checkpoint_beyond_an_insert_without_a_binlog_fails_until_a_flush_stores_it(
     queue.put_segment(GROWING, &[stored])?;
     queue.save_checkpoint()?;
     let checked = take_and_check(&mut queue)?;
-    ensure!(checked.contains(SKIPPED) && checked.contains("Flush that collection"), "{checked}");
+    assert_says!(checked, "flush_skipped", "birds");
+    assert_says!(checked, "flush_is_advised");
 
     let status: serde_json::Value = serde_json::from_str(&queue.milvus.backup("check -w json")?.text)?;
 
     queue.put_segment(GROWING, &[stored, skipped])?;
     let checked = take_and_check(&mut queue)?;
-    ensure!(checked.starts_with("OK"), "{checked}");
+    ensure!(checked.starts_with(&phrase!("verdict_ok")), "{checked}");
     for (at, has_fault) in [(status["newest"]["revision"].to_string(), true), ("latest".to_owned(), false)] {
         let plan = queue.milvus.backup_ok(&format!("restore --dry-run --at {at} {}", queue.targets("new")))?;
-        ensure!(plan.contains(SKIPPED) == has_fault, "{plan}");
+        ensure!(says!(plan, "flush_skipped", "birds") == has_fault, "{plan}");
     }
     Ok(())
 }
@@ -107,7 +108,7 @@ fn a_segment_that_begins_after_its_first_insert_fails_only_if_it_lacks_rows() ->
         queue.save_checkpoint()?;
 
         let checked = take_and_check(&mut queue)?;
-        ensure!(checked.contains(SKIPPED) == is_skipped, "{rows} rows in state {state}: {checked}");
+        ensure!(says!(checked, "flush_skipped", "birds") == is_skipped, "{rows} rows in state {state}: {checked}");
     }
     Ok(())
 }

@@ -2,10 +2,11 @@
 //! with Woodpecker's logs, but production's store listens on a loopback of its own.
 
 use anyhow::{Result, ensure};
+use eyrie_test_support::{assert_says, phrase};
 use eyrie_tests::backup::run_concurrently;
 use eyrie_tests::files::files;
 use eyrie_tests::moto::Moto;
-use eyrie_tests::runbook::{Machine, RESTORED};
+use eyrie_tests::runbook::Machine;
 
 use super::recorded::Scene;
 
@@ -25,7 +26,8 @@ fn a_store_at_a_closed_port_is_not_lost_while_the_archive_grows() -> Result<()> 
     let before = files(&production.path("milvus"))?;
     let targets = "--data-dir copy --to-bucket /var/lib/objects --to-queue woodpecker:///var/lib/objects/wp/files/wp";
     let report = spare.run(&format!("eyrie backup restore --archive $PRODUCTION/archive {targets}"))?;
-    ensure!(report.contains(RESTORED) && report.contains("its own etcd.endpoints"), "{report}");
+    assert_says!(report, "restore_is_verified");
+    assert_says!(report, "own_endpoints", "etcd.endpoints");
     ensure!(files(&production.path("milvus"))? == before, "the rehearsal has changed production's files");
     Ok(())
 }
@@ -69,7 +71,8 @@ fn the_bucket_of_production_is_recognized_however_it_is_named() -> Result<()> {
     ];
     run_concurrently(lines, |(variable, flags)| {
         let (is_done, text) = machine.try_run(&format!("{variable} EYRIE_CONFIG= {restore} {flags}"))?;
-        ensure!(!is_done && text.contains("may be intact"), "{flags}: {text}");
+        ensure!(!is_done, "{flags}: {text}");
+        assert_says!(text, "bucket_may_be_intact");
         Ok(())
     })?;
     ensure!(!machine.path("new").exists(), "a data directory was written");
@@ -90,8 +93,9 @@ fn a_running_milvus_neither_loses_its_queue_nor_shares_its_bucket() -> Result<()
         ],
     )?;
 
-    ensure!(text.matches("Milvus is running, and this restore").count() == 4, "{text}");
-    ensure!(text.contains("stop Milvus before the restore") && !production.path("new").exists(), "{text}");
+    ensure!(text.matches(&phrase!("milvus_is_running")).count() == 4, "{text}");
+    ensure!(!production.path("new").exists(), "{text}");
+    assert_says!(text, "stop_milvus_first");
     ensure!(files(&production.path("milvus"))? == before, "the bucket or the queue has changed");
     Ok(())
 }
@@ -106,7 +110,8 @@ fn a_running_milvus_does_not_share_its_emptied_bucket_after_a_loss_of_collection
     production.run("rm -r milvus/objects/*")?;
 
     let text = restore_beside_running_milvus(&production, &[&format!("--at {revision} --empty-queue")])?;
-    ensure!(text.contains("Milvus is running, and this restore") && !production.path("new").exists(), "{text}");
+    ensure!(!production.path("new").exists(), "{text}");
+    assert_says!(text, "milvus_is_running");
     ensure!(files(&production.path("milvus/objects"))?.is_empty(), "the bucket has changed");
     Ok(())
 }
@@ -146,8 +151,9 @@ fn expect_refusals<const N: usize>(production: &Machine, spare: &Machine, lines:
     let before = files(&production.path("milvus"))?;
     run_concurrently(lines, |line| {
         let text = spare.run(&format!("eyrie backup {line} --data-dir new || echo \"exit code $?.\""))?;
-        let expected = ["exit code 2.", "is archiving it right now", "drill", "--to-bucket"];
+        let expected = ["exit code 2.", "drill", "--to-bucket"];
         ensure!(expected.iter().all(|words| text.contains(words)), "{line}:\n{text}");
+        assert_says!(text, "agent_is_archiving");
         Ok(())
     })?;
 

@@ -6,6 +6,7 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Result, ensure};
+use eyrie_test_support::says;
 use eyrie_tests::files::{files, paths_below};
 use serde_json::Value;
 
@@ -158,7 +159,7 @@ impl Scene {
             objects: PACKED + 2 * LATER_BACKUPS - count_equal(&milvus.path("new-bucket"), &milvus.path("bucket"))?,
             inserts: self.writes.len() - writes.len(),
         };
-        let is_told = code != 0 || ["damage", "row log"].iter().any(|words| outcome.text.contains(words));
+        let is_told = code != 0 || says!(outcome.text, "damage") || says!(outcome.text, "row_log");
         ensure!(loss == Loss::default() || is_told, "{loss:?} is not reported: {}", outcome.text);
         Ok((loss, said))
     }

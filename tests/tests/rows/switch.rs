@@ -10,6 +10,7 @@
 use anyhow::{Context, Result, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use eyrie_test_support::{assert_says, says};
 use eyrie_tests::binaries::source_dir;
 use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine};
 use serde_json::{Value, json};
@@ -108,7 +109,7 @@ fn check_fails_until_a_queue_that_cannot_be_found_is_named() -> Result<()> {
     let archived = scene.count_archived_inserts()?;
     scene.machine.run("echo 'woodpecker: {storage: {type: future}}' > milvus.yaml")?;
     scene.advance_to(3)?;
-    scene.expect_failure("set `milvus.queue` in eyrie.yaml to this woodpecker")?;
+    scene.expect_failure("set_new_queue")?;
 
     scene.machine.run("echo 'rocksmq: {path: /var/lib/milvus/rdb_data}' > milvus.yaml")?;
     scene.machine.run("sed -i 's|type: rocksmq|type: woodpecker|; s|rdb_data|data/wp/files/wp|' eyrie.yaml")?;
@@ -126,14 +127,14 @@ fn checkpoints_in_another_queue_without_an_announcement_are_a_gap() -> Result<()
     scene.machine.try_run("eyrie backup take --config eyrie.yaml")?;
 
     let report = scene.backup("check")?;
-    ensure!(report.contains("Warning: the message queue lost messages"), "{report}");
+    assert_says!(report, "queue_lost_messages");
     ensure!(list_inserts(&scene.plan("")?["rows"]) == [40, 7]);
     Ok(())
 }
 
 #[test]
 fn a_silent_queue_is_exposed_by_checkpoints_and_by_flushes_and_its_claims_are_withdrawn() -> Result<()> {
-    for (hidden, cause) in [(&[][..], "ends before Milvus's checkpoint"), (&CHECKPOINTS, "that the backup never saw")] {
+    for (hidden, cause) in [(&[][..], "queue_ends_before_checkpoint"), (&CHECKPOINTS, "flush_of_unseen_writes")] {
         let mut scene = Scene::archived_at(1)?;
         let claimed_ms = scene.read_claim()?;
         scene.copy_files(2, "data")?;
@@ -144,7 +145,7 @@ fn a_silent_queue_is_exposed_by_checkpoints_and_by_flushes_and_its_claims_are_wi
         scene.expect_failure(cause)?;
         ensure!(scene.read_claim()? < claimed_ms, "{cause}");
         let plan = scene.plan("")?;
-        ensure!(plan["warnings"].to_string().contains(cause), "{plan}");
+        assert_says!(plan["warnings"], cause);
 
         scene.copy_files(2, "rdb_data")?;
         scene.backup("take")?;
@@ -161,7 +162,7 @@ fn an_unreadable_checkpoint_fails_the_check_and_the_messages_are_still_restored(
         scene.advance_to(2)?;
         scene.machine.run(&format!("printf '{value}' | etcdctl put {FIRST_CHANNEL}"))?;
 
-        scene.expect_failure("It still copies the queue")?;
+        scene.expect_failure("old_queue_is_copied")?;
         ensure!(list_inserts(&scene.plan("")?["rows"]) == [30], "{value}");
     }
     Ok(())
@@ -226,14 +227,16 @@ impl Scene {
 
     fn check_without_warning(&self) -> Result<()> {
         let report = self.backup("check --max-row-age 1m")?;
-        ensure!(!report.contains("Warning"), "{report}");
+        ensure!(!says!(report, "warning_prefix"), "{report}");
         Ok(())
     }
 
+    /// `cause` names a snapshot.
     fn expect_failure(&self, cause: &str) -> Result<()> {
         for command in ["take", "check"] {
             let (is_ok, report) = self.machine.try_run(&format!("eyrie backup {command} --config eyrie.yaml"))?;
-            ensure!(!is_ok && report.contains(cause), "{command}: {report}");
+            ensure!(!is_ok, "{command}: {report}");
+            assert_says!(report, cause);
         }
         Ok(())
     }

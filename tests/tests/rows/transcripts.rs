@@ -1,6 +1,7 @@
 //! The manual shows what its commands print, on a recording of Milvus 2.6.3. `EYRIE_BLESS=1` renews the pages.
 
 use anyhow::{Result, ensure};
+use eyrie_test_support::{assert_says, says};
 use eyrie_tests::runbook::Runbook;
 
 use super::recorded::Scene;
@@ -60,8 +61,8 @@ fn the_page_on_restore_shows_a_plan_and_verbose_output_has_requests_and_causes()
 
     let take = "eyrie backup take --etcd http://127.0.0.1:2379 --archive /proc/archive";
     let (short, long) = (scene.machine.try_run(take)?.1, scene.machine.try_run(&format!("{take} -v"))?.1);
-    ensure!(!short.contains("Caused by") && !short.contains("debug: "), "{short}");
-    ensure!(long.contains("\n  Caused by: "), "{long}");
+    ensure!(!says!(short, "cause_label") && !short.contains("debug: "), "{short}");
+    assert_says!(long, "cause_line");
     Ok(())
 }
 

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::{assert_says, says};
 use eyrie_tests::load::Rng;
 use eyrie_tests::milvus::{Milvus, Storage, has_woodpecker, queue_setting};
 use eyrie_tests::place::wait_until;
@@ -119,7 +120,8 @@ fn undo_both_runs_of_a_script(scene: &Scene) -> Result<()> {
     scene.machine.run(&undo(&times[0], &times[1]))?;
     let (is_done, refusal) = scene.machine.try_run(&undo(&times[1], "now"))?;
 
-    ensure!(!is_done && refusal.contains("could bring that mistake back"), "{refusal}");
+    ensure!(!is_done, "{refusal}");
+    assert_says!(refusal, "mistake_could_return");
     assert_eq!(scene.read("birds")?["ranges"][2], json!([20, 50, 1]));
     Ok(())
 }
@@ -134,7 +136,7 @@ fn give_rows_new_keys_once(scene: &Scene) -> Result<()> {
     ensure!(!is_done && refusal.contains("--new-keys"), "{refusal}");
     machine.run(&format!("{undo} --new-keys new-keys.csv"))?;
     // without the map, the rows are recognized by their values
-    machine.run_expecting(&undo, "Nothing was changed")?;
+    assert_says!(machine.run(&undo)?, "nothing_changed");
 
     let rows = scene.read("generated")?;
     assert_eq!((&rows["ranges"], &rows["count"]), (&json!([[0, 1500, 1]]), &json!(1500)));
@@ -148,22 +150,23 @@ fn give_rows_new_keys_once(scene: &Scene) -> Result<()> {
 fn refuse_unsafe_undos(scene: &mut Scene) -> Result<()> {
     let times = scene.write(json!([["time"], ["delete", "birds", 59, 100], ["time"]]))?;
     let undo = format!("eyrie backup undo --collection birds --from {} --to {}", times[0], times[1]);
-    let refuse = |scene: &Scene, flags: &str, words: &str| -> Result<()> {
+    let refuse = |scene: &Scene, flags: &str, cause: &str| -> Result<()> {
         let (is_done, refusal) = scene.machine.try_run(&format!("echo n | {undo} {flags}"))?;
-        ensure!(!is_done && refusal.contains(words), "expected `{words}`: {refusal}");
+        ensure!(!is_done, "expected `{cause}`: {refusal}");
+        assert_says!(refusal, cause);
         Ok(())
     };
 
-    scene.machine.run_expecting(&format!("{undo} --dry-run --yes"), "Nothing was changed")?;
+    assert_says!(scene.machine.run(&format!("{undo} --dry-run --yes"))?, "nothing_changed");
     refuse(scene, "", "not confirmed")?;
     refuse(scene, "--of-undo --yes", "no journal")?;
 
     scene.write(json!([["import", "birds", scene.machine.path("milvus/objects/import.json"), 60, 70, 4]]))?;
-    refuse(scene, "--yes", "an import into the collection")?;
+    refuse(scene, "--yes", "import_is_in_the_way")?;
 
     scene.machine.backup.take().context("the agent")?.stop()?;
     scene.machine.run("sed -i 's/queue: {[^}]*}, //' eyrie.yaml; eyrie backup take")?;
-    refuse(scene, "--yes", "`milvus.queue` was turned off")?;
+    refuse(scene, "--yes", "queue_was_turned_off")?;
 
     assert_eq!(scene.call(json!([["count", "birds", 1]]))?["counts"], json!([30]));
     Ok(())
@@ -184,13 +187,10 @@ fn follow_the_runbook(scene: &Scene) -> Result<()> {
         ["insert", "birds", 2000, 2100, 2],
     ]))?;
     machine.poll("the writes are archived", || {
-        Ok(machine.run(&page.block("Find the period")?)?.contains("100 rows inserted"))
+        Ok(says!(machine.run(&page.block("Find the period")?)?, "rows_inserted", 100))
     })?;
     let (_, history) = machine.try_run(&page.block("Find the period")?)?;
-    ensure!(
-        history.contains("deletes (1276 rows in `birds`), and keep later writes:\n  eyrie backup undo "),
-        "{history}"
-    );
+    assert_says!(history, "undo_is_advised", 1276, "birds", "eyrie backup undo");
 
     let with_times = |after| {
         Ok::<_, anyhow::Error>(page.block(after)?.replace("10:42:07", &times[0]).replace("10:42:09", &times[1]))
@@ -199,7 +199,8 @@ fn follow_the_runbook(scene: &Scene) -> Result<()> {
     assert_eq!(plan["keys"]["written_later"], json!(Vec::from_iter(0..15)));
     assert_eq!(plan["segments_read"], 0, "the flushed segment has other keys: {}", plan["segments"]);
     let (is_done, refusal) = machine.try_run(&format!("echo n | {}", with_times("Undo it")?))?;
-    ensure!(!is_done && refusal.contains("not confirmed"), "{refusal}");
+    ensure!(!is_done, "{refusal}");
+    assert_says!(refusal, "not_confirmed");
     assert_eq!(scene.read("birds")?["count"], 1839);
 
     let transcript = machine.run(&format!("echo y | {} 2>&1 | grep -v '^[a-z]'", with_times("Undo it")?))?;
@@ -207,16 +208,18 @@ fn follow_the_runbook(scene: &Scene) -> Result<()> {
     assert_eq!(scene.read("birds")?["ranges"], undone);
     page.check_transcript("It shows its plan", &transcript, machine)?;
 
-    machine.run_expecting(&with_times("Undo it")?, "Nothing was changed")?;
-    let history = machine.run_expecting(&page.block("Find the period")?, "1,301 rows upserted")?;
-    ensure!(history.contains("(during an undo)") && !history.contains("upserts (13"), "{history}");
+    assert_says!(machine.run(&with_times("Undo it")?)?, "nothing_changed");
+    let history = machine.run(&page.block("Find the period")?)?;
+    assert_says!(history, "rows_upserted", "1,301");
+    ensure!(!says!(history, "upserts_of_undo", 13), "{history}");
+    assert_says!(history, "during_undo");
     Ok(())
 }
 
 fn press_the_button(scene: &Scene) -> Result<()> {
     scene.write(json!([["pause"], ["delete", "birds", 5000, 5250], ["pause"], ["upsert", "birds", 5000, 5010, 3]]))?;
     scene.machine.poll("the write is archived", || {
-        Ok(scene.machine.run("eyrie backup history --kind rows")?.contains(" 10 rows upserted"))
+        Ok(says!(scene.machine.run("eyrie backup history --kind rows")?, "exactly_rows_upserted", 10))
     })?;
     press(&scene.machine, "undo")?;
 
@@ -287,7 +290,8 @@ fn continue_with_new_keys_after_a_kill(scene: &Scene) -> Result<()> {
     drop(first);
     // as if the responses had been lost
     std::fs::remove_file(&map)?;
-    let report = machine.run_expecting(&undo, "8,900 have their earlier values back")?;
+    let report = machine.run(&undo)?;
+    assert_says!(report, "values_are_back", "8,900");
 
     let rows = scene.read("generated")?;
     assert_eq!((&rows["ranges"], &rows["count"]), (&json!([[0, 9000, 1]]), &json!(9000)));
@@ -297,7 +301,7 @@ fn continue_with_new_keys_after_a_kill(scene: &Scene) -> Result<()> {
         std::fs::read_to_string(&map)?.lines().skip(1).map(str::to_owned).collect::<BTreeSet<_>>() == pairs,
         "the map is wrong"
     );
-    machine.run_expecting(&undo, "Nothing was changed")?;
+    assert_says!(machine.run(&undo)?, "nothing_changed");
 
     let reversal = report.lines().find(|line| line.contains("--of-undo")).context("a command")?;
     // With another state directory, the journal comes from the archive.
@@ -312,42 +316,45 @@ fn continue_with_new_keys_after_a_kill(scene: &Scene) -> Result<()> {
 fn refuse_without_every_later_write(scene: &mut Scene) -> Result<()> {
     let times = scene.write(json!([["pause"], ["time"], ["delete", "birds", 100, 200], ["time"]]))?;
     let undo = format!("eyrie backup undo --collection birds --from {} --to {} --yes", times[0], times[1]);
-    let refuse = |scene: &Scene, words: &str| {
+    let refuse = |scene: &Scene, cause: &str| {
         let (is_done, refusal) = scene.machine.try_run(&undo)?;
-        ensure!(!is_done && refusal.contains(words) && refusal.contains("Nothing was changed"), "{refusal}");
+        ensure!(!is_done, "{refusal}");
+        assert_says!(refusal, cause);
+        assert_says!(refusal, "nothing_changed");
         Ok(refusal)
     };
     scene.machine.poll("the delete is archived", || {
-        Ok(scene.machine.run("eyrie backup history --kind rows")?.contains(" 100 rows deleted"))
+        Ok(says!(scene.machine.run("eyrie backup history --kind rows")?, "exactly_rows_deleted", 100))
     })?;
 
     // both happen while the question waits for its answer
     let ask = |scene: &Scene, name: &str| {
         let command = format!("until [ -e {name} ]; do sleep 0.1; done; sleep 3; echo y");
         let process = scene.machine.start("asked.log", &format!("({command}) | {}", undo.replace(" --yes", "")))?;
-        scene.machine.poll("the plan is shown", || Ok(process.output().contains("Continue?")))?;
+        scene.machine.poll("the plan is shown", || Ok(says!(process.output(), "question")))?;
         Ok::<_, anyhow::Error>(process)
     };
-    let answer = |scene: &Scene, mut process: Process, name: &str, words: &str| {
+    let answer = |scene: &Scene, mut process: Process, name: &str, cause: &str| -> Result<()> {
         std::fs::write(scene.machine.path(name), "")?;
         scene.machine.poll("the undo has ended", || Ok(!process.is_running()))?;
         let output = process.output();
-        ensure!(output.contains(words) && output.contains("Nothing was changed"), "{output}");
+        assert_says!(output, cause);
+        assert_says!(output, "nothing_changed");
         Ok(())
     };
     let asked = ask(scene, "stopped")?;
     scene.machine.backup.take().context("the agent")?.stop()?;
-    answer(scene, asked, "stopped", "start the backup")?;
+    answer(scene, asked, "stopped", "start_the_backup")?;
     scene.machine.backup = Some(scene.machine.start("backup.log", "eyrie agent")?);
 
     let asked = ask(scene, "imported")?;
     scene.write(json!([["import", "birds", scene.machine.path("milvus/objects/import.json"), 100, 110, 4]]))?;
-    answer(scene, asked, "imported", "an import into the collection")?;
-    refuse(scene, "an import into the collection")?;
+    answer(scene, asked, "imported", "import_is_in_the_way")?;
+    refuse(scene, "import_is_in_the_way")?;
     scene.machine.backup.take().context("the agent")?.stop()?;
 
     scene.machine.run("cp eyrie.yaml with-queue.yaml; sed -i 's/queue: {[^}]*}, //' eyrie.yaml; eyrie backup take")?;
-    let refusal = refuse(scene, "`milvus.queue` was turned off")?;
+    let refusal = refuse(scene, "queue_was_turned_off")?;
     let advice = refusal.split('`').find(|text| text.starts_with("eyrie backup restore")).context("a command")?;
     scene.machine.run(advice)?;
 

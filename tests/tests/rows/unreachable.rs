@@ -10,6 +10,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::assert_says;
 use eyrie_tests::backup::run_concurrently;
 use eyrie_tests::binaries::Program;
 use eyrie_tests::files::files;
@@ -48,6 +49,15 @@ enum Fault {
     UnreadableFolder,
 }
 
+/// The words by which a command must name a fault.
+#[derive(Clone, Copy)]
+enum Cause {
+    /// The name of a snapshot.
+    Ours(&'static str),
+    /// The words of a library, a server or the system.
+    Foreign(&'static str),
+}
+
 /// An archived Milvus that has stopped, with one write that only its queue has.
 struct Cell<'a> {
     part: Part,
@@ -57,23 +67,23 @@ struct Cell<'a> {
     s3: Option<(&'a Minio, String)>,
 }
 
-const BUCKET_FAULTS: [(Fault, &str); 6] = [
-    (Fault::ClosedPort, "Connection refused"),
-    (Fault::Hanging, "no response within"),
-    (Fault::UntrustedCertificate, "UnknownIssuer"),
-    (Fault::WrongPassword, "SignatureDoesNotMatch"),
-    (Fault::NoPermission, "AccessDenied"),
-    (Fault::UnreadableFolder, "Permission denied"),
+const BUCKET_FAULTS: [(Fault, Cause); 6] = [
+    (Fault::ClosedPort, Cause::Foreign("Connection refused")),
+    (Fault::Hanging, Cause::Ours("no_response_within")),
+    (Fault::UntrustedCertificate, Cause::Foreign("UnknownIssuer")),
+    (Fault::WrongPassword, Cause::Foreign("SignatureDoesNotMatch")),
+    (Fault::NoPermission, Cause::Foreign("AccessDenied")),
+    (Fault::UnreadableFolder, Cause::Foreign("Permission denied")),
 ];
 
 #[test]
 fn an_unreachable_store_is_not_lost() -> Result<()> {
     let faults = [
-        (Fault::ClosedPort, "nothing may be lost"),
-        (Fault::Hanging, "no response"),
-        (Fault::UntrustedCertificate, "unknown authority"),
-        (Fault::WrongPassword, "authentication failed"),
-        (Fault::NoPermission, "permission denied"),
+        (Fault::ClosedPort, Cause::Ours("nothing_may_be_lost")),
+        (Fault::Hanging, Cause::Ours("no_response")),
+        (Fault::UntrustedCertificate, Cause::Foreign("unknown authority")),
+        (Fault::WrongPassword, Cause::Foreign("authentication failed")),
+        (Fault::NoPermission, Cause::Foreign("permission denied")),
     ];
     check_row(Part::Store, faults)
 }
@@ -91,22 +101,22 @@ fn an_unreachable_archive_is_not_lost() -> Result<()> {
 #[test]
 fn an_unreachable_queue_is_not_lost() -> Result<()> {
     let faults = [
-        (Fault::ClosedPort, "Connection refused"),
-        (Fault::UntrustedCertificate, "UnknownIssuer"),
-        (Fault::WrongPassword, "AuthenticationError"),
-        (Fault::NoPermission, "AuthorizationError"),
-        (Fault::UnreadableFolder, "Permission denied"),
+        (Fault::ClosedPort, Cause::Foreign("Connection refused")),
+        (Fault::UntrustedCertificate, Cause::Foreign("UnknownIssuer")),
+        (Fault::WrongPassword, Cause::Foreign("AuthenticationError")),
+        (Fault::NoPermission, Cause::Foreign("AuthorizationError")),
+        (Fault::UnreadableFolder, Cause::Foreign("Permission denied")),
     ];
     check_row(Part::Queue, faults)
 }
 
 #[test]
 fn heavy_a_hanging_broker_is_not_lost() -> Result<()> {
-    check_row(Part::Queue, [(Fault::Hanging, "did not respond within")])
+    check_row(Part::Queue, [(Fault::Hanging, Cause::Ours("broker_did_not_respond"))])
 }
 
 /// Each fault comes with the words that name its cause.
-fn check_row<const N: usize>(part: Part, faults: [(Fault, &str); N]) -> Result<()> {
+fn check_row<const N: usize>(part: Part, faults: [(Fault, Cause); N]) -> Result<()> {
     let dir = tempfile::tempdir()?;
     let tls_port = ports::free()?;
     let _untrusted = start_untrusted(dir.path(), tls_port)?;
@@ -143,7 +153,7 @@ impl<'a> Cell<'a> {
         Ok(cell)
     }
 
-    fn check(mut self, tls_port: u16, cause: &str) -> Result<()> {
+    fn check(mut self, tls_port: u16, cause: Cause) -> Result<()> {
         self.write_config("faulty.yaml", self.inject_fault(tls_port)?.as_deref())?;
         let before = self.read_everything()?;
 
@@ -163,7 +173,11 @@ impl<'a> Cell<'a> {
             let ((code, text), after) = (ended?, self.read_everything()?);
             let changed = before.keys().chain(after.keys()).find(|name| before.get(*name) != after.get(*name));
             ensure!(changed.is_none(), "`{line}` has changed {changed:?}:\n{text}");
-            ensure!(code == Some(2) && text.contains(cause), "`{line}` ended with {code:?}, for `{cause}`:\n{text}");
+            ensure!(code == Some(2), "`{line}` ended with {code:?}:\n{text}");
+            match cause {
+                Cause::Ours(name) => assert_says!(text, name),
+                Cause::Foreign(words) => ensure!(text.contains(words), "`{line}` does not say `{words}`:\n{text}"),
+            }
         }
 
         // nothing but the fault was in the way

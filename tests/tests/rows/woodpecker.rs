@@ -3,6 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use eyrie_test_support::assert_says;
 use eyrie_tests::minio::Minio;
 use eyrie_tests::runbook::{DATA_DIR, Machine, list_advice};
 use eyrie_tests::small_milvus::{self, Message};
@@ -56,7 +57,8 @@ fn heavy_a_log_on_a_volume_is_moved_aside_only_when_its_writer_has_ended() -> Re
     scene.machine.run(&format!("rm -r {DATA_DIR}"))?;
 
     let (is_restored, refusal) = scene.machine.try_run(RESTORE)?;
-    ensure!(!is_restored && refusal.contains("is in use by Milvus"), "{refusal}");
+    ensure!(!is_restored, "{refusal}");
+    assert_says!(refusal, "queue_is_in_use");
 
     drop(peer);
     scene.machine.run_expecting(RESTORE, "wp.before-restore-")?;
@@ -89,10 +91,11 @@ fn heavy_a_restore_of_objects_notices_that_the_log_was_lost_with_the_bucket() ->
     let written = scene.append_inserts(&mut peer, 4)?;
     scene.machine.run("eyrie backup take --config eyrie.yaml")?;
     drop(peer);
-    scene.machine.run_expecting(OBJECTS, "Start Milvus again")?;
+    assert_says!(scene.machine.run(OBJECTS)?, "start_milvus");
 
     scene.minio.iter().try_for_each(|minio| minio.delete_bucket("a-bucket"))?;
-    let report = scene.machine.run_expecting(OBJECTS, "Keep Milvus stopped")?;
+    let report = scene.machine.run(OBJECTS)?;
+    assert_says!(report, "keep_milvus_stopped");
     let advice =
         list_advice(&report).find(|part| part.contains("--metadata-only")).context("no command is proposed")?;
 
@@ -134,7 +137,8 @@ fn heavy_a_woodpecker_service_whose_servers_do_not_respond_is_not_taken_for_prot
     scene.machine.try_run("eyrie backup take --config eyrie.yaml")?;
     let check = scene.machine.run_json("eyrie backup check --config eyrie.yaml -w json")?;
     let cause = check["row_log"]["gap"]["cause"].as_str().unwrap_or_default();
-    ensure!(check["row_log"]["until_ms"].is_null() && cause.contains("Woodpecker's server 127.0.0.1:1808"), "{check}");
+    ensure!(check["row_log"]["until_ms"].is_null(), "{check}");
+    assert_says!(cause, "server_is_named", "127.0.0.1:1808");
     Ok(())
 }
 
@@ -174,7 +178,7 @@ fn write_lose_and_restore(release: &'static str, is_local: bool) -> Result<()> {
         scene.wait_until_protected()?;
         drop(peer);
         scene.lose_everything()?;
-        scene.machine.run_expecting(RESTORE, "on the rebuilt message queue")?;
+        assert_says!(scene.machine.run(RESTORE)?, "queue_is_rebuilt");
 
         peer = scene.start_and_compare(&written, ticks)?;
         scene.start_backup()?;

@@ -4,6 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::{assert_says, phrase, says};
 use eyrie_tests::binaries::source_dir;
 use eyrie_tests::certificates::{Authority, Says};
 use eyrie_tests::client::Client;
@@ -41,6 +42,14 @@ impl World {
         });
         ensure!(is_shown, "{route} does not show {text}: {last}");
         Ok(last)
+    }
+
+    /// The same for a snapshot, which it can renew.
+    fn shows_snapshot(&self, route: &str, name: &str) -> Result<()> {
+        if self.shows(route, &phrase!(name)).is_err() {
+            assert_says!(self.request(URL, route, &[])?.1, name);
+        }
+        Ok(())
     }
 
     pub(super) fn serving(&self, line: &str, ready: &str) -> Result<Client> {
@@ -93,11 +102,11 @@ fn heavy_a_drop_in_a_real_milvus_is_found_in_the_browser_and_the_shown_commands_
 /// Starts `eyrie up` after its store was compacted while the backup was off. Its drills run until they are cancelled.
 fn up_after_a_gap(world: &World) -> Result<Client> {
     let stop = |mut up: Client| up.signal(Signal::INT).map(|()| wait_until(PATIENCE, || !up.is_running()));
-    let up = world.serving("eyrie up --milvus-bucket milvus/objects", "Any etcdctl")?;
+    let up = world.serving("eyrie up --milvus-bucket milvus/objects", &phrase!("store_is_ready"))?;
     has_all(&up.lines.lock().unwrap().join("\n"), &["http://127.0.0.1:2379", URL, "eyrie-data/archive"])?;
-    world.shows("overview", "You can go back to any moment")?;
+    world.shows_snapshot("overview", "every_moment_is_restorable")?;
     stop(up)?;
-    let up = world.serving("eyrie up --no-backup", "Any etcdctl")?;
+    let up = world.serving("eyrie up --no-backup", &phrase!("store_is_ready"))?;
     ["put a 1", "put a 2", "put a 3", "compact 4"]
         .iter()
         .try_for_each(|words| world.run(&format!("eyrie ctl {words}")).map(drop))?;
@@ -109,8 +118,8 @@ fn up_after_a_gap(world: &World) -> Result<Client> {
         &file,
         std::fs::read_to_string(&file)? + "agent: {drill-command: sleep 300}\nlogical: {config: missing.yaml}\n",
     )?;
-    let up = world.serving("eyrie up", "Any etcdctl")?;
-    world.shows("overview", "in 1 gap").map(|_| up)
+    let up = world.serving("eyrie up", &phrase!("store_is_ready"))?;
+    world.shows("overview", &phrase!("gap_is_counted", 1)).map(|_| up)
 }
 
 /// Takes back the collection, and then everything.
@@ -123,7 +132,7 @@ fn undo(world: &World, live: Milvus, [open, _, copy, plan, restore]: &[String; 5
     assert_eq!(live.session("digest", "birds")?, recorded);
     drop((live, past));
 
-    has_all(&output(&mut world.shell(plan), 0)?.0, &["Nothing was written"])?;
+    assert_says!(output(&mut world.shell(plan), 0)?.0, "nothing_written");
     output(&mut world.shell(restore), 0)?;
     let restored = world.path(&format!("restored-{revision}"));
     let store = Setup { data: restored.join("store"), client_port: 4379, peer_port: 4380, ..world.store.setup.clone() }
@@ -135,21 +144,21 @@ fn undo(world: &World, live: Milvus, [open, _, copy, plan, restore]: &[String; 5
 #[test]
 fn the_sentence_follows_what_can_be_restored() -> Result<()> {
     let world = World::new("milvus: {bucket: {dir}/objects}\nagent: {healthy-lag-secs: 5}")?;
-    let _console = world.serving("eyrie console --config eyrie.yaml", "The console is at")?;
+    let _console = world.serving("eyrie console --config eyrie.yaml", &phrase!("console_is_ready"))?;
     world.shows("overview", "never_backed_up")?;
     recorded_milvus::write(&world.store, &world.path("objects"))?;
     let tail = world.start(&format!("tail --recipient {}", world.keygen()?))?;
-    world.shows("overview", "needs the private key of age1")?;
-    world.shows("overview", "You can go back to any moment")?;
+    world.shows("overview", &phrase!("key_is_needed", "age1"))?;
+    world.shows_snapshot("overview", "every_moment_is_restorable")?;
     // without the private key: the present, and commands for the past
     world.shows("collections", "\"timeline\":null")?;
-    has_all(&world.shows("point", "--identity FILE_WITH_PRIVATE_KEY")?["problem"].to_string(), &["no private key"])?;
+    assert_says!(world.shows("point", "--identity FILE_WITH_PRIVATE_KEY")?["problem"], "no_private_key");
     drop(tail);
-    world.shows("overview", "would be lost")?;
+    world.shows_snapshot("overview", "writes_would_be_lost")?;
     let (name, _) = files(&world.path("archive/objects"))?.pop_first().context("an object")?;
     std::fs::remove_file(world.path("archive/objects").join(name))?;
     output(&mut world.command("verify")?, 1)?;
-    world.shows("overview", "The archive is damaged")?;
+    world.shows_snapshot("overview", "archive_is_damaged")?;
     std::fs::remove_dir_all(world.path("archive"))?;
     world.shows("overview", "archive_emptied").map(drop)
 }
@@ -175,7 +184,7 @@ fn the_archive_of_a_plain_etcd_is_not_read_for_events_until_a_milvus_appears() -
 fn local_clients_read_but_other_sites_and_names_do_not() -> Result<()> {
     let world = World::new("")?;
     let _agent = world.start("eyrie agent --config eyrie.yaml")?;
-    world.shows("overview", "You can go back to any moment")?;
+    world.shows_snapshot("overview", "every_moment_is_restorable")?;
     let token = std::fs::read_to_string(world.path("state/eyrie/console-token"))?;
     let admin = format!("-HAuthorization: Bearer {}", token.trim());
     for (route, arguments, status) in [
@@ -192,17 +201,19 @@ fn local_clients_read_but_other_sites_and_names_do_not() -> Result<()> {
     ] {
         assert_eq!(world.request(URL, route, arguments)?.0, status, "{route} {arguments:?}");
     }
-    assert!(!world.shows("jobs", "full")?.to_string().contains("was requested"));
+    assert!(!says!(world.shows("jobs", "full")?, "job_was_requested"));
     assert_eq!(world.request(URL, "jobs/full/run", &["-XPOST", &admin])?.0, 200);
-    world.shows("jobs", "full ended")?;
+    world.shows("jobs", &phrase!("job_ended", "full"))?;
     world.store.etcdctl_ok(&["put", "app/password", "hunter2"])?;
     for route in ["key?key=app/password", "key-changes?prefix=app"] {
         let shown = world.shows(route, "hidden")?.to_string();
         assert!(!shown.contains("hunter2") && !shown.contains("68756e"), "{shown}");
     }
     world.keygen()?;
-    let _decrypting =
-        world.serving("eyrie console --config eyrie.yaml --identity key --listen 127.0.0.1:9281", "The console")?;
+    let _decrypting = world.serving(
+        "eyrie console --config eyrie.yaml --identity key --listen 127.0.0.1:9281",
+        &phrase!("console_is_named"),
+    )?;
     assert_eq!(world.request("http://127.0.0.1:9281", "keys", &[])?.0, 401);
     world.refuses("eyrie console --config eyrie.yaml --listen 0.0.0.0:9282", "console.read-token")
 }
@@ -212,8 +223,8 @@ fn the_key_of_the_agent_shows_the_past_only_to_a_user_who_has_signed_in() -> Res
     let world = World::new("milvus: {bucket: {dir}/objects}\nagent: {drill-identity: !file key}")?;
     recorded_milvus::write(&world.store, &world.path("objects"))?;
     let _tail = world.start(&format!("tail --recipient {}", world.keygen()?))?;
-    let _console = world.serving("eyrie console --config eyrie.yaml", "The console is at")?;
-    world.shows("overview", "You can go back to any moment")?;
+    let _console = world.serving("eyrie console --config eyrie.yaml", &phrase!("console_is_ready"))?;
+    world.shows_snapshot("overview", "every_moment_is_restorable")?;
     let token = std::fs::read_to_string(world.path("state/eyrie/console-token"))?;
     let admin = format!("-HAuthorization: Bearer {}", token.trim());
 
@@ -233,7 +244,7 @@ fn other_addresses_have_tls_and_two_roles() -> Result<()> {
     std::fs::copy(pair.cert, world.path("cert")).and(std::fs::copy(pair.key, world.path("key")))?;
     std::fs::write(world.path("read"), "\u{feff}only for reading\r\n")?;
     std::fs::write(world.path("admin"), "short")?;
-    world.refuses("eyrie agent --config eyrie.yaml", "at least 12 characters")?;
+    assert_says!(world.refusal("eyrie agent --config eyrie.yaml")?, "token_is_short", 12);
     std::fs::write(world.path("admin"), "for everything")?;
     let mut agent = world.start("eyrie agent --config eyrie.yaml")?;
     agent.event("full_taken")?;

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::{assert_says, phrase};
 use eyrie_tests::binaries::source_dir;
 use eyrie_tests::files::files;
 use eyrie_tests::place::wait_until;
@@ -28,7 +29,7 @@ impl Served {
         let world = World::new(&format!("milvus: {{bucket: {{dir}}/objects}}\n{settings}"))?;
         recorded_milvus::write(&world.store, &world.path("objects"))?;
         let agent = world.start("eyrie agent --config eyrie.yaml")?;
-        world.shows("overview", "You can go back to any moment")?;
+        world.shows("overview", &phrase!("every_moment_is_restorable"))?;
         let token = std::fs::read_to_string(world.path("state/eyrie/console-token"))?.trim().to_owned();
         Ok(Self { agent, token, world })
     }
@@ -113,13 +114,13 @@ fn only_an_admin_on_this_site_starts_one_action_at_a_time() -> Result<()> {
     served.world.shows("actions", "\"runs\":[]")?;
 
     assert_eq!(served.post(&first)?.0, 200);
-    served.world.shows("actions", "running the command")?;
+    served.world.shows("actions", &phrase!("action_runs_command"))?;
     for route in [&second, "jobs/drill/run"] {
-        has_all(&served.post(route)?.1.to_string(), &["another action runs"])?;
+        assert_says!(served.post(route)?.1, "another_action_runs");
     }
     assert_eq!(served.post(&first.replace("/run", "/cancel"))?.0, 200);
     served.world.shows("actions", "\"state\":\"cancelled\"")?;
-    has_all(&served.post(&first)?.1.to_string(), &["was used"])?;
+    assert_says!(served.post(&first)?.1, "plan_was_used");
 
     assert_eq!(served.post(&second)?.0, 200);
     let state = served.world.path("state/eyrie/console");

@@ -1,11 +1,12 @@
 //! `history` and `diff` of plain keys, and across gaps and restores.
 
 use anyhow::Result;
+use eyrie_test_support::assert_says;
 use eyrie_tests::files::files;
 use eyrie_tests::recorded_milvus;
 use serde_json::json;
 
-use super::world::{World, has_all, output};
+use super::world::{World, output};
 
 fn texts(world: &World, flags: &str) -> Result<Vec<String>> {
     let entries = world.json(&format!("history {flags}"))?;
@@ -26,16 +27,20 @@ fn keys_have_a_history_with_values_and_differences() -> Result<()> {
     assert_eq!(texts(&world, "--key a/1")?, ["2 earlier: put a/1 = first", all[0], all[2]]);
     assert_eq!(texts(&world, "--prefix a/ --since 4")?, [all[2]]);
     assert_eq!(texts(&world, "--kind put --since 1h --until 3")?, [all[0]]);
-    world.refuses("history --since 5 --until 3", "later than")?;
+    assert_says!(world.refusal("history --since 5 --until 3")?, "period_is_reversed");
     world.refuses("history --kind drop", "collection.dropped")?;
 
     assert_eq!(
         world.json("diff --at 2 --to 4")?[0]["keys"],
         json!({"added": [r"b\u{1b}[2J"], "changed": ["a/1"], "removed": []})
     );
-    has_all(&world.run("diff --to live")?, &["no differences"])?;
+    assert_says!(world.run("diff --to live")?, "no_differences");
     world.store.etcdctl_ok(&["put", "c", "new"])?;
-    has_all(&world.run("diff --at 2 --to live")?, &["key added: c", "key removed: a/1", "revision 6 of the live"])
+    let said = world.run("diff --at 2 --to live")?;
+    assert_says!(said, "key_added", "c");
+    assert_says!(said, "key_removed", "a/1");
+    assert_says!(said, "live_revision", 6);
+    Ok(())
 }
 
 #[test]
@@ -51,7 +56,8 @@ fn only_the_needed_files_are_read() -> Result<()> {
     assert_eq!(texts(&world, "--key a --since 4")?, ["4 put a = 3"]);
     std::fs::remove_dir_all(world.path("archive/full"))?;
     assert_eq!(texts(&world, "--prefix a --since 4")?, ["4 put a = 3"]);
-    has_all(&output(&mut world.command("history --prefix a")?, 1)?.1, &["does not match its catalog record"])
+    assert_says!(output(&mut world.command("history --prefix a")?, 1)?.1, "file_differs_from_record");
+    Ok(())
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use eyrie_test_support::assert_says;
 use eyrie_tests::binaries::source_dir;
 use eyrie_tests::certificates::{Authority, Says};
 use eyrie_tests::client::Client;
@@ -90,9 +91,12 @@ fn a_wrong_secret_is_named_to_the_client_and_the_operator() -> Result<()> {
     let mut curl = world.place.command("curl");
     curl.args(["--silent", "--noproxy", "*", "--aws-sigv4", "aws:amz:us-east-1:s3", "--user", "eyrie:wrong"]);
     curl.args(["-Hx-amz-content-sha256: UNSIGNED-PAYLOAD", &format!("{S3}/a-bucket/x")]);
-    has_all(&output(&mut curl, 0)?.0, &["SignatureDoesNotMatch", "Check the secret key.</Message></Error>"])?;
+    let said = output(&mut curl, 0)?.0;
+    assert_says!(said, "s3_error_advises_key", "</Message></Error>");
+    has_all(&said, &["SignatureDoesNotMatch"])?;
     opened.stop()?;
-    has_all(&opened.event("warned")?.to_string(), &["Check its secret key"])
+    assert_says!(opened.event("warned")?, "warning_advises_key");
+    Ok(())
 }
 
 #[test]
@@ -169,7 +173,10 @@ fn heavy_a_damaged_object_is_not_served() -> Result<()> {
     let failed: Vec<_> =
         served.lines().filter_map(|line| line.strip_prefix("get files/")?.strip_suffix(" 503 SlowDown")).collect();
     assert_eq!(failed, [&large, &small], "{served}");
-    has_all(&opened.event("warned")?.to_string(), &["cannot serve the object", failed[0]])
+    let said = opened.event("warned")?.to_string();
+    assert_says!(said, "object_is_not_served");
+    has_all(&said, &[failed[0]])?;
+    Ok(())
 }
 
 #[test]
@@ -191,27 +198,31 @@ fn settings_in_etcd_that_lead_to_the_source_are_removed() -> Result<()> {
 fn what_could_lose_data_is_refused() -> Result<()> {
     let world = recorded()?;
     world.run(&format!("take --recipient {}", world.keygen()?))?;
-    world.refuses("open", "no private key")?;
-    world.refuses("open --identity key --keep data", "is not empty")?;
-    world.refuses("open --identity key --keep archive/past", "overlap")?;
+    assert_says!(world.refusal("open")?, "no_private_key");
+    assert_says!(world.refusal("open --identity key --keep data")?, "folder_is_not_empty");
+    assert_says!(world.refusal("open --identity key --keep archive/past")?, "places_overlap");
     let mut opened = world.open("--identity key --keep past")?;
     world.refuses("open --identity key", "--listen-etcd")?;
-    world.refuses("open --keep past --listen-etcd 127.0.0.1:0 --listen-s3 127.0.0.1:0", "another process")?;
+    assert_says!(
+        world.refusal("open --keep past --listen-etcd 127.0.0.1:0 --listen-s3 127.0.0.1:0")?,
+        "folder_is_locked"
+    );
     opened.stop()?;
-    world.refuses("open --keep past", "no private key")?;
-    world.refuses("open --identity key --keep past --at 1", "leave out --at")?;
+    assert_says!(world.refusal("open --keep past")?, "no_private_key");
+    assert_says!(world.refusal("open --identity key --keep past --at 1")?, "leave_out_at", "--at");
     let promote = |to: &str| format!("--identity key --keep past --promote {}", world.path(to).display());
-    world.refuses(&format!("open {}", promote("objects")), "overlap")?;
-    world.refuses(&format!("open {}", promote("data")), "is not empty")?;
+    assert_says!(world.refusal(&format!("open {}", promote("objects")))?, "places_overlap");
+    assert_says!(world.refusal(&format!("open {}", promote("data")))?, "folder_is_not_empty");
     world.open(&promote("new"))?.event("promoted")?;
-    world.refuses(&format!("open {}", promote("other")), "is being promoted")?;
+    assert_says!(world.refusal(&format!("open {}", promote("other")))?, "promotion_is_running");
 
     let complete = files(&world.path("new"))?;
     std::fs::remove_dir_all(world.path("new/files/stats_log"))?;
     world.open(&promote("new"))?.event("promoted")?;
     assert!(files(&world.path("new"))? == complete, "lost copies are made again");
     std::fs::write(world.path("new/files/written-directly"), "1")?;
-    world.refuses(&format!("open {}", promote("new")), "in use already")
+    assert_says!(world.refusal(&format!("open {}", promote("new")))?, "already_in_use");
+    Ok(())
 }
 
 #[test]

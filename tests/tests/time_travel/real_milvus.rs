@@ -1,6 +1,7 @@
 //! A real Milvus on S3 loses a collection. A second one starts on the moment before, from two kinds of archives.
 
 use anyhow::{Context, Result};
+use eyrie_test_support::assert_says;
 use eyrie_tests::binaries::source_dir;
 use eyrie_tests::files::{commands, files};
 use eyrie_tests::milvus::{Milvus, Storage};
@@ -55,31 +56,32 @@ fn state(milvus: &Milvus) -> Result<Value> {
 
 /// Returns the revision before the drop.
 fn history_shows_the_drop(world: &World) -> Result<i64> {
-    let lines = [
-        "collection `birds` created",
-        "rows flushed in `birds`",
-        "of `birds` created (on `vector`: IVF_FLAT",
-        "collection `birds` loaded",
-        "partition `winter` of `fish` created",
-        "alias `current` of `fish` created",
-        "alias `current` of `fish` dropped",
-        "database `zoo` created",
-        "user `reader` created",
-        "role `readers` for user `reader` granted",
-        "privilege `Search` on Collection `default.fish` for role `readers` granted",
-        "rows deleted in `draft`",
-        "collection `final` altered (renamed from `draft`)",
-        "collection `birds` dropped (3,000 rows)",
-    ];
-    has_all(&world.run("history")?, &lines)?;
-    has_all(&world.run(&format!("history {ENCRYPTED_IN_S3}"))?, &lines)?;
-    has_all(&world.run("history --collection draft")?, &["collection `final` dropped"])?;
+    for line in ["history".to_owned(), format!("history {ENCRYPTED_IN_S3}")] {
+        let history = world.run(&line)?;
+        assert_says!(history, "collection_created", "birds");
+        assert_says!(history, "flush_event", "birds");
+        assert_says!(history, "index_created", "birds", "vector", "IVF_FLAT");
+        assert_says!(history, "collection_loaded", "birds");
+        assert_says!(history, "partition_created", "winter", "fish");
+        assert_says!(history, "alias_created", "current", "fish");
+        assert_says!(history, "alias_dropped", "current", "fish");
+        assert_says!(history, "database_created", "zoo");
+        assert_says!(history, "user_created", "reader");
+        assert_says!(history, "role_granted", "readers", "reader");
+        assert_says!(history, "privilege_granted", "Search", "Collection", "default.fish", "readers");
+        assert_says!(history, "delete_event", "draft");
+        assert_says!(history, "collection_renamed", "final", "draft");
+        assert_says!(history, "collection_dropped_with_rows", "birds", "3,000");
+    }
+    assert_says!(world.run("history --collection draft")?, "collection_dropped", "final");
     let drops = world.json("history --collection birds --kind dropped")?;
     let before = drops[0]["before_revision"].as_i64().context("a revision")?;
     assert_eq!((drops.len(), &drops[0]["revision"]), (1, &json!(before + 1)));
     for to in ["latest", "live"] {
-        let lines = ["`birds` dropped (3,000 rows)", "`fish` changed: from 1,100 to 1,600 rows", "objects: "];
-        has_all(&world.run(&format!("diff --at {before} --to {to}"))?, &lines)?;
+        let said = world.run(&format!("diff --at {before} --to {to}"))?;
+        assert_says!(said, "diff_has_drop", "birds", "3,000");
+        assert_says!(said, "diff_has_change", "fish", "1,100", "1,600");
+        assert_says!(said, "diff_has_objects");
     }
     Ok(before)
 }
@@ -129,7 +131,11 @@ fn promote(world: &World, before: i64, recorded: &Value) -> Result<()> {
 fn drill(world: &World, before: i64) -> Result<()> {
     let line = format!("drill --no-record --at {before}");
     let run = |milvus: &str, code| output(world.command(&line)?.args(["--milvus", milvus]), code);
-    let searched = ["default.birds: 3000 rows, a search has 10 results", "2 of 2 collections searched"];
-    has_all(&run(&Milvus::command_line(&world.path("drilled"))?, 0)?.0, &searched)?;
-    has_all(&run("echo no Milvus here", 1)?.0, &["must keep running", "no Milvus here"])
+    let said = run(&Milvus::command_line(&world.path("drilled"))?, 0)?.0;
+    assert_says!(said, "search_succeeded", "default.birds", 3000, 10);
+    assert_says!(said, "collections_searched", 2, 2);
+    let said = run("echo no Milvus here", 1)?.0;
+    assert_says!(said, "command_must_keep_running");
+    has_all(&said, &["no Milvus here"])?;
+    Ok(())
 }

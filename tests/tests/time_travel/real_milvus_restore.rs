@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::{assert_says, phrase, says};
 use eyrie_tests::files::files;
 use eyrie_tests::milvus::{Milvus, Storage};
 use eyrie_tests::place::wait_until;
@@ -27,31 +28,39 @@ fn heavy_a_dropped_collection_is_restored_by_one_command_and_exported() -> Resul
     has_all(&history, &["eyrie backup restore --config eyrie.yaml --identity key --collection birds --at "])?;
     world.refuses("restore --collection birds --at before-drop", "--identity")?;
     world.refuses("restore --collection birds --data-dir new", "cannot be used with")?;
-    world.refuses("restore --at before-drop --data-dir new", "add --collection")?;
+    assert_says!(world.refusal("restore --at before-drop --data-dir new")?, "add_collection", "--collection");
     world.refuses("restore --collection birds --identity key", "--at before-drop")?;
-    world.refuses("restore --collection fish --identity key --at before-drop", "no dropped collection default.fish")?;
+    assert_says!(
+        world.refusal("restore --collection fish --identity key --at before-drop")?,
+        "no_dropped_collection",
+        "default.fish"
+    );
     let fish = world.run("restore --collection fish --identity key --as copy --dry-run")?;
-    has_all(&fish, &["WARNING: default.fish was not flushed", "creates default.copy", "Nothing was changed"])?;
+    assert_says!(fish, "collection_was_not_flushed", "default.fish");
+    assert_says!(fish, "creates_collection", "default.copy");
+    assert_says!(fish, "nothing_changed");
 
     let command = Runbook::read("collection-dropped.md")?.block("Restore it")?;
     let (report, plan) = output(&mut world.command(&format!("{command} --config eyrie.yaml --identity key"))?, 0)?;
-    has_all(&plan, &[&format!("{} rows in 2 segments", birds::ROWS), "indexes: IVF_FLAT on vector"])?;
-    assert_eq!(plan.contains("aliases: current"), birds::has_alias(), "{plan}");
-    has_all(&report, &["Restored default.birds", &format!("{} rows, a search has 10 results", birds::ROWS)])?;
+    assert_says!(plan, "rows_in_segments", birds::ROWS, 2);
+    assert_says!(plan, "indexes_are_listed", "IVF_FLAT", "vector");
+    assert_eq!(says!(plan, "aliases_are_listed", "current"), birds::has_alias(), "{plan}");
+    assert_says!(report, "collection_restored", "default.birds");
+    assert_says!(report, "rows_are_searchable", birds::ROWS, 10);
     birds.check_restored()?;
     world.refuses("restore --collection birds --identity key --at before-drop", "--replace")?;
     tail.stop()?;
 
     let export = "export --collection birds --at before-drop --identity key --to backups --name past";
-    has_all(&world.run(export)?, &["Exported 1 collection"])?;
-    world.refuses(export, "already exists")?;
+    assert_says!(world.run(export)?, "one_collection_exported", 1);
+    assert_says!(world.refusal(export)?, "export_exists");
     std::fs::create_dir_all(world.path("backups/begun/binlogs"))?;
     std::fs::write(world.path("backups/begun/binlogs/1"), "of another tool")?;
-    world.refuses("export --identity key --to backups --name begun", "already exists")?;
+    assert_says!(world.refusal("export --identity key --to backups --name begun")?, "export_exists");
     std::fs::remove_dir_all(world.path("backups/begun"))?;
     // There is no row log, and `fish` has unflushed rows.
     let all = output(&mut world.command("export --identity key --to backups --name all")?, 1)?.0;
-    has_all(&all, &["Exported IN PART: 2 collections"])?;
+    assert_says!(all, "partial_export_is_counted", 2);
     let storage = |folder| format!("storage: {{provider: local, rootPath: '{}'}}", world.path(folder).display());
     let settings =
         format!("configVersion: v2\nmilvus: {{{}}}\nbackup: {{{}}}", storage("live/objects"), storage("backups"));
@@ -69,7 +78,7 @@ fn take_back_by_button(world: &World, birds: &mut Birds, tail_command: &str) -> 
     session(&birds.milvus, &["drop", "birds_exported"])?;
     birds.restart_traffic()?;
     let mut tail = world.start(tail_command)?;
-    let _console = world.serving("eyrie console --config eyrie.yaml --identity key", "The console is at")?;
+    let _console = world.serving("eyrie console --config eyrie.yaml --identity key", &phrase!("console_is_ready"))?;
 
     let dropped = birds.drop_collection()?;
     tail.line(|line| line["event"] == "recoverable" && line["revision"].as_i64() >= Some(dropped))?;
@@ -103,7 +112,7 @@ fn heavy_partitions_replacements_and_databases_are_restored_on_s3() -> Result<()
     assert_eq!(done["done"]["collections"].as_array().map(Vec::len), Some(4), "with those of the failed run: {done}");
     assert_eq!(session(&milvus, &["state", "zoo.ants"])?, ants);
     assert_eq!(session(&milvus, &["state", "zoo.bees"])?, bees);
-    world.refuses("restore --database zoo --at before-drop", "already has every collection")?;
+    assert_says!(world.refusal("restore --database zoo --at before-drop")?, "database_is_complete");
 
     let bucket = world.path("copy");
     world.run(&format!("eyrie mirror s3://live {}", bucket.display()))?;
@@ -115,23 +124,32 @@ fn heavy_partitions_replacements_and_databases_are_restored_on_s3() -> Result<()
 fn restore_partition_whose_drop_is_not_archived(world: &World, milvus: &Milvus, ants: &Value) -> Result<()> {
     session(milvus, &["drop-winter"])?;
     let report = world.run("restore --collection zoo.ants --partition winter --at before-drop")?;
-    has_all(&report, &["does not have the drop", "Restored the partition winter of zoo.ants", "199 rows"])?;
+    assert_says!(report, "drop_is_not_archived");
+    assert_says!(report, "partition_restored", "winter", "zoo.ants");
+    assert_says!(report, "row_count", 199);
     assert_eq!(session(milvus, &["state", "zoo.ants"])?, *ants);
     Ok(())
 }
 
 /// Both commands work, also if the archive has the drop by then.
 fn follow_advice_on_existing_partition(world: &World, milvus: &Milvus, ants: &Value) -> Result<()> {
-    world.refuses("restore --collection zoo.ants --partition _default --replace", "cannot be dropped")?;
+    assert_says!(
+        world.refusal("restore --collection zoo.ants --partition _default --replace")?,
+        "partition_cannot_be_dropped"
+    );
     let refusal = output(&mut world.command("restore --collection zoo.ants --partition winter --replace")?, 2)?.1;
-    has_all(&refusal, &["already has a partition winter"])?;
+    assert_says!(refusal, "partition_exists", "winter");
     let commands: Vec<&str> = refusal.split('`').skip(1).step_by(2).collect();
     assert_eq!(commands.len(), 2, "{refusal}");
 
-    has_all(&world.run(commands[0])?, &["Restored zoo.ants_before", "199 rows"])?;
+    let said = world.run(commands[0])?;
+    assert_says!(said, "collection_restored", "zoo.ants_before");
+    assert_says!(said, "row_count", 199);
     session(milvus, &["drop-winter"])?;
     world.run("take")?;
-    has_all(&world.run(commands[1])?, &["Restored the partition winter of zoo.ants", "199 rows"])?;
+    let said = world.run(commands[1])?;
+    assert_says!(said, "partition_restored", "winter", "zoo.ants");
+    assert_says!(said, "row_count", 199);
     assert_eq!(session(milvus, &["state", "zoo.ants"])?, *ants);
     Ok(())
 }
@@ -165,7 +183,7 @@ fn obey_the_verdict(world: &World, milvus: &Milvus) -> Result<()> {
     let content = std::fs::read(&file)?;
     std::fs::remove_file(&file)?;
     let bees = "restore --collection zoo.bees --at before-drop --as default.bees";
-    world.refuses(bees, "It lacks 50 rows")?;
+    assert_says!(world.refusal(bees)?, "rows_are_lacking", 50);
     let plan = last_event(world, &format!("{bees} --partial --dry-run"))?;
     assert_eq!(plan["plan"]["collections"][0]["verdict"]["missing_rows"], 50, "{plan}");
     world.run("restore --collection zoo.ants --at before-drop --dry-run")?;
@@ -174,7 +192,10 @@ fn obey_the_verdict(world: &World, milvus: &Milvus) -> Result<()> {
     *damaged.last_mut().context("an empty binlog")? ^= 1;
     std::fs::write(&file, damaged)?;
     let error = output(&mut world.command("restore --database zoo --at before-drop")?, 1)?.1;
-    has_all(&error, &["zoo.bees was not restored", "files were removed", "verified: zoo.ants", "--read-data"])?;
+    assert_says!(error, "collection_not_restored", "zoo.bees");
+    assert_says!(error, "files_removed");
+    assert_says!(error, "collection_verified", "zoo.ants");
+    has_all(&error, &["--read-data"])?;
     assert!(!session(milvus, &["names", "zoo"])?.to_string().contains("bees"));
     Ok(std::fs::write(&file, content)?)
 }

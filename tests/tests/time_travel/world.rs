@@ -74,9 +74,14 @@ impl World {
         Ok(output(&mut self.command(line)?, 0)?.0)
     }
 
-    /// Checks that a command does nothing, and says why.
+    /// The error of a command that must do nothing.
+    pub(crate) fn refusal(&self, line: &str) -> Result<String> {
+        Ok(output(&mut self.command(line)?, 2)?.1)
+    }
+
+    /// Checks that a command does nothing, and names this flag or setting.
     pub(crate) fn refuses(&self, line: &str, why: &str) -> Result<()> {
-        let (_, error) = output(&mut self.command(line)?, 2)?;
+        let error = self.refusal(line)?;
         ensure!(error.contains(why), "{line}: {error}");
         Ok(())
     }
