@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use eyrie_test_support::{assert_says, says};
 use eyrie_tests::backup::value;
 use eyrie_tests::binaries::Program;
 use eyrie_tests::moto::Moto;
@@ -76,7 +77,7 @@ fn kept() -> Result<()> {
 
     restart_keeps_status(&config, &store)?;
     let list = config.eyrie(&["backup", "list"])?;
-    ensure!(list.contains(&format!("to revision {revision}")), "{list}");
+    assert_says!(list, "end_of_range", revision);
     Ok(())
 }
 
@@ -87,7 +88,8 @@ fn second_is_refused(config: &Settings, schedule: &str, store: &Store) -> Result
     let out =
         Command::new(&config.program).arg("agent").arg("--config").arg(&second.file).stdin(Stdio::null()).output()?;
     let why = String::from_utf8_lossy(&out.stderr).into_owned();
-    ensure!(out.status.code() == Some(2) && why.contains("is being written by"), "{}: {why}", out.status);
+    ensure!(out.status.code() == Some(2), "{}: {why}", out.status);
+    assert_says!(why, "has_another_writer");
     Ok(())
 }
 
@@ -101,7 +103,7 @@ fn damage_is_reported(agent: &mut Agent, config: &Settings, notices: &Path) -> R
     // an earlier snapshot or a new one replaces it
     until("a warning", || {
         let (code, text) = agent.get("/healthz")?;
-        Ok(code == 200 && text.contains("1 damaged file"))
+        Ok(code == 200 && says!(text, "damaged_files", 1))
     })?;
     // that it ran is no success
     let verified = |status: &Value| status["jobs"]["verify"]["result"] == "damaged";
@@ -112,7 +114,7 @@ fn damage_is_reported(agent: &mut Agent, config: &Settings, notices: &Path) -> R
     })?;
     let after = agent.status()?;
     ensure!(after["succeeded_at_ms"]["verify"] == before["succeeded_at_ms"]["verify"], "{before:#}\n{after:#}");
-    ensure!(after["failures"]["verify"].as_str().is_some_and(|why| why.contains("damaged")), "{after:#}");
+    assert_says!(after["failures"]["verify"].as_str().with_context(|| format!("{after:#}"))?, "verify_found_damage");
     Ok(())
 }
 
@@ -126,7 +128,10 @@ fn restart_keeps_status(config: &Settings, store: &Store) -> Result<()> {
         agent.until("the last drill", |page| value(page, "eyrie_backup_drill_ok") == Some(1.0))?;
         let status = agent.status()?;
         ensure!(status["jobs"]["verify"]["result"] == "damaged", "{status:#}");
-        ensure!(status["failures"]["verify"].as_str().is_some_and(|why| why.contains("damaged")), "{status:#}");
+        assert_says!(
+            status["failures"]["verify"].as_str().with_context(|| format!("{status:#}"))?,
+            "verify_found_damage"
+        );
         for job in ["verify-data", "logical"] {
             ensure!(status["jobs"][job]["result"] == "never", "{job}: {status:#}");
             ensure!(status["succeeded_at_ms"].get(job).is_none(), "{job}: {status:#}");

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use eyrie_test_support::{assert_says, phrase, says};
 use eyrie_tests::backup::value;
 use eyrie_tests::place::wait_until;
 use eyrie_tests::ports;
@@ -40,7 +41,7 @@ struct Process(Child);
 fn dead_source_is_one_alarm_and_is_logged_with_time() -> Result<()> {
     let mut world = World::start()?;
     world.milvus.store.kill9()?;
-    world.logged("the source does not respond")?;
+    world.logged("source_is_silent")?;
     world.alarm("source_unreachable", 503)?;
     world.notices_are(&["source-unreachable"])?;
 
@@ -50,7 +51,8 @@ fn dead_source_is_one_alarm_and_is_logged_with_time() -> Result<()> {
 
     let log = fs::read_to_string(world.milvus.path("log"))?;
     let stamped = Regex::new(r"^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z\t(info|warn)\t")?;
-    ensure!(log.lines().all(|line| stamped.is_match(line)) && log.contains("\twarn\tthe source does not"), "{log}");
+    ensure!(log.lines().all(|line| stamped.is_match(line)), "{log}");
+    assert_says!(log, "source_warning", "\twarn\t");
     Ok(())
 }
 
@@ -58,9 +60,9 @@ fn dead_source_is_one_alarm_and_is_logged_with_time() -> Result<()> {
 fn missing_object_is_one_alarm_across_a_restart() -> Result<()> {
     let mut world = World::start()?;
     world.milvus.put_segment(4, FLUSHED)?;
-    world.logged("cannot be restored with all objects")?;
+    world.logged("objects_are_lacking")?;
     let banner = world.alarm("objects_missing", 503)?;
-    ensure!(banner["sentence"].to_string().contains("collection birds"), "{banner}");
+    assert_says!(banner["sentence"], "collection_is_named", "birds");
     ensure!(world.run_offered(&banner)?.1.contains(&log_name(4, 1000)));
     world.notices_are(&["objects-missing"])?;
 
@@ -129,10 +131,10 @@ fn damaged_change_log_is_replaced_by_a_snapshot_and_is_then_a_warning() -> Resul
     fs::remove_dir_all(world.milvus.path("archive/tail"))?;
 
     let verified = world.milvus.backup("verify")?;
-    ensure!(verified.text.contains("the running backup does that by itself"), "{verified:?}");
+    assert_says!(verified.text, "repairs_itself");
     let banner = world.alarm_within(TIMEOUT, "history_damaged", 200)?;
-    ensure!(banner["sentence"].to_string().contains(&format!("revisions {revision} to ")), "{banner}");
-    ensure!(banner["advice"].to_string().contains("7 days"), "{banner}");
+    assert_says!(banner["sentence"], "damaged_range", revision);
+    assert_says!(banner["advice"], "days_in_advice", 7);
     world.milvus.backup_ok("check")?;
     let notices = || fs::read_to_string(world.milvus.path("notices")).unwrap_or_default();
     world.until("the notice", || notices().contains("archive-damaged"))?;
@@ -151,7 +153,7 @@ fn a_restarted_agent_is_not_healthy_before_it_has_caught_up() -> Result<()> {
     world.until("the missing object is reported", || {
         let (code, text) = get(world.agent_port, "/healthz").unwrap_or_default();
         was_healthy |= code == 200;
-        text.contains("are missing")
+        says!(text, "objects_are_missing")
     })?;
     ensure!(!was_healthy, "/healthz succeeded while an object was missing");
     Ok(())
@@ -192,7 +194,7 @@ fn critical_finding_of_doctor_is_an_alarm() -> Result<()> {
 fn failing_job_is_an_alarm() -> Result<()> {
     let mut world = World::start()?;
     world.restart_with(&format!("{NO_JOBS}, logical: '* * * * * *'"), "logical: {config: missing.yaml}")?;
-    world.logged("logical failed")?;
+    world.logged("logical_failed")?;
     ensure!(world.alarm("job_failed", 503)?["advice"].to_string().contains("missing.yaml"));
     world.notices_are(&["job-failed"])
 }
@@ -209,7 +211,8 @@ fn unflushed_rows_are_shown_and_are_no_alarm() -> Result<()> {
     world.milvus.put_segment(4, GROWING)?;
 
     let banner = world.banner("unflushed")?;
-    ensure!(banner["level"] == "ok" && banner["sentence"].to_string().contains("birds (5 minutes)"), "{banner}");
+    ensure!(banner["level"] == "ok", "{banner}");
+    assert_says!(banner["sentence"], "age_of_checkpoint", "birds", 5);
     let overview = world.overview();
     ensure!(overview["rpo_ms"].as_u64() >= Some(300_000), "{overview}");
     ensure!(overview["metadata_rpo_ms"].as_u64().is_some_and(|rpo_ms| rpo_ms < 100_000), "{overview}");
@@ -230,7 +233,7 @@ fn large_loss_is_a_warning_until_it_is_acknowledged() -> Result<()> {
     world.notices_are(&["source-lost-data"])?;
     let point = format!("--timeline 1 --at {before}");
     ensure!(fs::read_to_string(world.milvus.path("notices"))?.contains(&point));
-    ensure!(world.run_offered(&banner)?.1.contains(&format!("revision {before}")));
+    assert_says!(world.run_offered(&banner)?.1, "revision_is_named", before);
     world.milvus.backup_ok(&format!("restore {point} --data-dir back --to-bucket back-objects"))?;
 
     world.restart_with(&format!("{NO_JOBS}, drill: '*/5 * * * * *'"), "")?;
@@ -248,7 +251,7 @@ fn source_that_comes_back_empty_is_critical_until_it_is_restored() -> Result<()>
     let mut world = World::start()?;
     let point = "--timeline 1 --at latest";
     world.milvus.start_store_on("empty")?;
-    world.logged("taking a new full snapshot")?;
+    world.logged("new_snapshot")?;
     ensure!(world.alarm("source_emptied", 503)?["advice"].to_string().contains(point));
 
     world.milvus.backup_ok(&format!("restore {point} --metadata-only --data-dir restored"))?;
@@ -311,7 +314,9 @@ fn silent_connections_are_evicted_and_delay_no_request() -> Result<()> {
 fn test_notice_reports_each_receiver() -> Result<()> {
     let world = World::new()?;
     let test = || world.run(&["agent", "--config", "eyrie.yaml", "--test-notice"]);
-    ensure!(test()? == (0, "The test notice was delivered to the command sh.\n".into()));
+    let (code, output) = test()?;
+    assert_says!(output, "test_notice_delivered", "sh");
+    ensure!(code == 0 && output == phrase!("test_notice_delivered", "sh"), "{code}: {output}");
     world.notices_are(&["test"])?;
 
     let webhook = format!("http://127.0.0.1:{}", ports::free()?);
@@ -403,9 +408,12 @@ impl World {
         Ok(banner)
     }
 
-    /// Waits until the agent has logged this text.
-    fn logged(&self, text: &str) -> Result<()> {
-        self.until(text, || fs::read_to_string(self.milvus.path("log")).is_ok_and(|log| log.contains(text)))
+    /// Waits until the agent has logged the passage of this snapshot.
+    fn logged(&self, snapshot: &str) -> Result<()> {
+        let log = || fs::read_to_string(self.milvus.path("log")).unwrap_or_default();
+        let waited = self.until(snapshot, || says!(log(), snapshot));
+        assert_says!(log(), snapshot);
+        waited
     }
 
     /// Waits for the alarm about a problem that has just become known.

@@ -5,6 +5,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::assert_says;
 use eyrie_tests::backup::Backup;
 use eyrie_tests::binaries::Program;
 use eyrie_tests::milvus::Milvus;
@@ -49,7 +50,7 @@ fn followed(source: &Program) -> Result<()> {
     // a second writer is sent away while the first lives
     let second = eyrie.run(&[&["take"], &to[..], &from].concat());
     let why = second.err().map(|error| error.to_string()).unwrap_or_default();
-    ensure!(why.contains("is being written by"), "the second writer was not sent away: {why}");
+    assert_says!(why, "has_another_writer");
     tail.stop()?;
 
     let list: Value = serde_json::from_str(&eyrie.run(&["list", "--archive", &archive, "--output", "json"])?)?;
@@ -57,10 +58,11 @@ fn followed(source: &Program) -> Result<()> {
     ensure!(stretches.len() == 1, "more than one stretch: {list:#}");
     ensure!(stretches[0]["span"]["to"]["revision"].as_i64() >= Some(revision), "{list:#}");
     let words = eyrie.run(&["list", "--archive", &archive])?;
-    ensure!(words.contains("metadata recoverable") && words.contains(&recipient), "{words}");
+    assert_says!(words, "metadata_recoverable");
+    ensure!(words.contains(&recipient), "{words}");
 
     let closed = eyrie.run(&["show", "--archive", &archive]).err().map(|error| error.to_string()).unwrap_or_default();
-    ensure!(closed.contains("no private key was given"), "{closed}");
+    assert_says!(closed, "no_private_key");
     let show = ["show", "--archive", &archive, "--identity", text(&key), "--output", "json"];
     let show: Value = serde_json::from_str(&eyrie.run(&show)?)?;
     ensure!(show["keys"].as_u64() == Some(count), "the archive has {} keys, the store {count}", show["keys"]);
@@ -102,7 +104,8 @@ fn restored(source: &Program) -> Result<()> {
     }
     eyrie.run(&take)?;
     let list = eyrie.run(&["list", "--archive", &archive])?;
-    ensure!(list.contains("Timeline 2") && list.contains("has a different history now"), "{list}");
+    assert_says!(list, "timeline_heading", 2);
+    assert_says!(list, "different_history");
     Ok(())
 }
 
@@ -124,7 +127,8 @@ fn gone(source: &Program) -> Result<()> {
     // run by cron, it would stand in the way of the next one for ever
     let began = Instant::now();
     let why = eyrie.run(&take).err().context("a store that is gone was archived")?.to_string();
-    ensure!(why.contains("no endpoint responds") && why.contains("endpoint health"), "{why}");
+    assert_says!(why, "no_endpoint");
+    ensure!(why.contains("endpoint health"), "{why}");
     // half of the time that a take waits for a store that has responded to it
     ensure!(began.elapsed() < Duration::from_secs(150), "it took {:?}", began.elapsed());
     Ok(())
@@ -153,9 +157,9 @@ fn milvus(source: &Program) -> Result<()> {
     let done: Value = serde_json::from_str(said.lines().last().context("an answer")?)?;
     ensure!(done["objects"].as_u64() > Some(5) && done["holes"] == 0, "{done}");
     let list = eyrie.run(&["list", "--archive", &archive])?;
-    ensure!(list.contains("  recoverable\n"), "{list}");
+    assert_says!(list, "range_is_recoverable");
     let show = eyrie.run(&["show", "--archive", &archive])?;
-    ensure!(show.contains("collection birds: 3000 rows"), "{show}");
+    assert_says!(show, "rows_of_collection", "birds", 3000);
     Ok(())
 }
 
@@ -205,7 +209,7 @@ fn envelopes(source: &Program) -> Result<()> {
     let new = dir.path().join("new");
     let restore = ["restore", "--archive", &archive, "--identity", text(&ours), "--data-dir", text(&new)];
     let why = eyrie.run(&restore).err().map(|error| error.to_string()).unwrap_or_default();
-    ensure!(why.contains("does not match its catalog record"), "another envelope was believed: {why}");
+    assert_says!(why, "record_mismatch");
     ensure!(!new.exists(), "something was written");
     let verified = eyrie.output(&["verify", "--archive", &archive, "--read-data", "--no-record"])?;
     let said = String::from_utf8_lossy(&verified.stdout).into_owned();

@@ -6,6 +6,7 @@ use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::{assert_says, says};
 use eyrie_tests::backup::{Backup, Tail};
 use eyrie_tests::binaries::Program;
 use eyrie_tests::place::{Place, wait_until};
@@ -59,7 +60,8 @@ fn revisions(source: &Program) -> Result<()> {
         let moment = revision.to_string();
         let data = dir.path().join(format!("eyrie-{at}"));
         let said = archive.restore(&["--at", &moment, "--data-dir", text(&data)])?;
-        ensure!(said.contains(&format!("revision {revision} ")) && said.contains("eyrie serve"), "{said}");
+        assert_says!(said, "revision_is_named", revision);
+        ensure!(said.contains("eyrie serve"), "{said}");
         let program = Program::under_test()?;
         let restored = Setup { data: data.clone(), ..Setup::new(&program, dir.path())? }.start()?;
         ensure!(keys_of(&restored, 0)? == *keys, "Eyrie has other keys at revision {revision}");
@@ -72,7 +74,7 @@ fn revisions(source: &Program) -> Result<()> {
     }
     let again = archive.restore(&["--at", "latest", "--data-dir", text(&dir.path().join("eyrie-0"))]);
     let why = again.err().map(|error| error.to_string()).unwrap_or_default();
-    ensure!(why.contains("already holds a store"), "a data directory was written over: {why}");
+    assert_says!(why, "holds_a_store");
     Ok(())
 }
 
@@ -115,7 +117,8 @@ fn an_etcd_that_is_restored_under_its_old_id_leaves_no_gap() -> Result<()> {
     archive.run("take", &[&source])?;
 
     let list = archive.run("list", &[])?;
-    ensure!(list.contains("has jumped") && !list.contains("never read"), "{list}");
+    assert_says!(list, "revision_jumped");
+    ensure!(!says!(list, "never_read"), "{list}");
     Ok(())
 }
 
@@ -206,7 +209,7 @@ fn killed() -> Result<()> {
         if let Some(status) = restore.try_wait()? {
             let why = if status.success() { None } else { archive.restore(&args).err().map(|error| error.to_string()) };
             // killed between its last act and its end, which is a few microseconds: all three are there, as is seen below
-            let whole = why.as_ref().is_none_or(|why| why.contains("already holds a store"));
+            let whole = why.as_ref().is_none_or(|why| says!(why, "holds_a_store"));
             ensure!(whole && folder.join("c").is_dir(), "after {deaths} deaths it does not go on: {status}: {why:?}");
             break;
         }
@@ -255,22 +258,27 @@ fn refusals() -> Result<()> {
     let (full, new_text) = (text(&full), text(&new));
     let later = (newest + 1000).to_string();
     let escape = "../outside=http://127.0.0.1:1,b=http://127.0.0.1:2";
-    let cases: [(&[&str], &str); 8] = [
-        (&["--data-dir", full], "not a data directory"),
-        (&["--data-dir", new_text, "--at", &later], "--at latest"),
-        (&["--data-dir", new_text, "--at", "2020-01-01T00:00:00Z"], "oldest restorable revision"),
-        (&["--data-dir", new_text, "--at", "yesterday"], "is not a point in time"),
-        (&["--at", "latest"], "--data-dir NEW"),
-        (&["--data-dir", new_text, "--initial-cluster", escape], "cannot be used as the name"),
-        (&["--to", "etcd-snapshot", "/proc/no/such/file"], "cannot"),
-        (&["--data-dir", new_text, "--to-bucket", archive.address.trim_start_matches("file://")], "overlap"),
-    ];
-    for (args, why) in cases {
+    let refuse = |args: &[&str]| -> Result<String> {
         let out = archive.output("restore", args)?;
         let said = String::from_utf8_lossy(&out.stderr).into_owned();
-        ensure!(out.status.code() == Some(2) || why == "cannot", "{args:?} ended with {}: {said}", out.status);
-        ensure!(!out.status.success() && said.contains(why), "{args:?}: {said}");
-    }
+        ensure!(out.status.code() == Some(2), "{args:?} ended with {}: {said}", out.status);
+        Ok(said)
+    };
+    let archive_dir = archive.address.trim_start_matches("file://");
+    assert_says!(refuse(&["--data-dir", full])?, "not_a_data_directory");
+    assert_says!(refuse(&["--data-dir", new_text, "--at", "2020-01-01T00:00:00Z"])?, "too_early");
+    assert_says!(refuse(&["--data-dir", new_text, "--at", "yesterday"])?, "not_a_point");
+    assert_says!(refuse(&["--data-dir", new_text, "--initial-cluster", escape])?, "invalid_name");
+    assert_says!(refuse(&["--data-dir", new_text, "--to-bucket", archive_dir])?, "paths_overlap");
+
+    let said = refuse(&["--data-dir", new_text, "--at", &later])?;
+    ensure!(said.contains("--at latest"), "{said}");
+    let said = refuse(&["--at", "latest"])?;
+    ensure!(said.contains("--data-dir NEW"), "{said}");
+
+    let unwritable = archive.output("restore", &["--to", "etcd-snapshot", "/proc/no/such/file"])?;
+    ensure!(!unwritable.status.success(), "{unwritable:?}");
+    assert_says!(String::from_utf8_lossy(&unwritable.stderr), "cannot_write");
     ensure!(!new.exists() && !dir.path().join("outside").exists(), "a refused restore has written something");
     // a plan is only a plan
     let plan = archive.output("restore", &["--data-dir", new_text, "--dry-run", "--output", "json"])?;
@@ -309,10 +317,7 @@ fn drill() -> Result<()> {
     let failed = archive.output("drill", &[&common[..], &["--command", "echo no; exit 3"]].concat())?;
     let answer: Value = serde_json::from_slice(&failed.stdout)?;
     ensure!(failed.status.code() == Some(1), "{answer:#}");
-    ensure!(
-        answer["report"]["wrong"][0].as_str().is_some_and(|wrong| wrong.contains("exited with code 3")),
-        "{answer:#}"
-    );
+    assert_says!(answer["report"]["wrong"][0].as_str().with_context(|| format!("{answer:#}"))?, "command_failed", 3);
     // an archive that lost a file can't be restored, and the drill is where that is seen
     let file = newest_full(&dir.path().join("archive"))?;
     std::fs::write(&file, b"something else")?;

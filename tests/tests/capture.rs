@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::{assert_says, says};
 use eyrie_tests::backup::{Tail, run_concurrently};
 use eyrie_tests::files;
 use eyrie_tests::place::wait_until;
@@ -29,8 +30,9 @@ fn take_fails_while_an_object_is_missing_and_copies_it_when_it_is_back() -> Resu
 
     for _ in 0..2 {
         let take = milvus.backup("take")?;
-        ensure!(take.code == 1 && !take.text.contains("is complete"), "{take:?}");
-        ensure!(take.text.contains("collection birds") && take.text.contains(&log_name(2, 1000)), "{take:?}");
+        ensure!(take.code == 1 && !says!(take.text, "is_complete"), "{take:?}");
+        assert_says!(take.text, "collection_is_named", "birds");
+        ensure!(take.text.contains(&log_name(2, 1000)), "{take:?}");
         let check = milvus.backup("check")?;
         ensure!(check.code == 1 && check.text.contains(&log_name(2, 1000)), "{check:?}");
         milvus.compact()?;
@@ -143,10 +145,8 @@ fn the_point_before_an_emptied_source_is_the_end_of_its_timeline() -> Result<()>
 
     milvus.start_store_on("empty")?;
     let take = milvus.backup_ok("take")?;
-    ensure!(
-        take.contains(&format!("revision {end} of timeline 1")) && take.contains("--timeline 1 --at latest;"),
-        "{take}"
-    );
+    assert_says!(take, "end_of_timeline", end, 1);
+    ensure!(take.contains("--timeline 1 --at latest;"), "{take}");
     Ok(())
 }
 
@@ -156,7 +156,8 @@ fn more_missing_objects_than_one_record_names_all_come_back() -> Result<()> {
     (2..80).try_for_each(|segment| milvus.put_segment(segment, FLUSHED))?;
     milvus.compact()?;
     let take = milvus.backup("take")?;
-    ensure!(take.code == 1 && take.text.contains("156 objects of the collection birds are missing"), "{take:?}");
+    ensure!(take.code == 1, "{take:?}");
+    assert_says!(take.text, "objects_are_missing", 156, "birds");
 
     (2..80).try_for_each(|segment| milvus.flush(segment))?;
     milvus.backup_ok("take")?;
@@ -187,7 +188,8 @@ fn an_object_that_is_cut_off_counts_as_missing_until_it_has_its_end() -> Result<
         milvus.write_object(STATISTICS, &CONTENT[..5])?;
 
         let take = milvus.backup("take")?;
-        ensure!(take.code == 1 && take.text.contains("has 5 bytes of it, and its format shows"), "{take:?}");
+        ensure!(take.code == 1, "{take:?}");
+        assert_says!(take.text, "object_is_short", 5);
         ensure!(milvus.backup("take")?.code == 1, "the second run accepts the short object");
         ensure!(milvus.backup("heal --dry-run")?.code == 1, "heal accepts the short object");
 
@@ -244,8 +246,8 @@ fn an_absent_object_is_taken_from_an_earlier_timeline_only_if_the_restore_brough
         fs::remove_file(milvus.path("bucket").join(log_name(segment, 1000)))?;
     }
     let take = milvus.backup("take")?;
-    let missing = format!("1 object of the collection birds is missing ({})", log_name(2, 1000));
-    ensure!(take.code == 1 && take.text.contains(&missing), "{take:?}");
+    ensure!(take.code == 1, "{take:?}");
+    assert_says!(take.text, "object_is_missing", 1, "birds", log_name(2, 1000));
     Ok(())
 }
 
@@ -265,7 +267,7 @@ fn a_source_that_went_back_begins_a_timeline_even_with_nothing_to_copy() -> Resu
     milvus.start_store_on("back")?;
 
     milvus.backup_ok("take")?;
-    ensure!(milvus.backup_ok("list")?.contains("Timeline 2"));
+    assert_says!(milvus.backup_ok("list")?, "timeline_heading", 2);
     assert_restores_bucket(&milvus, "")
 }
 
@@ -343,11 +345,11 @@ fn outputs_name_every_needed_key_and_what_is_in_clear() -> Result<()> {
     let new = make_key(&milvus, "new")?;
     milvus.flush(2)?;
     let take = milvus.backup_ok(&format!("take --recipient {old}"))?;
-    ensure!(take.contains("not encrypted: 2 of its objects"), "{take}");
+    assert_says!(take, "unencrypted_objects", 2);
 
     milvus.flush(3)?;
     for text in [milvus.backup_ok(&format!("take --recipient {new}"))?, milvus.backup_ok("list")?] {
-        ensure!(text.contains(&format!("needs the private key of {new} and the private key of {old}")), "{text}");
+        assert_says!(text, "needs_both_keys", new, old);
     }
     assert_restores_bucket(&milvus, "--identity old --identity new")?;
 
@@ -356,7 +358,7 @@ fn outputs_name_every_needed_key_and_what_is_in_clear() -> Result<()> {
         milvus.store.etcdctl_ok(&["del", "--prefix", &format!("by-dev/meta/datacoord-meta/binlog/1/2/{segment}/")])?;
     }
     let take = milvus.backup_ok(&format!("take --recipient {new}"))?;
-    ensure!(take.contains(&new) && !take.contains(&old) && !take.contains("not encrypted"), "{take}");
+    ensure!(take.contains(&new) && !take.contains(&old) && !says!(take, "not_encrypted"), "{take}");
     restore(&milvus, "--identity new").map(drop)
 }
 
@@ -367,7 +369,8 @@ fn an_encrypted_archive_has_no_names_and_takes_clear_data_only_on_request() -> R
     milvus.flush(1)?;
     milvus.put_segment(2, FLUSHED)?;
     let take = milvus.backup(&format!("take --recipient {key}"))?;
-    ensure!(take.code == 1 && take.text.contains("collection birds"), "{take:?}");
+    ensure!(take.code == 1, "{take:?}");
+    assert_says!(take.text, "collection_is_named", "birds");
     let before = files::files(&milvus.path("archive"))?;
     ensure!(!before.values().any(|bytes| bytes.windows(5).any(|part| part == b"birds")), "a name is in clear");
 
@@ -430,7 +433,8 @@ fn the_rpo_of_rows_names_the_collection_with_an_old_checkpoint() -> Result<()> {
     milvus.backup_ok("take")?;
 
     let text = milvus.backup_ok("check")?;
-    ensure!(text.contains("birds for 10 min") && text.find("rows:") < text.find("metadata:"), "{text}");
+    assert_says!(text, "age_of_checkpoint", "birds", 10);
+    ensure!(text.find("rows:") < text.find("metadata:"), "{text}");
     let check: Value = serde_json::from_str(&milvus.backup("check -w json")?.stdout)?;
     ensure!(check["rows_rpo_ms"].as_u64() >= Some(560_000), "{check}");
     ensure!(milvus.backup("check --max-row-age 5m")?.code == 1);

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::{assert_says, says};
 use eyrie_tests::backup::run_concurrently;
 use eyrie_tests::files::paths_below;
 use eyrie_tests::place::wait_until;
@@ -38,7 +39,7 @@ fn a_lost_pack_counts_with_all_its_objects_on_every_timeline_until_it_is_repaire
     }
 
     fs::rename(milvus.path("away"), milvus.path("bucket"))?;
-    ensure!(milvus.backup("verify --repair")?.text.contains("452 damaged objects were copied again"));
+    assert_says!(milvus.backup("verify --repair")?.text, "copied_again", 452);
     milvus.backup_ok("take")?;
     milvus.backup_ok("check")?;
     restore(&milvus, "--at latest", &[999])
@@ -75,7 +76,8 @@ fn heavy_zeros_that_an_earlier_release_has_archived_are_not_restored() -> Result
 
         for target in ["--to-bucket ./new-bucket", "--into-existing"] {
             let refused = milvus.backup(&format!("restore --data-dir new {target}"))?;
-            ensure!(refused.code != 0 && refused.text.contains("zeros in place of its content"), "{refused:?}");
+            ensure!(refused.code != 0, "{refused:?}");
+            assert_says!(refused.text, "content_is_zeros");
         }
         for command in ["take", "take", "check"] {
             let outcome = milvus.backup(command)?;
@@ -109,7 +111,7 @@ fn a_damaged_first_record_is_repaired() -> Result<()> {
     milvus.flush(2)?;
     for line in ["take", "verify --read-data", "check", "copy --to ./replica"] {
         let said = milvus.backup_ok(line)?;
-        ensure!(!said.contains("unknown recipient"), "{said}");
+        ensure!(!says!(said, "unknown_recipient"), "{said}");
     }
     restore(&milvus, "--identity key", &[1, 2])
 }
@@ -131,7 +133,8 @@ fn a_copy_does_not_drop_revisions_that_only_the_damaged_replica_has() -> Result<
     ensure!(milvus.backup(&format!("restore --at {revision} --dry-run --data-dir new --to-bucket ./new"))?.code != 0);
 
     let refused = milvus.backup("copy --to ./replica --accept-damage")?;
-    ensure!(refused.code != 0 && refused.text.contains("which the origin no longer has"), "{refused:?}");
+    ensure!(refused.code != 0, "{refused:?}");
+    assert_says!(refused.text, "origin_lacks_it");
     restore(&milvus, &format!("--archive ./replica --at {revision}"), &[1, 2, 3])
 }
 
@@ -184,7 +187,8 @@ fn a_replica_that_stands_in_for_latest_says_that_the_archive_had_a_newer_point()
     fs::remove_file(paths_below(&milvus.path("archive/full"))?.into_iter().max().context("a snapshot")?)?;
 
     let said = milvus.backup_ok("restore --data-dir new --to-bucket ./new-bucket")?;
-    ensure!(said.contains("restored from its replica") && said.contains("is not the newest point in time"), "{said}");
+    assert_says!(said, "restored_from_replica");
+    assert_says!(said, "not_the_newest");
     Ok(())
 }
 
@@ -202,7 +206,7 @@ fn a_replica_that_is_behind_is_named_if_it_is_complete_and_the_restore_is_not() 
     ensure!(milvus.backup("verify")?.code == 1);
 
     let partial = milvus.backup("restore --partial --data-dir new --to-bucket ./new-bucket")?;
-    ensure!(partial.text.contains("a replica MAY HAVE ROWS that this restore lacks"), "{partial:?}");
+    assert_says!(partial.text, "replica_may_have_rows");
     Ok(())
 }
 
@@ -225,7 +229,7 @@ fn a_replica_that_is_behind_does_not_stand_in_with_another_point() -> Result<()>
     let refused = milvus.backup("restore --at good --data-dir new --to-bucket ./new-bucket")?;
     ensure!(refused.code == 2 && refused.text.contains("full/0001/"), "{refused:?}");
     let earlier = milvus.backup_ok("restore --data-dir new --to-bucket ./new-bucket")?;
-    ensure!(earlier.contains("is not the newest point in time"), "{earlier}");
+    assert_says!(earlier, "not_the_newest");
     Ok(())
 }
 
@@ -244,7 +248,7 @@ fn a_point_is_not_called_complete_while_a_record_of_its_objects_is_lost() -> Res
 
     for line in ["list", "verify --no-record", "check"] {
         let outcome = milvus.backup(line)?;
-        ensure!(outcome.code != 0 && !outcome.text.contains(", can be restored completely"), "{line}: {outcome:?}");
+        ensure!(outcome.code != 0 && !says!(outcome.text, "completely_restorable"), "{line}: {outcome:?}");
     }
     Ok(())
 }
@@ -316,12 +320,12 @@ fn a_replica_without_its_last_record_warns_that_its_point_may_be_old() -> Result
         milvus.backup_ok("copy --to ./replica")?;
     }
     let line = "restore --archive ./replica --data-dir new --to-bucket ./new-bucket --dry-run";
-    ensure!(!milvus.backup_ok(line)?.contains("may have newer data"));
+    ensure!(!says!(milvus.backup_ok(line)?, "may_have_newer_data"));
 
     fs::remove_file(paths_below(&milvus.path("replica/catalog"))?.into_iter().max().context("a record")?)?;
     fs::remove_dir_all(milvus.path("state"))?;
     let text = milvus.backup_ok(line)?;
-    ensure!(text.contains("its origin may have newer data"), "{text}");
+    assert_says!(text, "origin_may_be_newer");
     Ok(())
 }
 
@@ -364,7 +368,8 @@ fn a_rebuilt_index_does_not_vouch_for_a_name_that_its_timeline_uses_again() -> R
         }
 
         let (list, take) = (milvus.backup("list")?, milvus.backup("take")?);
-        ensure!(take.code != 0 && take.text.contains("missing"), "running: {is_running}: {}{}", list.text, take.text);
+        ensure!(take.code != 0, "running: {is_running}: {}{}", list.text, take.text);
+        assert_says!(take.text, "something_is_missing");
         Ok(())
     })
 }
@@ -383,7 +388,7 @@ fn a_lost_record_does_not_bring_back_a_policy_that_keeps_less() -> Result<()> {
     milvus.configure("")?;
     milvus.backup_ok("take --accept-damage")?;
     let plan = milvus.backup_ok("expire --dry-run")?;
-    ensure!(plan.contains("none was chosen"), "{plan}");
+    assert_says!(plan, "no_policy_chosen");
     Ok(())
 }
 

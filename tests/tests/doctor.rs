@@ -4,6 +4,7 @@ use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::assert_says;
 use eyrie_tests::binaries::Program;
 use eyrie_tests::caller::retry;
 use eyrie_tests::cluster::Cluster;
@@ -65,7 +66,7 @@ fn dropped_collections_and_segments_are_not_counted() -> Result<()> {
     }
 
     let text = String::from_utf8(doctor(&["--endpoints", &store.endpoint()])?.stdout)?;
-    ensure!(text.contains("Milvus has 1 collection and 2 segments"), "{text}");
+    assert_says!(text, "milvus_is_counted", 1, 2);
     Ok(())
 }
 

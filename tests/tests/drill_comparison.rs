@@ -1,6 +1,7 @@
 //! The drill compares the archive with a real Milvus that is being written to.
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::assert_says;
 use eyrie_tests::binaries::source_dir;
 use eyrie_tests::milvus::{Milvus, queue_setting};
 use eyrie_tests::peers;
@@ -52,12 +53,16 @@ fn drill_accepts_concurrent_writes_of_a_real_milvus_and_finds_rows_that_the_arch
         Ok(machine.place.get("http://127.0.0.1:9180/status").unwrap_or_default().contains("drill_failed"))
     })?;
     let (is_ok, stdout) = machine.try_run(CHECK)?;
-    ensure!(!is_ok && stdout.contains("330 rows in Milvus") && stdout.contains("Flush the collection"), "{stdout}");
+    ensure!(!is_ok, "{stdout}");
+    assert_says!(stdout, "rows_in_milvus", 330);
+    assert_says!(stdout, "flush_is_advised");
 
     // A drill that cannot compare does not end the alarm.
     drop(milvus);
     let (is_ok, stdout) = machine.try_run(DRILL)?;
-    ensure!(!is_ok && stdout.contains("an earlier drill") && stdout.contains("cannot connect to Milvus"), "{stdout}");
+    ensure!(!is_ok, "{stdout}");
+    assert_says!(stdout, "earlier_drill");
+    assert_says!(stdout, "milvus_unreachable");
     Ok(())
 }
 

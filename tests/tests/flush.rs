@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use eyrie_api::milvus as pb;
 use eyrie_api::milvus::milvus_service_server::{MilvusService, MilvusServiceServer};
+use eyrie_test_support::{assert_says, says};
 use eyrie_tests::backup::value;
 use eyrie_tests::place::{Place, wait_until};
 use eyrie_tests::ports;
@@ -61,7 +62,8 @@ fn take_waits_for_the_rate_limit_and_for_every_checkpoint() -> Result<()> {
     world.set_checkpoint(2, CLOCK_MS + 10_000)?;
     let revision = world.milvus.store.revision()?;
 
-    ensure!(world.exit_code(&mut take)? == 0 && world.log().contains("1 of 2 collections"), "{}", world.log());
+    ensure!(world.exit_code(&mut take)? == 0, "{}", world.log());
+    assert_says!(world.log(), "collections_flushed", 1, 2);
     ensure!(world.api.state().flushed == ["birds"]);
     let check: Value = serde_json::from_str(&world.milvus.backup("check -w json")?.stdout)?;
     ensure!(check["restorable"]["revision"] == revision, "{check}");
@@ -78,7 +80,8 @@ fn take_fails_if_the_flushed_objects_do_not_reach_the_archive() -> Result<()> {
     world.set_checkpoint(2, CLOCK_MS + 10_000)?;
 
     ensure!(world.exit_code(&mut take)? == 1, "{}", world.log());
-    ensure!(world.log().contains("may lack inserts") && world.log().contains(&log_name(4, 1000)), "{}", world.log());
+    assert_says!(world.log(), "may_lack_inserts");
+    ensure!(world.log().contains(&log_name(4, 1000)), "{}", world.log());
     Ok(())
 }
 
@@ -102,13 +105,15 @@ fn another_milvus_is_not_flushed_and_is_an_alarm_until_that_ends() -> Result<()>
     let world = World::start(&format!("recipients: [{RECIPIENT}]"))?;
     world.api.state().is_another_milvus = true;
     let _agent = world.spawn("agent", &[])?;
-    world.until("the alarm", || world.log().contains("alarm flush_failed began"))?;
+    world.until("the alarm", || says!(world.log(), "alarm_began", "flush_failed"))?;
     let health = world.page("healthz");
-    ensure!(health.starts_with("ok") && health.contains("ID 1, ID 2 cannot be flushed"), "{health}");
-    ensure!(health.contains("set `milvus.address`") && world.api.state().flushed.is_empty(), "{health}");
+    ensure!(health.starts_with("ok"), "{health}");
+    assert_says!(health, "cannot_be_flushed", 1, 2);
+    assert_says!(health, "set_the_address", "milvus.address");
+    ensure!(world.api.state().flushed.is_empty(), "{health}");
 
     world.api.state().is_another_milvus = false;
-    world.until("the end of the alarm", || world.log().contains("alarm flush_failed ended"))?;
+    world.until("the end of the alarm", || says!(world.log(), "alarm_ended", "flush_failed"))?;
     world.until("the flush", || value(&world.page("metrics"), "eyrie_backup_flushes_total") >= Some(1.0))?;
     ensure!(world.api.state().flushed == ["birds"]);
     ensure!(value(&world.page("metrics"), "eyrie_backup_flushes_total") == Some(1.0));
@@ -123,7 +128,8 @@ fn doctor_explains_both_ways_while_writes_are_unflushed() -> Result<()> {
         Ok(String::from_utf8(command.output()?.stdout)?)
     };
     let text = doctor()?;
-    ensure!(["70 seconds", "syncPeriod", "max-unflushed"].iter().all(|words| text.contains(words)), "{text}");
+    assert_says!(text, "age_in_seconds", 70);
+    ensure!(text.contains("syncPeriod") && text.contains("max-unflushed"), "{text}");
 
     world.milvus.flush(3)?;
     ensure!(!doctor()?.contains("syncPeriod"));

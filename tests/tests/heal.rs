@@ -6,6 +6,7 @@ mod real_milvus;
 use std::os::unix::fs::{MetadataExt, chown};
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::assert_says;
 use eyrie_tests::moto::Moto;
 use eyrie_tests::place::Place;
 use eyrie_tests::ports;
@@ -21,20 +22,29 @@ fn missing_and_short_files_are_named_and_come_back_from_an_encrypted_archive() -
     let key = milvus.eyrie.run(&["keygen", &milvus.path("key").display().to_string()])?;
     milvus.configure(&format!("recipients: [{}]", key.lines().next().context("the public key")?))?;
     milvus.backup_ok("take")?;
-    expect(&doctor(&milvus, "--config eyrie.yaml")?, None, "has all that Milvus needs: 4 files")?;
+    assert_says!(expect_exit(&doctor(&milvus, "--config eyrie.yaml")?, None)?, "bucket_is_complete", 4);
 
     let (missing, short) = (log_name(3, 1000), log_name(3, 1001));
     let contents = [remove(&milvus, &missing)?, remove(&milvus, &short)?];
     milvus.write_object(&short, &contents[1][..10])?;
-    let sentence = "default.birds cannot load: 2 files of segment 3 are missing or damaged; the archive has them";
-    expect(&doctor(&milvus, "--config eyrie.yaml")?, Some(2), sentence)?;
+    assert_says!(
+        expect_exit(&doctor(&milvus, "--config eyrie.yaml")?, Some(2))?,
+        "archive_has_the_files",
+        "default.birds",
+        2,
+        3
+    );
     let alone = format!("--endpoints {} --bucket bucket", milvus.store.endpoint());
-    expect(&doctor(&milvus, &alone)?, Some(2), "1 file of segment 3 is missing.")?;
+    assert_says!(expect_exit(&doctor(&milvus, &alone)?, Some(2))?, "file_is_missing", 1, 3);
 
     ensure!(milvus.backup("heal")?.code == 2, "no private key was given");
-    expect(&milvus.backup("heal --identity key --collection bird")?, Some(2), "no collection bird")?;
-    expect(&milvus.backup("heal --identity key --give-up-segment 3")?, Some(2), "the archive has its damaged files")?;
-    expect(&milvus.backup("heal --identity key --dry-run")?, Some(0), "copy 2 files")?;
+    assert_says!(
+        expect_exit(&milvus.backup("heal --identity key --collection bird")?, Some(2))?,
+        "unknown_collection",
+        "bird"
+    );
+    assert_says!(expect_exit(&milvus.backup("heal --identity key --give-up-segment 3")?, Some(2))?, "can_be_healed");
+    assert_says!(expect_exit(&milvus.backup("heal --identity key --dry-run")?, Some(0))?, "copy_is_planned", 2);
     ensure!(!milvus.path("bucket").join(&missing).exists());
 
     let report = last_json(&milvus.backup("heal --identity key --collection birds -w json")?)?;
@@ -48,8 +58,8 @@ fn other_content_is_found_by_reading_and_a_damaged_copy_is_never_written() -> Re
     let milvus = archived_birds()?;
     let content = remove(&milvus, &log_name(3, 1000))?;
     milvus.write_object(&log_name(3, 1000), content.to_ascii_uppercase())?;
-    expect(&milvus.backup("heal")?, Some(0), "Nothing to heal")?;
-    expect(&milvus.backup("heal --read-data")?, Some(0), "overwriting 1 damaged file")?;
+    assert_says!(expect_exit(&milvus.backup("heal")?, Some(0))?, "nothing_to_heal");
+    assert_says!(expect_exit(&milvus.backup("heal --read-data")?, Some(0))?, "overwrites_damage", 1);
     ensure!(remove(&milvus, &log_name(3, 1000))? == content);
     let kept = eyrie_tests::files::files(&milvus.path("bucket/eyrie-replaced"))?;
     ensure!(kept.into_values().eq([content.to_ascii_uppercase()]));
@@ -59,13 +69,14 @@ fn other_content_is_found_by_reading_and_a_damaged_copy_is_never_written() -> Re
     let copy = archived_file(&milvus, &log_name(4, 1001))?;
     std::fs::write(&copy, vec![b'x'; usize::try_from(std::fs::metadata(&copy)?.len())?])?;
     let outcome = milvus.backup("heal")?;
-    expect(&outcome, Some(1), "the archive's copy is damaged")?;
-    expect(&outcome, Some(1), "the archive does not have it")?;
+    assert_says!(expect_exit(&outcome, Some(1))?, "copy_is_damaged");
+    assert_says!(expect_exit(&outcome, Some(1))?, "archive_lacks_it");
     ensure!(
         milvus.path("bucket").join(log_name(3, 1000)).exists()
             && !milvus.path("bucket").join(log_name(4, 1001)).exists()
     );
-    expect(&milvus.backup("heal --give-up-segment 4")?, Some(0), "Healed")
+    assert_says!(expect_exit(&milvus.backup("heal --give-up-segment 4")?, Some(0))?, "healed");
+    Ok(())
 }
 
 #[test]
@@ -75,14 +86,16 @@ fn a_file_that_was_archived_short_or_empty_is_not_taken_for_the_right_one() -> R
     let content = remove(&milvus, &short)?;
     milvus.write_object(&short, &content[..1])?;
     milvus.write_object(&empty, "")?;
-    expect(&milvus.backup("take")?, Some(1), &empty)?;
-    expect(&milvus.backup("heal")?, Some(1), &empty)?;
+    let text = expect_exit(&milvus.backup("take")?, Some(1))?;
+    ensure!(text.contains(&empty), "{text}");
+    let text = expect_exit(&milvus.backup("heal")?, Some(1))?;
+    ensure!(text.contains(&empty), "{text}");
     remove(&milvus, &empty)?;
-    expect(&milvus.backup("heal")?, Some(1), "no copy of")?;
-    expect(&milvus.backup("heal --give-up-segment 4")?, Some(0), "Healed")?;
+    assert_says!(expect_exit(&milvus.backup("heal")?, Some(1))?, "no_copy");
+    assert_says!(expect_exit(&milvus.backup("heal --give-up-segment 4")?, Some(0))?, "healed");
 
     milvus.write_object(&short, &content)?;
-    expect(&milvus.backup("heal --read-data")?, Some(1), "nothing shows which of them is right")?;
+    assert_says!(expect_exit(&milvus.backup("heal --read-data")?, Some(1))?, "versions_conflict");
     ensure!(remove(&milvus, &short)? == content);
     Ok(())
 }
@@ -103,7 +116,7 @@ fn a_name_that_was_written_twice_gets_the_content_that_the_live_keys_mean() -> R
 
     write_merged(&milvus, "third", 2003)?;
     remove(&milvus, MERGED)?;
-    expect(&milvus.backup("heal")?, Some(1), "no revision shows that it is the same content")?;
+    assert_says!(expect_exit(&milvus.backup("heal")?, Some(1))?, "content_is_unproven");
 
     milvus.store.kill9()?;
     milvus.store.setup.data = milvus.path("set-back");
@@ -124,11 +137,11 @@ fn heavy_a_segment_is_given_up_only_while_milvus_is_stopped_and_that_can_be_undo
         |verb: &[&str]| milvus.store.etcdctl_ok(&[&verb[..1], &["by-dev/meta/session/datacoord"], &verb[1..]].concat());
     let before = keys()?;
 
-    expect(&milvus.backup("heal")?, Some(1), "--give-up-segment 3: segment 3 is given up, with its 20 rows")?;
-    expect(&milvus.backup("heal --give-up-segment 4")?, Some(2), "no damage of it was found")?;
-    expect(&milvus.backup("heal --give-up-segment 3 --dry-run")?, Some(0), "Save and change 1 key")?;
+    assert_says!(expect_exit(&milvus.backup("heal")?, Some(1))?, "give_up_is_offered", "--give-up-segment 3", 3, 20);
+    assert_says!(expect_exit(&milvus.backup("heal --give-up-segment 4")?, Some(2))?, "segment_is_intact");
+    assert_says!(expect_exit(&milvus.backup("heal --give-up-segment 3 --dry-run")?, Some(0))?, "change_is_planned", 1);
     session(&["put", "{}"])?;
-    expect(&milvus.backup("heal --give-up-segment 3")?, Some(2), "Milvus is running")?;
+    assert_says!(expect_exit(&milvus.backup("heal --give-up-segment 3")?, Some(2))?, "milvus_is_running");
     session(&["del"])?;
 
     // Milvus starts between the plan and the change
@@ -136,16 +149,17 @@ fn heavy_a_segment_is_given_up_only_while_milvus_is_stopped_and_that_can_be_undo
     healing.await_call()?;
     session(&["put", "{}"])?;
     healing.resume()?;
-    expect(&healing.finish()?, Some(1), "Milvus was started")?;
+    assert_says!(expect_exit(&healing.finish()?, Some(1))?, "milvus_was_started");
     session(&["del"])?;
     ensure!(keys()? == before);
 
-    expect(&milvus.backup("heal --give-up-segment 3 --undo-file saved")?, Some(0), "--undo saved")?;
+    let text = expect_exit(&milvus.backup("heal --give-up-segment 3 --undo-file saved")?, Some(0))?;
+    ensure!(text.contains("--undo saved"), "{text}");
     milvus.backup_ok("take")?;
     milvus.backup_ok("check")?;
 
     session(&["put", "{}"])?;
-    expect(&milvus.backup("heal --undo saved")?, Some(2), "Milvus is running")?;
+    assert_says!(expect_exit(&milvus.backup("heal --undo saved")?, Some(2))?, "milvus_is_running");
     session(&["del"])?;
     milvus.backup_ok("heal --undo saved --dry-run")?;
     ensure!(keys()? != before);
@@ -156,7 +170,8 @@ fn heavy_a_segment_is_given_up_only_while_milvus_is_stopped_and_that_can_be_undo
     milvus.backup_ok("take")?;
 
     milvus.put_segment(3, DROPPED)?;
-    expect(&milvus.backup("heal --undo saved")?, Some(1), "cannot be put back")
+    assert_says!(expect_exit(&milvus.backup("heal --undo saved")?, Some(1))?, "cannot_be_undone");
+    Ok(())
 }
 
 #[test]
@@ -169,7 +184,8 @@ fn heavy_a_compaction_and_its_garbage_collection_during_the_listing_are_no_damag
     milvus.put_segment(4, DROPPED)?;
     std::fs::remove_dir_all(milvus.path("bucket/insert_log/1/2/4"))?;
     checking.resume()?;
-    expect(&checking.finish()?, Some(0), "Nothing to heal")
+    assert_says!(expect_exit(&checking.finish()?, Some(0))?, "nothing_to_heal");
+    Ok(())
 }
 
 #[test]
@@ -177,12 +193,24 @@ fn a_snapshot_is_checked_without_a_store() -> Result<()> {
     let mut milvus = birds()?;
     milvus.store.etcdctl_ok(&["snapshot", "save", &milvus.path("etcd.db").display().to_string()])?;
     milvus.store.kill9()?;
-    expect(&doctor(&milvus, "--snapshot etcd.db --bucket bucket")?, Some(0), "No problems found")?;
+    assert_says!(expect_exit(&doctor(&milvus, "--snapshot etcd.db --bucket bucket")?, Some(0))?, "no_problems");
 
     remove(&milvus, &log_name(4, 1000))?;
-    expect(&doctor(&milvus, "--snapshot etcd.db --bucket bucket")?, Some(2), "birds cannot load: 1 file of segment 4")?;
-    expect(&doctor(&milvus, "--snapshot etcd.db")?, Some(64), "--bucket")?;
-    expect(&doctor(&milvus, "--snapshot eyrie.yaml --bucket bucket")?, Some(64), "cannot read eyrie.yaml")
+    assert_says!(
+        expect_exit(&doctor(&milvus, "--snapshot etcd.db --bucket bucket")?, Some(2))?,
+        "cannot_load",
+        "birds",
+        1,
+        4
+    );
+    let text = expect_exit(&doctor(&milvus, "--snapshot etcd.db")?, Some(64))?;
+    ensure!(text.contains("--bucket"), "{text}");
+    assert_says!(
+        expect_exit(&doctor(&milvus, "--snapshot eyrie.yaml --bucket bucket")?, Some(64))?,
+        "unreadable_snapshot",
+        "eyrie.yaml"
+    );
+    Ok(())
 }
 
 #[test]
@@ -204,15 +232,15 @@ fn a_check_that_was_not_possible_is_never_fine() -> Result<()> {
     expect_finding("", "bucket-unchecked")?;
     ensure!(milvus.backup("heal --dry-run")?.code != 0, "the archive has vanished");
     std::fs::rename(milvus.path("moved"), milvus.path("archive"))?;
-    expect(
-        &milvus.backup("heal --bucket empty --archive none --give-up-segment 3")?,
-        Some(2),
-        "none of Milvus's files",
-    )?;
+    assert_says!(
+        expect_exit(&milvus.backup("heal --bucket empty --archive none --give-up-segment 3")?, Some(2))?,
+        "wrong_bucket"
+    );
 
     milvus.put(&[("datacoord-meta/binlog/1/2/4/101".into(), b"\xff\xff".to_vec())])?;
     expect_finding("", "bucket-unchecked")?;
-    expect(&milvus.backup("heal")?, Some(1), "The check is incomplete")
+    assert_says!(expect_exit(&milvus.backup("heal")?, Some(1))?, "check_is_incomplete");
+    Ok(())
 }
 
 #[test]
@@ -242,7 +270,13 @@ fn usage_separates_live_dropped_and_unreferenced_data_and_counts_unfinished_uplo
     let usage = last_json(&milvus.backup("usage -w json")?)?;
     let bytes = ["in_use", "dropped", "unreferenced", "recent", "total"].map(|part| usage[part]["bytes"].as_u64());
     ensure!(bytes == [800, 800, 7000, 60, 8665].map(Some) && usage["other"]["backup/"]["bytes"] == 5, "{usage:#}");
-    expect(&milvus.backup("usage")?, Some(0), "default.birds: rows 800 B, dropped 800 B")?;
+    assert_says!(
+        expect_exit(&milvus.backup("usage")?, Some(0))?,
+        "usage_of_collection",
+        "default.birds",
+        "800 B",
+        "800 B"
+    );
 
     let s3 = Moto::start(&milvus.path(""), &Place::Host, ports::free()?)?;
     s3.bucket("milvus")?;
@@ -260,7 +294,8 @@ fn usage_separates_live_dropped_and_unreferenced_data_and_counts_unfinished_uplo
     }
     milvus.eyrie.environment(s3.environment());
     let usage = milvus.eyrie.run(&["usage", "--etcd", &milvus.store.endpoint(), "--bucket", "s3://milvus"])?;
-    ensure!(usage.contains("4 B in 1 object") && usage.contains("6 B in 1 unfinished upload"), "{usage}");
+    assert_says!(usage, "usage_of_objects", "4 B", 1);
+    assert_says!(usage, "usage_of_uploads", "6 B", 1);
     Ok(())
 }
 
@@ -311,11 +346,13 @@ fn doctor(milvus: &SmallMilvus, flags: &str) -> Result<Outcome> {
     Ok(Outcome { code: output.status.code().unwrap_or(-1), stdout, text })
 }
 
+/// Checks the exit code, and returns the output.
+///
 /// Without `code`, any is accepted: a slow machine is a finding of `doctor`, too.
-fn expect(outcome: &Outcome, code: Option<i32>, words: &str) -> Result<()> {
-    let is_expected = code.is_none_or(|code| code == outcome.code) && outcome.text.contains(words);
-    ensure!(is_expected, "expected {code:?} and `{words}`, but got {}:\n{}", outcome.code, outcome.text);
-    Ok(())
+fn expect_exit(outcome: &Outcome, code: Option<i32>) -> Result<String> {
+    let is_expected = code.is_none_or(|code| code == outcome.code);
+    ensure!(is_expected, "expected {code:?}, but got {}:\n{}", outcome.code, outcome.text);
+    Ok(outcome.text.clone())
 }
 
 fn last_json(outcome: &Outcome) -> Result<Value> {

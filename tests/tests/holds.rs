@@ -4,6 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use anyhow::Result;
+use eyrie_test_support::assert_says;
 use eyrie_tests::files::files;
 use eyrie_tests::small_milvus::{PAUSE, SmallMilvus, log_name};
 
@@ -17,19 +18,23 @@ pub(crate) const SHORT_RETENTION: &str =
 fn a_held_point_outlasts_retention_until_it_is_released() -> Result<()> {
     let (milvus, revisions) = with_snapshots(SHORT_RETENTION)?;
     milvus.backup_ok(&format!("hold before-upgrade --at {}", revisions[0]))?;
-    assert_refused(&milvus, "hold before-upgrade", "already holds revision")?;
-    assert_refused(&milvus, "hold latest", "means a point in time already")?;
-    assert_refused(&milvus, "restore --at before-upgade --data-dir new", "(holds: before-upgrade)")?;
+    assert_says!(run_refused(&milvus, "hold before-upgrade")?, "label_is_taken");
+    assert_says!(run_refused(&milvus, "hold latest")?, "label_is_reserved");
+    assert_says!(
+        run_refused(&milvus, "restore --at before-upgade --data-dir new")?,
+        "holds_are_listed",
+        "before-upgrade"
+    );
 
     expire(&milvus)?;
     assert_eq!(snapshots(&milvus)?, 2);
-    assert!(milvus.backup_ok("list")?.contains("before-upgrade, since"));
+    assert_says!(milvus.backup_ok("list")?, "hold_in_list", "before-upgrade");
     restore(&milvus, "--at before-upgrade", &[1])?;
 
     milvus.backup_ok("copy --to ./replica")?;
-    assert_refused(&milvus, "release before-upgrade --archive ./replica", "copied from the origin")?;
+    assert_says!(run_refused(&milvus, "release before-upgrade --archive ./replica")?, "hold_is_the_origins");
     milvus.backup_ok("release before-upgrade")?;
-    assert_refused(&milvus, "release before-upgrade", "no hold has the label")?;
+    assert_says!(run_refused(&milvus, "release before-upgrade")?, "unknown_label");
     expire(&milvus)?;
     assert_eq!(snapshots(&milvus)?, 1);
     restore(&milvus, "--archive ./replica --at before-upgrade", &[1])
@@ -41,7 +46,7 @@ fn a_running_agent_records_holds_and_forgets() -> Result<()> {
     let _agent = Agent::start_writing(&milvus)?;
 
     milvus.backup_ok(&format!("hold first --at {}", revisions[0]))?;
-    assert_refused(&milvus, &format!("forget --at {}", revisions[0]), "a hold or a running restore")?;
+    assert_says!(run_refused(&milvus, &format!("forget --at {}", revisions[0]))?, "point_is_held");
     milvus.backup_ok("release first")?;
     milvus.backup_ok(&format!("forget --at {}", revisions[0]))?;
     assert_eq!(milvus.backup(&format!("ls --at {}", revisions[0]))?.code, 2);
@@ -72,9 +77,9 @@ fn heavy_a_running_restore_holds_its_point() -> Result<()> {
 fn forget_deletes_one_point_and_never_the_newest() -> Result<()> {
     let (milvus, revisions) = with_snapshots("")?;
     let before = files(&milvus.path("archive"))?;
-    assert_refused(&milvus, &format!("forget --at {}", revisions[2]), "the newest point in time")?;
-    assert_refused(&milvus, "forget --timeline 1", "the newest point in time")?;
-    assert_refused(&milvus, "forget --at 4711", "nothing of this to forget")?;
+    assert_says!(run_refused(&milvus, &format!("forget --at {}", revisions[2]))?, "point_is_the_newest");
+    assert_says!(run_refused(&milvus, "forget --timeline 1")?, "point_is_the_newest");
+    assert_says!(run_refused(&milvus, "forget --at 4711")?, "nothing_to_forget");
     milvus.backup_ok(&format!("forget --at {} --dry-run", revisions[1]))?;
     assert!(files(&milvus.path("archive"))? == before, "the archive was changed");
 
@@ -103,10 +108,10 @@ fn ls_and_get_give_single_objects_of_an_encrypted_archive() -> Result<()> {
     assert_eq!(names("")?.len(), 4);
 
     let name = log_name(2, 1001);
-    assert_refused(&milvus, &format!("get {name} --to saved --identity key --at first"), "has no object")?;
+    assert_says!(run_refused(&milvus, &format!("get {name} --to saved --identity key --at first"))?, "unknown_object");
     milvus.backup_ok(&format!("get {name} --to saved --identity key"))?;
     assert_eq!(fs::read(milvus.path("saved"))?, fs::read(milvus.path("bucket").join(&name))?);
-    assert_refused(&milvus, &format!("get {name} --to saved --identity key"), "exists")?;
+    assert_says!(run_refused(&milvus, &format!("get {name} --to saved --identity key"))?, "file_exists");
 
     for stored in files(&milvus.path("archive/objects"))?.keys() {
         fs::write(milvus.path("archive/objects").join(stored), "damaged")?;
@@ -143,8 +148,9 @@ fn snapshots(milvus: &SmallMilvus) -> Result<usize> {
     Ok(files(&milvus.path("archive/full"))?.len())
 }
 
-pub(crate) fn assert_refused(milvus: &SmallMilvus, line: &str, why: &str) -> Result<()> {
+/// Runs a command that must be refused, and returns its output.
+pub(crate) fn run_refused(milvus: &SmallMilvus, line: &str) -> Result<String> {
     let outcome = milvus.backup(line)?;
-    assert!(outcome.code == 2 && outcome.text.contains(why), "`{line}`: {outcome:?}");
-    Ok(())
+    assert!(outcome.code == 2, "`{line}`: {outcome:?}");
+    Ok(outcome.text)
 }

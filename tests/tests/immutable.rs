@@ -5,6 +5,7 @@ use std::fs;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::assert_says;
 use eyrie_tests::minio::{CREDENTIAL, KMS_KEY, Minio};
 use eyrie_tests::place::{Place, wait_until};
 use eyrie_tests::ports;
@@ -127,7 +128,7 @@ fn locks_are_extended_and_an_archive_returns_from_behind_delete_markers() -> Res
     }
     milvus.backup_ok("verify --read-data")?;
     let first_locks = lock_ends(&minio)?;
-    ensure!(milvus.backup_ok("show")?.contains("older files may be unprotected"));
+    assert_says!(milvus.backup_ok("show")?, "older_files_unprotected");
 
     // with another length, every file is due
     configure_as("agent", "compliance", 3)?;
@@ -139,19 +140,21 @@ fn locks_are_extended_and_an_archive_returns_from_behind_delete_markers() -> Res
     // longer than `min-age`
     std::thread::sleep(Duration::from_millis(1200));
     let expired = milvus.backup_ok("expire")?;
-    ensure!(expired.contains("Extended the locks of") && snapshots(&minio, "near")? == 1, "{expired}");
+    assert_says!(expired, "locks_extended");
+    ensure!(snapshots(&minio, "near")? == 1, "{expired}");
     drop(running);
     let last_day = first_locks.values().max().context("a file")?;
     let extended = lock_ends(&minio)?;
     ensure!(extended.values().all(|day| day > last_day), "{last_day}: {extended:?}");
-    ensure!(milvus.backup_ok("show")?.contains("No lock ends before"));
+    assert_says!(milvus.backup_ok("show")?, "earliest_lock_end");
 
     // a longer lock stays, and one in compliance mode can't be changed
     configure_as("root", "compliance", 2)?;
     milvus.backup_ok("expire")?;
     configure_as("root", "governance", 5)?;
     let refused = milvus.backup("expire")?;
-    ensure!(refused.code == 1 && refused.text.contains("refuses to change the locks"), "{refused:?}");
+    ensure!(refused.code == 1, "{refused:?}");
+    assert_says!(refused.text, "extension_refused");
 
     for name in minio.etags("near")?.keys() {
         minio.request("DELETE", &format!("near/{}", name.replace('%', "%25")), &[])?;

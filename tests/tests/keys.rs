@@ -7,12 +7,13 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use eyrie_test_support::{assert_says, says};
 use eyrie_tests::files::files;
 use eyrie_tests::place::wait_until;
 use eyrie_tests::small_milvus::{SmallMilvus, log_name};
 use serde_json::Value;
 
-use crate::holds::{SHORT_RETENTION, assert_refused};
+use crate::holds::{SHORT_RETENTION, run_refused};
 use crate::replicas::{Agent, agent_settings, restore};
 
 #[test]
@@ -21,26 +22,28 @@ fn the_rotated_key_reads_everything_and_the_old_one_nothing_new() -> Result<()> 
     milvus.backup_ok("copy --to ./replica")?;
     let objects = files(&milvus.path("archive/objects"))?;
     let rotate = format!("keys rotate --from {old} --to {new}");
-    assert_refused(&milvus, &rotate, "add --identity FILE")?;
-    assert_refused(&milvus, &format!("{rotate} --identity new"), "add --identity FILE")?;
-    assert_refused(&milvus, &format!("keys remove {old}"), "no recipient would be left")?;
+    assert_says!(run_refused(&milvus, &rotate)?, "identity_is_needed", "--identity FILE");
+    assert_says!(run_refused(&milvus, &format!("{rotate} --identity new"))?, "identity_is_needed", "--identity FILE");
+    assert_says!(run_refused(&milvus, &format!("keys remove {old}"))?, "last_recipient");
 
     let output = milvus.backup_ok(&format!("{rotate} --identity old"))?;
-    assert!(output.contains("still reads") && output.contains("can now extract the private key"), "{output}");
+    assert_says!(output, "old_key_still_reads");
+    assert_says!(output, "key_can_be_extracted");
     assert!(files(&milvus.path("archive/objects"))? == objects);
     milvus.flush(2)?;
-    assert_refused(&milvus, "take", "was removed from this archive")?;
-    assert_refused(&milvus, &format!("keys add {old} --identity new"), "both removed and a recipient")?;
+    assert_says!(run_refused(&milvus, "take")?, "removed_from_archive");
+    assert_says!(run_refused(&milvus, &format!("keys add {old} --identity new"))?, "removed_and_recipient");
 
     milvus.configure(&format!("recipients: [{new}]\n{SHORT_RETENTION}"))?;
     let taken = milvus.backup_ok("take")?;
-    assert!(taken.contains(&format!("needs the private key of {new}.")), "{taken}");
+    assert_says!(taken, "needs_only_key", new);
     milvus.backup_ok("verify --read-data")?;
     milvus.backup_ok("expire")?;
     milvus.backup_ok("verify")?;
     restore(&milvus, "--identity new", &[1, 2])?;
     milvus.backup_ok("drill --identity new")?;
-    assert_refused(&milvus, "restore --identity old --data-dir none --to-bucket ./none", &new)?;
+    let refusal = run_refused(&milvus, "restore --identity old --data-dir none --to-bucket ./none")?;
+    assert!(refusal.contains(&new), "{refusal}");
     fs::remove_file(milvus.path("bucket").join(log_name(1, 1000)))?;
     milvus.backup_ok("heal --identity new")?;
 
@@ -48,7 +51,11 @@ fn the_rotated_key_reads_everything_and_the_old_one_nothing_new() -> Result<()> 
     fs::remove_dir_all(milvus.path("archive"))?;
     restore(&milvus, "--archive ./replica --identity new", &[1, 2])?;
     milvus.backup_ok("verify --archive ./replica")?;
-    assert_refused(&milvus, &format!("take --archive ./replica --recipient {old}"), "was removed")
+    assert_says!(
+        run_refused(&milvus, &format!("take --archive ./replica --recipient {old}"))?,
+        "recipient_was_removed"
+    );
+    Ok(())
 }
 
 #[test]
@@ -75,8 +82,8 @@ fn a_key_that_knows_a_recipient_is_only_removed_together_with_it() -> Result<()>
     let (milvus, old, new) = with_backup()?;
     milvus.backup_ok(&format!("keys add {new} --identity old"))?;
     milvus.backup_ok(&format!("get {} --to saved --identity new", log_name(1, 1000)))?;
-    assert!(milvus.backup_ok("take")?.contains("is not in `recipients`, but can read this backup"));
-    assert_refused(&milvus, &format!("keys remove {new}"), "could still read new files")?;
+    assert_says!(milvus.backup_ok("take")?, "unlisted_reader");
+    assert_says!(run_refused(&milvus, &format!("keys remove {new}"))?, "could_still_read");
 
     let third = keygen(&milvus, "third")?;
     milvus.backup_ok(&format!("keys rotate --from {new} --from {old} --to {third} --identity old"))?;
@@ -95,7 +102,8 @@ fn a_damaged_header_is_not_taken_for_a_wrong_key() -> Result<()> {
 
     let line = "restore --identity old --data-dir restored --to-bucket ./objects";
     let refused = milvus.backup(line)?.text;
-    assert!(refused.contains("checksum mismatch") && !refused.contains("other keys"), "{refused}");
+    assert_says!(refused, "checksum_mismatch");
+    assert!(!says!(refused, "other_keys"), "{refused}");
     milvus.backup(&format!("{line} --partial"))?;
     assert!(milvus.path("restored").exists());
     Ok(())
@@ -112,13 +120,14 @@ fn no_key_counts_as_removed_while_the_agent_encrypts_for_it() -> Result<()> {
 
     let agent = start_agent(&old)?;
     let outcome = milvus.backup(&rotate)?;
-    assert!(outcome.code == 1 && outcome.text.contains("no key is removed yet"), "{outcome:?}");
-    assert!(!milvus.backup_ok("keys list")?.contains("removed"));
+    assert!(outcome.code == 1, "{outcome:?}");
+    assert_says!(outcome.text, "none_removed_yet");
+    assert!(!says!(milvus.backup_ok("keys list")?, "removed"));
     restore(&milvus, "--identity new", &[1])?;
     drop(agent);
 
     let _agent = start_agent(&new)?;
-    assert!(milvus.backup_ok(&rotate)?.contains("removed: cannot read new files"));
+    assert_says!(milvus.backup_ok(&rotate)?, "removed_key_is_listed");
     assert_eq!(files(&milvus.path("archive/keys"))?.len(), 3);
     Ok(())
 }
@@ -147,7 +156,7 @@ fn catalog_and_key_files_stand_in_for_each_other() -> Result<()> {
     }
     restore(&milvus, "--identity new", &[1])?;
     restore(&milvus, "--identity old", &[1])?;
-    assert_refused(&milvus, "take", "was removed from this archive")?;
+    assert_says!(run_refused(&milvus, "take")?, "removed_from_archive");
     milvus.backup_ok(&format!("take --recipient {new}"))?;
     milvus.backup_ok("copy --to ./replica")?;
     assert!(files(&milvus.path("replica/keys"))? == key_files);
@@ -177,9 +186,12 @@ fn a_rebuilt_catalog_still_asks_for_the_key_of_earlier_objects() -> Result<()> {
 
     milvus.flush(3)?;
     let taken = milvus.backup_ok("take")?;
-    let is_required = |key: &str| taken.contains(&format!("the private key of {key}"));
-    assert!(is_required(&old) && is_required(&new) && !taken.contains(" or age1"), "{taken}");
-    assert_refused(&milvus, "restore --identity new --data-dir none --to-bucket ./none", &old)?;
+    for key in [&old, &new] {
+        assert_says!(taken, "needs_key", key);
+    }
+    assert!(!says!(taken, "alternative_key", "age1"), "{taken}");
+    let refusal = run_refused(&milvus, "restore --identity new --data-dir none --to-bucket ./none")?;
+    assert!(refusal.contains(&old), "{refusal}");
     restore(&milvus, "--identity old --identity new", &[1, 2, 3])
 }
 
@@ -200,7 +212,11 @@ fn a_repaired_first_record_has_the_recipients_of_a_file_or_a_warning() -> Result
         }
 
         let repaired = milvus.backup_ok("verify --repair")?;
-        assert_eq!(repaired.contains("names its recipients as unknown"), !is_readable, "{repaired}");
+        if is_readable {
+            assert!(!says!(repaired, "unknown_recipients"), "{repaired}");
+        } else {
+            assert_says!(repaired, "unknown_recipients");
+        }
         let listed = milvus.backup_ok("keys list")?;
         assert!(listed.contains(&recipient) == is_readable && !listed.contains("file:"), "{listed}");
     }
@@ -214,10 +230,8 @@ fn a_removal_says_which_files_the_remaining_key_cannot_read() -> Result<()> {
     milvus.backup_ok("take")?;
 
     let outcome = milvus.backup(&format!("keys remove {old}"))?;
-    assert!(
-        outcome.code == 1 && outcome.text.contains(&format!("{new} cannot read the files for {old}")),
-        "{outcome:?}"
-    );
+    assert!(outcome.code == 1, "{outcome:?}");
+    assert_says!(outcome.text, "cannot_read_old_files", new, old);
     milvus.backup_ok(&format!("keys add {new} --identity old"))?;
     restore(&milvus, "--identity new", &[1])
 }
@@ -234,11 +248,12 @@ fn an_archive_of_format_1_is_rotated_after_its_migration() -> Result<()> {
     milvus.backup_ok("copy --to ./replica")?;
 
     let rotate = format!("keys rotate --from {old} --to {new} --identity old");
-    assert_refused(&milvus, &rotate, "eyrie backup migrate")?;
+    let refusal = run_refused(&milvus, &rotate)?;
+    assert!(refusal.contains("eyrie backup migrate"), "{refusal}");
     milvus.backup_ok("migrate")?;
     milvus.backup_ok(&rotate)?;
     milvus.backup_ok("copy --to ./replica")?;
-    assert_refused(&milvus, &format!("{rotate} --archive ./replica"), "is a replica")?;
+    assert_says!(run_refused(&milvus, &format!("{rotate} --archive ./replica"))?, "is_a_replica");
     restore(&milvus, "--archive ./replica --identity new", &[1])
 }
 
@@ -249,14 +264,16 @@ fn no_maintenance_lets_a_later_backup_write_in_clear() -> Result<()> {
     for line in ["verify --read-data", "hold first", "release first", "expire", "drill --identity old"] {
         milvus.backup_ok(line)?;
         let taken = milvus.backup("take")?;
-        assert!(taken.code == 2 && taken.text.contains("written in clear"), "after `{line}`: {taken:?}");
+        assert!(taken.code == 2, "after `{line}`: {taken:?}");
+        assert_says!(taken.text, "would_be_in_clear");
     }
 
     milvus.backup_ok("copy --to ./replica")?;
-    assert_refused(&milvus, "take --archive ./replica", "written in clear")?;
+    assert_says!(run_refused(&milvus, "take --archive ./replica")?, "would_be_in_clear");
     fs::remove_dir_all(milvus.path("archive/catalog"))?;
     milvus.backup_ok("rebuild --identity old")?;
-    assert_refused(&milvus, "take", "written in clear")
+    assert_says!(run_refused(&milvus, "take")?, "would_be_in_clear");
+    Ok(())
 }
 
 #[test]
@@ -266,7 +283,7 @@ fn a_backup_without_the_section_milvus_does_not_write_in_clear() -> Result<()> {
 
     let output =
         milvus.eyrie.output(&["take", "--archive", &archive.to_string_lossy(), "--etcd", &milvus.store.endpoint()])?;
-    assert!(String::from_utf8_lossy(&output.stderr).contains("written in clear"), "{output:?}");
+    assert_says!(String::from_utf8_lossy(&output.stderr), "would_be_in_clear");
     assert!(output.status.code() == Some(2) && files(&archive)? == before);
     Ok(())
 }
@@ -286,7 +303,8 @@ fn a_point_needs_the_key_of_each_period_from_which_it_has_objects() -> Result<()
     for (given, missing) in [("new third", &first), ("old third", &second), ("old new", &third)] {
         let identities = given.replace(' ', " --identity ");
         let line = format!("restore --identity {identities} --data-dir none --to-bucket ./none");
-        assert_refused(&milvus, &line, missing)?;
+        let refusal = run_refused(&milvus, &line)?;
+        assert!(refusal.contains(missing), "{refusal}");
     }
     restore(&milvus, "--identity old --identity new --identity third", &[1, 2, 3])
 }

@@ -3,6 +3,7 @@
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::assert_says;
 use eyrie_tests::files::files;
 use eyrie_tests::small_milvus::{SmallMilvus, log_name};
 
@@ -21,20 +22,21 @@ fn a_rebuilt_catalog_restores_every_timeline_and_is_continued() -> Result<()> {
     milvus.backup_ok("restore --identity key --metadata-only --data-dir second")?;
     milvus.start_store_on("second")?;
     back_up(&milvus, 4)?;
-    ensure!(milvus.backup("rebuild --identity key")?.text.contains("has a catalog"));
+    assert_says!(milvus.backup("rebuild --identity key")?.text, "has_a_catalog");
 
     fs::remove_dir_all(milvus.path("archive/catalog"))?;
     let left = files(&milvus.path("archive"))?;
     ensure!(milvus.backup("take")?.text.contains("eyrie backup rebuild"));
     fs::remove_dir_all(milvus.path("state"))?;
-    ensure!(milvus.backup("take")?.text.contains("has full snapshots, but no catalog"));
+    assert_says!(milvus.backup("take")?.text, "catalog_is_lost");
     let without_key = milvus.backup("rebuild")?;
     ensure!(without_key.code == 2 && without_key.text.contains("--identity"), "{without_key:?}");
     milvus.backup_ok("rebuild --identity key --dry-run")?;
     ensure!(files(&milvus.path("archive"))? == left, "the archive was changed");
 
     let said = milvus.backup_ok("rebuild --identity key")?;
-    ensure!(said.contains("timeline 2") && said.contains("8 objects"), "{said}");
+    assert_says!(said, "timeline_is_named", 2);
+    assert_says!(said, "objects_are_counted", 8);
     let now = files(&milvus.path("archive"))?;
     ensure!(left.iter().all(|(name, content)| now.get(name) == Some(content)), "a file was replaced");
     ensure!(milvus.backup("check")?.code == 1, "nothing says that all objects were copied");
@@ -71,7 +73,8 @@ fn a_rebuild_leaves_out_damage_and_hides_no_missing_object() -> Result<()> {
     fs::remove_file(milvus.path("archive/objects").join(lost))?;
 
     let rebuilt = milvus.backup("rebuild")?;
-    ensure!(rebuilt.code == 1 && rebuilt.text.contains("DAMAGE, left out: tail/"), "{rebuilt:?}");
+    ensure!(rebuilt.code == 1, "{rebuilt:?}");
+    assert_says!(rebuilt.text, "damage_left_out", "tail/");
     ensure!(milvus.backup(&format!("restore --partial --at {} --data-dir a --to-bucket ./b", first + 1))?.code == 2);
     restore(&milvus, &format!("--partial --at {first}"), &[1])?;
     let partial = milvus.backup("restore --partial --at latest --data-dir c --to-bucket ./d")?;

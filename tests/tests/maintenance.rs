@@ -6,6 +6,7 @@ use std::process::{Child, Stdio};
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::{assert_says, says};
 use eyrie_tests::small_milvus::{FLUSHED, PAUSE, SmallMilvus, log_name};
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -24,7 +25,7 @@ fn retention_keeps_the_only_complete_point() -> Result<()> {
 
     let verified = milvus.backup("verify --read-data")?;
     assert_eq!(verified.code, 1, "{verified:?}");
-    assert!(verified.text.contains(&format!("The newest one that can is revision {complete}.")), "{verified:?}");
+    assert_says!(verified.text, "newest_restorable", complete);
     milvus.backup_ok("expire")?;
     restore(&milvus, complete, 1)?;
 
@@ -149,7 +150,8 @@ fn a_tail_applies_no_retention_while_a_record_is_lost() -> Result<()> {
     fs::remove_file(newest_record(&milvus, "full_taken")?)?;
     let expire = milvus.backup("expire")?;
     restore(&milvus, first, 1)?;
-    assert!(expire.code != 0 && expire.text.contains("retention has deleted nothing"), "{expire:?}");
+    assert!(expire.code != 0, "{expire:?}");
+    assert_says!(expire.text, "nothing_deleted");
     Ok(())
 }
 
@@ -161,9 +163,14 @@ fn a_lost_index_file_does_not_affect_earlier_revisions() -> Result<()> {
     fs::remove_file(files(&milvus, "index")?.pop().context("an index file")?)?;
     fs::remove_dir_all(milvus.path("archive/objects/insert_log/1/2/2"))?;
 
-    for (command, advice) in [("verify", "again with --repair"), ("verify --repair", "eyrie backup take")] {
+    for command in ["verify", "verify --repair"] {
         let verified = milvus.backup(command)?;
-        assert!(verified.code == 1 && verified.text.contains(advice), "{verified:?}");
+        assert!(verified.code == 1, "{verified:?}");
+        if command == "verify" {
+            assert_says!(verified.text, "repair_is_advised", "--repair");
+        } else {
+            assert!(verified.text.contains("eyrie backup take"), "{verified:?}");
+        }
         restore(&milvus, earlier, 1)?;
         restore(&milvus, later, 2).unwrap_err();
     }
@@ -197,13 +204,15 @@ fn objects_whose_hashes_are_lost_are_restored_only_on_request() -> Result<()> {
     fs::remove_dir_all(milvus.path("archive/index"))?;
 
     let refused = milvus.backup(&format!("restore --at {revision} --data-dir new --to-bucket new-bucket"))?;
-    assert!(refused.code != 0 && refused.text.contains("cannot be verified"), "{refused:?}");
+    assert!(refused.code != 0, "{refused:?}");
+    assert_says!(refused.text, "cannot_be_verified");
     assert!(!milvus.path("new").exists());
 
     // both kinds of advice
     assert!(refused.text.contains("--partial") && refused.text.contains("verify --repair"), "{refused:?}");
     let partial = milvus.backup(&format!("restore --at {revision} --data-dir new --to-bucket new-bucket --partial"))?;
-    assert!(milvus.path("new").exists() && partial.text.contains("cannot be verified"), "{partial:?}");
+    assert!(milvus.path("new").exists(), "{partial:?}");
+    assert_says!(partial.text, "cannot_be_verified");
     milvus.backup_ok("verify --repair")?;
     restore(&milvus, revision, 1)
 }
@@ -238,10 +247,8 @@ fn verify_repair_and_expire_work_beside_a_tail() -> Result<()> {
     flip_a_byte(&milvus, 2)?;
     fs::remove_file(&files(&milvus, "index")?[0])?;
     let repaired = milvus.backup_ok("verify --read-data --repair")?;
-    assert!(
-        repaired.contains("1 damaged objects were copied again") && !repaired.contains("not recorded"),
-        "{repaired}"
-    );
+    assert_says!(repaired, "copied_again", 1);
+    assert!(!says!(repaired, "not_recorded"), "{repaired}");
 
     assert_eq!(files(&milvus, "full/0001")?.len(), 2);
     milvus.backup_ok("expire")?;
@@ -261,7 +268,8 @@ fn a_paused_tail_is_reported_and_not_replaced() -> Result<()> {
     tail.ensure_copies(&milvus, 8)?;
     tail.signal(Signal::STOP)?;
     let refused = milvus.backup("expire")?;
-    assert!(refused.code == 2 && refused.text.contains("if that process is paused, resume it"), "{refused:?}");
+    assert!(refused.code == 2, "{refused:?}");
+    assert_says!(refused.text, "resume_the_holder");
 
     tail.signal(Signal::CONT)?;
     milvus.backup_ok("expire")?;
@@ -292,8 +300,9 @@ fn damage_that_a_drill_or_verification_has_found_is_shown_and_repaired() -> Resu
         flip_a_byte(&milvus, segment)?;
         assert_eq!(milvus.backup(finder)?.code, 1);
         let check = milvus.backup("check")?;
-        assert!(check.code == 1 && check.text.contains("is damaged"), "after {finder}: {check:?}");
-        assert!(milvus.backup_ok("list")?.contains("objects missing: "));
+        assert!(check.code == 1, "after {finder}: {check:?}");
+        assert_says!(check.text, "is_damaged");
+        assert_says!(milvus.backup_ok("list")?, "objects_missing");
 
         milvus.backup_ok("verify --repair")?;
         restore(&milvus, revision, segment)?;

@@ -4,6 +4,7 @@ use std::fs;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::assert_says;
 use eyrie_tests::files::{files, paths_below};
 use eyrie_tests::small_milvus::SmallMilvus;
 
@@ -23,7 +24,8 @@ fn the_policy_is_stored_in_the_archive_and_there_is_no_default() -> Result<()> {
     snapshot_with(&milvus, 1)?;
     snapshot_with(&milvus, 2)?;
     let (snapshots, said) = expire()?;
-    ensure!(snapshots == 2 && said.contains("retention"), "{said}");
+    ensure!(snapshots == 2, "{said}");
+    assert_says!(said, "retention_is_named");
 
     milvus.configure(SHORT_RETENTION)?;
     snapshot_with(&milvus, 3)?;
@@ -75,7 +77,8 @@ fn no_archive_or_replica_is_founded_over_the_remains_of_one() -> Result<()> {
         }
         for command in ["take --archive", "copy --to"] {
             let outcome = milvus.backup(&format!("{command} {}", remains.display()))?;
-            ensure!(outcome.code != 0 && outcome.text.contains("no catalog"), "{command}, {folder}: {outcome:?}");
+            ensure!(outcome.code != 0, "{command}, {folder}: {outcome:?}");
+            assert_says!(outcome.text, "no_catalog");
             ensure!(!remains.join("catalog").exists());
         }
     }

@@ -4,6 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::{assert_says, says};
 use eyrie_tests::files::files;
 use eyrie_tests::place::wait_until;
 use eyrie_tests::small_milvus::{FLUSHED, SmallMilvus, log_name};
@@ -32,7 +33,8 @@ fn an_append_only_agent_repacks_without_a_key_and_another_process_deletes() -> R
     ensure!(wait_until(TIMEOUT, is_copied), "{}", status(port));
     std::thread::sleep(PAUSE);
     let expired = milvus.backup_ok("expire")?;
-    ensure!(expired.contains("move 2 objects out of 1 mostly unused pack") && milvus.path(&pack).exists(), "{expired}");
+    assert_says!(expired, "repack_is_planned", 2, 1);
+    ensure!(milvus.path(&pack).exists(), "{expired}");
 
     std::thread::sleep(PAUSE);
     let expired = milvus.backup_ok("expire")?;
@@ -55,12 +57,13 @@ fn a_rebuilt_catalog_knows_the_uses_of_repacked_objects() -> Result<()> {
     fs::remove_dir_all(milvus.path("archive/catalog"))?;
     milvus.backup_ok("rebuild")?;
     let verified = milvus.backup("verify --read-data")?.text;
-    ensure!(verified.contains("The files that were checked are intact") && !verified.contains("DAMAGE"), "{verified}");
+    assert_says!(verified, "checked_files_intact");
+    ensure!(!verified.contains("DAMAGE"), "{verified}");
     restore(&milvus, "--partial --at latest", &[4, 5, 7])?;
 
     let taken = milvus.backup_ok("take")?;
-    ensure!(taken.contains("new timeline: the catalog was rebuilt"), "{taken}");
-    ensure!(expired.contains("merged or repacked"), "{expired}");
+    assert_says!(taken, "catalog_was_rebuilt");
+    assert_says!(expired, "repack_is_named");
     Ok(())
 }
 
@@ -79,7 +82,8 @@ fn shards_find_a_flipped_byte_in_a_pack_and_a_replica_heals_it() -> Result<()> {
     }
     let first = milvus.backup("verify --read-data --shard 1/2")?;
     let early = milvus.backup("verify --read-data --finish-shards 2")?;
-    ensure!(early.code == 2 && early.text.contains("shard 2/2: it has not been run"), "{}", early.text);
+    ensure!(early.code == 2, "{}", early.text);
+    assert_says!(early.text, "shard_not_run", "2/2");
     ensure!(early.text.contains("`eyrie backup verify --read-data --shard I/2 --config eyrie.yaml`"), "{}", early.text);
     let second = milvus.backup("verify --read-data --shard 2/2")?;
     ensure!(first.code + second.code == 1, "{}{}", first.text, second.text);
@@ -87,7 +91,8 @@ fn shards_find_a_flipped_byte_in_a_pack_and_a_replica_heals_it() -> Result<()> {
     let last = milvus.backup("verify --read-data --finish-shards 2")?;
     ensure!(last.code == 1 && last.text.matches("DAMAGE:").count() == 1, "{}", last.text);
     let again = milvus.backup("verify --read-data --finish-shards 2")?;
-    ensure!(again.code == 2 && again.text.contains("there is nothing to finish"), "{}", again.text);
+    ensure!(again.code == 2, "{}", again.text);
+    assert_says!(again.text, "nothing_to_finish");
 
     // a replica records nothing, and yet its results count only once
     let on_replica = |flags: &str| milvus.backup(&format!("verify --archive ./replica --read-data {flags}"));
@@ -121,7 +126,8 @@ fn a_hold_of_a_point_that_a_replica_has_expired_raises_an_alarm() -> Result<()> 
 
     let _agent = Agent::start(&milvus)?;
     let log = || fs::read_to_string(milvus.path("agent.log")).unwrap_or_default();
-    ensure!(wait_until(TIMEOUT, || log().contains("alarm replica_damaged began")), "{}", log());
+    wait_until(TIMEOUT, || says!(log(), "alarm_began", "replica_damaged"));
+    assert_says!(log(), "alarm_began", "replica_damaged");
     milvus.backup_ok("release late")?;
     ensure!(wait_until(TIMEOUT, || status(port)["replicas"][0]["has_alarm"] == false), "{}", log());
     Ok(())

@@ -1,6 +1,7 @@
 //! The collections that `restore --replace` leaves can be dropped without being taken for a large loss.
 
 use anyhow::{Result, ensure};
+use eyrie_test_support::assert_says;
 use eyrie_tests::small_milvus::{SmallMilvus, collection};
 
 #[test]
@@ -21,6 +22,6 @@ fn dropping_replaced_collections_is_no_loss_but_dropping_the_one_in_service_is()
     drop_collection(1)?;
     milvus.backup("take")?;
     let plan = milvus.backup_ok("restore --metadata-only --data-dir new --dry-run")?;
-    ensure!(plan.contains("the store has lost its collections"), "{plan}");
+    assert_says!(plan, "collections_are_lost");
     Ok(())
 }

@@ -8,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::{assert_says, says};
 use eyrie_tests::backup::value;
 use eyrie_tests::files::files;
 use eyrie_tests::place::wait_until;
@@ -44,7 +45,7 @@ fn the_backup_continues_on_the_replica_after_the_first_site_is_lost() -> Result<
 
     milvus.start_store_on("restored")?;
     milvus.flush(3)?;
-    ensure!(milvus.backup("take --replica far")?.text.contains("archive of its own"));
+    assert_says!(milvus.backup("take --replica far")?.text, "needs_own_archive");
     milvus.backup_ok("take --archive ./replica")?;
     milvus.backup_ok("verify --read-data --replica far")?;
     restore(&milvus, "--replica far --identity key --at latest", &[1, 2, 3])?;
@@ -60,7 +61,8 @@ fn the_backup_continues_on_the_replica_after_the_first_site_is_lost() -> Result<
     // the first site comes back
     fs::rename(milvus.path("lost"), milvus.path("archive"))?;
     let refused = milvus.backup("copy")?;
-    assert!(refused.code == 2 && refused.text.contains("a backup has continued this replica"), "{refused:?}");
+    assert!(refused.code == 2, "{refused:?}");
+    assert_says!(refused.text, "replica_was_continued");
     Ok(())
 }
 
@@ -97,7 +99,8 @@ fn verify_repairs_the_archive_from_its_replica() -> Result<()> {
     assert_eq!(milvus.backup("verify")?.code, 1);
 
     let repaired = milvus.backup_ok("verify --repair --from ./replica")?;
-    assert!(repaired.contains("Repaired ") && repaired.contains("No damage found"), "{repaired}");
+    assert_says!(repaired, "repaired");
+    assert_says!(repaired, "no_damage");
     fs::rename(milvus.path("away"), milvus.path("bucket"))?;
     restore(&milvus, "--identity key --at latest", &[1, 2])
 }
@@ -123,7 +126,8 @@ fn a_silent_replica_raises_an_alarm_and_delays_no_other() -> Result<()> {
     ensure!(wait_until(TIMEOUT, is_copied), "{}", status(port));
     ensure!(wait_until(TIMEOUT, || status(port)["replicas"][1]["verified_at_ms"].is_i64()), "{}", status(port));
     let log = || fs::read_to_string(milvus.path("agent.log")).unwrap_or_default();
-    ensure!(wait_until(TIMEOUT, || log().contains("alarm replica_behind began: The replica silent")), "{}", log());
+    wait_until(TIMEOUT, || says!(log(), "alarm_began", "replica_behind", "silent"));
+    assert_says!(log(), "alarm_began", "replica_behind", "silent");
 
     let state = status(port);
     assert_eq!([&state["replicas"][0]["has_alarm"], &state["replicas"][1]["has_alarm"]], [true, false], "{state}");

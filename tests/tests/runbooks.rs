@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
+use eyrie_test_support::says;
 use eyrie_tests::binaries::Program;
 use eyrie_tests::files::files;
 use eyrie_tests::runbook::{DATA_DIR, Machine, Queue, RESTORED, Runbook};
@@ -130,7 +131,7 @@ fn objects_lost_leads_to_all_lost_if_the_archive_lacks_an_object() -> Result<()>
     machine.run("rm -r objects")?;
 
     let (_, report) = machine.try_run(&Runbook::read("objects-lost.md")?.block("Into Milvus's bucket")?)?;
-    ensure!(!report.contains("Start Milvus again"), "{report}");
+    ensure!(!says!(report, "start_milvus"), "{report}");
 
     machine.follow_all_lost("")?;
     ensure!(state(&machine)? == before, "the restore differs");

@@ -9,6 +9,7 @@ mod shards;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::{assert_says, phrase, says};
 use eyrie_tests::runbook::list_advice;
 use eyrie_tests::small_milvus::{GROWING, Message, Outcome, SmallMilvus, collection, log_name};
 use serde_json::Value;
@@ -20,10 +21,8 @@ fn default_point_is_never_an_emptied_source() -> Result<()> {
     milvus.backup("take")?;
 
     let earlier = milvus.backup_ok("restore --metadata-only --data-dir new")?;
-    ensure!(
-        earlier.starts_with("WARNING: the store has lost its collections") && earlier.contains("birds"),
-        "{earlier}"
-    );
+    assert_says!(earlier, "collections_are_lost");
+    ensure!(earlier.starts_with(&phrase!("collections_are_lost")) && earlier.contains("birds"), "{earlier}");
 
     let latest = milvus.backup_ok("restore --metadata-only --data-dir latest --at latest")?;
     ensure!(latest.contains("WARNING") && !latest.contains("birds"), "{latest}");
@@ -32,7 +31,8 @@ fn default_point_is_never_an_emptied_source() -> Result<()> {
     );
 
     let drill = milvus.backup_ok("drill")?;
-    ensure!(drill.starts_with("WARNING: the store has lost") && last_drill(&milvus)?["revision"] == 2, "{drill}");
+    assert_says!(drill, "drill_warns_of_loss");
+    ensure!(drill.starts_with(&phrase!("drill_warns_of_loss")) && last_drill(&milvus)?["revision"] == 2, "{drill}");
     ensure!(milvus.backup("check")?.code == 1);
 
     milvus.configure("retention: { keep-before-loss: false }")?;
@@ -65,9 +65,9 @@ fn time_in_an_outage_is_reported_as_not_known() -> Result<()> {
     milvus.backup_ok("take")?;
 
     let text = milvus.backup_ok(&format!("restore --data-dir new --to-bucket ./new-bucket --at {within}"))?;
-    let range = format!("revisions {before} to {}", milvus.store.revision()?);
-    ensure!(text.contains("WARNING: the state at the requested time is not known") && text.contains(&range), "{text}");
-    ensure!(!text.contains("newer than the selected point"), "{text}");
+    assert_says!(text, "time_is_in_a_gap");
+    assert_says!(text, "range_of_the_gap", before, milvus.store.revision()?);
+    ensure!(!says!(text, "newer_data_exists"), "{text}");
     Ok(())
 }
 
@@ -127,16 +127,21 @@ fn unflushed_rows_are_reported_and_the_queue_is_explained_first() -> Result<()> 
 
     let report = milvus.backup("restore --metadata-only --data-dir new -v")?.stdout;
     for text in [&report, &milvus.backup_ok("drill")?] {
-        let rows = text.find("RPO of rows 1").with_context(|| text.clone())?;
-        ensure!(text.find("RPO of metadata") > Some(rows) && text.contains("birds (10 minutes)"), "{text}");
+        assert_says!(text, "rpo_of_rows", 1);
+        assert_says!(text, "rpo_of_metadata");
+        let rows = text.find(&phrase!("rpo_of_rows", 1)).with_context(|| text.clone())?;
+        ensure!(text.find(&phrase!("rpo_of_metadata")) > Some(rows), "{text}");
+        assert_says!(text, "age_of_checkpoint", "birds", 10);
         ensure!(!text.contains("idle") && !text.contains(channel), "{text}");
     }
 
     let report = milvus.backup("restore --metadata-only --data-dir short")?.stdout;
     let explained = report.find("--keep-queue").with_context(|| report.clone())?;
-    ensure!(report.find("Give Milvus an empty") > Some(explained), "{report}");
+    assert_says!(report, "empty_the_queue");
+    ensure!(report.find(&phrase!("empty_the_queue")) > Some(explained), "{report}");
     let kept = follow(&milvus, &report, "--keep-queue")?;
-    ensure!(!kept.contains("Give Milvus an empty") && kept.contains("Start Milvus"), "{kept}");
+    ensure!(!says!(kept, "empty_the_queue"), "{kept}");
+    assert_says!(kept, "start_milvus");
     Ok(())
 }
 

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::assert_says;
 use eyrie_tests::files::files;
 use eyrie_tests::place::wait_until;
 use eyrie_tests::small_milvus::{PAUSE, SmallMilvus, Traced, log_name};
@@ -30,7 +31,8 @@ fn take_copies_no_object_again_after_parallel_shards() -> Result<()> {
     });
     for output in outputs {
         let output = output?;
-        ensure!(output.contains("Nothing can be restored yet") && output.contains("eyrie backup take"), "{output}");
+        assert_says!(output, "not_restorable_yet");
+        ensure!(output.contains("eyrie backup take"), "{output}");
     }
     let copies = stored_objects(&milvus)?;
     ensure!(!milvus.path("archive/catalog").exists() && copies.iter().any(|name| name.starts_with("packs/")));
@@ -40,19 +42,22 @@ fn take_copies_no_object_again_after_parallel_shards() -> Result<()> {
     configure(&milvus, 2, "")?;
     for line in ["take", "take --shard 1/3"] {
         let refusal = milvus.backup(line)?;
-        ensure!(refusal.code == 2 && refusal.text.contains("written in clear"), "{}", refusal.text);
+        ensure!(refusal.code == 2, "{}", refusal.text);
+        assert_says!(refusal.text, "would_be_in_clear");
     }
     fs::write(milvus.path("eyrie.yaml"), config)?;
 
     let last = milvus.backup_ok("take")?;
-    ensure!(last.contains("3 of 3 shards are complete") && !last.contains("Warning"), "{last}");
-    ensure!(last.contains(", 0 objects copied (0 B) and 24 adopted"), "{last}");
+    assert_says!(last, "all_shards_complete", 3, 3);
+    ensure!(!last.contains("Warning"), "{last}");
+    assert_says!(last, "all_adopted", 0, "0 B", 24);
     ensure!(stored_objects(&milvus)? == copies && receipts(&milvus)?.is_empty());
     milvus.backup_ok("verify --read-data")?;
     restore(&milvus, "--identity key --at latest", &SEGMENTS.collect::<Vec<_>>())?;
 
     let late = milvus.backup("take --shard 1/3")?;
-    ensure!(late.code == 2 && late.text.contains("is for the first backup"), "{}", late.text);
+    ensure!(late.code == 2, "{}", late.text);
+    assert_says!(late.text, "only_first_backup");
     Ok(())
 }
 
@@ -114,8 +119,10 @@ fn changed_files_and_objects_are_not_adopted() -> Result<()> {
     }
 
     let last = milvus.backup_ok("take")?;
-    ensure!(last.contains("3 objects with a missing or changed file") && last.contains("1 object with"), "{last}");
-    ensure!(last.contains(", 4 objects copied") && last.contains("18 adopted"), "{last}");
+    assert_says!(last, "files_changed", 3);
+    assert_says!(last, "one_more_rejected", 1);
+    assert_says!(last, "some_copied", 4);
+    assert_says!(last, "some_adopted", 18);
     milvus.backup_ok("verify --read-data")?;
     restore(&milvus, "--at latest", &(1..=11).collect::<Vec<_>>())
 }
@@ -126,7 +133,7 @@ fn damaged_packs_and_receipts_and_other_recipients_are_not_adopted() -> Result<(
     configure(&milvus, 2, "")?;
     milvus.backup_ok("take --shard 1/4")?;
     configure(&milvus, 2, &format!("recipients: [{}]", keygen(&milvus)?))?;
-    ensure!(milvus.backup_ok("take --shard 2/4")?.contains("shard 1/4 has used other recipients"));
+    assert_says!(milvus.backup_ok("take --shard 2/4")?, "recipients_differ", "1/4");
     for name in stored_objects(&milvus)? {
         flip_byte(&milvus.path("archive").join(name))?;
     }
@@ -137,12 +144,12 @@ fn damaged_packs_and_receipts_and_other_recipients_are_not_adopted() -> Result<(
     let intact = done(&milvus, "take --shard 4/4")?["objects"].clone();
 
     let last = milvus.backup_ok("take")?;
-    for words in
-        ["not complete: 1/4, 3/4.", "for other recipients", "with damage", "changed file", "without encryption"]
-    {
-        ensure!(last.contains(words), "{words}: {last}");
+    assert_says!(last, "incomplete_shards", "1/4, 3/4");
+    for snapshot in ["for_other_recipients", "with_damage", "changed_file", "without_encryption"] {
+        assert_says!(last, snapshot);
     }
-    ensure!(intact != 0 && last.contains(&format!(" and {intact} adopted")), "{last}");
+    ensure!(intact != 0, "{last}");
+    assert_says!(last, "intact_adopted", intact);
     milvus.backup_ok("verify --read-data")?;
     restore(&milvus, "--identity key --at latest", &SEGMENTS.collect::<Vec<_>>())
 }
@@ -154,7 +161,8 @@ fn heavy_shards_continue_an_interrupted_backup_and_an_agent_adopts_what_expire_h
     configure(&milvus, 2, &format!("{}\nretention: {{ min-age: 1s }}", agent_settings()?.1))?;
     let interrupted = paused_at(&milvus, "take", 1)?;
     let refusal = milvus.backup("take --shard 1/2")?;
-    ensure!(refusal.code == 2 && refusal.text.contains("copies the objects itself"), "{}", refusal.text);
+    ensure!(refusal.code == 2, "{}", refusal.text);
+    assert_says!(refusal.text, "writer_copies_itself");
     drop(interrupted);
 
     SEGMENTS.skip(1).try_for_each(|segment| milvus.flush(segment))?;
@@ -187,11 +195,14 @@ fn shards_refuse_what_they_cannot_do() -> Result<()> {
     let config = fs::read_to_string(milvus.path("eyrie.yaml"))?;
     let without_bucket: Vec<&str> = config.lines().filter(|line| !line.starts_with("milvus")).collect();
     let first_format = config.replace("archive: ", "archive:\n  format: 1\n  url: ");
-    for (config, words) in [(without_bucket.join("\n"), "bucket is not set"), (first_format, "format 2")] {
+    let refuse = |config: String| -> Result<String> {
         fs::write(milvus.path("eyrie.yaml"), config)?;
         let refusal = milvus.backup("take --shard 1/2")?;
-        ensure!(refusal.code == 2 && refusal.text.contains(words), "{}", refusal.text);
-    }
+        ensure!(refusal.code == 2, "{}", refusal.text);
+        Ok(refusal.text)
+    };
+    assert_says!(refuse(without_bucket.join("\n"))?, "bucket_not_set");
+    assert_says!(refuse(first_format)?, "needs_format", 2);
     ensure!(!milvus.path("archive").exists());
     Ok(())
 }

@@ -3,6 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, ensure};
+use eyrie_test_support::{assert_says, says};
 use eyrie_tests::milvus::{Milvus, Storage, queue_setting};
 use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine};
 
@@ -26,12 +27,13 @@ fn dropped_and_emptied_collections_come_back_with_their_unflushed_writes() -> Re
 
     let dropped = machine.run("eyrie backup restore --config eyrie.yaml --database default --at before-drop")?;
     println!("{dropped}");
-    ensure!(dropped.contains("from the row log: 50 inserts, 10 deletes") && !dropped.contains("WARNING"), "{dropped}");
+    assert_says!(dropped, "replayed_writes", 50, 10);
+    ensure!(!dropped.contains("WARNING"), "{dropped}");
     milvus.python(SCRIPT, &["compare", &record, "birds=birds", "generated=generated"])?;
 
     let flags = format!("--collection birds --at {before_delete} --to backups --name earlier");
     let exported = machine.run(&format!("eyrie backup export --config eyrie.yaml {flags}"))?;
-    ensure!(!exported.contains("WARNING") && !exported.contains("message queue"), "{exported}");
+    ensure!(!exported.contains("WARNING") && !says!(exported, "message_queue"), "{exported}");
     let storage = |folder| format!("storage: {{provider: local, rootPath: '{}'}}", machine.path(folder).display());
     let (live, backups) = (storage("milvus/objects"), storage("backups"));
     std::fs::write(

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::{assert_says, phrase, says};
 use eyrie_tests::backup::Backup;
 use eyrie_tests::client::Client;
 use eyrie_tests::moto::Moto;
@@ -25,7 +26,7 @@ fn heavy_up_prints_every_address_that_it_serves() -> Result<()> {
     let find = |text: &str| address.find_iter(text).map(|found| found.as_str().to_owned()).collect::<BTreeSet<_>>();
     let served = find(&String::from_utf8(sockets.stdout)?);
     ensure!(served.len() == 3 && served == find(&up.greeting), "it serves {served:?}:\n{}", up.greeting);
-    ensure!(up.greeting.contains("compacts its history to the last 1000 revisions"), "{}", up.greeting);
+    assert_says!(up.greeting, "history_is_compacted", 1000);
     Ok(())
 }
 
@@ -59,7 +60,7 @@ fn up_remembers_the_settings_of_its_bucket() -> Result<()> {
     // Without the variables, for another bucket of that server, and in a directory that was moved.
     std::fs::rename(machine.path("eyrie-data"), machine.path("moved"))?;
     let up = machine.up("--data moved --milvus-bucket s3://second", &[])?;
-    ensure!(up.greeting.contains("s3://second at http://127.0.0.1:9000"), "{}", up.greeting);
+    assert_says!(up.greeting, "bucket_and_endpoint", "s3://second", "http://127.0.0.1:9000");
     up.stop()?;
     let file = machine.path("moved/eyrie.yaml");
     let config = std::fs::read_to_string(&file)?;
@@ -73,7 +74,7 @@ fn up_remembers_the_settings_of_its_bucket() -> Result<()> {
     std::fs::write(&file, config.replace("http://127.0.0.1:9000", "http://localhost:9000"))?;
     let up =
         machine.up("--data moved --milvus-bucket s3://second", &environment("http://127.0.0.1:1", "new-secret"))?;
-    ensure!(up.greeting.contains("s3://second at http://localhost:9000"), "{}", up.greeting);
+    assert_says!(up.greeting, "bucket_and_endpoint", "s3://second", "http://localhost:9000");
     up.stop()?;
 
     // The file is enough for other commands, too.
@@ -103,7 +104,8 @@ fn up_starts_the_store_when_the_settings_of_the_backup_are_wrong() -> Result<()>
     let machine = Machine::new()?;
     let serves_without_backup = |flags: &str| {
         let up = machine.up(flags, &[])?;
-        ensure!(up.greeting.contains("NOT RUNNING") && !up.greeting.contains("Archive"), "{}", up.greeting);
+        assert_says!(up.greeting, "backup_not_running");
+        ensure!(!says!(up.greeting, "archive_label"), "{}", up.greeting);
         machine.ctl("put key value")?;
         up.stop()
     };
@@ -151,7 +153,7 @@ impl Machine {
         let mut command = self.command("up", flags)?;
         command.envs(environment.iter().copied());
         let mut process = Client::start(command)?;
-        process.wait_for("Any etcdctl", 0, TIMEOUT)?;
+        process.wait_for(&phrase!("end_of_greeting"), 0, TIMEOUT)?;
         let greeting = process.lines.lock().ok().context("its output")?.join("\n");
         Ok(Up { process, greeting })
     }

@@ -5,6 +5,8 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use eyrie_test_support::{assert_says, phrase};
+
 const EYRIE: &str = env!("CARGO_BIN_EXE_eyrie");
 
 /// Runs `eyrie mirror`. Returns its exit code, standard output and standard error.
@@ -26,15 +28,18 @@ fn a_plan_a_run_and_nothing_left_to_do() {
     source(dir.path());
     let (code, out, _) = mirror(dir.path(), &["--dry-run", "src", "dst"]);
     assert_eq!(code, 0);
-    assert!(out.contains("copy sub/b (4 B): missing at the target"), "{out}");
-    assert!(out.contains("Would copy 2 objects (9 B)") && out.contains("Nothing was changed."), "{out}");
+    assert_says!(out, "copy_is_planned", "sub/b", "4 B");
+    assert_says!(out, "plan_is_summed", 2, "9 B");
+    assert_says!(out, "nothing_changed");
     assert!(!dir.path().join("dst").exists());
 
     let (code, out, _) = mirror(dir.path(), &["src", "dst"]);
-    assert_eq!((code, out.as_str()), (0, "Copied 2 objects (9 B); 0 were the same; removed 0.\n"));
+    assert_says!(out, "summary", 2, "9 B", 0, 0);
+    assert_eq!((code, out), (0, phrase!("summary", 2, "9 B", 0, 0)));
     assert_eq!(fs::read_to_string(dir.path().join("dst/sub/b")).unwrap(), "beta");
     let (code, out, _) = mirror(dir.path(), &["src", "dst", "--checksum"]);
-    assert_eq!((code, out.as_str()), (0, "Copied 0 objects (0 B); 2 were the same; removed 0.\n"));
+    assert_says!(out, "summary", 0, "0 B", 2, 0);
+    assert_eq!((code, out), (0, phrase!("summary", 0, "0 B", 2, 0)));
 }
 
 #[test]
@@ -44,19 +49,21 @@ fn removing_prints_its_plan_and_refuses_an_empty_source() {
     mirror(dir.path(), &["src", "dst"]);
     fs::write(dir.path().join("dst/extra"), "x").unwrap();
     let (code, out, _) = mirror(dir.path(), &["src", "dst"]);
-    assert!(code == 0 && out.contains("1 only in DST, kept"), "{out}");
+    assert!(code == 0, "{out}");
+    assert_says!(out, "extra_is_kept", 1);
     let (code, out, err) = mirror(dir.path(), &["--remove", "src", "dst"]);
-    assert!(
-        code == 0 && err.contains("remove extra (1 B): SRC does not have it") && out.contains("removed 1"),
-        "{out}{err}"
-    );
+    assert!(code == 0, "{out}{err}");
+    assert_says!(err, "extra_is_removed", "extra", "1 B");
+    assert_says!(out, "removals_are_counted", 1);
     assert!(!dir.path().join("dst/extra").exists());
 
     fs::create_dir(dir.path().join("empty")).unwrap();
     let (code, _, err) = mirror(dir.path(), &["--remove", "empty", "dst"]);
-    assert!(code == 2 && err.contains("the source is empty: nothing removed"), "{err}");
+    assert!(code == 2, "{err}");
+    assert_says!(err, "source_is_empty");
     let (code, _, err) = mirror(dir.path(), &["--remove", "no-such-folder", "dst"]);
-    assert!(code == 2 && err.contains("the folder does not exist"), "{err}");
+    assert!(code == 2, "{err}");
+    assert_says!(err, "no_such_folder");
     assert!(dir.path().join("dst/a").exists());
     let (code, _, _) = mirror(dir.path(), &["--remove", "--remove-all-if-source-is-empty", "empty", "dst"]);
     assert!(code == 0 && !dir.path().join("dst/a").exists());
@@ -72,9 +79,11 @@ fn what_cannot_be_copied_is_named_and_the_rest_is_done() {
     fs::create_dir_all(dir.path().join("dst/a/below")).unwrap();
     let (code, out, err) = mirror(dir.path(), &["src", "dst"]);
     assert_eq!(code, 1, "{out}{err}");
-    assert!(err.contains("skipped in SRC: link (a symbolic link"), "{err}");
-    assert!(err.contains("a folder has this name") && err.contains("Next: "), "{err}");
-    assert!(out.contains("1 FAILED") && out.contains("run the command again"), "{out}");
+    assert_says!(err, "link_is_skipped", "link");
+    assert_says!(err, "name_is_a_folder");
+    assert!(err.contains("Next: "), "{err}");
+    assert_says!(out, "failures_are_counted", 1);
+    assert_says!(out, "run_again");
     assert!(!out.contains('\u{1b}') && !err.contains('\u{1b}'), "a name may not speak to the terminal");
     assert_eq!(fs::read_to_string(dir.path().join("dst/two\nlines\u{1b}[2J")).unwrap(), "x");
     assert_eq!(fs::read_to_string(dir.path().join("dst/sub/b")).unwrap(), "beta");
@@ -99,7 +108,8 @@ fn wrong_calls_do_nothing_and_never_repeat_a_secret() {
     let dir = tempfile::tempdir().unwrap();
     source(dir.path());
     let (code, _, err) = mirror(dir.path(), &["src", "src/sub"]);
-    assert!(code == 2 && err.contains("overlap"), "{err}");
+    assert!(code == 2, "{err}");
+    assert_says!(err, "paths_overlap");
     let (code, _, err) = mirror(dir.path(), &["s3://AKIA:canary@bucket", "dst"]);
     assert!(code == 2 && !err.contains("canary"), "{err}");
     let (code, _, err) = mirror(dir.path(), &["src"]);

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use eyrie_test_support::says;
 use serde_json::Value;
 
 use super::listing::{Claim, Point};
@@ -164,7 +165,7 @@ impl World {
         }
         let has_failed_job = pages.status["failures"].as_object().is_some_and(|failures| !failures.is_empty());
         // earlier revisions stay doubtful after the index was rebuilt
-        let names_lost_index = self.damage.has_lost_index_file && pages.health.contains("index file was lost");
+        let names_lost_index = self.damage.has_lost_index_file && says!(pages.health, "index_file_lost");
         let may_alarm = has_failed_job || names_lost_index || self.has_failed_drill || self.model.may_have_large_loss();
         (!pages.is_healthy && !may_alarm).then_some("a complete backup is called unhealthy")
     }

@@ -5,6 +5,7 @@
 //! 3. They restore to the model's bytes.
 
 use anyhow::Result;
+use eyrie_test_support::says;
 
 use super::listing::{Claim, Listing};
 use super::probe::Probe;
@@ -30,7 +31,7 @@ impl World {
         // the replica still lists a file that was damaged before it was copied, also after the archive has expired it
         let damage = || copied.stdout.lines().filter(|line| line.contains("DAMAGE")).map(str::to_owned);
         let is_old = !self.copied_damage.is_empty() && damage().all(|line| self.copied_damage.contains(&line));
-        let has_old_damage = is_old && copied.code == 1 && copied.stdout.contains("lacks an intact copy");
+        let has_old_damage = is_old && copied.code == 1 && says!(copied.stdout, "no_intact_copy");
         require!(copied.code == 0 || !is_intact || has_old_damage, "copy fails", "{}", copied.summary);
         self.copied_damage.extend(damage());
 

@@ -5,6 +5,7 @@ use std::net::{TcpListener, TcpStream};
 use std::thread;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::{assert_says, says};
 use eyrie_tests::backup::run_concurrently;
 use eyrie_tests::small_milvus::{PAUSE, SmallMilvus, log_name};
 use serde_json::Value;
@@ -52,7 +53,8 @@ fn heavy_a_compaction_while_a_run_resumes_leaves_the_untracked_revisions_incompl
     });
 
     let take = milvus.backup_ok("take")?;
-    ensure!(take.contains("compacted") && !take.contains("no longer has the keys"), "another path was taken: {take}");
+    assert_says!(take, "source_was_compacted");
+    ensure!(!says!(take, "keys_are_gone"), "another path was taken: {take}");
     ensure!(!is_complete(&milvus, untracked)?, "{}", milvus.backup_ok("list")?);
     Ok(())
 }
@@ -127,7 +129,8 @@ fn a_partial_restore_warns_of_a_content_that_only_earlier_revisions_had() -> Res
     put_statistics(&milvus, None)?;
     ensure!(milvus.backup("take")?.code == 1);
     let text = milvus.backup_ok("restore --partial --data-dir new --to-bucket ./new-bucket")?;
-    ensure!(text.contains("may have other content") && !text.contains("Start Milvus"), "{text}");
+    assert_says!(text, "content_is_doubtful");
+    ensure!(!says!(text, "start_milvus"), "{text}");
     Ok(())
 }
 

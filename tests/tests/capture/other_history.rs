@@ -3,6 +3,7 @@
 use std::fs;
 
 use anyhow::{Result, ensure};
+use eyrie_test_support::{assert_says, says};
 use eyrie_tests::small_milvus::{DROPPED, SmallMilvus, log_name};
 
 use super::{backed_up, restore};
@@ -28,7 +29,7 @@ fn the_change_log_does_not_continue_on_another_history() -> Result<()> {
 fn a_revision_keeps_its_content_when_another_history_reaches_it() -> Result<()> {
     let (mut milvus, revision) = diverged()?;
     let text = milvus.backup_ok("take")?;
-    ensure!(text.contains("new timeline"), "{text}");
+    assert_says!(text, "new_timeline");
 
     for (timeline, key) in [(1, "first"), (2, "second")] {
         milvus.backup_ok(&format!("restore --timeline {timeline} --at {revision} --data-dir {key} --metadata-only"))?;
@@ -48,7 +49,7 @@ fn a_compaction_up_to_a_deletion_begins_no_timeline() -> Result<()> {
 
     for _ in 0..2 {
         let text = milvus.backup_ok("take")?;
-        ensure!(!text.contains("new timeline"), "{text}");
+        ensure!(!says!(text, "new_timeline"), "{text}");
     }
     milvus.backup_ok("check").map(drop)
 }

@@ -3,6 +3,7 @@
 use std::time::SystemTime;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::{assert_says, phrase};
 use eyrie_tests::small_milvus::{FLUSHED, GROWING, Message, SmallMilvus};
 use serde_json::Value;
 
@@ -22,12 +23,18 @@ fn a_stopped_milvus_leaves_a_bounded_window_that_every_output_names() -> Result<
 
     for command in ["check", "list", "drill"] {
         let text = milvus.backup_ok(command)?;
-        ensure!(text.contains("deletes after 20") && !text.contains("birds"), "{command}: {text}");
+        assert_says!(text, "deletes_at_risk", 20);
+        ensure!(!text.contains("birds"), "{command}: {text}");
     }
     let report = milvus.backup_ok("restore --metadata-only --data-dir new")?;
-    let lost =
-        report.split("Not restored:").nth(1).and_then(|rest| rest.split("\n\n").next()).context(report.clone())?;
-    ensure!(lost.contains("deletes after 20") && lost.contains("--keep-queue"), "{report}");
+    assert_says!(report, "not_restored_heading");
+    let lost = report
+        .split(&phrase!("not_restored_heading"))
+        .nth(1)
+        .and_then(|rest| rest.split("\n\n").next())
+        .context(report.clone())?;
+    assert_says!(lost, "deletes_at_risk", 20);
+    ensure!(lost.contains("--keep-queue"), "{report}");
     Ok(())
 }
 
@@ -61,10 +68,11 @@ fn check_of_an_encrypted_archive_says_how_to_get_the_names_of_unflushed_collecti
     milvus.backup_ok("take")?;
 
     let check = milvus.backup_ok("check")?;
-    ensure!(check.contains("ID 1 for") && !check.contains("birds"), "{check}");
+    assert_says!(check, "collection_by_id", 1);
+    ensure!(!check.contains("birds"), "{check}");
     let advice = check.split('`').find(|part| part.starts_with("restore")).context(check.clone())?;
     let plan = milvus.backup_ok(&advice.replace("KEY", "key"))?;
-    ensure!(plan.contains("default.birds: data written after"), "{plan}");
+    assert_says!(plan, "data_at_risk", "default.birds");
     Ok(())
 }
 

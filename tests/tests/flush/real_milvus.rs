@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::{assert_says, phrase};
 use eyrie_tests::backup::value;
 use eyrie_tests::binaries::source_dir;
 use eyrie_tests::milvus::{Milvus, Storage};
@@ -95,7 +96,7 @@ fn take_with_flush_loses_nothing_and_the_advised_privileges_suffice() -> Result<
     deployment.wait_for_alarm(Some("auth check failure"))?;
     std::fs::write(deployment.machine.path("password"), "hunter2-of-milvus")?;
     deployment.script("grant DescribeCollection Flush")?;
-    deployment.wait_for_alarm(Some("privileges Query, GetStatistics and GetLoadState"))?;
+    deployment.wait_for_alarm(Some(&phrase!("privileges_needed", "Query", "GetStatistics", "GetLoadState")))?;
     deployment.script("grant Query GetStatistics Load")?;
     deployment.wait_for_alarm(None)?;
     deployment.machine.backup.take().context("the agent")?.stop()?;
@@ -105,7 +106,8 @@ fn take_with_flush_loses_nothing_and_the_advised_privileges_suffice() -> Result<
     let writer = deployment.start_writer()?;
     deployment.machine.poll("some writes", || Ok(deployment.operations()?.len() > 20))?;
     let began_ms = now_ms()?;
-    let output = deployment.machine.run_expecting("eyrie backup take --flush --config eyrie.yaml", "It has all")?;
+    let output = deployment.machine.run("eyrie backup take --flush --config eyrie.yaml")?;
+    assert_says!(output, "has_all_writes");
     println!("after {} ms: {output}", now_ms()? - began_ms);
     drop(writer);
     deployment.erase()?;

@@ -4,6 +4,7 @@ use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::{assert_says, phrase};
 use eyrie_tests::backup::value;
 use eyrie_tests::place::{Place, wait_until};
 use eyrie_tests::ports;
@@ -27,7 +28,8 @@ fn the_alarm_lasts_through_failed_checks_and_restarts_until_the_agent_may_heal()
     agent.wait_for(DAMAGED_FILES, 0.0)?;
 
     let content = remove(&milvus, &log_name(3, 1000))?;
-    agent.wait_for_notice("default.birds cannot load: 1 file of segment 3 is missing; the archive has it")?;
+    let notices = agent.wait_for_notice(&phrase!("archive_has_the_file", "default.birds", 1, 3));
+    assert_says!(notices, "archive_has_the_file", "default.birds", 1, 3);
     agent.wait_for(DAMAGED_FILES, 1.0)?;
     agent.wait_for("eyrie_backup_healthy", 0.0)?;
 
@@ -43,7 +45,8 @@ fn the_alarm_lasts_through_failed_checks_and_restarts_until_the_agent_may_heal()
     ensure!(!milvus.path("bucket").join(log_name(3, 1000)).exists(), "healed without permission");
 
     let agent = Agent::start(&milvus, true)?;
-    agent.wait_for_notice("bucket-healed")?;
+    let notices = agent.wait_for_notice("bucket-healed");
+    ensure!(notices.contains("bucket-healed"), "{notices}");
     agent.wait_for("eyrie_backup_healed_files_total", 1.0)?;
     agent.wait_for(ALARM, 0.0)?;
     ensure!(std::fs::read(milvus.path("bucket").join(log_name(3, 1000)))? == content);
@@ -75,7 +78,8 @@ fn the_agent_does_not_fill_an_empty_bucket() -> Result<()> {
     std::fs::remove_dir_all(milvus.path("bucket/insert_log"))?;
 
     let agent = Agent::start(&milvus, true)?;
-    agent.wait_for_notice("has none of Milvus's files")?;
+    let notices = agent.wait_for_notice(&phrase!("wrong_bucket"));
+    assert_says!(notices, "wrong_bucket");
     agent.wait_for(DAMAGED_FILES, 4.0)?;
     ensure!(!milvus.path("bucket/insert_log").exists());
     Ok(())
@@ -103,8 +107,12 @@ impl<'m> Agent<'m> {
         self.wait(&format!("{series} is not {expected}"), || value(&self.metrics(), series) == Some(expected))
     }
 
-    fn wait_for_notice(&self, words: &str) -> Result<()> {
-        self.wait(&format!("no notice says `{words}`"), || self.read("notices").contains(words))
+    /// Waits for a notice with these words, and returns all notices, also if none has them.
+    fn wait_for_notice(&self, words: &str) -> String {
+        if let Err(error) = self.wait(&format!("no notice says `{words}`"), || self.read("notices").contains(words)) {
+            eprintln!("{error}");
+        }
+        self.read("notices")
     }
 
     fn wait(&self, failure: &str, is_met: impl Fn() -> bool) -> Result<()> {

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::{assert_says, phrase, says};
 use eyrie_tests::backup::value;
 use eyrie_tests::binaries::source_dir;
 use eyrie_tests::milvus::{Milvus, Storage, has_woodpecker};
@@ -34,7 +35,7 @@ fn heavy_every_kind_of_file_is_named_and_healed_and_without_a_copy_the_other_seg
     let lost = deployment.choose_files(&ids)?;
 
     lost.iter().try_for_each(std::fs::remove_file)?;
-    deployment.expect_findings("the archive has it")?;
+    deployment.expect_findings()?;
     let loaded = deployment.script("try")?;
     ensure!(loaded == json!([]), "these load without their files: {loaded}");
     deployment.machine.run_expecting(HEAL, "Copied and verified: 4 files")?;
@@ -148,7 +149,7 @@ impl Deployment {
         ])
     }
 
-    fn expect_findings(&self, words: &str) -> Result<()> {
+    fn expect_findings(&self) -> Result<()> {
         let report = self.doctor("--config eyrie.yaml")?;
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let damaged = report["bucket"]["damaged"].as_array().with_context(|| report.to_string())?.iter();
@@ -156,10 +157,12 @@ impl Deployment {
             damaged.map(|one| (text(&one["name"]), text(&one["segments"][0]["files"][0]["class"]))).collect();
         ensure!(named == KINDS.map(|(name, class)| (format!("default.{name}"), class.to_owned())).into(), "{report:#}");
 
+        assert_says!(report["findings"], "cannot_load");
+        assert_says!(report["findings"], "archive_has_it");
         let findings =
             report["findings"].as_array().into_iter().flatten().filter(|one| one["kind"] == "bucket-damaged");
         let is_told = |finding: &&Value| {
-            text(&finding["what"]).contains("cannot load") && text(&finding["what"]).ends_with(words)
+            says!(text(&finding["what"]), "cannot_load") && text(&finding["what"]).ends_with(&phrase!("archive_has_it"))
         };
         ensure!(findings.filter(is_told).count() == KINDS.len(), "{report:#}");
         Ok(())
@@ -169,10 +172,13 @@ impl Deployment {
     fn accept_losses(&mut self) -> Result<()> {
         let (is_healed, offer) = self.machine.try_run(HEAL)?;
         let with_rows = if has_segments_of_deletes() { 2 } else { 3 };
-        ensure!(!is_healed && offer.matches(&format!("with its {SEGMENT_ROWS} rows")).count() == with_rows, "{offer}");
-        let command = offer.lines().find_map(|line| line.split_once("stop Milvus, then: ")).context("an offer")?.1;
+        ensure!(!is_healed && offer.matches(&phrase!("rows_given_up", SEGMENT_ROWS)).count() == with_rows, "{offer}");
+        assert_says!(offer, "before_the_command");
+        let command =
+            offer.lines().find_map(|line| line.split_once(&phrase!("before_the_command"))).context("an offer")?.1;
         let (is_healed, refusal) = self.machine.try_run(command)?;
-        ensure!(!is_healed && refusal.contains("Milvus is running"), "{refusal}");
+        ensure!(!is_healed, "{refusal}");
+        assert_says!(refusal, "milvus_is_running");
 
         self.milvus = None;
         let sessions = "etcdctl get --prefix --keys-only by-dev/meta/session/";

@@ -5,6 +5,7 @@ use std::process::Command;
 use std::sync::LazyLock;
 
 use anyhow::Result;
+use eyrie_test_support::assert_says;
 use eyrie_tests::binaries::{Program, source_dir};
 use eyrie_tests::files::files;
 use eyrie_tests::small_milvus::SmallMilvus;
@@ -81,10 +82,10 @@ fn proposed_commands_have_the_flags_that_were_typed() -> Verdict {
         Ok(())
     };
     expect("list --archive=./other", "`eyrie backup rebuild --archive ./other --config eyrie.yaml`")?;
-    expect("migrate -w json", "`eyrie backup take --config eyrie.yaml` creates")?;
+    assert_says!(milvus.backup("migrate -w json")?.text, "take_creates", "`eyrie backup take --config eyrie.yaml`");
     expect("list --replica far", "`eyrie backup rebuild --replica far --config eyrie.yaml`")?;
     // it would make an archive of the replica
-    expect("list --replica far", "`eyrie backup take` creates")?;
+    assert_says!(milvus.backup("list --replica far")?.text, "take_creates", "`eyrie backup take`");
 
     let data = "run `eyrie backup verify`";
     milvus.flush(1)?;

@@ -4,6 +4,7 @@ use std::fs;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result};
+use eyrie_test_support::assert_says;
 use eyrie_tests::binaries::Program;
 use eyrie_tests::files::files;
 use eyrie_tests::small_milvus::SmallMilvus;
@@ -84,26 +85,27 @@ fn damaged_or_restarted_source_does_not_destroy_the_copy() -> Verdict {
     let milvus = archived_and_mirrored()?;
     let dir = milvus.path("");
     let before = files(&milvus.path("copy"))?;
-    let assert_refused = |line: &str, why: &str| -> Result<()> {
+    let run_refused = |line: &str| -> Result<String> {
         let outcome = eyrie(&dir, line)?;
         assert!(files(&milvus.path("copy"))? == before, "`{line}` changed the copy: {outcome:?}");
-        assert!(outcome.code == 2 && outcome.text.contains(why), "{outcome:?}");
-        Ok(())
+        assert!(outcome.code == 2, "{outcome:?}");
+        Ok(outcome.text)
     };
 
     let first = "catalog/000000000001.json";
     fs::write(milvus.path("archive").join(first), "")?;
-    assert_refused("mirror archive copy", "damaged in SRC")?;
+    assert_says!(run_refused("mirror archive copy")?, "source_is_damaged");
     fs::copy(milvus.path("copy").join(first), milvus.path("archive").join(first))?;
     eyrie_ok(&dir, "mirror archive copy")?;
 
     fs::remove_dir_all(milvus.path("archive/catalog"))?;
-    assert_refused("mirror --remove archive copy", "--remove-all-if-source-is-empty")?;
+    let refusal = run_refused("mirror --remove archive copy")?;
+    assert!(refusal.contains("--remove-all-if-source-is-empty"), "{refusal}");
 
     fs::remove_dir_all(milvus.path("archive"))?;
     fs::remove_dir_all(milvus.path("state"))?;
     milvus.backup_ok("take")?;
-    assert_refused("mirror archive copy", "another archive")?;
+    assert_says!(run_refused("mirror archive copy")?, "another_archive");
 
     fs::remove_dir_all(milvus.path("archive/catalog"))?;
     eyrie_ok(&dir, "mirror --remove --remove-all-if-source-is-empty archive copy")?;

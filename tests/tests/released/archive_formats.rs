@@ -12,6 +12,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::assert_says;
 use eyrie_tests::backup::Backup;
 use eyrie_tests::binaries::{Program, source_dir};
 use eyrie_tests::files::files;
@@ -71,10 +72,11 @@ fn a_running_agent_migrates_its_archive_and_its_replica() -> Result<()> {
     let writer = list("")["writer"].clone();
 
     let plan = milvus.backup_ok("migrate --dry-run")?;
-    ensure!(plan.contains("cannot be undone") && plan.contains("near") && list("")["format"] == 1, "{plan}");
+    assert_says!(plan, "cannot_be_undone");
+    ensure!(plan.contains("near") && list("")["format"] == 1, "{plan}");
     milvus.backup_ok("migrate")?;
     ensure!(list("")["format"] == 3 && list("")["writer"] == writer, "the agent was replaced");
-    ensure!(milvus.backup_ok("migrate")?.contains("already"));
+    assert_says!(milvus.backup_ok("migrate")?, "already_migrated");
 
     milvus.flush(2)?;
     let revision = milvus.store.revision()?;
@@ -94,8 +96,9 @@ fn heavy_a_running_earlier_release_is_not_migrated() -> Result<()> {
     tail.wait()?;
 
     let outcome = outcome?;
-    ensure!(is_running && outcome.code != 0 && outcome.text.contains("earlier release"), "{outcome:?}");
-    ensure!(milvus.backup_ok("list")?.contains("format 1"));
+    ensure!(is_running && outcome.code != 0, "{outcome:?}");
+    assert_says!(outcome.text, "earlier_release_runs");
+    assert_says!(milvus.backup_ok("list")?, "format_is_listed", 1);
     Ok(())
 }
 
@@ -139,7 +142,8 @@ fn objects_with_hashes_of_both_kinds_are_verified_repaired_and_restored() -> Res
         let refused = milvus.backup(&format!("restore {point} --data-dir refused --to-bucket ./refused-objects"))?;
         ensure!(refused.code != 0, "{refused:?}");
         let damaged = milvus.backup("verify --read-data")?;
-        ensure!(damaged.code != 0 && damaged.text.contains("its BLAKE3 is"), "{damaged:?}");
+        ensure!(damaged.code != 0, "{damaged:?}");
+        assert_says!(damaged.text, "hash_differs");
 
         milvus.backup("verify --read-data --repair")?;
         milvus.backup_ok("verify --read-data")?;

@@ -1,6 +1,7 @@
 //! A restored store is not more open than its source was, and accepts no earlier token.
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::assert_says;
 use eyrie_tests::small_milvus::SmallMilvus;
 use serde_json::{Value, json};
 
@@ -19,7 +20,7 @@ fn revision_before_the_next_snapshot_needs_a_login() -> Result<()> {
     milvus.start_store_on("new")?;
     ensure!(!milvus.store.etcdctl(&["get", "confidential"])?.status.success(), "no login is needed:\n{text}");
     ensure!(milvus.store.etcdctl_ok(&["get", "confidential", "--user", "root:secret"])?.contains("confidential"));
-    ensure!(text.contains("changed near this point in time"), "{text}");
+    assert_says!(text, "users_changed_nearby");
     Ok(())
 }
 

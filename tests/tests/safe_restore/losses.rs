@@ -1,6 +1,7 @@
 //! A lost store is not a drop.
 
 use anyhow::{Result, ensure};
+use eyrie_test_support::{assert_says, phrase};
 use eyrie_tests::small_milvus::{FLUSHED, Message, SmallMilvus, collection};
 
 use super::{archived_milvus, refused};
@@ -16,14 +17,17 @@ fn a_clean_up_never_moves_the_default_point() -> Result<()> {
     milvus.flush(2)?;
     milvus.backup("take")?;
     let plan = milvus.backup_ok(PLAN)?;
-    ensure!(plan.contains("birds  20 rows") && plan.contains("--at before-drop"), "{plan}");
+    assert_says!(plan, "rows_of_collection", "birds", 20);
+    ensure!(plan.contains("--at before-drop"), "{plan}");
     let advice = refused(&milvus, "recover --dry-run")?;
-    ensure!(advice.contains("no loss was found") && !advice.contains("--timeline"), "{advice}");
+    assert_says!(advice, "no_loss_found");
+    ensure!(!advice.contains("--timeline"), "{advice}");
 
     milvus.start_store_on("empty")?;
     milvus.backup("take")?;
     let plan = milvus.backup_ok(PLAN)?;
-    ensure!(plan.contains("birds  20 rows") && plan.contains("the last point in time before that"), "{plan}");
+    assert_says!(plan, "rows_of_collection", "birds", 20);
+    assert_says!(plan, "point_before_loss");
     Ok(())
 }
 
@@ -40,7 +44,7 @@ fn an_earlier_deletion_of_one_key_does_not_move_the_default_point() -> Result<()
     delete_key(&milvus, 1)?;
     milvus.backup("take")?;
 
-    ensure!(refused(&milvus, PLAN)?.contains("the source has lost data"));
+    assert_says!(refused(&milvus, PLAN)?, "source_lost_data");
     Ok(())
 }
 
@@ -51,9 +55,9 @@ fn recover_warns_of_a_loss_as_restore_does() -> Result<()> {
     milvus.backup("take")?;
     milvus.lose_store()?;
 
-    for (flags, words) in [("", "the last point in time before that"), ("--at latest", "follows a large loss")] {
+    for (flags, snapshot) in [("", "point_before_loss"), ("--at latest", "point_follows_loss")] {
         let plan = milvus.backup_ok(&format!("recover --dry-run {flags}"))?;
-        ensure!(plan.contains(words), "{plan}");
+        assert_says!(plan, snapshot);
     }
     Ok(())
 }
@@ -85,7 +89,8 @@ fn a_collection_that_is_written_to_without_its_key_fails_the_check() -> Result<(
     milvus.backup("take")?;
 
     let checked = milvus.backup("check")?;
-    ensure!(checked.code == 1 && checked.text.contains("Do not restart Milvus"), "{}", checked.text);
+    ensure!(checked.code == 1, "{}", checked.text);
+    assert_says!(checked.text, "do_not_restart");
     milvus.put(&[collection(1, "birds")])?;
     milvus.backup_ok("take")?;
     milvus.backup_ok("check").map(drop)
@@ -96,7 +101,8 @@ fn a_failed_drill_fails_the_check_until_one_succeeds() -> Result<()> {
     let milvus = archived_milvus()?;
     ensure!(milvus.backup("drill --command false")?.code == 1);
     let checked = milvus.backup("check")?;
-    ensure!(checked.code == 1 && checked.text.contains("the last test of a restore failed"), "{}", checked.text);
+    ensure!(checked.code == 1, "{}", checked.text);
+    assert_says!(checked.text, "drill_failed");
 
     milvus.backup_ok("drill")?;
     milvus.backup_ok("check").map(drop)
@@ -119,7 +125,10 @@ fn a_long_history_begins_with_its_drops() -> Result<()> {
 
     let history = milvus.backup("history")?.stdout;
     let lines: Vec<&str> = history.lines().collect();
-    ensure!(lines[0] == "Unusual:" && lines[1].contains("`trial7` dropped") && lines.len() > 25, "{history}");
+    assert_says!(lines[0], "unusual_heading");
+    ensure!(lines[0] == phrase!("unusual_heading"), "{history}");
+    assert_says!(lines[1], "collection_dropped", "trial7");
+    ensure!(lines.len() > 25, "{history}");
     Ok(())
 }
 
@@ -144,7 +153,7 @@ fn diff_gives_no_size_unless_it_knows_that_of_every_log() -> Result<()> {
     milvus.put(&[("datacoord-meta/binlog/1/2/1/101".into(), logs.0)])?;
     milvus.flush(2)?;
     let diff = milvus.backup_ok("diff --at latest --to live")?;
-    ensure!(diff.contains("3 added (size not known)"), "{diff}");
+    assert_says!(diff, "added_without_size", 3);
     Ok(())
 }
 

@@ -4,6 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::{assert_says, says};
 use eyrie_tests::binaries::Program;
 use eyrie_tests::moto::Moto;
 use eyrie_tests::place::Place;
@@ -23,8 +24,8 @@ fn every_refusal_over_a_missing_object_leads_to_a_restore() -> Result<()> {
     for (number, flags) in ["", "--metadata-only", "--into-existing"].iter().enumerate() {
         let refusal = refused(&milvus, &format!("restore --data-dir new-{number} {flags}"))?;
         let text = follow(&milvus, &refusal, "--partial")?;
-        ensure!(text.contains(&format!("birds lacks 1 object: {}", log_name(1, 1000))), "{text}");
-        ensure!(text.contains("WARNING") && !text.contains("Start Milvus"), "{text}");
+        assert_says!(text, "lacks_named_object", "birds", 1, log_name(1, 1000));
+        ensure!(text.contains("WARNING") && !says!(text, "start_milvus"), "{text}");
     }
     let drill = milvus.backup("drill")?;
     ensure!(
@@ -43,12 +44,15 @@ fn a_gap_in_one_collection_does_not_take_the_others_back() -> Result<()> {
     milvus.backup("take")?;
 
     let refusal = refused(&milvus, "restore --data-dir new --to-bucket ./new-bucket")?;
-    ensure!(refusal.contains("birds lacks 1 object") && refusal.contains("of segments with"), "{refusal}");
+    assert_says!(refusal, "lacks_object", "birds", 1);
+    assert_says!(refusal, "affected_segments");
     let first_advice = follow(&milvus, &refusal, "restore")?;
-    ensure!(first_advice.contains("fish") && first_advice.contains("birds lacks 1 object"), "{first_advice}");
+    ensure!(first_advice.contains("fish"), "{first_advice}");
+    assert_says!(first_advice, "lacks_object", "birds", 1);
 
     let earlier = follow(&milvus, &refusal.replace("new", "earlier"), "--at latest")?;
-    ensure!(!earlier.contains("fish") && earlier.contains("Start Milvus"), "{earlier}");
+    ensure!(!earlier.contains("fish"), "{earlier}");
+    assert_says!(earlier, "start_milvus");
     Ok(())
 }
 
@@ -67,14 +71,17 @@ fn short_object_is_left_out_and_replaces_nothing() -> Result<()> {
 
     let refusal = refused(&milvus, "restore --data-dir new --to-bucket ./new-bucket")?;
     let text = follow(&milvus, &refusal, "--partial")?;
-    ensure!(text.contains(&format!("birds lacks 1 object: {name}")), "{text}");
+    assert_says!(text, "lacks_named_object", "birds", 1, name);
     ensure!(
         milvus.path("new-bucket").join(log_name(1, 1001)).exists() && !milvus.path("new-bucket").join(&name).exists()
     );
 
     milvus.write_object(&name, &content)?;
     let text = milvus.backup_ok("restore --objects-only --into-existing --partial")?;
-    ensure!(fs::read(milvus.path("bucket").join(&name))? == content && !text.contains("birds lacks"), "{text}");
+    ensure!(
+        fs::read(milvus.path("bucket").join(&name))? == content && !says!(text, "collection_lacks", "birds"),
+        "{text}"
+    );
     Ok(())
 }
 
@@ -89,14 +96,12 @@ fn damaged_copy_replaces_nothing_and_partial_restores_the_rest() -> Result<()> {
     fs::remove_file(milvus.path("bucket").join(log_name(1, 1001)))?;
 
     let failed = milvus.backup("restore --objects-only --into-existing")?;
-    ensure!(failed.code == 1 && !failed.text.contains("same command again"), "{}", failed.text);
+    ensure!(failed.code == 1 && !says!(failed.text, "run_again"), "{}", failed.text);
     ensure!(fs::read_to_string(milvus.path("bucket").join(&name))? == "y".repeat(len));
 
     let text = follow(&milvus, &failed.text, "--partial")?;
-    ensure!(
-        text.contains(&format!("birds lacks 1 object: {name} (damaged")) && !text.contains("Start Milvus"),
-        "{text}"
-    );
+    assert_says!(text, "lacks_damaged_object", "birds", 1, name);
+    ensure!(!says!(text, "start_milvus"), "{text}");
     ensure!(fs::read_to_string(milvus.path("bucket").join(&name))? == "y".repeat(len));
     ensure!(milvus.path("bucket").join(log_name(1, 1001)).exists());
     Ok(())
@@ -120,7 +125,7 @@ fn damaged_index_does_not_prevent_a_restore() -> Result<()> {
     let text = milvus.backup("restore --data-dir new --into-existing --partial")?.text;
     ensure!(fs::read(milvus.path("bucket").join(&name))? == content, "{text}");
     ensure!(milvus.path("bucket").join(log_name(1, 1001)).exists(), "{text}");
-    ensure!(text.contains("WARNING") && !text.contains("Start Milvus"), "{text}");
+    ensure!(text.contains("WARNING") && !says!(text, "start_milvus"), "{text}");
     Ok(())
 }
 
@@ -133,7 +138,8 @@ fn metadata_is_refused_over_an_object_with_other_bytes() -> Result<()> {
 
     let refusal = refused(&milvus, "restore --metadata-only --data-dir new")?;
     let text = follow(&milvus, &refusal, "--into-existing")?;
-    ensure!(fs::read(milvus.path("bucket").join(&name))? == content && text.contains("Start Milvus"), "{text}");
+    ensure!(fs::read(milvus.path("bucket").join(&name))? == content, "{text}");
+    assert_says!(text, "start_milvus");
     Ok(())
 }
 
@@ -152,9 +158,10 @@ fn content_of_another_timeline_is_used_only_with_a_warning() -> Result<()> {
     milvus.backup("take")?;
 
     let text = milvus.backup_ok("restore --partial --data-dir new --to-bucket ./new-bucket")?;
-    let warning = text.lines().find(|line| line.contains("another timeline")).with_context(|| text.clone())?;
+    assert_says!(text, "other_timeline");
+    let warning = text.lines().find(|line| says!(line, "other_timeline")).with_context(|| text.clone())?;
     ensure!(warning.contains(&log_name(2, 1000)) && warning.contains("birds"), "{text}");
-    ensure!(!text.contains("Start Milvus"), "{text}");
+    ensure!(!says!(text, "start_milvus"), "{text}");
     Ok(())
 }
 
@@ -164,17 +171,18 @@ fn start_milvus_is_printed_only_when_its_objects_are_there() -> Result<()> {
     fs::remove_dir_all(milvus.path("bucket"))?;
 
     let snapshot = milvus.backup_ok("restore --to etcd-snapshot back.db --for-milvus")?;
-    ensure!(!snapshot.contains("Start Milvus"), "{snapshot}");
+    ensure!(!says!(snapshot, "start_milvus"), "{snapshot}");
     let objects = follow(&milvus, &snapshot, "--objects-only")?;
-    ensure!(objects.contains("Start Milvus") && milvus.path("bucket").join(log_name(1, 1000)).exists(), "{objects}");
+    assert_says!(objects, "start_milvus");
+    ensure!(milvus.path("bucket").join(log_name(1, 1000)).exists(), "{objects}");
 
     // the running store is now ahead of the archive
     milvus.flush(2)?;
     fs::remove_dir_all(milvus.path("bucket"))?;
     let behind = milvus.backup_ok("restore --objects-only")?;
-    ensure!(!behind.contains("Start Milvus") && behind.contains(&log_name(2, 1000)), "{behind}");
+    ensure!(!says!(behind, "start_milvus") && behind.contains(&log_name(2, 1000)), "{behind}");
     let metadata = follow(&milvus, &behind, "--metadata-only")?;
-    ensure!(metadata.contains("Start Milvus"), "{metadata}");
+    assert_says!(metadata, "start_milvus");
     Ok(())
 }
 
@@ -222,12 +230,14 @@ fn missing_bucket_is_created() -> Result<()> {
     let restore = "restore --data-dir new --to-bucket s3://new-bucket";
     for _ in 0..2 {
         let plan = milvus.backup_ok(&format!("{restore} --dry-run"))?;
-        ensure!(plan.contains("which is created") && plan.contains(" on http://"), "{plan}");
+        assert_says!(plan, "bucket_will_be_created");
+        assert_says!(plan, "bucket_endpoint", "http://");
     }
     let refusal = refused(&milvus, &format!("{restore} --metadata-only"))?;
     follow(&milvus, &refusal, "--into-existing")?;
 
     let plan = milvus.backup_ok("restore --objects-only --to-bucket s3://new-bucket --dry-run")?;
-    ensure!(plan.contains("has 2 of 2") && !plan.contains("is created"), "{plan}");
+    assert_says!(plan, "bucket_has_objects", 2, 2);
+    ensure!(!says!(plan, "is_created"), "{plan}");
     Ok(())
 }

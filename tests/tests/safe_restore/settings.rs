@@ -1,6 +1,7 @@
 //! The archive's address, its login and the private key are enough for a restore.
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::{assert_says, phrase, says};
 use eyrie_tests::binaries::Program;
 use eyrie_tests::files::files;
 use eyrie_tests::moto::Moto;
@@ -23,7 +24,7 @@ fn an_empty_machine_gets_its_data_and_its_settings_without_their_secrets() -> Re
     let (is_restored, refusal) = machine.try_run("eyrie backup restore --archive ./archive")?;
     ensure!(!is_restored && refusal.contains("--data-dir") && refusal.contains("--to-bucket"), "{refusal}");
     let report = machine.run_expecting("eyrie backup recover --archive ./archive --yes", RESTORED)?;
-    ensure!(report.contains("Using the private key in eyrie-backup.key"), "{report}");
+    assert_says!(report, "key_is_found", "eyrie-backup.key");
     ensure!(report.contains("common.security.authorizationEnabled: true"), "{report}");
     ensure!(files(&machine.path("objects"))? == objects, "the objects differ");
 
@@ -72,8 +73,13 @@ fn an_embedded_etcd_gets_its_directory_and_the_plan_is_printed_once() -> Result<
     let on_terminal = "echo y | TERM=dumb script -qec 'eyrie backup recover --archive ./archive' /dev/null";
     let output = machine.run_expecting(on_terminal, RESTORED)?;
     ensure!(machine.path("eyrie-store/data/member/snap/db").exists(), "{output}");
-    ensure!(!output.contains("Start the store") && !output.contains("FIRST"), "{output}");
-    ensure!(output.matches("Restore of ").count() == 1 && output.matches("Not restored:").count() <= 1, "{output}");
+    ensure!(!says!(output, "start_the_store") && !output.contains("FIRST"), "{output}");
+    assert_says!(output, "restore_heading");
+    ensure!(
+        output.matches(&phrase!("restore_heading")).count() == 1
+            && output.matches(&phrase!("not_restored_heading")).count() <= 1,
+        "{output}"
+    );
     ensure!(output.lines().count() <= 40, "{output}");
     Ok(())
 }
@@ -85,7 +91,7 @@ fn heavy_an_empty_machine_gets_the_owners_of_the_lost_one() -> Result<()> {
     machine.stop()?;
     machine.run("rm -r eyrie-store objects eyrie eyrie.yaml milvus.yaml")?;
 
-    machine.run_expecting("eyrie backup recover --archive ./archive --yes", "Start the store as user 4712")?;
+    assert_says!(machine.run("eyrie backup recover --archive ./archive --yes")?, "start_as_owner", 4712);
     let others =
         machine.run(&format!("find objects eyrie-store/*/user.yaml ! -uid 4711; find {DATA_DIR} ! -uid 4712"))?;
     ensure!(others.is_empty(), "{others}");
@@ -123,14 +129,15 @@ fn changed_settings_are_archived_while_the_backup_runs() -> Result<()> {
     })?;
 
     let log = machine.backup.as_ref().context("the backup")?.output();
-    ensure!(log.matches("has caught up").count() == 1 && log.lines().count() < 8, "{log}");
+    assert_says!(log, "caught_up");
+    ensure!(log.matches(&phrase!("caught_up")).count() == 1 && log.lines().count() < 8, "{log}");
     Ok(())
 }
 
 #[test]
 fn commands_say_which_configuration_they_have_found() -> Result<()> {
     let machine = start()?;
-    machine.run_expecting("eyrie backup take", "Using the configuration ")?;
+    assert_says!(machine.run("eyrie backup take")?, "configuration_is_found");
     ensure!(!machine.try_run("EYRIE_CONFIG= eyrie backup list")?.0);
     ensure!(
         !machine.try_run("eyrie backup take --etcd 127.0.0.1:2379")?.0,

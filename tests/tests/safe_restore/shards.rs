@@ -1,6 +1,7 @@
 //! A restore in shards, and the commands that it proposes.
 
 use anyhow::{Result, ensure};
+use eyrie_test_support::assert_says;
 use eyrie_tests::files::files;
 
 use super::{archived_milvus, follow, refused};
@@ -16,15 +17,15 @@ fn shards_need_a_fixed_point_and_name_the_last_step() -> Result<()> {
     ensure!(!milvus.path("new-bucket").exists());
 
     let first = follow(&milvus, &refusal, "--shard 1/2")?;
-    ensure!(first.contains("Shard 1/2") && first.contains("Keep Milvus stopped"), "{first}");
+    assert_says!(first, "shard_is_named", "1/2");
+    assert_says!(first, "keep_milvus_stopped");
     follow(&milvus, &refusal.replace("1/2", "2/2"), "--shard 2/2")?;
     ensure!(!milvus.path("new").exists());
 
     let last = follow(&milvus, &first.replace("--data-dir", "-v --data-dir"), "--data-dir new")?;
-    ensure!(
-        last.contains("2 of 2 shards") && last.contains("0 were copied") && last.contains("start Milvus"),
-        "{last}"
-    );
+    assert_says!(last, "all_shards_done", 2, 2);
+    assert_says!(last, "none_copied", 0);
+    assert_says!(last, "start_milvus");
     ensure!(files(&milvus.path("new-bucket"))? == files(&milvus.path("bucket"))?);
     Ok(())
 }
