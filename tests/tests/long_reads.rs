@@ -23,6 +23,8 @@ use tonic::transport::Channel;
 const READ_TIME_MIN: Duration = Duration::from_secs(3);
 /// A read that blocks renewals delays one every time; a stall of the machine does so only now and then.
 const DELAYED_READS_MAX: usize = 4;
+/// Keeps a transaction below `--max-txn-ops`.
+const SIZE_MAX: usize = 1 << 16;
 
 /// Starts a store with this many thousands of keys.
 async fn start(program: &Program, dir: &std::path::Path, thousands: usize) -> Result<(Store, KvClient<Channel>)> {
@@ -53,29 +55,18 @@ fn compare_all(result: CompareResult, target: CompareTarget, expected: TargetUni
     Compare { key, range_end, result: result.into(), target: target.into(), target_union: Some(expected) }
 }
 
-/// Doubles the size of a read until it is long, while it writes and renews leases on every client thread.
-async fn assert_renewals_go_on<F>(store: &Store, read: impl Fn(usize) -> F) -> Result<()>
+/// Doubles the size of a read until it is long. Meanwhile it repeats `probe`, which returns how long it had to wait.
+async fn assert_no_delay<F>(read: impl Fn(usize) -> F, mut probe: impl AsyncFnMut() -> Result<Duration>) -> Result<()>
 where
     F: Future<Output = Result<()>> + Send + 'static,
 {
-    let mut clients = Vec::new();
-    for _ in 0..std::thread::available_parallelism()?.get() {
-        clients.push(LeaseClient::new(store.channel().await?));
-    }
-
     let (mut size, mut delays) = (1, Vec::new());
-    loop {
+    while size < SIZE_MAX {
         let begun = Instant::now();
         let reading = tokio::spawn(read(size));
         let mut slowest = Duration::ZERO;
         while !reading.is_finished() {
-            for client in &mut clients {
-                let sent = Instant::now();
-                let id = client.lease_grant(LeaseGrantRequest { ttl: 600, id: 0 }).await?.into_inner().id;
-                let renewals = client.lease_keep_alive(tokio_stream::once(LeaseKeepAliveRequest { id })).await?;
-                renewals.into_inner().message().await?;
-                slowest = slowest.max(sent.elapsed());
-            }
+            slowest = slowest.max(probe().await?);
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         reading.await??;
@@ -87,9 +78,39 @@ where
             return Ok(());
         } else {
             delays.push(format!("{slowest:?} of {took:?}"));
-            ensure!(delays.len() <= DELAYED_READS_MAX, "a renewal waited during every long read: {delays:?}");
+            ensure!(delays.len() <= DELAYED_READS_MAX, "a request waited during every long read: {delays:?}");
         }
     }
+    anyhow::bail!("no read took long")
+}
+
+/// Grants and renews leases on every client thread during long reads.
+async fn assert_renewals_go_on<F>(store: &Store, read: impl Fn(usize) -> F) -> Result<()>
+where
+    F: Future<Output = Result<()>> + Send + 'static,
+{
+    let mut clients = Vec::new();
+    for _ in 0..std::thread::available_parallelism()?.get() {
+        clients.push(LeaseClient::new(store.channel().await?));
+    }
+
+    let probe = async || -> Result<Duration> {
+        let mut slowest = Duration::ZERO;
+        for client in &mut clients {
+            let sent = Instant::now();
+            let id = client.lease_grant(LeaseGrantRequest { ttl: 600, id: 0 }).await?.into_inner().id;
+            renew(client, id).await?;
+            slowest = slowest.max(sent.elapsed());
+        }
+        Ok(slowest)
+    };
+    assert_no_delay(read, probe).await
+}
+
+async fn renew(client: &mut LeaseClient<Channel>, id: i64) -> Result<()> {
+    let renewals = client.lease_keep_alive(tokio_stream::once(LeaseKeepAliveRequest { id })).await?;
+    renewals.into_inner().message().await?;
+    Ok(())
 }
 
 #[tokio::test]
@@ -118,34 +139,24 @@ async fn reads_and_renewals_go_on_during_the_ranges_of_a_write() -> Result<()> {
     let id = leases.lease_grant(LeaseGrantRequest { ttl: 600, id: 0 }).await?.into_inner().id;
     let put = RequestOp { request: Some(Request::RequestPut(PutRequest { key: "w".into(), ..Default::default() })) };
 
-    let (mut ranges, mut delays) = (1_usize, Vec::new());
-    while ranges < 1 << 16 {
+    let writer = kv.clone();
+    let write = |ranges: usize| {
         let success = [vec![op(newest_key()); ranges], vec![put.clone()]].concat();
-        let (begun, mut writer) = (Instant::now(), kv.clone());
-        let writing = tokio::spawn(async move { writer.txn(TxnRequest { success, ..Default::default() }).await });
-
-        let mut slowest = Duration::ZERO;
-        while !writing.is_finished() {
-            let sent = Instant::now();
-            kv.range(RangeRequest { key: "w".into(), ..Default::default() }).await?;
-            let renewals = leases.lease_keep_alive(tokio_stream::once(LeaseKeepAliveRequest { id })).await?;
-            renewals.into_inner().message().await?;
-            slowest = slowest.max(sent.elapsed());
-            tokio::time::sleep(Duration::from_millis(20)).await;
+        let (begun, mut writer) = (Instant::now(), writer.clone());
+        async move {
+            let written = writer.txn(TxnRequest { success, ..Default::default() }).await;
+            // a long write may time out
+            ensure!(written.is_ok() || begun.elapsed() >= READ_TIME_MIN, "{written:?}");
+            Ok(())
         }
-
-        let took = begun.elapsed();
-        if took < READ_TIME_MIN {
-            writing.await??;
-            ranges *= 2;
-        } else if slowest < took / 3 {
-            return Ok(());
-        } else {
-            delays.push(format!("{slowest:?} of {took:?}"));
-            ensure!(delays.len() <= DELAYED_READS_MAX, "a read or renewal waited during every long write: {delays:?}");
-        }
-    }
-    anyhow::bail!("no write took long")
+    };
+    let probe = async || -> Result<Duration> {
+        let sent = Instant::now();
+        kv.range(RangeRequest { key: "w".into(), ..Default::default() }).await?;
+        renew(&mut leases, id).await?;
+        Ok(sent.elapsed())
+    };
+    assert_no_delay(write, probe).await
 }
 
 #[tokio::test]
