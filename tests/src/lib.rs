@@ -9,6 +9,7 @@
 //! place      where processes run: on this host's loopback, or in a network namespace of their own
 //! store      one running server: start, wait, kill, start again on the same folder
 //! client     clients as processes, upstream's etcdctl among them
+//! clock      the time of day
 //! caller     blocking gRPC calls to one member
 //! container  an image, unpacked, and containers of it
 //! conversation   one script, three casts, compared word by word
@@ -42,6 +43,7 @@ pub mod broker;
 pub mod caller;
 pub mod certificates;
 pub mod client;
+pub mod clock;
 pub mod cluster;
 pub mod container;
 pub mod conversation;

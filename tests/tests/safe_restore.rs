@@ -6,10 +6,11 @@ mod objects;
 mod settings;
 mod shards;
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use eyrie_test_support::{assert_says, phrase, says};
+use eyrie_tests::clock::now_ms;
 use eyrie_tests::runbook::list_advice;
 use eyrie_tests::small_milvus::{GROWING, Message, Outcome, SmallMilvus, collection, log_name};
 use serde_json::Value;
@@ -110,10 +111,10 @@ fn unflushed_rows_are_reported_and_the_queue_is_explained_first() -> Result<()> 
     let milvus = SmallMilvus::start()?;
     milvus.flush(1)?;
     milvus.put_segment(1, GROWING)?;
-    let now = SystemTime::now().duration_since(UNIX_EPOCH)?;
+    let now_secs = now_ms()? / 1000;
     let channel = "by-dev-rootcoord-dml_0_1v0";
     let checkpoint = |channel: &str, age_secs: u64| {
-        let at_ms = (now.as_secs() - age_secs) * 1000;
+        let at_ms = (now_secs - age_secs) * 1000;
         let position = Message::default().bytes(1, channel).bytes(2, 7u64.to_le_bytes()).number(4, at_ms << 18);
         (format!("datacoord-meta/channel-cp/{channel}"), position.0)
     };

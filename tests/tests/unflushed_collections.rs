@@ -1,9 +1,8 @@
 //! Collections of a real Milvus are dropped with unflushed writes, restored into it, and compared with the writer's record.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use anyhow::{Result, ensure};
 use eyrie_test_support::{assert_says, says};
+use eyrie_tests::clock::now_ms;
 use eyrie_tests::milvus::{Milvus, Storage, queue_setting};
 use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine};
 
@@ -47,7 +46,7 @@ fn dropped_and_emptied_collections_come_back_with_their_unflushed_writes() -> Re
 
 /// Waits until the archive has every write so far.
 fn wait_for_row_log(machine: &Machine) -> Result<()> {
-    let since_ms = u64::try_from(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis())?;
+    let since_ms = now_ms()?;
     machine.poll("the row log is current", || {
         let checked = machine.run_json("eyrie backup check --config eyrie.yaml -w json")?;
         Ok(checked["row_log"]["until_ms"].as_u64() > Some(since_ms))

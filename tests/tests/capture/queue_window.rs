@@ -1,9 +1,8 @@
 //! Only a channel's checkpoint proves that no delete is waiting in Milvus's message queue.
 
-use std::time::SystemTime;
-
 use anyhow::{Context, Result, ensure};
 use eyrie_test_support::{assert_says, phrase};
+use eyrie_tests::clock::now_ms;
 use eyrie_tests::small_milvus::{FLUSHED, GROWING, Message, SmallMilvus};
 use serde_json::Value;
 
@@ -78,7 +77,7 @@ fn check_of_an_encrypted_archive_says_how_to_get_the_names_of_unflushed_collecti
 
 /// Sets the checkpoint of `birds` and Milvus's clock to so many seconds ago. Returns the time of the checkpoint.
 fn set_times(milvus: &SmallMilvus, checkpoint_secs: u64, clock_secs: u64) -> Result<u64> {
-    let now_secs = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_secs();
+    let now_secs = now_ms()? / 1000;
     let checkpoint_ms = (now_secs - checkpoint_secs) * 1000;
     let channel = "by-dev-rootcoord-dml_0_1v0";
     let position = Message::default().bytes(1, channel).bytes(2, 7u64.to_le_bytes()).number(4, checkpoint_ms << 18);

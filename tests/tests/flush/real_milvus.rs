@@ -4,12 +4,13 @@
 //! These tests take minutes: `./scripts/test flush::real_milvus --run-ignored only`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use eyrie_test_support::{assert_says, phrase};
 use eyrie_tests::backup::value;
 use eyrie_tests::binaries::source_dir;
+use eyrie_tests::clock::now_ms;
 use eyrie_tests::milvus::{Milvus, Storage};
 use eyrie_tests::peers;
 use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine, Process, RESTORED};
@@ -239,8 +240,4 @@ impl Deployment {
         let milvus = self.milvus.as_ref().context("Milvus is stopped")?;
         milvus.python("milvus_writer.py", &words.split(' ').collect::<Vec<_>>())
     }
-}
-
-fn now_ms() -> Result<u64> {
-    Ok(u64::try_from(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis())?)
 }
