@@ -38,7 +38,7 @@ fn heavy_every_kind_of_file_is_named_and_healed_and_without_a_copy_the_other_seg
     deployment.expect_findings()?;
     let loaded = deployment.script("try")?;
     ensure!(loaded == json!([]), "these load without their files: {loaded}");
-    deployment.machine.run_expecting(HEAL, "Copied and verified: 4 files")?;
+    assert_says!(deployment.machine.run(HEAL)?, "files_copied", 4);
     let all = 2 * LIVE_ROWS;
     let rows = deployment.script("rows")?;
     ensure!(rows == json!({"inserts": all, "deletes": all, "statistics": all, "indexes": all}), "{rows}");

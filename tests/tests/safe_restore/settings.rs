@@ -145,7 +145,7 @@ fn commands_say_which_configuration_they_have_found() -> Result<()> {
     );
 
     let of_init = "mkdir eyrie-backup; mv eyrie.yaml eyrie-backup; EYRIE_CONFIG= eyrie backup list";
-    machine.run_expecting(of_init, "Using the configuration eyrie-backup/eyrie.yaml")?;
+    assert_says!(machine.run(of_init)?, "configuration_is_named", "eyrie-backup/eyrie.yaml");
     let help = machine.run("eyrie backup restore -h")?;
     ensure!(help.lines().count() <= 45, "{help}");
     Ok(())
