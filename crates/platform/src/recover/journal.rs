@@ -4,7 +4,7 @@ use eyrie_text::printable;
 use serde::{Deserialize, Serialize};
 
 use super::diagnosis::{Case, Diagnosis};
-use super::task::{Point, Preview, Restored, StoreFormat};
+use super::task::{Preview, Restored, StoreFormat, StoredPointChoice};
 use super::{Choice, Layout, Options, Part, QueueLayout, Replicas, report};
 use crate::limits::{JOURNAL_VALID_SECS, PLAN_VALID_SECS};
 use crate::{Error, ErrorKind, Result};
@@ -23,7 +23,7 @@ pub struct Journal {
     /// The user's flags.
     pub choice: Choice,
     /// What is restored; none if only objects are copied.
-    pub point: Option<Point>,
+    pub point: Option<StoredPointChoice>,
     /// The timeline and the revision that are held against retention.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held: Option<(u32, i64)>,
@@ -162,7 +162,7 @@ impl Journal {
         let Case { findings, layout, options, .. } = case;
         let live = findings.live.as_ref().ok();
         let has_data = live.is_some_and(|live| live.is_archived && !live.lacks_queue);
-        let point = Point {
+        let point = StoredPointChoice {
             at: preview.fixed_at.clone().or_else(|| options.absolute_at.clone()),
             timeline: Some(preview.timeline),
             is_in_bucket: preview.is_in_bucket,
@@ -210,7 +210,7 @@ impl Journal {
     ///
     /// # Errors
     /// The journal is damaged, or only copies objects.
-    pub fn require_point(&self) -> Result<Point> {
+    pub fn require_point(&self) -> Result<StoredPointChoice> {
         let missing = || Error::new(ErrorKind::Failed, "the journal names no point in time").advise("add --start-over");
         self.point.clone().ok_or_else(missing)
     }
@@ -296,8 +296,8 @@ impl Journal {
 }
 
 /// The point in time that the flags name.
-pub(super) fn requested_point(layout: &Layout, options: &Options) -> Point {
-    Point {
+pub(super) fn requested_point(layout: &Layout, options: &Options) -> StoredPointChoice {
+    StoredPointChoice {
         at: options.absolute_at.clone(),
         timeline: options.choice.timeline,
         is_partial: options.choice.is_partial,

@@ -3,7 +3,7 @@
 
 use super::diagnosis::{Case, Diagnosis, refusal};
 use super::journal::requested_point;
-use super::task::{Findings, Point, StoreFormat};
+use super::task::{Findings, StoreFormat, StoredPointChoice};
 use super::{Journal, Layout, Options, QueueLayout, Replicas, StoreLayout};
 use crate::Result;
 use crate::init::Locations;
@@ -37,7 +37,7 @@ impl<'a> Host<'a> {
     }
 
     /// The point in time to examine.
-    pub fn requested_point(&self) -> Point {
+    pub fn requested_point(&self) -> StoredPointChoice {
         requested_point(&self.layout, self.options)
     }
 

@@ -7,7 +7,7 @@ use eyrie_text::{byte_size, plural, printable};
 use serde::Serialize;
 
 use super::diagnosis::Case;
-use super::task::{Collection, Point, Preview, Restored, StoreFormat, Verified};
+use super::task::{Collection, Preview, Restored, StoreFormat, StoredPointChoice, Verified};
 use super::{Journal, Options, Part, QueueLayout, Step};
 use crate::limits::COLLECTIONS_SHOWN_MAX;
 
@@ -176,7 +176,11 @@ pub(super) fn summarize_restore(
 }
 
 /// What a Milvus lacks that is restored to these times of its metadata and its rows, with what the archive says.
-pub(super) fn list_losses(point: &Point, (time, rows_until): (&str, Option<&str>), lost: &[String]) -> Vec<String> {
+pub(super) fn list_losses(
+    point: &StoredPointChoice,
+    (time, rows_until): (&str, Option<&str>),
+    lost: &[String],
+) -> Vec<String> {
     let later = match rows_until {
         Some(until) => format!("inserts and deletes after {until}"),
         None if point.keeps_queue => format!("changes of collections after {time}"),

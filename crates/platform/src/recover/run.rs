@@ -6,7 +6,9 @@ use serde::de::DeserializeOwned;
 
 use super::diagnosis::{Case, refusal, unsupported_store};
 use super::journal::requested_point;
-use super::task::{Findings, Order, PROTOCOL, Point, Rehearsed, Restored, Snapshot, Task, Verified, Written};
+use super::task::{
+    Findings, Order, PROTOCOL, Rehearsed, Restored, Snapshot, StoredPointChoice, Task, Verified, Written,
+};
 use super::{
     Access, Journal, Options, Part, Progress, Report, Site, Step, StoreLayout, cluster_of, neighbors, own_store, report,
 };
@@ -91,7 +93,7 @@ impl Recovery<'_> {
     /// # Errors
     /// No such restore would be possible.
     pub fn rehearse(&mut self) -> Result<Rehearsed> {
-        let point = Point { is_rehearsal: true, ..requested_point(self.site.layout(), self.options) };
+        let point = StoredPointChoice { is_rehearsal: true, ..requested_point(self.site.layout(), self.options) };
         let findings: Findings = self.ask(Access::ReadMilvus, None, Task::Examine(point))?;
         let layout = self.site.layout();
         Case { findings: &findings, layout, options: self.options, members_with_data: 0, is_half_restored: false }
@@ -252,7 +254,8 @@ impl Recovery<'_> {
     fn copy_shares(&mut self, journal: &mut Journal, count: u32, revision: Option<i64>) -> Result<()> {
         self.check_stopped(journal)?;
         // Each worker must see the same objects, so `latest` won't do.
-        let point = journal.point.clone().map(|point| Point { at: revision.map(|at| at.to_string()), ..point });
+        let point =
+            journal.point.clone().map(|point| StoredPointChoice { at: revision.map(|at| at.to_string()), ..point });
         let task = |number| Task::CopyShare { point: point.clone(), label: journal.label(), number, count };
         let orders: Vec<Order> =
             (1..=count).map(|number| Order { stopped: journal.list_stopped(), ..self.order(task(number)) }).collect();

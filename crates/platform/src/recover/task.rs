@@ -42,7 +42,7 @@ pub struct Order {
 #[serde(rename_all = "snake_case")]
 pub enum Task {
     /// Reads store, bucket, queue and archive. Replies with [`Findings`].
-    Examine(Point),
+    Examine(StoredPointChoice),
     /// Replies whether a data directory has a store.
     InspectMember {
         /// The directory.
@@ -76,7 +76,7 @@ pub enum Task {
     /// Copies a share of the objects. Replies with [`Written`].
     CopyShare {
         /// The point in time that needs them, with its revision; none for the running store.
-        point: Option<Point>,
+        point: Option<StoredPointChoice>,
         /// A part of the names of what is moved aside.
         label: String,
         /// The share, from 1 to `count`.
@@ -94,14 +94,14 @@ pub enum Task {
     /// Deletes Milvus's topics if the archive has all their writes. Replies with null, or with why it has not.
     ClearQueue {
         /// What is restored.
-        point: Point,
+        point: StoredPointChoice,
         /// The beginning of their names.
         topic_prefix: String,
     },
     /// Restores objects and queue. Replies with [`Written`].
     RestoreData {
         /// What is restored.
-        point: Point,
+        point: StoredPointChoice,
         /// A part of the names of what is moved aside.
         label: String,
         /// Whether [`Task::CopyShare`] has left receipts, so that its objects need not be read.
@@ -110,7 +110,7 @@ pub enum Task {
     /// Replaces the content of a data directory. Replies with [`Written`].
     RestoreMember {
         /// What is restored.
-        point: Point,
+        point: StoredPointChoice,
         /// A part of the names of what is moved aside, and the cluster's token.
         label: String,
         /// The member, with its directory as the worker sees it.
@@ -125,7 +125,7 @@ pub enum Task {
     /// Writes the metadata as a snapshot of etcd. Replies with [`Snapshot`].
     WriteSnapshot {
         /// What is restored.
-        point: Point,
+        point: StoredPointChoice,
         /// [`Written::replay`].
         replay: Option<serde_json::Value>,
     },
@@ -137,13 +137,15 @@ pub enum Task {
         digest: Option<String>,
     },
     /// Counts and searches each collection, and waits for the backup. Replies with [`Verified`].
-    Verify(Option<Point>),
+    Verify(Option<StoredPointChoice>),
 }
 
-/// A point in time, and what happens to the queue.
+/// The choice of a point in time and of what happens to the queue, as orders and journals store it.
+///
+/// It only carries that choice between processes. A worker finds the point in the archive.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(clippy::struct_excessive_bools, reason = "they are independent")]
-pub struct Point {
+pub struct StoredPointChoice {
     /// `latest`, a revision, an absolute time or a label. None: the last point before the loss.
     pub at: Option<String>,
     /// Its timeline.
@@ -196,7 +198,7 @@ pub struct Findings {
     pub archive: Archive,
     /// What a restore would give; none if nothing suggests one.
     pub preview: Option<Result<Preview, Failure>>,
-    /// Whether Milvus's bucket has rows; examined only for [`Point::is_beside`].
+    /// Whether Milvus's bucket has rows; examined only for [`StoredPointChoice::is_beside`].
     pub is_bucket_used: bool,
     /// Looked for if the store does not serve the archived collections.
     pub signs_of_life: SignsOfLife,
