@@ -8,6 +8,7 @@
 
 pub mod compose;
 mod error;
+mod file;
 pub mod init;
 mod json;
 pub mod kubernetes;

@@ -1,8 +1,6 @@
 //! Stops and starts the services of a project, and keeps the journal of its recovery beside its file.
 
-use std::fs::{File, OpenOptions};
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
@@ -10,6 +8,7 @@ use serde_json::{Value, json};
 use super::container::{Container, docker};
 use super::inner_store::InnerStore;
 use super::{Compose, Project, Service, discover};
+use crate::file::write_atomically;
 use crate::init::Locations;
 use crate::json::{fields, items, remove_fields, text};
 use crate::limits::{AGENT_CATCH_UP, HEARTBEAT_EVERY, MILVUS_STOP_GRACE};
@@ -181,7 +180,7 @@ impl ComposeSite {
         if order.task.has_private_reply() {
             service["logging"] = json!({"driver": "none"});
         }
-        write_atomically(self.compose.folder(), &name, &json!({"services": {WORKER_SERVICE: service}}))?;
+        write_json(self.compose.folder(), &name, &json!({"services": {WORKER_SERVICE: service}}))?;
 
         let tool = self.compose.tool().with([Path::new("--file"), &path]);
         let args = ["run", "--rm", "--no-TTY", "--no-deps", WORKER_SERVICE];
@@ -194,7 +193,7 @@ impl ComposeSite {
         };
         let folder = self.compose.folder();
         // a lasting failure shows at the end of the step
-        let store = |journal: &Journal| drop(write_atomically(folder, JOURNAL_FILE, &json!(journal)));
+        let store = |journal: &Journal| drop(write_json(folder, JOURNAL_FILE, &json!(journal)));
         let run = || tool.stream(&args, format!("{}\n", json!(order)).as_bytes(), show);
         let output = self.heartbeat.during(HEARTBEAT_EVERY, store, run);
         let _ = std::fs::remove_file(&path);
@@ -259,7 +258,7 @@ impl Site for ComposeSite {
     }
 
     fn write_journal(&mut self, journal: &Journal) -> Result<()> {
-        write_atomically(self.compose.folder(), JOURNAL_FILE, &json!(journal))?;
+        write_json(self.compose.folder(), JOURNAL_FILE, &json!(journal))?;
         self.heartbeat = Heartbeat::of(journal);
         Ok(())
     }
@@ -442,18 +441,9 @@ fn milvus_mounts(project: &Project) -> Vec<Value> {
     mounts
 }
 
-/// Writes a file that only its owner can read: the agent's service may have secrets.
-fn write_atomically(folder: &Path, name: &str, content: &Value) -> Result<()> {
+fn write_json(folder: &Path, name: &str, content: &Value) -> Result<()> {
     let path = folder.join(name);
-    let temporary = folder.join(format!("{name}.tmp"));
-    let write = || {
-        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-        file.write_all(content.to_string().as_bytes())?;
-        file.sync_all()?;
-        std::fs::rename(&temporary, &path)?;
-        File::open(folder)?.sync_all()
-    };
-    write().map_err(|error: std::io::Error| local("write", &path, &error))
+    write_atomically(&path, content.to_string().as_bytes()).map_err(|error| local("write", &path, &error))
 }
 
 fn local(doing: &str, path: &Path, cause: &dyn std::fmt::Display) -> Error {

@@ -1,11 +1,11 @@
 //! The agent's files in a folder of this machine.
 
-use std::fs::{DirBuilder, File};
-use std::io::Write;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 use super::{AgentFiles, Record};
+use crate::file::write_atomically;
 use crate::{Error, ErrorKind, Result};
 
 /// The name of the folder.
@@ -56,17 +56,8 @@ pub(super) fn create(folder: &Path) -> Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(|error| failed("create", folder, &error))
 }
 
-/// Replaces a file atomically and durably, with access for the owner only.
 pub(super) fn write(path: &Path, text: &str) -> Result<()> {
-    let partial = path.with_extension("partial");
-    let write = || -> std::io::Result<()> {
-        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&partial)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        std::fs::rename(&partial, path)?;
-        path.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
-    };
-    write().map_err(|error| failed("write", path, &error))
+    write_atomically(path, text.as_bytes()).map_err(|error| failed("write", path, &error))
 }
 
 pub(super) fn failed(verb: &str, path: &Path, error: &std::io::Error) -> Error {

@@ -80,7 +80,7 @@ impl HostSite {
 
     /// Ends an agent that `init` or the user has started. One of systemd would be started again at any time.
     fn stop_agent(&self) -> Result<()> {
-        let Some(id) = self.find_process() else { return Ok(()) };
+        let Some(id) = find_agent(&self.layout.config) else { return Ok(()) };
         let group = std::fs::read_to_string(format!("/proc/{id}/cgroup")).unwrap_or_default();
         let is_service = group.lines().any(|line| line.ends_with(".service") && line.contains("eyrie"));
         if is_service || Tool::new("sh").run(&["-c", "kill \"$0\"", &id.to_string()]).is_err() {
@@ -89,13 +89,9 @@ impl HostSite {
             ));
         }
         wait_until(AGENT_STOP_LIMIT, || {
-            Ok(self.find_process().map_or(Ok(()), |id| Err(format!("the agent, process {id}, has not ended"))))
+            Ok(find_agent(&self.layout.config)
+                .map_or(Ok(()), |id| Err(format!("the agent, process {id}, has not ended"))))
         })
-    }
-
-    /// The ID of the agent's process, whoever has started it.
-    fn find_process(&self) -> Option<u32> {
-        find_agent(&self.layout.config)
     }
 }
 
@@ -109,7 +105,8 @@ impl Site for HostSite {
     }
 
     fn describe(&self) -> Vec<String> {
-        let process = self.find_process().map(|id| format!("is the process {id}, and ")).unwrap_or_default();
+        let process =
+            find_agent(&self.layout.config).map(|id| format!("is the process {id}, and ")).unwrap_or_default();
         let unit = shell_word(AgentFolder(self.folder.clone()).unit().as_os_str().as_bytes());
         let config = shell_word(self.layout.config.as_os_str().as_bytes());
         vec![
@@ -129,7 +126,7 @@ impl Site for HostSite {
     }
 
     fn state(&self) -> Result<AgentState> {
-        Ok(match self.find_process() {
+        Ok(match find_agent(&self.layout.config) {
             Some(_) => AgentState::Running,
             None if self.layout.config.exists() => AgentState::Stopped,
             None => AgentState::Absent,
@@ -154,7 +151,7 @@ impl Site for HostSite {
     }
 
     fn start(&self) -> Result<()> {
-        if self.find_process().is_some() {
+        if find_agent(&self.layout.config).is_some() {
             return Ok(());
         }
         let path = self.folder.join(LOG);
