@@ -1,5 +1,8 @@
 //! The error of this crate.
 
+use std::path::Path;
+use std::sync::Arc;
+
 /// The result of this crate's functions.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -12,6 +15,7 @@ pub struct Error {
     what: String,
     safe: String,
     next: Option<String>,
+    source: Option<Arc<dyn std::error::Error + Send + Sync>>,
 }
 
 /// The kind of an [`Error`].
@@ -32,7 +36,23 @@ pub enum ErrorKind {
 impl Error {
     /// An error without advice.
     pub fn new(kind: ErrorKind, what: impl Into<String>) -> Self {
-        Self { kind, what: what.into(), safe: String::new(), next: None }
+        Self { kind, what: what.into(), safe: String::new(), next: None, source: None }
+    }
+
+    /// An error of the kind [`ErrorKind::Unsupported`], without advice.
+    pub(crate) fn unsupported(what: impl Into<String>) -> Self {
+        Self::new(ErrorKind::Unsupported, what)
+    }
+
+    /// An error whose cause is `what`, a colon and its source.
+    pub(crate) fn caused(kind: ErrorKind, what: &str, source: impl std::error::Error + Send + Sync + 'static) -> Self {
+        let error = Self::new(kind, format!("{what}: {source}"));
+        Self { source: Some(Arc::new(source)), ..error }
+    }
+
+    /// A failed operation on a file or a folder.
+    pub(crate) fn of_file(verb: &str, path: &Path, source: impl std::error::Error + Send + Sync + 'static) -> Self {
+        Self::caused(ErrorKind::Failed, &format!("cannot {verb} {}", path.display()), source)
     }
 
     /// Sets the next step, an imperative sentence.

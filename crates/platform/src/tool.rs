@@ -74,7 +74,7 @@ impl Tool {
     /// As [`Self::run`], or the output is not JSON.
     pub fn json(&self, args: &[&str]) -> Result<Value> {
         serde_json::from_str(&self.run(args)?).map_err(|error| {
-            Error::new(ErrorKind::Tool, format!("`{}` did not print JSON: {error}", self.command_line(args)))
+            Error::caused(ErrorKind::Tool, &format!("`{}` did not print JSON", self.command_line(args)), error)
         })
     }
 

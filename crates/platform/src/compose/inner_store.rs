@@ -19,11 +19,13 @@ pub(super) struct InnerStore {
 
 impl InnerStore {
     /// Fails with the reason if its data cannot be replaced.
-    pub(super) fn new(compose: &Compose, service: &Service, data_dir: &str) -> Result<Self, String> {
+    pub(super) fn new(compose: &Compose, service: &Service, data_dir: &str) -> Result<Self> {
         let user = service.definition["user"].as_str().and_then(|user| user.split(':').next());
         // a copy into a container belongs to root
         if compose.is_single || user.is_some_and(|user| !["root", "0"].contains(&user)) {
-            return Err(format!("its data directory, {data_dir}, is on no named volume or folder of the host"));
+            return Err(Error::unsupported(format!(
+                "its data directory, {data_dir}, is on no named volume or folder of the host"
+            )));
         }
         let copy = compose.folder().join(format!("eyrie-data-of-{}", service.name));
         Ok(Self { service: service.name.clone(), data_dir: data_dir.to_owned(), copy })
@@ -52,7 +54,7 @@ impl InnerStore {
         let kept = self.copy.with_file_name(format!("eyrie-data-of-{}.{label}", self.service));
         if !kept.exists() {
             self.copy_out(compose, &self.copy)?;
-            std::fs::rename(&self.copy, &kept).map_err(|error| failed("create", &kept, &error))?;
+            std::fs::rename(&self.copy, &kept).map_err(|error| failed("create", &kept, error))?;
             // the container is removed next
             crate::Tool::new("sync").with([Path::new("--file-system"), &kept]).run(&[])?;
         }
@@ -95,17 +97,16 @@ impl InnerStore {
 fn create_empty(folder: &Path) -> Result<()> {
     use std::os::unix::fs::DirBuilderExt;
     remove(folder)?;
-    std::fs::DirBuilder::new().mode(0o700).create(folder).map_err(|error| failed("create", folder, &error))
+    std::fs::DirBuilder::new().mode(0o700).create(folder).map_err(|error| failed("create", folder, error))
 }
 
 fn remove(folder: &Path) -> Result<()> {
     match std::fs::remove_dir_all(folder) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(failed("delete", folder, &error)),
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(failed("delete", folder, error)),
         _ => Ok(()),
     }
 }
 
-fn failed(verb: &str, path: &Path, error: &std::io::Error) -> Error {
-    Error::new(ErrorKind::Failed, format!("cannot {verb} {}: {error}", path.display()))
-        .advise("check the permissions of that folder, and run this command again")
+fn failed(verb: &str, path: &Path, error: std::io::Error) -> Error {
+    Error::of_file(verb, path, error).advise("check the permissions of that folder, and run this command again")
 }

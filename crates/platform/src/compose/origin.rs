@@ -202,5 +202,5 @@ fn is_same(first: &Path, second: &Path) -> bool {
 
 fn absolute(path: &Path) -> Result<PathBuf> {
     std::path::absolute(path)
-        .map_err(|error| Error::new(ErrorKind::NotFound, format!("cannot find {}: {error}", path.display())))
+        .map_err(|error| Error::caused(ErrorKind::NotFound, &format!("cannot find {}", path.display()), error))
 }

@@ -63,7 +63,7 @@ impl ComposeSite {
             return Err(Error::new(ErrorKind::NotFound, cause)
                 .advise("run `eyrie backup init` with the same flag for Milvus, and with the existing --archive"));
         };
-        let lock = File::open(compose.folder()).map_err(|error| local("open", compose.folder(), &error))?;
+        let lock = File::open(compose.folder()).map_err(|error| local("open", compose.folder(), error))?;
         if matches!(lock.try_lock(), Err(std::fs::TryLockError::WouldBlock)) {
             return Err(Error::new(ErrorKind::Failed, "another `eyrie backup recover` works on this project")
                 .advise("let it finish"));
@@ -249,11 +249,11 @@ impl Site for ComposeSite {
         let path = self.compose.folder().join(JOURNAL_FILE);
         match std::fs::read(&path) {
             Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(|error| {
-                local("read the unfinished recovery in", &path, &error)
+                local("read the unfinished recovery in", &path, error)
                     .advise("use the release of eyrie that began it; or delete that file, and add --at latest")
             }),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(local("read", &path, &error)),
+            Err(error) => Err(local("read", &path, error)),
         }
     }
 
@@ -267,7 +267,7 @@ impl Site for ComposeSite {
         self.heartbeat = Heartbeat::default();
         let path = self.compose.folder().join(JOURNAL_FILE);
         match std::fs::remove_file(&path) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(local("delete", &path, &error)),
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(local("delete", &path, error)),
             _ => Ok(()),
         }
     }
@@ -386,7 +386,7 @@ fn check_files(compose: &Compose, project: &Project) -> Result<Option<String>> {
 }
 
 /// The members with the places of their data, or why that cannot be replaced.
-fn read_store(compose: &Compose, project: &Project, agent: &Service) -> Result<(StoreLayout, Vec<MemberData>), String> {
+fn read_store(compose: &Compose, project: &Project, agent: &Service) -> Result<(StoreLayout, Vec<MemberData>)> {
     let mut format = StoreFormat::Etcd;
     let mut found: Vec<(Member, &Service)> = Vec::new();
     if let Some(data_dir) = &project.settings.etcd.embedded_dir {
@@ -398,13 +398,13 @@ fn read_store(compose: &Compose, project: &Project, agent: &Service) -> Result<(
         let image = text(&service.definition["image"]).to_owned();
         let process = StoreProcess { image, command: service.command(), variables: service.variables() };
         if process.listed_count() > project.store.len() {
-            return Err("Milvus's etcd.endpoints does not name all of its members".to_owned());
+            return Err(Error::unsupported("Milvus's etcd.endpoints does not name all of its members"));
         }
         format = process.format(text(&agent.definition["image"]));
         found.push((process.member(format)?, service));
     }
     if found.is_empty() {
-        return Err("it is not a service of this project".to_owned());
+        return Err(Error::unsupported("it is not a service of this project"));
     }
 
     let locate = |(member, service): &(Member, &Service)| match service.shared_mount(&member.data_dir) {
@@ -412,7 +412,7 @@ fn read_store(compose: &Compose, project: &Project, agent: &Service) -> Result<(
         None => InnerStore::new(compose, service, &member.data_dir)
             .map(|inner| MemberData { mount: inner.mount(), inner: Some(inner) }),
     };
-    let data: Vec<MemberData> = found.iter().map(locate).collect::<Result<_, String>>()?;
+    let data: Vec<MemberData> = found.iter().map(locate).collect::<Result<_>>()?;
     let members: Vec<Member> = found.into_iter().map(|(member, _)| member).collect();
     cluster_of(&members)?;
     let mount_paths = data.iter().map(|data| text(&data.mount["target"]).to_owned()).collect();
@@ -443,10 +443,9 @@ fn milvus_mounts(project: &Project) -> Vec<Value> {
 
 fn write_json(folder: &Path, name: &str, content: &Value) -> Result<()> {
     let path = folder.join(name);
-    write_atomically(&path, content.to_string().as_bytes()).map_err(|error| local("write", &path, &error))
+    write_atomically(&path, content.to_string().as_bytes()).map_err(|error| local("write", &path, error))
 }
 
-fn local(doing: &str, path: &Path, cause: &dyn std::fmt::Display) -> Error {
-    Error::new(ErrorKind::Failed, format!("cannot {doing} {}: {cause}", path.display()))
-        .advise("check the permissions of that folder")
+fn local(doing: &str, path: &Path, cause: impl std::error::Error + Send + Sync + 'static) -> Error {
+    Error::of_file(doing, path, cause).advise("check the permissions of that folder")
 }

@@ -191,7 +191,7 @@ impl Site for ComposeSite {
 
         let compose = self.compose().with([Path::new("--file"), file.as_path()]);
         let output = compose.with(["run", "--rm", "-T", "--no-deps", CHECK_SERVICE, "eyrie"]).output(args, stdin);
-        std::fs::remove_file(&file).map_err(|error| folder::failed("delete", &file, &error))?;
+        std::fs::remove_file(&file).map_err(|error| folder::failed("delete", &file, error))?;
         output
     }
 

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::{AgentFiles, Record};
 use crate::file::write_atomically;
-use crate::{Error, ErrorKind, Result};
+use crate::{Error, Result};
 
 /// The name of the folder.
 pub(super) const FOLDER: &str = "eyrie-backup";
@@ -16,15 +16,15 @@ pub(super) const CONFIG: &str = "eyrie.yaml";
 pub(super) const SECRETS: &str = "secrets";
 
 pub(super) fn read_files(folder: &Path) -> Result<AgentFiles> {
-    let read = |path: &Path| std::fs::read_to_string(path).map_err(|error| failed("read", path, &error));
+    let read = |path: &Path| std::fs::read_to_string(path).map_err(|error| failed("read", path, error));
     let (config, secrets) = (folder.join(CONFIG), folder.join(SECRETS));
     let mut files = AgentFiles::default();
-    if config.try_exists().map_err(|error| failed("read", &config, &error))? {
+    if config.try_exists().map_err(|error| failed("read", &config, error))? {
         files.config = read(&config)?;
     }
     if secrets.exists() {
-        for entry in std::fs::read_dir(&secrets).map_err(|error| failed("list", &secrets, &error))? {
-            let entry = entry.map_err(|error| failed("list", &secrets, &error))?;
+        for entry in std::fs::read_dir(&secrets).map_err(|error| failed("list", &secrets, error))? {
+            let entry = entry.map_err(|error| failed("list", &secrets, error))?;
             files.secrets.insert(entry.file_name().to_string_lossy().into_owned(), read(&entry.path())?);
         }
     }
@@ -53,14 +53,13 @@ pub(super) fn write_files(folder: &Path, files: &AgentFiles) -> Result<()> {
 
 /// Creates a folder and its parents, with access for the owner only.
 pub(super) fn create(folder: &Path) -> Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(|error| failed("create", folder, &error))
+    DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(|error| failed("create", folder, error))
 }
 
 pub(super) fn write(path: &Path, text: &str) -> Result<()> {
-    write_atomically(path, text.as_bytes()).map_err(|error| failed("write", path, &error))
+    write_atomically(path, text.as_bytes()).map_err(|error| failed("write", path, error))
 }
 
-pub(super) fn failed(verb: &str, path: &Path, error: &std::io::Error) -> Error {
-    Error::new(ErrorKind::Failed, format!("cannot {verb} {}: {error}", path.display()))
-        .advise("resolve this, then run the same command again")
+pub(super) fn failed(verb: &str, path: &Path, error: std::io::Error) -> Error {
+    Error::of_file(verb, path, error).advise("resolve this, then run the same command again")
 }

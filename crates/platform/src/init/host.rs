@@ -35,7 +35,7 @@ impl HostSite {
     /// # Errors
     /// The file cannot be read, or has paths that depend on Milvus's working directory.
     pub fn find(config: &Path, program: PathBuf, choices: &Choices) -> Result<Self> {
-        let absolute = |path: &Path| std::path::absolute(path).map_err(|error| folder::failed("find", path, &error));
+        let absolute = |path: &Path| std::path::absolute(path).map_err(|error| folder::failed("find", path, error));
         let (config, folder) = (absolute(config)?, absolute(Path::new(FOLDER))?);
         let installed = folder::read_files(&folder)?.secrets;
         let overrides = Record::of(&installed).overrides.with(&choices.overrides);
@@ -156,17 +156,13 @@ impl Site for HostSite {
         }
         let path = self.folder.join(LOG);
         let open = || {
-            File::options()
-                .create(true)
-                .append(true)
-                .open(&path)
-                .map_err(|error| folder::failed("write", &path, &error))
+            File::options().create(true).append(true).open(&path).map_err(|error| folder::failed("write", &path, error))
         };
         let mut command = Command::new(&self.program);
         command.args(["agent", "--config"]).arg(&self.layout.config).arg("--standby").current_dir(&self.folder);
         // in a group of its own, Ctrl-C and a closed terminal do not reach it
         command.stdin(Stdio::null()).stdout(open()?).stderr(open()?).process_group(0);
-        command.spawn().map(drop).map_err(|error| folder::failed("start", &self.program, &error))
+        command.spawn().map(drop).map_err(|error| folder::failed("start", &self.program, error))
     }
 
     fn eyrie(&self) -> Tool {

@@ -41,7 +41,7 @@ impl AgentFolder {
     /// A file cannot be written.
     pub fn install(&self, program: &Path, files: &AgentFiles) -> Result<()> {
         folder::create(&self.state())?;
-        let user = self.0.metadata().map_err(|error| folder::failed("read", &self.0, &error))?.uid();
+        let user = self.0.metadata().map_err(|error| folder::failed("read", &self.0, error))?.uid();
         folder::write(&self.unit(), &self.format_unit(program, user))?;
         folder::write_files(&self.0, files)
     }

@@ -49,7 +49,7 @@ impl Kubectl {
             return Ok(None);
         }
         serde_json::from_str(&printed).map(Some).map_err(|error| {
-            Error::new(ErrorKind::Tool, format!("`{}` did not print JSON: {error}", self.tool.command_line(&args)))
+            Error::caused(ErrorKind::Tool, &format!("`{}` did not print JSON", self.tool.command_line(&args)), error)
         })
     }
 
@@ -76,7 +76,7 @@ impl Kubectl {
     pub(crate) fn submit(&self, verb: &str, object: &Value) -> Result<Value> {
         let args = [verb, "--filename=-", "--output=json", REQUEST_TIMEOUT_FLAG];
         serde_json::from_str(&self.tool.run_with_input(&args, object.to_string().as_bytes())?).map_err(|error| {
-            Error::new(ErrorKind::Tool, format!("`{}` did not print JSON: {error}", self.tool.command_line(&args)))
+            Error::caused(ErrorKind::Tool, &format!("`{}` did not print JSON", self.tool.command_line(&args)), error)
         })
     }
 }

@@ -9,6 +9,7 @@ use crate::json::{items, text};
 use crate::recover::task::{Member, StoreFormat};
 use crate::recover::{QueueLayout, Replicas, StoreLayout, StoreProcess, cluster_of};
 use crate::settings::{Mode, Queue, Storage};
+use crate::{Error, Result};
 
 /// The volume of a member.
 #[derive(Debug, Clone)]
@@ -23,19 +24,25 @@ pub(super) fn read_store(
     objects: &impl Objects,
     release: &Release,
     size: Option<u32>,
-) -> Result<(StoreLayout, Vec<MemberVolume>), String> {
+) -> Result<(StoreLayout, Vec<MemberVolume>)> {
     let mut members = Vec::new();
     let mut volumes = Vec::new();
     let mut format = StoreFormat::Etcd;
 
     if let Some(data_dir) = &release.settings.etcd.embedded_dir {
-        let mount = persistent_mount(&release.milvus[0], data_dir).ok_or("its data directory is on no volume")?;
+        let mount = persistent_mount(&release.milvus[0], data_dir)
+            .ok_or_else(|| Error::unsupported("its data directory is on no volume"))?;
         members.push(Member::embedded(data_dir));
         volumes.push(MemberVolume { mount, new_claim: None });
     } else {
-        let set = release.store.as_ref().ok_or("it is not a StatefulSet in Milvus's namespace")?;
+        let set = release
+            .store
+            .as_ref()
+            .ok_or_else(|| Error::unsupported("it is not a StatefulSet in Milvus's namespace"))?;
         if set.object["spec"]["persistentVolumeClaimRetentionPolicy"]["whenScaled"] == "Delete" {
-            return Err("stopping it would delete its claims (persistentVolumeClaimRetentionPolicy)".to_owned());
+            return Err(Error::unsupported(
+                "stopping it would delete its claims (persistentVolumeClaimRetentionPolicy)",
+            ));
         }
         let first = read_process(objects, set, 0)?;
         format = first.format(release.agent.as_ref().map_or("", |agent| text(&agent.container()["image"])));
@@ -45,15 +52,16 @@ pub(super) fn read_store(
         };
         if count < first.listed_count() {
             // the other volumes may have newer data, and would serve it again later
-            return Err(format!(
+            return Err(Error::unsupported(format!(
                 "it is scaled to {count}, but its initial cluster has {} members. Scale it back, or correct that list",
                 first.listed_count()
-            ));
+            )));
         }
         for ordinal in 0..count {
             let member = read_process(objects, set, ordinal)?.member(format)?;
             volumes.push(
-                member_volume(set, ordinal, &member.data_dir).ok_or("its data is not on a claim of its StatefulSet")?,
+                member_volume(set, ordinal, &member.data_dir)
+                    .ok_or_else(|| Error::unsupported("its data is not on a claim of its StatefulSet"))?,
             );
             members.push(member);
         }
@@ -124,9 +132,8 @@ fn persistent_mount(workload: &Workload, path: &str) -> Option<Mount> {
     workload.mount_of(path).filter(|mount| mount.volume.as_ref().is_some_and(is_persistent))
 }
 
-fn read_process(objects: &impl Objects, set: &Workload, ordinal: usize) -> Result<StoreProcess, String> {
-    let variables =
-        set.variables(objects, &format!("{}-{ordinal}", set.name)).map_err(|error| error.cause().to_owned())?;
+fn read_process(objects: &impl Objects, set: &Workload, ordinal: usize) -> Result<StoreProcess> {
+    let variables = set.variables(objects, &format!("{}-{ordinal}", set.name))?;
     let command = set.command().into_iter().map(|word| expand(word, &variables)).collect();
     Ok(StoreProcess { image: text(&set.container()["image"]).to_owned(), command, variables })
 }

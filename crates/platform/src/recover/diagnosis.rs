@@ -79,7 +79,8 @@ impl Case<'_> {
             self.findings.signs_of_life.check_no_listener(why, &rollback)?;
         }
 
-        let store = self.layout.store.as_ref().map_err(|cause| {
+        let store = self.layout.store.as_ref().map_err(|obstacle| {
+            let cause = obstacle.cause();
             refusal(format!("the store does not respond ({why}), and whether it has data cannot be seen: {cause}"))
                 .advise(format!("start it. If its data is lost, run {}", self.options.command(&["--at", "latest"])))
         })?;
@@ -225,8 +226,8 @@ impl Case<'_> {
     /// Checks that a restore is possible, and harms no other Milvus.
     fn restore(&self, reason: String) -> Result<Diagnosis> {
         let because = |error: Error| error.safe(format!("A restore is needed, because {reason}. Nothing was changed"));
-        if let (Err(cause), true) = (&self.layout.store, self.layout.is_embedded) {
-            return Err(because(unsupported_store(cause))
+        if let (Err(obstacle), true) = (&self.layout.store, self.layout.is_embedded) {
+            return Err(because(unsupported_store(obstacle.cause()))
                 .advise("start Milvus with that folder on a volume, and run this again"));
         }
         let preview = match &self.findings.preview {

@@ -20,8 +20,7 @@ pub(super) fn save(snapshot: &Snapshot, folder: &Path, label: &str) -> Result<Pa
         file.sync_all()
     };
     write().map_err(|error| {
-        Error::new(ErrorKind::Failed, format!("cannot write {}: {error}", path.display()))
-            .advise("run this command again in a folder that you can write to")
+        Error::of_file("write", &path, error).advise("run this command again in a folder that you can write to")
     })?;
     Ok(path)
 }

@@ -159,7 +159,7 @@ pub(super) fn summarize_restore(
         Ok(store) => {
             format!("{} of {}", plural(store.members.len() as u64, "member"), format.unwrap_or(StoreFormat::Etcd))
         }
-        Err(cause) => format!("you restore it from a snapshot, since {cause}"),
+        Err(obstacle) => format!("you restore it from a snapshot, since {}", obstacle.cause()),
     };
 
     let mut summary = vec![

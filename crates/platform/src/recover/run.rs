@@ -284,7 +284,8 @@ impl Recovery<'_> {
     }
 
     fn restore_member(&mut self, journal: &mut Journal, name: &str) -> Result<()> {
-        let store: StoreLayout = self.site.layout().store.clone().map_err(|cause| unsupported_store(&cause))?;
+        let store: StoreLayout =
+            self.site.layout().store.clone().map_err(|obstacle| unsupported_store(obstacle.cause()))?;
         let planned = journal.steps.iter().filter(|step| matches!(step, Step::RestoreMember(_))).count();
         let index = store.members.iter().position(|member| member.name == name);
         let Some(index) = index.filter(|_| planned == store.members.len()) else {
@@ -295,7 +296,7 @@ impl Recovery<'_> {
             point: journal.require_point()?,
             label: journal.label(),
             member: store.member_in_worker(index),
-            cluster: cluster_of(&store.members).map_err(|cause| unsupported_store(&cause))?,
+            cluster: cluster_of(&store.members).map_err(|obstacle| unsupported_store(obstacle.cause()))?,
             format: journal.format.unwrap_or(store.format),
             replay: journal.replay.clone(),
         };

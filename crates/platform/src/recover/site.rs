@@ -143,7 +143,7 @@ pub struct Layout {
     /// Milvus's API, as a worker reaches it.
     pub address: Option<String>,
     /// The store, or why a recovery cannot replace its data. Unless it is embedded, the user then restores a snapshot.
-    pub store: Result<StoreLayout, String>,
+    pub store: Result<StoreLayout>,
     /// Whether the store runs inside Milvus.
     pub is_embedded: bool,
     /// The queue.

@@ -466,7 +466,7 @@ impl Reply {
 
     pub(super) fn parse<T: DeserializeOwned>(self) -> Result<T> {
         serde_json::from_value(self.eyrie_recover?).map_err(|error| {
-            Error::new(ErrorKind::Unsupported, format!("cannot read the reply of a worker: {error}"))
+            Error::caused(ErrorKind::Unsupported, "cannot read the reply of a worker", error)
                 .advise("use the same release of eyrie here and in the agent's image")
         })
     }

@@ -35,7 +35,7 @@ impl Layers {
     /// The text is not YAML.
     pub fn add_yaml(&mut self, name: &str, text: &str) -> Result<()> {
         let values = yaml::read_values(text).map_err(|why| {
-            Error::new(ErrorKind::Unsupported, format!("cannot read Milvus's settings in {name}: {why}"))
+            Error::new(ErrorKind::Unsupported, format!("cannot read Milvus's settings in {name}: {}", why.cause()))
                 .advise("correct that file")
         })?;
         values.into_iter().for_each(|(name, value)| self.add_value(name, value));

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::de::{DeserializeSeed, Deserializer, EnumAccess, IgnoredAny, MapAccess, SeqAccess, VariantAccess, Visitor};
 
 use crate::limits::SETTING_NAME_BYTES_MAX;
+use crate::{Error, Result};
 
 enum Item {
     Scalar(String),
@@ -13,16 +14,19 @@ enum Item {
 }
 
 /// The settings of a file by their full names. The items of a list are separated by commas.
-pub(super) fn read_values(text: &str) -> Result<Vec<(String, String)>, String> {
+pub(super) fn read_values(text: &str) -> Result<Vec<(String, String)>> {
     let text = first_document(text.trim_start_matches('\u{feff}'));
     // it has the limits of all other files, and words the errors
-    eyrie_text::yaml::parse_data::<IgnoredAny>(text)?;
+    eyrie_text::yaml::parse_data::<IgnoredAny>(text).map_err(|error| Error::unsupported(error.to_string()))?;
 
     let mut values = Vec::new();
-    match Reader(text).deserialize(yaml_serde::Deserializer::from_str(text)).map_err(|error| error.to_string())? {
+    match Reader(text)
+        .deserialize(yaml_serde::Deserializer::from_str(text))
+        .map_err(|error| Error::unsupported(error.to_string()))?
+    {
         Item::Map(entries) => flatten("", entries, &mut values)?,
         Item::Scalar(text) if text.is_empty() => {}
-        _ => return Err("no line has the form `key: value`".to_owned()),
+        _ => return Err(Error::unsupported("no line has the form `key: value`")),
     }
     Ok(values)
 }
@@ -42,11 +46,13 @@ fn first_document(text: &str) -> &str {
     &text[..end]
 }
 
-fn flatten(section: &str, entries: BTreeMap<String, Item>, values: &mut Vec<(String, String)>) -> Result<(), String> {
+fn flatten(section: &str, entries: BTreeMap<String, Item>, values: &mut Vec<(String, String)>) -> Result<()> {
     for (key, item) in entries {
         let name = if section.is_empty() { key } else { format!("{section}.{key}") };
         if name.len() > SETTING_NAME_BYTES_MAX {
-            return Err(format!("the name of a setting has more than {SETTING_NAME_BYTES_MAX} bytes"));
+            return Err(Error::unsupported(format!(
+                "the name of a setting has more than {SETTING_NAME_BYTES_MAX} bytes"
+            )));
         }
         match item {
             Item::Scalar(text) => values.push((name, text)),
@@ -217,7 +223,7 @@ mod tests {
         let brackets = format!("a: {}{}", "[".repeat(100_000), "]".repeat(100_000));
         let names = format!("? {}\n: {{b: 1, c: 2}}", "x".repeat(100_000));
         for (text, cause) in [(aliases, "repeat too much"), (brackets, "brackets are open"), (names, "more than")] {
-            assert!(read_values(&text).unwrap_err().contains(cause), "{cause}");
+            assert!(read_values(&text).unwrap_err().cause().contains(cause), "{cause}");
         }
     }
 }

@@ -444,7 +444,7 @@ fn members_are_read_from_flags_and_variables() {
     };
     let of_compose = process("etcd -advertise-client-urls=http://etcd:2379 --data-dir /etcd", &[]);
     assert_eq!(of_compose.format("eyrie"), StoreFormat::Etcd);
-    assert_eq!(of_compose.member(StoreFormat::Etcd), Ok(Member::embedded("/etcd")));
+    assert_eq!(of_compose.member(StoreFormat::Etcd).unwrap(), Member::embedded("/etcd"));
 
     let variables =
         [("ETCD_NAME", "b"), ("ETCD_DATA_DIR", "/d"), ("ETCD_INITIAL_CLUSTER", "a=http://a:1,b=http://b:1")];

@@ -4,7 +4,7 @@ use super::*;
 
 fn with_external_store(live: Result<Live, String>) -> FakeSite {
     let mut site = FakeSite { is_store_restored: false, ..FakeSite::new(live) };
-    site.layout.store = Err("it is elsewhere".into());
+    site.layout.store = Err(crate::Error::unsupported("it is elsewhere"));
     site
 }
 
