@@ -1,6 +1,7 @@
 //! Asks Milvus for the ID of a collection's dynamic field. Only its management API shows that field.
 
 use eyrie_milvus::logical::CollectionName;
+use eyrie_text::command;
 use serde_json::Value;
 
 use super::management;
@@ -15,7 +16,7 @@ pub(crate) async fn read_id(milvus: &MilvusSettings, name: &CollectionName, coll
     // `eyrie.yaml` has no address for that API.
     if milvus.management.is_empty() {
         let what = format!("fields of {name} were dropped, so Milvus does not tell the ID of its dynamic field");
-        let next = "restore into a new collection: `eyrie backup restore --collection NAME --as NEW_NAME`";
+        let next = format!("restore into a new collection: `{}`", command!("restore --collection NAME --as NEW_NAME"));
         return Err(Error::new(ErrorKind::Unsupported, what).advise(next));
     }
 

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
+use eyrie_text::command_name;
 use serde_json::{Value, json};
 
 use super::container::{Container, docker};
@@ -60,13 +61,19 @@ impl ComposeSite {
         let project = discover(&mut compose, &Overrides::default())?;
         let Some(agent) = project.agent.clone() else {
             let cause = format!("{} has no backup agent, whose settings name the archive", project.name);
-            return Err(Error::new(ErrorKind::NotFound, cause)
-                .advise("run `eyrie backup init` with the same flag for Milvus, and with the existing --archive"));
+            return Err(Error::new(ErrorKind::NotFound, cause).advise(concat!(
+                "run `",
+                command_name!("init"),
+                "` with the same flag for Milvus, and with the existing --archive"
+            )));
         };
         let lock = File::open(compose.folder()).map_err(|error| local("open", compose.folder(), error))?;
         if matches!(lock.try_lock(), Err(std::fs::TryLockError::WouldBlock)) {
-            return Err(Error::new(ErrorKind::Failed, "another `eyrie backup recover` works on this project")
-                .advise("let it finish"));
+            return Err(Error::new(
+                ErrorKind::Failed,
+                concat!("another `", command_name!("recover"), "` works on this project"),
+            )
+            .advise("let it finish"));
         }
 
         let front = &project.milvus[0];
@@ -379,10 +386,12 @@ fn check_files(compose: &Compose, project: &Project) -> Result<Option<String>> {
         }
         None => return Ok(new.version.clone()),
     };
-    Err(Error::new(ErrorKind::Unsupported, cause).safe("Nothing was changed").advise(
+    Err(Error::new(ErrorKind::Unsupported, cause).safe("Nothing was changed").advise(concat!(
         "set the variables with which the project was started. If the change is intended, start Milvus so, and run \
-         `eyrie backup init` again",
-    ))
+         `",
+        command_name!("init"),
+        "` again"
+    )))
 }
 
 /// The members with the places of their data, or why that cannot be replaced.

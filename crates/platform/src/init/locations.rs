@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_text::printable;
+use eyrie_text::{command_name, printable};
 use serde::{Deserialize, Serialize};
 use yaml_serde::Value;
 
@@ -93,10 +93,12 @@ impl Locations {
     /// It names another location.
     pub fn check(&self, config: &str) -> Result<()> {
         refuse(&self.compare(&Self::of_config(config))).map_err(|error| {
-            error.advise(
-                "if Milvus has moved, run `eyrie backup init` with --replace. If you have changed the agent's eyrie.yaml, \
-                 run `init` without that flag, which tests the change and accepts it",
-            )
+            error.advise(concat!(
+                "if Milvus has moved, run `",
+                command_name!("init"),
+                "` with --replace. If you have changed the agent's eyrie.yaml, \
+                 run `init` without that flag, which tests the change and accepts it"
+            ))
         })
     }
 

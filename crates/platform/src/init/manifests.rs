@@ -3,6 +3,7 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use base64::Engine;
+use eyrie_text::command_name;
 use serde_json::{Map, Value, json};
 
 use super::milvus::MilvusFiles;
@@ -61,8 +62,11 @@ impl Manifests {
     ) -> Result<Self> {
         if release.settings.etcd.embedded_dir.is_some() {
             let cause = "this Milvus has an embedded etcd, which no other pod can reach";
-            return Err(Error::new(ErrorKind::Unsupported, cause)
-                .advise("run `eyrie backup init --from` in a container of Milvus's pod"));
+            return Err(Error::new(ErrorKind::Unsupported, cause).advise(concat!(
+                "run `",
+                command_name!("init --from"),
+                "` in a container of Milvus's pod"
+            )));
         }
         if choices.archive_folder.is_some() {
             return Err(Error::new(
@@ -112,7 +116,7 @@ impl Manifests {
         let mut printed = objects.iter().map(to_yaml).collect::<Vec<_>>().join("---\n");
         if let (Some(count), [.., deployment]) = (self.workers, &objects) {
             let job = to_yaml(&draft_job(deployment, &self.release, count as usize));
-            printed += "# `eyrie backup init` runs this Job, and then starts the agent:\n";
+            printed += concat!("# `", command_name!("init"), "` runs this Job, and then starts the agent:\n");
             printed.extend(job.lines().flat_map(|line| ["# ", line, "\n"]));
         }
         printed

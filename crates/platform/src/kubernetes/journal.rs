@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use eyrie_text::command_name;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -79,7 +80,11 @@ impl StoredJournal {
 
     /// Fails if another command has written the journal since this one has read or written it.
     pub(super) fn write(&mut self, maps: &impl ConfigMaps, journal: &Journal) -> Result<()> {
-        let advice = "if another `eyrie backup recover` runs, let it finish; otherwise run this command again";
+        let advice = concat!(
+            "if another `",
+            command_name!("recover"),
+            "` runs, let it finish; otherwise run this command again"
+        );
         let head = self.split(maps, journal).map_err(|error| error.advise(advice))?;
         let data = match head.parts.is_empty() {
             true => json!({JOURNAL_ENTRY: Value::Object(head.fields).to_string()}),

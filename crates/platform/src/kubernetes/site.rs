@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use eyrie_text::command;
 use serde_json::Value;
 
 use super::job::{RECOVERY_LABEL, WorkerPod, claim_of};
@@ -46,7 +47,8 @@ impl KubernetesSite {
         let Some(agent) = release.agent.clone() else {
             let cause = format!("{full_name} has no backup agent, whose settings name the archive");
             return Err(Error::new(ErrorKind::NotFound, cause).advise(format!(
-                "run `eyrie backup init --kubernetes {full_name} --archive ADDRESS` with the existing archive"
+                "run `{}` with the existing archive",
+                command!("init --kubernetes {} --archive ADDRESS", full_name)
             )));
         };
 

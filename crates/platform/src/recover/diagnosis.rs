@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use eyrie_text::{plural, printable};
+use eyrie_text::{ArchiveFlags, ProposedCommand, command, command_name, plural, printable};
 
 use super::task::{Collection, Findings, Live, Loss, Preview};
 use super::{Layout, Options, QueueLayout, StoreLayout};
@@ -66,7 +66,7 @@ impl Case<'_> {
         };
         Err(refusal(format!("--beside needs a new and empty Milvus, but {name} is not: {used}")).advise(format!(
             "if this command has restored it before, keep it. If it may use the bucket or the etcd of {old}, stop {name} \
-             NOW. Install it again with empty ones, and run `eyrie backup init` for it with --replace"
+             NOW. Install it again with empty ones, and run `{}` for it with --replace", command_name!("init")
         )))
     }
 
@@ -137,7 +137,7 @@ impl Case<'_> {
             return Err(refusal(cause).advise(format!(
                 "to go back to the newest complete point in time, run {latest}; to give up the segments of these files \
                  instead, run {}. With --dry-run, both show what is lost",
-                self.command_of_agent("heal")
+                self.command_of_agent(&command!("heal"))
             )));
         }
         self.confirm_intact(live).map(|()| Diagnosis::Intact)
@@ -176,10 +176,11 @@ impl Case<'_> {
         let archive = &self.findings.archive;
         if let (Some(loss), false) = (&archive.loss, archive.is_clean_up) {
             return Err(refusal(format!("the store works, but has lost data: {}", loss.what)).advise(format!(
-                "to roll all of Milvus back, run {}; to take back single collections, see `eyrie backup restore --help`. If it was \
+                "to roll all of Milvus back, run {}; to take back single collections, see `{} --help`. If it was \
                  intended, run {}",
                 self.command_before(loss),
-                self.command_of_agent("acknowledge")
+                command_name!("restore"),
+                self.command_of_agent(&command!("acknowledge"))
             )));
         }
         if let Some(loss) = &archive.setback {
@@ -217,8 +218,8 @@ impl Case<'_> {
         let Some(loss) = &archive.loss else { return Ok(()) };
         Err(refusal(format!("Milvus works, but most collections were dropped: {}", loss.what)).advise(format!(
             "to take them back while it runs, run {}. If it was intended, run {}. To undo all later writes too, run {}",
-            self.command_of_agent("restore --database default --at before-drop"),
-            self.command_of_agent("acknowledge"),
+            self.command_of_agent(&command!("restore --database default --at before-drop")),
+            self.command_of_agent(&command!("acknowledge")),
             self.command_before(loss)
         )))
     }
@@ -329,10 +330,10 @@ impl Case<'_> {
     }
 
     /// Another command that needs the agent's configuration.
-    fn command_of_agent(&self, verb: &str) -> String {
+    fn command_of_agent(&self, command: &ProposedCommand) -> String {
         match &self.layout.store {
-            Ok(store) if store.members.is_empty() => format!("`eyrie backup {verb}` with the same configuration"),
-            _ => format!("`eyrie backup {verb} --config {AGENT_CONFIG}` in the agent's container"),
+            Ok(store) if store.members.is_empty() => format!("`{command}` with the same configuration"),
+            _ => format!("`{} --config {AGENT_CONFIG}` in the agent's container", command.on(&ArchiveFlags::default())),
         }
     }
 

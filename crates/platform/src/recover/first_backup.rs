@@ -1,6 +1,8 @@
 //! Runs the shards of a first backup with the workers of a recovery. The shards keep receipts in the archive, so this
 //! needs no journal to continue.
 
+use eyrie_text::command_name;
+
 use super::diagnosis::refusal;
 use super::task::{Order, Taken, Task};
 use super::{Part, Recovery};
@@ -14,8 +16,11 @@ impl Recovery<'_> {
     pub fn take_shares(&mut self, count: u32) -> Result<Taken> {
         // its workers must not be ended
         if self.site.read_journal()?.is_some() {
-            return Err(refusal("a recovery of this Milvus is unfinished")
-                .advise("finish it with `eyrie backup recover`, or leave out --workers"));
+            return Err(refusal("a recovery of this Milvus is unfinished").advise(concat!(
+                "finish it with `",
+                command_name!("recover"),
+                "`, or leave out --workers"
+            )));
         }
         if self.site.is_started(Part::Agent)? {
             return Err(refusal("the agent is running, and copies the objects itself").advise("leave out --workers"));

@@ -93,7 +93,11 @@ impl Options {
     /// This command with other flags for the choice, in backticks.
     fn command(&self, more: &[&str]) -> String {
         let words = self.flags_beside(more).into_iter().chain(more.iter().map(ToString::to_string));
-        format!("`eyrie backup recover {}`", words.map(eyrie_text::shell_word).collect::<Vec<_>>().join(" "))
+        format!(
+            "`{} {}`",
+            eyrie_text::command_name!("recover"),
+            words.map(eyrie_text::shell_word).collect::<Vec<_>>().join(" ")
+        )
     }
 
     /// The flags that any other command for this Milvus needs, unless they are among `more`.

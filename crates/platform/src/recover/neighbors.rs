@@ -1,6 +1,6 @@
 //! Keeps a recovery from harming another Milvus that has the same archive, such as the old one beside a new namespace.
 
-use eyrie_text::printable;
+use eyrie_text::{command_name, printable};
 
 use super::Options;
 use super::diagnosis::refusal;
@@ -36,14 +36,17 @@ pub(super) fn check(own: &str, neighbors: &[Neighbor], options: &Options) -> Res
         if !neighbor.shared.is_empty() && (is_named || neighbor.is_started) {
             let shared = printable(neighbor.shared.join(", and "));
             return Err(refusal(format!("{own} and {name} both use {shared}, so each would destroy the other's data"))
-                .advise("stop the newer of the two NOW. Install it again with a bucket, an etcd and a queue of its own, and \
-                 run `eyrie backup init` for it with --replace"));
+                .advise(concat!("stop the newer of the two NOW. Install it again with a bucket, an etcd and a queue of its own, and \
+                 run `", command_name!("init"), "` for it with --replace")));
         }
         if let Some(archive) = &neighbor.other_archive {
             let cause =
                 format!("the archive of {name} is {}, and the agent of {own} names another one", printable(archive));
-            return Err(refusal(cause)
-                .advise("correct --beside; or run `eyrie backup init` with that archive, its server and --replace"));
+            return Err(refusal(cause).advise(concat!(
+                "correct --beside; or run `",
+                command_name!("init"),
+                "` with that archive, its server and --replace"
+            )));
         }
         if let Some(prefix) = neighbor.other_topic_prefix.as_ref().filter(|_| is_named) {
             return Err(refusal(format!("the collections of {name} name topics that {own} would not use"))

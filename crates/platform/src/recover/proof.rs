@@ -1,14 +1,10 @@
 //! Decides whether a store that does not serve Milvus's collections here may count as lost.
 
-use eyrie_text::{printable, shell_word};
+use eyrie_text::{command, command_name, printable, shell_word};
 use serde::{Deserialize, Serialize};
 
 use super::diagnosis::refusal;
 use crate::Result;
-
-/// How to try a restore without touching the archived Milvus.
-const REHEARSAL_ADVICE: &str = "To rehearse, run `eyrie backup drill` or `eyrie backup open`, or `eyrie backup restore` with \
-     a new bucket in --to-bucket and a new queue in --to-queue";
 
 /// What shows that such a store still exists.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,8 +29,12 @@ impl SignsOfLife {
         let cause =
             format!("Milvus's store is not lost: the backup {follower} is archiving it right now. From here, {why}");
         Err(refusal(cause).advise(format!(
-            "do not start a second Milvus on the same bucket or queue: each deletes the other's data. {REHEARSAL_ADVICE}. To \
-             replace the running Milvus, stop Milvus and its backup first"
+            "do not start a second Milvus on the same bucket or queue: each deletes the other's data. To rehearse, \
+             run `{}` or `{}`, or `{}` with a new bucket in --to-bucket and a new queue in --to-queue. To replace the \
+             running Milvus, stop Milvus and its backup first",
+            command!("drill"),
+            command_name!("open"),
+            command!("restore")
         )))
     }
 

@@ -27,6 +27,7 @@ use eyrie_milvus::ids::{SegmentId, SegmentPath};
 use eyrie_milvus::salvage::schema::{ObservedField, ObservedSchema};
 use eyrie_milvus::salvage::{KeyChecksum, PrimaryKey, Rows, SegmentOrder};
 use eyrie_object_storage::progress::Reporter;
+use eyrie_text::command;
 
 pub use self::file::read_schema;
 pub use self::restore_rows::{ImportMethod, RecoveryReport, SalvagePlan, Step, Wanted, plan, restore_collection};
@@ -195,10 +196,11 @@ impl FoundCollection {
             self.seen.collection,
             eyrie_text::plural(self.unsupported.len() as u64, "segment")
         );
-        Err(Error::new(ErrorKind::Unsupported, what).advise(
+        Err(Error::new(ErrorKind::Unsupported, what).advise(format!(
             "keep a copy of the bucket (eyrie mirror). These rows need Milvus's metadata: restore it from a backup of \
-             etcd, or use `eyrie backup restore --collection NAME`",
-        ))
+             etcd, or use `{}`",
+            command!("restore --collection NAME")
+        )))
     }
 
     /// A warning about the segments that an import of Milvus 3.0 may have written, if there are any. Those have column
