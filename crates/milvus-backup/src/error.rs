@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::fmt;
+use std::sync::Arc;
 
 use eyrie_object_storage as storage;
 
@@ -88,7 +89,7 @@ impl ErrorKind {
 /// A failed operation: its kind, what failed and why, and advice.
 ///
 /// Formats as what failed, what is safe, and on a second line the next step for the user.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub struct Error {
     /// Kind of error.
     pub kind: ErrorKind,
@@ -96,12 +97,21 @@ pub struct Error {
     pub what: String,
     /// Overrides the advice of `kind`.
     next: Option<Cow<'static, str>>,
+    /// The old and the new code of the status with which Milvus has rejected a call.
+    pub(crate) milvus_codes: Option<(i32, i32)>,
+    source: Option<Arc<dyn std::error::Error + Send + Sync>>,
 }
 
 impl Error {
     /// Creates an error with the advice of its kind. The description has no final full stop.
     pub fn new(kind: ErrorKind, what: impl Into<String>) -> Self {
-        Self { kind, what: what.into(), next: None }
+        Self { kind, what: what.into(), next: None, milvus_codes: None, source: None }
+    }
+
+    /// Keeps the error that has caused this one. The description stays.
+    #[must_use]
+    pub(crate) fn caused_by(self, source: impl std::error::Error + Send + Sync + 'static) -> Self {
+        Self { source: Some(Arc::new(source)), ..self }
     }
 
     /// Replaces the advice of the kind by a specific next step, an imperative sentence without a final full stop.
@@ -117,7 +127,7 @@ impl Error {
             "" => self.what,
             safe => format!("{}. {safe}", self.what),
         };
-        Self { kind, what, next: Some(self.next.unwrap_or(Cow::Borrowed(self.kind.next_step()))) }
+        Self { kind, what, next: Some(self.next.unwrap_or(Cow::Borrowed(self.kind.next_step()))), ..self }
     }
 
     /// Prepends context to the description.
@@ -144,7 +154,20 @@ impl fmt::Display for Error {
     }
 }
 
-impl std::error::Error for Error {}
+impl std::error::Error for Error {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        Some(self.source.as_deref()?)
+    }
+}
+
+/// Sources cannot be compared, but the description has their text.
+impl PartialEq for Error {
+    fn eq(&self, other: &Self) -> bool {
+        (self.kind, &self.what, &self.next) == (other.kind, &other.what, &other.next)
+    }
+}
+
+impl Eq for Error {}
 
 impl From<storage::Error> for Error {
     fn from(error: storage::Error) -> Self {
@@ -168,7 +191,7 @@ impl From<storage::Error> for Error {
 
         // backup.yaml has another name for this setting of a bucket.
         let rename = |text: &str| text.replace("`ca-file`", "`eyrie.storage.caCertPath`");
-        Self::new(kind, rename(&what)).advise(rename(next))
+        Self::new(kind, rename(&what)).advise(rename(next)).caused_by(error)
     }
 }
 
@@ -176,5 +199,6 @@ impl From<eyrie_milvus::Error> for Error {
     fn from(error: eyrie_milvus::Error) -> Self {
         Self::new(ErrorKind::Damaged, error.to_string())
             .advise("if the file was modified, restore the original; otherwise take another backup")
+            .caused_by(error)
     }
 }

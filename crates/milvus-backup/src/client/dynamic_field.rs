@@ -23,17 +23,18 @@ pub(crate) async fn read_id(milvus: &MilvusSettings, name: &CollectionName, coll
     let path = format!("_collection/desc?db_name={}&collection_name={}", name.database, name.name);
     let described = management::get(milvus, &path).await;
     let id = described.and_then(|described| {
-        find_id(&described, collection_id).ok_or_else(|| "it describes another collection".to_owned())
+        find_id(&described, collection_id)
+            .ok_or_else(|| Error::new(ErrorKind::NotFound, "it describes another collection"))
     });
-    id.map_err(|why| {
+    id.map_err(|error| {
         let what = format!(
             "fields of {name} were dropped, so only Milvus's management API tells which binlogs have its dynamic \
-             field. The request to {} failed: {why}",
-            milvus.management
+             field. The request to {} failed: {}",
+            milvus.management, error.what
         );
         let next =
             format!("set backup.gcPause.address (v2: milvus.management.endpoint) to http://{}:9091", milvus.address);
-        Error::new(ErrorKind::Request, what).advise(next)
+        Error::new(ErrorKind::Request, what).advise(next).caused_by(error)
     })
 }
 

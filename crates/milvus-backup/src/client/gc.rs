@@ -6,11 +6,10 @@
 use eyrie_object_storage::bucket::cause;
 use eyrie_object_storage::progress::Reporter;
 
+use super::http::{self, unavailable};
 use crate::config::Settings;
 use crate::limits::GC_PAUSE;
-
-/// Error of versions without a pause, such as 2.3.
-const NOT_THERE: &str = "endpoint not found";
+use crate::{Error, ErrorKind, Result};
 
 /// Renews the pause until dropped.
 pub(crate) struct Pause(Option<tokio::task::JoinHandle<()>>);
@@ -26,31 +25,33 @@ impl Pause {
             settings.milvus.management,
             GC_PAUSE.as_secs()
         );
-        let client = super::http::client(settings.milvus.ca.as_ref(), GC_PAUSE / 30);
-        let asked = match &client {
-            Ok(client) => ask(client, &url).await,
-            Err(why) => Err(why.clone()),
+        let paused = async {
+            let client = http::client(settings.milvus.ca.as_ref(), GC_PAUSE / 30)?;
+            ask(&client, &url).await.map(|()| client)
         };
-        let (Ok(client), Ok(())) = (client, &asked) else {
-            let why = asked.err().unwrap_or_default();
-            if why == NOT_THERE {
+        let client = match paused.await {
+            Ok(client) => client,
+            Err(error) if error.kind == ErrorKind::Unsupported => {
                 reporter.info(
                     "this Milvus cannot pause garbage collection; the backup detects binlogs that are deleted \
-                          meanwhile",
+                     meanwhile",
                 );
                 return Pause(None);
             }
-            reporter.warn(format!(
-                "cannot pause Milvus's garbage collection ({why}); the backup continues and detects binlogs that are \
-                 deleted meanwhile. Check backup.gcPause.address (v2: milvus.management.endpoint)"
-            ));
-            return Pause(None);
+            Err(Error { what: why, .. }) => {
+                reporter.warn(format!(
+                    "cannot pause Milvus's garbage collection ({why}); the backup continues and detects binlogs that \
+                     are deleted meanwhile. Check backup.gcPause.address (v2: milvus.management.endpoint)"
+                ));
+                return Pause(None);
+            }
         };
+
         let reporter = reporter.clone();
         Pause(Some(tokio::spawn(async move {
             loop {
                 tokio::time::sleep(GC_PAUSE / 3).await;
-                if let Err(why) = ask(&client, &url).await {
+                if let Err(Error { what: why, .. }) = ask(&client, &url).await {
                     reporter.warn(format!("cannot renew the pause of Milvus's garbage collection: {why}"));
                 }
             }
@@ -66,11 +67,12 @@ impl Drop for Pause {
     }
 }
 
-async fn ask(client: &reqwest::Client, url: &str) -> Result<(), String> {
-    let answer = client.get(url).send().await.map_err(cause)?;
+async fn ask(client: &reqwest::Client, url: &str) -> Result<()> {
+    let answer = client.get(url).send().await.map_err(cause).map_err(unavailable)?;
     match answer.status() {
         status if status.is_success() => Ok(()),
-        reqwest::StatusCode::NOT_FOUND => Err(NOT_THERE.into()),
-        status => Err(format!("unexpected response: {status}")),
+        // Versions such as 2.3 have no pause.
+        reqwest::StatusCode::NOT_FOUND => Err(Error::new(ErrorKind::Unsupported, "endpoint not found")),
+        status => Err(unavailable(format!("unexpected response: {status}"))),
     }
 }

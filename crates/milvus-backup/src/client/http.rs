@@ -6,15 +6,22 @@ use std::time::Duration;
 use eyrie_api::client::Tls;
 
 use crate::limits::MILVUS_DIAL_LIMIT;
+use crate::{Error, ErrorKind, Result};
 
 /// Creates a client with `limit` as the default request timeout. It trusts the system's CA certificates and the
 /// certificates in the file `ca`, including a self-signed server certificate.
-pub(crate) fn client(ca: Option<&String>, limit: Duration) -> Result<reqwest::Client, String> {
+pub(crate) fn client(ca: Option<&String>, limit: Duration) -> Result<reqwest::Client> {
     // Fails if a provider is already installed, which is fine: the process uses only this one.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let trust = Tls::trusting(ca.map(Path::new))?;
+    let trust = Tls::trusting(ca.map(Path::new)).map_err(|error| Error::new(ErrorKind::Config, error.to_string()))?;
     let builder = reqwest::Client::builder().tls_backend_preconfigured(trust);
-    builder.connect_timeout(MILVUS_DIAL_LIMIT).timeout(limit).build().map_err(|error| error.to_string())
+    let built = builder.connect_timeout(MILVUS_DIAL_LIMIT).timeout(limit).build();
+    built.map_err(|error| Error::new(ErrorKind::Config, error.to_string()).caused_by(error))
+}
+
+/// The error of a request without a usable response.
+pub(super) fn unavailable(why: impl Into<String>) -> Error {
+    Error::new(ErrorKind::Unavailable, why)
 }
 
 #[cfg(test)]

@@ -5,29 +5,29 @@ use std::collections::BTreeSet;
 use eyrie_object_storage::bucket::cause;
 use serde_json::Value;
 
-use super::http;
+use super::http::{self, unavailable};
 use super::rest::number;
+use crate::Result;
 use crate::config::{MilvusSettings, Tls};
 use crate::limits::MILVUS_CALL_LIMIT;
 
-/// The segments that Milvus hides, since their import is not committed, of a collection that has segments. The error is
-/// the reason.
-pub(crate) async fn list_hidden_segments(milvus: &MilvusSettings, collection_id: i64) -> Result<BTreeSet<i64>, String> {
+/// The segments that Milvus hides, since their import is not committed, of a collection that has segments.
+pub(crate) async fn list_hidden_segments(milvus: &MilvusSettings, collection_id: i64) -> Result<BTreeSet<i64>> {
     // Without `in`, Milvus lists the segments that its data nodes are writing.
     let listed = get(milvus, &format!("_dc/segments?in=dc&collection_id={collection_id}")).await?;
-    let segments = listed.as_array().ok_or("the response is not a list")?;
+    let segments = listed.as_array().ok_or_else(|| unavailable("the response is not a list"))?;
     if segments.is_empty() {
-        return Err("it does not know the collection, so it may be that of another Milvus".to_owned());
+        return Err(unavailable("it does not know the collection, so it may be that of another Milvus"));
     }
 
     let hidden = segments.iter().filter(|segment| segment["is_importing"] == true);
     Ok(hidden.filter_map(|segment| number(&segment["segment_id"])).collect())
 }
 
-/// Requests a path below `/api/v1`. The error is the reason.
-pub(super) async fn get(milvus: &MilvusSettings, path: &str) -> Result<Value, String> {
+/// Requests a path below `/api/v1`.
+pub(super) async fn get(milvus: &MilvusSettings, path: &str) -> Result<Value> {
     if milvus.management.is_empty() {
-        return Err("it has no address".to_owned());
+        return Err(unavailable("it has no address"));
     }
     let url = format!("{}/api/v1/{path}", milvus.management);
     let mut request = http::client(milvus.ca.as_ref(), MILVUS_CALL_LIMIT)?.get(url);
@@ -37,13 +37,13 @@ pub(super) async fn get(milvus: &MilvusSettings, path: &str) -> Result<Value, St
         request = request.bearer_auth(format!("{user}:{}", password.reveal()));
     }
 
-    let response = request.send().await.map_err(cause)?;
+    let response = request.send().await.map_err(cause).map_err(unavailable)?;
     let status = response.status();
     if !status.is_success() {
-        return Err(format!("unexpected response: {status}"));
+        return Err(unavailable(format!("unexpected response: {status}")));
     }
-    let text = response.text().await.map_err(cause)?;
-    serde_json::from_str(&text).map_err(|_| "the response is not JSON".to_owned())
+    let text = response.text().await.map_err(cause).map_err(unavailable)?;
+    serde_json::from_str(&text).map_err(|error| unavailable("the response is not JSON").caused_by(error))
 }
 
 /// The password goes only to the host that gets it anyway, and with no less encryption.

@@ -231,7 +231,9 @@ impl Milvus {
             _ => (ErrorKind::Refused, ErrorKind::Refused.next_step()),
         };
         let what = format!("Milvus rejected {call}: {} (code {}/{})", status.reason, status.error_code, status.code);
-        Error::new(kind, what).advise(next)
+        let mut error = Error::new(kind, what).advise(next);
+        error.milvus_codes = Some((status.error_code, status.code));
+        error
     }
 
     /// Converts a gRPC error.
@@ -306,7 +308,7 @@ impl Milvus {
         };
         match self.describe_index(request).await {
             Ok(answer) => Ok(answer.index_descriptions),
-            Err(failure) if failure.what.ends_with(&format!("(code {}/{})", NO_INDEX.0, NO_INDEX.1)) => Ok(Vec::new()),
+            Err(failure) if failure.milvus_codes == Some(NO_INDEX) => Ok(Vec::new()),
             Err(failure) if failure.what.contains("index not found") => Ok(Vec::new()),
             Err(failure) => Err(failure),
         }

@@ -17,7 +17,7 @@ const REQUEST_TIMEOUT_SECS: &str = "600";
 /// REST client.
 pub(crate) struct Rest {
     /// The client, or why it could not be created.
-    client: std::result::Result<reqwest::Client, String>,
+    client: Result<reqwest::Client>,
     address: String,
     login: Option<(String, Secret)>,
 }
@@ -46,7 +46,7 @@ impl Rest {
             )
             .advise(next)
         };
-        let client = self.client.as_ref().map_err(|why| away(why.clone()))?;
+        let client = self.client.as_ref().map_err(|error| away(error.what.clone()))?;
         let mut request = client.post(format!("{}{path}", self.address)).timeout(limit);
         request = request.header("Request-Timeout", REQUEST_TIMEOUT_SECS).header("Content-Type", "application/json");
         if let Some((user, password)) = &self.login {

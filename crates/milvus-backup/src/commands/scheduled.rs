@@ -68,13 +68,16 @@ impl LogicalSection {
     ///
     ///
     /// # Errors
-    /// A description of the invalid setting.
-    pub fn check(&self) -> std::result::Result<(), String> {
+    /// [`ErrorKind::Config`] with the invalid setting.
+    pub fn check(&self) -> Result<()> {
+        let invalid = |what: String| Error::new(ErrorKind::Config, what);
         if self.keep_last == 0 {
-            return Err("`logical.keep-last` is 0, but must be at least 1: the newest backup is never deleted".into());
+            return Err(invalid(
+                "`logical.keep-last` is 0, but must be at least 1: the newest backup is never deleted".into(),
+            ));
         }
-        self.name_at(UnixMillis(0)).map_err(|why| format!("`logical.prefix`: {}", why.what))?;
-        Filter::parse(&self.filter).map(drop).map_err(|why| format!("`logical.filter`: {why}"))
+        self.name_at(UnixMillis(0)).map_err(|why| invalid(format!("`logical.prefix`: {}", why.what)))?;
+        Filter::parse(&self.filter).map(drop).map_err(|why| invalid(format!("`logical.filter`: {why}")))
     }
 
     /// Reads the referenced configuration file; returns the settings and warnings for the user.
@@ -291,7 +294,7 @@ mod tests {
         }
         assert!(own("nightly_20261122_010203"));
         let none = LogicalSection { keep_last: 0, ..section.clone() };
-        assert!(none.check().unwrap_err().contains("keep-last"));
-        assert!(LogicalSection { prefix: "1x".into(), ..section }.check().unwrap_err().contains("prefix"));
+        assert!(none.check().unwrap_err().what.contains("keep-last"));
+        assert!(LogicalSection { prefix: "1x".into(), ..section }.check().unwrap_err().what.contains("prefix"));
     }
 }

@@ -6,7 +6,7 @@ use eyrie_milvus::local_storage::{list_subfolders, may_be_nested};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl, Secret, SecretSource};
 
 use super::typed_values::Get;
-use crate::{Error, Result};
+use crate::{Error, ErrorKind, Result};
 
 /// The default of `milvus.storage.rootPath`, which is meant for a bucket.
 const DEFAULT_ROOT: &str = "files";
@@ -113,14 +113,15 @@ impl StorageSettings {
     ///
     /// # Errors
     /// The bucket name is invalid.
-    pub fn moved_to(&self, bucket: &str, root: &str) -> Result<StorageSettings, String> {
+    pub fn moved_to(&self, bucket: &str, root: &str) -> Result<StorageSettings> {
+        let wrong = |what: String| Error::new(ErrorKind::Request, what);
         let mut moved = self.clone();
         match &self.config.url {
             BucketUrl::File(_) if !bucket.is_empty() => {
-                return Err("a local backup storage has no bucket name".to_owned());
+                return Err(wrong("a local backup storage has no bucket name".to_owned()));
             }
             BucketUrl::File(_) if !root.is_empty() => {
-                let path = std::path::absolute(root).map_err(|error| error.to_string())?;
+                let path = std::path::absolute(root).map_err(|error| wrong(error.to_string()).caused_by(error))?;
                 moved.config.url = BucketUrl::File(path);
             }
             _ => {}
@@ -128,7 +129,7 @@ impl StorageSettings {
         if !bucket.is_empty() {
             let url = self.config.url.to_string();
             let scheme = url.split_once("://").map_or("s3", |(scheme, _)| scheme);
-            moved.config.url = BucketUrl::parse(&format!("{scheme}://{bucket}")).map_err(|error| error.cause)?;
+            moved.config.url = BucketUrl::parse(&format!("{scheme}://{bucket}")).map_err(|error| wrong(error.cause))?;
             moved.bucket_name = bucket.to_owned();
         }
         if !root.is_empty() && self.provider != Provider::Local {

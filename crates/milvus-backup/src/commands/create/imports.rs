@@ -43,10 +43,11 @@ impl Run<'_> {
                     "import {job} into {name} is not committed, so the backup leaves out its hidden rows. If you need \
                      them, take another backup after its commit"
                 ),
-                Err(why) => format!(
+                Err(error) => format!(
                     "import {job} into {name} is not committed, but the backup may have its rows, and a restore shows \
-                     them. Only Milvus's management API tells them apart, and the request failed: {why}. Set \
-                     backup.gcPause.address (v2: milvus.management.endpoint), and take the backup again"
+                     them. Only Milvus's management API tells them apart, and the request failed: {}. Set \
+                     backup.gcPause.address (v2: milvus.management.endpoint), and take the backup again",
+                    error.what
                 ),
             });
         }
