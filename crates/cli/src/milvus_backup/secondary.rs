@@ -96,14 +96,13 @@ fn planned(output: Output, plan: &StandbyPlan) {
             }
             for one in &plan.collections {
                 page += &format!(
-                    "would create {} with the id {}: {} rows with deleted ones, {}, {}, {} {}{}\n",
+                    "would create {} with the id {}: {} rows with deleted ones, {}, {}, {}{}\n",
                     one.name,
                     one.id,
                     one.rows,
                     plural(one.segments as u64, "segment"),
                     byte_size(one.bytes),
-                    one.indexes,
-                    if one.indexes == 1 { "index" } else { "indexes" },
+                    plural(one.indexes as u64, "index"),
                     if one.load { ", and load it" } else { "" }
                 );
             }
