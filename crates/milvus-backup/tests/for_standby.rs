@@ -9,6 +9,7 @@ use eyrie_milvus::logical::BackupName;
 use eyrie_milvus_backup::create::{self, Strategy};
 use eyrie_milvus_backup::{ErrorKind, Milvus};
 use eyrie_object_storage::progress::{Event, Reporter};
+use eyrie_test_support::{assert_says, says};
 use futures::TryStreamExt;
 use prost::Message;
 
@@ -70,10 +71,12 @@ async fn create_reads_from_etcd_what_milvus_does_not_tell() {
     };
 
     let error = create(&world).await.unwrap_err();
-    assert!(error.kind == ErrorKind::Request && error.what.contains("milvus.etcd.endpoints is not set"), "{error}");
+    assert_eq!(error.kind, ErrorKind::Request, "{error}");
+    assert_says!(error.what, "setting_is_missing", "milvus.etcd.endpoints");
     world.settings.etcd.endpoints = vec![Etcd::default().start().await];
     let failure = create(&world).await.unwrap_err();
-    assert!(failure.what.contains("cannot read") && failure.what.contains("permission denied"), "{failure}");
+    assert_says!(failure.what, "cannot_read");
+    assert!(failure.what.contains("permission denied"), "{failure}");
     world.settings.etcd.endpoints = vec![Etcd(index_and_field_keys()).start().await];
     world.settings.etcd.root = "another".into();
     let failure = create(&world).await.unwrap_err();
@@ -90,10 +93,7 @@ async fn create_reads_from_etcd_what_milvus_does_not_tell() {
     let named = Some(BackupName::parse("plain").unwrap());
     let options = create::Options { name: named, for_standby: false, ..with_extra(Strategy::MetaOnly) };
     create::create(&world.clients, &world.settings, &options, &reporter).await.unwrap();
-    assert!(
-        heard.lock().unwrap().iter().any(|line: &String| line.contains("cannot be restored to a new standby")),
-        "{heard:?}"
-    );
+    assert!(heard.lock().unwrap().iter().any(|line: &String| says!(line, "unfit_for_standby")), "{heard:?}");
 
     world.settings.etcd.root = "by-dev".into();
     let birds = create(&world).await.unwrap().info.collection_backups.remove(0);

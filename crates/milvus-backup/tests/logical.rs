@@ -8,6 +8,7 @@ use eyrie_milvus_backup::restore::{self, Action};
 use eyrie_milvus_backup::store::State;
 use eyrie_milvus_backup::{ErrorKind, server, verify};
 use eyrie_object_storage::progress::Reporter;
+use eyrie_test_support::assert_says;
 use futures::TryStreamExt;
 
 use crate::environment::{RestClient, ask, served, serving, suffix, world, world_in};
@@ -78,7 +79,8 @@ async fn rows_that_were_deleted_and_written_again_are_restored() {
     world.fake_milvus.ignores_deletes();
     let restored = world.restore("one", &suffix("_s")).await.unwrap();
     let (_, why) = &restored.failed[0];
-    assert!(why.what.contains("imported 3 rows") && why.what.contains("instead of 1"), "{why}");
+    assert_says!(why.what, "imported_rows", 3);
+    assert_says!(why.what, "expected_rows", 1);
 }
 
 #[tokio::test]
@@ -90,7 +92,8 @@ async fn an_import_of_nothing_is_no_success() {
     let restored = world.restore("one", &suffix("_r")).await.unwrap();
     assert_eq!(restored.done, []);
     let (_, why) = &restored.failed[0];
-    assert!(why.what.contains("imported 0 rows") && why.what.contains("instead of 7"), "{why}");
+    assert_says!(why.what, "imported_rows", 0);
+    assert_says!(why.what, "expected_rows", 7);
 }
 
 #[tokio::test]
@@ -114,7 +117,7 @@ async fn logs_that_milvus_does_not_count_are_not_backed_up_as_rows() {
     world.fake_milvus.add("birds", &[(10, 0)]).await;
     world.fake_milvus.leave_an_uncounted_log("birds").await;
     let why = world.create("one").await.unwrap_err();
-    assert!(why.what.contains("have 13 rows, but Milvus counts 10"), "{why}");
+    assert_says!(why.what, "counts_differ", 13, 10);
 }
 
 /// Binlogs are copied while Milvus still flushes. Copies of a segment that is compacted afterwards are removed from the
@@ -192,7 +195,7 @@ async fn milvus_is_gone_after_every_call() {
     for left in 0..calls {
         world.fake_milvus.dies_after(Some(left));
         let why = world.create("one").await.unwrap_err();
-        assert!(why.what.contains(" failed: "), "after {left} calls: {why}");
+        assert_says!(why.what, "call_failed");
         assert!(world.states().await.iter().all(|(name, _)| name == "whole"), "after {left} calls");
     }
     world.fake_milvus.dies_after(None);
@@ -241,7 +244,7 @@ async fn checksums_of_copies_are_remembered() {
     flipped[whole.len() / 2] ^= 1;
     store.bucket().put(&logs[0].key, flipped).await.unwrap();
     let found = verify::verify(store, &name, true, &reporter).await.unwrap();
-    assert!(found.faults[0].contains("does not match its checksum"), "{:?}", found.faults);
+    assert_says!(found.faults[0], "checksum_differs");
 }
 
 /// An incremental backup references unchanged rows of the previous one, and copies deletes and new segments.
@@ -312,7 +315,8 @@ async fn damage_is_named_before_anything_is_made() {
             assert!(found.faults.iter().any(|fault| fault.contains(told)), "{told}: {:?}", found.faults);
             if !same_length {
                 let why = world.restore("one", &suffix("_r")).await.unwrap_err();
-                assert!(why.kind == ErrorKind::Damaged && why.what.contains("nothing was changed"), "{why}");
+                assert_eq!(why.kind, ErrorKind::Damaged, "{why}");
+                assert_says!(why.what, "nothing_changed");
                 assert!(!world.fake_milvus.rows().contains_key("birds_r"));
             }
             bucket.put(&entry.key, whole.clone()).await.unwrap();
@@ -465,7 +469,8 @@ async fn tasks_are_remembered_and_can_be_cancelled() {
         }
     }
     let (status, foreign) = ask(http.delete(format!("{at}/cancel?id={lost}"))).await;
-    assert!(status == 404 && foreign["msg"].as_str().unwrap().contains("another server"), "{foreign}");
+    assert_eq!(status, 404, "{foreign}");
+    assert_says!(foreign["msg"].as_str().unwrap(), "task_of_another_server");
     ends.abort();
     let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
     let mut seen = get(&at, &lost).await.1;
@@ -473,7 +478,7 @@ async fn tasks_are_remembered_and_can_be_cancelled() {
         seen = get(&at, &lost).await.1;
     }
     assert_eq!(seen["data"]["state_code"], 3, "{seen}");
-    assert!(seen["data"]["errorMessage"].as_str().unwrap().contains("the server stopped"), "{seen}");
+    assert_says!(seen["data"]["errorMessage"].as_str().unwrap(), "server_stopped");
     assert_eq!(get(&at, &id).await.1["data"]["state_code"], 1, "its own goes on");
     let (_, all) = ask(http.get(format!("{at}/tasks"))).await;
     assert_eq!(all["data"].as_array().map(Vec::len), Some(2), "{all}");

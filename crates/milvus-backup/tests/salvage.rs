@@ -16,6 +16,7 @@ use eyrie_milvus_backup::store::Store;
 use eyrie_milvus_backup::{Clients, Error, ErrorKind, Milvus};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::progress::Reporter;
+use eyrie_test_support::{assert_says, phrase};
 use futures::TryStreamExt;
 
 use crate::fake_milvus::FakeMilvus;
@@ -304,7 +305,8 @@ async fn every_living_row_is_restored_once() {
         let left: Vec<_> = world.clients.storage.list("salvage-temp-").try_collect().await.unwrap();
         assert!(left.is_empty(), "{left:?}");
         let again = world.restore(&wanted).await.unwrap_err();
-        assert!(again.kind == ErrorKind::Exists && again.what.contains("nothing was changed"), "{again}");
+        assert_eq!(again.kind, ErrorKind::Exists, "{again}");
+        assert_says!(again.what, "nothing_changed");
     }
 }
 
@@ -325,17 +327,17 @@ async fn damage_is_named_and_its_inputs_step_in() {
         Bytes::from(bytes)
     };
     let damages = [
-        (key(101, 1011), Some(cut(&key(101, 1011), 1)), "not a valid binlog"),
-        (key(100, 1001), Some(cut(&key(100, 1001), 200)), "not a valid binlog"),
-        (key(1, 11), Some(flip(&key(1, 11))), "field 1"),
-        (key(1, 11), Some(Bytes::new()), "not a valid binlog"),
-        (key(1, 11), None, "hidden field 1 are missing"),
-        (key(102, 1021), None, "field 102 (Bool) are missing"),
-        (key(101, 1011), Some(whole[&key(100, 1001)].clone()), "it belongs to field 100"),
+        (key(101, 1011), Some(cut(&key(101, 1011), 1)), phrase!("invalid_binlog")),
+        (key(100, 1001), Some(cut(&key(100, 1001), 200)), phrase!("invalid_binlog")),
+        (key(1, 11), Some(flip(&key(1, 11))), "field 1".to_owned()),
+        (key(1, 11), Some(Bytes::new()), phrase!("invalid_binlog")),
+        (key(1, 11), None, phrase!("hidden_binlogs_are_missing", 1)),
+        (key(102, 1021), None, phrase!("binlogs_are_missing", 102, "Bool")),
+        (key(101, 1011), Some(whole[&key(100, 1001)].clone()), phrase!("binlog_of_another_field", 100)),
         (
             key(103, 1031),
             Some(whole[&format!("insert_log/{COLLECTION}/{PARTITION}/701/103/1031")].clone()),
-            "has 20 rows",
+            phrase!("row_count", 20),
         ),
     ];
     for (name, bytes, words) in damages {
@@ -348,15 +350,13 @@ async fn damage_is_named_and_its_inputs_step_in() {
             panic!("{name}, {words}: {:?}", segment(&found, 600).verdict)
         };
         // A flipped bit in the descriptor may be detected in different ways.
-        assert!(words == "field 1" || why.iter().any(|why| why.contains(words)), "{name}: {why:?}");
+        assert!(words == "field 1" || why.iter().any(|why| why.contains(&words)), "{name}: {why:?}");
         // Its rows are in the segments that it was compacted from; its own deletes are still read.
         assert_eq!(found.rows(), alive.len() as u64, "{name}");
         assert_eq!(segment(&found, 700).verdict, Verdict::Live);
         let refused = world.restore(&wanted).await.unwrap_err();
-        assert!(
-            refused.what.contains("nothing was changed") && refused.next_step().contains("--accept-damage"),
-            "{refused}"
-        );
+        assert_says!(refused.what, "nothing_changed");
+        assert!(refused.next_step().contains("--accept-damage"), "{refused}");
         bucket.put(&name, whole[&name].clone()).await.unwrap();
     }
     assert_eq!(world.fake_milvus.rows().len(), 0, "nothing was made");
@@ -368,7 +368,7 @@ async fn damage_is_named_and_its_inputs_step_in() {
     let found = world.found().await;
     assert!(found.bad_deletes.len() == 1 && found.bad_deletes[0].contains(&deltas), "{:?}", found.bad_deletes);
     assert_eq!(found.rows(), alive.len() as u64 + 10);
-    assert!(world.restore(&wanted).await.unwrap_err().what.contains("unreadable deletes"));
+    assert_says!(world.restore(&wanted).await.unwrap_err().what, "deletes_are_unreadable");
     let accepted = Wanted { accept_damage: true, ..wanted };
     assert_eq!(world.restore(&accepted).await.unwrap(), alive.len() as u64 + 10);
 }
@@ -381,7 +381,7 @@ async fn what_is_wrong_is_refused_before_anything_is_made() {
     let mut other = wanted.clone();
     other.schema.fields[1].dim = Some(8);
     let refused = world.restore(&other).await.unwrap_err();
-    assert!(refused.what.contains("dim 8 in the schema, but 4 in the binlogs"), "{refused}");
+    assert_says!(refused.what, "dimension_differs", 8, 4);
     let segments = |ids: &[i64]| Wanted { segments: Some(BTreeSet::from_iter(ids.iter().copied())), ..wanted.clone() };
     let missing = world.restore(&segments(&[600, 999])).await.unwrap_err();
     assert!(missing.kind == ErrorKind::NotFound && missing.what.contains("999"), "{missing}");
@@ -392,7 +392,8 @@ async fn what_is_wrong_is_refused_before_anything_is_made() {
     // An import that completes without rows is detected.
     world.fake_milvus.goes_blind(true);
     let blind = world.restore(&wanted).await.unwrap_err();
-    assert!(blind.what.contains("Milvus imported 0 rows") && blind.next_step().contains("drop it"), "{blind}");
+    assert_says!(blind.what, "milvus_imported_rows", 0);
+    assert_says!(blind.next_step(), "drop_it");
     world.fake_milvus.goes_blind(false);
     world.fake_milvus.drop_collection_now("birds");
 
@@ -413,7 +414,7 @@ async fn rows_without_statistics_and_keys_at_the_ends() {
     world.maker.bucket.put(&format!("insert_log/{COLLECTION}/readme"), Bytes::from_static(b"x")).await.unwrap();
     let found = world.found().await;
     assert_eq!((found.seen.key, found.seen.likely_key(), found.foreign, found.rows()), (None, Some(100), 1, 2));
-    assert!(Schema::page(&found.seen).contains("GUESS: there are no statistics"), "{}", Schema::page(&found.seen));
+    assert_says!(Schema::page(&found.seen), "guess_without_statistics");
 }
 
 #[tokio::test(flavor = "multi_thread")]

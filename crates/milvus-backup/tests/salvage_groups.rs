@@ -8,6 +8,7 @@ use eyrie_milvus::binlog::{Column, Log, Physical, Values};
 use eyrie_milvus::salvage::schema::Schema;
 use eyrie_milvus_backup::ErrorKind;
 use eyrie_milvus_backup::salvage::Verdict;
+use eyrie_test_support::{assert_says, says};
 use futures::TryStreamExt;
 use parquet::basic::{Compression, ConvertedType, Repetition, Type as PhysicalType};
 use parquet::column::writer::ColumnWriter;
@@ -75,7 +76,8 @@ async fn segments_whose_rows_have_one_time_are_named_as_possible_imports() {
 
     let warning = world.found().await.describe_possible_imports().unwrap();
 
-    assert!(warning.contains("from imports: 700. ") && warning.contains("preceded the commit"), "{warning}");
+    assert_says!(warning, "segments_from_imports", 700);
+    assert_says!(warning, "deletes_before_commit");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -98,8 +100,8 @@ async fn types_that_the_files_do_not_tell_are_marked_and_checked() {
 
     let seen = world.found().await.seen;
     let page = Schema::page(&seen);
-    assert!(page.contains("GUESS: it may also be Float16Vector, BFloat16Vector, Int8Vector, BinaryVector"), "{page}");
-    assert!(page.contains("GUESS: it may also be Array, SparseFloatVector"), "{page}");
+    assert_says!(page, "other_types", "Float16Vector, BFloat16Vector, Int8Vector, BinaryVector");
+    assert_says!(page, "other_types", "Array, SparseFloatVector");
     assert_eq!(yaml_serde::from_str::<Schema>(&page).unwrap(), Schema::guess(&seen));
 
     let mut wanted = world.wanted().await;
@@ -109,7 +111,7 @@ async fn types_that_the_files_do_not_tell_are_marked_and_checked() {
     let mut wanted = world.wanted().await;
     wanted.schema.fields[3].kind = "SparseFloatVector".into();
     let error = world.restore(&wanted).await.unwrap_err();
-    assert!(error.what.contains("is SparseFloatVector in the schema, but has a value that looks like JSON"), "{error}");
+    assert_says!(error.what, "value_has_another_type", "SparseFloatVector", "JSON");
     world.restore(&world.wanted().await).await.expect("the refusal has created no collection");
 }
 
@@ -124,11 +126,11 @@ async fn the_element_type_of_an_array_is_checked() {
     regroup(&world, 700, to_arrays).await;
 
     let mut wanted = world.wanted().await;
-    assert!(world.restore(&wanted).await.unwrap_err().what.contains("looks like an Array of Int64"));
+    assert_says!(world.restore(&wanted).await.unwrap_err().what, "looks_like_array", "Int64");
     wanted.schema.fields[3].kind = "Array".into();
     wanted.schema.fields[3].max_capacity = Some(4);
     wanted.schema.fields[3].element_type = Some("Double".into());
-    assert!(world.restore(&wanted).await.unwrap_err().what.contains("is Array of Double in the schema"));
+    assert_says!(world.restore(&wanted).await.unwrap_err().what, "array_in_schema", "Double");
     wanted.schema.fields[3].element_type = Some("Int64".into());
     assert_eq!(world.restore(&wanted).await.unwrap(), 20);
 }
@@ -142,7 +144,7 @@ async fn a_lost_group_of_the_only_segment_is_damage() {
 
     let found = world.found().await;
     let verdict = &segment(&found, 700).verdict;
-    assert!(matches!(verdict, Verdict::Damaged(why) if why[0].contains("field 102 is missing")), "{verdict:?}");
+    assert!(matches!(verdict, Verdict::Damaged(why) if says!(why[0], "field_is_missing", 102)), "{verdict:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -11,6 +11,7 @@ use eyrie_milvus_backup::store::Store;
 use eyrie_milvus_backup::{Clients, ErrorKind, Milvus, Result, server};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::progress::Reporter;
+use eyrie_test_support::assert_says;
 use futures::TryStreamExt;
 
 use crate::source_backup::{FLUSH, backup, content, delete_log};
@@ -81,14 +82,15 @@ impl World {
         tokio::time::timeout(TEST_LIMIT, restored).await.expect("it ends")
     }
 
-    /// Asserts that plan and restore both fail with this error, and that nothing is sent.
-    async fn refused(&self, kind: ErrorKind, why: &str) {
+    /// Asserts that plan and restore both fail with this kind, and that nothing is sent. Returns the description.
+    async fn refused(&self, kind: ErrorKind) -> String {
         let failure = self.restore().await.unwrap_err();
-        assert!(failure.kind == kind && failure.what.contains(why), "{failure:?}");
-        assert!(failure.what.contains("nothing was changed"), "{failure}");
+        assert_eq!(failure.kind, kind, "{failure:?}");
+        assert_says!(failure.what, "nothing_changed");
         let planned = secondary::plan(&self.clients, &self.settings, &name(), &self.options).await.unwrap_err();
         assert_eq!(planned.what, failure.what, "a dry run says the same");
         assert_eq!(self.standby.state().taken, []);
+        failure.what
     }
 }
 
@@ -169,37 +171,37 @@ async fn what_is_not_confirmed_is_sent_again_in_order() {
 async fn a_backup_that_lacks_something_is_refused() {
     let world = world().await;
     let changes: [(fn(&mut BackupInfo), ErrorKind, &str); 9] = [
-        (|info| info.control_channel_name.clear(), ErrorKind::Unsupported, "no control channel"),
-        (|info| info.physical_channel_names.clear(), ErrorKind::Unsupported, "no list of channels"),
-        (|info| info.flush_all_msgs_base64.clear(), ErrorKind::Unsupported, "no messages of a flush"),
-        (|info| info.format = FORMAT_SNAPSHOT.into(), ErrorKind::Unsupported, "format snapshot"),
+        (|info| info.control_channel_name.clear(), ErrorKind::Unsupported, "no_control_channel"),
+        (|info| info.physical_channel_names.clear(), ErrorKind::Unsupported, "no_list_of_channels"),
+        (|info| info.flush_all_msgs_base64.clear(), ErrorKind::Unsupported, "no_messages_of_a_flush"),
+        (|info| info.format = FORMAT_SNAPSHOT.into(), ErrorKind::Unsupported, "format_snapshot"),
         (
             |info| info.collection_backups[0].index_infos[0].index_params.clear(),
             ErrorKind::Unsupported,
-            "attributes of index near",
+            "attributes_of_index_near",
         ),
         (
             |info| drop(info.collection_backups[0].schema.as_mut().unwrap().fields.pop()),
             ErrorKind::Unsupported,
-            "hidden field",
+            "hidden_field",
         ),
         (
             |info| info.collection_backups[0].partition_backups[0].segment_backups[0].v_channel.clear(),
             ErrorKind::Damaged,
-            "does not contain its channel",
+            "does_not_contain_its_channel",
         ),
-        (|info| drop(info.flush_all_msgs_base64.remove("src-dml_1")), ErrorKind::Damaged, "has no flush message"),
+        (|info| drop(info.flush_all_msgs_base64.remove("src-dml_1")), ErrorKind::Damaged, "has_no_flush_message"),
         (
             |info| drop(info.flush_all_msgs_base64.insert("src-dml_1".into(), "?".into())),
             ErrorKind::Damaged,
-            "is not valid base64",
+            "is_not_valid_base64",
         ),
     ];
     for (change, kind, why) in changes {
         let mut info = backup();
         change(&mut info);
         world.write(&info).await;
-        world.refused(kind, why).await;
+        assert_says!(world.refused(kind).await, why);
     }
 }
 
@@ -228,26 +230,26 @@ async fn a_target_that_is_no_new_secondary_is_refused() {
     let world = world().await;
     world.write(&backup()).await;
     world.standby.state().configured = false;
-    world.refused(ErrorKind::NotFound, "has no replicate configuration with the cluster target").await;
+    assert_says!(world.refused(ErrorKind::NotFound).await, "no_configuration", "target");
     world.standby.state().configured = true;
 
     world.standby.state().checkpoints.insert("dst-dml_1".into(), 3);
-    world.refused(ErrorKind::Exists, "up to time tick 3").await;
+    assert_says!(world.refused(ErrorKind::Exists).await, "has_replicated", 3);
     world.standby.state().checkpoints.clear();
 
     let there = standby::Collection { id: 500, ..Default::default() };
     world.standby.state().collections.insert("default.another_name".into(), there);
-    world.refused(ErrorKind::Exists, "default.another_name").await;
+    assert!(world.refused(ErrorKind::Exists).await.contains("default.another_name"));
     world.standby.state().collections.clear();
 
     world.standby.state().databases.insert("zoo".into(), 8);
-    world.refused(ErrorKind::Exists, "zoo with the id 8 instead of 7").await;
+    assert_says!(world.refused(ErrorKind::Exists).await, "database_id_differs", "zoo", 8, 7);
     world.standby.state().databases.remove("zoo");
 
     let mut info = backup();
     info.physical_channel_names.push("other-dml_0".into());
     world.write(&info).await;
-    world.refused(ErrorKind::Request, "with the channel other-dml_0").await;
+    assert_says!(world.refused(ErrorKind::Request).await, "unknown_channel", "other-dml_0");
 }
 
 #[tokio::test]
@@ -275,7 +277,7 @@ async fn a_dry_run_tells_what_would_be_done() {
     assert!(plan.warnings.is_empty(), "{:?}", plan.warnings);
     world.write(&BackupInfo { rbac_meta: None, ..backup() }).await;
     let plan = secondary::plan(&world.clients, &world.settings, &name(), &world.options).await.unwrap();
-    assert!(plan.warnings[0].contains("no users and roles"), "{:?}", plan.warnings);
+    assert_says!(plan.warnings[0], "no_users");
     assert_eq!(world.standby.state().taken, []);
 }
 
@@ -314,15 +316,15 @@ async fn what_milvus_does_not_do_is_an_error() {
         world.write(&info).await;
         fault(&mut world.standby.state());
         let failure = world.restore().await.unwrap_err();
-        assert!(failure.next_step().contains("deploy a new Milvus"), "{failure}");
+        assert_says!(failure.next_step(), "deploy_anew");
         failure.what
     };
     let what = fault(|state| state.makes_nothing = true).await;
-    assert!(what.contains("the new collection did not appear"), "{what}");
+    assert_says!(what, "collection_did_not_appear");
     let what = fault(|state| state.blind = true).await;
-    assert!(what.contains("imported 0 rows instead of 10 to 15"), "{what}");
+    assert_says!(what, "rows_out_of_range", 0, 10, 15);
     let what = fault(|state| state.loses = 1).await;
-    assert!(what.contains("17 rows of zoo.birds did not appear"), "{what}");
+    assert_says!(what, "rows_did_not_appear", 17, "zoo.birds");
     let what = fault(|state| state.fails = Some("disk full".into())).await;
     assert!(what.contains("disk full"), "{what}");
 }
@@ -341,7 +343,7 @@ async fn it_can_be_ended_before_its_time() {
     let (clients, settings, reporter) = (&world.clients, &world.settings, Reporter::none());
     let failure =
         secondary::restore(clients, settings, &name(), &world.options, &reporter, importing).await.unwrap_err();
-    assert!(failure.what.contains("stopped before it was complete"), "{failure}");
+    assert_says!(failure.what, "stopped_early");
     assert_eq!(storage.list("").try_collect::<Vec<_>>().await.unwrap().len(), 0, "nothing is left");
     assert!(!world.standby.state().taken.iter().any(|(_, _, kind)| *kind == 37), "replication must not begin");
 }

@@ -134,6 +134,8 @@ impl Tool {
 
 #[cfg(test)]
 mod tests {
+    use eyrie_test_support::assert_says;
+
     use super::*;
 
     #[test]
@@ -151,8 +153,8 @@ mod tests {
     #[test]
     fn failures_name_the_command() {
         let missing = Tool::new("eyrie-no-such-program").run(&[]).unwrap_err().to_string();
-        assert!(missing.contains("install eyrie-no-such-program"), "{missing}");
+        assert_says!(missing, "install_program", "eyrie-no-such-program");
         let failed = Tool::new("false").run(&["--a=b", "c d"]).unwrap_err().to_string();
-        assert!(failed.contains("`false --a=b 'c d'` failed"), "{failed}");
+        assert_says!(failed, "command_failed", "false --a=b 'c d'");
     }
 }

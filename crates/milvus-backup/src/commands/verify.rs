@@ -303,6 +303,8 @@ async fn opened(folder: &Bucket, key: &str, object: &Object, store: &Store) -> R
 
 #[cfg(test)]
 mod tests {
+    use eyrie_test_support::assert_says;
+
     use super::*;
 
     /// Checks an object with this content against a manifest entry with this length and ETag.
@@ -320,7 +322,8 @@ mod tests {
         assert_eq!(said("rows", 4, &md5, false).await, (None, None));
         assert_eq!(said("rows", 4, &md5, true).await, (None, Some(hex(&HASH.of(b"rows")))));
         let changed = said("r0ws", 4, &md5, true).await;
-        assert!(changed.0.unwrap().contains("does not match the MD5 hash") && changed.1.is_none());
+        assert_says!(changed.0.unwrap(), "hash_differs");
+        assert!(changed.1.is_none());
     }
 
     #[tokio::test]

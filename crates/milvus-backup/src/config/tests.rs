@@ -1,6 +1,7 @@
 //! Configuration tests: v1, v2, environment variables and common files.
 
 use eyrie_object_storage::bucket::{BucketUrl, SecretSource};
+use eyrie_test_support::{assert_says, phrase};
 
 use super::{ConfigSources, Provider, Read, Tls, read};
 use crate::Result;
@@ -122,13 +123,13 @@ fn set_goes_before_the_environment_and_that_before_the_file() {
 #[test]
 fn what_cannot_be_right_says_where_it_stands() {
     let why = |text: &str, set: &[&str]| given(text, &[], set).unwrap_err().to_string();
-    assert!(why("milvus: { port: many }", &[]).contains("`milvus.port` in backup.yaml"));
+    assert_says!(why("milvus: { port: many }", &[]), "setting_in_file", "milvus.port", "backup.yaml");
     assert!(why("", &["milvus.prot=1"]).contains("--set milvus.prot"));
     assert!(why("", &["nothing"]).contains("KEY=VALUE"));
     assert!(why("minio: { storageType: floppy }", &[]).contains("floppy"));
-    assert!(why("configVersion: v3", &[]).contains("v1 and v2"));
+    assert_says!(why("configVersion: v3", &[]), "known_versions", "v1", "v2");
     assert!(why("milvus: [", &[]).contains("backup.yaml"));
-    assert!(why("backup: { parallelism: { copydata: 0 } }", &[]).contains("at least 1"));
+    assert_says!(why("backup: { parallelism: { copydata: 0 } }", &[]), "minimum", 1);
     let read = given("minio: { bucketname: b, buketName: c, region: d }", &[], &[]).unwrap();
     assert_eq!(read.settings.storage.bucket_name, "b", "names of keys don't depend on case");
     assert!(read.warnings[0].contains("buketName"), "{:?}", read.warnings);
@@ -177,14 +178,15 @@ fn each_cloud_is_asked_for_its_own_identity_or_none() {
     }
     for provider in ["ali", "aliyun", "tc", "hwc"] {
         let why = storage(&format!("minio: {{ storageType: {provider}, useIAM: true }}")).unwrap_err().to_string();
-        assert!(why.contains("`minio.useIAM` in backup.yaml") && why.contains("secretAccessKey instead"), "{why}");
+        assert_says!(why, "setting_in_file", "minio.useIAM", "backup.yaml");
+        assert_says!(why, "use_keys", "secretAccessKey");
         let keys = storage(&format!(
             "minio: {{ storageType: {provider}, useIAM: false, accessKeyID: a, secretAccessKey: b }}"
         ));
         assert!(keys.unwrap().config.access_key.is_some());
     }
     let by_variable = given("minio: { storageType: hwc }", &[("MINIO_USE_IAM", "true")], &[]).unwrap_err();
-    assert!(by_variable.what.starts_with("the environment variable MINIO_USE_IAM: "), "{by_variable}");
+    assert!(by_variable.what.starts_with(&phrase!("variable_is_named", "MINIO_USE_IAM")), "{by_variable}");
     let azure = storage("minio: { storageType: azure, useIAM: true, accessKeyID: account }").unwrap();
     assert!(azure.config.access_key.is_some() && azure.config.secret_key.is_none());
     let own = "minio: { storageType: aws, useIAM: true, backupStorageType: ali, backupAccessKeyID: a, backupSecretAccessKey: b }";
@@ -196,11 +198,11 @@ fn each_cloud_is_asked_for_its_own_identity_or_none() {
 #[test]
 fn values_that_would_lead_elsewhere_are_refused() {
     let why = |text: &str, env: &[(&str, &str)]| given(text, env, &[]).unwrap_err().to_string();
-    assert!(why("", &[("MINIO_BUCKET_NAME", "\"mine\"")]).contains("MINIO_BUCKET_NAME: the quotes"));
-    assert!(why("", &[("MILVUS_ADDRESS", "host\r")]).contains("line break"));
-    assert!(why("minio: { storageType: local, rootPath: ~/milvus }", &[]).contains("not expanded"));
-    assert!(why("eyrie: { identity: $HOME/key }", &[]).contains("`eyrie.identity` in backup.yaml"));
-    assert!(why("minio: { useSSL: maybe }", &[]).contains("neither true nor false"));
+    assert_says!(why("", &[("MINIO_BUCKET_NAME", "\"mine\"")]), "value_has_quotes", "MINIO_BUCKET_NAME");
+    assert_says!(why("", &[("MILVUS_ADDRESS", "host\r")]), "value_has_line_break");
+    assert_says!(why("minio: { storageType: local, rootPath: ~/milvus }", &[]), "path_is_not_expanded");
+    assert_says!(why("eyrie: { identity: $HOME/key }", &[]), "setting_in_file", "eyrie.identity", "backup.yaml");
+    assert_says!(why("minio: { useSSL: maybe }", &[]), "not_a_boolean");
     let settings = given("milvus: { address: '::1' }\nminio: { address: 'fd00::1' }", &[], &[]).unwrap().settings;
     assert_eq!(settings.milvus.rest, "http://[::1]:19530");
     assert_eq!(settings.storage.config.endpoint.as_deref(), Some("http://[fd00::1]:9000"));
@@ -220,10 +222,11 @@ fn our_own_section_is_read_in_both_generations() {
         assert!(read.settings.identity.is_some());
     }
     let why = |set: &str| given("", &[], &[set]).unwrap_err().to_string();
-    assert!(why("eyrie.rateLimitMiB=0").contains("omit the key"));
+    assert_says!(why("eyrie.rateLimitMiB=0"), "omit_the_key");
     assert!(why("eyrie.recipients=age1nobody").contains("age1nobody"));
     let secret = why("eyrie.recipients=AGE-SECRET-KEY-1CANARY");
-    assert!(!secret.contains("CANARY") && secret.contains("private key"), "{secret}");
+    assert!(!secret.contains("CANARY"), "{secret}");
+    assert_says!(secret, "private_key_is_refused");
 }
 
 #[test]

@@ -8,6 +8,7 @@ use eyrie_milvus::salvage::PrimaryKey;
 use eyrie_milvus_backup::create::{self, Format};
 use eyrie_milvus_backup::restore::Options;
 use eyrie_object_storage::progress::{Event, Reporter};
+use eyrie_test_support::{assert_says, phrase, says};
 
 use super::newer::{rows, world_of_version};
 use crate::environment::suffix;
@@ -66,7 +67,7 @@ async fn a_resumed_import_must_add_the_rows_that_the_first_run_has_selected() {
         let failed = world.restore("one", &options).await.unwrap().failed;
 
         assert_eq!(failed.len(), usize::from(is_blind), "{failed:?}");
-        assert!(failed.iter().all(|(_, failure)| failure.what.contains("instead of 1")), "{failed:?}");
+        assert!(failed.iter().all(|(_, failure)| says!(failure.what, "expected_rows", 1)), "{failed:?}");
     }
 }
 
@@ -86,9 +87,11 @@ async fn a_restore_commits_its_imports_where_milvus_does_not() {
 
 #[tokio::test]
 async fn a_backup_leaves_out_an_uncommitted_import_or_warns_that_it_cannot() {
-    for (path, row_count, warning) in
-        [("", 3, "leaves out its hidden rows"), ("/absent", 7, "may have its rows"), ("/other", 7, "another Milvus")]
-    {
+    for (path, row_count, warning) in [
+        ("", 3, "hidden_rows_are_left_out"),
+        ("/absent", 7, "may_have_hidden_rows"),
+        ("/other", 7, "api_of_another_milvus"),
+    ] {
         let mut world = world_of_version("v3.0.0").await;
         world.settings.milvus.management = format!("{}{path}", world.settings.milvus.rest);
         world.fake_milvus.add("birds", &[(4, 0), (3, 0)]).await;
@@ -106,6 +109,7 @@ async fn a_backup_leaves_out_an_uncommitted_import_or_warns_that_it_cannot() {
 
         assert_eq!(created.info.collection_backups[0].rows(), row_count);
         let warnings = warnings.lock().unwrap();
-        assert!(warnings.iter().any(|text| text.starts_with("import 7 ") && text.contains(warning)), "{warnings:?}");
+        let of_import = warnings.iter().find(|text| text.starts_with(&phrase!("import_is_named", 7)));
+        assert_says!(of_import.unwrap_or_else(|| panic!("{warnings:?}")), warning);
     }
 }

@@ -3,6 +3,7 @@
 use eyrie_milvus::logical::BackupName;
 use eyrie_milvus_backup::{create, restore};
 use eyrie_object_storage::progress::Reporter;
+use eyrie_test_support::assert_says;
 
 use super::newer::world_of_version;
 use crate::environment::{World, suffix};
@@ -33,7 +34,7 @@ async fn refused_grant_costs_no_collection_and_no_other_grant() {
 
     let error = world.restore("one", &restore::Options { rbac: true, ..suffix("_r") }).await.unwrap_err();
 
-    assert!(error.what.contains("Unknown on * for the role keeper"), "{error}");
+    assert_says!(error.what, "grant_is_named", "Unknown", "*", "keeper");
     assert_eq!(world.fake_milvus.privileges(), ["Query", "Search"]);
     assert_eq!(world.fake_milvus.rows()["birds_r"], 4);
 }

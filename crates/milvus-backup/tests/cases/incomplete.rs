@@ -5,6 +5,7 @@ use eyrie_milvus_backup::store::State;
 use eyrie_milvus_backup::{ErrorKind, Milvus, restore, verify};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
+use eyrie_test_support::{assert_says, phrase};
 use futures::TryStreamExt;
 
 use crate::environment::{World, world};
@@ -21,7 +22,7 @@ async fn collection_without_its_vectors_is_reported_as_missing() {
     let created = world.create("one").await.unwrap();
 
     assert_eq!(world.states().await, [("one".to_owned(), State::Partial(vec!["default.birds".into()]))]);
-    assert!(created.failed[0].why.contains("lacks binlogs of the field vector"), "{}", created.failed[0].why);
+    assert_says!(created.failed[0].why, "field_lacks_binlogs", "vector");
 }
 
 #[tokio::test]
@@ -39,7 +40,7 @@ async fn existing_backup_without_vectors_fails_verification_and_drops_nothing() 
         bucket.put(&name.meta(file), bytes.to_vec()).await.unwrap();
     }
 
-    assert_replacement_is_refused(&world, "lacks binlogs of the field vector").await;
+    assert_replacement_is_refused(&world, &phrase!("field_lacks_binlogs", "vector")).await;
 }
 
 #[tokio::test]
@@ -53,7 +54,7 @@ async fn damaged_binlog_of_the_right_length_drops_nothing() {
     let len = bucket.read(&key).await.unwrap().len();
     bucket.put(&key, vec![0; len]).await.unwrap();
 
-    assert_replacement_is_refused(&world, "does not match its checksum").await;
+    assert_replacement_is_refused(&world, &phrase!("checksum_differs")).await;
 }
 
 #[tokio::test]

@@ -7,6 +7,7 @@ use eyrie_milvus_backup::restore;
 use eyrie_milvus_backup::store::State;
 use eyrie_milvus_backup::{Error, ErrorKind, Milvus};
 use eyrie_object_storage::progress::Reporter;
+use eyrie_test_support::{assert_says, phrase};
 use futures::TryStreamExt;
 
 use crate::environment::{World, suffix, world};
@@ -81,15 +82,30 @@ async fn mistakes_are_reported_and_change_nothing() {
     let nothing_to_fill = restore::Options { skip_create_collection: true, ..suffix("_new") };
 
     check(vec![
-        Mistake("no login", stranger, ErrorKind::Denied, &["denied access", "milvus.user and milvus.password"]),
-        Mistake("a wrong password", wrong, ErrorKind::Denied, &["milvus.user and milvus.password"]),
+        Mistake(
+            "no login",
+            stranger,
+            ErrorKind::Denied,
+            &[&phrase!("access_denied"), &phrase!("check_login", "milvus.user", "milvus.password")],
+        ),
+        Mistake(
+            "a wrong password",
+            wrong,
+            ErrorKind::Denied,
+            &[&phrase!("check_login", "milvus.user", "milvus.password")],
+        ),
         Mistake(
             "Milvus away",
             connected(&world, |milvus| milvus.port = away).await,
             ErrorKind::Unavailable,
-            &["cannot connect to Milvus", "milvus.address"],
+            &[&phrase!("cannot_connect"), "milvus.address"],
         ),
-        Mistake("an old Milvus", old, ErrorKind::Unsupported, &["2.1.4", "2.2 or newer", "upgrade"]),
+        Mistake(
+            "an old Milvus",
+            old,
+            ErrorKind::Unsupported,
+            &["2.1.4", &phrase!("minimum_version", "2.2"), "upgrade"],
+        ),
         Mistake(
             "a collection that is not there",
             created(&world, "none").await,
@@ -100,13 +116,13 @@ async fn mistakes_are_reported_and_change_nothing() {
             "a database that is not there",
             created(&world, "birds,no.*").await,
             ErrorKind::NotFound,
-            &["no database no", "it has default"],
+            &[&phrase!("no_database", "no"), &phrase!("databases_are_listed", "default")],
         ),
         Mistake(
             "a database that the backup lacks",
             restored(&world, "one", filter("birds_new,no.*")).await,
             ErrorKind::NotFound,
-            &["has no database no"],
+            &[&phrase!("lacks_database", "no")],
         ),
         Mistake(
             "one that the backup lacks",
@@ -124,25 +140,25 @@ async fn mistakes_are_reported_and_change_nothing() {
             "a name that is taken",
             restored(&world, "one", suffix("_there")).await,
             ErrorKind::Exists,
-            &["default.birds_there", "nothing was changed", "--drop_exist_collection"],
+            &["default.birds_there", &phrase!("nothing_changed"), "--drop_exist_collection"],
         ),
         Mistake(
             "another schema",
             restored(&world, "one", fill).await,
             ErrorKind::Refused,
-            &["a different schema", "the field vector", "-s"],
+            &[&phrase!("schema_differs"), &phrase!("field_is_named", "vector"), "-s"],
         ),
         Mistake(
             "nothing to fill",
             restored(&world, "one", nothing_to_fill).await,
             ErrorKind::NotFound,
-            &["default.birds_new", "create them"],
+            &["default.birds_new", &phrase!("create_them")],
         ),
         Mistake(
             "a backup of that name",
             world.create("one").await.err(),
             ErrorKind::Exists,
-            &["the backup one already exists", "-n"],
+            &[&phrase!("backup_exists", "one"), "-n"],
         ),
     ]);
     assert_eq!(world.fake_milvus.rows(), before);
@@ -171,7 +187,7 @@ async fn damaged_meta_is_reported_before_anything_is_made() {
         "a flipped bit",
         why,
         ErrorKind::Damaged,
-        &["full_meta.json does not match its checksum", "another copy"],
+        &[&phrase!("checksum_differs", "full_meta.json"), &phrase!("use_another_copy")],
     )]);
     assert_eq!(world.fake_milvus.rows(), before);
     bucket.put(&name.meta(FULL), full).await.unwrap();
@@ -199,7 +215,12 @@ async fn damaged_meta_is_reported_before_anything_is_made() {
         let why = restored(&world, "one", suffix("_new")).await;
         if key == name.meta(BACKUP) {
             assert_eq!(world.states().await, [("one".into(), State::Incomplete)]);
-            check(vec![Mistake("no marker", why, ErrorKind::Damaged, &["is incomplete", "create -n one to resume"])]);
+            check(vec![Mistake(
+                "no marker",
+                why,
+                ErrorKind::Damaged,
+                &[&phrase!("incomplete"), &phrase!("resume", "create -n one")],
+            )]);
         } else if key == name.meta(FULL) {
             // The per-level files contain the same metadata.
             assert!(why.is_none(), "{why:?}");
@@ -307,7 +328,8 @@ async fn a_collection_may_be_dropped_meanwhile() {
     let (created, ()) = tokio::join!(world.create("one"), drops);
     let created = created.unwrap();
     assert_eq!(created.failed.len(), 1, "{:?}", created.failed);
-    assert!(created.failed[0].name == "birds" && created.failed[0].why.contains("not found"), "{:?}", created.failed);
+    assert_eq!(created.failed[0].name, "birds", "{:?}", created.failed);
+    assert_says!(created.failed[0].why, "not_found");
     assert_eq!(world.states().await, [("one".into(), State::Partial(vec!["default.birds".into()]))]);
     let restored = world.restore("one", &suffix("_r")).await.unwrap();
     assert!(restored.failed.is_empty() && world.fake_milvus.rows()["eggs_r"] == 3, "{restored:?}");

@@ -8,6 +8,7 @@ use eyrie_milvus_backup::store::State;
 use eyrie_milvus_backup::{ErrorKind, Result};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::testing::faults::FaultInjector;
+use eyrie_test_support::{assert_says, says};
 use futures::TryStreamExt;
 
 use crate::environment::{World, suffix, world, world_of};
@@ -71,7 +72,7 @@ impl After {
         match unsure {
             None => self.gone_on += 1,
             Some(failure) => {
-                let says = failure.kind == ErrorKind::Exists && failure.what.contains("it is unknown");
+                let says = failure.kind == ErrorKind::Exists && says!(failure.what, "outcome_is_unknown");
                 assert!(says && failure.next_step().contains("--drop_exist_collection"), "{place}: {failure}");
                 self.refused += 1;
                 let replace =
@@ -137,7 +138,7 @@ async fn filling_is_killed_at_every_call_to_milvus() {
                 assert_eq!(world.fake_milvus.rows()["birds_r"], 18, "call {number}");
                 assert_nothing_is_left(&world).await;
             }
-            Some((_, why)) => assert!(why.what.contains("it is unknown"), "call {number}: {why}"),
+            Some((_, why)) => assert_says!(why.what, "outcome_is_unknown"),
         }
     }
     assert!(gone_on > 5, "{gone_on}");
@@ -165,7 +166,7 @@ async fn restore_is_killed_at_every_call_to_the_bucket() {
             match world.restore("one", &suffix("_r")).await {
                 Ok(restored) => assert_eq!(restored.done[0].1, 9, "call {number}"),
                 Err(failure) => {
-                    assert!(failure.what.contains("already has default.birds_r"), "call {number}: {failure}")
+                    assert_says!(failure.what, "collection_exists", "default.birds_r")
                 }
             }
             continue;
@@ -251,10 +252,11 @@ async fn two_restores_do_not_fill_one_collection() {
         // At the sixth call, the collection exists and nothing has been imported.
         world.fake_milvus.hold(6, Held::Before).await;
         let busy = world.restore("one", &options).await.unwrap_err();
-        assert!(busy.kind == ErrorKind::Exists && busy.what.contains("is being restored by"), "{busy}");
+        assert_eq!(busy.kind, ErrorKind::Exists, "{busy}");
+        assert_says!(busy.what, "restorer_is_named");
         let name = BackupName::parse("one").unwrap();
         let kept = world.clients.store.plan_delete(&name).await.unwrap_err();
-        assert!(kept.what.contains("is being restored"), "{kept}");
+        assert_says!(kept.what, "backup_is_in_use");
     };
     tokio::select! {
         _ = first => panic!("it was not held"),

@@ -9,6 +9,7 @@ use eyrie_milvus::logical::{BackupName, MetaFiles};
 use eyrie_milvus_backup::ErrorKind;
 use eyrie_milvus_backup::config::Provider;
 use eyrie_milvus_backup::restore::{self, Options};
+use eyrie_test_support::assert_says;
 use futures::TryStreamExt;
 
 use super::newer::world_of_version;
@@ -119,7 +120,7 @@ async fn a_dropped_json_field_is_not_restored_as_the_dynamic_one() {
 
     let failure = world.restore("one", &suffix("_r")).await.unwrap_err();
 
-    assert!(failure.what.contains("field IDs [102, 103]"), "{failure}");
+    assert_says!(failure.what, "field_ids", "[102, 103]");
     let name = BackupName::parse("one").unwrap();
     let dry_run = restore::plan(&world.clients, &world.settings, &name, &suffix("_r")).await;
     assert_eq!(dry_run.err().map(|failure| failure.what), Some(failure.what));
@@ -141,7 +142,7 @@ async fn encrypted_column_groups_are_refused_for_local_storage_before_anything_i
 
     let failure = world.restore("one", &suffix("_r")).await.unwrap_err();
 
-    assert!(failure.what.contains("with local storage cannot import"), "{failure}");
+    assert_says!(failure.what, "local_storage_cannot_import");
     assert!(!world.fake_milvus.rows().contains_key("birds_r"));
 }
 
@@ -154,7 +155,7 @@ async fn namespaces_are_not_lost_in_a_backup_of_binlogs() {
     let failure = world.create("one").await.unwrap_err();
 
     assert_eq!(failure.kind, ErrorKind::Unsupported, "{failure}");
-    assert!(failure.what.contains("has namespaces"), "{failure}");
+    assert_says!(failure.what, "has_namespaces");
 }
 
 #[tokio::test]
@@ -179,6 +180,6 @@ async fn a_property_that_the_restore_of_an_export_has_lost_is_reported() {
     let restored = world.restore("one", &suffix("_r")).await.unwrap();
 
     let (_, failure) = &restored.failed[0];
-    assert!(failure.what.contains(&format!("set the property {TTL} to 60")), "{failure}");
+    assert_says!(failure.what, "set_property", TTL, 60);
     assert_eq!(world.fake_milvus.rows()["birds_r"], 4);
 }

@@ -8,6 +8,7 @@ use eyrie_milvus_backup::copy::{self, Options};
 use eyrie_milvus_backup::{ErrorKind, Result, restore};
 use eyrie_object_storage::bucket::{Bucket, RateLimiter};
 use eyrie_object_storage::progress::{Event, Reporter};
+use eyrie_test_support::assert_says;
 
 use crate::fake_milvus::{FakeMilvus, Held};
 
@@ -95,7 +96,7 @@ async fn a_move_is_killed_at_every_call_to_either_milvus() {
                 gone_on += 1;
             } else {
                 unsure += 1;
-                assert!(again.restored.failed[0].1.what.contains("it is unknown"), "{name}: {again:?}");
+                assert_says!(again.restored.failed[0].1.what, "outcome_is_unknown");
                 let drop = restore::Options { drop_exist_collection: true, ..restore::Options::default() };
                 let again = moved(&from, &to, &Options { restore: drop, ..Options::default() }).await.unwrap();
                 assert!(again.is_whole(), "{name}: {again:?}");

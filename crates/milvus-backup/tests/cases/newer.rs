@@ -7,6 +7,7 @@ use eyrie_milvus_backup::restore::{self, Changes, Single, Without};
 use eyrie_milvus_backup::store::State;
 use eyrie_milvus_backup::{ErrorKind, verify};
 use eyrie_object_storage::progress::Reporter;
+use eyrie_test_support::{assert_says, says};
 use futures::{StreamExt, TryStreamExt, future, stream};
 
 use super::killed::until;
@@ -118,7 +119,7 @@ async fn several_segments_come_in_one_import_and_each_is_counted() {
     world.fake_milvus.ignores_deletes();
     let restored = world.restore("one", &suffix("_s")).await.unwrap();
     let (_, why) = &restored.failed[0];
-    assert!(why.what.contains("and 1 others instead of"), "{why}");
+    assert_says!(why.what, "other_segments", 1);
 }
 
 #[tokio::test]
@@ -253,7 +254,7 @@ async fn interrupt_and_restore(number: usize, held: Held) -> Option<bool> {
     match &repeated {
         Ok(restored) => assert!(restored.failed.is_empty(), "{held:?} {number}: {:?}", restored.failed),
         Err(failure) => {
-            let says = failure.what.contains("possibly left by an interrupted restore");
+            let says = says!(failure.what, "may_be_left_over");
             assert!(says && failure.next_step().contains("--drop_exist_collection"), "{held:?} {number}: {failure}");
             let replace = restore::Options { drop_exist_collection: true, ..suffix("_r") };
             assert!(world.restore("one", &replace).await.unwrap().failed.is_empty());

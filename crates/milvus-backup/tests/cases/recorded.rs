@@ -17,6 +17,7 @@ use eyrie_milvus_backup::salvage::{self, Pick, Source, Wanted};
 use eyrie_milvus_backup::verify;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
+use eyrie_test_support::{assert_says, phrase};
 use futures::TryStreamExt;
 use serde::Deserialize;
 
@@ -86,7 +87,8 @@ async fn one_deleted_row_too_many_in_column_groups_is_noticed() {
     let restored = world.restore("one", &suffix("_r")).await.unwrap();
 
     let (_, failure) = restored.failed.iter().find(|(name, _)| name.name == "notes_r").unwrap();
-    assert!(failure.what.contains("imported 8 rows") && failure.what.ends_with("instead of 7"), "{failure}");
+    assert_says!(failure.what, "imported_rows", 8);
+    assert!(failure.what.ends_with(&phrase!("expected_rows", 7)), "{failure}");
 }
 
 #[tokio::test]

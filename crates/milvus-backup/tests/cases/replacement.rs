@@ -2,6 +2,7 @@
 
 use eyrie_milvus_backup::create::Format;
 use eyrie_milvus_backup::restore::Options;
+use eyrie_test_support::assert_says;
 
 use super::killed::{assert_nothing_is_left, until};
 use super::newer::world_of_version;
@@ -38,7 +39,7 @@ async fn failed_import_or_wrong_count_leaves_the_existing_collection() {
 
         let restored = world.restore("one", &replacing()).await.unwrap();
 
-        assert!(restored.failed[0].1.what.contains("default.birds was not changed"), "{:?}", restored.failed);
+        assert_says!(restored.failed[0].1.what, "collection_is_unchanged", "default.birds");
         assert_eq!(world.fake_milvus.rows(), [("birds".to_owned(), 20)].into());
         assert_nothing_is_left(&world).await;
     }

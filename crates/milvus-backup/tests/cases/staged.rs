@@ -6,6 +6,7 @@ use eyrie_milvus_backup::archived::ArchivedCollection;
 use eyrie_milvus_backup::restore::staged::{RunningMilvus, StagedCollection, StagedRestore, TargetState};
 use eyrie_object_storage::bucket::{BucketConfig, BucketUrl};
 use eyrie_object_storage::progress::Reporter;
+use eyrie_test_support::{assert_says, phrase};
 
 use crate::environment::world;
 
@@ -30,11 +31,11 @@ async fn partition_that_is_created_while_binlogs_are_staged_is_left_alone() {
     let error = restore.complete().await.unwrap_err();
 
     assert_eq!(error.kind, ErrorKind::Exists, "{error}");
-    assert!(restore.abandon(error.kind).await.starts_with("No existing collection was changed"));
+    assert!(restore.abandon(error.kind).await.starts_with(&phrase!("no_collection_changed")));
     assert_eq!(world.fake_milvus.rows()["birds"], 4);
     assert_eq!(milvus.inspect(&job).await.unwrap().0, TargetState::PartitionTaken);
 
     // Nobody is advised to drop the partition for rows that would be refused afterwards.
     world.fake_milvus.gets_other_vectors("birds");
-    assert!(milvus.inspect(&job).await.unwrap_err().what.contains("another schema"));
+    assert_says!(milvus.inspect(&job).await.unwrap_err().what, "schema_differs");
 }

@@ -13,6 +13,7 @@ use eyrie_milvus::logical::meta::{BackupInfo, STATE_SUCCESS};
 use eyrie_milvus::logical::stored_segments::log_names;
 use eyrie_milvus::salvage::PrimaryKey;
 use eyrie_milvus_backup::restore::Options;
+use eyrie_test_support::assert_says;
 use futures::TryStreamExt;
 
 use self::segment::{backfilled_files, collection, info, prose};
@@ -94,6 +95,6 @@ async fn a_missing_file_of_long_texts_is_found_before_anything_is_created() {
 
     let error = world.restore("one", &Options::default()).await.unwrap_err();
 
-    assert!(error.what.contains(".vx of default.birds is missing"), "{error}");
+    assert_says!(error.what, "file_is_missing", ".vx", "default.birds");
     assert!(world.fake_milvus.rows().is_empty());
 }

@@ -1,5 +1,6 @@
 use std::path::{Path, PathBuf};
 
+use eyrie_test_support::assert_says;
 use serde_json::json;
 
 use super::container::Container;
@@ -51,7 +52,7 @@ fn name_and_files_come_from_the_labels_and_then_from_the_record() {
     assert_eq!(choose(vec![container("test", &[&main])]).unwrap().origin, origin);
 
     std::fs::remove_file(&extra).unwrap();
-    assert!(choose(Vec::new()).unwrap_err().to_string().contains("login.yaml, which does not exist"));
+    assert_says!(choose(Vec::new()).unwrap_err(), "file_does_not_exist", "login.yaml");
 }
 
 #[test]

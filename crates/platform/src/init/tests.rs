@@ -1,3 +1,4 @@
+use eyrie_test_support::assert_says;
 use serde_json::{Value, json};
 
 use super::config::{Access, Archive, Keys, agent_files};
@@ -202,5 +203,5 @@ fn workers_are_printed_as_an_indexed_job_beside_a_stopped_agent() {
     assert!(printed.contains("\n  replicas: 1\n") && !printed.contains("Job"), "{printed}");
 
     let refused = plan(&release("common: {storageType: local}", claim()), &with_workers).err().unwrap();
-    assert!(refused.to_string().contains("leave out --workers"));
+    assert_says!(refused, "leave_out_flag", "--workers");
 }

@@ -227,6 +227,8 @@ impl ConfigMaps for Kubectl {
 mod tests {
     use std::cell::{Cell, RefCell};
 
+    use eyrie_test_support::assert_says;
+
     use super::*;
     use crate::json::fields;
 
@@ -359,6 +361,6 @@ mod tests {
         assert!(server.maps.borrow()["eyrie-recovery-of-r"]["data"][JOURNAL_ENTRY].is_null());
 
         server.maps.borrow_mut().pop_last();
-        assert!(StoredJournal::read(&server, "r").unwrap_err().to_string().contains("is missing"));
+        assert_says!(StoredJournal::read(&server, "r").unwrap_err(), "part_is_missing");
     }
 }

@@ -1,3 +1,4 @@
+use eyrie_test_support::assert_says;
 use serde_json::{Value, json};
 
 use super::*;
@@ -150,7 +151,7 @@ fn a_store_of_the_same_name_in_another_namespace_is_external() {
 fn a_wrong_name_lists_the_releases() {
     let objects = namespace("r-etcd:2379", vec![deployment("standalone", &chart_container())]);
     let message = discover(&objects, "typo").unwrap_err().to_string();
-    assert!(message.contains("in that namespace: r"), "{message}");
+    assert_says!(message, "releases_are_listed", "r");
 }
 
 #[test]

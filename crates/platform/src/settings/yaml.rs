@@ -190,6 +190,8 @@ impl<'de> Visitor<'de> for Reader<'de> {
 
 #[cfg(test)]
 mod tests {
+    use eyrie_test_support::assert_says;
+
     use super::read_values;
 
     fn read(text: &str) -> Vec<String> {
@@ -222,8 +224,8 @@ mod tests {
         let aliases = format!("a: &a {}\nb: [{}]", "x".repeat(200_000), "*a,".repeat(20_000));
         let brackets = format!("a: {}{}", "[".repeat(100_000), "]".repeat(100_000));
         let names = format!("? {}\n: {{b: 1, c: 2}}", "x".repeat(100_000));
-        for (text, cause) in [(aliases, "repeat too much"), (brackets, "brackets are open"), (names, "more than")] {
-            assert!(read_values(&text).unwrap_err().cause().contains(cause), "{cause}");
+        for (text, cause) in [(aliases, "aliases_repeat"), (brackets, "too_deep"), (names, "name_is_too_long")] {
+            assert_says!(read_values(&text).unwrap_err().cause(), cause);
         }
     }
 }

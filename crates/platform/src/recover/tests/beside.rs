@@ -1,5 +1,7 @@
 //! A new Milvus with the archive of another one.
 
+use eyrie_test_support::assert_says;
+
 use super::*;
 
 fn old() -> Neighbor {
@@ -32,7 +34,7 @@ fn a_copy_has_one_point_in_time_and_never_starts_its_agent() {
         // once data is written, also without the flag
         let again = if site.written.is_empty() { beside() } else { options(None) };
         let report = site.recover(&again).unwrap().unwrap().to_string();
-        assert!(report.contains("ns/r has NO BACKUP"), "{report}");
+        assert_says!(report, "no_backup", "ns/r");
         assert_eq!(site.started, [Part::Milvus, Part::Store].into());
         for task in &site.tasks {
             if let Task::RestoreData { point, .. } | Task::RestoreMember { point, .. } = task {
@@ -53,7 +55,7 @@ fn advice_keeps_the_old_milvus_and_the_server_of_the_store() {
 #[test]
 fn no_second_agent_is_started_on_an_archive() {
     assert!(new_site(vec![old()]).refusal(&options(None)).contains("--kubernetes ns/r --beside old/r`"));
-    assert!(new_site(Vec::new()).refusal(&options(Some("latest"))).contains("another agent, pod-1,"));
+    assert_says!(new_site(Vec::new()).refusal(&options(Some("latest"))), "another_agent", "pod-1");
 
     let mut site = FakeSite { other_writer: None, ..new_site(vec![Neighbor { stop_agent: None, ..old() }]) };
     site.recover(&options(None)).unwrap().unwrap();
@@ -64,31 +66,31 @@ fn no_second_agent_is_started_on_an_archive() {
 fn nothing_that_another_milvus_uses_is_written() {
     let sharing = Neighbor { shared: vec!["the bucket b".into()], stop_agent: None, ..old() };
     let stopped = Neighbor { is_started: false, ..sharing.clone() };
-    assert!(new_site(vec![stopped]).refusal(&beside()).contains("both use the bucket b"));
-    assert!(new_site(vec![sharing]).refusal(&options(None)).contains("both use the bucket b"));
+    assert_says!(new_site(vec![stopped]).refusal(&beside()), "bucket_is_shared", "b");
+    assert_says!(new_site(vec![sharing]).refusal(&options(None)), "bucket_is_shared", "b");
 
     // the same server under another name
     let mut site = new_site(vec![old()]);
     site.findings.is_bucket_used = true;
-    assert!(site.refusal(&beside()).contains("its bucket has rows"));
+    assert_says!(site.refusal(&beside()), "bucket_has_rows");
     let mut site = new_site(vec![old()]);
     site.findings.live = Ok(healthy());
-    assert!(site.refusal(&beside()).contains("its store has collections"));
+    assert_says!(site.refusal(&beside()), "store_has_collections");
 
     let mut site = new_site(Vec::new());
     site.layout.name = "old/r".into();
-    assert!(site.refusal(&beside()).contains("--beside names the Milvus that would be restored"));
+    assert_says!(site.refusal(&beside()), "beside_itself");
 }
 
 #[test]
 fn a_copy_needs_the_archive_the_root_path_and_the_topics_of_the_old_milvus() {
     let other_topics = Neighbor { other_topic_prefix: Some("birds".into()), ..old() };
-    assert!(new_site(vec![other_topics]).refusal(&beside()).contains("cluster of ns/r to birds"));
+    assert_says!(new_site(vec![other_topics]).refusal(&beside()), "set_topic_prefix", "ns/r", "birds");
 
     let other_archive = Neighbor { other_archive: Some("s3://theirs".into()), ..old() };
-    assert!(new_site(vec![other_archive]).refusal(&beside()).contains("the archive of old/r is s3://theirs"));
+    assert_says!(new_site(vec![other_archive]).refusal(&beside()), "archive_differs", "old/r", "s3://theirs");
 
     let mut site = new_site(vec![old()]);
     site.layout.root = "new".into();
-    assert!(site.refusal(&beside()).contains("set etcd.rootPath to by-dev"));
+    assert_says!(site.refusal(&beside()), "set_root_path", "by-dev");
 }

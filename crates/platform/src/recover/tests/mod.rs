@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use eyrie_test_support::assert_says;
 use serde_json::json;
 
 use super::task::{
@@ -299,16 +300,16 @@ fn a_healthy_milvus_is_rolled_back_only_with_at() {
     assert!(site.written.is_empty());
 
     let report = site.recover(&options(Some("7"))).unwrap().unwrap().to_string();
-    assert!(report.contains("default.birds has 25 rows now, and goes back to 10 rows"), "{report}");
-    assert!(report.contains("To undo: `eyrie backup recover --kubernetes ns/r --timeline 1 --at latest`"), "{report}");
+    assert_says!(report, "rows_go_back", "default.birds", 25, 10);
+    assert_says!(report, "how_to_undo", "eyrie backup recover --kubernetes ns/r --timeline 1 --at latest");
 }
 
 #[test]
 fn a_silent_store_is_replaced_only_if_its_majority_has_no_data() {
     let site = |members_with_data| FakeSite { members_with_data, ..FakeSite::new(Err("no response".into())) };
-    assert!(site(2).refusal(&options(None)).contains("data in 2 of 3 data directories"));
+    assert_says!(site(2).refusal(&options(None)), "members_with_data", 2, 3);
     assert!(site(2).recover(&options(Some("latest"))).unwrap().is_some());
-    assert!(site(1).recover(&options(None)).unwrap().unwrap().warnings[0].contains("a member still has data"));
+    assert_says!(site(1).recover(&options(None)).unwrap().unwrap().warnings[0], "member_has_data");
 }
 
 #[test]
@@ -319,7 +320,7 @@ fn lost_objects_are_copied_without_a_rollback() {
     let mut site = damaged(false);
     let report = site.recover(&options(None)).unwrap().unwrap().to_string();
     assert_eq!(site.written, ["objects"]);
-    assert!(report.contains("objects that differed from the archive's: before-recover-1000"), "{report}");
+    assert_says!(report, "objects_are_kept", "before-recover-1000");
     assert!(damaged(true).refusal(&options(None)).contains("--at latest"));
 }
 
@@ -328,7 +329,7 @@ fn a_lost_queue_is_rebuilt_only_if_no_later_write_can_be_lost() {
     let lost = Live { lacks_queue: true, is_running: false, ..healthy() };
     assert!(FakeSite::new(Ok(lost.clone())).recover(&options(None)).unwrap().is_some());
     for live in [Live { is_running: true, ..lost.clone() }, Live { is_archived: false, ..lost }] {
-        assert!(FakeSite::new(Ok(live)).refusal(&options(None)).contains("the message queue is lost"));
+        assert_says!(FakeSite::new(Ok(live)).refusal(&options(None)), "queue_is_lost");
     }
 }
 
@@ -337,7 +338,8 @@ fn an_old_alarm_does_not_hide_how_to_rebuild_a_lost_queue() {
     let wrong_rows = Some(task::Failure { what: "writes were lost".into(), next: "go back".into() });
     let lost = Live { lacks_queue: true, is_running: false, wrong_rows, ..healthy() };
     let refusal = FakeSite::new(Ok(lost)).refusal(&options(None));
-    assert!(refusal.contains("go back") && refusal.contains("--at latest"), "{refusal}");
+    assert_says!(refusal, "would_go_back");
+    assert!(refusal.contains("--at latest"), "{refusal}");
 }
 
 #[test]
@@ -364,21 +366,21 @@ fn any_doubt_prevents_the_verdict_that_nothing_is_lost() {
 #[test]
 fn a_store_that_serves_another_milvus_is_not_replaced() {
     let site = FakeSite::new(Ok(Live { roots: vec!["by-dev".into(), "other".into()], ..healthy() }));
-    assert!(site.refusal(&options(Some("latest"))).contains("root path other"));
+    assert_says!(site.refusal(&options(Some("latest"))), "other_root_path", "other");
 }
 
 #[test]
 fn an_unfinished_recovery_stops_if_its_plan_is_outdated() {
     let mut site = killed_after(11);
     assert_eq!(site.written, ["data", "m0"]);
-    assert!(site.recover(&options(Some("5"))).unwrap_err().to_string().contains("other flags"));
+    assert_says!(site.recover(&options(Some("5"))).unwrap_err(), "flags_differ");
 
     site.started.insert(Part::Milvus);
-    assert!(site.recover(&options(None)).unwrap_err().to_string().contains("Milvus has been running"));
+    assert_says!(site.recover(&options(None)).unwrap_err(), "milvus_has_run");
 
     site.started = [Part::Agent].into();
     site.revision += 1;
-    assert!(site.recover(&options(None)).unwrap_err().to_string().contains("the archive has changed"));
+    assert_says!(site.recover(&options(None)).unwrap_err(), "archive_has_changed");
 
     // the stopped store has data now, which must not count as intact
     site.findings.live = Err("no response".into());
@@ -401,12 +403,12 @@ fn an_interrupted_rollback_is_not_continued_by_accident() {
     assert!(site.recover(&options(None)).unwrap().is_none());
 
     let mut site = rollback_killed_after(4);
-    assert!(site.recover(&options(None)).unwrap_err().to_string().contains("other flags"));
+    assert_says!(site.recover(&options(None)).unwrap_err(), "flags_differ");
     let later = Options { now_secs: 2000, ..options(Some("7")) };
-    assert!(site.recover(&later).unwrap_err().to_string().contains("its plan is old"));
+    assert_says!(site.recover(&later).unwrap_err(), "plan_is_old");
     site.layout.name = "other".into();
     let over = Options { starts_over: true, ..options(Some("7")) };
-    assert!(site.recover(&over).unwrap_err().to_string().contains("a recovery of ns/r is unfinished"));
+    assert_says!(site.recover(&over).unwrap_err(), "recovery_is_unfinished", "ns/r");
     assert!(site.written.is_empty());
 }
 
@@ -415,7 +417,7 @@ fn no_step_of_an_abandoned_recovery_is_continued() {
     for changes in 4..24 {
         let mut site = rollback_killed_after(changes);
         let next_month = Options { now_secs: 3_000_000, ..options(Some("7")) };
-        assert!(site.recover(&next_month).unwrap_err().to_string().contains("its plan is old"), "{changes}");
+        assert_says!(site.recover(&next_month).unwrap_err(), "plan_is_old");
     }
 }
 
@@ -476,7 +478,7 @@ fn an_older_milvus_is_refused() {
         site
     };
     for newer in ["2.6.10", "3.0"] {
-        assert!(with_archived(newer).refusal(&options(None)).contains(&format!("the image of {newer}")));
+        assert_says!(with_archived(newer).refusal(&options(None)), "use_image", newer);
     }
     for other in ["2.6.3-dev", "2.6", "2.5.27"] {
         assert!(with_archived(other).recover(&options(None)).unwrap().is_some());
@@ -492,7 +494,7 @@ fn a_rehearsal_changes_nothing_and_finds_what_a_recovery_would_refuse() {
     assert!(site.journal.is_none() && site.written.is_empty() && site.started.len() == 3);
 
     site.findings.live.as_mut().unwrap().roots.push("other".into());
-    assert!(rehearse(&mut site).unwrap_err().to_string().contains("root path other"));
+    assert_says!(rehearse(&mut site).unwrap_err(), "other_root_path", "other");
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! A store whose data the user replaces.
 
+use eyrie_test_support::assert_says;
+
 use super::*;
 
 fn with_external_store(live: Result<Live, String>) -> FakeSite {
@@ -30,5 +32,6 @@ fn milvus_stays_stopped_until_the_snapshot_is_served() {
 #[test]
 fn a_silent_one_does_not_count_as_lost() {
     let refusal = with_external_store(Err("no response".into())).refusal(&options(None));
-    assert!(refusal.contains("If its data is lost") && refusal.contains("--at latest"), "{refusal}");
+    assert_says!(refusal, "if_data_is_lost");
+    assert!(refusal.contains("--at latest"), "{refusal}");
 }

@@ -1,5 +1,7 @@
 //! A store that cannot be reached gets the same decision with and without containers.
 
+use eyrie_test_support::{assert_says, says};
+
 use super::*;
 
 fn with_signs(live: Result<Live, String>, follower: Option<&str>, listener: Option<&str>) -> FakeSite {
@@ -60,17 +62,17 @@ fn only_a_bucket_that_will_be_written_is_probed() {
 fn a_stopped_store_with_data_is_not_lost_and_a_dry_run_warns_of_it() {
     let mut site = FakeSite::new(Err("connection refused".into()));
     site.findings.signs_of_life.data_dir = Some("/var/lib/etcd".into());
-    assert!(plan_on_host(&site, None, false).unwrap_err().contains("nothing may be lost"));
+    assert_says!(plan_on_host(&site, None, false).unwrap_err(), "nothing_may_be_lost");
     plan_on_host(&site, Some("latest"), false).unwrap();
 
     let dry_run = Options { is_dry_run: true, ..options(None) };
     let (_, journal) = Host::new("by-dev", None, &dry_run).plan(&site.findings, false).unwrap();
-    assert!(journal.unwrap().warnings.iter().any(|warning| warning.contains("/var/lib/etcd still has data")));
+    assert!(journal.unwrap().warnings.iter().any(|warning| says!(warning, "folder_has_data", "/var/lib/etcd")));
 }
 
 #[test]
 fn a_milvus_that_responds_is_running_although_its_store_is_silent() {
     let site = FakeSite::new(Err("connection refused".into()));
-    assert!(plan_on_host(&site, Some("latest"), true).unwrap_err().contains("Milvus is running"));
+    assert_says!(plan_on_host(&site, Some("latest"), true).unwrap_err(), "milvus_is_running");
     plan_on_host(&site, None, false).unwrap();
 }

@@ -1,5 +1,7 @@
 //! No step gives up writes that only the queue has without saying so.
 
+use eyrie_test_support::assert_says;
+
 use super::*;
 
 fn with_broker(live: Live) -> FakeSite {
@@ -12,7 +14,7 @@ fn with_broker(live: Live) -> FakeSite {
 fn an_external_queue_must_be_emptied_while_milvus_is_stopped() {
     let mut site = with_broker(Live::default());
     let too_early = Options { is_queue_empty: true, ..options(None) };
-    assert!(site.recover(&too_early).unwrap_err().to_string().contains("delete the topics; then run"));
+    assert_says!(site.recover(&too_early).unwrap_err(), "empty_the_queue", "delete the topics");
     assert!(site.written.is_empty() && !site.started.contains(&Part::Milvus));
     assert!(site.recover(&Options { is_queue_empty: true, ..options(None) }).unwrap().is_some());
 }
@@ -57,11 +59,11 @@ fn a_broker_can_be_kept_for_the_newest_point_of_a_store_that_has_the_same_collec
 
     let mut restored = with_broker(healthy());
     restored.findings.archive.timeline = 2;
-    assert!(restored.refusal(&keeping).contains("cannot be kept"));
+    assert_says!(restored.refusal(&keeping), "queue_cannot_be_kept");
 
     let collections = vec![birds(3), Collection { id: 99, ..birds(1) }];
     let refusal = with_broker(Live { collections, ..healthy() }).refusal(&keeping);
-    assert!(refusal.contains("cannot be kept"), "{refusal}");
+    assert_says!(refusal, "queue_cannot_be_kept");
 }
 
 #[test]
@@ -83,5 +85,5 @@ fn a_milvus_that_would_look_for_woodpecker_at_another_prefix_is_refused() {
     assert!(archived_at("woodpecker").recover(&options(Some("7"))).unwrap().is_some());
 
     let refusal = archived_at("own").refusal(&options(Some("7")));
-    assert!(refusal.contains("woodpecker.meta.prefix to `own`"), "{refusal}");
+    assert_says!(refusal, "set_woodpecker_prefix", "own");
 }

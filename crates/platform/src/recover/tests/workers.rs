@@ -1,5 +1,7 @@
 //! Several workers for the objects.
 
+use eyrie_test_support::assert_says;
+
 use super::*;
 
 fn with_workers() -> Options {
@@ -48,11 +50,11 @@ fn workers_fill_a_lost_bucket_and_leave_an_intact_one() {
 fn workers_are_refused_where_one_machine_has_the_files() {
     let mut site = FakeSite::new(Ok(Live::default()));
     site.layout.one_worker_because = Some("one machine");
-    assert!(site.refusal(&with_workers()).contains("leave out --workers"));
+    assert_says!(site.refusal(&with_workers()), "leave_out_flag", "--workers");
 
     let mut site = FakeSite::new(Ok(Live::default()));
     site.findings.archive.folder = Some("/archive".into());
-    assert!(site.refusal(&with_workers()).contains("the archive is a folder"));
+    assert_says!(site.refusal(&with_workers()), "archive_is_a_folder");
 }
 
 fn take_shares(site: &mut FakeSite) -> Result<task::Taken> {
