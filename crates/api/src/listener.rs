@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
-use crate::client::identity;
+use crate::client::{TlsFileError, identity};
 use crate::connection::Connection;
 use crate::sites::Sites;
 
@@ -24,6 +24,18 @@ const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
 const HANDSHAKES_MAX: usize = 256;
 /// Pause after a failed `accept`, which usually means that no file descriptor is free.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Why a listener cannot start.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the message describes each variant")]
+pub enum ListenError {
+    #[error("cannot listen on {address}: {source}")]
+    Address { address: SocketAddr, source: io::Error },
+    #[error(transparent)]
+    File(#[from] TlsFileError),
+    #[error("cannot use {} with the key {}: {source}", .certificate.display(), .key.display())]
+    KeyPair { certificate: PathBuf, key: PathBuf, source: rustls::Error },
+}
 
 /// The listener.
 pub struct Listener {
@@ -40,10 +52,10 @@ impl Listener {
     /// # Errors
     /// Describes why the address or a file can't be used.
     #[boxed]
-    pub async fn bind(address: SocketAddr, tls: Option<(&Path, &Path)>) -> Result<Self, String> {
+    pub async fn bind(address: SocketAddr, tls: Option<(&Path, &Path)>) -> Result<Self, ListenError> {
         let tls = tls.map(|(certificate, key)| tls_config(certificate, key)).transpose()?;
         let bound = TcpListener::bind(address).await.and_then(|socket| Ok((socket.local_addr()?, socket)));
-        let (address, socket) = bound.map_err(|cause| format!("cannot listen on {address}: {cause}"))?;
+        let (address, socket) = bound.map_err(|source| ListenError::Address { address, source })?;
         Ok(Self { socket, address, tls, sites: Sites::of(address.ip(), false), handshakes: JoinSet::new() })
     }
 
@@ -114,11 +126,11 @@ impl Listener {
     }
 }
 
-fn tls_config(certificate: &Path, key: &Path) -> Result<Arc<ServerConfig>, String> {
+fn tls_config(certificate: &Path, key: &Path) -> Result<Arc<ServerConfig>, ListenError> {
     let (chain, private) = identity(&certificate.to_string_lossy(), &key.to_string_lossy())?;
     let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()
         .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, private))
-        .map_err(|cause| format!("cannot use {} with the key {}: {cause}", certificate.display(), key.display()))?;
+        .map_err(|source| ListenError::KeyPair { certificate: certificate.into(), key: key.into(), source })?;
     Ok(Arc::new(config))
 }

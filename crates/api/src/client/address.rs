@@ -6,6 +6,18 @@ pub struct Address {
     typed: String,
 }
 
+/// Why an address has no host and port, in Go's wording.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the message describes each variant")]
+pub enum AddressError {
+    #[error("address {address}: {why}")]
+    Malformed { address: String, why: String },
+    #[error("address tcp/{0}: unknown port")]
+    UnknownPort(String),
+    #[error("address {0}: invalid port")]
+    InvalidPort(String),
+}
+
 impl Address {
     /// Accepts any text; an invalid address fails on connect.
     pub fn new(typed: impl Into<String>) -> Address {
@@ -44,9 +56,9 @@ impl Address {
     ///
     /// # Errors
     /// Go's message for an address without a host or port; for an IPv6 address without brackets, also the correct form.
-    pub fn host_port(&self) -> Result<(&str, u16), String> {
+    pub fn host_port(&self) -> Result<(&str, u16), AddressError> {
         let address = self.dialled();
-        let bad = |why: &str| format!("address {address}: {why}");
+        let bad = |why: &str| AddressError::Malformed { address: address.into(), why: why.into() };
         let (host, port) = match address.strip_prefix('[') {
             Some(rest) => match rest.split_once(']') {
                 None => return Err(bad("missing ']' in address")),
@@ -63,9 +75,9 @@ impl Address {
             return Ok((host, 0));
         }
         if !port.bytes().all(|byte| byte.is_ascii_digit()) {
-            return Err(format!("address tcp/{port}: unknown port"));
+            return Err(AddressError::UnknownPort(port.into()));
         }
-        port.parse().map(|port| (host, port)).map_err(|_| format!("address {port}: invalid port"))
+        port.parse().map(|port| (host, port)).map_err(|_| AddressError::InvalidPort(port.into()))
     }
 
     /// Whether the scheme requires TLS (`https`, `unixs`).
@@ -113,7 +125,9 @@ mod tests {
     #[test]
     fn an_address_that_names_no_server_is_refused_in_the_words_of_go() {
         let host_port = |typed: &str| {
-            Address::new(typed).host_port().map(|(host, port)| format!("{host} {port}")).unwrap_or_else(|text| text)
+            Address::new(typed)
+                .host_port()
+                .map_or_else(|error| error.to_string(), |(host, port)| format!("{host} {port}"))
         };
         assert_eq!(host_port("http://host:1/x"), "host 1");
         assert_eq!(host_port("[::1]:2379"), "::1 2379");

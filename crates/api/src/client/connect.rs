@@ -1,16 +1,19 @@
 //! Connecting: all endpoints are tried concurrently, and the first that responds is used.
 
+use std::error::Error;
+use std::io;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use tokio::net::{TcpStream, UnixStream};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
+use tonic::codegen::http::uri::InvalidUri;
 use tonic::transport::{Channel, Endpoint, Uri};
 
 use super::failure::os_error;
-use super::tls::Tls;
-use super::{Address, CallError, Config, Deadline};
+use super::tls::{Tls, handshake_text};
+use super::{Address, AddressError, CallError, Config, Deadline};
 use crate::backoff::Backoff;
 use crate::connection::{Connection, Connector};
 
@@ -19,6 +22,32 @@ const PAUSE_FIRST: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The shortest keep-alive interval that servers accept.
 const KEEPALIVE_MIN: Duration = Duration::from_secs(10);
+
+/// Why an endpoint cannot be used, in Go's wording where it has one.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the message describes each variant")]
+pub enum ConnectError {
+    #[error("Error while dialing dial tcp: {0}")]
+    Address(#[from] AddressError),
+    #[error("Error while dialing dial tcp: address {authority}: {source}")]
+    Authority { authority: String, source: InvalidUri },
+    #[error("{}", refusal(.address, .source))]
+    Unreachable { address: Address, source: io::Error },
+    #[error("{}", dial_text(.0, "i/o timeout"))]
+    TimedOut(Address),
+    #[error("{0} is no name for a certificate")]
+    InvalidName(String),
+    #[error("authentication handshake failed: {}", handshake_text(.0))]
+    Handshake(#[source] io::Error),
+    #[error("{}", root_cause(.0))]
+    Transport(#[source] tonic::transport::Error),
+    #[error("the connection broke: {0}")]
+    Broken(#[source] io::Error),
+    #[error("that was no answer in HTTP")]
+    NotHttp,
+    #[error("no answer within {0:?}")]
+    NoResponse(Duration),
+}
 
 /// Connects to the first endpoint that responds. Retries until the deadline.
 ///
@@ -56,12 +85,12 @@ async fn first(config: &Config, last_error: &mut Option<String>) -> Option<Chann
     let mut dials = JoinSet::new();
     for address in &config.endpoints {
         let (address, config) = (address.clone(), config.clone());
-        dials.spawn(async move { channel(&address, &config).await });
+        dials.spawn(async move { dial(&address, &config).await });
     }
     while let Some(dialled) = dials.join_next().await {
         match dialled {
             Ok(Ok(channel)) => return Some(channel),
-            Ok(Err(text)) => *last_error = Some(format!("connection error: desc = \"transport: {text}\"")),
+            Ok(Err(error)) => *last_error = Some(format!("connection error: desc = \"transport: {error}\"")),
             Err(_) => {}
         }
     }
@@ -73,23 +102,18 @@ async fn first(config: &Config, last_error: &mut Option<String>) -> Option<Chann
 /// # Errors
 /// Why the endpoint is unreachable or not trusted.
 #[boxed]
-pub async fn dial(address: &Address, config: &Config) -> Result<Channel, String> {
-    channel(address, config).await
-}
-
-/// Connects to one endpoint. The channel reconnects automatically.
-async fn channel(address: &Address, config: &Config) -> Result<Channel, String> {
+pub async fn dial(address: &Address, config: &Config) -> Result<Channel, ConnectError> {
     // Without a scheme, the TLS settings decide.
     let secure = address.is_secure() || (config.tls.wanted && !address.is_plain());
     let scheme = if secure { "https" } else { "http" };
     let authority = if address.is_unix() {
         "localhost"
     } else {
-        address.host_port().map_err(|why| format!("Error while dialing dial tcp: {why}"))?;
+        address.host_port()?;
         address.dialled()
     };
-    let bad = |error: &dyn std::fmt::Display| format!("Error while dialing dial tcp: address {authority}: {error}");
-    let origin: Uri = format!("{scheme}://{authority}").parse().map_err(|error| bad(&error))?;
+    let invalid = |source| ConnectError::Authority { authority: authority.into(), source };
+    let origin = format!("{scheme}://{authority}").parse::<Uri>().map_err(invalid)?;
     let endpoint = Endpoint::from(origin)
         .http2_keep_alive_interval(config.keepalive_time.max(KEEPALIVE_MIN))
         .keep_alive_timeout(config.keepalive_timeout.max(Duration::from_secs(1)))
@@ -101,25 +125,26 @@ async fn channel(address: &Address, config: &Config) -> Result<Channel, String> 
         async move {
             let stream = tokio::time::timeout(limit, stream(&address, tls))
                 .await
-                .unwrap_or_else(|_| Err(dial_text(&address, "i/o timeout")));
-            stream.map(|(stream, _)| stream).map_err(std::io::Error::other)
+                .unwrap_or_else(|_| Err(ConnectError::TimedOut(address.clone())));
+            stream.map(|(stream, _)| stream).map_err(io::Error::other)
         }
     });
-    connector.connect(endpoint).await.map_err(|error| deepest(&error).to_string())
+    connector.connect(endpoint).await.map_err(ConnectError::Transport)
 }
 
 /// Opens a socket and, if required, performs the TLS handshake. Also returns the server's certificate.
 pub(super) async fn stream(
     address: &Address,
     tls: Option<Tls>,
-) -> Result<(Box<dyn Connection>, Option<Vec<u8>>), String> {
+) -> Result<(Box<dyn Connection>, Option<Vec<u8>>), ConnectError> {
+    let failed = |source: io::Error| ConnectError::Unreachable { address: address.clone(), source };
     let (host, plain): (&str, Box<dyn Connection>) = if address.is_unix() {
-        let stream = UnixStream::connect(address.dialled()).await.map_err(|error| refusal(address, &error))?;
+        let stream = UnixStream::connect(address.dialled()).await.map_err(failed)?;
         ("localhost", Box::new(stream))
     } else {
-        let (host, port) = address.host_port().map_err(|why| format!("Error while dialing dial tcp: {why}"))?;
-        let stream = TcpStream::connect((host, port)).await.map_err(|error| refusal(address, &error))?;
-        stream.set_nodelay(true).map_err(|error| refusal(address, &error))?;
+        let (host, port) = address.host_port()?;
+        let stream = TcpStream::connect((host, port)).await.map_err(failed)?;
+        stream.set_nodelay(true).map_err(failed)?;
         (host, Box::new(stream))
     };
     let Some(tls) = tls else { return Ok((plain, None)) };
@@ -134,7 +159,7 @@ fn dial_text(address: &Address, why: &str) -> String {
 }
 
 /// The error of a failed connection, in Go's wording.
-fn refusal(address: &Address, error: &std::io::Error) -> String {
+fn refusal(address: &Address, error: &io::Error) -> String {
     match error.raw_os_error() {
         Some(_) => dial_text(address, &format!("connect: {}", os_error(error))),
         // Name resolution errors of the C library have no OS error code.
@@ -147,10 +172,32 @@ fn refusal(address: &Address, error: &std::io::Error) -> String {
     }
 }
 
-fn deepest<'a>(error: &'a (dyn std::error::Error + 'static)) -> &'a (dyn std::error::Error + 'static) {
-    let mut deepest = error;
-    while let Some(source) = deepest.source() {
-        deepest = source;
+/// The error that explains a failed connection: the last of the sources, or a [`ConnectError`], which describes its own.
+pub fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
+    let inner = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
+    let is_described = inner.is_some_and(|inner| inner.is::<ConnectError>());
+    match error.source() {
+        Some(source) if !is_described => root_cause(source),
+        _ => error,
     }
-    deepest
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::TlsFiles;
+
+    #[tokio::test]
+    async fn a_failed_dial_names_the_address_and_the_cause() {
+        let dir = tempfile::tempdir().unwrap();
+        let socket = dir.path().join("missing").display().to_string();
+        let address = Address::new(format!("unix://{socket}"));
+        let config = Config::new(vec![address.clone()], Tls::read(&TlsFiles::default()).unwrap());
+
+        let error = dial(&address, &config).await.unwrap_err();
+        assert_eq!(
+            error.to_string(),
+            format!("Error while dialing dial unix {socket}: connect: no such file or directory")
+        );
+    }
 }

@@ -2,6 +2,8 @@
 
 use tonic::{Code, Status};
 
+use super::root_cause;
+
 /// Why a call has no response.
 #[derive(Clone, Debug)]
 pub enum CallError {
@@ -97,11 +99,7 @@ impl CallError {
 impl From<Status> for CallError {
     /// A status with a source was created locally by a failed connection; any other came from the server.
     fn from(status: Status) -> CallError {
-        let mut cause = std::error::Error::source(&status);
-        while let Some(deeper) = cause.and_then(std::error::Error::source) {
-            cause = Some(deeper);
-        }
-        match cause {
+        match std::error::Error::source(&status).map(root_cause) {
             Some(cause) => CallError::Broken(format!("error reading from server: {}", broken_text(cause))),
             None => CallError::Status(status),
         }

@@ -6,7 +6,7 @@ use async_recursion::async_recursion as boxed;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::connect::stream;
-use super::{Address, Tls};
+use super::{Address, ConnectError, Tls};
 
 /// Maximum size of a page. Typical ones have some hundred kilobytes.
 const PAGE_BYTES_MAX: u64 = 16 << 20;
@@ -29,24 +29,23 @@ pub struct Page {
 /// # Errors
 /// The member is unreachable, is not trusted, or does not respond in time.
 #[boxed]
-pub async fn page(address: &Address, tls: &Tls, path: &str, limit: Duration) -> Result<Page, String> {
+pub async fn page(address: &Address, tls: &Tls, path: &str, limit: Duration) -> Result<Page, ConnectError> {
     let secure = address.is_secure() || (tls.wanted && !address.is_plain());
     let getting = async {
         let (mut stream, certificate) = stream(address, secure.then(|| tls.for_pages())).await?;
         // With HTTP/1.0 the server sends one response without chunks and closes the connection.
         let request = format!("GET {path} HTTP/1.0\r\nHost: {}\r\nAccept: text/plain\r\n\r\n", address.dialled());
-        let broken = |error: std::io::Error| format!("the connection broke: {error}");
-        stream.write_all(request.as_bytes()).await.map_err(broken)?;
+        stream.write_all(request.as_bytes()).await.map_err(ConnectError::Broken)?;
         let mut answer = Vec::new();
         match stream.take(PAGE_BYTES_MAX).read_to_end(&mut answer).await {
             // Some servers close a TLS connection without `close_notify`.
-            Err(error) if error.kind() != std::io::ErrorKind::UnexpectedEof => return Err(broken(error)),
+            Err(error) if error.kind() != std::io::ErrorKind::UnexpectedEof => return Err(ConnectError::Broken(error)),
             _ => {}
         }
-        let page = read(&answer).ok_or("that was no answer in HTTP")?;
+        let page = read(&answer).ok_or(ConnectError::NotHttp)?;
         Ok(Page { certificate, ..page })
     };
-    tokio::time::timeout(limit, getting).await.unwrap_or_else(|_| Err(format!("no answer within {limit:?}")))
+    tokio::time::timeout(limit, getting).await.map_err(|_| ConnectError::NoResponse(limit))?
 }
 
 fn read(answer: &[u8]) -> Option<Page> {

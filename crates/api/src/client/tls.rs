@@ -3,11 +3,11 @@
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
-use eyrie_text::ReadError;
+use eyrie_text::{Flaw, ReadError};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{
@@ -18,6 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use super::ConnectError;
 use super::certificate::{CertificateNames, CertificateUsage, is_ca_as_end_entity, is_trusted_by_go};
 use super::failure::os_error;
 
@@ -47,12 +48,38 @@ pub struct TlsFiles {
     pub insecure_skip_verify: bool,
 }
 
+/// A file or a setting of [`TlsFiles`] that cannot be used, in Go's wording where it has one.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the message describes each variant")]
+pub enum TlsFileError {
+    #[error("KeyFile and CertFile must both be present[key: {key}, cert: {cert}]")]
+    NoKeyPair { key: String, cert: String },
+    #[error("open {path}: {source}")]
+    InvalidPath { path: String, source: Flaw },
+    #[error("open {path}: {}", os_error(.source))]
+    Unreadable { path: String, source: std::io::Error },
+    #[error("tls: failed to find any PEM data in {path}: {source}")]
+    NotPem { path: String, source: Flaw },
+    #[error("tls: failed to find any PEM data in certificate input ({0})")]
+    NoCertificate(String),
+    #[error("tls: failed to find any PEM data in key input ({path})")]
+    NoKey { path: String, source: pem::Error },
+    #[error("tls: private key does not match public key")]
+    KeyMismatch,
+    #[error("tls: {0}")]
+    InvalidKey(#[source] Error),
+    #[error("{path}: {source}")]
+    InvalidCa { path: String, source: Error },
+    #[error("{0}")]
+    VersionMismatch(#[source] Error),
+}
+
 impl Tls {
     /// Reads the files. Without a CA file, the system's CA certificates are trusted.
     ///
     /// # Errors
     /// A file cannot be read, or a certificate has no key.
-    pub fn read(files: &TlsFiles) -> Result<Tls, String> {
+    pub fn read(files: &TlsFiles) -> Result<Tls, TlsFileError> {
         Tls::read_within(files, &Arc::new(ring::default_provider()), rustls::DEFAULT_VERSIONS)
     }
 
@@ -64,17 +91,17 @@ impl Tls {
         files: &TlsFiles,
         provider: &Arc<CryptoProvider>,
         versions: &[&'static SupportedProtocolVersion],
-    ) -> Result<Tls, String> {
+    ) -> Result<Tls, TlsFileError> {
         let TlsFiles { cacert, cert, key, insecure_transport, insecure_skip_verify } = files;
         if cert.is_empty() != key.is_empty() {
-            return Err(format!("KeyFile and CertFile must both be present[key: {key}, cert: {cert}]"));
+            return Err(TlsFileError::NoKeyPair { key: key.clone(), cert: cert.clone() });
         }
         // Read in etcd's order, so that the same one of several invalid files is reported.
         let identity = if cert.is_empty() { None } else { Some(identity(cert, key)?) };
         let provider = provider.clone();
         let builder = ClientConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(versions)
-            .map_err(|error| error.to_string())?;
+            .map_err(TlsFileError::VersionMismatch)?;
         let builder = if *insecure_skip_verify {
             builder.dangerous().with_custom_certificate_verifier(Arc::new(TrustAnyone { provider }))
         } else {
@@ -83,8 +110,8 @@ impl Tls {
         let mut config = match identity {
             None => builder.with_no_client_auth(),
             Some((chain, key)) => builder.with_client_auth_cert(chain, key).map_err(|error| match error {
-                Error::InconsistentKeys(_) => "tls: private key does not match public key".to_owned(),
-                other => format!("tls: {other}"),
+                Error::InconsistentKeys(_) => TlsFileError::KeyMismatch,
+                other => TlsFileError::InvalidKey(other),
             })?,
         };
         config.alpn_protocols = vec![b"h2".to_vec()];
@@ -110,14 +137,14 @@ impl Tls {
     ///
     /// # Errors
     /// The file cannot be read or has no certificates.
-    pub fn trusting(beside: Option<&Path>) -> Result<ClientConfig, String> {
+    pub fn trusting(beside: Option<&Path>) -> Result<ClientConfig, TlsFileError> {
         let provider = Arc::new(ring::default_provider());
         let mut trust = TrustGiven::new(provider.clone(), "")?;
         if let Some(path) = beside {
             trust.add(&path.to_string_lossy())?;
         }
         let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-        let builder = builder.map_err(|error| error.to_string())?;
+        let builder = builder.map_err(TlsFileError::VersionMismatch)?;
         Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(trust)).with_no_client_auth())
     }
 
@@ -125,14 +152,13 @@ impl Tls {
     ///
     /// # Errors
     /// Why the handshake failed, in Go's wording where it has one.
-    pub async fn connect<S>(&self, host: &str, stream: S) -> Result<TlsStream<S>, String>
+    pub async fn connect<S>(&self, host: &str, stream: S) -> Result<TlsStream<S>, ConnectError>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let host = self.expected.as_deref().unwrap_or(host);
-        let name = ServerName::try_from(host.to_owned()).map_err(|_| format!("{host} is no name for a certificate"))?;
-        let shaken = TlsConnector::from(self.config.clone()).connect(name, stream).await;
-        shaken.map_err(|error| format!("authentication handshake failed: {}", handshake_text(&error)))
+        let name = ServerName::try_from(host.to_owned()).map_err(|_| ConnectError::InvalidName(host.into()))?;
+        TlsConnector::from(self.config.clone()).connect(name, stream).await.map_err(ConnectError::Handshake)
     }
 }
 
@@ -140,12 +166,11 @@ impl Tls {
 pub(crate) fn identity(
     cert: &str,
     key: &str,
-) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), String> {
+) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), TlsFileError> {
     let (cert_text, key_text) = (read(cert)?, read(key)?);
-    let chain = certificates(&cert_text)
-        .ok_or_else(|| format!("tls: failed to find any PEM data in certificate input ({cert})"))?;
-    let key = PrivateKeyDer::from_pem_slice(&key_text)
-        .map_err(|_| format!("tls: failed to find any PEM data in key input ({key})"))?;
+    let chain = certificates(&cert_text).ok_or_else(|| TlsFileError::NoCertificate(cert.into()))?;
+    let key =
+        PrivateKeyDer::from_pem_slice(&key_text).map_err(|source| TlsFileError::NoKey { path: key.into(), source })?;
     Ok((chain, key))
 }
 
@@ -155,16 +180,16 @@ fn certificates(text: &[u8]) -> Option<Vec<CertificateDer<'static>>> {
     if found.is_empty() { None } else { Some(found) }
 }
 
-fn read(path: &str) -> Result<Vec<u8>, String> {
-    eyrie_text::path(path).map_err(|why| format!("open {path}: {why}"))?;
+fn read(path: &str) -> Result<Vec<u8>, TlsFileError> {
+    eyrie_text::path(path).map_err(|source| TlsFileError::InvalidPath { path: path.into(), source })?;
     eyrie_text::read_pem(Path::new(path)).map_err(|error| match error {
-        ReadError::Io(error) => format!("open {path}: {}", os_error(&error)),
-        ReadError::Flaw(why) => format!("tls: failed to find any PEM data in {path}: {why}"),
+        ReadError::Io(source) => TlsFileError::Unreadable { path: path.into(), source },
+        ReadError::Flaw(source) => TlsFileError::NotPem { path: path.into(), source },
     })
 }
 
 /// The error of a failed handshake, in Go's wording where it has one.
-fn handshake_text(error: &std::io::Error) -> String {
+pub(super) fn handshake_text(error: &std::io::Error) -> String {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
     match inner {
         Some(Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
@@ -208,7 +233,7 @@ struct TrustGiven {
 
 impl TrustGiven {
     /// If the system has no CA certificates, every handshake fails with an error that says so.
-    fn new(provider: Arc<CryptoProvider>, cacert: &str) -> Result<TrustGiven, String> {
+    fn new(provider: Arc<CryptoProvider>, cacert: &str) -> Result<TrustGiven, TlsFileError> {
         let with_system = cacert.is_empty().then(OnceLock::new);
         let mut trust = TrustGiven { given: Vec::new(), given_roots: RootCertStore::empty(), with_system, provider };
         if !cacert.is_empty() {
@@ -218,11 +243,12 @@ impl TrustGiven {
     }
 
     /// Also trusts the certificates in a file.
-    fn add(&mut self, cacert: &str) -> Result<(), String> {
-        self.given = certificates(&read(cacert)?)
-            .ok_or_else(|| format!("tls: failed to find any PEM data in certificate input ({cacert})"))?;
+    fn add(&mut self, cacert: &str) -> Result<(), TlsFileError> {
+        self.given = certificates(&read(cacert)?).ok_or_else(|| TlsFileError::NoCertificate(cacert.into()))?;
         for certificate in &self.given {
-            self.given_roots.add(certificate.clone()).map_err(|error| format!("{cacert}: {error}"))?;
+            self.given_roots
+                .add(certificate.clone())
+                .map_err(|source| TlsFileError::InvalidCa { path: cacert.into(), source })?;
         }
         Ok(())
     }

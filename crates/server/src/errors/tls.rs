@@ -3,6 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
+use eyrie_api::client::TlsFileError;
 use eyrie_text::Flaw;
 use rustls::pki_types::pem;
 use rustls::server::VerifierBuilderError;
@@ -54,6 +55,8 @@ pub enum TlsError {
     NoKeyPair { side: &'static str },
     #[error("the configured TLS versions and cipher suites do not match: {0}")]
     VersionMismatch(#[source] rustls::Error),
+    #[error(transparent)]
+    Client(#[from] TlsFileError),
     #[error(transparent)]
     DataDir(eyrie_disk::Error),
     #[error(

@@ -10,7 +10,7 @@ use eyrie_api::client::{CertificateNames, Tls, TlsFiles};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::config::{Config, TlsConfig};
-use crate::errors::Fatal;
+use crate::errors::{Fatal, TlsError};
 use crate::limits::HANDSHAKE_TIMEOUT;
 use crate::tls::reload::Reloading;
 use crate::tls::server::{ServerStream, ServerTls, Side};
@@ -51,7 +51,7 @@ impl PeerTls {
         let bounds = config.tls.clone();
         let make = move || {
             let tls = Tls::read_within(&outgoing, &suites::provider(&bounds), &suites::versions(&bounds))
-                .map_err(Fatal::Other)?;
+                .map_err(TlsError::Client)?;
             Ok((tls, PeerVerifier::read(&given)?))
         };
         let client = Reloading::new("connecting to peers", files, make)?;
