@@ -94,7 +94,7 @@ pub(super) const MEMBER: Target = Target {
     run: |input| {
         let Ok(member) = parse_member_json(input) else { return false };
         let again = parse_member_json(member_json(&member).as_bytes());
-        assert_eq!(again.as_ref(), Ok(&member), "a member changes on its way through the tables");
+        assert_eq!(again.ok(), Some(member), "a member changes on its way through the tables");
         true
     },
 };

@@ -67,6 +67,20 @@ impl Cluster {
     }
 }
 
+/// Why a member's row cannot be parsed.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the message describes each variant")]
+pub enum MemberError {
+    #[error("{0}")]
+    NotJson(#[from] serde_json::Error),
+    #[error("id is not a number")]
+    NoId,
+    #[error("{0} is not a list")]
+    NotList(&'static str),
+    #[error("{0} contains a value that is not a string")]
+    NotText(&'static str),
+}
+
 /// Key of a member's row: its id in hexadecimal without padding.
 pub fn member_key(id: MemberId) -> String {
     format!("{:x}", id.0)
@@ -97,19 +111,19 @@ pub fn member_json(member: &Member) -> String {
 /// Parses a [`member_json`].
 ///
 /// # Errors
-/// A description of the invalid field.
-pub fn parse_member_json(json: &[u8]) -> Result<Member, String> {
-    let value: Value = serde_json::from_slice(json).map_err(|error| error.to_string())?;
-    let urls = |name: &str| match &value[name] {
+/// A field is invalid.
+pub fn parse_member_json(json: &[u8]) -> Result<Member, MemberError> {
+    let value: Value = serde_json::from_slice(json)?;
+    let urls = |name: &'static str| match &value[name] {
         Value::Null => Ok(Vec::new()),
         Value::Array(urls) => {
             let texts = urls.iter().map(|url| url.as_str().map(str::to_owned));
-            texts.collect::<Option<Vec<_>>>().ok_or(format!("{name} contains a value that is not a string"))
+            texts.collect::<Option<Vec<_>>>().ok_or(MemberError::NotText(name))
         }
-        _ => Err(format!("{name} is not a list")),
+        _ => Err(MemberError::NotList(name)),
     };
     Ok(Member {
-        id: MemberId(value["id"].as_u64().ok_or("id is not a number")?),
+        id: MemberId(value["id"].as_u64().ok_or(MemberError::NoId)?),
         name: value["name"].as_str().unwrap_or_default().to_owned(),
         peer_urls: urls("peerURLs")?,
         client_urls: urls("clientURLs")?,
@@ -148,12 +162,12 @@ mod tests {
             r#""name":"default","clientURLs":["http://localhost:2379"]}"#
         );
         assert_eq!(member_json(&member), json);
-        assert_eq!(parse_member_json(json.as_bytes()).as_ref(), Ok(&member));
+        assert_eq!(parse_member_json(json.as_bytes()).unwrap(), member);
         (member.name, member.client_urls, member.learner) = (String::new(), vec![], true);
         member.peer_urls = vec!["http://h?a&b".into()];
         let json = r#"{"id":10276657743932975437,"peerURLs":["http://h?a\u0026b"],"isLearner":true}"#;
         assert_eq!(member_json(&member), json);
-        assert_eq!(parse_member_json(json.as_bytes()).as_ref(), Ok(&member));
+        assert_eq!(parse_member_json(json.as_bytes()).unwrap(), member);
         assert_eq!(member_key(member.id), "8e9e05c52164694d");
         assert_eq!(parse_member_key(b"8e9e05c52164694d"), Some(member.id));
         assert_eq!(member_key(MemberId(10)), "a");

@@ -34,7 +34,7 @@ pub mod validate;
 pub mod watch;
 
 pub use auth::{Access, Auth, AuthChange, Author, Permission};
-pub use cluster::{member_json, member_key, parse_member_json, parse_member_key};
+pub use cluster::{MemberError, member_json, member_key, parse_member_json, parse_member_key};
 pub use codec::DecodeError;
 pub use command::{
     AlarmKind, AuthoredCommand, Command, Compare, CompareResult, CompareTarget, DeleteRange, KeyRange, Member, Op, Put,
@@ -47,6 +47,7 @@ pub use fatal::{FatalError, ReadError};
 pub use hash::{HashOutput, HashPlan, HistoryHasher};
 pub use ids::{AuthRevision, ClusterId, LeaseId, LogIndex, MemberId, Position, Revision, Term};
 pub use lease::Lease;
+pub use open::damaged_record;
 pub use range::RangePlan;
 pub use range_long::RangeSelection;
 pub use range_part::{PartPlan, RangePart};

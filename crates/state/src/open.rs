@@ -1,6 +1,8 @@
 //! Startup: rebuilds the state from the tables with one pass over history.
 
 use std::collections::BTreeSet;
+use std::error::Error;
+use std::fmt::Display;
 
 use crate::auth::{self, Auth};
 use crate::cluster::{Cluster, parse_member_json, parse_member_key};
@@ -9,7 +11,7 @@ use crate::fatal::FatalError;
 use crate::ids::{AuthRevision, LeaseId, Position, Revision};
 use crate::index::{IndexBuilder, Mark, RecordMeta};
 use crate::lease::Leases;
-use crate::record::{self, LeaseRow, RecordView, parse_alarm_key, parse_position_key};
+use crate::record::{self, LeaseRow, RecordView, RowError, parse_alarm_key, parse_position_key};
 use crate::state::State;
 use crate::tables::{Bucket, Records, TableFault, Tables};
 
@@ -59,7 +61,7 @@ fn load_history(records: &impl Records) -> Result<IndexBuilder, FatalError> {
     Ok(older.index)
 }
 
-const OUT_OF_ORDER: &str = "its revision is not greater than the previous one";
+const OUT_OF_ORDER: RowError = RowError::Invalid("its revision is not greater than the previous one");
 
 /// What one thread has read of the history. Aligned, so that the two don't write to the same cache line.
 #[derive(Default)]
@@ -67,7 +69,7 @@ const OUT_OF_ORDER: &str = "its revision is not greater than the previous one";
 struct Half {
     index: IndexBuilder,
     /// The first invalid record.
-    wrong: Option<(Position, &'static str)>,
+    wrong: Option<(Position, RowError)>,
 }
 
 impl Half {
@@ -84,20 +86,20 @@ impl Half {
 }
 
 /// An error for a record with invalid content.
-pub(crate) fn damaged_record(at: Position, what: &str) -> TableFault {
-    TableFault::Damaged { place: format!("bucket key, revision {}_{}", at.main, at.sub), what: what.to_owned() }
+pub fn damaged_record(at: Position, what: impl Display) -> TableFault {
+    TableFault::Damaged { place: format!("bucket key, revision {}_{}", at.main, at.sub), what: what.to_string() }
 }
 
 /// Visits the rows of a bucket and stops at the first error.
 fn rows<T: Tables>(
     tables: &T,
     bucket: Bucket,
-    mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), String>,
+    mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), Box<dyn Error>>,
 ) -> Result<(), FatalError> {
     let mut wrong = None;
     tables.load(bucket, &mut |key, value| {
         if wrong.is_none() {
-            wrong = visit(key, value).err().map(|what| FatalError::invalid_row(bucket.name(), key, what));
+            wrong = visit(key, value).err().map(|what| FatalError::invalid_row(bucket.name(), key, what.to_string()));
         }
     })?;
     wrong.map_or(Ok(()), Err)
@@ -125,7 +127,7 @@ fn load_leases<T: Tables>(tables: &T) -> Result<Leases, FatalError> {
     rows(tables, Bucket::Lease, |key, value| {
         let row = LeaseRow::decode(value)?;
         if row.id == LeaseId(0) || key != LeaseRow::key(row.id) {
-            return Err(format!("the row contains lease {:x}", row.id.0));
+            return Err(format!("the row contains lease {:x}", row.id.0).into());
         }
         leases.grant(row);
         Ok(())
@@ -147,7 +149,7 @@ fn load_cluster<T: Tables>(tables: &T) -> Result<Cluster, FatalError> {
     rows(tables, Bucket::Members, |key, value| {
         let member = parse_member_json(value)?;
         if parse_member_key(key) != Some(member.id) {
-            return Err(format!("the row contains member {:x}", member.id.0));
+            return Err(format!("the row contains member {:x}", member.id.0).into());
         }
         cluster.members.insert(member.id, member);
         Ok(())
@@ -183,7 +185,7 @@ fn load_auth<T: Tables>(tables: &T) -> Result<Auth, FatalError> {
     rows(tables, Bucket::AuthUsers, |key, value| {
         let user = auth::User::decode(value)?;
         if key != user.name.as_bytes() {
-            return Err(format!("the row contains user {}", user.name));
+            return Err(format!("the row contains user {}", user.name).into());
         }
         users.push(user);
         Ok(())
@@ -191,7 +193,7 @@ fn load_auth<T: Tables>(tables: &T) -> Result<Auth, FatalError> {
     rows(tables, Bucket::AuthRoles, |key, value| {
         let role = auth::Role::decode(value)?;
         if key != role.name.as_bytes() {
-            return Err(format!("the row contains role {}", role.name));
+            return Err(format!("the row contains role {}", role.name).into());
         }
         roles.push(role);
         Ok(())

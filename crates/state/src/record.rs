@@ -31,6 +31,20 @@ pub const MEMBER_REMOVED: &[u8] = b"removed";
 /// Length of a [`position_key`] without the tombstone marker.
 pub const POSITION_KEY_LEN: usize = 17;
 
+/// Why a record or a row cannot be decoded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum RowError {
+    /// It is not a protobuf message.
+    #[error("{0}")]
+    Malformed(&'static str),
+    /// It is a message of another type.
+    #[error("a field has the wrong type")]
+    WrongType,
+    /// A field is missing, or has a value that no release writes.
+    #[error("{0}")]
+    Invalid(&'static str),
+}
+
 /// Encodes the key of a record in etcd's bucket `key`: 18 bytes, of which a live record uses the first 17.
 pub fn position_key(at: Position, tombstone: bool) -> ([u8; POSITION_KEY_LEN + 1], usize) {
     let mut key = [0; POSITION_KEY_LEN + 1];
@@ -118,8 +132,8 @@ pub struct RecordView {
 /// Decodes a record without copying it.
 ///
 /// # Errors
-/// A description of the invalid field.
-pub fn view(record: &[u8]) -> Result<RecordView, &'static str> {
+/// A field is invalid.
+pub fn view(record: &[u8]) -> Result<RecordView, RowError> {
     let mut view = RecordView::default();
     let mut reader = Reader { bytes: record, at: 0 };
     while let Some(field) = reader.field()? {
@@ -130,18 +144,18 @@ pub fn view(record: &[u8]) -> Result<RecordView, &'static str> {
             (4, Field::Number(n)) => view.version = n,
             (5, Field::Bytes(place)) => view.value = place,
             (6, Field::Number(n)) => view.lease = LeaseId(n),
-            (1..=6, _) => return Err("a field has the wrong type"),
+            (1..=6, _) => return Err(RowError::WrongType),
             _ => {}
         }
     }
-    if view.key.is_empty() { Err("the key is missing") } else { Ok(view) }
+    if view.key.is_empty() { Err(RowError::Invalid("the key is missing")) } else { Ok(view) }
 }
 
 /// Decodes the pair of a live record; key and value are slices of it.
 ///
 /// # Errors
 /// As for [`view`].
-pub fn key_value(record: &Bytes, keys_only: bool) -> Result<KeyValue, &'static str> {
+pub fn key_value(record: &Bytes, keys_only: bool) -> Result<KeyValue, RowError> {
     let view = view(record)?;
     Ok(KeyValue {
         key: record.slice(view.key),
@@ -182,8 +196,8 @@ impl LeaseRow {
     /// Decodes a row's value.
     ///
     /// # Errors
-    /// A description of the invalid field.
-    pub fn decode(bytes: &[u8]) -> Result<Self, &'static str> {
+    /// A field is invalid.
+    pub fn decode(bytes: &[u8]) -> Result<Self, RowError> {
         let mut row = Self::default();
         let mut reader = Reader { bytes, at: 0 };
         while let Some(field) = reader.field()? {
@@ -191,7 +205,7 @@ impl LeaseRow {
                 (1, Field::Number(n)) => row.id = LeaseId(n),
                 (2, Field::Number(n)) => row.ttl_secs = n,
                 (3, Field::Number(n)) => row.remaining_secs = n,
-                (1..=3, _) => return Err("a field has the wrong type"),
+                (1..=3, _) => return Err(RowError::WrongType),
                 _ => {}
             }
         }
@@ -210,22 +224,22 @@ pub fn alarm_key(alarm: Alarm) -> Vec<u8> {
 /// Decodes the key of a row of bucket `alarm`.
 ///
 /// # Errors
-/// A description of the invalid field.
-pub fn parse_alarm_key(bytes: &[u8]) -> Result<Alarm, &'static str> {
+/// A field is invalid.
+pub fn parse_alarm_key(bytes: &[u8]) -> Result<Alarm, RowError> {
     let (mut member, mut kind) = (0, 0);
     let mut reader = Reader { bytes, at: 0 };
     while let Some(field) = reader.field()? {
         match field {
             (1, Field::Number(n)) => member = n,
             (2, Field::Number(n)) => kind = n,
-            (1..=2, _) => return Err("a field has the wrong type"),
+            (1..=2, _) => return Err(RowError::WrongType),
             _ => {}
         }
     }
     let kind = match kind {
         1 => AlarmKind::NoSpace,
         2 => AlarmKind::Corrupt,
-        _ => return Err("unknown kind of alarm"),
+        _ => return Err(RowError::Invalid("unknown kind of alarm")),
     };
     Ok(Alarm { member: MemberId(member.cast_unsigned()), kind })
 }
@@ -285,7 +299,7 @@ pub(crate) struct Reader<'a> {
 
 impl Reader<'_> {
     #[inline(always)]
-    pub(crate) fn field(&mut self) -> Result<Option<(u64, Field)>, &'static str> {
+    pub(crate) fn field(&mut self) -> Result<Option<(u64, Field)>, RowError> {
         if self.at == self.bytes.len() {
             return Ok(None);
         }
@@ -294,31 +308,31 @@ impl Reader<'_> {
             0 => Field::Number(self.number()?.cast_signed()),
             1 => self.skip(8)?,
             2 => {
-                let len = usize::try_from(self.number()?).map_err(|_| "a length is too large")?;
+                let len = usize::try_from(self.number()?).map_err(|_| RowError::Malformed("a length is too large"))?;
                 let start = self.at;
                 self.skip(len)?;
                 Field::Bytes(start..self.at)
             }
             5 => self.skip(4)?,
-            _ => return Err("a field has an unknown type"),
+            _ => return Err(RowError::Malformed("a field has an unknown type")),
         };
         Ok(Some((tag >> 3, field)))
     }
 
     #[inline]
-    fn number(&mut self) -> Result<u64, &'static str> {
+    fn number(&mut self) -> Result<u64, RowError> {
         if let Some(&byte @ ..0x80) = self.bytes.get(self.at) {
             self.at += 1;
             return Ok(byte.into());
         }
-        let (n, len) = varint(&self.bytes[self.at..]).ok_or("a number is cut off")?;
+        let (n, len) = varint(&self.bytes[self.at..]).ok_or(RowError::Malformed("a number is cut off"))?;
         self.at += len;
         Ok(n)
     }
 
-    fn skip(&mut self, len: usize) -> Result<Field, &'static str> {
+    fn skip(&mut self, len: usize) -> Result<Field, RowError> {
         if len > self.bytes.len() - self.at {
-            return Err("a field is cut off");
+            return Err(RowError::Malformed("a field is cut off"));
         }
         self.at += len;
         Ok(Field::Other)

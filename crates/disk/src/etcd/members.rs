@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use bytes::Bytes;
-use eyrie_state::{Command, Member, MemberId, member_json, member_key, parse_member_json, parse_member_key};
+use eyrie_state::{
+    Command, Member, MemberError, MemberId, member_json, member_key, parse_member_json, parse_member_key,
+};
 use prost::Message;
 use serde::Deserialize;
 use serde_json::Value;
@@ -39,7 +41,7 @@ pub(crate) struct RaftSnapshot {
 
 impl Members {
     /// Reads the buckets `members` and `members_removed`.
-    pub(crate) fn parse(members: &Rows, removed: &Rows) -> Result<Self, String> {
+    pub(crate) fn parse(members: &Rows, removed: &Rows) -> Result<Self, MemberError> {
         let with_id = |(_, json): &(Bytes, Bytes)| parse_member_json(json).map(|member| (member.id, member));
         Ok(Self {
             by_id: members.iter().map(with_id).collect::<Result<_, _>>()?,

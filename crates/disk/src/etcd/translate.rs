@@ -144,6 +144,7 @@ fn cluster_version(version: String) -> Translated {
 
 fn conf_change(change: ConfChange) -> Result<Translated, String> {
     let id = MemberId(change.node_id);
+    let member = || parse_member_json(&change.context).map_err(|error| error.to_string());
     let command = match change.kind {
         CONF_ADD_NODE | CONF_ADD_LEARNER => {
             let json: serde_json::Value =
@@ -151,13 +152,10 @@ fn conf_change(change: ConfChange) -> Result<Translated, String> {
             if json["isPromote"].as_bool() == Some(true) {
                 Command::MemberPromote { id }
             } else {
-                Command::MemberAdd(parse_member_json(&change.context)?)
+                Command::MemberAdd(member()?)
             }
         }
-        CONF_UPDATE_NODE => {
-            let member = parse_member_json(&change.context)?;
-            Command::MemberUpdate { id, peer_urls: member.peer_urls }
-        }
+        CONF_UPDATE_NODE => Command::MemberUpdate { id, peer_urls: member()?.peer_urls },
         CONF_REMOVE_NODE => Command::MemberRemove { id },
         other => return Err(format!("a membership change of unknown kind {other}")),
     };

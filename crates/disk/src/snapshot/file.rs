@@ -1,5 +1,6 @@
 //! Opens and verifies etcd snapshot files: first hash and structure, then content.
 
+use std::fmt::Display;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -230,9 +231,7 @@ impl SnapshotFile {
         ];
         for bucket in buckets {
             for (key, value) in self.small(bucket)? {
-                check_row(bucket, &key, &value).map_err(|what| {
-                    not_etcds(format!("bucket {}, row {}: {what}", bucket.name(), key.escape_ascii()))
-                })?;
+                check_row(bucket, &key, &value)?;
             }
         }
         Ok(())
@@ -319,20 +318,22 @@ fn body_of(len: u64, skip_hash_check: bool) -> Result<(u64, bool), Error> {
     Ok((if hashed { len - HASH_LEN as u64 } else { len }, hashed && !skip_hash_check))
 }
 
-pub(crate) fn check_row(bucket: Bucket, key: &[u8], value: &[u8]) -> Result<(), String> {
+pub(crate) fn check_row(bucket: Bucket, key: &[u8], value: &[u8]) -> Result<(), Error> {
+    let invalid =
+        |what: &dyn Display| not_etcds(format!("bucket {}, row {}: {what}", bucket.name(), key.escape_ascii()));
     let valid = match bucket {
         Bucket::Lease => LeaseRow::decode(value).is_ok_and(|row| row.id.0 != 0 && LeaseRow::key(row.id) == key),
         Bucket::Alarm => record::parse_alarm_key(key).is_ok(),
         Bucket::AuthUsers => User::decode(value).is_ok_and(|user| user.name.as_bytes() == key),
         Bucket::AuthRoles => Role::decode(value).is_ok_and(|role| role.name.as_bytes() == key),
-        Bucket::Members => parse_member_key(key) == Some(parse_member_json(value)?.id),
+        Bucket::Members => parse_member_key(key) == Some(parse_member_json(value).map_err(|error| invalid(&error))?.id),
         Bucket::MembersRemoved => parse_member_key(key).is_some(),
         Bucket::Meta if key == META_COMPACT_SCHEDULED || key == META_COMPACT_FINISHED => {
             parse_position_key(value).is_some()
         }
         _ => true,
     };
-    if valid { Ok(()) } else { Err("etcd does not write such a value".into()) }
+    if valid { Ok(()) } else { Err(invalid(&"etcd does not write such a value")) }
 }
 
 /// Whether this is an empty record, which etcd's `--bump-revision` writes to raise the revision. It has no key.
@@ -340,11 +341,11 @@ pub(crate) fn is_bump(record: &[u8]) -> bool {
     record.is_empty()
 }
 
-pub(crate) fn not_etcds(what: impl std::fmt::Display) -> Error {
+pub(crate) fn not_etcds(what: impl Display) -> Error {
     Error::new(ErrorKind::InvalidDatabase, format!("snapshot file is a bbolt database, but not etcd's: {what}"))
 }
 
-fn record_fault(name: &[u8], what: &'static str) -> Error {
+fn record_fault(name: &[u8], what: impl Display) -> Error {
     let name = eyrie_basics::hex(name);
     Error::new(ErrorKind::InvalidDatabase, format!("bucket key, record {name}: {what}"))
 }
@@ -374,7 +375,7 @@ fn go_bytes(bytes: &[u8]) -> String {
 }
 
 /// Formats an I/O error as Go does: `open /x: no such file or directory`.
-fn go_io(verb: &str, path: impl std::fmt::Display, cause: &io::Error) -> Error {
+fn go_io(verb: &str, path: impl Display, cause: &io::Error) -> Error {
     let text = cause.to_string();
     let text = text.split(" (os error").next().unwrap_or_default();
     let mut chars = text.chars();

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use eyrie_state::watch::{GroupId, Registry, WatchFilter};
-use eyrie_state::{KeyValue, Position, Records, Revision, TableFault, record};
+use eyrie_state::{KeyValue, Position, Records, Revision, TableFault, damaged_record, record};
 
 use crate::watch::encode::{Pair, put_event};
 use crate::watch::limits::{HISTORY_BYTES_MAX, HISTORY_RECORDS_MAX, RESPONSE_REVISIONS_MAX};
@@ -155,10 +155,7 @@ fn before<S: Source>(found: &[&FoundRecord], source: &S) -> Result<Vec<Option<Ke
 }
 
 fn view(at: Position, record: &[u8]) -> Result<record::RecordView, TableFault> {
-    record::view(record).map_err(|what| TableFault::Damaged {
-        place: format!("bucket key, revision {}_{}", at.main, at.sub),
-        what: what.to_owned(),
-    })
+    record::view(record).map_err(|what| damaged_record(at, what))
 }
 
 /// Encoded events, shared by all watchers of a read with the same filter and position.

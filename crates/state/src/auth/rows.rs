@@ -3,9 +3,7 @@
 use std::ops::Range;
 
 use super::{Access, Permission, Role, User};
-use crate::record::{Field, Reader, put_bytes, put_number};
-
-const WRONG_TYPE: &str = "a field has the wrong type";
+use crate::record::{Field, Reader, RowError, put_bytes, put_number};
 
 impl User {
     /// Encodes the row's value.
@@ -23,8 +21,8 @@ impl User {
     /// Decodes a row's value.
     ///
     /// # Errors
-    /// A description of the invalid field.
-    pub fn decode(bytes: &[u8]) -> Result<Self, &'static str> {
+    /// A field is invalid.
+    pub fn decode(bytes: &[u8]) -> Result<Self, RowError> {
         let mut user = Self::default();
         let mut reader = Reader { bytes, at: 0 };
         while let Some(field) = reader.field()? {
@@ -35,11 +33,11 @@ impl User {
                     user.roles.insert(text(bytes, place)?);
                 }
                 (4, Field::Bytes(place)) => user.no_password = no_password(&bytes[place])?,
-                (1..=4, _) => return Err(WRONG_TYPE),
+                (1..=4, _) => return Err(RowError::WrongType),
                 _ => {}
             }
         }
-        if user.name.is_empty() { Err("the user has no name") } else { Ok(user) }
+        if user.name.is_empty() { Err(RowError::Invalid("the user has no name")) } else { Ok(user) }
     }
 }
 
@@ -61,23 +59,23 @@ impl Role {
     /// Decodes a row's value.
     ///
     /// # Errors
-    /// A description of the invalid field.
-    pub fn decode(bytes: &[u8]) -> Result<Self, &'static str> {
+    /// A field is invalid.
+    pub fn decode(bytes: &[u8]) -> Result<Self, RowError> {
         let mut role = Self::default();
         let mut reader = Reader { bytes, at: 0 };
         while let Some(field) = reader.field()? {
             match field {
                 (1, Field::Bytes(place)) => role.name = text(bytes, place)?,
                 (2, Field::Bytes(place)) => role.permissions.push(permission(&bytes[place])?),
-                (1..=2, _) => return Err(WRONG_TYPE),
+                (1..=2, _) => return Err(RowError::WrongType),
                 _ => {}
             }
         }
-        if role.name.is_empty() { Err("the role has no name") } else { Ok(role) }
+        if role.name.is_empty() { Err(RowError::Invalid("the role has no name")) } else { Ok(role) }
     }
 }
 
-fn permission(bytes: &[u8]) -> Result<Permission, &'static str> {
+fn permission(bytes: &[u8]) -> Result<Permission, RowError> {
     let (mut access, mut key, mut range_end) = (0, 0..0, 0..0);
     let mut reader = Reader { bytes, at: 0 };
     while let Some(field) = reader.field()? {
@@ -85,22 +83,22 @@ fn permission(bytes: &[u8]) -> Result<Permission, &'static str> {
             (1, Field::Number(n)) => access = n,
             (2, Field::Bytes(place)) => key = place,
             (3, Field::Bytes(place)) => range_end = place,
-            (1..=3, _) => return Err(WRONG_TYPE),
+            (1..=3, _) => return Err(RowError::WrongType),
             _ => {}
         }
     }
-    let access = Access::of_number(access).ok_or("unknown permission type")?;
+    let access = Access::of_number(access).ok_or(RowError::Invalid("unknown permission type"))?;
     let copy = |place: Range<usize>| bytes[place].to_vec().into();
     Ok(Permission { access, key: copy(key), range_end: copy(range_end) })
 }
 
-fn no_password(options: &[u8]) -> Result<bool, &'static str> {
+fn no_password(options: &[u8]) -> Result<bool, RowError> {
     let mut set = false;
     let mut reader = Reader { bytes: options, at: 0 };
     while let Some(field) = reader.field()? {
         match field {
             (1, Field::Number(n)) => set = n != 0,
-            (1, _) => return Err(WRONG_TYPE),
+            (1, _) => return Err(RowError::WrongType),
             _ => {}
         }
     }
@@ -116,6 +114,6 @@ fn put_message(out: &mut Vec<u8>, field: u8, bytes: &[u8]) {
     }
 }
 
-fn text(bytes: &[u8], place: Range<usize>) -> Result<String, &'static str> {
-    std::str::from_utf8(&bytes[place]).map(str::to_owned).map_err(|_| "a name is not UTF-8")
+fn text(bytes: &[u8], place: Range<usize>) -> Result<String, RowError> {
+    std::str::from_utf8(&bytes[place]).map(str::to_owned).map_err(|_| RowError::Invalid("a name is not UTF-8"))
 }

@@ -196,7 +196,7 @@ fn mark(view: &Snapshot) -> Result<SnapshotMark, String> {
     let mut wrong = None;
     view.bucket(Bucket::Members, &mut |_, row| match parse_member_json(row) {
         Ok(member) => members.push(member),
-        Err(what) => wrong = Some(what),
+        Err(what) => wrong = Some(what.to_string()),
     })
     .map_err(|fault| fault.to_string())?;
     match wrong {
