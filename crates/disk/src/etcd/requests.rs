@@ -10,7 +10,7 @@ use eyrie_state::{
 use prost::Message;
 
 use super::messages::{self, Entry, InternalRequest};
-use super::translate::{self, ENTRY_NORMAL, Translated, V2_REQUEST};
+use super::translate::{self, ENTRY_NORMAL, Translated};
 
 /// The fields of etcdserverpb.InternalRaftRequest that belong to authentication.
 const AUTH_FIELDS: std::ops::RangeInclusive<u32> = 1000..=1299;
@@ -51,10 +51,9 @@ pub(crate) fn translate(entry: &Entry) -> Action {
             None => return Action::Unknown(format!("a change of users or roles in an unknown form (field {field})")),
         },
         None => match translate::entry(entry) {
-            Ok(Translated::Apply(command)) => command,
-            Ok(Translated::Nothing) => return Action::Nothing,
-            Err(what) if what.starts_with(V2_REQUEST) => return Action::Nothing,
-            Err(what) => return Action::Unknown(what),
+            Translated::Apply(command) => command,
+            Translated::Nothing => return Action::Nothing,
+            Translated::Unknown(what) => return Action::Unknown(what),
         },
     };
     Action::Apply(AuthoredCommand { author, command })

@@ -18,9 +18,6 @@ const DOWNGRADE_VERSION_TEST: u32 = 9900;
 /// The minimum lease TTL that etcd grants with its default election timeout.
 const LEASE_TTL_SECS_MIN: i64 = 2;
 
-/// How the error of [`entry`] begins for a request that changes only keys of the v2 API.
-pub(crate) const V2_REQUEST: &str = "a request to the v2 store";
-
 pub(crate) const ENTRY_NORMAL: i32 = 0;
 const ENTRY_CONF_CHANGE: i32 = 1;
 
@@ -32,24 +29,23 @@ const CONF_ADD_LEARNER: i32 = 3;
 /// The effect of an entry.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Translated {
-    /// None: an entry of a new leader, a read or a maintenance request.
+    /// None: an entry of a new leader, a read, a maintenance request, or a change of keys of the v2 API.
     Nothing,
     /// This command must be applied.
     Apply(Command),
+    /// This release cannot apply the entry, for this reason.
+    Unknown(String),
 }
 
-/// Translates a committed entry. The error describes what cannot be translated.
-pub(crate) fn entry(entry: &Entry) -> Result<Translated, String> {
-    match entry.kind {
+/// Translates a committed entry.
+pub(crate) fn entry(entry: &Entry) -> Translated {
+    let translated = match entry.kind {
         ENTRY_NORMAL if entry.data.is_empty() => Ok(Translated::Nothing),
         ENTRY_NORMAL => normal(&entry.data),
-        ENTRY_CONF_CHANGE => {
-            let change =
-                ConfChange::decode(entry.data.clone()).map_err(|_| "a membership change that cannot be read")?;
-            conf_change(change)
-        }
+        ENTRY_CONF_CHANGE => conf_change(&entry.data),
         other => Err(format!("an entry of unknown kind {other}")),
-    }
+    };
+    translated.unwrap_or_else(Translated::Unknown)
 }
 
 /// The lowest etcd release that supports an entry; `None` if every supported release does.
@@ -66,7 +62,7 @@ fn normal(data: &Bytes) -> Result<Translated, String> {
     // Up to 3.6, v2 requests are written without an envelope. Like etcd, try the other format first.
     let Ok(request) = InternalRequest::decode(data.clone()) else {
         let request = RequestV2::decode(data.clone()).map_err(|_| "a request that cannot be read")?;
-        return v2(&request);
+        return Ok(v2(&request));
     };
     let fields = messages::fields(data).unwrap_or_default();
     if let Some(field) = fields.iter().find(|n| !matches!(**n, 1..=11 | 100 | 1300..=1302 | DOWNGRADE_VERSION_TEST)) {
@@ -77,7 +73,7 @@ fn normal(data: &Bytes) -> Result<Translated, String> {
 
 fn internal(request: InternalRequest) -> Result<Translated, String> {
     if let Some(request) = &request.v2 {
-        return v2(request);
+        return Ok(v2(request));
     }
     let command = if let Some(put) = request.put {
         Command::Put(self::put(put))
@@ -113,25 +109,23 @@ fn internal(request: InternalRequest) -> Result<Translated, String> {
 }
 
 /// Translates member attributes and the cluster version from the v2 store. User data in it isn't imported.
-fn v2(request: &RequestV2) -> Result<Translated, String> {
-    let what = || format!("{V2_REQUEST} ({} {})", request.method, request.path);
+fn v2(request: &RequestV2) -> Translated {
     match request.method.as_str() {
-        "SYNC" | "QGET" => return Ok(Translated::Nothing),
-        "PUT" => {}
-        _ => return Err(what()),
+        "PUT" if request.path == "/0/version" => cluster_version(request.val.clone()),
+        "PUT" => member_attributes(request).map_or(Translated::Nothing, Translated::Apply),
+        _ => Translated::Nothing,
     }
-    if request.path == "/0/version" {
-        return Ok(cluster_version(request.val.clone()));
-    }
-    let id = request.path.strip_prefix("/0/members/").and_then(|rest| rest.strip_suffix("/attributes"));
-    let id = id.and_then(|id| u64::from_str_radix(id, 16).ok()).ok_or_else(what)?;
-    let attributes: serde_json::Value = serde_json::from_str(&request.val).map_err(|_| what())?;
+}
+
+fn member_attributes(request: &RequestV2) -> Option<Command> {
+    let id = request.path.strip_prefix("/0/members/")?.strip_suffix("/attributes")?;
+    let attributes: serde_json::Value = serde_json::from_str(&request.val).ok()?;
     let urls = attributes["clientURLs"].as_array().into_iter().flatten();
-    Ok(Translated::Apply(Command::MemberPublish {
-        id: MemberId(id),
+    Some(Command::MemberPublish {
+        id: MemberId(u64::from_str_radix(id, 16).ok()?),
         name: attributes["name"].as_str().unwrap_or_default().to_owned(),
         client_urls: urls.filter_map(|url| url.as_str().map(str::to_owned)).collect(),
-    }))
+    })
 }
 
 /// Ignores the cluster version of a later etcd, like [`storage_version::belongs`].
@@ -142,7 +136,8 @@ fn cluster_version(version: String) -> Translated {
     }
 }
 
-fn conf_change(change: ConfChange) -> Result<Translated, String> {
+fn conf_change(data: &Bytes) -> Result<Translated, String> {
+    let change = ConfChange::decode(data.clone()).map_err(|_| "a membership change that cannot be read")?;
     let id = MemberId(change.node_id);
     let member = || parse_member_json(&change.context).map_err(|error| error.to_string());
     let command = match change.kind {
@@ -284,22 +279,23 @@ mod tests {
             RequestV2 { method: "PUT".into(), path: "/0/members/8e9e05c52164694d/attributes".into(), val: text.into() };
         let mut bytes = vec![0x08, 0x96, 0x01];
         bytes.extend(request.encode_to_vec());
-        let Ok(Translated::Apply(Command::MemberPublish { id, name, client_urls })) = entry(&normal_entry(bytes))
-        else {
+        let Translated::Apply(Command::MemberPublish { id, name, client_urls }) = entry(&normal_entry(bytes)) else {
             panic!("a publication")
         };
         assert_eq!((id.0, name.as_str(), client_urls.len()), (0x8e9e_05c5_2164_694d, "n1", 1));
         let user = RequestV2 { method: "PUT".into(), path: "/1/foo".into(), val: "x".into() };
-        assert!(entry(&normal_entry(user.encode_to_vec())).unwrap_err().contains("v2 store"));
+        assert_eq!(entry(&normal_entry(user.encode_to_vec())), Translated::Nothing);
         let sync = RequestV2 { method: "SYNC".into(), path: String::new(), val: String::new() };
-        assert_eq!(entry(&normal_entry(sync.encode_to_vec())), Ok(Translated::Nothing));
+        assert_eq!(entry(&normal_entry(sync.encode_to_vec())), Translated::Nothing);
     }
 
     #[test]
     fn unknown_requests_are_rejected() {
         // Field 1400: unknown.
-        assert!(entry(&normal_entry(vec![0xc2, 0x57, 0x00])).unwrap_err().contains("1400"));
-        assert!(entry(&Entry { kind: 2, ..normal_entry(Vec::new()) }).is_err());
+        assert!(
+            matches!(entry(&normal_entry(vec![0xc2, 0x57, 0x00])), Translated::Unknown(why) if why.contains("1400"))
+        );
+        assert!(matches!(entry(&Entry { kind: 2, ..normal_entry(Vec::new()) }), Translated::Unknown(_)));
     }
 
     #[test]
@@ -309,12 +305,12 @@ mod tests {
             let request = InternalRequest { cluster_version_set: Some(set), ..Default::default() };
             entry(&normal_entry(request.encode_to_vec()))
         };
-        assert_eq!(version("3.5.0"), Ok(Translated::Apply(Command::ClusterVersion("3.5.0".into()))));
-        assert_eq!(version("3.6.0"), Ok(Translated::Nothing));
-        assert_eq!(version("3.7.0"), Ok(Translated::Nothing));
+        assert_eq!(version("3.5.0"), Translated::Apply(Command::ClusterVersion("3.5.0".into())));
+        assert_eq!(version("3.6.0"), Translated::Nothing);
+        assert_eq!(version("3.7.0"), Translated::Nothing);
         // Field 1302: start of a downgrade to 3.6.0; field 9900; field 100 with the requesting member's id (3.7).
         for bytes in [&b"\xb2\x51\x09\x08\x01\x12\x053.6.0"[..], b"\xe2\xea\x04\x00", b"\xa2\x06\x04\x08\x01\x20\x07"] {
-            assert_eq!(entry(&normal_entry(bytes.to_vec())), Ok(Translated::Nothing), "{bytes:?}");
+            assert_eq!(entry(&normal_entry(bytes.to_vec())), Translated::Nothing, "{bytes:?}");
         }
     }
 
@@ -322,13 +318,13 @@ mod tests {
     fn puts_and_deletes_are_translated() {
         let put = messages::Put { key: "k".into(), value: "v".into(), lease: 5, ..Default::default() };
         let request = InternalRequest { put: Some(put), ..Default::default() };
-        let Ok(Translated::Apply(Command::Put(put))) = entry(&normal_entry(request.encode_to_vec())) else {
+        let Translated::Apply(Command::Put(put)) = entry(&normal_entry(request.encode_to_vec())) else {
             panic!("a put")
         };
         assert_eq!((&put.key[..], &put.value[..], put.lease), (&b"k"[..], &b"v"[..], LeaseId(5)));
         let delete = messages::DeleteRange { key: "a".into(), range_end: "\0".into(), prev_kv: false };
         let request = InternalRequest { delete_range: Some(delete), ..Default::default() };
-        let Ok(Translated::Apply(Command::DeleteRange(delete))) = entry(&normal_entry(request.encode_to_vec())) else {
+        let Translated::Apply(Command::DeleteRange(delete)) = entry(&normal_entry(request.encode_to_vec())) else {
             panic!("a delete")
         };
         assert_eq!(delete.keys, KeyRange::From("a".into()));
