@@ -161,3 +161,16 @@ impl From<TableFault> for Error {
         Self::new(ErrorKind::Tables, fault.to_string())
     }
 }
+
+/// Why the bytes of a page, a value or a record cannot be decoded. The caller adds their place.
+#[derive(Debug, Clone, Copy, thiserror::Error)]
+pub(crate) enum DecodeError {
+    /// The bytes are damaged or incomplete.
+    #[error("{0}")]
+    Corrupt(&'static str),
+    /// The checksum is correct, but no release writes this content.
+    #[error("{0}")]
+    Invalid(&'static str),
+    #[error("it was written by a newer release of Eyrie (tables version {0}): use that release")]
+    NewerTables(u32),
+}

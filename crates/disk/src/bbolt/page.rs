@@ -5,6 +5,7 @@ use bytes::Bytes;
 use super::format::{
     BUCKET_HEADER_LEN, ELEMENT_BUCKET, ELEMENT_LEN, FLAG_BRANCH, FLAG_LEAF, PAGE_HEADER_LEN, PageHeader, u32_at, u64_at,
 };
+use crate::error::DecodeError::{self, Corrupt};
 
 /// A branch or leaf page (with its overflow), or the inline page of a small bucket.
 ///
@@ -18,20 +19,20 @@ pub(crate) struct TreePage {
 
 impl TreePage {
     /// Parses and validates a tree page.
-    pub(crate) fn parse(bytes: Bytes) -> Result<Self, &'static str> {
-        let header = PageHeader::decode(&bytes).ok_or("page shorter than its header")?;
+    pub(crate) fn parse(bytes: Bytes) -> Result<Self, DecodeError> {
+        let header = PageHeader::decode(&bytes).ok_or(Corrupt("page shorter than its header"))?;
         let leaf = match header.flags {
             FLAG_BRANCH => false,
             FLAG_LEAF => true,
-            _ => return Err("page is neither branch nor leaf"),
+            _ => return Err(Corrupt("page is neither branch nor leaf")),
         };
         let page = Self { bytes, count: usize::from(header.count), leaf };
         let body = &page.bytes;
         if !leaf && page.count == 0 {
-            return Err("branch page without children");
+            return Err(Corrupt("branch page without children"));
         }
         if PAGE_HEADER_LEN + page.count * ELEMENT_LEN > body.len() {
-            return Err("element table runs over the page end");
+            return Err(Corrupt("element table runs over the page end"));
         }
         let mut free_from = PAGE_HEADER_LEN + page.count * ELEMENT_LEN;
         let mut previous: Option<&[u8]> = None;
@@ -39,19 +40,19 @@ impl TreePage {
             let (at, key_len, value_len) = page.bounds(index);
             let end = at.checked_add(key_len).and_then(|n| n.checked_add(value_len));
             let Some(end) = end.filter(|end| *end <= body.len()) else {
-                return Err("element runs over the page end");
+                return Err(Corrupt("element runs over the page end"));
             };
             // Overlapping elements would let a small file expand to more data than it contains.
             if at < free_from {
-                return Err("element overlaps the element table or the element before");
+                return Err(Corrupt("element overlaps the element table or the element before"));
             }
             free_from = end;
             let key = &body[at..at + key_len];
             if previous.is_some_and(|before| before >= key) {
-                return Err("keys out of order");
+                return Err(Corrupt("keys out of order"));
             }
             if leaf && page.is_bucket(index) && value_len < BUCKET_HEADER_LEN {
-                return Err("bucket header too short");
+                return Err(Corrupt("bucket header too short"));
             }
             previous = Some(key);
         }

@@ -147,7 +147,7 @@ impl<S: PageSource> Database<S> {
     }
 
     pub(crate) fn inline_page(&self, bytes: Bytes) -> Result<TreePage, Error> {
-        let page = TreePage::parse(bytes).map_err(|what| bad_page(0, what))?;
+        let page = TreePage::parse(bytes).map_err(|what| bad_page(0, &what.to_string()))?;
         if page.is_leaf() { Ok(page) } else { Err(bad_page(0, "inline page is not a leaf")) }
     }
 }
@@ -175,7 +175,7 @@ impl<'a, S: PageSource> Pages<'a, S> {
     /// Reads a tree page with its overflow.
     pub(crate) fn tree(&mut self, id: u64) -> Result<TreePage, Error> {
         let (_, bytes) = self.raw(id)?;
-        TreePage::parse(bytes).map_err(|what| bad_page(id, what))
+        TreePage::parse(bytes).map_err(|what| bad_page(id, &what.to_string()))
     }
 
     /// Reads a page of any kind with its overflow.
@@ -345,7 +345,7 @@ impl<S: PageSource> Check<'_, S> {
         }
         let (header, bytes) = self.pages.raw(id)?;
         self.claim(id, header.overflow)?;
-        let page = TreePage::parse(bytes).map_err(fault)?;
+        let page = TreePage::parse(bytes).map_err(|what| bad_page(id, &what.to_string()))?;
         within(&page, bounds).map_err(fault)?;
         if page.is_leaf() {
             return self.nested(&page, depth);

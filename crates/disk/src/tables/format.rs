@@ -5,6 +5,8 @@
 use eyrie_state::{Bucket, LogIndex, Position, Term};
 use redb::TableDefinition;
 
+use crate::error::DecodeError::{self, Corrupt, Invalid, NewerTables};
+
 pub(crate) const HISTORY: TableDefinition<'static, &[u8; KEY_LEN], &[u8]> = TableDefinition::new("history");
 pub(crate) const SMALL: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new("small");
 pub(crate) const ABOUT: TableDefinition<'static, u8, &[u8]> = TableDefinition::new("about");
@@ -46,11 +48,11 @@ pub(crate) fn encode_record_append(key: &[u8; KEY_LEN], tombstone: bool, record:
 }
 
 /// Verifies and decodes a history value. Returns whether it is a tombstone, and the record.
-pub(crate) fn open_record<'a>(key: &[u8], value: &'a [u8]) -> Result<(bool, &'a [u8]), &'static str> {
+pub(crate) fn open_record<'a>(key: &[u8], value: &'a [u8]) -> Result<(bool, &'a [u8]), DecodeError> {
     match open(key, value)?.split_first() {
         Some((0, record)) => Ok((false, record)),
         Some((&TOMBSTONE, record)) => Ok((true, record)),
-        _ => Err("a record has unknown flags"),
+        _ => Err(Invalid("a record has unknown flags")),
     }
 }
 
@@ -70,10 +72,10 @@ pub(crate) fn encode_small(key: &[u8], value: &[u8], out: &mut Vec<u8>) {
 }
 
 /// Verifies an encoded value and returns what follows its checksum.
-pub(crate) fn open<'a>(key: &[u8], value: &'a [u8]) -> Result<&'a [u8], &'static str> {
-    let (crc, rest) = value.split_first_chunk::<CRC_LEN>().ok_or("a value is too short")?;
+pub(crate) fn open<'a>(key: &[u8], value: &'a [u8]) -> Result<&'a [u8], DecodeError> {
+    let (crc, rest) = value.split_first_chunk::<CRC_LEN>().ok_or(Corrupt("a value is too short"))?;
     if crc32c::crc32c_append(crc32c::crc32c(key), rest) != u32::from_le_bytes(*crc) {
-        return Err("a value's checksum does not match");
+        return Err(Corrupt("a value's checksum does not match"));
     }
     Ok(rest)
 }
@@ -131,16 +133,14 @@ impl TableHeader {
         out
     }
 
-    pub(crate) fn decode(value: &[u8]) -> Result<Self, String> {
+    pub(crate) fn decode(value: &[u8]) -> Result<Self, DecodeError> {
         let rest = open(&[HEADER_KEY], value)?;
         let version = rest.first_chunk().map_or(0, |v| u32::from_le_bytes(*v));
         if version > VERSION {
-            return Err(format!(
-                "it was written by a newer release of Eyrie (tables version {version}): use that release"
-            ));
+            return Err(NewerTables(version));
         }
         if version != VERSION || rest.len() != HEADER_LEN {
-            return Err("the table header is invalid".into());
+            return Err(Invalid("the table header is invalid"));
         }
         let n = |i: usize| {
             let mut b = [0; 8];

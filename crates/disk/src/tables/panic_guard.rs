@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::LazyLock;
 
 pub use eyrie_basics::EXIT_DAMAGED;
+use eyrie_basics::catch_panic;
 use eyrie_state::TableFault;
 
 const ADVICE: &str = "Keep a copy of the data directory, then recover what is left into a new one (eyrie utl rescue DATA-DIR --to NEW), or restore a snapshot: eyrie utl snapshot restore SNAPSHOT --data-dir NEW";
@@ -17,12 +18,12 @@ pub(super) fn catch_storage_panic<T>(
     file: &Path,
     work: impl FnOnce() -> Result<T, redb::Error>,
 ) -> Result<T, TableFault> {
-    silence_panic_hook(work).map_err(|message| damaged(file, message))?.map_err(|e| fault(file, e))
+    catch_panic(&EXIT_MESSAGE, work).map_err(|message| damaged(file, message))?.map_err(|e| fault(file, e))
 }
 
-/// Runs `work` and returns the message of a panic instead of printing it.
-pub(super) fn silence_panic_hook<T>(work: impl FnOnce() -> T) -> Result<T, String> {
-    eyrie_basics::catch_panic(&EXIT_MESSAGE, work)
+/// Runs `work`, and neither prints nor passes on its panic.
+pub(super) fn ignore_panic(work: impl FnOnce()) {
+    let _ = catch_panic(&EXIT_MESSAGE, work);
 }
 
 /// The error for a corrupt file, with advice.

@@ -23,7 +23,7 @@ use super::{
     ContentChecksum, Options,
     file_storage::FileStorage,
     format::{self, ABOUT, HEADER_KEY, HISTORY, KEY_LEN, SMALL, TableHeader},
-    panic_guard::{catch_storage_panic, damaged, io as io_fault, silence_panic_hook},
+    panic_guard::{catch_storage_panic, damaged, ignore_panic, io as io_fault},
     record_cache::RecordCache,
     space::DiskSpaceMonitor,
 };
@@ -118,7 +118,7 @@ impl Drop for Store {
     fn drop(&mut self) {
         // Errors can be ignored: the file is as crash-safe as before.
         let db = self.db.take();
-        let _ = silence_panic_hook(|| drop(db));
+        ignore_panic(|| drop(db));
     }
 }
 

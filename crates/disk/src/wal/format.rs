@@ -5,6 +5,8 @@
 use bytes::Bytes;
 use eyrie_raft::{Entry, EntryKind, HardState, LogStart, Membership};
 
+use crate::error::DecodeError::{self, Corrupt, Invalid};
+
 pub(crate) const MAGIC: [u8; 8] = *b"EYRIEWAL";
 pub(crate) const VERSION: u32 = 1;
 pub(crate) const HEADER_LEN: usize = 64;
@@ -199,21 +201,21 @@ pub(crate) struct Frame<'a> {
 /// Decodes the record at `offset` of a complete segment, or returns why there is none.
 ///
 /// The salt prevents client data inside a value from being taken for a record.
-pub(crate) fn frame(segment: &[u8], offset: usize, salt: u32) -> Result<Frame<'_>, &'static str> {
+pub(crate) fn frame(segment: &[u8], offset: usize, salt: u32) -> Result<Frame<'_>, DecodeError> {
     let bytes = segment.get(offset..).unwrap_or_default();
-    let header = bytes.get(..RECORD_HEADER_LEN).ok_or("a record's header is truncated")?;
+    let header = bytes.get(..RECORD_HEADER_LEN).ok_or(Corrupt("a record's header is truncated"))?;
     let len = u32_at(header, 0) as usize;
     let (previous, crc) = (u32_at(header, 8), u32_at(header, 12));
     if len == 0 {
-        return Err("a record has no body");
+        return Err(Corrupt("a record has no body"));
     }
-    let body = bytes[RECORD_HEADER_LEN..].get(..len).ok_or("a record is longer than its file")?;
+    let body = bytes[RECORD_HEADER_LEN..].get(..len).ok_or(Corrupt("a record is longer than its file"))?;
     if crc32c::crc32c_append(crc32c::crc32c_append(salt, &header[..12]), body) != crc {
-        return Err("a record's checksum does not match");
+        return Err(Corrupt("a record's checksum does not match"));
     }
     let end = (RECORD_HEADER_LEN + len).next_multiple_of(ALIGN);
     if bytes[RECORD_HEADER_LEN + len..].iter().take(end - RECORD_HEADER_LEN - len).any(|b| *b != 0) {
-        return Err("a record's padding is not zero");
+        return Err(Corrupt("a record's padding is not zero"));
     }
     let continuation = match u32_at(header, 4).wrapping_neg() as usize % ALIGN {
         1 => Continuation::SameSegment,
@@ -238,35 +240,35 @@ pub(crate) enum Record {
 }
 
 /// Decodes a body whose checksum was verified.
-pub(crate) fn record(body: &[u8]) -> Result<Record, &'static str> {
-    let (kind, rest) = body.split_first().ok_or("a record has no body")?;
+pub(crate) fn record(body: &[u8]) -> Result<Record, DecodeError> {
+    let (kind, rest) = body.split_first().ok_or(Invalid("a record has no body"))?;
     match *kind {
         KIND_ENTRY => {
-            let head = rest.get(..17).ok_or("an entry is too short")?;
+            let head = rest.get(..17).ok_or(Invalid("an entry is too short"))?;
             let kind = match head[0] {
                 0 => EntryKind::Normal,
                 1 => EntryKind::Membership,
-                _ => return Err("an entry's kind is unknown"),
+                _ => return Err(Invalid("an entry's kind is unknown")),
             };
             let data = Bytes::copy_from_slice(&rest[17..]);
             Ok(Record::Entry(Entry { index: u64_at(head, 1), term: u64_at(head, 9), kind, data }))
         }
         KIND_HARD_STATE => {
-            let b: &[u8; 24] = rest.try_into().map_err(|_| "a hard state has a wrong length")?;
+            let b: &[u8; 24] = rest.try_into().map_err(|_| Invalid("a hard state has a wrong length"))?;
             Ok(Record::HardState(HardState { term: u64_at(b, 0), vote: u64_at(b, 8), commit: u64_at(b, 16) }))
         }
         KIND_LOG_START => log_start(rest),
         KIND_SYNC_MARKER if rest.is_empty() => Ok(Record::SyncMarker),
-        _ => Err("a record's kind is unknown"),
+        _ => Err(Invalid("a record's kind is unknown")),
     }
 }
 
-fn log_start(rest: &[u8]) -> Result<Record, &'static str> {
-    let head = rest.get(..24).ok_or("a log start is too short")?;
+fn log_start(rest: &[u8]) -> Result<Record, DecodeError> {
+    let head = rest.get(..24).ok_or(Invalid("a log start is too short"))?;
     let (voters, learners) = (u32_at(head, 16) as usize, u32_at(head, 20) as usize);
     let ids = &rest[24..];
     if ids.len() as u64 != (voters as u64 + learners as u64) * 8 {
-        return Err("a log start has a wrong length");
+        return Err(Invalid("a log start has a wrong length"));
     }
     let mut ids = ids.chunks_exact(8).map(|c| u64_at(c, 0));
     let membership = Membership { voters: ids.by_ref().take(voters).collect(), learners: ids.collect() };

@@ -78,7 +78,7 @@ pub struct TornTail {
     /// Number of bytes removed.
     pub bytes: u64,
     /// Why the record at that offset was invalid.
-    pub why: &'static str,
+    pub why: String,
 }
 
 /// A segment file, described by its name and size.
@@ -197,7 +197,7 @@ impl Replay {
                 file: file.path.clone(),
                 offset: offset as u64,
                 bytes: (dirty_end - offset) as u64,
-                why: fault,
+                why: fault.to_string(),
             });
         }
         if offset < head_end {

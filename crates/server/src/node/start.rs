@@ -220,7 +220,7 @@ fn guard_against_etcd(dir: &DataDir) {
 fn open_wal(dir: &DataDir, identity: Identity) -> Result<(Wal, Recovered), Fatal> {
     let (wal, recovered) = Wal::open(dir.wal_path(), wal_meta(identity), WalOptions::default())?;
     if let Some(torn) = &recovered.torn {
-        let (file, offset, bytes, why) = (torn.file.display().to_string(), torn.offset, torn.bytes, torn.why);
+        let (file, offset, bytes, why) = (torn.file.display().to_string(), torn.offset, torn.bytes, &torn.why);
         log_warn!(
             "removed an unreadable end of the log. A crash leaves such an end, which was never acknowledged; without a crash, \
              the disk has damaged it, and the last writes of this member may be lost",

@@ -10,6 +10,7 @@ use eyrie_state::{Bucket, Position};
 
 use crate::bbolt::format::{FIRST_DATA_PAGE, Meta, PAGE_HEADER_LEN, PageHeader};
 use crate::bbolt::page::{BucketRoot, TreePage};
+use crate::error::DecodeError::{self, Corrupt};
 use crate::rescue::database::{Database, History, Rows};
 use crate::rescue::limits::{PAGE_LEN, TREE_DEPTH_MAX};
 use crate::snapshot::check_row;
@@ -152,12 +153,12 @@ impl PageFile<'_> {
         ids.filter_map(|id| Some((id, self.page(id).ok().filter(TreePage::is_leaf)?)))
     }
 
-    fn page(&self, id: u64) -> Result<TreePage, &'static str> {
-        let outside = "it is outside the file";
+    fn page(&self, id: u64) -> Result<TreePage, DecodeError> {
+        let outside = Corrupt("it is outside the file");
         let begin = usize::try_from(id).ok().and_then(|id| id.checked_mul(self.page_len)).ok_or(outside)?;
         let header = self.bytes.get(begin..).and_then(PageHeader::decode).ok_or(outside)?;
         if header.id != id || id < FIRST_DATA_PAGE {
-            return Err("its header is damaged");
+            return Err(Corrupt("its header is damaged"));
         }
 
         let end = begin.saturating_add((header.overflow as usize + 1).saturating_mul(self.page_len));
@@ -215,10 +216,10 @@ impl Walk<'_> {
                 if depth < TREE_DEPTH_MAX && self.visited.insert(id) {
                     Ok(page)
                 } else {
-                    Err("it is used twice")
+                    Err(Corrupt("it is used twice"))
                 }
             }
-            _ => Err("its keys do not belong there"),
+            _ => Err(Corrupt("its keys do not belong there")),
         });
 
         match page {
@@ -237,9 +238,9 @@ impl Walk<'_> {
     }
 }
 
-fn parse_page(bytes: Bytes) -> Result<TreePage, &'static str> {
+fn parse_page(bytes: Bytes) -> Result<TreePage, DecodeError> {
     let page = TreePage::parse(bytes)?;
-    if page.is_packed() { Ok(page) } else { Err("its element table is damaged") }
+    if page.is_packed() { Ok(page) } else { Err(Corrupt("its element table is damaged")) }
 }
 
 /// The position of a record and whether it is a tombstone, if the record fits them.

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use eyrie_state::{Bucket, Position};
 
 use crate::bbolt::format::{u16_at, u32_at, u64_at};
+use crate::error::DecodeError;
 use crate::rescue::database::{Database, Gap, History, Rows};
 use crate::rescue::limits::{PAGE_LEN, TREE_DEPTH_MAX, VERSIONS_MAX};
 use crate::tables::format::{self, HEADER_KEY, KEY_LEN, TableHeader};
@@ -155,7 +156,7 @@ impl Version {
 }
 
 /// The version whose list of tables is at this offset, if there is one. The error is that of a newer format.
-fn version_at(file: &Bytes, offset: usize) -> Result<Option<Version>, String> {
+fn version_at(file: &Bytes, offset: usize) -> Result<Option<Version>, DecodeError> {
     let pairs = if u16_at(file, offset + 2) == Some(3) { leaf(file, offset, None) } else { Vec::new() };
     let table = |index: usize| {
         // A definition has: its kind (1), the number of rows (8), whether there is a root (1), the root's page (8).
