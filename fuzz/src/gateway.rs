@@ -10,6 +10,7 @@ use std::task::Poll;
 use axum::body::Body;
 use bytes::Bytes;
 use eyrie_api::pb;
+use eyrie_server::ServeError;
 use eyrie_server::http::{BoxFuture, Context, HealthSource, grpc_service, router};
 use eyrie_server::metrics::Metrics;
 use http_body_util::{BodyExt, Full};
@@ -121,7 +122,7 @@ impl HealthSource for Member {
     fn has_leader(&self) -> bool {
         true
     }
-    fn read(&self, _linearizable: bool) -> BoxFuture<'_, Result<(), String>> {
+    fn read(&self, _linearizable: bool) -> BoxFuture<'_, Result<(), ServeError>> {
         Box::pin(async { Ok(()) })
     }
     fn cluster_version(&self) -> Option<String> {

@@ -8,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use eyrie_server::ServeError;
 use eyrie_server::http::{BoxFuture, Context, HealthSource, grpc_service, router};
 use eyrie_server::metrics::Metrics;
 use eyrie_test_support::ports;
@@ -233,7 +234,7 @@ impl HealthSource for Healthy {
     fn has_leader(&self) -> bool {
         true
     }
-    fn read(&self, _linearizable: bool) -> BoxFuture<'_, Result<(), String>> {
+    fn read(&self, _linearizable: bool) -> BoxFuture<'_, Result<(), ServeError>> {
         Box::pin(async { Ok(()) })
     }
     fn cluster_version(&self) -> Option<String> {

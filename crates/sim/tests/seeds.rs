@@ -65,7 +65,7 @@ fn every_flaw_is_detected() {
             Some((seed, result.err()?))
         });
         let (seed, error) = violation.unwrap_or_else(|| panic!("the check `{check}` does not detect {flaw:?}"));
-        println!("{flaw:?}: detected with seed {seed} by `{check}`: {error}");
+        println!("{flaw:?}: detected with seed {seed} by `{check}`: {error:#}");
     }
     // These flaws violate invariants long before the end of a run.
     for flaw in [driver::Flaw::SendsBeforeWrite, driver::Flaw::RepeatsForwarded].map(Flaw::Driver) {

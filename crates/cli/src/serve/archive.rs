@@ -15,14 +15,13 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// The check of the archive in this `eyrie.yaml`. The file is read only by the check, so a member with data never needs it.
 pub(super) fn check_of(config_file: PathBuf) -> Box<ArchiveCheck> {
     Box::new(move || {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| error.to_string())?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let read = runtime.block_on(async { tokio::time::timeout(READ_TIMEOUT, describe_backups(&config_file)).await });
         runtime.shutdown_background();
 
         match read {
-            Ok(backups) => backups.map_err(|error| error.to_string()),
-            Err(_) => Err(format!("the archive in {} does not respond", config_file.display())),
+            Ok(backups) => Ok(backups?),
+            Err(_) => Err(format!("the archive in {} does not respond", config_file.display()).into()),
         }
     })
 }

@@ -55,6 +55,14 @@ pub enum TlsError {
     NoKeyPair { side: &'static str },
     #[error("the configured TLS versions and cipher suites do not match: {0}")]
     VersionMismatch(#[source] rustls::Error),
+    #[error("unexpected TLS cipher suite {0:?}")]
+    UnknownSuite(String),
+    #[error(
+        "--cipher-suites contains no supported suite for TLS 1.2, and --tls-max-version excludes TLS 1.3; add at least \
+         one of {}",
+        .offered.join(", ")
+    )]
+    NoSuite { offered: Vec<&'static str> },
     #[error(transparent)]
     Client(#[from] TlsFileError),
     #[error(transparent)]

@@ -6,6 +6,7 @@
 use axum::body::Body;
 use axum::response::Response;
 use http::{HeaderValue, StatusCode, Uri, header};
+use tonic::Status;
 
 use crate::http::{Context, plain};
 use crate::telemetry::log;
@@ -74,7 +75,7 @@ async fn unhealthy(context: &Context, query: &Query) -> Option<String> {
         return Some("RAFT NO LEADER".into());
     }
     if let Err(error) = health.read(!serializable).await {
-        return Some(format!("RANGE ERROR:{error}"));
+        return Some(format!("RANGE ERROR:{}", Status::from(error).message()));
     }
 
     // `serializable` asks whether the process lives; a restart would not help it to write.
@@ -126,7 +127,10 @@ async fn run(context: &Context, check: &str) -> Result<(), String> {
         "data_corruption" => Ok(()),
         "non_learner" if health.is_learner() => Err("not supported for learner".into()),
         "non_learner" => Ok(()),
-        _ => health.read(check == "linearizable_read").await.map_err(|error| format!("range error: {error}")),
+        _ => health
+            .read(check == "linearizable_read")
+            .await
+            .map_err(|error| format!("range error: {}", Status::from(error).message())),
     }
 }
 

@@ -26,6 +26,7 @@ use http::{HeaderValue, Method, Request, StatusCode, header};
 
 pub use self::gateway::{BoxError, GrpcService};
 use crate::config::EtcdRelease;
+use crate::errors::ServeError;
 use crate::telemetry::metrics::Metrics;
 
 /// A boxed future, for methods of trait objects.
@@ -45,8 +46,8 @@ pub trait HealthSource: Send + Sync + 'static {
     fn is_full_follower(&self) -> bool {
         false
     }
-    /// Reads one key without credentials; the error is the text that a client would get.
-    fn read(&self, linearizable: bool) -> BoxFuture<'_, Result<(), String>>;
+    /// Reads one key without credentials.
+    fn read(&self, linearizable: bool) -> BoxFuture<'_, Result<(), ServeError>>;
     /// Why a write would fail now without an alarm: a name for `exclude`, and the reason.
     fn write_trouble(&self) -> BoxFuture<'_, Option<(&'static str, String)>> {
         Box::pin(async { None })

@@ -9,6 +9,7 @@ use eyrie_state::{AlarmKind, Range};
 use tonic::body::Body;
 
 use crate::config::{Config, EtcdRelease};
+use crate::errors::ServeError;
 use crate::http::{BoxError, BoxFuture, Context, HealthSource, grpc_service};
 use crate::store::{Store, WriteTrouble};
 use crate::telemetry::metrics::Metrics;
@@ -77,19 +78,16 @@ impl HealthSource for Health {
         self.0.is_full_follower()
     }
 
-    fn read(&self, linearizable: bool) -> BoxFuture<'_, Result<(), String>> {
+    fn read(&self, linearizable: bool) -> BoxFuture<'_, Result<(), ServeError>> {
         Box::pin(async move {
             if linearizable && self.0.shared().rival.is_seen() {
-                return Err(tonic::Status::from(crate::errors::ServeError::Rival).message().to_owned());
+                return Err(ServeError::Rival);
             }
             if linearizable {
-                self.0.linearize().await.map_err(|error| tonic::Status::from(error).message().to_owned())?;
+                self.0.linearize().await?;
             }
             let one = Range { limit: 1, keys_only: true, ..Range::one("health") };
-            match self.0.range(&one) {
-                Ok(_) => Ok(()),
-                Err(error) => Err(tonic::Status::from(error).message().to_owned()),
-            }
+            self.0.range(&one).map(drop)
         })
     }
 

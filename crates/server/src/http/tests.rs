@@ -22,9 +22,9 @@ impl HealthSource for Member {
     fn has_leader(&self) -> bool {
         !self.without_leader
     }
-    fn read(&self, linearizable: bool) -> BoxFuture<'_, Result<(), String>> {
+    fn read(&self, linearizable: bool) -> BoxFuture<'_, Result<(), ServeError>> {
         let failed = self.failing && linearizable;
-        Box::pin(async move { if failed { Err("etcdserver: request timed out".into()) } else { Ok(()) } })
+        Box::pin(async move { if failed { Err(ServeError::Timeout) } else { Ok(()) } })
     }
     fn cluster_version(&self) -> Option<String> {
         (!self.without_leader).then(|| "3.5.0".into())

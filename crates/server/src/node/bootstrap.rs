@@ -159,7 +159,7 @@ fn join(config: &Config, dialer: &Dialer, wanted: &[Member]) -> Result<DataDir, 
             config.data_dir.display()
         )));
     };
-    let (member, members) = joined_as(answer, wanted, &config.name).map_err(Fatal::Other)?;
+    let (member, members) = joined_as(answer, wanted, &config.name)?;
     let cluster = ClusterId(answer.cluster);
     if let Some(own) = members.iter().find(|one| one.id == member) {
         let own = Member { name: config.name.clone(), ..own.clone() };

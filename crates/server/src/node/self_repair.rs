@@ -38,25 +38,25 @@ pub(super) fn has_peers(config: &Config) -> bool {
 ///
 /// # Errors
 /// The reason, as the end of a sentence about the corruption. Its data was not changed then.
-pub(super) fn rejoin(config: &Config, dialer: &Dialer, why: &str) -> Result<(), String> {
-    let dir = DataDir::open(&config.data_dir, config.wal_dir.as_deref()).map_err(|error| error.to_string())?;
+pub(super) fn rejoin(config: &Config, dialer: &Dialer, why: &str) -> Result<(), Fatal> {
+    let dir = DataDir::open(&config.data_dir, config.wal_dir.as_deref())?;
     let old = dir.identity().clone();
     if !DataDir::is_replacing(dir.path(), old.member) {
         if let Some(before) = DataDir::latest_quarantine(dir.path()) {
-            return Err(format!(
+            return Err(Fatal::Other(format!(
                 "it was already rebuilt once, and the disk may be faulty. Check the disk, then remove {} and start again",
                 before.display()
-            ));
+            )));
         }
         // From the marker on, a removal counts as this member's own request.
         ask_leader(config, dialer, &old, None)?;
-        dir.begin_replacing().map_err(|error| error.to_string())?;
+        dir.begin_replacing()?;
     }
 
     let replaced = ask_leader(config, dialer, &old, Some(why))?;
     let now = UnixMillis::now().seconds();
     let successor = Identity { member: MemberId(replaced.member), ..old.clone() };
-    let quarantined = dir.quarantine(successor.clone(), now).map_err(|error| error.to_string())?;
+    let quarantined = dir.quarantine(successor.clone(), now)?;
     let (was, is) = (format!("{:x}", old.member.0), format!("{:x}", successor.member.0));
     let quarantined = quarantined.display().to_string();
     log_warn!(
@@ -67,7 +67,7 @@ pub(super) fn rejoin(config: &Config, dialer: &Dialer, why: &str) -> Result<(), 
         "member-id" = &is,
         "error" = why
     );
-    begin(config, successor, &members(replaced)).map_err(|error| error.to_string())
+    begin(config, successor, &members(replaced))
 }
 
 /// Continues a [`rejoin`] that was interrupted.
@@ -127,10 +127,10 @@ fn ask_leader(
     dialer: &Dialer,
     identity: &Identity,
     why: Option<&str>,
-) -> Result<wire::ReplaceResponse, String> {
+) -> Result<wire::ReplaceResponse, Fatal> {
     let PeerUrls { own: peer_urls, others: urls } = peer_urls(config);
     if urls.is_empty() {
-        return Err("no other member is known".into());
+        return Err(Fatal::Other("no other member is known".into()));
     }
     let file = PeersFile::read(&config.data_dir).ok().flatten().filter(|file| file.member == identity.member.0);
     let request = wire::ReplaceRequest {
@@ -149,7 +149,10 @@ fn ask_leader(
             return Ok(answer);
         }
         if Instant::now() > end {
-            return Err(format!("the other members did not accept a replacement member: {}", refusals.join("; ")));
+            return Err(Fatal::Other(format!(
+                "the other members did not accept a replacement member: {}",
+                refusals.join("; ")
+            )));
         }
         std::thread::sleep(ASK_PAUSE);
     }

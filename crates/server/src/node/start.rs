@@ -58,7 +58,10 @@ pub(crate) fn start(config: &Config, tls: Option<PeerTls>, damage: Option<&str>)
     if let Some(why) = damage
         && let Err(why_not) = self_repair::rejoin(config, &dialer, why)
     {
-        log_warn!("automatic repair is not possible now; continuing with the existing data", "error" = &why_not);
+        log_warn!(
+            "automatic repair is not possible now; continuing with the existing data",
+            "error" = why_not.to_string()
+        );
     }
     let may_repair = || config.may_self_repair() && damage.is_none() && self_repair::has_peers(config);
     let fatal = match open_and_run(config, &dialer, begun) {

@@ -6,6 +6,7 @@ use rustls::crypto::{CryptoProvider, ring};
 use rustls::{CipherSuite, SupportedProtocolVersion, version};
 
 use crate::config::{TlsBounds, TlsVersion};
+use crate::errors::TlsError;
 
 /// Supported suites: Go's name and number. Those of TLS 1.3 are always enabled, as in Go.
 const SUPPORTED: [(&str, CipherSuite); 11] = [
@@ -45,25 +46,21 @@ const UNSUPPORTED: [&str; 15] = [
 ///
 /// # Errors
 /// etcd's error text for an unknown name, or that no supported suite remains.
-pub fn check_suites(bounds: &TlsBounds) -> Result<Vec<String>, String> {
+pub fn check_suites(bounds: &TlsBounds) -> Result<Vec<String>, TlsError> {
     let mut ignored = Vec::new();
     for name in &bounds.cipher_suites {
         if SUPPORTED.iter().any(|(ours, _)| ours == name) {
             continue;
         }
         if !UNSUPPORTED.contains(&name.as_str()) && name != "TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA256" {
-            return Err(format!("unexpected TLS cipher suite {name:?}"));
+            return Err(TlsError::UnknownSuite(name.clone()));
         }
         ignored.push(name.clone());
     }
     let only_12 = bounds.max == Some(TlsVersion::Tls12);
     if !bounds.cipher_suites.is_empty() && only_12 && chosen(bounds).next().is_none() {
         let offered: Vec<_> = SUPPORTED.iter().filter(|(_, suite)| is_12(*suite)).map(|(name, _)| *name).collect();
-        return Err(format!(
-            "--cipher-suites contains no supported suite for TLS 1.2, and --tls-max-version excludes TLS 1.3; add at \
-             least one of {}",
-            offered.join(", ")
-        ));
+        return Err(TlsError::NoSuite { offered });
     }
     Ok(ignored)
 }
@@ -112,10 +109,18 @@ mod tests {
     fn suites_have_gos_names() {
         let one = "TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384";
         let weak = "TLS_RSA_WITH_AES_256_CBC_SHA";
-        assert_eq!(check_suites(&bounds(&[one], None)), Ok(vec![]));
-        assert_eq!(check_suites(&bounds(&[one, weak], None)), Ok(vec![weak.to_owned()]));
-        assert_eq!(check_suites(&bounds(&["RC4"], None)), Err("unexpected TLS cipher suite \"RC4\"".into()));
-        assert!(check_suites(&bounds(&[weak], Some(TlsVersion::Tls12))).unwrap_err().contains("no supported suite"));
+        assert_eq!(check_suites(&bounds(&[one], None)).unwrap(), [""; 0]);
+        assert_eq!(check_suites(&bounds(&[one, weak], None)).unwrap(), [weak]);
+        assert_eq!(
+            check_suites(&bounds(&["RC4"], None)).unwrap_err().to_string(),
+            "unexpected TLS cipher suite \"RC4\""
+        );
+        assert!(
+            check_suites(&bounds(&[weak], Some(TlsVersion::Tls12)))
+                .unwrap_err()
+                .to_string()
+                .contains("no supported suite")
+        );
         let all = |names: &[&str]| bounds(names, None);
         assert_eq!(provider(&all(&[one])).cipher_suites.len(), 4, "three of TLS 1.3 and the one");
         assert_eq!(provider(&all(&[])).cipher_suites.len(), ring::default_provider().cipher_suites.len());

@@ -19,10 +19,16 @@ pub(super) struct Create {
     pub(super) fragment: bool,
 }
 
-/// etcd's error text for a watcher whose start revision is compacted.
-pub(super) const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
-pub(super) const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
-pub(super) const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
+/// Why a watcher is not created. The texts are etcd's cancel reasons.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CreateError {
+    #[error("etcdserver: mvcc: required revision has been compacted")]
+    Compacted,
+    #[error("mvcc: watcher range is empty")]
+    EmptyRange,
+    #[error("mvcc: duplicate watch ID provided on the WatchStream")]
+    DuplicateId,
+}
 
 /// The keys of a create request, for which permission is required.
 pub(super) fn keys(request: &pb::WatchCreateRequest) -> KeyRange {
@@ -35,9 +41,9 @@ pub(super) fn keys(request: &pb::WatchCreateRequest) -> KeyRange {
 ///
 /// # Errors
 /// The cancel reason.
-pub(super) fn create(request: pb::WatchCreateRequest) -> Result<Create, &'static str> {
+pub(super) fn create(request: pb::WatchCreateRequest) -> Result<Create, CreateError> {
     if request.start_revision < 0 {
-        return Err(COMPACTED);
+        return Err(CreateError::Compacted);
     }
     let mut filters = Filters::default();
     for filter in &request.filters {
@@ -48,7 +54,7 @@ pub(super) fn create(request: pb::WatchCreateRequest) -> Result<Create, &'static
         }
     }
     Ok(Create {
-        filter: WatchFilter::new(keys(&request), filters, request.prev_kv).map_err(|_| EMPTY_RANGE)?,
+        filter: WatchFilter::new(keys(&request), filters, request.prev_kv).map_err(|_| CreateError::EmptyRange)?,
         start: (request.start_revision > 0).then_some(Revision(request.start_revision)),
         watch_id: (request.watch_id != 0).then_some(request.watch_id),
         progress_notify: request.progress_notify,

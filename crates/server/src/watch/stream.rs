@@ -147,8 +147,8 @@ where
     pub fn create(&mut self, request: pb::WatchCreateRequest) {
         let permitted = self.source.permit(&requests::keys(&request)).map_err(|status| go_text(&status));
         let created = permitted.and_then(|()| {
-            let create = requests::create(request).map_err(str::to_owned)?;
-            let id = self.choose_id(&create).map_err(str::to_owned)?;
+            let create = requests::create(request).map_err(|error| error.to_string())?;
+            let id = self.choose_id(&create).map_err(|error| error.to_string())?;
             Ok((create, id))
         });
         match created {
@@ -261,9 +261,9 @@ impl<S: Source, R> WatchStream<S, R> {
         self.source.header(self.source.revision())
     }
 
-    fn choose_id(&mut self, create: &Create) -> Result<i64, &'static str> {
+    fn choose_id(&mut self, create: &Create) -> Result<i64, requests::CreateError> {
         match create.watch_id {
-            Some(id) if self.by_id.contains_key(&id) => Err(requests::DUPLICATE_ID),
+            Some(id) if self.by_id.contains_key(&id) => Err(requests::CreateError::DuplicateId),
             Some(id) => Ok(id),
             None => {
                 while self.by_id.contains_key(&self.next_id) {

@@ -42,7 +42,7 @@ impl std::fmt::Display for Failure {
 }
 
 /// The result of each history check by name.
-pub type CheckResults = Vec<(&'static str, Result<(), String>)>;
+pub type CheckResults = Vec<(&'static str, Result<()>)>;
 
 /// Runs a seed and checks all guarantees.
 ///
@@ -96,8 +96,7 @@ pub fn check_history_with_flaw(seed: u64, flaw: Flaw) -> Option<CheckResults> {
     sim.invariants.disabled = true;
     let run = || sim.run_until_converged().and_then(|()| sim.history());
     let history = std::panic::catch_unwind(AssertUnwindSafe(run)).ok()?.ok()?;
-    let results = history.verdicts().into_iter();
-    Some(results.map(|(check, result)| (check, result.map_err(|error| format!("{error:#}")))).collect())
+    Some(history.verdicts())
 }
 
 /// Returns the flaws that a script must detect, each with a text of its violation.

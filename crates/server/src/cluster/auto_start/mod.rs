@@ -22,7 +22,7 @@ use crate::node::bootstrap_ids::{cluster_id, initial_members};
 use crate::node::peer::{Dialer, ask_to_replace, from_wire, probe, roster};
 
 /// Reads the backup's archive. Returns a description of its backups if it has any, or why it cannot be read.
-pub type ArchiveCheck = dyn Fn() -> Result<Option<String>, String> + Send;
+pub type ArchiveCheck = dyn Fn() -> Result<Option<String>, Box<dyn std::error::Error>> + Send;
 
 /// Returns when the data directory has a store, or something that the start will refuse.
 ///
@@ -156,7 +156,7 @@ impl Waiting<'_> {
         (self.member.archive, self.archive_text) = match self.archive.map_or(Ok(None), |check| check()) {
             Ok(None) => (Archive::Empty, String::new()),
             Ok(Some(backups)) => (Archive::HasData, backups),
-            Err(error) => (Archive::Unknown, error),
+            Err(error) => (Archive::Unknown, error.to_string()),
         };
         self.archive_read_at = Some(Instant::now());
     }

@@ -81,11 +81,8 @@ impl wire::peer_server::Peer for PeerService {
         let name = Name { from: hello.from, instance: hello.instance, number: first.number };
         let mut arrival = self.arrivals.begin(&self.shared, name, first.first, message)?;
         arrival.receive(stream).await;
-        match arrival.outcome.await {
-            Ok(Ok(())) => Ok(Response::new(wire::SnapshotTaken {})),
-            Ok(Err(why)) => Err(Status::failed_precondition(why)),
-            Err(_) => Err(Status::unavailable("the member is stopping")),
-        }
+        arrival.outcome.await.map_err(|_| Status::unavailable("the member is stopping"))??;
+        Ok(Response::new(wire::SnapshotTaken {}))
     }
 
     async fn snapshot_place(

@@ -161,12 +161,11 @@ fn encode_first(
     descriptor: &MessageDescriptor,
     values_max: usize,
 ) -> Result<Option<(Bytes, usize)>, Unreadable> {
-    match json::first(text, values_max) {
-        Ok(Some((value, used))) => {
-            let message = request::message(descriptor, &value).map_err(Unreadable::Invalid)?;
-            Ok(Some((message.encode_to_vec().into(), used)))
-        }
-        Ok(None) | Err(Fault::Truncated) => Ok(None),
+    let encode =
+        |(value, used)| request::message(descriptor, &value).map(|message| (message.encode_to_vec().into(), used));
+    match json::first(text, values_max).and_then(|first| first.map(encode).transpose()) {
+        Ok(message) => Ok(message),
+        Err(Fault::Truncated) => Ok(None),
         Err(Fault::Wrong(text)) => Err(Unreadable::Invalid(text)),
         Err(Fault::TooManyValues) => Err(too_large(values_max, "values")),
     }

@@ -15,7 +15,7 @@ pub(super) enum Json<'a> {
     Object(Vec<(Cow<'a, str>, Json<'a>)>),
 }
 
-/// Why a text is not valid JSON.
+/// Why a text is not valid JSON, or not the expected message.
 #[derive(Debug, PartialEq)]
 pub(super) enum Fault {
     /// The text is incomplete.
@@ -40,13 +40,13 @@ pub(super) fn first(text: &[u8], values_max: usize) -> Result<Option<(Json<'_>, 
 }
 
 /// Parses a text that must be exactly one value, and should be a number.
-pub(super) fn whole(text: &str) -> Result<Json<'_>, String> {
+pub(super) fn whole(text: &str) -> Result<Json<'_>, Fault> {
     match first(text.as_bytes(), DEPTH_MAX) {
-        Err(Fault::TooManyValues) => Err("json: cannot unmarshal array or object into a number".into()),
-        Ok(None) | Err(Fault::Truncated) => Err("unexpected end of JSON input".into()),
-        Err(Fault::Wrong(message)) => Err(message),
+        Err(Fault::TooManyValues) => Err(Fault::Wrong("json: cannot unmarshal array or object into a number".into())),
+        Ok(None) | Err(Fault::Truncated) => Err(Fault::Wrong("unexpected end of JSON input".into())),
+        Err(fault) => Err(fault),
         Ok(Some((value, used))) => match text.as_bytes()[used..].iter().find(|byte| !SPACE.contains(byte)) {
-            Some(byte) => Err(invalid(*byte, "after top-level value")),
+            Some(byte) => Err(wrong(*byte, "after top-level value")),
             None => Ok(value),
         },
     }
@@ -278,8 +278,8 @@ mod tests {
         assert_eq!(refused("\"\n\""), "invalid character '\\n' in string literal");
         assert_eq!(refused(&"[".repeat(1000)), "invalid character '[' exceeded max depth");
         assert_eq!(refused("\u{b}"), "invalid character '\\v' looking for beginning of value");
-        assert_eq!(whole("5x").unwrap_err(), "invalid character 'x' after top-level value");
-        assert_eq!(whole("").unwrap_err(), "unexpected end of JSON input");
+        assert_eq!(whole("5x"), Err(Fault::Wrong("invalid character 'x' after top-level value".into())));
+        assert_eq!(whole(""), Err(Fault::Wrong("unexpected end of JSON input".into())));
     }
 
     #[test]

@@ -11,10 +11,10 @@ use base64::Engine as _;
 use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
 use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, Value};
 
-use crate::http::gateway::json::{self, Json};
+use crate::http::gateway::json::{self, Fault, Json};
 
 /// Converts an object; the error is etcd's for the first invalid field, in the order of the definition.
-pub(super) fn message(descriptor: &MessageDescriptor, value: &Json<'_>) -> Result<DynamicMessage, String> {
+pub(super) fn message(descriptor: &MessageDescriptor, value: &Json<'_>) -> Result<DynamicMessage, Fault> {
     let mut message = DynamicMessage::new(descriptor.clone());
     let members = match value {
         Json::Null => return Ok(message),
@@ -37,7 +37,7 @@ pub(super) fn message(descriptor: &MessageDescriptor, value: &Json<'_>) -> Resul
     Ok(message)
 }
 
-fn single(kind: &Kind, value: &Json<'_>) -> Result<Value, String> {
+fn single(kind: &Kind, value: &Json<'_>) -> Result<Value, Fault> {
     Ok(match (kind, value) {
         (Kind::Message(descriptor), _) => Value::Message(message(descriptor, value)?),
         (Kind::Int32, _) => Value::I32(quoted_integer(value, "int32")?),
@@ -46,7 +46,13 @@ fn single(kind: &Kind, value: &Json<'_>) -> Result<Value, String> {
         (Kind::Uint64, _) => Value::U64(quoted_integer(value, "uint64")?),
         (Kind::Enum(names), Json::String(name)) => match names.get_value_by_name(name) {
             Some(value) => Value::EnumNumber(value.number()),
-            None => return Err(format!("unknown value {:?} for enum {}", format!("\"{name}\""), names.full_name())),
+            None => {
+                return Err(Fault::Wrong(format!(
+                    "unknown value {:?} for enum {}",
+                    format!("\"{name}\""),
+                    names.full_name()
+                )));
+            }
         },
         (Kind::Enum(_), _) => Value::EnumNumber(integer(value, "protoreflect.EnumNumber")?),
         (_, Json::Null) => Value::default_value(kind),
@@ -65,24 +71,24 @@ fn single(kind: &Kind, value: &Json<'_>) -> Result<Value, String> {
 }
 
 /// An integer, with or without quotes.
-fn quoted_integer<N: FromStr + Default>(value: &Json<'_>, go_type: &str) -> Result<N, String> {
+fn quoted_integer<N: FromStr + Default>(value: &Json<'_>, go_type: &str) -> Result<N, Fault> {
     match value {
         Json::String(text) => integer(&json::whole(text)?, go_type),
         plain => integer(plain, go_type),
     }
 }
 
-fn integer<N: FromStr + Default>(value: &Json<'_>, go_type: &str) -> Result<N, String> {
+fn integer<N: FromStr + Default>(value: &Json<'_>, go_type: &str) -> Result<N, Fault> {
     match value {
         Json::Null => Ok(N::default()),
-        Json::Number(digits) => digits
-            .parse()
-            .map_err(|_| format!("json: cannot unmarshal number {digits} into Go value of type {go_type}")),
+        Json::Number(digits) => digits.parse().map_err(|_| {
+            Fault::Wrong(format!("json: cannot unmarshal number {digits} into Go value of type {go_type}"))
+        }),
         other => Err(mismatch(other, go_type)),
     }
 }
 
-fn mismatch(value: &Json<'_>, go_type: &str) -> String {
+fn mismatch(value: &Json<'_>, go_type: &str) -> Fault {
     let kind = match value {
         Json::Null => "null",
         Json::Bool(_) => "bool",
@@ -91,17 +97,17 @@ fn mismatch(value: &Json<'_>, go_type: &str) -> String {
         Json::Array(_) => "array",
         Json::Object(_) => "object",
     };
-    format!("json: cannot unmarshal {kind} into Go value of type {go_type}")
+    Fault::Wrong(format!("json: cannot unmarshal {kind} into Go value of type {go_type}"))
 }
 
 /// Decodes base64 like Go, which ignores line breaks and unused bits.
-fn base64(text: &str) -> Result<Vec<u8>, String> {
+fn base64(text: &str) -> Result<Vec<u8>, Fault> {
     const GO: GeneralPurpose = GeneralPurpose::new(
         &base64::alphabet::STANDARD,
         GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true),
     );
     let decoded = GO.decode(text).or_else(|_| GO.decode(text.replace(['\r', '\n'], "")));
-    decoded.map_err(|_| format!("illegal base64 data at input byte {}", base64_fault(text.as_bytes())))
+    decoded.map_err(|_| Fault::Wrong(format!("illegal base64 data at input byte {}", base64_fault(text.as_bytes()))))
 }
 
 /// The position that Go reports for invalid base64.
@@ -134,7 +140,7 @@ mod tests {
     use super::super::routes;
     use super::*;
 
-    fn read<T: prost::Message + Default>(path: &str, text: &str) -> Result<T, String> {
+    fn read<T: prost::Message + Default>(path: &str, text: &str) -> Result<T, Fault> {
         let (value, _) = json::first(text.as_bytes(), usize::MAX).unwrap().unwrap();
         let (_, method) = routes::find(path).unwrap();
         message(&method.input(), &value).map(|message| message.transcode_to().unwrap())
@@ -163,7 +169,10 @@ mod tests {
 
     #[test]
     fn refusals_are_etcds() {
-        let refused = |text: &str| read::<pb::RangeRequest>("/v3/kv/range", text).unwrap_err();
+        let refused = |text: &str| match read::<pb::RangeRequest>("/v3/kv/range", text) {
+            Err(Fault::Wrong(message)) => message,
+            other => panic!("{text}: {other:?}"),
+        };
         assert_eq!(refused(r#"{"key":5}"#), "json: cannot unmarshal number into Go value of type []uint8");
         assert_eq!(refused(r#"{"limit":1.5}"#), "json: cannot unmarshal number 1.5 into Go value of type int64");
         assert_eq!(refused(r#"{"limit":"abc"}"#), "invalid character 'a' looking for beginning of value");
@@ -191,7 +200,7 @@ mod tests {
         let bad =
             [("Zm9", 0), ("Zm_-", 2), ("Zm9v==", 4), ("Zg=", 3), ("Zg=x", 2), ("Zg==x", 4), ("=", 0), ("Zm9vZ", 4)];
         for (text, at) in bad {
-            assert_eq!(base64(text), Err(format!("illegal base64 data at input byte {at}")), "{text}");
+            assert_eq!(base64(text), Err(Fault::Wrong(format!("illegal base64 data at input byte {at}"))), "{text}");
         }
     }
 }

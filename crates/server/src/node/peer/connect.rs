@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use eyrie_api::backoff::Backoff;
+use eyrie_api::client::root_cause;
 use eyrie_api::connection::{Connection, Connector};
 use eyrie_api::peer::Pulse;
 use eyrie_api::peer::part::What;
@@ -91,7 +92,7 @@ async fn run_stream(shared: &Arc<MemberState>, link: &Arc<Link>) -> Status {
     let timeout = shared.peers.dialer.timeouts.connection;
     let channel = match shared.peers.dialer.connect(link).await {
         Ok(channel) => channel,
-        Err(why) => return Status::unavailable(why),
+        Err(error) => return Status::unavailable(root_cause(&error).to_string()),
     };
 
     let mut client = PeerClient::new(channel);
@@ -140,7 +141,7 @@ fn note(link: &Link, begun: Instant, pulse: &Pulse) {
 
 /// Adds an explanation to the error with which an etcd member responds to an unknown method.
 fn explained(status: Status) -> Status {
-    let inner = chain(&status);
+    let inner = root_cause(&status).to_string();
     if inner.contains("received fatal alert") {
         return Status::unavailable(format!(
             "the peer rejected this member's TLS connection: {inner}. Check the certificates of both members, and the peer's log (rejected connection)"
@@ -162,12 +163,12 @@ fn explained(status: Status) -> Status {
 
 impl Dialer {
     /// A new connection to a peer.
-    pub(super) async fn connect(&self, link: &Arc<Link>) -> Result<Channel, String> {
-        self.connector(link).connect(self.endpoint()).await.map_err(|error| chain(&error))
+    pub(super) async fn connect(&self, link: &Arc<Link>) -> Result<Channel, tonic::transport::Error> {
+        self.connector(link).connect(self.endpoint()).await
     }
 
     /// A new connection to whoever has this URL.
-    pub(super) async fn connect_to(&self, url: &str) -> Result<Channel, String> {
+    pub(super) async fn connect_to(&self, url: &str) -> Result<Channel, tonic::transport::Error> {
         self.connect(&Arc::new(Link::new(0, vec![url.to_owned()]))).await
     }
 
@@ -245,15 +246,4 @@ async fn encrypted<S: Connection + 'static>(
 pub(super) fn host_of(place: &str) -> &str {
     let host = place.rsplit_once(':').map_or(place, |(host, _)| host);
     host.trim_start_matches('[').trim_end_matches(']')
-}
-
-/// An error with all its causes.
-pub(super) fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(inner) = cause {
-        text = inner.to_string();
-        cause = inner.source();
-    }
-    text
 }

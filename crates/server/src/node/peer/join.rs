@@ -4,12 +4,14 @@ use std::collections::BTreeSet;
 use std::task::Poll;
 use std::time::Duration;
 
+use eyrie_api::client::root_cause;
 use eyrie_api::peer::peer_client::PeerClient;
 use eyrie_api::peer::{MembersRequest, MembersResponse, ReplaceRequest, ReplaceResponse};
 use eyrie_state::{Member, MemberId};
 use tonic::Status;
 use tonic::transport::Channel;
 
+use crate::errors::Fatal;
 use crate::node::peer::Dialer;
 use crate::node::peer::member::from_wire;
 
@@ -72,7 +74,7 @@ async fn ask<T, F: Future<Output = Result<tonic::Response<T>, Status>>>(
     url: &str,
     call: &impl Fn(PeerClient<Channel>) -> F,
 ) -> Result<T, String> {
-    let channel = dialer.connect_to(url).await?;
+    let channel = dialer.connect_to(url).await.map_err(|error| root_cause(&error).to_string())?;
     call(PeerClient::new(channel)).await.map(tonic::Response::into_inner).map_err(|status| match status.code() {
         tonic::Code::Unimplemented | tonic::Code::Unknown | tonic::Code::Internal => {
             "the server at this URL does not use Eyrie's peer protocol (it may be an etcd member, or a client port)"
@@ -109,42 +111,44 @@ pub(crate) fn joined_as(
     answer: &MembersResponse,
     wanted: &[Member],
     name: &str,
-) -> Result<(MemberId, Vec<Member>), String> {
+) -> Result<(MemberId, Vec<Member>), Fatal> {
     let members: Vec<Member> = answer.members.iter().cloned().map(from_wire).collect();
     if members.len() != wanted.len() {
-        return Err(format!(
+        return Err(Fatal::Other(format!(
             "error validating peerURLs: member count is unequal: the cluster has {} members, --initial-cluster lists \
              {}. List all members that `etcdctl member list` shows, including this one",
             members.len(),
             wanted.len()
-        ));
+        )));
     }
     let urls = |urls: &[String]| urls.iter().cloned().collect::<BTreeSet<_>>();
     for one in wanted {
         if !members.iter().any(|member| urls(&member.peer_urls) == urls(&one.peer_urls)) {
-            return Err(format!(
+            return Err(Fatal::Other(format!(
                 "error validating peerURLs: unmatched member while checking PeerURLs: {}={} is not a member of the \
                  cluster; add it first: etcdctl member add {} --peer-urls={}",
                 one.name,
                 one.peer_urls.join(","),
                 one.name,
                 one.peer_urls.join(",")
-            ));
+            )));
         }
     }
     let own = wanted.iter().find(|one| one.name == name);
-    let own = own.ok_or_else(|| format!("couldn't find local name \"{name}\" in the initial cluster configuration"))?;
+    let own = own.ok_or_else(|| {
+        Fatal::Other(format!("couldn't find local name \"{name}\" in the initial cluster configuration"))
+    })?;
     let own = members.iter().find(|member| urls(&member.peer_urls) == urls(&own.peer_urls));
-    let own = own.ok_or("no member of the cluster has this member's peer URLs")?;
+    let own = own.ok_or_else(|| Fatal::Other("no member of the cluster has this member's peer URLs".into()))?;
     if !own.client_urls.is_empty() {
-        return Err(format!(
+        return Err(Fatal::Other(format!(
             "member {:x} ({name}) has already run in this cluster, but its data is missing. Starting it without its \
              data could lose acknowledged writes. Restore its --data-dir, or replace the member: etcdctl member \
              remove {:x}, then etcdctl member add {name} --peer-urls={}, and start again",
             own.id.0,
             own.id.0,
             own.peer_urls.join(",")
-        ));
+        )));
     }
     Ok((own.id, members))
 }
@@ -171,9 +175,9 @@ mod tests {
         let answer = MembersResponse { cluster: 5, members, ..Default::default() };
         let list = [wanted("a", "http://a:1"), wanted("b", "http://b:1")];
         assert_eq!(joined_as(&answer, &list, "b").unwrap().0, MemberId(2));
-        assert!(joined_as(&answer, &list, "a").unwrap_err().contains("already run"));
-        assert!(joined_as(&answer, &list[..1], "a").unwrap_err().contains("member count is unequal"));
+        assert!(joined_as(&answer, &list, "a").unwrap_err().to_string().contains("already run"));
+        assert!(joined_as(&answer, &list[..1], "a").unwrap_err().to_string().contains("member count is unequal"));
         let other = [wanted("a", "http://a:1"), wanted("c", "http://c:1")];
-        assert!(joined_as(&answer, &other, "c").unwrap_err().contains("unmatched member"));
+        assert!(joined_as(&answer, &other, "c").unwrap_err().to_string().contains("unmatched member"));
     }
 }

@@ -78,14 +78,14 @@ struct ReceivedChunk {
     first: u64,
     message: Message,
     pieces: mpsc::Receiver<Bytes>,
-    outcome: oneshot::Sender<Result<(), String>>,
+    outcome: oneshot::Sender<Result<(), Status>>,
 }
 
 /// The connection's side of a [`ReceivedChunk`].
 pub(crate) struct SnapshotConnection {
     receiver: Arc<SnapshotReceiver>,
     piece_sender: Option<mpsc::Sender<Bytes>>,
-    pub(crate) outcome: oneshot::Receiver<Result<(), String>>,
+    pub(crate) outcome: oneshot::Receiver<Result<(), Status>>,
 }
 
 impl SnapshotReceiver {
@@ -232,7 +232,7 @@ fn receive_all(receiver: &Weak<SnapshotReceiver>, chunks: &Receiver<ReceivedChun
                 Err(why)
             }
         };
-        let _ = chunk.outcome.send(outcome);
+        let _ = chunk.outcome.send(outcome.map_err(Status::failed_precondition));
     }
 }
 

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use bytes::Bytes;
+use eyrie_api::client::root_cause;
 use eyrie_api::peer::peer_client::PeerClient;
 use eyrie_api::peer::{SnapshotPiece, SnapshotPlaceRequest};
 use eyrie_disk::lower_thread_priority;
@@ -23,8 +24,8 @@ use tonic::{Code, Status};
 use crate::limits::{SNAPSHOT_PIECES_WAITING_MAX, SNAPSHOT_RESUME_MAX, SNAPSHOT_RESUME_PAUSE};
 use crate::node::MemberState;
 use crate::node::background::StreamThrottle;
+use crate::node::peer::Link;
 use crate::node::peer::member::membership;
-use crate::node::peer::{Link, connect};
 use crate::{log_info, log_warn};
 
 /// The number of the next snapshot in this process.
@@ -135,7 +136,7 @@ impl Sending {
             (Err(_), Err(fault)) if fault.kind != eyrie_disk::ErrorKind::Disconnected => {
                 Err(Broken::Permanent(fault.to_string()))
             }
-            (Err(status), _) if is_broken(&status) => Err(Broken::Connection(connect::chain(&status))),
+            (Err(status), _) if is_broken(&status) => Err(Broken::Connection(root_cause(&status).to_string())),
             (Err(status), _) => Err(Broken::Permanent(status.message().to_owned())),
         };
         (Some(outgoing), ended)
@@ -177,7 +178,7 @@ impl Sending {
     }
 
     async fn dial(&self) -> Result<Channel, String> {
-        self.shared.peers.dialer.connect(&self.link).await
+        self.shared.peers.dialer.connect(&self.link).await.map_err(|error| root_cause(&error).to_string())
     }
 }
 
