@@ -2,24 +2,40 @@
 
 use crate::go::quote::quote;
 
+/// Why a text is not a URL of a member. The messages are etcd's where it has one.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the message describes each variant")]
+pub enum UrlError {
+    #[error("parse {}: {why}", quote(.url.as_bytes()))]
+    Malformed { url: String, why: String },
+    #[error("URL scheme must be http, https, unix, or unixs: {0}")]
+    Scheme(String),
+    #[error("an IPv6 address must be in brackets: write {right} instead of {url}")]
+    NoBrackets { url: String, right: String },
+    #[error("URL address does not have the form \"host:port\": {0}")]
+    NoPort(String),
+    #[error("URL must not contain a path: {0}")]
+    HasPath(String),
+}
+
 /// Checks peer URLs, and returns them sorted and without surrounding spaces.
 ///
 /// # Errors
 /// etcd's error text for the first invalid URL. For an IPv6 address without brackets it is the correct spelling.
-pub fn parse(texts: &[String]) -> Result<Vec<String>, String> {
+pub fn parse(texts: &[String]) -> Result<Vec<String>, UrlError> {
     let mut urls = texts.iter().map(|text| parse_one(text.trim())).collect::<Result<Vec<_>, _>>()?;
     urls.sort();
     Ok(urls)
 }
 
-fn parse_one(text: &str) -> Result<String, String> {
-    let unreadable = |why: &str| Err(format!("parse {}: {why}", quote(text.as_bytes())));
+fn parse_one(text: &str) -> Result<String, UrlError> {
+    let unreadable = |why: &str| Err(UrlError::Malformed { url: text.into(), why: why.into() });
     let scheme = scheme(text);
     if scheme.is_empty() && text.split('/').next().unwrap_or_default().contains(':') {
         return unreadable("first path segment in URL cannot contain colon");
     }
     if !["http", "https", "unix", "unixs"].contains(&scheme) {
-        return Err(format!("URL scheme must be http, https, unix, or unixs: {text}"));
+        return Err(UrlError::Scheme(text.into()));
     }
     let rest = text.split_once("://").map_or("", |(_, rest)| rest);
     let (host, path) = rest.find('/').map_or((rest, ""), |at| rest.split_at(at));
@@ -27,13 +43,13 @@ fn parse_one(text: &str) -> Result<String, String> {
         return unreadable("missing ']' in host");
     }
     if let Some(right) = eyrie_text::bracketed(text) {
-        return Err(format!("an IPv6 address must be in brackets: write {right} instead of {text}"));
+        return Err(UrlError::NoBrackets { url: text.into(), right });
     }
     if scheme.starts_with("http") && !has_port(host) {
-        return Err(format!("URL address does not have the form \"host:port\": {text}"));
+        return Err(UrlError::NoPort(text.into()));
     }
     if !path.is_empty() {
-        return Err(format!("URL must not contain a path: {text}"));
+        return Err(UrlError::HasPath(text.into()));
     }
     Ok(format!("{scheme}://{host}"))
 }
@@ -66,7 +82,7 @@ mod tests {
 
     #[test]
     fn invalid_urls_are_refused_with_the_text_of_etcd() {
-        let refuse = |text: &str| parse(&[text.to_owned()]).unwrap_err();
+        let refuse = |text: &str| parse(&[text.to_owned()]).unwrap_err().to_string();
         for text in ["bad", "", "localhost:2380", "ftp://localhost:2380"] {
             assert_eq!(refuse(text), format!("URL scheme must be http, https, unix, or unixs: {text}"));
         }

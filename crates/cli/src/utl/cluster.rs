@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::ToSocketAddrs;
 
-use eyrie_ctl::peer_urls;
+use eyrie_ctl::peer_urls::{self, UrlError};
 use eyrie_server::bootstrap_ids;
 use eyrie_state::{ClusterId, Member, MemberId};
 
@@ -16,21 +16,34 @@ pub(crate) struct Bootstrap {
     pub(crate) members: Vec<Member>,
 }
 
+/// Why the flags do not describe a cluster with this member. The messages are etcd's.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum BootstrapError {
+    #[error(transparent)]
+    Url(#[from] UrlError),
+    #[error("couldn't find local name {0:?} in the initial cluster configuration")]
+    UnknownName(String),
+    #[error("{0}")]
+    UrlMismatch(String),
+    #[error("initial cluster {0} has duplicate url")]
+    DuplicateUrl(String),
+}
+
 impl Bootstrap {
     /// Parses and checks the four flags. Errors are etcd's.
-    pub(crate) fn new(name: &str, cluster: &str, advertised: &str, token: &str) -> Result<Self, String> {
+    pub(crate) fn new(name: &str, cluster: &str, advertised: &str, token: &str) -> Result<Self, BootstrapError> {
         let listed = eyrie_text::list(advertised);
         // etcd reports an empty list as an empty URL.
         let nothing = [String::new()];
         let advertised = peer_urls::parse(if listed.is_empty() { &nothing } else { &listed })?;
         let by_name = parse_cluster(cluster)?;
         let Some(mine) = by_name.get(name) else {
-            return Err(format!("couldn't find local name {name:?} in the initial cluster configuration"));
+            return Err(BootstrapError::UnknownName(name.into()));
         };
-        same_urls(name, mine, &advertised)?;
+        same_urls(name, mine, &advertised).map_err(BootstrapError::UrlMismatch)?;
         let all: Vec<&String> = by_name.values().flatten().collect();
         if all.iter().collect::<BTreeSet<_>>().len() != all.len() {
-            return Err(format!("initial cluster {} has duplicate url", cluster_text(&by_name)));
+            return Err(BootstrapError::DuplicateUrl(cluster_text(&by_name)));
         }
         let pairs: Vec<(String, String)> =
             by_name.iter().flat_map(|(name, urls)| urls.iter().map(move |url| (name.clone(), url.clone()))).collect();
@@ -42,12 +55,12 @@ impl Bootstrap {
 }
 
 /// All members of `--initial-cluster` with their peer URLs. Errors are etcd's.
-pub(super) fn all_named(cluster: &str) -> Result<Vec<(String, Vec<String>)>, String> {
+pub(super) fn all_named(cluster: &str) -> Result<Vec<(String, Vec<String>)>, UrlError> {
     Ok(parse_cluster(cluster)?.into_iter().collect())
 }
 
 /// Parses `name=url,name=url` to the sorted URLs of each name.
-pub(crate) fn parse_cluster(text: &str) -> Result<BTreeMap<String, Vec<String>>, String> {
+pub(crate) fn parse_cluster(text: &str) -> Result<BTreeMap<String, Vec<String>>, UrlError> {
     let mut by_name: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for part in eyrie_text::list(text) {
         let (name, url) = part.split_once('=').unwrap_or((&part, ""));
@@ -130,7 +143,9 @@ mod tests {
 
     #[test]
     fn wrong_clusters_are_refused_in_upstreams_words() {
-        let refuse = |cluster: &str, advertised: &str| Bootstrap::new("default", cluster, advertised, "t").unwrap_err();
+        let refuse = |cluster: &str, advertised: &str| {
+            Bootstrap::new("default", cluster, advertised, "t").unwrap_err().to_string()
+        };
         let here = "http://localhost:2380";
         assert_eq!(refuse("default", here), "URL scheme must be http, https, unix, or unixs: ");
         assert_eq!(refuse("", here), "couldn't find local name \"default\" in the initial cluster configuration");

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::go::quote::quote;
-use crate::go::{duration, number};
+use crate::go::{ParseError, duration, number};
 
 /// The type of a flag's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +28,23 @@ pub enum Kind {
     Duration,
     /// Comma-separated list; repeated flags append to it.
     List,
+}
+
+/// Why the flags of a command line are not valid. The messages are pflag's.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FlagError {
+    #[error("bad flag syntax: --{0}")]
+    Syntax(String),
+    #[error("unknown flag: --{0}")]
+    Unknown(String),
+    #[error("unknown shorthand flag: '{letter}' in -{word}")]
+    UnknownShorthand { letter: char, word: String },
+    #[error("flag needs an argument: {0}")]
+    MissingValue(String),
+    #[error("invalid argument {} for \"{name}\" flag: {source}", quote(.value))]
+    InvalidValue { name: String, value: Vec<u8>, source: ParseError },
+    #[error("--{name} {path}: {source}")]
+    InvalidPath { name: &'static str, path: String, source: eyrie_text::Flaw },
 }
 
 /// The declaration of a flag.
@@ -113,19 +130,22 @@ impl Flag {
     }
 
     /// Checks a value; errors are pflag's.
-    fn check(&self, value: &[u8]) -> Result<(), String> {
+    fn check(&self, value: &[u8]) -> Result<(), FlagError> {
         let text = String::from_utf8_lossy(value);
         let checked = match self.kind {
             Kind::Bool => number::parse_bool(&text).map(drop),
             Kind::Int => number::parse_int(&text, 0).map(drop),
             Kind::Uint => number::parse_uint(&text, 0).map(drop),
             Kind::Duration => duration::parse(&text).map(drop),
-            Kind::Path => return eyrie_text::path(&text).map_err(|why| format!("--{} {text}: {why}", self.name)),
+            Kind::Path => {
+                let invalid = |source| FlagError::InvalidPath { name: self.name, path: text.to_string(), source };
+                return eyrie_text::path(&text).map_err(invalid);
+            }
             Kind::Text | Kind::List => Ok(()),
         };
-        checked.map_err(|why| {
+        checked.map_err(|source| {
             let name = self.short.map_or(format!("--{}", self.name), |short| format!("-{short}, --{}", self.name));
-            format!("invalid argument {} for \"{name}\" flag: {why}", quote(value))
+            FlagError::InvalidValue { name, value: value.to_vec(), source }
         })
     }
 }
@@ -148,7 +168,7 @@ pub struct Parsed {
 ///
 /// # Errors
 /// pflag's error text for the first invalid argument.
-pub(crate) fn parse(flags: &[&'static Flag], words: &[Vec<u8>]) -> Result<Parsed, String> {
+pub(crate) fn parse(flags: &[&'static Flag], words: &[Vec<u8>]) -> Result<Parsed, FlagError> {
     let defaults = flags.iter().map(|flag| (flag.name, flag.default)).collect();
     let mut parsed = Parsed { defaults, ..Parsed::default() };
     let mut rest = words;
@@ -174,21 +194,21 @@ fn parse_long<'a>(
     word: &[u8],
     rest: &'a [Vec<u8>],
     parsed: &mut Parsed,
-) -> Result<&'a [Vec<u8>], String> {
+) -> Result<&'a [Vec<u8>], FlagError> {
     let (name, value) = match word.iter().position(|byte| *byte == b'=') {
         Some(at) => (&word[..at], Some(word[at + 1..].to_vec())),
         None => (word, None),
     };
     let name = String::from_utf8_lossy(name);
     if name.is_empty() || name.starts_with('-') {
-        return Err(format!("bad flag syntax: --{}", String::from_utf8_lossy(word)));
+        return Err(FlagError::Syntax(String::from_utf8_lossy(word).into()));
     }
-    let flag = flags.iter().find(|flag| flag.name == name).ok_or_else(|| format!("unknown flag: --{name}"))?;
+    let flag = flags.iter().find(|flag| flag.name == name).ok_or_else(|| FlagError::Unknown(name.to_string()))?;
     let (value, rest) = match (value, rest.split_first()) {
         (Some(value), _) => (value, rest),
         (None, _) if flag.kind == Kind::Bool => (b"true".to_vec(), rest),
         (None, Some((value, rest))) => (value.clone(), rest),
-        (None, None) => return Err(format!("flag needs an argument: --{name}")),
+        (None, None) => return Err(FlagError::MissingValue(format!("--{name}"))),
     };
     parsed.set(flag, value)?;
     Ok(rest)
@@ -199,7 +219,7 @@ fn parse_short<'a>(
     word: &[u8],
     mut rest: &'a [Vec<u8>],
     parsed: &mut Parsed,
-) -> Result<&'a [Vec<u8>], String> {
+) -> Result<&'a [Vec<u8>], FlagError> {
     let mut letters = word;
     while let Some((letter, after)) = letters.split_first() {
         let letter = char::from(*letter);
@@ -207,7 +227,7 @@ fn parse_short<'a>(
         let flag = flags
             .iter()
             .find(|flag| flag.short == Some(letter))
-            .ok_or_else(|| format!("unknown shorthand flag: '{letter}' in -{whole}"))?;
+            .ok_or_else(|| FlagError::UnknownShorthand { letter, word: whole.to_string() })?;
         letters = &[];
         let value = if after.len() > 1 && after[0] == b'=' {
             after[1..].to_vec()
@@ -220,7 +240,7 @@ fn parse_short<'a>(
             rest = later;
             value.clone()
         } else {
-            return Err(format!("flag needs an argument: '{letter}' in -{whole}"));
+            return Err(FlagError::MissingValue(format!("'{letter}' in -{whole}")));
         };
         parsed.set(flag, value)?;
     }
@@ -232,7 +252,7 @@ impl Parsed {
     ///
     /// # Errors
     /// pflag's error text if the value is not valid.
-    pub(crate) fn set(&mut self, flag: &Flag, value: Vec<u8>) -> Result<(), String> {
+    pub(crate) fn set(&mut self, flag: &Flag, value: Vec<u8>) -> Result<(), FlagError> {
         flag.check(&value)?;
         self.given.entry(flag.name).or_default().push(value);
         Ok(())
@@ -314,7 +334,7 @@ mod tests {
     static FORMAT: Flag = Flag::text("write-out", "simple", "").short('w');
     static ENDPOINTS: Flag = Flag::list("endpoints", "127.0.0.1:2379", "");
 
-    fn read(line: &str) -> Result<Parsed, String> {
+    fn read(line: &str) -> Result<Parsed, FlagError> {
         let words: Vec<Vec<u8>> = line.split_whitespace().map(|word| word.as_bytes().to_vec()).collect();
         parse(&[&PREFIX, &LIMIT, &FORMAT, &ENDPOINTS, &HELP], &words)
     }
@@ -332,7 +352,7 @@ mod tests {
 
     #[test]
     fn mistakes_are_worded_as_pflag_words_them() {
-        let error = |line: &str| read(line).unwrap_err();
+        let error = |line: &str| read(line).unwrap_err().to_string();
         assert_eq!(error("--bogus"), "unknown flag: --bogus");
         assert_eq!(error("-x"), "unknown shorthand flag: 'x' in -x");
         assert_eq!(error("--limit"), "flag needs an argument: --limit");

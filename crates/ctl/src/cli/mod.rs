@@ -60,7 +60,7 @@ impl<R: Copy> Program<R> {
             error_line(format!("Command \"{}\" is deprecated, {advice}", command.name));
         }
         let flags = path.flags();
-        let parsed = parse(&flags, &words).map_err(|text| self.usage_error(&path, &text))?;
+        let parsed = parse(&flags, &words).map_err(|error| self.usage_error(&path, &error.to_string()))?;
         if command.name == "help" && !parsed.bool("help") {
             self.help_topic(parsed.args);
             return Err(0);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::quote::quote;
+use super::ParseError;
 
 /// Formats a duration: largest unit first, no trailing zeros, `0s` for zero.
 pub(crate) fn text(duration: Duration) -> String {
@@ -28,8 +28,8 @@ pub(crate) fn text(duration: Duration) -> String {
 ///
 /// # Errors
 /// The text of Go's `time.ParseDuration` error.
-pub(crate) fn parse(text: &str) -> Result<Duration, String> {
-    let invalid = || format!("time: invalid duration {}", quote(text.as_bytes()));
+pub fn parse(text: &str) -> Result<Duration, ParseError> {
+    let invalid = || ParseError::InvalidDuration { text: text.into() };
     let (negative, mut rest) = match text.as_bytes().first() {
         Some(b'-') => (true, &text[1..]),
         Some(b'+') => (false, &text[1..]),
@@ -53,20 +53,14 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
         let unit = &rest[..unit_len];
         rest = &rest[unit_len..];
         let scale = match unit {
-            "" => return Err(format!("time: missing unit in duration {}", quote(text.as_bytes()))),
+            "" => return Err(ParseError::MissingUnit { text: text.into() }),
             "ns" => 1.0,
             "us" | "µs" | "μs" => 1e3,
             "ms" => 1e6,
             "s" => 1e9,
             "m" => 60e9,
             "h" => 3600e9,
-            _ => {
-                return Err(format!(
-                    "time: unknown unit {} in duration {}",
-                    quote(unit.as_bytes()),
-                    quote(text.as_bytes())
-                ));
-            }
+            _ => return Err(ParseError::UnknownUnit { unit: unit.into(), text: text.into() }),
         };
         nanos += number.parse::<f64>().map_err(|_| invalid())? * scale;
         if nanos > i64::MAX as f64 {
@@ -119,9 +113,9 @@ mod tests {
         assert_eq!(parse("500ms"), Ok(Duration::from_millis(500)));
         assert_eq!(parse("0"), Ok(Duration::ZERO));
         assert_eq!(parse("-1s"), Ok(Duration::ZERO));
-        assert_eq!(parse("1"), Err("time: missing unit in duration \"1\"".into()));
-        assert_eq!(parse("xx"), Err("time: invalid duration \"xx\"".into()));
-        assert_eq!(parse("1q"), Err("time: unknown unit \"q\" in duration \"1q\"".into()));
-        assert_eq!(parse(""), Err("time: invalid duration \"\"".into()));
+        assert_eq!(parse("1").unwrap_err().to_string(), "time: missing unit in duration \"1\"");
+        assert_eq!(parse("xx").unwrap_err().to_string(), "time: invalid duration \"xx\"");
+        assert_eq!(parse("1q").unwrap_err().to_string(), "time: unknown unit \"q\" in duration \"1q\"");
+        assert_eq!(parse("").unwrap_err().to_string(), "time: invalid duration \"\"");
     }
 }

@@ -9,3 +9,21 @@ pub(crate) mod quote;
 pub mod size;
 
 pub(crate) use eyrie_api::client::os_error;
+
+use self::quote::quote;
+
+/// Why a text is not a number, a boolean or a duration. The messages are those of Go's `strconv` and `time`.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the message describes each variant")]
+pub enum ParseError {
+    #[error("strconv.{function}: parsing {}: invalid syntax", quote(.text.as_bytes()))]
+    Syntax { function: &'static str, text: String },
+    #[error("strconv.{function}: parsing {}: value out of range", quote(.text.as_bytes()))]
+    Range { function: &'static str, text: String },
+    #[error("time: invalid duration {}", quote(.text.as_bytes()))]
+    InvalidDuration { text: String },
+    #[error("time: missing unit in duration {}", quote(.text.as_bytes()))]
+    MissingUnit { text: String },
+    #[error("time: unknown unit {} in duration {}", quote(.unit.as_bytes()), quote(.text.as_bytes()))]
+    UnknownUnit { unit: String, text: String },
+}

@@ -1,5 +1,7 @@
 //! Numbers and booleans as Go parses and prints them, with the error texts of `strconv`.
 
+use super::ParseError;
+
 /// Formats a number as `%016x` does: a negative one has a sign, which counts for the width.
 pub(crate) fn padded_hex(number: i64) -> String {
     if number < 0 { format!("-{:015x}", number.unsigned_abs()) } else { format!("{number:016x}") }
@@ -9,43 +11,37 @@ pub(crate) fn padded_hex(number: i64) -> String {
 ///
 /// # Errors
 /// The text of Go's `strconv.ParseInt` error.
-pub(crate) fn parse_int(text: &str, base: u32) -> Result<i64, String> {
-    let refuse = |why: &str| Err(format!("strconv.ParseInt: parsing {}: {why}", super::quote::quote(text.as_bytes())));
+pub(crate) fn parse_int(text: &str, base: u32) -> Result<i64, ParseError> {
     let (negative, digits) = match text.as_bytes().first() {
         Some(b'-') => (true, &text[1..]),
         Some(b'+') => (false, &text[1..]),
         _ => (false, text),
     };
-    match magnitude(digits, base) {
-        None => refuse("invalid syntax"),
-        Some(value) => {
-            let signed = if negative { -(value as i128) } else { value as i128 };
-            i64::try_from(signed).or_else(|_| refuse("value out of range"))
-        }
-    }
+    let function = "ParseInt";
+    let value = magnitude(digits, base).ok_or_else(|| ParseError::Syntax { function, text: text.into() })?;
+    let signed = if negative { -(value as i128) } else { value as i128 };
+    i64::try_from(signed).map_err(|_| ParseError::Range { function, text: text.into() })
 }
 
 /// Parses an unsigned number in the given base.
 ///
 /// # Errors
 /// The text of Go's `strconv.ParseUint` error.
-pub(crate) fn parse_uint(text: &str, base: u32) -> Result<u64, String> {
-    let refuse = |why: &str| Err(format!("strconv.ParseUint: parsing {}: {why}", super::quote::quote(text.as_bytes())));
-    match magnitude(text, base) {
-        None => refuse("invalid syntax"),
-        Some(value) => u64::try_from(value).or_else(|_| refuse("value out of range")),
-    }
+pub(crate) fn parse_uint(text: &str, base: u32) -> Result<u64, ParseError> {
+    let function = "ParseUint";
+    let value = magnitude(text, base).ok_or_else(|| ParseError::Syntax { function, text: text.into() })?;
+    u64::try_from(value).map_err(|_| ParseError::Range { function, text: text.into() })
 }
 
 /// Parses a boolean.
 ///
 /// # Errors
 /// The text of Go's `strconv.ParseBool` error.
-pub(crate) fn parse_bool(text: &str) -> Result<bool, String> {
+pub fn parse_bool(text: &str) -> Result<bool, ParseError> {
     match text {
         "1" | "t" | "T" | "TRUE" | "true" | "True" => Ok(true),
         "0" | "f" | "F" | "FALSE" | "false" | "False" => Ok(false),
-        _ => Err(format!("strconv.ParseBool: parsing {}: invalid syntax", super::quote::quote(text.as_bytes()))),
+        _ => Err(ParseError::Syntax { function: "ParseBool", text: text.into() }),
     }
 }
 
@@ -81,16 +77,19 @@ mod tests {
         assert_eq!(parse_int("0x10", 0), Ok(16));
         assert_eq!(parse_int("010", 0), Ok(8));
         assert_eq!(parse_int("7587862094b5d0a4", 16), Ok(0x7587_8620_94b5_d0a4));
-        assert_eq!(parse_int("abc", 10), Err("strconv.ParseInt: parsing \"abc\": invalid syntax".into()));
-        assert_eq!(parse_int("", 10), Err("strconv.ParseInt: parsing \"\": invalid syntax".into()));
+        assert_eq!(parse_int("abc", 10).unwrap_err().to_string(), "strconv.ParseInt: parsing \"abc\": invalid syntax");
+        assert_eq!(parse_int("", 10).unwrap_err().to_string(), "strconv.ParseInt: parsing \"\": invalid syntax");
         assert_eq!(
-            parse_int("9223372036854775808", 10),
-            Err("strconv.ParseInt: parsing \"9223372036854775808\": value out of range".into())
+            parse_int("9223372036854775808", 10).unwrap_err().to_string(),
+            "strconv.ParseInt: parsing \"9223372036854775808\": value out of range"
         );
         assert_eq!(parse_int("-9223372036854775808", 10), Ok(i64::MIN));
         assert_eq!(parse_uint("ffffffffffffffff", 16), Ok(u64::MAX));
-        assert_eq!(parse_uint("-1", 16), Err("strconv.ParseUint: parsing \"-1\": invalid syntax".into()));
+        assert_eq!(parse_uint("-1", 16).unwrap_err().to_string(), "strconv.ParseUint: parsing \"-1\": invalid syntax");
         assert_eq!(parse_bool("T"), Ok(true));
-        assert_eq!(parse_bool("maybe"), Err("strconv.ParseBool: parsing \"maybe\": invalid syntax".into()));
+        assert_eq!(
+            parse_bool("maybe").unwrap_err().to_string(),
+            "strconv.ParseBool: parsing \"maybe\": invalid syntax"
+        );
     }
 }
