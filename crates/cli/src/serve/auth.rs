@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use eyrie_server::config::{AuthSettings, JwtSettings, TokenKind};
 
-use super::flag_values::FlagValues;
+use super::flag_values::{FlagValues, Stop};
 use super::settings::{number, switch};
 use super::values;
 
@@ -15,12 +15,12 @@ const COSTS: std::ops::RangeInclusive<u32> = 4..=31;
 ///
 /// # Errors
 /// The message after `failed to verify flags`.
-pub(super) fn settings(given: &FlagValues) -> Result<AuthSettings, String> {
+pub(super) fn settings(given: &FlagValues) -> Result<AuthSettings, Stop> {
     let defaults = AuthSettings::default();
     let cost = number(given, "bcrypt-cost", defaults.bcrypt_cost);
     let ttl_secs = number(given, "auth-token-ttl", 0);
     Ok(AuthSettings {
-        token: token(given.get("auth-token").unwrap_or("simple"))?,
+        token: token(given.get("auth-token").unwrap_or("simple")).map_err(Stop::Verify)?,
         // As in etcd, no TTL and an invalid cost mean the defaults.
         simple_token_ttl: if ttl_secs == 0 { defaults.simple_token_ttl } else { Duration::from_secs(ttl_secs) },
         bcrypt_cost: if COSTS.contains(&cost) { cost } else { defaults.bcrypt_cost },

@@ -14,6 +14,8 @@ use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::proto::rr::{Name, RData};
 use hickory_resolver::{Resolver, system_conf};
 
+use super::flag_values::Stop;
+
 /// An SRV record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Target {
@@ -31,7 +33,7 @@ pub(super) fn members(
     service: &str,
     name: &str,
     advertised: &[String],
-) -> Result<Vec<(String, String)>, String> {
+) -> Result<Vec<(String, String)>, Stop> {
     let settings = ResolverSettings::parse(&std::fs::read("/etc/resolv.conf").unwrap_or_default());
     let mut members = Vec::new();
     let mut failures = Vec::new();
@@ -54,15 +56,18 @@ pub(super) fn members(
     }
 
     if members.is_empty() {
-        return Err(format!("error querying DNS SRV records for --discovery-srv {domain}: {}", failures.join("; ")));
+        return Err(Stop::verify(format!(
+            "error querying DNS SRV records for --discovery-srv {domain}: {}",
+            failures.join("; ")
+        )));
     }
     if !members.iter().any(|(member, _)| member == name) {
         let all: Vec<&str> = members.iter().map(|(_, url)| url.as_str()).collect();
-        return Err(format!(
+        return Err(Stop::verify(format!(
             "the SRV records of {domain} list {}, but not this member: --initial-advertise-peer-urls={} must be one of them",
             all.join(", "),
             advertised.join(",")
-        ));
+        )));
     }
     Ok(members)
 }

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::flag_values::FlagValues;
+use super::flag_values::{FlagValues, Stop};
 use super::flags::{self, FlagSupport};
-use super::values;
+use super::values::{self, ValueError};
 
 /// A feature that can be enabled or disabled.
 #[derive(Debug)]
@@ -76,21 +76,19 @@ pub(crate) fn find(name: &str) -> Option<&'static Gate> {
 ///
 /// # Errors
 /// etcd's message, with the most similar name.
-pub(crate) fn parse(text: &str) -> Result<BTreeMap<&str, bool>, String> {
+pub(crate) fn parse(text: &str) -> Result<BTreeMap<&str, bool>, ValueError> {
     let mut given = BTreeMap::new();
     for part in text.split(',').filter(|part| !part.is_empty()) {
-        let (name, value) = part.split_once('=').ok_or_else(|| format!("missing bool value for {}", part.trim()))?;
+        let (name, value) = part.split_once('=').ok_or_else(|| ValueError::GateWithoutValue(part.trim().into()))?;
         let (name, value) = (name.trim(), value.trim());
-        let enabled = values::boolean(value).ok_or_else(|| {
-            format!("invalid value of {name}={value}, err: strconv.ParseBool: parsing {value:?}: invalid syntax")
-        })?;
-        given.insert(name, enabled);
+        let invalid = |source| ValueError::GateValue { name: name.into(), value: value.into(), source };
+        given.insert(name, eyrie_ctl::parse_bool(value).map_err(invalid)?);
     }
     let names = || GATES.iter().map(|gate| gate.name).chain(STAGES.map(|(name, _)| name));
     match given.keys().find(|name| !names().any(|known| known == **name)) {
         Some(name) => {
             let hint = flags::nearest_of(name, names()).map(|near| format!(" (did you mean {near}?)"));
-            Err(format!("unrecognized feature gate: {name}{}", hint.unwrap_or_default()))
+            Err(ValueError::UnknownGate { name: (*name).to_owned(), hint: hint.unwrap_or_default() })
         }
         None => Ok(given),
     }
@@ -100,18 +98,18 @@ pub(crate) fn parse(text: &str) -> Result<BTreeMap<&str, bool>, String> {
 ///
 /// # Errors
 /// The flag contradicts the name.
-pub(crate) fn is_enabled(given: &FlagValues, name: &str) -> Result<bool, String> {
-    let gates = parse(given.get("feature-gates").unwrap_or_default())?;
+pub(crate) fn is_enabled(given: &FlagValues, name: &str) -> Result<bool, Stop> {
+    let gates = parse(given.get("feature-gates").unwrap_or_default()).map_err(Stop::verify)?;
     let by_name = gates.get(name).copied();
     let flag = flags::all().find(|flag| matches!(flag.meaning, FlagSupport::Gate(gate) if gate == name));
     let by_flag = flag.and_then(|flag| Some((flag.name, values::boolean(given.get(flag.name)?)?)));
     if let (Some(gate), Some((flag, value))) = (by_name, by_flag)
         && gate != value
     {
-        return Err(format!(
+        return Err(Stop::verify(format!(
             "cannot specify both flags: --{flag}={value} and --feature-gates={name}={gate} at the same time, please just \
              use --feature-gates={name}={gate}"
-        ));
+        )));
     }
     let Some(gate) = find(name) else { return Ok(false) };
     let by_stage = STAGES.iter().find(|(_, stage)| *stage == gate.stage).and_then(|(all, _)| gates.get(all).copied());
@@ -136,7 +134,7 @@ mod tests {
                 "unrecognized feature gate: InitialCorruptChek (did you mean InitialCorruptCheck?)",
             ),
         ] {
-            assert_eq!(parse(text), Err(why.into()), "{text}");
+            assert_eq!(parse(text).unwrap_err().to_string(), why, "{text}");
         }
         assert_eq!(parse(" AllAlpha = T ,AllBeta=0,").unwrap(), [("AllAlpha", true), ("AllBeta", false)].into());
     }

@@ -2,7 +2,7 @@
 
 use eyrie_text::yaml::{self, Kind as ScalarKind, Node};
 
-use super::flag_values::{FlagValues, Note, from_file};
+use super::flag_values::{FlagValues, Note, Stop, from_file};
 use super::flags::{self, Flag, Kind};
 
 /// A key that has the value of a flag with another name.
@@ -80,11 +80,11 @@ const MAPS: [(&str, &[KeyOfFlag]); 4] = [
 ///
 /// # Errors
 /// The invalid line or value, or the misspelt key with the likely one.
-pub(super) fn read(path: &str, text: &str) -> Result<FlagValues, String> {
-    let map = match yaml::node(text).map_err(|error| format!("{path}: {error}"))? {
+pub(super) fn read(path: &str, text: &str) -> Result<FlagValues, Stop> {
+    let map = match yaml::node(text).map_err(|error| Stop::verify(format!("{path}: {error}")))? {
         Node::Map(map) => map,
         Node::Scalar { kind: ScalarKind::Null, .. } => return Ok(FlagValues::default()),
-        _ => return Err(format!("{path}: the file must be a map of flag names to values")),
+        _ => return Err(Stop::verify(format!("{path}: the file must be a map of flag names to values"))),
     };
     let mut given = FlagValues::default();
     let mut settings = Vec::new();
@@ -104,11 +104,10 @@ pub(super) fn read(path: &str, text: &str) -> Result<FlagValues, String> {
     }
 
     for setting in &settings {
-        if setting.yields_to_another(&settings).map_err(|why| format!("{path}: {why}"))? {
+        if setting.yields_to_another(&settings).map_err(|why| Stop::verify(format!("{path}: {why}")))? {
             given.notes.push(Note::OverruledKey(setting.key.clone()));
         } else {
-            from_file(&mut given, setting.flag, &setting.key, setting.text.clone())
-                .map_err(|why| format!("{path}: {why}"))?;
+            from_file(&mut given, path, setting.flag, &setting.key, setting.text.clone())?;
         }
     }
     Ok(given)
@@ -124,8 +123,8 @@ struct Setting {
 
 impl Setting {
     /// `None` if the value is empty.
-    fn read(path: &str, flag: &'static Flag, key: String, value: &Node) -> Result<Option<Self>, String> {
-        let text = scalar(value, flag.kind).map_err(|why| format!("{path}: key {key}: {why}"))?;
+    fn read(path: &str, flag: &'static Flag, key: String, value: &Node) -> Result<Option<Self>, Stop> {
+        let text = scalar(value, flag.kind).map_err(|why| Stop::verify(format!("{path}: key {key}: {why}")))?;
         Ok(text.map(|text| Self { flag, key, text }))
     }
 
@@ -177,13 +176,13 @@ fn nested(
     keys: &[KeyOfFlag],
     above: &str,
     value: Node,
-) -> Result<(), String> {
+) -> Result<(), Stop> {
     let map = match value {
         Node::Map(map) => map,
         Node::Scalar { kind: ScalarKind::Null, .. } => return Ok(()),
         _ => {
             let key = format!("{name}.{above}");
-            return Err(format!("{path}: {} must be a map", key.trim_end_matches('.')));
+            return Err(Stop::verify(format!("{path}: {} must be a map", key.trim_end_matches('.'))));
         }
     };
     for (key, value) in map {
@@ -239,9 +238,9 @@ fn scalar(value: &Node, kind: Kind) -> Result<Option<String>, String> {
 ///
 /// # Errors
 /// The key is a misspelling of `meant`, so ignoring it would ignore the user's setting.
-fn unknown(given: &mut FlagValues, path: &str, key: &str, meant: Option<&str>) -> Result<(), String> {
+fn unknown(given: &mut FlagValues, path: &str, key: &str, meant: Option<&str>) -> Result<(), Stop> {
     if let Some(meant) = meant {
-        return Err(format!("{path}: unknown key {key}; did you mean {meant}?"));
+        return Err(Stop::verify(format!("{path}: unknown key {key}; did you mean {meant}?")));
     }
     given.notes.push(Note::UnknownKey(key.to_owned()));
     Ok(())

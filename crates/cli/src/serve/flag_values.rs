@@ -56,6 +56,13 @@ pub(crate) enum Stop {
     Version,
 }
 
+impl Stop {
+    /// A failed verification with this message.
+    pub(super) fn verify(why: impl std::fmt::Display) -> Self {
+        Self::Verify(why.to_string())
+    }
+}
+
 impl FlagValues {
     /// The value of the flag with this canonical name.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
@@ -151,7 +158,7 @@ pub(crate) fn read(
     ignored.extend(
         variables.iter().filter(|(name, _)| name != "ETCD_CONFIG_FILE" && is_flags(name)).map(|(name, _)| name.clone()),
     );
-    let mut given = super::file::read(&path, &text).map_err(Stop::Verify)?;
+    let mut given = super::file::read(&path, &text)?;
     given.is_from_file = true;
     if !ignored.is_empty() {
         given.notes.push(Note::FileOnly(ignored));
@@ -233,7 +240,7 @@ fn environment(given: &mut FlagValues, variables: &[(String, String)]) -> Result
 }
 
 /// Rejects values with quotes or line ends that were not removed and would be part of the value.
-fn usable(flag: &Flag, value: &str) -> Result<(), String> {
+fn usable(flag: &Flag, value: &str) -> Result<(), eyrie_text::Flaw> {
     eyrie_text::variable(value)?;
     flag.check_paths(value)
 }
@@ -243,15 +250,22 @@ fn shown(flag: &Flag, value: &str) -> String {
     if flag.name.contains("password") { "***".into() } else { format!("{value:?}") }
 }
 
-/// Sets one value from a configuration file.
-pub(super) fn from_file(given: &mut FlagValues, flag: &'static Flag, key: &str, value: String) -> Result<(), String> {
+/// Sets one value from the configuration file at `path`.
+pub(super) fn from_file(
+    given: &mut FlagValues,
+    path: &str,
+    flag: &'static Flag,
+    key: &str,
+    value: String,
+) -> Result<(), Stop> {
+    let refuse = |why: String| Stop::Verify(format!("{path}: {why}"));
     let value = respell(flag, value);
     values::check(flag.kind, &value).map_err(|why| match flag.kind {
-        Kind::OneOf(_) if verified_later(flag.name) => later_words(flag.name, &value),
-        _ => format!("invalid value {value:?} for key {key}: {why}{}", choices(flag.kind)),
+        Kind::OneOf(_) if verified_later(flag.name) => refuse(later_words(flag.name, &value)),
+        _ => refuse(format!("invalid value {value:?} for key {key}: {why}{}", choices(flag.kind))),
     })?;
-    flag.check_paths(&value).map_err(|why| format!("invalid value {value:?} for key {key}: {why}"))?;
-    given.set(flag, value)
+    flag.check_paths(&value).map_err(|why| refuse(format!("invalid value {value:?} for key {key}: {why}")))?;
+    given.set(flag, value).map_err(refuse)
 }
 
 /// The usual form of a value that etcd also accepts in another one.

@@ -85,7 +85,7 @@ impl Flag {
     ///
     /// # Errors
     /// The path has a `~` or a variable, which is not expanded: a directory of that name would be created.
-    pub(crate) fn check_paths(&self, value: &str) -> Result<(), String> {
+    pub(crate) fn check_paths(&self, value: &str) -> Result<(), eyrie_text::Flaw> {
         match self.name {
             "log-outputs" => value.split(',').try_for_each(|path| eyrie_text::path(path.trim())),
             name if name.ends_with("-file") || name.ends_with("-dir") => eyrie_text::path(value),

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use eyrie_disk::datadir::{DataDir, Kind};
 
-use super::flag_values::FlagValues;
+use super::flag_values::{FlagValues, Stop};
 use super::values;
 
 /// Set by the image. Unlike `ETCD_DATA_DIR`, it does not conflict with `--data-dir`.
@@ -21,7 +21,7 @@ const BITNAMI_CONFIG_FILE: &str = "/opt/bitnami/etcd/conf/etcd.conf.yml";
 ///
 /// # Errors
 /// The member has no data, and a setting asks for something that only Bitnami's start script does.
-pub(super) fn apply(given: &mut FlagValues, variables: &[(String, String)]) -> Result<(), String> {
+pub(super) fn apply(given: &mut FlagValues, variables: &[(String, String)]) -> Result<(), Stop> {
     let variable = |wanted: &str| {
         variables.iter().find(|(name, value)| name == wanted && !value.is_empty()).map(|(_, value)| value.as_str())
     };
@@ -57,8 +57,8 @@ fn has_data(dir: &str, wal_dir: Option<&Path>) -> bool {
     !matches!(DataDir::inspect_with_log(Path::new(dir), wal_dir), Ok(Kind::Absent | Kind::Empty | Kind::Unfinished))
 }
 
-fn refuse_start_script<'a>(dir: &str, variable: impl Fn(&str) -> Option<&'a str>) -> Result<(), String> {
-    let refuse = |what: &str, next: &str| Err(format!("{what}. No store was created in {dir}. {next}"));
+fn refuse_start_script<'a>(dir: &str, variable: impl Fn(&str) -> Option<&'a str>) -> Result<(), Stop> {
+    let refuse = |what: &str, next: &str| Err(Stop::verify(format!("{what}. No store was created in {dir}. {next}")));
     let is_on = |name: &&str| {
         variable(name).is_some_and(|value| value.eq_ignore_ascii_case("yes") || values::boolean(value) == Some(true))
     };

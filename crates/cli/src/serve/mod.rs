@@ -38,12 +38,12 @@ pub(crate) fn run(program: &str, args: Vec<OsString>) -> i32 {
         return 1;
     }
     let is_default_dir = given.get("data-dir").is_none_or(str::is_empty);
-    if let Err(error) = image::apply(&mut given, &variables) {
-        return end(program, Stop::Verify(error));
+    if let Err(stop) = image::apply(&mut given, &variables) {
+        return end(program, stop);
     }
     let config = match settings::config(&given) {
         Ok(config) => config,
-        Err(error) => return end(program, Stop::Verify(error)),
+        Err(stop) => return end(program, stop),
     };
     for note in &given.notes {
         log_note(note);

@@ -12,7 +12,7 @@ use eyrie_server::config::{Address, AutoCompaction, Url};
 use eyrie_server::log::{Format, Level, LogConfig, Output};
 use eyrie_state::limits::LEARNERS_MAX;
 
-use super::flag_values::FlagValues;
+use super::flag_values::{FlagValues, Stop};
 use super::flags::{self, FlagSupport};
 use super::{discover, feature_gates, tls, values};
 
@@ -40,7 +40,7 @@ pub(crate) fn log_config(given: &FlagValues) -> LogConfig {
 ///
 /// # Errors
 /// The message after `failed to verify flags`.
-pub(crate) fn config(given: &FlagValues) -> Result<Config, String> {
+pub(crate) fn config(given: &FlagValues) -> Result<Config, Stop> {
     // Long because most of it is a table of settings and their flags.
     refuse(given)?;
     let defaults = Config::default();
@@ -51,7 +51,7 @@ pub(crate) fn config(given: &FlagValues) -> Result<Config, String> {
     let clients = advertised(given, "advertise-client-urls", "http://localhost:2379")?;
     if !given.is_from_file && given.get("listen-client-urls").is_some() && given.get("advertise-client-urls").is_none()
     {
-        return Err("--advertise-client-urls is required when --listen-client-urls is set explicitly".into());
+        return Err(Stop::verify("--advertise-client-urls is required when --listen-client-urls is set explicitly"));
     }
     let (heartbeat, election) = ticks(given)?;
     let config = Config {
@@ -103,7 +103,7 @@ pub(crate) fn config(given: &FlagValues) -> Result<Config, String> {
         self_repair: switch(given, "self-repair", true),
         auto_membership: switch(given, "auto-membership", false),
         adopt_data: switch(given, "adopt-data", false),
-        etcd_release: given.get("etcd-version").map_or(Ok(defaults.etcd_release), str::parse)?,
+        etcd_release: given.get("etcd-version").map_or(Ok(defaults.etcd_release), str::parse).map_err(Stop::Verify)?,
         client_tls: tls::clients(given),
         peer_tls: tls::peers(given),
         tls: tls::bounds(given)?,
@@ -125,35 +125,35 @@ pub(crate) fn config(given: &FlagValues) -> Result<Config, String> {
     };
     tls::check(&config)?;
     if config.listen_client_urls.is_empty() {
-        return Err("--listen-client-urls is empty: clients could not connect".into());
+        return Err(Stop::verify("--listen-client-urls is empty: clients could not connect"));
     }
     Ok(config)
 }
 
 /// Rejects the first flag that requests an unsupported feature.
-fn refuse(given: &FlagValues) -> Result<(), String> {
+fn refuse(given: &FlagValues) -> Result<(), Stop> {
     for flag in flags::all() {
         let FlagSupport::Refused { harmless, why } = &flag.meaning else { continue };
         let Some(value) = given.get(flag.name).filter(|value| !value.is_empty()) else { continue };
         let harmless =
             harmless.contains(&value) || (harmless.contains(&"false") && values::boolean(value) == Some(false));
         if !harmless {
-            return Err(format!("--{} is not supported: {why}", flag.name));
+            return Err(Stop::verify(format!("--{} is not supported: {why}", flag.name)));
         }
     }
     Ok(())
 }
 
 /// Parses listen URLs. Their host must be an IP address or `localhost`.
-fn listened(given: &FlagValues, name: &str) -> Result<Option<Vec<Url>>, String> {
+fn listened(given: &FlagValues, name: &str) -> Result<Option<Vec<Url>>, Stop> {
     let Some(text) = given.get(name) else { return Ok(None) };
     let mut urls = Vec::new();
-    for (text, url) in values::urls(text)? {
+    for (text, url) in values::urls(text).map_err(Stop::verify)? {
         if let Address::Tcp(host, _) = &url.address
             && host != "localhost"
             && host.parse::<IpAddr>().is_err()
         {
-            return Err(format!("expected IP in URL for binding ({text})"));
+            return Err(Stop::verify(format!("expected IP in URL for binding ({text})")));
         }
         urls.push(url);
     }
@@ -161,11 +161,11 @@ fn listened(given: &FlagValues, name: &str) -> Result<Option<Vec<Url>>, String> 
 }
 
 /// Parses advertised URLs and keeps their text. `https` is valid without TLS here, since a proxy may terminate it.
-fn advertised(given: &FlagValues, name: &str, default: &str) -> Result<Vec<String>, String> {
-    let urls = values::urls(given.get(name).unwrap_or(default))?;
+fn advertised(given: &FlagValues, name: &str, default: &str) -> Result<Vec<String>, Stop> {
+    let urls = values::urls(given.get(name).unwrap_or(default)).map_err(Stop::verify)?;
     for (text, url) in &urls {
         if matches!(&url.address, Address::Tcp(host, _) if host.is_empty()) {
-            return Err(format!("unexpected empty host ({text})"));
+            return Err(Stop::verify(format!("unexpected empty host ({text})")));
         }
     }
     Ok(urls.into_iter().map(|(text, _)| text).collect())
@@ -176,23 +176,21 @@ fn initial_cluster(
     name: &str,
     peers: &[String],
     dir: &Path,
-) -> Result<Vec<(String, String)>, String> {
+) -> Result<Vec<(String, String)>, Stop> {
     let own = || peers.iter().map(|url| (name.to_string(), url.clone())).collect::<Vec<_>>();
     let begun = std::fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some());
     if let Some(domain) = given.get("discovery-srv").filter(|domain| !domain.is_empty()) {
         if given.get("initial-cluster").is_some_and(|text| !text.is_empty()) {
-            return Err(
+            return Err(Stop::verify(
                 "multiple discovery or bootstrap flags are set. Choose one of \"initial-cluster\", \"discovery\", \
-                        \"discovery-endpoints\" or \"discovery-srv\""
-                    .into(),
-            );
+                        \"discovery-endpoints\" or \"discovery-srv\"",
+            ));
         }
         if switch(given, "auto-membership", false) {
-            return Err(
+            return Err(Stop::verify(
                 "--auto-membership needs --initial-cluster instead of --discovery-srv: DNS may omit a member that \
-                        is down, and has the data"
-                    .into(),
-            );
+                        is down, and has the data",
+            ));
         }
         let service = given.get("discovery-srv-name").unwrap_or_default();
         return match discover::members(domain, service, name, peers) {
@@ -212,9 +210,9 @@ fn initial_cluster(
     for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
         let (member, url) = part.split_once('=').unwrap_or((part, ""));
         if url.is_empty() {
-            return Err(format!("empty URL given for \"{member}\""));
+            return Err(Stop::verify(format!("empty URL given for \"{member}\"")));
         }
-        let url = values::urls(url)?.pop().map(|(text, _)| text).unwrap_or_default();
+        let url = values::urls(url).map_err(Stop::verify)?.pop().map(|(text, _)| text).unwrap_or_default();
         members.push((member.to_string(), url));
     }
     let names: BTreeSet<&str> = members.iter().map(|(member, _)| member.as_str()).collect();
@@ -223,20 +221,20 @@ fn initial_cluster(
         return Ok(members);
     }
     if !names.contains(name) {
-        return Err(format!("couldn't find local name {name:?} in the initial cluster configuration"));
+        return Err(Stop::verify(format!("couldn't find local name {name:?} in the initial cluster configuration")));
     }
     let named: Vec<String> = members.iter().filter(|(member, _)| member == name).map(|(_, url)| url.clone()).collect();
     same_peers(name, &named, peers)?;
     if members.iter().map(|(_, url)| url).collect::<BTreeSet<_>>().len() < members.len() {
         members.sort();
         let all: Vec<_> = members.iter().map(|(member, url)| format!("{member}={url}")).collect();
-        return Err(format!("initial cluster {} has duplicate url", all.join(",")));
+        return Err(Stop::verify(format!("initial cluster {} has duplicate url", all.join(","))));
     }
     Ok(members)
 }
 
 /// The URLs of initial-cluster and initial-advertise-peer-urls must be equal or resolve to the same addresses.
-fn same_peers(name: &str, named: &[String], advertised: &[String]) -> Result<(), String> {
+fn same_peers(name: &str, named: &[String], advertised: &[String]) -> Result<(), Stop> {
     let set = |urls: &[String]| urls.iter().cloned().collect::<BTreeSet<_>>();
     let (named, advertised) = (set(named), set(advertised));
     let resolved = |urls: &BTreeSet<String>| urls.iter().map(|url| resolve(url)).collect::<Option<BTreeSet<_>>>();
@@ -250,16 +248,18 @@ fn same_peers(name: &str, named: &[String], advertised: &[String]) -> Result<(),
     if missing.is_empty() {
         let extra = list(advertised.difference(&named).collect(), &format!("{name}="));
         let whole = list(named.iter().collect(), &format!("{name}="));
-        return Err(format!("--initial-advertise-peer-urls has {extra} but missing from --initial-cluster={whole}"));
+        return Err(Stop::verify(format!(
+            "--initial-advertise-peer-urls has {extra} but missing from --initial-cluster={whole}"
+        )));
     }
     let prefix = format!("{name}=");
-    Err(format!(
+    Err(Stop::verify(format!(
         "--initial-cluster has {} but missing from --initial-advertise-peer-urls={}; give both flags the same URLs: \
          --initial-cluster={}",
         list(missing, &prefix),
         list(advertised.iter().collect(), ""),
         list(advertised.iter().collect(), &prefix),
-    ))
+    )))
 }
 
 fn resolve(url: &str) -> Option<String> {
@@ -269,37 +269,39 @@ fn resolve(url: &str) -> Option<String> {
     Some(format!("{scheme}://{}", addresses.first()?))
 }
 
-fn ticks(given: &FlagValues) -> Result<(Duration, Duration), String> {
+fn ticks(given: &FlagValues) -> Result<(Duration, Duration), Stop> {
     let heartbeat = number(given, "heartbeat-interval", 100u64);
     let election = number(given, "election-timeout", 1000u64);
     if heartbeat == 0 {
-        return Err("--heartbeat-interval must be >0 (set to 0ms)".into());
+        return Err(Stop::verify("--heartbeat-interval must be >0 (set to 0ms)"));
     }
     if election == 0 {
-        return Err("--election-timeout must be >0 (set to 0ms)".into());
+        return Err(Stop::verify("--election-timeout must be >0 (set to 0ms)"));
     }
     if heartbeat.saturating_mul(5) > election {
-        return Err(format!(
+        return Err(Stop::verify(format!(
             "--election-timeout[{election}ms] should be at least as 5 times as --heartbeat-interval[{heartbeat}ms]"
-        ));
+        )));
     }
     if election > 50_000 {
-        return Err(format!("--election-timeout[{election}ms] is too long, and should be set less than 50000ms"));
+        return Err(Stop::verify(format!(
+            "--election-timeout[{election}ms] is too long, and should be set less than 50000ms"
+        )));
     }
     Ok((Duration::from_millis(heartbeat), Duration::from_millis(election)))
 }
 
-fn auto_compaction(given: &FlagValues) -> Result<AutoCompaction, String> {
+fn auto_compaction(given: &FlagValues) -> Result<AutoCompaction, Stop> {
     let text = given.get("auto-compaction-retention").unwrap_or("0").trim();
     let text = if text.is_empty() { "0" } else { text };
     let revision = given.get("auto-compaction-mode") == Some("revision");
-    let wrong = |why: String| format!("error parsing CompactionRetention: {why}");
+    let wrong = |why: String| Stop::Verify(format!("error parsing CompactionRetention: {why}"));
     match text.parse::<i64>() {
         Ok(0) => Ok(AutoCompaction::Off),
         Ok(count) if count < 0 => Err(wrong(format!("--auto-compaction-retention={text} is negative"))),
         Ok(count) if revision => Ok(AutoCompaction::Revision(count)),
         Ok(hours) => Ok(AutoCompaction::Periodic(Duration::from_secs((hours as u64).saturating_mul(3600)))),
-        Err(_) => match values::duration(text).map_err(wrong)? {
+        Err(_) => match values::duration(text).map_err(|error| wrong(error.to_string()))? {
             Duration::ZERO => Ok(AutoCompaction::Off),
             // etcd takes its nanoseconds for a number of revisions, which no store reaches
             _ if revision => Ok(AutoCompaction::Off),
@@ -308,20 +310,24 @@ fn auto_compaction(given: &FlagValues) -> Result<AutoCompaction, String> {
     }
 }
 
-fn max_request_bytes(given: &FlagValues, default: usize) -> Result<usize, String> {
+fn max_request_bytes(given: &FlagValues, default: usize) -> Result<usize, Stop> {
     /// A larger request would exceed the maximum size of a log record.
     const MOST: usize = 512 << 20;
     match number(given, "max-request-bytes", default) {
-        0 => Err(format!("--max-request-bytes=0 would refuse every write; omit it for the default of {default}")),
-        bytes if bytes > MOST => Err(format!("--max-request-bytes={bytes} is more than {MOST}")),
+        0 => Err(Stop::verify(format!(
+            "--max-request-bytes=0 would refuse every write; omit it for the default of {default}"
+        ))),
+        bytes if bytes > MOST => Err(Stop::verify(format!("--max-request-bytes={bytes} is more than {MOST}"))),
         bytes => Ok(bytes),
     }
 }
 
 /// etcd starts on any number. A member that joins by itself is a learner first.
-fn max_learners(given: &FlagValues) -> Result<usize, String> {
+fn max_learners(given: &FlagValues) -> Result<usize, Stop> {
     match number(given, "max-learners", 1usize) {
-        0 if switch(given, "auto-membership", false) => Err("--auto-membership needs --max-learners=1 or more".into()),
+        0 if switch(given, "auto-membership", false) => {
+            Err(Stop::verify("--auto-membership needs --max-learners=1 or more"))
+        }
         most => Ok(most.min(LEARNERS_MAX)),
     }
 }
@@ -338,9 +344,9 @@ fn time(given: &FlagValues, name: &str, default: Duration) -> Duration {
     given_time(given, name).unwrap_or(default)
 }
 
-fn positive(given: &FlagValues, name: &str, default: Duration) -> Result<Duration, String> {
+fn positive(given: &FlagValues, name: &str, default: Duration) -> Result<Duration, Stop> {
     match time(given, name, default) {
-        Duration::ZERO => Err(format!("--{name} must be >0 (set to 0s)")),
+        Duration::ZERO => Err(Stop::verify(format!("--{name} must be >0 (set to 0s)"))),
         time => Ok(time),
     }
 }

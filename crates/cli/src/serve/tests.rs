@@ -25,7 +25,7 @@ fn read(line: &str, variables: &[(&str, &str)], file: &str) -> Result<FlagValues
 
 fn config(line: &str, variables: &[(&str, &str)]) -> Result<Config, String> {
     match read(line, variables, "") {
-        Ok(given) => settings::config(&given),
+        Ok(given) => settings::config(&given).map_err(verify_text),
         Err(stop) => Err(format!("{stop:?}")),
     }
 }
@@ -35,10 +35,13 @@ fn refused(line: &str) -> String {
 }
 
 fn file(text: &str) -> Result<Config, String> {
-    match read("--config-file etcd.yaml", &[], text) {
-        Ok(given) => settings::config(&given),
-        Err(Stop::Verify(error)) => Err(error),
-        Err(other) => panic!("{other:?}"),
+    read("--config-file etcd.yaml", &[], text).and_then(|given| settings::config(&given)).map_err(verify_text)
+}
+
+fn verify_text(stop: Stop) -> String {
+    match stop {
+        Stop::Verify(error) => error,
+        other => panic!("{other:?}"),
     }
 }
 

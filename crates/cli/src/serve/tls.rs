@@ -8,7 +8,7 @@ use eyrie_server::Config;
 use eyrie_server::config::{TlsBounds, TlsConfig, TlsVersion};
 use eyrie_server::tls::check_suites;
 
-use super::flag_values::FlagValues;
+use super::flag_values::{FlagValues, Stop};
 use super::settings::{number, switch, words};
 
 /// TLS settings for clients.
@@ -49,7 +49,7 @@ pub(super) fn peers(given: &FlagValues) -> TlsConfig {
 ///
 /// # Errors
 /// etcd's message.
-pub(super) fn bounds(given: &FlagValues) -> Result<TlsBounds, String> {
+pub(super) fn bounds(given: &FlagValues) -> Result<TlsBounds, Stop> {
     let text = |name: &str| given.get(name).unwrap_or_default();
     let version = |name: &str| match text(name) {
         "TLS1.2" => Some(TlsVersion::Tls12),
@@ -67,12 +67,12 @@ pub(super) fn bounds(given: &FlagValues) -> Result<TlsBounds, String> {
         && min > max
     {
         let (min, max) = (text("tls-min-version"), text("tls-max-version"));
-        return Err(format!("min version ({min}) is greater than max version ({max})"));
+        return Err(Stop::verify(format!("min version ({min}) is greater than max version ({max})")));
     }
     if bounds.min == Some(TlsVersion::Tls13) && !bounds.cipher_suites.is_empty() {
-        return Err("cipher suites cannot be configured when only TLS1.3 is enabled".into());
+        return Err(Stop::verify("cipher suites cannot be configured when only TLS1.3 is enabled"));
     }
-    check_suites(&bounds)?;
+    check_suites(&bounds).map_err(Stop::verify)?;
     Ok(bounds)
 }
 
@@ -87,7 +87,7 @@ pub(super) fn host_whitelist(config: &Config) -> Vec<String> {
 ///
 /// # Errors
 /// The conflicting flags and the solution.
-pub(super) fn check(config: &Config) -> Result<(), String> {
+pub(super) fn check(config: &Config) -> Result<(), Stop> {
     let client_urls = [&config.listen_client_urls, &config.listen_client_http_urls, &config.listen_metrics_urls]
         .into_iter()
         .flatten();
@@ -102,40 +102,40 @@ pub(super) fn check(config: &Config) -> Result<(), String> {
             && tls.cert_file.is_none()
             && !tls.auto
         {
-            return Err(format!(
+            return Err(Stop::verify(format!(
                 "TLS key/cert (--{prefix}cert-file, --{prefix}key-file) must be provided for {side} url {url} with HTTPS \
                  scheme (or --{prefix}auto-tls, which encrypts without authentication)"
-            ));
+            )));
         }
         if !tls.allowed_cns.is_empty() && !tls.allowed_hostnames.is_empty() {
-            return Err(format!(
+            return Err(Stop::verify(format!(
                 "AllowedCN and AllowedHostname are mutually exclusive (cn={:?}, hostname={:?})",
                 tls.allowed_cns, tls.allowed_hostnames
-            ));
+            )));
         }
         let asks = tls.client_cert_auth || tls.trusted_ca_file.is_some();
         let names = !tls.allowed_cns.is_empty() || !tls.allowed_hostnames.is_empty();
         if !asks && (names || tls.crl_file.is_some()) {
-            return Err(format!(
+            return Err(Stop::verify(format!(
                 "allowed names and the revocation list need {side} certificates, which are not requested: \
                  add --{prefix}client-cert-auth and --{prefix}trusted-ca-file"
-            ));
+            )));
         }
     }
     Ok(())
 }
 
 /// A certificate and its key must be given together.
-fn pair(cert_flag: &str, key_flag: &str, cert: &Option<PathBuf>, key: &Option<PathBuf>) -> Result<(), String> {
+fn pair(cert_flag: &str, key_flag: &str, cert: &Option<PathBuf>, key: &Option<PathBuf>) -> Result<(), Stop> {
     if cert.is_some() == key.is_some() {
         return Ok(());
     }
     let shown = |file: &Option<PathBuf>| file.as_ref().map(|file| file.display().to_string()).unwrap_or_default();
-    Err(format!(
+    Err(Stop::verify(format!(
         "KeyFile and CertFile must both be present[key: {}, cert: {}]: give {cert_flag} and {key_flag}",
         shown(key),
         shown(cert)
-    ))
+    )))
 }
 
 fn file(given: &FlagValues, name: &str) -> Option<PathBuf> {

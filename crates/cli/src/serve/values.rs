@@ -2,28 +2,46 @@
 
 use std::time::Duration;
 
+use eyrie_ctl::ParseError;
+use eyrie_ctl::peer_urls::UrlError;
 use eyrie_server::config::{Address, Url};
 
 use super::feature_gates;
 use super::flags::Kind;
 
+/// Why a value does not have the type of its flag.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ValueError {
+    #[error("parse error")]
+    Syntax,
+    #[error("invalid value")]
+    UnknownChoice,
+    #[error(transparent)]
+    Url(#[from] UrlError),
+    #[error("missing bool value for {0}")]
+    GateWithoutValue(String),
+    #[error("invalid value of {name}={value}, err: {source}")]
+    GateValue { name: String, value: String, source: ParseError },
+    #[error("unrecognized feature gate: {name}{hint}")]
+    UnknownGate { name: String, hint: String },
+}
+
 /// Checks a value against its type.
 ///
 /// # Errors
 /// The text that etcd prints after `invalid value "..." for flag -name: `.
-pub(crate) fn check(kind: Kind, text: &str) -> Result<(), String> {
-    let parse_error = || "parse error".to_string();
+pub(crate) fn check(kind: Kind, text: &str) -> Result<(), ValueError> {
     match kind {
-        Kind::Bool => boolean(text).map(|_| ()).ok_or_else(parse_error),
-        Kind::Int => text.parse::<i64>().map(|_| ()).map_err(|_| parse_error()),
-        Kind::Uint => text.parse::<u64>().map(|_| ()).map_err(|_| parse_error()),
+        Kind::Bool => boolean(text).map(|_| ()).ok_or(ValueError::Syntax),
+        Kind::Int => text.parse::<i64>().map(|_| ()).map_err(|_| ValueError::Syntax),
+        Kind::Uint => text.parse::<u64>().map(|_| ()).map_err(|_| ValueError::Syntax),
         // For a few flags, an empty duration is the default.
         Kind::Duration if text.is_empty() => Ok(()),
-        Kind::Duration => duration(text).map(|_| ()).map_err(|_| parse_error()),
+        Kind::Duration => duration(text).map(|_| ()).map_err(|_| ValueError::Syntax),
         Kind::Text | Kind::List => Ok(()),
-        Kind::Urls => urls(text).map(|_| ()),
+        Kind::Urls => urls(text).map(|_| ()).map_err(ValueError::Url),
         Kind::OneOf(names) if names.contains(&text) => Ok(()),
-        Kind::OneOf(_) => Err("invalid value".into()),
+        Kind::OneOf(_) => Err(ValueError::UnknownChoice),
         Kind::Gates => feature_gates::parse(text).map(|_| ()),
     }
 }
@@ -39,54 +57,25 @@ pub(crate) fn are_equal(kind: Kind, one: &str, other: &str) -> bool {
 
 /// Parses a boolean as Go does.
 pub(crate) fn boolean(text: &str) -> Option<bool> {
-    match text {
-        "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
-        "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
-        _ => None,
-    }
+    eyrie_ctl::parse_bool(text).ok()
 }
 
 /// Parses a duration in Go's format: `1h30m`, `1.5s`, `0`.
 ///
 /// # Errors
 /// Go's message. Negative durations are rejected, because no flag supports them.
-pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    let invalid = || format!("time: invalid duration {text:?}");
-    let mut rest = text.strip_prefix('+').unwrap_or(text);
-    if rest == "0" {
-        return Ok(Duration::ZERO);
+pub(crate) fn duration(text: &str) -> Result<Duration, ParseError> {
+    if text.starts_with('-') {
+        return Err(ParseError::InvalidDuration { text: text.into() });
     }
-    if rest.is_empty() {
-        return Err(invalid());
-    }
-    let mut nanos = 0f64;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
-        let number: f64 = rest[..digits].parse().map_err(|_| invalid())?;
-        rest = &rest[digits..];
-        let letters = rest.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(rest.len());
-        let unit = match &rest[..letters] {
-            "ns" => 1.0,
-            "us" | "µs" | "μs" => 1e3,
-            "ms" => 1e6,
-            "s" => 1e9,
-            "m" => 60e9,
-            "h" => 3600e9,
-            "" => return Err(format!("time: missing unit in duration {text:?}")),
-            other => return Err(format!("time: unknown unit {other:?} in duration {text:?}")),
-        };
-        rest = &rest[letters..];
-        nanos += number * unit;
-    }
-    // Go's durations are limited to 292 years.
-    if nanos > i64::MAX as f64 { Err(invalid()) } else { Ok(Duration::from_nanos(nanos as u64)) }
+    eyrie_ctl::parse_duration(text)
 }
 
 /// Parses a list of URLs and sorts them by text, as etcd does.
 ///
 /// # Errors
 /// etcd's message.
-pub(crate) fn urls(text: &str) -> Result<Vec<(String, Url)>, String> {
+pub(crate) fn urls(text: &str) -> Result<Vec<(String, Url)>, UrlError> {
     let mut urls = Vec::new();
     for text in text.split(',').map(str::trim).filter(|text| !text.is_empty()) {
         urls.push((text.to_string(), url(text)?));
@@ -96,8 +85,8 @@ pub(crate) fn urls(text: &str) -> Result<Vec<(String, Url)>, String> {
     Ok(urls)
 }
 
-fn url(text: &str) -> Result<Url, String> {
-    let scheme_error = || format!("URL scheme must be http, https, unix, or unixs: {text}");
+fn url(text: &str) -> Result<Url, UrlError> {
+    let scheme_error = || UrlError::Scheme(text.into());
     let (scheme, rest) = text.split_once("://").ok_or_else(scheme_error)?;
     let tls = match scheme {
         "http" | "unix" => false,
@@ -109,16 +98,16 @@ fn url(text: &str) -> Result<Url, String> {
     }
     let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
     if let Some(right) = eyrie_text::bracketed(text) {
-        return Err(format!("an IPv6 address must be in brackets: write {right} instead of {text}"));
+        return Err(UrlError::NoBrackets { url: text.into(), right });
     }
     let (host, port) = host_port(authority).ok_or_else(|| match authority.rsplit_once(':') {
         Some((_, port)) if authority.matches(':').count() > 1 && !authority.starts_with('[') => {
-            format!("parse {text:?}: invalid port {:?} after host", format!(":{port}"))
+            UrlError::Malformed { url: text.into(), why: format!("invalid port {:?} after host", format!(":{port}")) }
         }
-        _ => format!("URL address does not have the form \"host:port\": {text}"),
+        _ => UrlError::NoPort(text.into()),
     })?;
     if !path.is_empty() {
-        return Err(format!("URL must not contain a path: {text}"));
+        return Err(UrlError::HasPath(text.into()));
     }
     Ok(Url { tls, address: Address::Tcp(host.to_string(), port) })
 }
@@ -143,8 +132,8 @@ mod tests {
         for (text, millis) in [("0", 0), ("100ms", 100), ("1.5s", 1500), ("1h30m", 5_400_000), ("2h0m0s", 7_200_000)] {
             assert_eq!(duration(text), Ok(Duration::from_millis(millis)), "{text}");
         }
-        assert_eq!(duration("5x").unwrap_err(), "time: unknown unit \"x\" in duration \"5x\"");
-        assert_eq!(duration("5").unwrap_err(), "time: missing unit in duration \"5\"");
+        assert_eq!(duration("5x").unwrap_err().to_string(), "time: unknown unit \"x\" in duration \"5x\"");
+        assert_eq!(duration("5").unwrap_err().to_string(), "time: missing unit in duration \"5\"");
         for wrong in ["", "s", "-1s", "1.2.3s"] {
             assert!(duration(wrong).is_err(), "{wrong}");
         }
@@ -152,7 +141,7 @@ mod tests {
 
     #[test]
     fn urls_are_judged_as_by_etcd() {
-        let refused = |text: &str| urls(text).unwrap_err();
+        let refused = |text: &str| urls(text).unwrap_err().to_string();
         assert_eq!(refused("foo"), "URL scheme must be http, https, unix, or unixs: foo");
         assert_eq!(refused("ftp://a:1"), "URL scheme must be http, https, unix, or unixs: ftp://a:1");
         assert_eq!(refused("http://a"), "URL address does not have the form \"host:port\": http://a");

@@ -44,7 +44,7 @@ fn what_is_deployed_starts() {
             .collect();
         let given = read("", &variables, "").unwrap_or_else(|stop| panic!("{file}: {stop:?}"));
         assert_eq!(given.notes, [], "{file}: a variable is not known, or has no effect");
-        let config = settings::config(&given).unwrap_or_else(|why| panic!("{file}: {why}"));
+        let config = settings::config(&given).unwrap_or_else(|why| panic!("{file}: {why:?}"));
         assert_eq!(config.initial_cluster.len(), 3, "{file}");
         assert!(
             config
