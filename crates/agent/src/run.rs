@@ -96,9 +96,9 @@ impl Agent {
         if config.milvus.is_none() {
             config.agent.bucket = When::never();
         }
-        let listener = Listener::bind(config.agent.listen, None)
-            .await
-            .map_err(|cause| Error::new(ErrorKind::Config, cause).advise("set another address in `agent.listen`"))?;
+        let listener = Listener::bind(config.agent.listen, None).await.map_err(|cause| {
+            Error::new(ErrorKind::Config, cause.to_string()).advise("set another address in `agent.listen`")
+        })?;
 
         let history = JobHistory::open(state_file::path(&config, "agent", &archive), UnixMillis::now());
         let status = Status::new(&config, Phase::Starting);

@@ -140,7 +140,9 @@ async fn listen(section: &ConsoleSection) -> Result<Listener> {
         bound => bound,
     };
     listener.map_err(|cause| {
-        Error::new(ErrorKind::Config, cause).context("the console cannot start").advise("correct its address or files")
+        Error::new(ErrorKind::Config, cause.to_string())
+            .context("the console cannot start")
+            .advise("correct its address or files")
     })
 }
 

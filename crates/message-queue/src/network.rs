@@ -73,7 +73,8 @@ impl BrokerTls {
     }
 
     fn read(&self) -> Result<ClientConfig> {
-        let mut config = eyrie_api::client::Tls::trusting(self.ca_file.as_deref()).map_err(Error::config)?;
+        let mut config = eyrie_api::client::Tls::trusting(self.ca_file.as_deref())
+            .map_err(|error| Error::config(error.to_string()))?;
         let (Some(cert), Some(key)) = (&self.cert_file, &self.key_file) else { return Ok(config) };
 
         let invalid = |path: &Path, cause: String| Error::config(format!("cannot use {}: {cause}", path.display()));

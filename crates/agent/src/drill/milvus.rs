@@ -58,7 +58,8 @@ impl Drill<'_> {
         store: &Store,
     ) -> Result<(RunningMilvus, Listener, Access), String> {
         let failed = |cause: std::io::Error| format!("cannot start the command of --milvus: {cause}");
-        let listener = Listener::bind((Ipv4Addr::LOCALHOST, 0).into(), None).await?;
+        let listener =
+            Listener::bind((Ipv4Addr::LOCALHOST, 0).into(), None).await.map_err(|error| error.to_string())?;
         let secret_key = opened.state().secret_key.clone();
         let access = Access { bucket: "drill".into(), access_key: "drill".into(), secret_key };
         let at = Addresses { etcd: store.address, s3: listener.address(), certificate: None };

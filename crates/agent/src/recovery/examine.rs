@@ -9,7 +9,7 @@ use eyrie_milvus::damage::advise_on_snapshots;
 use eyrie_milvus::{ObjectClass, QueueKind};
 use eyrie_object_storage::bucket::BucketUrl;
 use eyrie_platform::limits::ARCHIVED_WITHIN;
-use eyrie_platform::recover::task::{Archive, Collection, Damage, Findings, Live, Loss, Point, Preview};
+use eyrie_platform::recover::task::{Archive, Collection, Damage, Findings, Live, Loss, Preview, StoredPointChoice};
 use eyrie_platform::recover::{SignsOfLife, parse_release};
 use eyrie_repository::archive::point_in_time::format_at;
 use eyrie_repository::config::QueueConfig;
@@ -28,13 +28,13 @@ use super::worker::{Worker, invalid, to_failure};
 
 impl Worker {
     #[boxed(?Send)]
-    pub(super) async fn examine(&self, point: &Point) -> Result<Findings> {
+    pub(super) async fn examine(&self, point: &StoredPointChoice) -> Result<Findings> {
         self.examine_with(&ArchiveState::read(&self.config).await?, point).await
     }
 
     /// The store is read after `state`, so one that is behind the archive has gone back.
     #[boxed(?Send)]
-    pub(super) async fn examine_with(&self, state: &ArchiveState, point: &Point) -> Result<Findings> {
+    pub(super) async fn examine_with(&self, state: &ArchiveState, point: &StoredPointChoice) -> Result<Findings> {
         let store = match LiveStore::read(&self.config, &self.order.root).await {
             // A store that rejects the agent may be intact.
             Err(error) if error.kind != ErrorKind::SourceUnavailable && point.at.is_none() => return Err(error),
@@ -67,7 +67,7 @@ impl Worker {
         &self,
         store: Option<&LiveStore>,
         state: &ArchiveState,
-        point: &Point,
+        point: &StoredPointChoice,
     ) -> Result<SignsOfLife> {
         if point.is_beside || point.is_rehearsal || store.is_some_and(|store| state.is_archive_of(store)) {
             return Ok(SignsOfLife::default());
@@ -80,7 +80,7 @@ impl Worker {
         })
     }
 
-    async fn examine_live(&self, store: &LiveStore, state: &ArchiveState, point: &Point) -> Result<Live> {
+    async fn examine_live(&self, store: &LiveStore, state: &ArchiveState, point: &StoredPointChoice) -> Result<Live> {
         let collections = store.collections();
         let has_other_collections = !collections.is_empty() && !state.is_served_by(store);
         let mut live = Live {
@@ -158,7 +158,7 @@ impl Worker {
         }
     }
 
-    async fn preview(&self, point: &Point, state: &ArchiveState) -> Result<Preview> {
+    async fn preview(&self, point: &StoredPointChoice, state: &ArchiveState) -> Result<Preview> {
         // Also a rollback needs the bucket, and must not stop Milvus without it.
         is_missing(&open_bucket(&self.config)?)
             .await
@@ -226,7 +226,7 @@ impl Worker {
         &self,
         recovered: &mut RecoveredPoint<'_>,
         with_bucket: Option<CheckedPlan>,
-        point: &Point,
+        point: &StoredPointChoice,
     ) -> Result<RestorePlan> {
         let Some(CheckedPlan { plan, is_in_archive }) = with_bucket else { return recovered.plan().await };
         // Without containers, the restore shows its own plan, so the number and size of the objects are not needed.
@@ -241,7 +241,7 @@ impl Worker {
         if recovered.is_in_bucket { Ok(plan) } else { archived }
     }
 
-    fn choose_point(&self, point: &Point, state: &ArchiveState) -> Result<RecoveredPoint<'_>> {
+    fn choose_point(&self, point: &StoredPointChoice, state: &ArchiveState) -> Result<RecoveredPoint<'_>> {
         let mut recovered = self.point(point)?;
         recovered.invocation.accepts_loss = state.loss.is_none();
         recovered.invocation.needs_proof_of_loss = point.at.is_none() && !point.is_beside;

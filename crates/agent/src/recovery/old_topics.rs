@@ -6,7 +6,7 @@ use async_recursion::async_recursion as boxed;
 use eyrie_archive::{Catalog, TimelineId};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_platform::recover::Part;
-use eyrie_platform::recover::task::{Findings, Point, Preview};
+use eyrie_platform::recover::task::{Findings, Preview, StoredPointChoice};
 use eyrie_repository::Result;
 use eyrie_repository::config::{Config, QueueConfig};
 
@@ -26,7 +26,12 @@ pub struct OldTopics {
 
 impl OldTopics {
     /// Only the store that has this Milvus's collections shows that no process of it uses them.
-    pub(super) async fn find(config: &Config, findings: &Findings, point: &Point, preview: &Preview) -> Option<Self> {
+    pub(super) async fn find(
+        config: &Config,
+        findings: &Findings,
+        point: &StoredPointChoice,
+        preview: &Preview,
+    ) -> Option<Self> {
         let is_stopped = findings
             .live
             .as_ref()

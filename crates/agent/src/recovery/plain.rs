@@ -7,7 +7,7 @@ use eyrie_archive::{SourceLoss, TimelineId};
 use eyrie_object_storage::bucket::Secret;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_platform::init::Locations;
-use eyrie_platform::recover::task::{Order, PROTOCOL, Point, Rehearsed, Task};
+use eyrie_platform::recover::task::{Order, PROTOCOL, Rehearsed, StoredPointChoice, Task};
 use eyrie_platform::recover::{Diagnosis, Host, Options, Step};
 use eyrie_repository::archive::point_in_time::parse_at_or_label;
 use eyrie_repository::config::{Config, QueueConfig};
@@ -131,8 +131,12 @@ pub async fn examine_plain(
 /// No such restore would be possible.
 #[boxed(?Send)]
 pub async fn rehearse_plain(config: &Config, archive: &Archive) -> Result<Rehearsed> {
-    let point =
-        Point { at: Some("latest".to_owned()), is_rehearsal: true, rocksmq: rocksmq_of(config), ..Point::default() };
+    let point = StoredPointChoice {
+        at: Some("latest".to_owned()),
+        is_rehearsal: true,
+        rocksmq: rocksmq_of(config),
+        ..StoredPointChoice::default()
+    };
     let root = config.milvus_root().unwrap_or(DEFAULT_ROOT);
     let findings = create_worker(config, archive, root, (&[], Duration::ZERO), &point).examine(&point).await?;
     if let Some(Err(failure)) = findings.preview.clone() {
@@ -173,7 +177,11 @@ impl NeededRestore {
 }
 
 /// The planned point. After a lost store, the restore goes back by itself, and says so.
-fn choose_point(asked: &Point, planned: &Point, loss: Option<&SourceLoss>) -> Result<RequestedPoint> {
+fn choose_point(
+    asked: &StoredPointChoice,
+    planned: &StoredPointChoice,
+    loss: Option<&SourceLoss>,
+) -> Result<RequestedPoint> {
     if asked.at.is_none() && asked.timeline.is_none() && loss.is_some_and(SourceLoss::is_lost_store) {
         return Ok(RequestedPoint::default());
     }
@@ -187,7 +195,7 @@ fn create_worker(
     archive: &Archive,
     root: &str,
     (flags, timeout): (&[String], Duration),
-    point: &Point,
+    point: &StoredPointChoice,
 ) -> Worker {
     let order = Order {
         protocol: PROTOCOL,

@@ -9,7 +9,7 @@ use eyrie_archive::{Revision, TimelineId};
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_platform::recover::task::{
-    Failure, Member, Order, Point, Restored, Snapshot, StoreFormat, Task, Verified, Written,
+    Failure, Member, Order, Restored, Snapshot, StoreFormat, StoredPointChoice, Task, Verified, Written,
 };
 use eyrie_repository::archive::point_in_time::parse_at_or_label;
 use eyrie_repository::archive::readers::{RENEW_EVERY, hold_for_recovery, release_for_recovery, renew_for_recovery};
@@ -141,7 +141,7 @@ impl Worker {
     }
 
     /// A point in time that the user has confirmed.
-    pub(super) fn point(&self, point: &Point) -> Result<RecoveredPoint<'_>> {
+    pub(super) fn point(&self, point: &StoredPointChoice) -> Result<RecoveredPoint<'_>> {
         let at = point.at.as_deref().map(parse_at_or_label).transpose().map_err(invalid)?;
         let typed = point.at.iter().flat_map(|at| ["--at".to_owned(), at.clone()]);
         let renderer = Renderer::new(Operation::Recover, self.order.flags.iter().cloned().chain(typed));
@@ -164,7 +164,7 @@ impl Worker {
     }
 
     /// Returns why the topics were not deleted, if they were not.
-    async fn clear_queue(&self, point: &Point, prefix: &str) -> Result<Option<String>> {
+    async fn clear_queue(&self, point: &StoredPointChoice, prefix: &str) -> Result<Option<String>> {
         let Some(config) = self.point(point)?.queue() else { return Ok(Some("the agent knows no queue".to_owned())) };
         let catalog = read_catalog(&self.config).await?;
         // with --partial, the row log may be damaged
@@ -185,7 +185,7 @@ impl Worker {
         Ok(Written { objects_copied: report.files_copied, kept_objects, ..Written::default() })
     }
 
-    async fn verify(&self, point: Option<&Point>) -> Result<Verified> {
+    async fn verify(&self, point: Option<&StoredPointChoice>) -> Result<Verified> {
         // An embedded store starts with Milvus.
         let _ = await_store(&self.config, Revision(0), self.timeout()).await;
 

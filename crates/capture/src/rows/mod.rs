@@ -313,16 +313,16 @@ impl Follower {
             self.are_positions_stale = false;
         }
 
-        let (key, mut clock_ns) = (LogPositions::clock_key(&self.roots), 0);
+        let (key, mut clock_ms) = (LogPositions::clock_key(&self.roots), 0_u64);
         let read = self.backup.source.pairs_now(key.as_bytes(), |pair| {
-            clock_ns = pair.value[..].try_into().map_or(0, u64::from_be_bytes);
+            clock_ms = LogPositions::read_clock_ms(&pair.value).unwrap_or(0);
         });
         let revision = Revision(tokio::time::timeout(ROWS_CLOCK_LIMIT, read).await.ok()?.ok()?.0);
 
         let Positions { checkpoint_ms, revisions, .. } = *self.positions.as_ref()?;
         let caught_up = self.followed.wait_for(|followed| followed.revision >= revisions.1);
         let _ = tokio::time::timeout(ROWS_CLOCK_LIMIT, caught_up).await;
-        let clock_ms = UnixMillis((clock_ns / 1_000_000).cast_signed());
+        let clock_ms = UnixMillis(clock_ms.cast_signed());
         Some(Round { began_ms, revision, clock_ms, channels_at: revisions.0, checkpoint_ms })
     }
 

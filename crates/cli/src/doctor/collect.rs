@@ -185,7 +185,7 @@ async fn member(config: Config) -> ObservedMember {
         // The date has a resolution of one second, so its middle is the best estimate.
         clock_ahead_secs: date.map(|secs| secs as f64 + 0.5 - received.as_secs_f64()),
         certificate_ends: certificate.as_deref().and_then(ends),
-        metrics: got.map_err(|why| unwrapped(&why).to_owned()).and_then(metrics),
+        metrics: got.map_err(|why| unwrapped(&why.to_string()).to_owned()).and_then(metrics),
     }
 }
 

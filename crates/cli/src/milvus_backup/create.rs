@@ -161,9 +161,9 @@ pub(super) fn filter(
         return Err(wrong("--filter, -c/-d and -a cannot be combined; give only one of them".into()));
     }
     if let Some(json) = json {
-        return Filter::parse_json(json).map_err(wrong);
+        return Filter::parse_json(json).map_err(|error| wrong(error.to_string()));
     }
-    let mut meant = Filter::parse(filter.unwrap_or_default()).map_err(wrong)?;
+    let mut meant = Filter::parse(filter.unwrap_or_default()).map_err(|error| wrong(error.to_string()))?;
     for name in collections.iter().map(|name| name.trim()).filter(|name| !name.is_empty()) {
         let (database, name) = name.split_once('.').unwrap_or(("", name));
         meant.add(&CollectionName::new(database, name));

@@ -15,7 +15,7 @@ const SHOWN: usize = 20;
 
 /// Parses a backup name.
 pub(super) fn name(typed: &str) -> Result<BackupName, Error> {
-    BackupName::parse(typed).map_err(|why| Error::new(ErrorKind::Request, why).advise("correct -n"))
+    BackupName::parse(typed).map_err(|why| Error::new(ErrorKind::Request, why.to_string()).advise("correct -n"))
 }
 
 pub(super) async fn list(context: &Context) -> Result<i32, Error> {

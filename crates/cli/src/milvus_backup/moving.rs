@@ -108,7 +108,7 @@ impl Move {
                 ..create::Options::default()
             },
             restore: restore::Options {
-                renames: Renames::parse(&self.rename, &self.suffix).map_err(wrong)?,
+                renames: Renames::parse(&self.rename, &self.suffix).map_err(|error| wrong(error.to_string()))?,
                 rebuild_index: !self.no_index,
                 no_load: self.no_load,
                 drop_exist_collection: self.drop_exist_collection,

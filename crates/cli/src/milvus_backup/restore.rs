@@ -70,7 +70,7 @@ impl Restore {
     pub(super) async fn run(&self, context: &Context) -> Result<i32, Error> {
         let name = list::name(&self.name)?;
         let wrong = |why: String| Error::new(ErrorKind::Request, why);
-        let renames = Renames::parse(&self.rename, &self.suffix).map_err(wrong)?;
+        let renames = Renames::parse(&self.rename, &self.suffix).map_err(|error| wrong(error.to_string()))?;
         let old = filter(None, &self.collections, &self.databases, self.database_collections.as_deref())?;
         let new = filter(self.filter.as_deref(), &[], &[], None)?;
         if !old.is_empty() && !new.is_empty() {

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-use eyrie_api::listener::Listener;
+use eyrie_api::listener::{ListenError, Listener};
 use eyrie_milvus_backup::{Error, ErrorKind, server};
 use eyrie_object_storage::bucket::SecretSource;
 
@@ -52,8 +52,8 @@ impl Server {
         }
         let address = SocketAddr::new(self.address, self.port);
         let listener = Listener::bind(address, certificate).await.map_err(|why| {
-            let is_address = why.starts_with("cannot listen");
-            wrong(why).advise(if is_address {
+            let is_address = matches!(why, ListenError::Address { .. });
+            wrong(why.to_string()).advise(if is_address {
                 "give another port with -p"
             } else {
                 "use PEM files for --tls-cert and --tls-key"

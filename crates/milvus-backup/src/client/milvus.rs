@@ -95,7 +95,7 @@ impl Milvus {
     #[boxed]
     pub async fn connect(settings: &MilvusSettings) -> Result<Milvus> {
         let place = format!("{}:{}", settings.address, settings.port);
-        let unreachable = |why: String| {
+        let unreachable = |why: eyrie_api::client::ConnectError| {
             Error::new(ErrorKind::Unavailable, format!("cannot connect to Milvus at {place}: {why}"))
                 .advise("check milvus.address and milvus.port (v2: milvus.grpc), and that Milvus is running")
         };
@@ -448,7 +448,7 @@ fn config(settings: &MilvusSettings) -> Result<Config> {
         insecure_transport: settings.tls == Tls::Disabled,
         insecure_skip_verify: false,
     };
-    let tls = ClientTls::read(&files).map_err(wrong)?;
+    let tls = ClientTls::read(&files).map_err(|error| wrong(error.to_string()))?;
     let tls = match &settings.server_name {
         Some(name) => tls.expecting(name),
         None => tls,

@@ -98,7 +98,7 @@ impl LogicalSection {
     fn name_at(&self, now: UnixMillis) -> Result<BackupName> {
         let at = now.date_time().unwrap_or_default();
         let name = BackupName::parse(&format!("{}_{}", self.prefix, at.format("%Y%m%d_%H%M%S")));
-        name.map_err(|why| Error::new(ErrorKind::Request, why).advise("correct `logical.prefix`"))
+        name.map_err(|why| Error::new(ErrorKind::Request, why.to_string()).advise("correct `logical.prefix`"))
     }
 
     /// Whether the schedule created this backup; others are never deleted.
@@ -144,7 +144,7 @@ pub async fn run(section: &LogicalSection, reporter: &Reporter) -> Result<Schedu
         // Incremental backups require binlogs.
         format: if section.incremental { Format::Binlog } else { Format::Auto },
         name: Some(section.name_at(now)?),
-        filter: Filter::parse(&section.filter).map_err(wrong)?,
+        filter: Filter::parse(&section.filter).map_err(|error| wrong(error.to_string()))?,
         strategy: Strategy::Flush,
         rbac: section.rbac,
         index_extra: false,

@@ -45,7 +45,7 @@ pub(super) type Values = BTreeMap<&'static str, (String, String)>;
 pub fn file(path: &Path) -> Result<(String, String)> {
     let place = path.display().to_string();
     let wrong = |why: String| invalid(&place, why);
-    eyrie_text::path(&place).map_err(wrong)?;
+    eyrie_text::path(&place).map_err(|error| wrong(error.to_string()))?;
     let text = eyrie_text::read(path).map_err(|error| {
         // Accept an empty file: milvus-backup requires one even if all settings come from the environment.
         let by_variables = match std::fs::metadata(path).is_ok_and(|meta| meta.len() == 0) {
@@ -91,7 +91,8 @@ impl Gather {
     fn file(&mut self, name: &str, text: &str) -> Result<()> {
         let wrong = |why: String| invalid(name, why);
         let mut flat = Vec::new();
-        flatten(&yaml::node(text).map_err(wrong)?, String::new(), &mut flat).map_err(wrong)?;
+        flatten(&yaml::node(text).map_err(|error| wrong(error.to_string()))?, String::new(), &mut flat)
+            .map_err(wrong)?;
         let flat = self.without_null(flat, name);
         let version = flat.iter().find(|(key, _)| key.eq_ignore_ascii_case("configVersion"));
         self.first = match version.map(|(_, value)| value.as_str()) {
@@ -205,7 +206,7 @@ impl Gather {
                 continue;
             }
             let place = format!("the environment variable {variable}");
-            eyrie_text::variable(value).map_err(|why| invalid(&place, why))?;
+            eyrie_text::variable(value).map_err(|why| invalid(&place, why.to_string()))?;
             self.put(key.name, value.clone(), &place);
         }
         let known = if self.first { USE_IAM } else { &[] };

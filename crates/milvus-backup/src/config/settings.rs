@@ -114,7 +114,7 @@ impl Settings {
         let backup = storage_of_backup(&get, &storage)?;
         let milvus = milvus(&get)?;
         for key in PATHS {
-            eyrie_text::path(&get.text(key).unwrap_or_default()).map_err(|why| get.wrong(key, why))?;
+            eyrie_text::path(&get.text(key).unwrap_or_default()).map_err(|why| get.wrong(key, why.to_string()))?;
         }
         let mut settings = Settings {
             milvus,

@@ -279,7 +279,7 @@ fn provider(section: &Section<'_>, kind: &str) -> Result<Provider> {
 
 fn directory(section: &Section<'_>, kind: String) -> Result<StorageSettings> {
     let absolute = |key: &str, path: &str| {
-        eyrie_text::path(path).map_err(|why| section.wrong(key, why))?;
+        eyrie_text::path(path).map_err(|why| section.wrong(key, why.to_string()))?;
         std::path::absolute(path).map_err(|error| section.wrong(key, error.to_string()))
     };
     let root = section.text("rootPath").unwrap_or_default();

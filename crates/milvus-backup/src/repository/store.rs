@@ -409,7 +409,7 @@ impl Store {
             Error::new(ErrorKind::Damaged, what)
                 .advise("take another backup; without this file, only lengths can be checked")
         };
-        Manifest::read(&bytes).map(Some).map_err(wrong)
+        Manifest::read(&bytes).map(Some).map_err(|error| wrong(error.to_string()))
     }
 
     async fn read_some(&self, key: &str) -> Result<Option<bytes::Bytes>> {

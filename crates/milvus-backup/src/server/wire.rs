@@ -136,7 +136,7 @@ pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
 
 /// Parses a backup name.
 pub(super) fn name(text: &str) -> Result<BackupName> {
-    BackupName::parse(text).map_err(wrong)
+    BackupName::parse(text).map_err(|error| wrong(error.to_string()))
 }
 
 fn wrong(why: String) -> Error {
@@ -195,9 +195,11 @@ impl Restore {
         if !["", "auto", "per_seg", "merged_seg", "restore_snap"].contains(&self.strategy.as_str()) {
             return Err(wrong(format!("unknown restore strategy `{}`", self.strategy)));
         }
-        let mut renames = Renames::parse("", &self.collection_suffix).map_err(wrong)?;
+        let mut renames = Renames::parse("", &self.collection_suffix).map_err(|error| wrong(error.to_string()))?;
         for (old, new) in &self.collection_renames {
-            renames.rules.extend(Renames::parse(&format!("{old}:{new}"), "").map_err(wrong)?.rules);
+            renames
+                .rules
+                .extend(Renames::parse(&format!("{old}:{new}"), "").map_err(|error| wrong(error.to_string()))?.rules);
         }
         let mut target_filter = filter(&[], &self.db_collections_after_rename)?;
         let mut single = BTreeMap::new();
@@ -290,8 +292,8 @@ fn filter(names: &[String], databases: &Value) -> Result<Filter> {
     let mut filter = match databases {
         Value::Null => Filter::default(),
         Value::String(text) if text.is_empty() => Filter::default(),
-        Value::String(text) => Filter::parse_json(text).map_err(wrong)?,
-        other => Filter::parse_json(&other.to_string()).map_err(wrong)?,
+        Value::String(text) => Filter::parse_json(text).map_err(|error| wrong(error.to_string()))?,
+        other => Filter::parse_json(&other.to_string()).map_err(|error| wrong(error.to_string()))?,
     };
     for name in names {
         let (database, name) = name.split_once('.').unwrap_or(("", name));

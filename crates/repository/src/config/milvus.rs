@@ -115,7 +115,8 @@ impl MilvusSection {
         }
         for (name, path) in [("ca-file", &self.ca_file), ("cert-file", &self.cert_file), ("key-file", &self.key_file)] {
             let text = path.as_deref().and_then(|path| path.to_str()).unwrap_or_default();
-            eyrie_text::path(text).map_err(|why| invalid(why).context(format!("`milvus.{name}: {text}`")))?;
+            eyrie_text::path(text)
+                .map_err(|why| invalid(why.to_string()).context(format!("`milvus.{name}: {text}`")))?;
         }
 
         if self.address.is_some() || self.max_unflushed.is_some() {

@@ -158,7 +158,7 @@ impl Config {
     /// # Errors
     /// [`ErrorKind::Config`], with the position of the error.
     pub fn parse(text: &str) -> Result<Self> {
-        let config: Self = eyrie_text::yaml::parse(text).map_err(|error| invalid(with_nearest(&error)))?;
+        let config: Self = eyrie_text::yaml::parse(text).map_err(|error| invalid(with_nearest(&error.to_string())))?;
         config.check()?;
         Ok(config)
     }
@@ -208,7 +208,7 @@ impl Config {
         self.retention.iter().try_for_each(Policy::check)?;
         self.check_replicas()?;
         if let Some(logical) = &self.logical {
-            logical.check().map_err(invalid)?;
+            logical.check().map_err(|error| invalid(error.what))?;
         } else if !self.agent.logical.is_never() {
             return Err(invalid("`agent.logical` is a schedule, but the section `logical` is missing"));
         }
@@ -249,7 +249,7 @@ impl Config {
             ("state", &self.state),
         ] {
             let text = path.as_deref().and_then(Path::to_str).unwrap_or_default();
-            eyrie_text::path(text).map_err(|why| invalid(why).context(format!("`{name}: {text}`")))?;
+            eyrie_text::path(text).map_err(|why| invalid(why.to_string()).context(format!("`{name}: {text}`")))?;
         }
         Ok(())
     }

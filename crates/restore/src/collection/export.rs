@@ -92,7 +92,7 @@ async fn plan_export(
     reporter: &Reporter,
 ) -> Result<PreparedExport> {
     let invalid = |cause: String| Error::new(ErrorKind::Request, cause);
-    let name = BackupName::parse(&request.name).map_err(invalid)?;
+    let name = BackupName::parse(&request.name).map_err(|error| invalid(error.to_string()))?;
     let wanted = request.selection.as_ref().map(Wanted::of).transpose()?.unwrap_or_default();
     let to = request.to.url.to_string();
     if request.at == RestorePoint::BeforeDrop && request.selection.is_none() {

@@ -474,7 +474,7 @@ impl Unflushed {
 /// The time that Milvus's clock has not reached at this revision.
 pub(super) fn clock_of(keys: &KeySpace, roots: &Roots) -> Option<u64> {
     let value = keys.pairs.get(LogPositions::clock_key(roots).as_bytes())?;
-    Some(u64::from_be_bytes(value[..].try_into().ok()?) / 1_000_000)
+    LogPositions::read_clock_ms(value)
 }
 
 fn id_of(collection: &CollectionAtPoint) -> CollectionId {

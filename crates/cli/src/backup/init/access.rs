@@ -2,10 +2,10 @@
 
 use std::io::IsTerminal;
 
+use eyrie_platform::Result;
 use eyrie_platform::init::config::Access;
 use eyrie_platform::init::{AgentFiles, Milvus};
 use eyrie_platform::settings::{Login, Secret};
-use eyrie_platform::{Result, Tool};
 use x509_parser::extensions::GeneralName;
 use x509_parser::pem::parse_x509_pem;
 
@@ -88,13 +88,10 @@ pub(super) fn ask_login(name: Option<&str>) -> Option<Login> {
 
 /// Reads a line from the terminal without showing it. `None` for an empty one.
 pub(in crate::backup) fn ask_hidden(prompt: &str) -> Option<String> {
-    let set_echo = |mode: &str| Tool::new("stty").run(&["-F", "/dev/tty", mode]);
-    let is_hidden = set_echo("-echo").is_ok();
-    let typed = ask(prompt);
-    if is_hidden && set_echo("echo").is_ok() {
-        eprintln!();
-    }
-    typed
+    eprint!("{prompt}");
+    let typed = eyrie_ctl::read_hidden_line();
+    eprintln!();
+    typed.ok().filter(|line| !line.is_empty())
 }
 
 fn ask(prompt: &str) -> Option<String> {

@@ -181,7 +181,7 @@ impl Init {
     fn find(&self, overrides: &Overrides) -> Result<(Box<dyn Site>, Archive)> {
         let address = self.archive.as_deref().unwrap_or_default();
         let mut bucket: BucketConfig = crate::mirror::config(address, self.archive_config.as_deref(), None)
-            .map_err(|cause| invalid(cause, "correct --archive or --archive-config"))?;
+            .map_err(|cause| invalid(cause.to_string(), "correct --archive or --archive-config"))?;
         bucket.url = bucket.url.absolute();
         let archive_folder = match &bucket.url {
             BucketUrl::File(path) => Some(path.clone()),

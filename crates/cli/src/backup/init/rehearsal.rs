@@ -72,14 +72,19 @@ impl Init {
         match &site.layout().store {
             Ok(_) => {}
             Err(cause) if site.layout().is_embedded => {
-                return Err(Error::new(ErrorKind::Unsupported, format!("it cannot replace the data of etcd: {cause}")).advise(
+                return Err(Error::new(
+                    ErrorKind::Unsupported,
+                    format!("it cannot replace the data of etcd: {}", cause.cause()),
+                )
+                .advise(
                     "stop Milvus, copy that folder out with `docker cp`, and start Milvus with the copy mounted there; \
                      then run this again",
                 ));
             }
             Err(cause) => warnings.push(format!(
-                "`recover` cannot replace the data of etcd, since {cause}. It restores all else, and gives you a snapshot \
-                 to restore there"
+                "`recover` cannot replace the data of etcd, since {}. It restores all else, and gives you a snapshot \
+                 to restore there",
+                cause.cause()
             )),
         }
         Ok(Some(site))

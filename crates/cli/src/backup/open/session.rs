@@ -125,8 +125,8 @@ async fn listen(flags: &Open) -> Result<(TcpListener, SocketAddr, Listener)> {
     })?;
     let tls = flags.cert_file.as_deref().zip(flags.key_file.as_deref());
     let listener = Listener::bind(flags.listen_s3, tls).await.map_err(|cause| match tls {
-        Some(_) => invalid(cause).advise("check --listen-s3, --cert-file and --key-file"),
-        None => invalid(cause).advise("add --listen-s3 127.0.0.1:0 to use a free port"),
+        Some(_) => invalid(cause.to_string()).advise("check --listen-s3, --cert-file and --key-file"),
+        None => invalid(cause.to_string()).advise("add --listen-s3 127.0.0.1:0 to use a free port"),
     })?;
     Ok((reserved, etcd, listener.allow_other_sites(flags.allow_other_sites)))
 }

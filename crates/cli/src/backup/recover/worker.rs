@@ -67,7 +67,8 @@ fn read_order() -> Result<Order> {
 }
 
 fn cluster_target(member: &Member, cluster: &str, token: &str, format: StoreFormat) -> Result<ClusterTarget> {
-    let bootstrap = Bootstrap::new(&member.name, cluster, &member.peer_urls, token).map_err(invalid)?;
+    let bootstrap =
+        Bootstrap::new(&member.name, cluster, &member.peer_urls, token).map_err(|error| invalid(error.to_string()))?;
     let target = MemberTarget {
         name: member.name.clone(),
         member: bootstrap.me,

@@ -21,7 +21,7 @@ pub fn read_schema(text: &str, collection: i64) -> Result<Schema> {
                     old backup";
         Error::new(ErrorKind::Request, format!("cannot read the schema: {why}")).advise(next)
     };
-    let value: Value = yaml::parse_data(text).map_err(wrong)?;
+    let value: Value = yaml::parse_data(text).map_err(|error| wrong(error.to_string()))?;
     if value.get("collection_backups").is_some() {
         let info: BackupInfo = part(value).map_err(wrong)?;
         let of = |one: &CollectionBackup| one.collection_id == collection;
@@ -39,7 +39,7 @@ pub fn read_schema(text: &str, collection: i64) -> Result<Schema> {
         return Ok(of_backup(&schema, Vec::new()));
     }
     // Parse the text again for errors with line numbers.
-    yaml::parse_data(text).map_err(wrong)
+    yaml::parse_data(text).map_err(|error| wrong(error.to_string()))
 }
 
 fn part<T: DeserializeOwned>(value: Value) -> std::result::Result<T, String> {

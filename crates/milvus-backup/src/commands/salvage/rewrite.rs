@@ -121,7 +121,7 @@ impl Rewrite<'_> {
     }
 
     fn encode(&self, at: &Descriptor, id: i64, column: Column) -> Result<Vec<u8>> {
-        self.schema.check_rows(id, &column).map_err(|problem| wrong_schema(self.segment, &problem))?;
+        self.schema.check_rows(id, &column).map_err(|problem| wrong_schema(self.segment, &problem.cause))?;
         Ok(self.fields[&id].encode_log(at, column)?)
     }
 
@@ -145,7 +145,7 @@ pub(super) async fn check_first_rows(source: &Bucket, segment: &FoundSegment, sc
         let Some((key, len)) = segment.find_file(field, batch) else { continue };
         let read = async { GroupFile::open(source, &key, len).await?.read(field, rows.clone()).await };
         let column = read.await.map_err(into_error)?;
-        schema.check_rows(field, &column).map_err(|problem| wrong_schema(segment, &problem))?;
+        schema.check_rows(field, &column).map_err(|problem| wrong_schema(segment, &problem.cause))?;
     }
     Ok(())
 }

@@ -209,7 +209,7 @@ async fn move_files(
 ) -> Result<Result<Vec<MovedFile>, String>> {
     let Some((description, segments)) = files.split_first() else { return Ok(Ok(Vec::new())) };
     let of_segment = match source.read(&description.path).await? {
-        Some(bytes) => SnapshotPart::segment_of(&bytes),
+        Some(bytes) => SnapshotPart::segment_of(&bytes).map_err(|error| error.to_string()),
         None => Err("the file is missing".into()),
     };
     let of_segment = match of_segment {
@@ -219,7 +219,7 @@ async fn move_files(
     let parts = segments.iter().map(|one| (one, of_segment)).chain([(description, SnapshotPart::Description)]);
     let moves = parts.map(|(one, part)| async move {
         let moved = match source.read(&one.path).await? {
-            Some(bytes) => part.moved(&bytes, &target.from, &target.at),
+            Some(bytes) => part.moved(&bytes, &target.from, &target.at).map_err(|error| error.to_string()),
             None => Err("the file is missing".into()),
         };
         let moved = moved.and_then(|moved| match (moved, source.entry(&one.path)) {
