@@ -8,10 +8,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use clap::Parser;
+use eyrie_object_storage::Error as StorageError;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl, RateLimiter};
 use eyrie_object_storage::mirror::{self, Event, Gap, MirrorPlan, Options, Report, Round, Side};
 use eyrie_object_storage::progress::Reporter;
-use eyrie_object_storage::{Error as StorageError, ErrorKind};
 use eyrie_text::{byte_size, printable};
 use serde_json::json;
 
@@ -156,7 +156,7 @@ fn runtime() -> Result<tokio::runtime::Runtime, Refusal> {
 }
 
 fn refused(output: Output, error: &Refusal) -> i32 {
-    let says_what_is_safe = matches!(error, Refusal::Storage(error) if error.kind == ErrorKind::Config);
+    let says_what_is_safe = matches!(error, Refusal::Storage(error) if !error.kind.safe().is_empty());
     match output {
         Output::Json => json(&json!({ "event": "refused", "error": error.to_string() })),
         Output::Text if says_what_is_safe => eprintln!("{error}"),
@@ -238,7 +238,7 @@ async fn work(arguments: &Arguments, source: &Bucket, target: &Bucket) -> i32 {
     screen.progress.finish();
     match done {
         Ok((plan, report)) => screen.end(&plan, &report),
-        Err(error) => refused(arguments.output, &error.to_string()),
+        Err(error) => refused(arguments.output, &Refusal::Storage(error)),
     }
 }
 
@@ -262,7 +262,7 @@ async fn follow(
             screen.progress.line("Stopped. All copied objects are complete and are kept.");
             DONE
         }
-        Err(error) => refused(arguments.output, &error.to_string()),
+        Err(error) => refused(arguments.output, &Refusal::Storage(error)),
     }
 }
 
