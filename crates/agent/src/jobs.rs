@@ -116,7 +116,7 @@ impl JobMemory {
     }
 
     /// Whether the last expiry still holds. If not, it is forgotten.
-    pub(crate) async fn has_nothing_to_expire(&mut self, archive: &Bucket, policy: &Policy) -> Result<bool, String> {
+    pub(crate) async fn has_nothing_to_expire(&mut self, archive: &Archive, policy: &Policy) -> Result<bool, String> {
         let Some(settled) = self.expiry.take() else { return Ok(false) };
         let holds = settled.still_holds(archive, policy).await.map_err(|error| error.to_string())?;
         self.expiry = holds.then_some(settled);
@@ -310,17 +310,18 @@ async fn record_and_repair(
 }
 
 async fn expire(backup: &BackupJob, tail: &TailHandle, memory: &mut JobMemory) -> Result<JobReport, String> {
-    let reading = Archive::of(&backup.archive).read_recent_catalog().await.map_err(|error| error.to_string())?;
+    let archive = Archive::in_bucket(&backup.config, backup.archive.clone(), &Identities::default());
+    let reading = archive.read_recent_catalog().await.map_err(|error| error.to_string())?;
     let policy = backup.config.policy_for(&reading.catalog);
     if policy == Policy::keeping_all() {
         backup
             .reporter
             .warn(format!("no point in time expires, because no retention policy was chosen. Next: {CHOOSE_POLICY}"));
     }
-    if memory.has_nothing_to_expire(&backup.archive, &policy).await? {
+    if memory.has_nothing_to_expire(&archive, &policy).await? {
         return Ok(JobReport::Nothing);
     }
-    let survey = Survey::read(&backup.archive, policy).await;
+    let survey = Survey::read(&archive, policy).await;
     let outcome = tail.expire(survey.map_err(|error| error.to_string())?).await;
     let outcome = outcome.map_err(|error| error.to_string())?;
     memory.expiry = SettledExpiry::of(&outcome);

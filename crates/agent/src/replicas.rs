@@ -241,10 +241,10 @@ impl ReplicaKeeper {
             Job::VerifyData => self.verify_data(copier, &mut memory.pass).await,
             _ => {
                 let mut copier = copier.lock().await;
-                let reading =
-                    Archive::of(copier.bucket()).read_recent_catalog().await.map_err(|error| error.to_string())?;
+                let replica = Archive::in_bucket(&self.config, copier.bucket().clone(), &Identities::default());
+                let reading = replica.read_recent_catalog().await.map_err(|error| error.to_string())?;
                 let policy = self.config.of_replica(&self.section).policy_for(&reading.catalog);
-                if memory.has_nothing_to_expire(copier.bucket(), &policy).await? {
+                if memory.has_nothing_to_expire(&replica, &policy).await? {
                     return Ok(());
                 }
                 let outcome = copier.expire(&policy).await.map_err(|error| error.to_string())?;

@@ -287,7 +287,7 @@ async fn nothing_is_deleted_if_a_newest_snapshot_was_damaged_after_its_verificat
     for (_, full) in sample.catalog.fulls().into_iter().rev().take(2) {
         let bucket = copy_of(&whole).await;
         flip(&bucket, full.taken.stored.path.as_str(), 0).await;
-        let beside_a_backup = Survey::read(&bucket, policy()).await.unwrap_err().to_string();
+        let beside_a_backup = Survey::read(&open_without_keys(&bucket), policy()).await.unwrap_err().to_string();
         for why in [beside_a_backup, run(&bucket).await.unwrap_err()] {
             assert!(why.contains("retention has deleted nothing"), "{why}");
         }
@@ -363,7 +363,7 @@ async fn a_reader_keeps_its_point_although_the_clock_is_ahead_of_the_store() {
 #[tokio::test]
 async fn a_running_backup_spares_the_objects_of_a_reader_that_began_after_the_survey() {
     let (archive, milvus) = (aged().await.0.bucket, Bucket::memory());
-    let survey = Survey::read(&archive, short_policy()).await.unwrap();
+    let survey = Survey::read(&open_without_keys(&archive), short_policy()).await.unwrap();
     let silent = eyrie_object_storage::progress::Reporter::none();
     let lease = open_without_keys(&archive).hold(&[(TimelineId(1), Revision(25))], &silent).await;
 

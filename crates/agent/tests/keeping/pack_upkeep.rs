@@ -135,12 +135,13 @@ async fn a_running_backup_deletes_and_replaces_packs() {
         let stop = async { drop(stopped.await) };
         backup.run_with(Until::Stopped, &OpenOptions::default(), Some(&mut commands), stop).await
     });
-    let outcome = handle.expire(Survey::read(&archive, short_policy()).await.unwrap()).await.unwrap();
+    let outcome =
+        handle.expire(Survey::read(&open_without_keys(&archive), short_policy()).await.unwrap()).await.unwrap();
     assert_eq!((outcome.unfinished, outcome.prepared.repacked.objects), (None, 1));
     assert!(archive.stat(&unused).await.unwrap().is_none() && archive.stat(&sparse).await.unwrap().is_some());
 
     let at_once = Policy { min_age: Period::hours(0), superseded: Period::hours(0), ..short_policy() };
-    handle.expire(Survey::read(&archive, at_once).await.unwrap()).await.unwrap();
+    handle.expire(Survey::read(&open_without_keys(&archive), at_once).await.unwrap()).await.unwrap();
     assert!(archive.stat(&sparse).await.unwrap().is_none());
     stop.send(()).unwrap();
     tail.await.unwrap().unwrap();

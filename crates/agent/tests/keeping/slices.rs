@@ -126,12 +126,12 @@ async fn the_index_is_not_read_while_the_same_revisions_are_kept() {
     let policy = Policy { keep_last: 6, tail: eyrie_archive::Period::hours(24 * 30), ..short_policy() };
     let settled = run_expiry(&bucket, &policy).await.unwrap();
     let (counted, faults) = FaultInjector::over(&bucket);
-    assert!(settled.still_holds(&counted, &policy).await.unwrap());
+    assert!(settled.still_holds(&Archive::of(&counted), &policy).await.unwrap());
     assert_eq!(calls_below(&faults, names::INDEX), 0);
 
-    assert!(!settled.still_holds(&bucket, &short_policy()).await.unwrap());
+    assert!(!settled.still_holds(&Archive::of(&bucket), &short_policy()).await.unwrap());
     run_expiry(&bucket, &short_policy()).await;
-    assert!(!settled.still_holds(&bucket, &short_policy()).await.unwrap(), "fewer revisions are kept");
+    assert!(!settled.still_holds(&Archive::of(&bucket), &short_policy()).await.unwrap(), "fewer revisions are kept");
 }
 
 fn pass_in(folder: &Path) -> Pass {

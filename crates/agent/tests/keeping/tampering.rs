@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use eyrie_archive::record::Depth;
-use eyrie_archive::{Catalog, Link, MissingData, Revision, RevisionRange};
+use eyrie_archive::{Catalog, Link, MissingData, Policy, Revision, RevisionRange};
+use eyrie_capture::maintenance::expire::Survey;
 use eyrie_capture::maintenance::verify::{CheckDepth, Options, Report, record, verify};
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
@@ -168,6 +169,8 @@ async fn an_older_state_of_the_bucket_is_noticed_by_the_pin() {
     let (options, pin) = (Options::default(), Some(sample.head()));
     let report = verify(&Archive::of(&older).expecting(pin), &options, &Reporter::none()).await.unwrap();
     assert!(report.catalog[0].what.contains("older state"), "{report:#?}");
+    let refusal = Survey::read(&Archive::of(&older).expecting(pin), Policy::default()).await.unwrap_err();
+    assert_eq!(refusal.kind, eyrie_repository::ErrorKind::CatalogDamaged);
     assert!(verify(&Archive::of(&sample.bucket).expecting(pin), &options, &Reporter::none()).await.unwrap().is_well());
 }
 

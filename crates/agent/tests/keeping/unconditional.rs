@@ -39,7 +39,7 @@ async fn a_milvus_is_taken_and_followed_there() {
     let last = etcd.put("a", "x").await;
     wait_for(&archive, last).await;
     // retention writes records alongside the tail
-    desk.expire(Survey::read(&archive, Policy::default()).await.unwrap()).await.unwrap();
+    desk.expire(Survey::read(&Archive::of(&archive), Policy::default()).await.unwrap()).await.unwrap();
     stop.send(()).unwrap();
     tail.await.unwrap().unwrap();
     must_be_whole(&archive).await;

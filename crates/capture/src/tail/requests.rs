@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 
 use eyrie_archive::WriterId;
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_repository::Result;
+use eyrie_object_storage::crypto::Identities;
 use eyrie_repository::archive::running_backup::is_renewal;
+use eyrie_repository::{Archive, Result};
 use serde_json::Value;
 use tokio::task::JoinSet;
 
@@ -38,7 +39,8 @@ impl Run<'_> {
     pub(super) async fn serve_requests(&mut self) -> Result<()> {
         let commands = self.requests.commands.get_or_insert_with(|| {
             let (tail, commands) = commands::channel();
-            self.requests.poller.spawn(poll(self.backup.archive.clone(), self.writer.me().clone(), tail));
+            let archive = Archive::in_bucket(&self.backup.config, self.backup.archive.clone(), &Identities::default());
+            self.requests.poller.spawn(poll(archive, self.writer.me().clone(), tail));
             commands
         });
         if let Some(command) = commands.try_next() {
@@ -60,12 +62,12 @@ impl Run<'_> {
 }
 
 /// Responds to each request once. Failures are left to the sender, which reports that it got no response.
-async fn poll(bucket: Bucket, writer: WriterId, tail: TailHandle) {
+async fn poll(archive: Archive, writer: WriterId, tail: TailHandle) {
     let mut first_seen: HashMap<String, Instant> = HashMap::new();
     let mut responses = JoinSet::new();
     loop {
         tokio::time::sleep(REQUESTS_POLL_EVERY).await;
-        let Ok(listed) = files::list(&bucket).await else { continue };
+        let Ok(listed) = files::list(&archive.bucket).await else { continue };
         while responses.try_join_next().is_some() {}
 
         for file in listed {
@@ -76,18 +78,17 @@ async fn poll(bucket: Bucket, writer: WriterId, tail: TailHandle) {
             if is_renewal(&file) {
                 tail.renew_row_mark().await;
                 // if that fails, it is removed as abandoned
-                let _ = bucket.delete(&file).await;
+                let _ = archive.bucket.delete(&file).await;
             } else if files::is_request_to(&writer, &file) {
-                let bucket = bucket.clone();
-                let tail = tail.clone();
+                let (archive, tail) = (archive.clone(), tail.clone());
                 responses.spawn(async move {
-                    files::respond(&bucket, &file, |request| execute(&bucket, &tail, request)).await
+                    files::respond(&archive.bucket, &file, |request| execute(&archive, &tail, request)).await
                 });
             }
         }
 
         if responses.is_empty() {
-            remove_abandoned(&bucket, &mut first_seen).await;
+            remove_abandoned(&archive.bucket, &mut first_seen).await;
         }
     }
 }
@@ -104,13 +105,13 @@ async fn remove_abandoned(bucket: &Bucket, first_seen: &mut HashMap<String, Inst
     }
 }
 
-async fn execute(bucket: &Bucket, tail: &TailHandle, request: Request) -> Result<Value> {
+async fn execute(archive: &Archive, tail: &TailHandle, request: Request) -> Result<Value> {
     match request {
         Request::Record(records) => tail.record(records).await?,
         Request::Repair(objects) => tail.repair(objects).await,
         Request::RecordIndex(rebuilt) => return Ok(tail.record_index(rebuilt).await?.into()),
         Request::Expire(policy) => {
-            let outcome = tail.expire(expire::Survey::read(bucket, policy).await?).await?;
+            let outcome = tail.expire(expire::Survey::read(archive, policy).await?).await?;
             return Ok(serde_json::to_value(outcome).unwrap_or_default());
         }
     }

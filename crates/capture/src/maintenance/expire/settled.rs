@@ -3,7 +3,6 @@
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::retention::{self, Kept};
 use eyrie_archive::{Policy, UnixMillis};
-use eyrie_object_storage::bucket::Bucket;
 use eyrie_repository::{Archive, Result};
 
 use super::ExpiryResult;
@@ -37,11 +36,11 @@ impl SettledExpiry {
     /// # Errors
     /// The catalog can't be read, or the policy is invalid.
     #[boxed]
-    pub async fn still_holds(&self, bucket: &Bucket, policy: &Policy) -> Result<bool> {
+    pub async fn still_holds(&self, archive: &Archive, policy: &Policy) -> Result<bool> {
         if UnixMillis::now().0.abs_diff(self.at.0) > EXPIRY_SKIPPED_MAX_MS {
             return Ok(false);
         }
-        let reading = Archive::of(bucket).read_catalog().await?;
+        let reading = archive.read_catalog().await?;
         let catalog = &reading.catalog;
         let has_other_work = !reading.damage.is_empty()
             || catalog.lost_records().next().is_some()

@@ -45,8 +45,8 @@ impl Survey {
     /// # Errors
     /// A record is lost or damaged. The backup has it in memory, and would plan with files that no restore can find.
     #[boxed]
-    pub async fn read(bucket: &Bucket, policy: Policy) -> Result<Self> {
-        let reading = Archive::of(bucket).read_catalog().await?;
+    pub async fn read(archive: &Archive, policy: Policy) -> Result<Self> {
+        let (bucket, reading) = (&archive.bucket, archive.read_catalog().await?);
         // the records before an unusable checkpoint have the same state
         if let Some(damage) = reading.damage.iter().find(|damage| !matches!(damage, Damage::Checkpoint { .. })) {
             let cause = format!("retention has deleted nothing, because the catalog is damaged: {damage}");

@@ -206,7 +206,7 @@ impl Copier {
         let mut writer = self.join(origin).await?;
 
         let round = Round {
-            origin: &self.origin.bucket,
+            origin: &self.origin,
             catalog: origin,
             writer: &mut writer,
             objects: &mut self.objects,

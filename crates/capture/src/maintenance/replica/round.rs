@@ -9,7 +9,6 @@ use eyrie_archive::replica::{
 };
 use eyrie_archive::retention::Kept;
 use eyrie_archive::{Catalog, SourcePath, StoredPath, names};
-use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_paged::{PagedList, PagedSet, Sorter};
@@ -53,7 +52,7 @@ impl ObjectState {
 
 /// A round under way.
 pub(super) struct Round<'a> {
-    pub(super) origin: &'a Bucket,
+    pub(super) origin: &'a Archive,
     /// The origin's catalog.
     pub(super) catalog: &'a Catalog,
     pub(super) writer: &'a mut Writer,
@@ -130,10 +129,9 @@ impl Round<'_> {
 
     /// `None` if the origin has deleted an index file since its catalog was read.
     async fn plan_objects(&mut self, kept: &[Kept], copied: &PagedSet<StoredPath>) -> Result<Option<ObjectChanges>> {
-        if let Err(error) = self.objects.theirs.refresh(self.origin, self.catalog).await {
+        if let Err(error) = self.objects.theirs.refresh(&self.origin.bucket, self.catalog).await {
             let is_replaced = error.kind == ErrorKind::IndexDamaged
-                && !index_files(&Archive::of(self.origin).read_catalog().await?.catalog)
-                    .starts_with(&index_files(self.catalog));
+                && !index_files(&self.origin.read_catalog().await?.catalog).starts_with(&index_files(self.catalog));
             return if is_replaced { Ok(None) } else { Err(error.context("the origin")) };
         }
 
@@ -171,7 +169,7 @@ impl Round<'_> {
                 failed.insert(file.from, what);
             }
         };
-        let written = transfer_all((self.origin, self.writer.bucket()), files, objects, &mut take).await?;
+        let written = transfer_all((&self.origin.bucket, self.writer.bucket()), files, objects, &mut take).await?;
         self.report.files += written.files;
         self.report.bytes += written.bytes;
 
@@ -187,11 +185,7 @@ impl Round<'_> {
 
     /// Whether the origin's retention explains one of the failures. Fails if the origin is gone.
     async fn has_expired_any(&self, failed: &Unusable) -> Result<bool> {
-        let now = Archive::of(self.origin)
-            .expecting(Some(self.catalog.head()))
-            .read_catalog()
-            .await?
-            .whole_but_checkpoints()?;
+        let now = self.origin.expecting(Some(self.catalog.head())).read_catalog().await?.whole_but_checkpoints()?;
         if now.head() == self.catalog.head() {
             return Ok(false);
         }
@@ -206,7 +200,7 @@ impl Round<'_> {
         if objects.is_empty() || index_files(&now) == index_files(self.catalog) {
             return Ok(false);
         }
-        let index = read_index(self.origin, &now).await?;
+        let index = read_index(&self.origin.bucket, &now).await?;
         let stored = |index: &eyrie_archive::Index, path: &StoredPath, source| {
             index.versions(source).map(|entry| entry.stored.clone()).find(|stored| stored.path == *path)
         };
