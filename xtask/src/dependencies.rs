@@ -124,6 +124,12 @@ mod tests {
         check().unwrap();
     }
 
+    #[test]
+    fn only_capture_can_read_an_archive_past_the_guards() {
+        let direct = RULES.iter().filter(|rule| rule.may_use.contains(&"eyrie-repository")).map(|rule| rule.package);
+        assert_eq!(BTreeSet::from_iter(direct), BTreeSet::from(["eyrie-capture", "eyrie-guards"]));
+    }
+
     /// Crates may depend on lower layers only.
     #[test]
     fn the_rules_keep_the_layers() {
@@ -133,6 +139,7 @@ mod tests {
             &["eyrie-cluster", "eyrie-disk", "eyrie-object-storage"],
             &["eyrie-server", "eyrie-milvus-backup", "eyrie-message-queue", "eyrie-ctl", "eyrie-s3-endpoint"],
             &["eyrie-repository"],
+            &["eyrie-guards"],
             &["eyrie-capture", "eyrie-restore"],
             &["eyrie-agent"],
             &["eyrie-console"],

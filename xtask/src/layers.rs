@@ -18,8 +18,17 @@ struct Layers {
 }
 
 const SERVER: Layers = Layers { source: "crates/server/src", order: SERVER_ORDER, exports: SERVER_EXPORTS };
-const REPOSITORY: Layers =
-    Layers { source: "crates/repository/src", order: REPOSITORY_ORDER, exports: &[("Archive", "archive")] };
+const REPOSITORY: Layers = Layers {
+    source: "crates/repository/src",
+    order: REPOSITORY_ORDER,
+    exports: &[
+        ("Archive", "archive"),
+        ("ChosenPoint", "archive"),
+        ("HeldFiles", "archive"),
+        ("HeldPoint", "archive"),
+        ("Unguarded", "archive"),
+    ],
+};
 const CAPTURE: Layers =
     Layers { source: "crates/capture/src", order: CAPTURE_ORDER, exports: &[("QueueRetention", "rows")] };
 const RESTORE: Layers = Layers { source: "crates/restore/src", order: RESTORE_ORDER, exports: &[] };

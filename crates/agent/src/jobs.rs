@@ -280,7 +280,7 @@ pub(crate) async fn verify_slice(
         return Err(why.clone());
     }
     let (is_last, files_left) = (slice.is_last, slice.files_left);
-    Ok(match pass.commit(&archive.bucket, slice).await.map(Box::new) {
+    Ok(match pass.commit(archive, slice).await.map(Box::new) {
         Some(report) if is_last => JobReport::Verified(report),
         report => JobReport::Slice { report, files_left },
     })

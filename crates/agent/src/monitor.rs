@@ -9,7 +9,7 @@ use eyrie_archive::{Catalog, Reading, Seq, names};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
-use eyrie_repository::archive::catalog::read_record;
+
 use eyrie_repository::archive::download::FROZEN;
 use eyrie_repository::config::Config;
 use eyrie_repository::{Archive, Error, ErrorKind, Result};
@@ -154,7 +154,7 @@ impl ArchiveFollower {
         // A writer goes on appending to a bucket that was emptied, so new records prove nothing.
         let reading = newer.as_ref().unwrap_or(last);
         let first = names::record(reading.catalog.checkpoint().map_or(Seq::FIRST, |link| link.seq));
-        if reading.damage.is_empty() && self.archive.bucket.stat(first.as_str()).await?.is_none() {
+        if reading.damage.is_empty() && self.archive.stat(&first).await?.is_none() {
             return self.read().await.map(Some);
         }
         self.probe_snapshot(&reading.catalog).await?;
@@ -183,11 +183,11 @@ impl ArchiveFollower {
         let step = (head - first + 1).div_ceil(SAMPLED_RECORDS);
         self.samples += 1;
 
-        let bucket = &self.archive.bucket;
+        let archive = &self.archive;
         let sample = (first + self.samples % step..=head).step_by(step as usize);
         let reads =
-            futures::stream::iter(sample).map(|seq| read_record(bucket, Seq(seq))).buffer_unordered(bucket.parallel());
-        reads.try_any(|record| std::future::ready(record.is_none())).await
+            futures::stream::iter(sample).map(|seq| archive.has_record(Seq(seq))).buffer_unordered(archive.parallel());
+        reads.try_any(|is_intact| std::future::ready(!is_intact)).await
     }
 
     async fn read(&mut self) -> Result<Reading> {
@@ -208,7 +208,7 @@ impl ArchiveFollower {
             self.missing = None;
             return Ok(());
         };
-        let fault = match self.archive.bucket.stat(path.as_str()).await? {
+        let fault = match self.archive.stat(path).await? {
             None => Some("the newest full snapshot is missing"),
             Some(stat) => stat.is_frozen.then_some(FROZEN),
         };

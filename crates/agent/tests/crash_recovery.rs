@@ -6,10 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use eyrie_archive::{PointInTime, RestoreRequest, Scope};
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
-use eyrie_repository::archive::archive_reader;
-use eyrie_repository::archive::index::read_index;
+use eyrie_unguarded::archive::index::read_index;
 use futures::StreamExt;
 
 use crate::common;
@@ -63,9 +61,8 @@ async fn passing_faults_change_nothing() {
         let catalog = common::must_be_whole(&archive).await;
         // compare with what was written, not with the archive's own digest
         let at = PointInTime::Revision(eyrie_archive::Revision(revision));
-        let target = catalog.resolve(RestoreRequest { at, timeline: None, scope: Scope::Everything }).unwrap();
-        let nobody = Identities::default();
-        let space = archive_reader::keys_at(&archive, &target, &nobody, &std::env::temp_dir()).await.unwrap();
+        let request = RestoreRequest { at, timeline: None, scope: Scope::Everything };
+        let space = crate::common::read_keys(&archive, &catalog, request).await;
         let mut keys: BTreeMap<Vec<u8>, Vec<u8>> = segment.keys.iter().cloned().collect();
         keys.insert(b"ready".to_vec(), Vec::new());
         let found = space.pairs.iter().map(|(key, value)| (key.to_vec(), value.to_vec()));

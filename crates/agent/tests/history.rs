@@ -12,11 +12,10 @@ use eyrie_archive::{PointInTime, RestoreRequest, Scope};
 use eyrie_capture::tail::commands::channel;
 use eyrie_capture::tail::run::Until;
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::crypto::Identities;
 use eyrie_repository::Archive;
-use eyrie_repository::archive::archive_reader;
-use eyrie_repository::archive::catalog::OpenOptions;
-use eyrie_repository::archive::index::read_index;
+use eyrie_unguarded::Unguarded;
+use eyrie_unguarded::archive::catalog::OpenOptions;
+use eyrie_unguarded::archive::index::read_index;
 use tokio::sync::oneshot;
 
 use crate::common::{Etcd, Segment, backup, must_be_recoverable, must_be_whole, take, wait_for};
@@ -52,9 +51,8 @@ async fn every_revision_is_what_it_was() {
     let catalog = must_be_whole(&archive).await;
     for (revision, key, value) in expected.iter().step_by(17).chain(expected.last()) {
         let at = PointInTime::Revision(eyrie_archive::Revision(*revision));
-        let target = catalog.resolve(RestoreRequest { at, timeline: None, scope: Scope::MetadataOnly }).unwrap();
-        let space =
-            archive_reader::keys_at(&archive, &target, &Identities::default(), &std::env::temp_dir()).await.unwrap();
+        let request = RestoreRequest { at, timeline: None, scope: Scope::MetadataOnly };
+        let space = crate::common::read_keys(&archive, &catalog, request).await;
         let found = space.pairs.get(key.as_bytes()).map(|value| String::from_utf8_lossy(value).into_owned());
         assert_eq!(found, *value, "{key} at revision {revision}");
         assert_eq!(space.revision.0, *revision);
@@ -99,9 +97,8 @@ async fn short_pieces_become_one_and_the_chain_continues() {
     assert!(catalog.superseded().map(|(_, old)| old.files.len()).sum::<usize>() >= 5);
     for (revision, key, n) in expected {
         let at = PointInTime::Revision(eyrie_archive::Revision(revision));
-        let target = catalog.resolve(RestoreRequest { at, timeline: None, scope: Scope::MetadataOnly }).unwrap();
-        let space =
-            archive_reader::keys_at(&archive, &target, &Identities::default(), &std::env::temp_dir()).await.unwrap();
+        let request = RestoreRequest { at, timeline: None, scope: Scope::MetadataOnly };
+        let space = crate::common::read_keys(&archive, &catalog, request).await;
         assert_eq!(space.pairs[key.as_bytes()][0], n, "{key} at revision {revision}");
     }
 }
@@ -243,6 +240,6 @@ async fn read_wanted(_: &Etcd, segment: &Segment, milvus: &Bucket) -> Vec<String
     segment.write(&mut etcd).await;
     let archive = Bucket::memory();
     take(&backup(&etcd, Some(milvus), &archive).await).await.unwrap();
-    let index = eyrie_repository::archive::index::read_index(&archive, &must_be_whole(&archive).await).await.unwrap();
+    let index = eyrie_unguarded::archive::index::read_index(&archive, &must_be_whole(&archive).await).await.unwrap();
     index.entries().map(|entry| entry.source.as_str().to_owned()).collect()
 }

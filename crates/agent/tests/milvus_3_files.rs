@@ -11,12 +11,12 @@ use eyrie_milvus::transform::ChangeReason;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::archive::index::read_index;
 use eyrie_repository::config::{Config, MilvusSection};
 use eyrie_repository::milvus_bucket::MilvusBucket;
 use eyrie_restore::heal::{self, HealReport, HealRequest};
 use eyrie_restore::live::{self, BucketVerdict};
 use eyrie_restore::whole::{Changes, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, prepare};
+use eyrie_unguarded::archive::index::read_index;
 use futures::TryStreamExt;
 use prost::Message;
 

@@ -15,11 +15,11 @@ use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
-use eyrie_repository::archive::archive_reader;
-use eyrie_repository::archive::catalog::OpenOptions;
 use eyrie_repository::progress::Event;
 use eyrie_repository::{Error, ErrorKind, RequestedPoint};
 use eyrie_restore::whole::{Changes, Digester, MetadataTarget, ObjectMode, ObjectsTarget, Request, prepare};
+
+use eyrie_unguarded::archive::catalog::OpenOptions;
 use futures::{StreamExt, TryStreamExt};
 use tokio::sync::{oneshot, watch};
 
@@ -109,7 +109,8 @@ async fn a_time_is_the_newest_revision_that_was_received_by_then() {
     let (nobody, dir) = (Identities::default(), tempfile::tempdir().unwrap());
     let mut heard = Vec::new();
     for piece in catalog.current().tail.values() {
-        let (segment, _) = archive_reader::change_log_segment(&archive, &piece.segment, &nobody).await.unwrap();
+        let files = open_archive(&archive, &nobody).hold((catalog.current().id, piece.segment.first)).await;
+        let segment = files.read_segment(&piece.segment).await.unwrap();
         heard.extend(segment.revisions.iter().map(|revised| (revised.revision.0, revised.received_at.0)));
     }
     let inside_a_piece = heard.windows(2).filter(|two| two[0].1 < two[1].1).count();
@@ -137,7 +138,7 @@ async fn a_point_is_held_from_its_plan_until_the_command_releases_it() {
     prepare(&open_without_keys(&bucket), request.clone(), &Reporter::none()).await.unwrap();
     assert_eq!(contents(&bucket).await, before, "a dry run holds nothing");
 
-    let archive = open_without_keys(&bucket).keeping_holds();
+    let archive = open_without_keys(&bucket).deferring_holds(false);
     let prepared = prepare(&archive, request, &Reporter::none()).await.unwrap();
     assert!(bucket.has_any(&format!("readers/1-{}-", prepared.plan().revision)).await.unwrap());
     prepared.check_point().await.unwrap();

@@ -6,7 +6,7 @@ use eyrie_milvus::References;
 use eyrie_repository::archive::catalog::OpenOptions;
 use eyrie_repository::archive::index::read_index;
 use eyrie_repository::config::invalid;
-use eyrie_repository::{Archive, Result};
+use eyrie_repository::{Archive, Result, Unguarded};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 

@@ -42,7 +42,8 @@ pub(crate) struct Known {
 
 impl FollowedArchive {
     pub(crate) fn open(config: &Config) -> Result<Self> {
-        let reader = Archive::open(config, &Identities::load(config.console.identity.as_ref())?)?;
+        // a page writes nothing, and can be loaded again
+        let reader = Archive::open(config, &Identities::load(config.console.identity.as_ref())?)?.deferring_holds(true);
         let (known, events, is_history_wanted, names) = Default::default();
         Ok(Self { reader: Mutex::new(reader), known, events, is_history_wanted, names })
     }

@@ -1,11 +1,11 @@
 //! Reads the keys of the present from the source, and those of the past from the archive. Keeps nothing in memory.
 
-use eyrie_archive::{PointInTime, RecoveryPoint, TimelineId};
+use eyrie_archive::{PointInTime, TimelineId};
 use eyrie_basics::UnixMillis;
 use eyrie_milvus::history::{Deployments, KeyChange};
 use eyrie_repository::change::Event;
 use eyrie_repository::source::Source;
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_repository::{Error, ErrorKind, HeldPoint, Result};
 use serde::Serialize;
 
 use crate::limits::RESPONSE_LIMIT;
@@ -14,7 +14,7 @@ use crate::server::Shared;
 /// Where keys are read.
 pub(crate) enum Moment {
     Live(Source),
-    Archived(Archive, RecoveryPoint),
+    Archived(HeldPoint),
 }
 
 /// The revision that was read.
@@ -31,8 +31,9 @@ impl Moment {
     pub(crate) async fn find(shared: &Shared, at: Option<PointInTime>, timeline: Option<TimelineId>) -> Result<Self> {
         let archived = async {
             let (known, reader) = (shared.archive.known().await, shared.archive.reader());
-            let point = reader.resolve(known.required_catalog()?, at.unwrap_or(PointInTime::Latest), timeline).await?;
-            Ok(Self::Archived(reader, point))
+            let point =
+                reader.choose_metadata(known.required_catalog()?, at.unwrap_or(PointInTime::Latest), timeline).await?;
+            Ok(Self::Archived(point.hold().await))
         };
         if at.is_some() {
             return archived.await;
@@ -55,9 +56,9 @@ impl Moment {
                 let revision = source.pairs_now(prefix, |pair| visit((&pair.key, Some(&pair.value)))).await?;
                 Ok(ReadAt { revision: revision.0, at_ms: UnixMillis::now().0, timeline: None })
             }
-            Self::Archived(reader, point) => {
-                let (revision, at_ms) = reader
-                    .visit(point, &mut |event: &Event| {
+            Self::Archived(point) => {
+                let (revision, at_ms) = point
+                    .visit(&mut |event: &Event| {
                         if event.key().starts_with(prefix) {
                             visit((event.key(), event.value().map(|value| &**value)));
                         }

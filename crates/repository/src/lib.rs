@@ -3,9 +3,12 @@
 //! ```text
 //! config ─▶ Archive: bucket, private keys, pin, leases of readers
 //! write:    content ─▶ upload: hash, compress, encrypt ─▶ file ─▶ catalog::Writer ─▶ record
-//! read:     catalog ─▶ RequestedPoint ─▶ Point ─▶ object index, download: decrypt, verify ─▶ keys, objects, rows
+//! read:     catalog ─▶ Archive::choose ─▶ ChosenPoint ─▶ HeldPoint: download, decrypt, verify ─▶ keys, objects, rows
 //! ```
 //! A file is durable before its record is written. What the records mean is decided in the pure crate `eyrie_archive`.
+//!
+//! Only `capture` depends on this crate. All others get the part of it that `eyrie-guards` lists, which has no way past the
+//! pin or the hold.
 //!
 //! Each line uses only those below it:
 //!
@@ -35,6 +38,6 @@ pub mod without_milvus;
 pub mod wording;
 pub mod write_checks;
 
-pub use self::archive::Archive;
+pub use self::archive::{Archive, ChosenPoint, HeldFiles, HeldPoint, Unguarded};
 pub use self::error::{Error, ErrorKind, Result};
 pub use self::point::{Point, RequestedPoint, When, WritesEnd};

@@ -2,11 +2,11 @@
 //!
 //! ```text
 //! request:  RequestedPoint; Archive::open
-//! plan:     Point ─▶ snapshot + change log ─▶ live keys ─▶ objects, queue, changes for Milvus ─▶ Warning, Loss, or Remedy
-//! execute:  hold the point ─▶ write ─▶ read back ─▶ report
+//! plan:     HeldPoint ─▶ snapshot + change log ─▶ live keys ─▶ objects, queue, changes for Milvus ─▶ Warning, Loss, or Remedy
+//! execute:  write ─▶ read back ─▶ report
 //! render:   findings ─▶ words and commands
 //! ```
-//! A plan changes nothing. Start with [`whole::prepare`].
+//! A plan writes only its lease, and a dry run not even that. Start with [`whole::prepare`].
 //!
 //! Each line uses only those below it:
 //!

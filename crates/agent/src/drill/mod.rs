@@ -16,7 +16,6 @@ mod report;
 mod scheduled;
 mod store;
 
-use std::cell::Cell;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -25,7 +24,7 @@ use eyrie_archive::{Catalog, EndBound, PointInTime, RestoreRequest, Revision, Sc
 use eyrie_capture::maintenance::requests;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::archive::readers::ReaderLease;
+
 use eyrie_repository::config::Config;
 use eyrie_repository::findings::Warning;
 use eyrie_repository::scratch::Scratch;
@@ -101,16 +100,14 @@ pub async fn drill(archive: &Archive, request: &DrillRequest, reporter: &Reporte
     let (began, archive) = (Instant::now(), &archive.as_it_is());
     let catalog = archive.read_catalog().await?.catalog;
     let scratch = Scratch::make(&request.scratch, "eyrie-drill-")?.with_cleaner();
-    let lease = Cell::new(None);
-    let drill = Drill { archive, request, reporter, catalog: &catalog, scratch: &scratch, began, lease };
+
+    let drill = Drill { archive, request, reporter, catalog: &catalog, scratch: &scratch, began };
     let mut report = DrillReport::default();
     let ended = match &request.milvus {
         Some(command) => drill.run_with_milvus(command, &mut report).await,
         None => drill.run(&mut report).await,
     };
-    if let Some(lease) = drill.lease.take() {
-        lease.release().await;
-    }
+
     if let Err(problem) = ended {
         report.wrong.push(problem);
     }
@@ -118,6 +115,7 @@ pub async fn drill(archive: &Archive, request: &DrillRequest, reporter: &Reporte
         drill.name_attempt(&mut report);
     }
     drill.compare_with_milvus(&mut report).await;
+    archive.release_holds().await;
     report.ok = report.wrong.is_empty();
     report.took_ms = millis(began.elapsed());
     Ok(report)
@@ -131,8 +129,6 @@ struct Drill<'a> {
     catalog: &'a Catalog,
     scratch: &'a Scratch,
     began: Instant,
-    /// Holds the point in time against retention, once that is known.
-    lease: Cell<Option<ReaderLease>>,
 }
 
 impl Drill<'_> {
@@ -173,8 +169,8 @@ impl Drill<'_> {
         let expected = prepared.restore.plan().milvus.first().cloned().ok_or("this point in time has no Milvus")?;
         self.reporter.step("counting the rows in the archive");
         let counts = collection::count_restored_rows(&archive, prepared.restore.plan()).await.map_err(text)?;
-        let restored = prepared.write(&archive, &directory, self.reporter).await.map_err(text)?;
-        let opened = open::Opened::resume(directory, &archive, DRILL_CACHE_LEN).map_err(text)?;
+        let restored = prepared.write(&directory, self.reporter).await.map_err(text)?;
+        let opened = open::Opened::resume(directory, &archive, DRILL_CACHE_LEN).await.map_err(text)?;
         let store = self.start_store(opened.store(), &restored, report).await?;
         self.reporter.step("starting Milvus");
         let (mut running, listener, access) = self.start_milvus(command, &opened, &store).await?;
@@ -211,7 +207,7 @@ impl Drill<'_> {
     /// Holds the planned point, adds what the plan says to the report, and returns the objects to check.
     async fn begin(&self, prepared: &PreparedRestore, report: &mut DrillReport) -> NeededObjects {
         let plan = prepared.plan();
-        self.lease.set(Some(prepared.hold(self.reporter).await));
+        self.archive.hold_all(&[(plan.timeline, plan.revision)], self.reporter).await;
 
         (report.revision, report.at_ms, report.full) = (Some(plan.revision), Some(plan.at_ms), Some(prepared.full()));
         report.metadata_bytes = plan.read_bytes;
@@ -347,8 +343,7 @@ pub async fn record(archive: &Archive, report: &DrillReport) -> Result<()> {
     if records.is_empty() || archive.read_catalog().await?.catalog.replica().is_some() {
         return Ok(());
     }
-    // A drill of a plain copy must not pin a record that the next refresh of that copy removes.
-    requests::record(&Archive::without_pin(archive.bucket.clone(), &archive.identities), records).await
+    requests::record_without_pinning(archive, records).await
 }
 
 fn text(error: Error) -> String {

@@ -8,13 +8,11 @@ use eyrie_archive::limits::{DAMAGED_NAMED_MAX, NAMED_MAX};
 use eyrie_archive::names::{self, PackId};
 use eyrie_archive::record::DamagedFile;
 use eyrie_capture::maintenance::verify;
-use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::PagedMap;
-use eyrie_repository::archive::download;
 use eyrie_repository::archive::neighbors::{StoredObject, in_reading_order};
 use eyrie_repository::archive::relocation::CurrentIndex;
 use eyrie_repository::limits::{CHECKED_BY_LISTING_MIN, LISTED_PER_REQUEST};
-use eyrie_repository::{Error, Result};
+use eyrie_repository::{Archive, Error, HeldFiles, Result};
 use eyrie_restore::whole::PreparedRestore;
 use futures::{StreamExt, TryStreamExt};
 
@@ -23,6 +21,7 @@ use crate::limits::DRILL_OBJECTS_READ;
 
 /// The objects that the revision needs.
 pub(super) struct NeededObjects {
+    files: HeldFiles,
     count: u64,
     entries: Box<dyn Iterator<Item = Entry>>,
 }
@@ -37,7 +36,7 @@ struct ListedFiles {
 impl NeededObjects {
     pub(super) fn of(prepared: &PreparedRestore) -> Self {
         let count = prepared.plan().objects.as_ref().map_or(0, |objects| objects.wanted);
-        Self { count, entries: Box::new(prepared.wanted()) }
+        Self { files: prepared.files().clone(), count, entries: Box::new(prepared.wanted()) }
     }
 }
 
@@ -45,12 +44,12 @@ impl Drill<'_> {
     /// Checks that each object exists, and reads all of them or a sample.
     pub(super) async fn check_objects(&self, objects: NeededObjects, report: &mut DrillReport) {
         self.reporter.step("checking all objects");
-        let NeededObjects { count, entries } = objects;
+        let NeededObjects { files, count, entries } = objects;
         let step = if self.request.read_data { 1 } else { count.div_ceil(DRILL_OBJECTS_READ as u64).max(1) };
         let is_many = count - count / step >= CHECKED_BY_LISTING_MIN;
         let listed = match is_many && count * LISTED_PER_REQUEST > self.catalog.totals().objects {
             // without a listing, each object is asked for
-            true => ListedFiles::read(&self.archive.bucket).await.unwrap_or_default(),
+            true => ListedFiles::read(self.archive).await.unwrap_or_default(),
             false => ListedFiles::default(),
         };
 
@@ -63,19 +62,19 @@ impl Drill<'_> {
         });
         let ordered = in_reading_order(unconfirmed);
 
-        let index = &CurrentIndex::new(self.archive);
+        let (files, index) = (&files, &CurrentIndex::new(&files));
         let checks = ordered.map(|(object, read)| async move {
-            let outcome = self.check_object(&object, read).await;
+            let outcome = check_object(files, &object, read).await;
             // retention may have moved it into another pack
-            let again = |_, moved: Entry| async move { self.check_object(&StoredObject::alone(moved), read).await };
+            let again =
+                |files, moved: Entry| async move { check_object(&files, &StoredObject::alone(moved), read).await };
             let (entry, outcome) = index.follow(object.entry, outcome, again).await;
             let Err(error) = outcome else { return None };
             // the cause may also be a wrong key, or the bucket
-            let damage = verify::find_damage(&self.archive.bucket, &entry.stored).await;
+            let damage = verify::find_damage(self.archive, &entry.stored).await;
             Some((entry, error, damage))
         });
-        let (mut checks, mut failed) =
-            (futures::stream::iter(checks).buffer_unordered(self.archive.bucket.parallel()), 0);
+        let (mut checks, mut failed) = (futures::stream::iter(checks).buffer_unordered(self.archive.parallel()), 0);
         while let Some(checked) = checks.next().await {
             let Some((entry, error, damage)) = checked else { continue };
             failed += 1;
@@ -87,17 +86,6 @@ impl Drill<'_> {
         if failed > NAMED_MAX {
             report.wrong.push(format!("{} more objects have failed their check", failed - NAMED_MAX));
         }
-    }
-
-    async fn check_object(&self, object: &StoredObject, read: bool) -> Result<()> {
-        let entry = &object.entry;
-        if !read {
-            return download::check_object(&self.archive.bucket, &self.archive.identities, entry, false).await;
-        }
-        let content =
-            download::object_stream(object.open(&self.archive.bucket).await?, entry, &self.archive.identities).await?;
-        let len = content.try_fold(0, async |sum, chunk| Ok(sum + chunk.len() as u64)).await?;
-        if len == entry.len { Ok(()) } else { Err(Error::damaged(&entry.stored.path, "size mismatch")) }
     }
 
     fn note_damage(&self, entry: &Entry, what: String, report: &mut DrillReport) {
@@ -115,9 +103,9 @@ impl Drill<'_> {
 }
 
 impl ListedFiles {
-    async fn read(archive: &Bucket) -> Result<Self> {
+    async fn read(archive: &Archive) -> Result<Self> {
         let mut files = Self::default();
-        let mut listing = archive.list(names::PACKS).chain(archive.list(names::OBJECTS));
+        let mut listing = archive.list_object_files();
         while let Some(file) = listing.try_next().await? {
             match names::pack_id(&file.key) {
                 _ if file.stat.is_frozen => None,
@@ -136,4 +124,13 @@ impl ListedFiles {
             None => self.singles.get(stored.path.as_str()) == Some(stored.len),
         }
     }
+}
+
+async fn check_object(files: &HeldFiles, object: &StoredObject, read: bool) -> Result<()> {
+    let entry = &object.entry;
+    if !read {
+        return files.check_object(entry, false).await;
+    }
+    let len = object.stream(files).await?.try_fold(0, async |sum, chunk| Ok(sum + chunk.len() as u64)).await?;
+    if len == entry.len { Ok(()) } else { Err(Error::damaged(&entry.stored.path, "size mismatch")) }
 }

@@ -339,7 +339,8 @@ impl RecoveredPoint<'_> {
 
     fn open_archive(&self) -> Result<Archive> {
         let archive = Archive::open(self.config, self.identities)?.with_row_cache(self.row_cache.clone());
-        Ok(archive.reporting_to(self.reporter.clone()))
+        // the recovery has a lease of its own, which outlasts this worker
+        Ok(archive.reporting_to(self.reporter.clone()).deferring_holds(true))
     }
 
     /// Without `cluster`, the metadata goes to a temporary file.

@@ -70,7 +70,7 @@ impl Worker {
         loop {
             tokio::time::sleep(RENEW_EVERY).await;
             if let Ok(archive) = Archive::open(&self.config, &Identities::default()) {
-                renew_for_recovery(&archive.bucket).await;
+                renew_for_recovery(&archive).await;
             }
         }
     }

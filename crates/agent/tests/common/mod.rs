@@ -16,8 +16,6 @@ use eyrie_disk::snapshot::SnapshotFile;
 use eyrie_milvus::ObjectRoot;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::crypto::{Identities, Recipients};
-use eyrie_repository::archive::catalog::OpenOptions;
-use eyrie_repository::archive::index::read_index;
 use eyrie_repository::config::{Config, SourceSection, TailSection};
 use eyrie_repository::milvus_bucket::MilvusBucket;
 use eyrie_repository::progress::Reporter;
@@ -25,6 +23,10 @@ use eyrie_repository::source::Source;
 use eyrie_repository::{Archive, ErrorKind, Result};
 use eyrie_restore::whole::{ObjectMode, Request};
 use eyrie_test_support::ports;
+use eyrie_unguarded::Unguarded;
+use eyrie_unguarded::archive::archive_reader::KeySpace;
+use eyrie_unguarded::archive::catalog::OpenOptions;
+use eyrie_unguarded::archive::index::read_index;
 use tonic::transport::{Channel, Endpoint};
 
 #[path = "../../../milvus/tests/common/escape.rs"]
@@ -238,6 +240,11 @@ pub(crate) async fn backup(etcd: &Etcd, milvus: Option<&Bucket>, archive: &Bucke
         config,
         reporter: Reporter::none(),
     }
+}
+
+/// The keys that a request gives, from an archive that is not encrypted.
+pub(crate) async fn read_keys(bucket: &Bucket, catalog: &Catalog, request: eyrie_archive::RestoreRequest) -> KeySpace {
+    Archive::of(bucket).choose(catalog, request).await.unwrap().hold().await.keys().await.unwrap()
 }
 
 pub(crate) fn open_without_keys(bucket: &Bucket) -> Archive {

@@ -14,9 +14,10 @@ use eyrie_capture::tail::commands;
 use eyrie_capture::tail::run::Until;
 use eyrie_object_storage::bucket::{Action, Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
-use eyrie_repository::archive::catalog::{OpenOptions, Writer};
 use eyrie_repository::progress::Reporter;
 use eyrie_repository::{Archive, ErrorKind};
+use eyrie_unguarded::Unguarded;
+use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 use tempfile::TempDir;
 
 use super::pack_upkeep::{aged, flip};
@@ -72,7 +73,7 @@ async fn settled(bucket: &Bucket) -> (BTreeSet<String>, Catalog) {
     let report = verify(&Archive::of(bucket), &options, &Reporter::none()).await.unwrap();
     assert!(report.is_well(), "{report:#?}");
     let catalog = Archive::of(bucket).read_catalog().await.unwrap().whole().unwrap();
-    let left = prepare(bucket, &catalog, &policy()).await.unwrap();
+    let left = prepare(&Archive::of(bucket), &catalog, &policy()).await.unwrap();
     assert!(left.is_empty(), "{left:#?}");
     let contents = contents(bucket).await;
     let own: BTreeSet<String> = catalog.own_files().map(|name| name.to_string()).collect();
@@ -85,7 +86,7 @@ async fn settled(bucket: &Bucket) -> (BTreeSet<String>, Catalog) {
 async fn a_dry_run_lists_exactly_what_is_deleted() {
     let sample = archive().await;
     let before = contents(&sample.bucket).await;
-    let planned = prepare(&sample.bucket, &sample.catalog, &policy()).await.unwrap();
+    let planned = prepare(&Archive::of(&sample.bucket), &sample.catalog, &policy()).await.unwrap();
     assert_eq!(contents(&sample.bucket).await, before, "a dry run changes nothing");
     assert!(planned.objects.count >= 5 && planned.orphans == 0, "{planned:#?}");
     let outcome = run(&sample.bucket).await.unwrap();
@@ -199,14 +200,14 @@ async fn index_line(bucket: &Bucket, catalog: &Catalog) -> RecordBody {
     let text = "the object files/day-00";
     let name = |wrap| names::object(&source.clone(), wrap);
     let nobody = eyrie_object_storage::crypto::Recipients::none();
-    let packed = eyrie_repository::archive::upload::bytes(bucket, &nobody, name, text.into()).await.unwrap();
+    let packed = eyrie_unguarded::archive::upload::bytes(bucket, &nobody, name, text.into()).await.unwrap();
     let line = catalog.current();
     let uses = vec![ReferencedRange { timeline: line.id, from: line.newest_revision().unwrap(), to: None }];
     let len = packed.plain.len;
     let entry = super::sample::entry(source, packed.plain, packed.stored, catalog.lived_at(now()), uses);
     let piece = encode_piece(&[Line::Mirrored(entry)]);
     let name = |wrap| names::index(Seq(999), "late", wrap);
-    let piece = eyrie_repository::archive::upload::bytes(bucket, &nobody, name, piece.into()).await.unwrap().stored;
+    let piece = eyrie_unguarded::archive::upload::bytes(bucket, &nobody, name, piece.into()).await.unwrap().stored;
     RecordBody::ObjectsMirrored(ObjectsMirrored {
         piece,
         objects: 1,
@@ -305,7 +306,7 @@ async fn a_file_without_a_record_stays_while_it_is_new_or_may_be_the_only_copy()
     let (folder, bucket) = in_folder(&sample.bucket).await;
     let at_once = Policy { min_age: Period::hours(0), ..short_policy() };
     let list = async |catalog: &Catalog| {
-        let prepared = prepare(&bucket, catalog, &at_once).await.unwrap();
+        let prepared = prepare(&Archive::of(&bucket), catalog, &at_once).await.unwrap();
         Vec::from_iter(prepared.list_orphans().map(|path| path.to_string()))
     };
 
@@ -350,12 +351,13 @@ async fn a_marker_precedes_the_deletion_of_objects_and_stays_if_that_fails() {
 async fn a_reader_keeps_its_point_although_the_clock_is_ahead_of_the_store() {
     let (folder, bucket) = in_folder(&archive().await.bucket).await;
     let silent = eyrie_object_storage::progress::Reporter::none();
-    let lease = open_without_keys(&bucket).hold(&[(TimelineId(1), Revision(25))], &silent).await;
+    let reader = open_without_keys(&bucket);
+    reader.hold_all(&[(TimelineId(1), Revision(25))], &silent).await;
     let mut writer = Writer::join(&bucket, &OpenOptions::default()).await.unwrap();
     set_modified(&folder, contents(&bucket).await.keys().map(String::as_str), now().0 - 2 * HOUR);
 
     expire(&mut writer, &policy(), &Reporter::none()).await.unwrap();
-    lease.release().await;
+    reader.release_holds().await;
     assert_eq!([25, 35].map(|at| state(writer.catalog(), at)), [Completeness::Complete, Completeness::Lost]);
     assert!(bucket.stat("objects/files/day-01").await.unwrap().is_some());
 }
@@ -365,7 +367,8 @@ async fn a_running_backup_spares_the_objects_of_a_reader_that_began_after_the_su
     let (archive, milvus) = (aged().await.0.bucket, Bucket::memory());
     let survey = Survey::read(&open_without_keys(&archive), short_policy()).await.unwrap();
     let silent = eyrie_object_storage::progress::Reporter::none();
-    let lease = open_without_keys(&archive).hold(&[(TimelineId(1), Revision(25))], &silent).await;
+    let reader = open_without_keys(&archive);
+    reader.hold_all(&[(TimelineId(1), Revision(25))], &silent).await;
 
     let (mut etcd, segment) = (Etcd::start().await, Segment::recorded());
     segment.store(&milvus).await;
@@ -380,7 +383,7 @@ async fn a_running_backup_spares_the_objects_of_a_reader_that_began_after_the_su
     handle.expire(survey).await.unwrap();
     stop.send(()).unwrap();
     tail.await.unwrap().unwrap();
-    lease.release().await;
+    reader.release_holds().await;
 
     let files = contents(&archive).await;
     assert!(files.contains_key("objects/files/day-1") && !files.contains_key("objects/files/day-2"));

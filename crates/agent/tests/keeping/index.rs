@@ -15,9 +15,10 @@ use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use eyrie_repository::Archive;
-use eyrie_repository::archive::catalog::{OpenOptions, Writer};
-use eyrie_repository::archive::index::{read_index, rebuild};
 use eyrie_repository::progress::Reporter;
+use eyrie_unguarded::Unguarded;
+use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
+use eyrie_unguarded::archive::index::{read_index, rebuild};
 
 use super::sample::{HOUR, Sample, contents, copy_of};
 use crate::common::open_without_keys;

@@ -9,10 +9,10 @@ use eyrie_capture::objects::tracker::ObjectTracker;
 use eyrie_capture::objects::{IndexReads, Mirror};
 use eyrie_object_storage::crypto::{Identities, Recipients};
 use eyrie_object_storage::testing::faults::FaultInjector;
-use eyrie_repository::archive::catalog::{OpenOptions, Writer};
-use eyrie_repository::archive::index::{Lookup, read_index, rebuild, store_sorted};
 use eyrie_repository::change::{Event, RevisionChanges};
 use eyrie_repository::progress::Reporter;
+use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
+use eyrie_unguarded::archive::index::{open_lookup, read_index, rebuild, store_sorted};
 
 use super::packs::{logs_of, references_to};
 use super::sample::{Sample, contents, hasty};
@@ -120,7 +120,7 @@ async fn merges_write_in_proportion_to_the_change() {
 async fn a_search_reads_one_part_of_each_index_file() {
     let mut scene = Scene::new().await;
     scene.change(4).await;
-    let lookup = Lookup::new(scene.writer.bucket(), scene.writer.catalog());
+    let lookup = open_lookup(scene.writer.bucket(), scene.writer.catalog());
     scene.faults.restart_count();
 
     for number in [0, 50, 51, INDEX_PART_LINES - 1] {

@@ -19,8 +19,9 @@ use eyrie_capture::maintenance::verify::{self, CheckDepth};
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::testing::faults::FaultInjector;
 use eyrie_repository::Archive;
-use eyrie_repository::archive::catalog::{OpenOptions, Writer};
 use eyrie_repository::progress::Reporter;
+use eyrie_unguarded::Unguarded;
+use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 
 use super::sample::contents;
 use crate::common::open_without_keys;

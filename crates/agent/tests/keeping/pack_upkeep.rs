@@ -20,10 +20,11 @@ use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::mirror::mirror;
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use eyrie_repository::Archive;
-use eyrie_repository::archive::catalog::{OpenOptions, Writer};
-use eyrie_repository::archive::index::{read_index, store_sorted};
-use eyrie_repository::archive::pack::PackWriter;
 use eyrie_repository::progress::Reporter;
+use eyrie_unguarded::Unguarded;
+use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
+use eyrie_unguarded::archive::index::{read_index, store_sorted};
+use eyrie_unguarded::archive::pack::PackWriter;
 
 use super::replica::{add_day, assert_intact, copier, days, read, run, short_policy, state};
 use super::sample::{HOUR, Sample, contents, copy_of, entry, hasty, now};
@@ -188,11 +189,11 @@ async fn a_replaced_pack_stays_while_it_may_be_read() {
     let hasty_policy = Policy { min_age: Period::hours(0), superseded: Period::hours(0), ..short_policy() };
     let silent = eyrie_object_storage::progress::Reporter::none();
     let archive = open_without_keys(bucket);
-    let lease = archive.hold(&[(TimelineId(1), Revision(70))], &silent).await;
+    archive.hold_all(&[(TimelineId(1), Revision(70))], &silent).await;
     run_expiry(bucket, &hasty_policy).await.unwrap();
     assert!(bucket.stat(&sparse).await.unwrap().is_some());
 
-    lease.release().await;
+    archive.release_holds().await;
     assert_eq!(run_expiry(bucket, &hasty_policy).await.unwrap().prepared.repacked.packs, 0);
     assert!(bucket.stat(&sparse).await.unwrap().is_none());
     assert_intact(bucket).await;

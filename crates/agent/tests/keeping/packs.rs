@@ -11,11 +11,11 @@ use eyrie_milvus::{ObjectRoot, References, Roots};
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
-use eyrie_repository::archive::catalog::{OpenOptions, Writer};
-use eyrie_repository::archive::download;
-use eyrie_repository::archive::index::{read_index, rebuild, store_sorted};
-use eyrie_repository::archive::pack::PackWriter;
 use eyrie_repository::progress::Reporter;
+use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
+use eyrie_unguarded::archive::download;
+use eyrie_unguarded::archive::index::{read_index, rebuild, store_sorted};
+use eyrie_unguarded::archive::pack::PackWriter;
 use prost::Message;
 
 use super::sample::{Sample, contents, hasty};

@@ -22,12 +22,13 @@ use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_object_storage::testing::faults::FaultInjector;
 use eyrie_repository::Archive;
-use eyrie_repository::archive::catalog::{OpenOptions, Writer};
-use eyrie_repository::archive::index::read_index;
-use eyrie_repository::archive::segment::Segment;
-use eyrie_repository::archive::{download, upload};
 use eyrie_repository::change::RevisionChanges;
 use eyrie_repository::progress::Reporter;
+use eyrie_unguarded::Unguarded;
+use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
+use eyrie_unguarded::archive::index::read_index;
+use eyrie_unguarded::archive::segment::Segment;
+use eyrie_unguarded::archive::{download, upload};
 
 use super::fast_milvus::{Chance, Milvus};
 use super::sample::{HOUR, hasty, now, stored_full};

@@ -9,8 +9,8 @@ use eyrie_capture::objects::tracker::{History, Known, ObjectTracker};
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_object_storage::testing::faults::FaultInjector;
-use eyrie_repository::archive::catalog::{OpenOptions, Writer};
-use eyrie_repository::archive::index::{read_index, store_sorted};
+use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
+use eyrie_unguarded::archive::index::{read_index, store_sorted};
 
 use super::packs::references_to;
 use super::sample::{Sample, hasty};

@@ -7,8 +7,9 @@ use eyrie_capture::maintenance::keys::{self, KeyChange};
 use eyrie_object_storage::bucket::{Bucket, SecretSource};
 use eyrie_object_storage::crypto::{Identities, keygen, ring_file};
 use eyrie_repository::Archive;
-use eyrie_repository::archive::catalog::{OpenOptions, Writer};
 use eyrie_repository::limits::STILL_HERE_EVERY;
+use eyrie_unguarded::Unguarded;
+use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 
 use super::sample::{contents, hasty, now};
 use crate::common::{self, Etcd, take};

@@ -11,11 +11,12 @@ use eyrie_capture::maintenance::requests;
 use eyrie_capture::maintenance::verify::{CheckDepth, Options, Report, verify};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
-use eyrie_repository::archive::catalog::OpenOptions;
-use eyrie_repository::archive::index::read_index;
-use eyrie_repository::archive::upload;
 use eyrie_repository::progress::Reporter;
 use eyrie_repository::{Archive, ErrorKind, Result};
+use eyrie_unguarded::Unguarded;
+use eyrie_unguarded::archive::catalog::OpenOptions;
+use eyrie_unguarded::archive::index::read_index;
+use eyrie_unguarded::archive::upload;
 use futures::FutureExt;
 
 use super::sample::{HOUR, Sample, contents, copy_of, hasty};

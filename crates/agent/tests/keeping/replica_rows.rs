@@ -5,7 +5,7 @@ use eyrie_archive::rows::RowGap;
 use eyrie_archive::{Catalog, RecordBody, Revision, Seq, TimelineId, UnixMillis, names};
 use eyrie_capture::maintenance::replica::CopyReport;
 use eyrie_object_storage::crypto::Recipients;
-use eyrie_repository::archive::upload;
+use eyrie_unguarded::archive::upload;
 
 use super::replica::{add_day, assert_intact, copier, days, expire_origin, read, run, short_policy};
 use super::sample::{Sample, contents, hasty};

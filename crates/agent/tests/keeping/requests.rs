@@ -9,16 +9,15 @@ use eyrie_capture::maintenance::replica::Copier;
 use eyrie_capture::tail::batcher::SegmentBatcher;
 use eyrie_capture::tail::run::{RunSummary, Until};
 use eyrie_object_storage::bucket::{Action, Bucket};
-use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_object_storage::testing::faults::FaultInjector;
 use eyrie_repository::Archive;
-use eyrie_repository::archive::archive_reader;
-use eyrie_repository::archive::catalog::OpenOptions;
 use eyrie_repository::change::{Event, RevisionChanges};
 use eyrie_repository::config::TailSection;
 use eyrie_repository::limits::IDLE_AGE_MS;
 use eyrie_state::{LeaseId, Revision};
+use eyrie_unguarded::Unguarded;
+use eyrie_unguarded::archive::catalog::OpenOptions;
 use tokio::task::JoinHandle;
 
 use crate::common::{Etcd, backup, must_be_whole, wait_for};
@@ -173,7 +172,6 @@ fn count_inline(catalog: &Catalog) -> usize {
 async fn value_of_counter(archive: &Bucket) -> String {
     let catalog = Archive::of(archive).read_catalog().await.unwrap().whole().unwrap();
     let latest = RestoreRequest { at: PointInTime::Latest, timeline: None, scope: Scope::MetadataOnly };
-    let (point, scratch) = (catalog.resolve(latest).unwrap(), tempfile::tempdir().unwrap());
-    let keys = archive_reader::keys_at(archive, &point, &Identities::default(), scratch.path()).await.unwrap();
+    let keys = crate::common::read_keys(archive, &catalog, latest).await;
     String::from_utf8_lossy(&keys.pairs[b"counter".as_slice()]).into_owned()
 }

@@ -15,7 +15,7 @@ use eyrie_archive::{
 };
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl, RetryConfig};
 use eyrie_object_storage::crypto::Recipients;
-use eyrie_repository::archive::upload;
+use eyrie_unguarded::archive::upload;
 use futures::TryStreamExt;
 
 pub(crate) const HOUR: i64 = 3_600_000;

@@ -9,6 +9,7 @@ use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::testing::faults::FaultInjector;
 use eyrie_repository::Archive;
 use eyrie_repository::progress::Reporter;
+use eyrie_unguarded::Unguarded;
 
 use super::pack_upkeep::{aged, flip};
 use super::replica::{add_day, assert_intact};

@@ -11,8 +11,9 @@ use eyrie_capture::maintenance::verify::slices::Pass;
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::testing::faults::FaultInjector;
 use eyrie_repository::Archive;
-use eyrie_repository::archive::catalog::{OpenOptions, Writer};
 use eyrie_repository::progress::Reporter;
+use eyrie_unguarded::Unguarded;
+use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 
 use super::pack_upkeep::{aged, calls_below, flip};
 use super::replica::{add_day, days, short_policy};
@@ -142,7 +143,7 @@ fn pass_in(folder: &Path) -> Pass {
 async fn slice(pass: &mut Pass, bucket: &Bucket) -> Option<Report> {
     let slice = pass.read_slice(&Archive::of(bucket), Duration::ZERO, &Reporter::none()).await.unwrap();
     assert_eq!(slice.failure, None);
-    pass.commit(bucket, slice).await
+    pass.commit(&Archive::of(bucket), slice).await
 }
 
 /// Reads the remaining slices, of which none may have a finding.

@@ -12,8 +12,9 @@ use eyrie_capture::maintenance::verify::{CheckDepth, Options, Report, record, ve
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use eyrie_repository::Archive;
-use eyrie_repository::archive::catalog::{OpenOptions, Writer};
 use eyrie_repository::progress::Reporter;
+use eyrie_unguarded::Unguarded;
+use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 use futures::FutureExt;
 
 use super::sample::{Sample, contents, copy_of};

@@ -14,6 +14,7 @@ use eyrie_object_storage::testing::faults::FaultInjector;
 use eyrie_repository::Archive;
 use eyrie_repository::config::{Config, When};
 use eyrie_repository::progress::Reporter;
+use eyrie_unguarded::Unguarded;
 use tokio::time::Instant;
 
 use super::packs::references_to;
@@ -86,7 +87,7 @@ async fn the_cost_of_a_month_has_the_requests_to_all_buckets_and_verification_on
         meter.store().await.unwrap();
         let made = calls.calls() as u64;
 
-        let measured = MeasuredTraffic::read(&archive).await.unwrap();
+        let measured = MeasuredTraffic::read(&Archive::of(&archive)).await.unwrap();
         let costs = monthly_costs(&config, &sample.catalog, &measured);
         assert!(costs.iter().all(|cost| cost.is_measured), "{costs:?}");
         assert_eq!(costs[0].verification.unwrap().received_bytes, 30 * sample.catalog.stored_bytes());
@@ -107,6 +108,6 @@ async fn a_measurement_continues_after_a_restart_without_the_pause() {
         meter.store().await.unwrap();
         tokio::time::advance(Duration::from_secs(100)).await;
     }
-    let measured = MeasuredTraffic::read(&archive).await.unwrap();
+    let measured = MeasuredTraffic::read(&Archive::of(&archive)).await.unwrap();
     assert_eq!((measured.measured_ms(), measured.scaled_to(60_000)["archive"].deletes), (2_000, 60));
 }

@@ -7,8 +7,9 @@ use eyrie_capture::tail::commands;
 use eyrie_capture::tail::run::Until;
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
-use eyrie_repository::archive::catalog::{OpenOptions, Writer};
 use eyrie_repository::{Archive, ErrorKind};
+use eyrie_unguarded::Unguarded;
+use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 
 use crate::common::{self, Etcd, Segment, backup, must_be_recoverable, must_be_whole, take, wait_for};
 

@@ -12,10 +12,11 @@ use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use eyrie_repository::RequestedPoint;
-use eyrie_repository::archive::catalog::{OpenOptions, Writer};
-use eyrie_repository::archive::index::{read_index, store_sorted};
-use eyrie_repository::archive::pack::PackWriter;
 use eyrie_restore::whole::{Request, RestoreReport, prepare};
+use eyrie_unguarded::Unguarded;
+use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
+use eyrie_unguarded::archive::index::{read_index, store_sorted};
+use eyrie_unguarded::archive::pack::PackWriter;
 use prost::Message;
 
 use crate::common::open_archive;

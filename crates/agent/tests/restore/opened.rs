@@ -12,10 +12,11 @@ use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl, RetryConfig,
 use eyrie_object_storage::progress::Reporter;
 use eyrie_object_storage::testing::faults::FaultInjector;
 use eyrie_repository::Archive;
-use eyrie_repository::archive::index::read_index;
 use eyrie_restore::limits::OPEN_READS_INDEX_MAX;
 use eyrie_restore::open::{Access, OpenRequest, Opened, OpenedDirectory};
 use eyrie_restore::whole::{InstanceSelection, Invocation, ObjectRoot};
+use eyrie_unguarded::Unguarded;
+use eyrie_unguarded::archive::index::read_index;
 use futures::TryStreamExt;
 
 use super::many::{Archived, log_name, small};
@@ -54,9 +55,9 @@ impl Watched {
         let directory = OpenedDirectory::kept(&dir.join("opened")).unwrap();
         if directory.state().unwrap().is_none() {
             let prepared = request().prepare(&archive, &directory, &Reporter::none()).await.unwrap();
-            prepared.write(&archive, &directory, &Reporter::none()).await.unwrap();
+            prepared.write(&directory, &Reporter::none()).await.unwrap();
         }
-        Self { opened: Opened::resume(directory, &archive, 64 * MIB).unwrap(), calls, bytes }
+        Self { opened: Opened::resume(directory, &archive, 64 * MIB).await.unwrap(), calls, bytes }
     }
 
     /// Serves it while `client` uses its bucket.

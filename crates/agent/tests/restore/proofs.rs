@@ -9,8 +9,8 @@ use eyrie_milvus::proto::{Binlog, FieldBinlog, SegmentInfo};
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
-use eyrie_repository::archive::index::read_index;
 use eyrie_restore::whole::{ObjectMode, ObjectsTarget, Request, prepare};
+use eyrie_unguarded::archive::index::read_index;
 use prost::Message;
 
 use super::many::{Archived, log_name};

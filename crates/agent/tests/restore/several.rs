@@ -12,6 +12,7 @@ use eyrie_repository::{Archive, ErrorKind};
 use eyrie_restore::whole::{
     Changes, InstanceSelection, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, RestorePlan, prepare,
 };
+use eyrie_unguarded::Unguarded;
 use futures::TryStreamExt;
 use tokio::sync::oneshot;
 
@@ -220,7 +221,7 @@ async fn a_new_milvus_is_not_misplaced_and_wrong_settings_show_with_its_first_ob
     take(&wrong).await.unwrap();
     let (stop, stopped) = oneshot::channel::<()>();
     let tail = tokio::spawn(async move {
-        let options = eyrie_repository::archive::catalog::OpenOptions::default();
+        let options = eyrie_unguarded::archive::catalog::OpenOptions::default();
         wrong.run(eyrie_capture::tail::run::Until::Stopped, &options, async { drop(stopped.await) }).await
     });
     install(&mut etcd, "by-dev", &bucket, "file/").await;

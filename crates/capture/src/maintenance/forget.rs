@@ -4,10 +4,9 @@ use async_recursion::async_recursion as boxed;
 use eyrie_archive::retention::{ForgetPlan, plan_forget};
 use eyrie_archive::{Catalog, RecordBody, Revision, TimelineId};
 use eyrie_basics::UnixMillis;
-use eyrie_object_storage::bucket::Bucket;
 use eyrie_repository::archive::readers::with_readers;
 use eyrie_repository::progress::Reporter;
-use eyrie_repository::{Archive, Result};
+use eyrie_repository::{Archive, Result, Unguarded};
 
 use super::expire::{self, Deleted};
 use super::requests::{self, Request, Route, append_results};
@@ -18,12 +17,12 @@ use super::requests::{self, Request, Route, append_results};
 /// There is nothing to delete, or it is held or needed.
 #[boxed]
 pub async fn prepare(
-    bucket: &Bucket,
+    archive: &Archive,
     catalog: &Catalog,
     timeline: TimelineId,
     revision: Option<Revision>,
 ) -> Result<ForgetPlan> {
-    Ok(plan_forget(&*with_readers(bucket, catalog, UnixMillis::now()).await?, timeline, revision)?)
+    Ok(plan_forget(&*with_readers(archive.bucket(), catalog, UnixMillis::now()).await?, timeline, revision)?)
 }
 
 /// Records the plan, and deletes its files. Returns `None` if a running backup has recorded it, and deletes them later.

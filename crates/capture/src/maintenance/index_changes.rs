@@ -5,7 +5,7 @@ use eyrie_archive::{Catalog, Index, Line, Seq, SourcePath};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::PagedSet;
 use eyrie_repository::Result;
-use eyrie_repository::archive::index::{Lookup, of_index, read_index, read_lines};
+use eyrie_repository::archive::index::{of_index, open_lookup, read_index, read_lines};
 
 /// Applies the index files after record `as_of`. Returns the paths that may have changed; `None` if the whole index was
 /// merged since, and is read again.
@@ -36,7 +36,7 @@ pub(super) async fn apply_changes(
     }
 
     if repeats_lines {
-        let lookup = Lookup::new(bucket, catalog);
+        let lookup = open_lookup(bucket, catalog);
         let mut left = paths.clone();
         while let Some(source) = left.pop_first() {
             let versions = lookup.versions(&source).await?.into_iter().map(Line::Mirrored);

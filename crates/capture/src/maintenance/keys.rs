@@ -16,7 +16,7 @@ use eyrie_repository::archive::catalog::{Writer, is_guest};
 use eyrie_repository::archive::key_rings;
 use eyrie_repository::archive::running_backup::is_backup_running;
 use eyrie_repository::progress::Reporter;
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded};
 use eyrie_text::{advice, command};
 
 use super::requests;
@@ -40,7 +40,7 @@ pub struct KeyChange {
 /// [`ErrorKind::Request`] if it is refused. After any other error, every key still reads what it read before.
 #[boxed]
 pub async fn change(archive: &Archive, change: &KeyChange) -> Result<KeyPlan> {
-    let bucket = &archive.bucket;
+    let bucket = archive.bucket();
     let catalog = archive.read_catalog().await?.whole_but_checkpoints()?;
     let mut keys = key_rings::read_state(bucket, &catalog).await?;
     let rings: Vec<Bytes> = keys.rings.iter().filter_map(|ring| ring_file(&ring.content)).collect();
@@ -77,7 +77,7 @@ pub async fn change(archive: &Archive, change: &KeyChange) -> Result<KeyPlan> {
 /// The archive can't be read or written.
 #[boxed]
 pub async fn repair(archive: &Archive) -> Result<()> {
-    key_rings::store(&archive.bucket, archive.read_catalog().await?.catalog.key_state()).await
+    key_rings::store(archive.bucket(), archive.read_catalog().await?.catalog.key_state()).await
 }
 
 /// Gives the catalog and the folder `keys/` what only the other has, after a killed command or a loss.

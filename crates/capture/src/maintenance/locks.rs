@@ -14,7 +14,7 @@ use eyrie_object_storage::bucket::{Bucket, Entry, ObjectLock};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_repository::archive::modified_at;
 use eyrie_repository::wording::plural;
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded};
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use serde::Serialize;
@@ -49,7 +49,8 @@ pub struct ExtendedLocks {
 /// # Errors
 /// The bucket failed.
 #[boxed]
-pub async fn read_last_pass(bucket: &Bucket, lock: ObjectLock) -> Result<Option<LockPass>> {
+pub async fn read_last_pass(archive: &Archive, lock: ObjectLock) -> Result<Option<LockPass>> {
+    let bucket = archive.bucket();
     let file = match bucket.read_max(LAST_PASS, RECORD_BYTES_MAX as u64).await {
         Err(error) if error.is_not_found() || error.kind == storage::ErrorKind::Damaged => return Ok(None),
         file => file?,
@@ -64,8 +65,9 @@ pub async fn read_last_pass(bucket: &Bucket, lock: ObjectLock) -> Result<Option<
 #[boxed]
 pub async fn extend_if_due(bucket: &Bucket, lock: Option<ObjectLock>, reporter: &Reporter) -> Result<()> {
     let Some(lock) = lock else { return Ok(()) };
-    if read_last_pass(bucket, lock).await?.is_none_or(|last| begin_pass(bucket, lock).is_due(&last)) {
-        extend(bucket, lock, reporter).await?;
+    let archive = &Archive::of(bucket);
+    if read_last_pass(archive, lock).await?.is_none_or(|last| begin_pass(bucket, lock).is_due(&last)) {
+        extend(archive, lock, reporter).await?;
     }
     Ok(())
 }
@@ -75,8 +77,8 @@ pub async fn extend_if_due(bucket: &Bucket, lock: Option<ObjectLock>, reporter: 
 /// # Errors
 /// A file could not be locked. The next pass then tries the same files again.
 #[boxed]
-pub async fn extend(bucket: &Bucket, lock: ObjectLock, reporter: &Reporter) -> Result<ExtendedLocks> {
-    let last = read_last_pass(bucket, lock).await?;
+pub async fn extend(archive: &Archive, lock: ObjectLock, reporter: &Reporter) -> Result<ExtendedLocks> {
+    let (bucket, last) = (archive.bucket(), read_last_pass(archive, lock).await?);
     let pass = begin_pass(bucket, lock);
 
     let mut files = 0;

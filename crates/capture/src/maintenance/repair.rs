@@ -11,7 +11,7 @@ use eyrie_object_storage::bucket::Bucket;
 use eyrie_repository::archive::catalog;
 use eyrie_repository::archive::index::{read_index, rebuild};
 use eyrie_repository::progress::{Event, Reporter};
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded};
 use eyrie_text::{advice, command};
 use futures::{StreamExt, TryStreamExt};
 
@@ -31,11 +31,11 @@ const RECORD_POLL: Duration = Duration::from_millis(250);
 /// The catalog can't be read, or the record can't be written.
 #[boxed(?Send)]
 pub async fn first_record(archive: &Archive, recipients: Vec<String>) -> Result<bool> {
-    if catalog::read_record(&archive.bucket, Seq::FIRST).await?.is_some() {
+    if catalog::read_record(archive.bucket(), Seq::FIRST).await?.is_some() {
         return Ok(false);
     }
     let draft = archive.read_catalog().await?.catalog.draft_replacement_of_first(recipients)?;
-    archive.bucket.put(draft.name().as_str(), draft.bytes().to_vec()).await?;
+    archive.bucket().put(draft.name().as_str(), draft.bytes().to_vec()).await?;
     Ok(true)
 }
 
@@ -45,7 +45,7 @@ pub async fn first_record(archive: &Archive, recipients: Vec<String>) -> Result<
 /// The index can't be rebuilt or recorded.
 #[boxed(?Send)]
 pub async fn index(archive: &Archive, from: Option<&Bucket>, reporter: &Reporter) -> Result<()> {
-    let bucket = &archive.bucket;
+    let bucket = archive.bucket();
     for _ in 0..REBUILDS_MAX {
         let catalog = archive.read_catalog().await?.catalog;
         let reading = rebuild::read(bucket, &catalog, from, &archive.identities).await?;
@@ -121,7 +121,7 @@ async fn await_repairs(archive: &Archive, from: &Bucket, mut seen: Seq, damaged:
 
     let mut progressed_at = Instant::now();
     while !pending.is_empty() && progressed_at.elapsed() < REPAIR_LIMIT {
-        let Some(record) = catalog::read_record(&archive.bucket, seen.next()).await? else {
+        let Some(record) = catalog::read_record(archive.bucket(), seen.next()).await? else {
             tokio::time::sleep(RECORD_POLL).await;
             continue;
         };
@@ -140,7 +140,7 @@ async fn await_repairs(archive: &Archive, from: &Bucket, mut seen: Seq, damaged:
 
 /// The objects whose recorded content Milvus's bucket does not have.
 async fn without_content(archive: &Archive, from: &Bucket, objects: &[String]) -> Result<Vec<String>> {
-    let index = read_index(&archive.bucket, &archive.read_catalog().await?.catalog).await?;
+    let index = read_index(archive.bucket(), &archive.read_catalog().await?.catalog).await?;
     let checks = objects.iter().map(async |object| {
         let is_there = match index.get(object) {
             Some(entry) => match from.file_hash(object, entry.hash.kind()).await {

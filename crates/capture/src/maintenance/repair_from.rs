@@ -19,7 +19,7 @@ use eyrie_object_storage::ids;
 use eyrie_paged::PagedSet;
 use eyrie_repository::archive::index::read_index;
 use eyrie_repository::archive::upload;
-use eyrie_repository::{Archive, ErrorKind, Result};
+use eyrie_repository::{Archive, ErrorKind, Result, Unguarded};
 
 use super::replica::transfer::{Transfer, transfer_all};
 use super::verify::Report;
@@ -32,7 +32,7 @@ use super::{compute, requests};
 /// Either archive failed. Files that were copied before stay repaired.
 #[boxed(?Send)]
 pub async fn repair_from(archive: &Archive, other: &Bucket, report: &Report) -> Result<u64> {
-    let bucket = &archive.bucket;
+    let bucket = archive.bucket();
     let own = archive.read_catalog().await?.catalog;
     let known = own.damaged().map(|(path, _)| path.clone());
     let paths: PagedSet<StoredPath> = known.chain(report.damaged_paths()).collect();
@@ -74,7 +74,7 @@ pub async fn repair_pack_contents(archive: &Archive, report: &Report) -> Result<
     if report.damaged_packs().is_empty() {
         return Ok(0);
     }
-    let bucket = &archive.bucket;
+    let bucket = archive.bucket();
     let index = readable_index(bucket, &archive.read_catalog().await?.catalog).await?;
     let packs = report.damaged_packs().iter().map(|pack| names::pack(*pack)).collect();
     let objects = compute(move || plan_objects(&index, &Index::new(), &packs)).await?;
@@ -114,7 +114,7 @@ async fn record(archive: &Archive, catalog: &Catalog, repaired: &[StoredPath]) -
     for paths in repaired.chunks(REPAIRED_NAMED_MAX) {
         let nonce = ids::random_hex(4);
         let name = |encoding| names::index(catalog.head().seq, &nonce, encoding);
-        let piece = upload::bytes(&archive.bucket, &Recipients::none(), name, encode_piece(&[]).into()).await?.stored;
+        let piece = upload::bytes(archive.bucket(), &Recipients::none(), name, encode_piece(&[]).into()).await?.stored;
         let repaired = paths.to_vec();
         let record = ObjectsMirrored { piece, objects: 0, bytes: 0, stored_bytes: 0, mirrored_to: None, repaired };
         records.push(RecordBody::ObjectsMirrored(record));

@@ -9,8 +9,8 @@ use eyrie_api::backoff::Backoff;
 use eyrie_archive::limits::TRAFFIC_PERIOD_MS;
 use eyrie_basics::UnixMillis;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, Traffic};
-use eyrie_repository::Result;
 use eyrie_repository::config::Config;
+use eyrie_repository::{Archive, Result, Unguarded};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -55,7 +55,8 @@ impl MeasuredTraffic {
     ///
     /// # Errors
     /// The bucket failed.
-    pub async fn read(archive: &Bucket) -> Result<Self> {
+    pub async fn read(archive: &Archive) -> Result<Self> {
+        let archive = archive.bucket();
         match archive.read(FILE).await {
             Err(error) if error.is_not_found() => Ok(Self::default()),
             read => Ok(serde_json::from_slice(&read?).unwrap_or_default()),
@@ -111,7 +112,7 @@ impl TrafficMeter {
             added.push((name.clone(), stored.combined(before, u64::saturating_sub)));
         }
 
-        let mut measured = MeasuredTraffic::read(&self.archive).await?;
+        let mut measured = MeasuredTraffic::read(&Archive::of(&self.archive)).await?;
         if measured.current.ms >= TRAFFIC_PERIOD_MS {
             measured.before = std::mem::take(&mut measured.current);
         }

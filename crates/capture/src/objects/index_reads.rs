@@ -6,7 +6,7 @@ use std::sync::Arc;
 use eyrie_archive::{Catalog, Index, Line, Revision, SourcePath};
 use eyrie_milvus::References;
 use eyrie_object_storage::bucket::{Bucket, Purpose};
-use eyrie_repository::archive::index::{Lookup, read_index};
+use eyrie_repository::archive::index::{Lookup, open_lookup, read_index};
 use eyrie_repository::change::RevisionChanges;
 use eyrie_repository::{Error, ErrorKind, Result};
 use tokio::task::{JoinError, JoinSet, spawn_blocking};
@@ -53,7 +53,7 @@ impl IndexReads {
         at: Revision,
     ) -> Result<Option<Self>> {
         let Some(witnesses) = ObjectTracker::witnesses(milvus, catalog, at) else { return Ok(None) };
-        let lookup = Arc::new(Lookup::new(archive, catalog));
+        let lookup = Arc::new(open_lookup(archive, catalog));
         let index = match read_entries(lookup.clone(), witnesses.clone()).await {
             Err(error) if error.kind == ErrorKind::IndexDamaged => return Ok(None),
             index => index?,
@@ -146,7 +146,7 @@ impl Mirror {
         if reads.failed_at.take_if(|at| at.elapsed() >= COPY_RETRY_PAUSE).is_some() {
             // a merge may have replaced the files that were known
             reads.catalog = Arc::new(catalog.clone());
-            reads.lookup = Arc::new(Lookup::new(&self.copier.to.with_purpose(Purpose::Metadata), catalog));
+            reads.lookup = Arc::new(open_lookup(&self.copier.to.with_purpose(Purpose::Metadata), catalog));
         }
         if reads.behind.len() > REVISIONS_BEHIND_MAX && reads.failed_at.is_some() {
             return Err(Error::new(ErrorKind::Internal, "the object index cannot be read, so no object is copied"));

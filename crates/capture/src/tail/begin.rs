@@ -14,7 +14,7 @@ use eyrie_repository::archive::traces;
 use eyrie_repository::limits::RESTORED_REVISION_JUMP;
 use eyrie_repository::milvus_bucket::MilvusBucket;
 use eyrie_repository::receipt::RestoreReceipt;
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded};
 use eyrie_state::ClusterId;
 use eyrie_text::build;
 use tokio::task::spawn_blocking;

@@ -9,7 +9,7 @@ use eyrie_archive::WriterId;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_repository::archive::running_backup::is_renewal;
-use eyrie_repository::{Archive, Result};
+use eyrie_repository::{Archive, Result, Unguarded};
 use serde_json::Value;
 use tokio::task::JoinSet;
 
@@ -67,7 +67,7 @@ async fn poll(archive: Archive, writer: WriterId, tail: TailHandle) {
     let mut responses = JoinSet::new();
     loop {
         tokio::time::sleep(REQUESTS_POLL_EVERY).await;
-        let Ok(listed) = files::list(&archive.bucket).await else { continue };
+        let Ok(listed) = files::list(archive.bucket()).await else { continue };
         while responses.try_join_next().is_some() {}
 
         for file in listed {
@@ -78,17 +78,17 @@ async fn poll(archive: Archive, writer: WriterId, tail: TailHandle) {
             if is_renewal(&file) {
                 tail.renew_row_mark().await;
                 // if that fails, it is removed as abandoned
-                let _ = archive.bucket.delete(&file).await;
+                let _ = archive.bucket().delete(&file).await;
             } else if files::is_request_to(&writer, &file) {
                 let (archive, tail) = (archive.clone(), tail.clone());
                 responses.spawn(async move {
-                    files::respond(&archive.bucket, &file, |request| execute(&archive, &tail, request)).await
+                    files::respond(archive.bucket(), &file, |request| execute(&archive, &tail, request)).await
                 });
             }
         }
 
         if responses.is_empty() {
-            remove_abandoned(&archive.bucket, &mut first_seen).await;
+            remove_abandoned(archive.bucket(), &mut first_seen).await;
         }
     }
 }

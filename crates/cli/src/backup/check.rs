@@ -50,7 +50,7 @@ impl Check {
             Ok(unusable) => unusable,
             Err(error) => return print_error(self.output, &error, REFUSED),
         };
-        let verdict = protection::read(&archive.bucket, &reading.catalog).await;
+        let verdict = protection::read(&archive, &reading.catalog).await;
         let limits = CheckLimits { max_age: self.max_age, max_row_age: self.max_row_age };
         let mut found = find_problems(&config, (&reading, &verdict), limits, now);
         found.extend(unusable.clone().map(Problem::FilesUnusable));

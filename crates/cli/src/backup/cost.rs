@@ -4,7 +4,8 @@ use eyrie_archive::Catalog;
 use eyrie_basics::UnixMillis;
 use eyrie_capture::maintenance::cost::{BucketCost, monthly_costs, polls_per_month};
 use eyrie_capture::maintenance::traffic::{MILVUS, MeasuredTraffic};
-use eyrie_object_storage::bucket::{Bucket, Traffic};
+use eyrie_object_storage::bucket::Traffic;
+use eyrie_repository::Archive;
 use eyrie_repository::config::Config;
 use eyrie_repository::wording::duration_at_least;
 use eyrie_text::byte_size;
@@ -18,7 +19,7 @@ pub(super) struct Cost<'a> {
 }
 
 impl<'a> Cost<'a> {
-    pub(super) async fn read(config: &Config, archive: &Bucket, catalog: &'a Catalog) -> Self {
+    pub(super) async fn read(config: &Config, archive: &Archive, catalog: &'a Catalog) -> Self {
         let measured = MeasuredTraffic::read(archive).await.unwrap_or_else(|error| {
             eprintln!("warning: the requests of a month are only estimated: {}", error.what());
             MeasuredTraffic::default()

@@ -56,12 +56,12 @@ impl Diff {
         let (_, archive) = self.settings.archive_with(&self.moment.identities()?)?;
         let catalog = archive.read_catalog().await?.catalog;
         let archived = async |at, timeline| -> Result<_> {
-            let point = archive.resolve(&catalog, at, timeline).await?;
+            let point = archive.choose_metadata(&catalog, at, timeline).await?;
             if let Some(outage) = point.outage {
                 let warning = Warning::InOutage { timeline: point.timeline, outage };
                 eprintln!("warning: {}", warning.describe(&Renderer::default()));
             }
-            Ok((archive.keys(&point).await?, Some(point.timeline)))
+            Ok((point.hold().await.keys().await?, Some(point.timeline)))
         };
         let old = archived(self.moment.at(), self.moment.timeline()).await?;
         let default =

@@ -3,10 +3,10 @@
 use eyrie_archive::retention::{Decision, PlannedItem, Policy, RetainedItem};
 use eyrie_capture::maintenance::expire::{self, ExpiryResult, Prepared};
 use eyrie_capture::maintenance::locks;
-use eyrie_object_storage::bucket::{Bucket, ObjectLock};
+use eyrie_object_storage::bucket::ObjectLock;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_repository::wording::plural;
-use eyrie_repository::{Error, ErrorKind};
+use eyrie_repository::{Archive, Error, ErrorKind};
 use eyrie_text::byte_size;
 use serde_json::json;
 
@@ -46,7 +46,7 @@ impl Expire {
         };
         let policy = config.policy_for(&reading.catalog);
         if self.dry_run {
-            return match expire::prepare(&archive.bucket, &reading.catalog, &policy).await {
+            return match expire::prepare(&archive, &reading.catalog, &policy).await {
                 Ok(prepared) => self.plan(&prepared),
                 Err(error) => refused(&error),
             };
@@ -65,13 +65,13 @@ impl Expire {
 
         // after the deletions, so that expired files are not locked again
         match config.archive.object_lock {
-            Some(lock) => self.extend_locks(&archive.bucket, lock).await.max(code),
+            Some(lock) => self.extend_locks(&archive, lock).await.max(code),
             None => code,
         }
     }
 
-    async fn extend_locks(&self, bucket: &Bucket, lock: ObjectLock) -> i32 {
-        let extended = match locks::extend(bucket, lock, &Reporter::none()).await {
+    async fn extend_locks(&self, archive: &Archive, lock: ObjectLock) -> i32 {
+        let extended = match locks::extend(archive, lock, &Reporter::none()).await {
             Ok(extended) => extended,
             Err(error) => return failed(&error),
         };

@@ -92,6 +92,7 @@ impl Export {
 
     async fn prepare(&self, reporter: &Reporter) -> Result<PreparedExport> {
         let (config, archive) = self.settings.archive_with(&self.point.identities()?)?;
+        let archive = archive.deferring_holds(self.dry_run);
         let request = ExportRequest {
             selection: self.selection.selection(),
             at: self.point.at(),

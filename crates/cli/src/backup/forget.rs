@@ -68,7 +68,7 @@ impl Forget {
             None if catalog.timelines().count() == 1 => catalog.current().id,
             None => return Err(invalid("the archive has several timelines").advise("add --timeline N")),
         };
-        let plan = forget::prepare(&archive.bucket, &catalog, timeline, self.at.map(Revision)).await?;
+        let plan = forget::prepare(&archive, &catalog, timeline, self.at.map(Revision)).await?;
         let deleted = if self.dry_run { None } else { forget::run(&archive, &plan).await? };
         Ok((plan, deleted))
     }

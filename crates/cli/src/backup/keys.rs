@@ -164,7 +164,7 @@ impl Common {
 impl Overview {
     async fn read(archive: &Archive) -> Result<Self> {
         let catalog = archive.read_catalog().await?.catalog;
-        let state = key_rings::read_state(&archive.bucket, &catalog).await?;
+        let state = archive.read_key_state(&catalog).await?;
 
         let rings =
             state.rings.iter().map(|ring| (key_rings::ring_name(ring), ring.sealed_to.clone(), ring.holds.clone()));

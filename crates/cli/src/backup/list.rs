@@ -4,17 +4,14 @@ use std::collections::BTreeMap;
 
 use eyrie_archive::rows::{RowSpan, RowVerdict};
 use eyrie_archive::{
-    Catalog, Installation, Installations, MissingData, PointInTime, Reading, RecoveryPoint, RestoreRequest,
-    RevisionPoint, RevisionRange, Scope, Timeline, TimelineId,
+    Catalog, Installation, Installations, MissingData, PointInTime, Reading, RevisionPoint, RevisionRange, Timeline,
+    TimelineId,
 };
 use eyrie_basics::UnixMillis;
 use eyrie_milvus::RootFinder;
 use eyrie_milvus_backup::scheduled::LogicalSection;
 use eyrie_milvus_backup::store::{Listed, Store};
-use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::crypto::Identities;
-use eyrie_repository::archive::archive_reader;
-use eyrie_repository::config::Config;
+use eyrie_repository::{Archive, ChosenPoint};
 use eyrie_text::{byte_size, command};
 use serde_json::json;
 
@@ -53,8 +50,8 @@ impl List {
             None => None,
             Some(section) => Some(logical(section).await.map_err(|failure| failure.to_string())),
         };
-        let installed = installed(&archive.bucket, &reading.catalog, &config).await;
-        let verdict = protection::read(&archive.bucket, &reading.catalog).await;
+        let installed = installed(&archive, &reading.catalog).await;
+        let verdict = protection::read(&archive, &reading.catalog).await;
         match self.output {
             Output::Json => {
                 let mut all = machine(&reading);
@@ -73,7 +70,7 @@ impl List {
                 out(&format!("{all}\n"));
             }
             Output::Text => {
-                let mut page = text(&archive.bucket, &reading, &installed) + &hold::text(&reading.catalog);
+                let mut page = text(&archive, &reading, &installed) + &hold::text(&reading.catalog);
                 let advisor = self.settings.advisor(Some(&reading.catalog));
                 page += &format!("\n{}", protection::text(&verdict, UnixMillis::now(), &advisor));
                 match &logical {
@@ -100,18 +97,19 @@ async fn logical(section: &LogicalSection) -> eyrie_milvus_backup::Result<(Strin
 
 /// The Milvus installations of each timeline. Catalogs of the first release do not have all of them; the rest is read
 /// from the newest snapshot, if it is small and not encrypted.
-async fn installed(bucket: &Bucket, catalog: &Catalog, config: &Config) -> BTreeMap<TimelineId, Installations> {
-    let temp_dir = config.temp_dir();
+async fn installed(archive: &Archive, catalog: &Catalog) -> BTreeMap<TimelineId, Installations> {
+    // a list writes nothing, and can do without these keys
+    let archive = archive.clone().deferring_holds(true);
     let mut all = BTreeMap::new();
     for line in catalog.timelines() {
         let mut known = line.installations();
         if let (false, Some(full)) = (known.complete, line.newest_full()) {
             let at = PointInTime::Revision(full.taken.revision);
-            let target = catalog.resolve(RestoreRequest { at, timeline: Some(line.id), scope: Scope::MetadataOnly });
+            let target = archive.choose_metadata(catalog, at, Some(line.id)).await;
             let small =
-                |target: &RecoveryPoint| target.full.taken.stored.len <= READ_LEN_MAX && catalog.sealed_to().is_empty();
+                |target: &ChosenPoint| target.full.taken.stored.len <= READ_LEN_MAX && catalog.sealed_to().is_empty();
             let keys = match target.ok().filter(small) {
-                Some(target) => archive_reader::keys_at(bucket, &target, &Identities::default(), &temp_dir).await.ok(),
+                Some(target) => target.hold().await.keys().await.ok(),
                 None => None,
             };
             if let Some(keys) = keys {
@@ -171,9 +169,9 @@ fn machine(reading: &Reading) -> serde_json::Value {
     })
 }
 
-fn text(bucket: &Bucket, reading: &Reading, installed: &BTreeMap<TimelineId, Installations>) -> String {
+fn text(archive: &Archive, reading: &Reading, installed: &BTreeMap<TimelineId, Installations>) -> String {
     let catalog = &reading.catalog;
-    let mut page = format!("Archive {} in {bucket}\n", catalog.archive());
+    let mut page = format!("Archive {} in {archive}\n", catalog.archive());
     let sealed = describe_encryption(catalog);
     page += &format!("  {sealed}\n  last record {} by {}\n", moment(catalog.head_at_ms().0), catalog.writer());
     if let Some(replica) = catalog.replica() {

@@ -2,9 +2,9 @@
 
 use eyrie_archive::UnixMillis;
 use eyrie_capture::maintenance::locks::read_last_pass;
-use eyrie_object_storage::bucket::{Bucket, ObjectLock};
-use eyrie_repository::Result;
+use eyrie_object_storage::bucket::ObjectLock;
 use eyrie_repository::wording::plural;
+use eyrie_repository::{Archive, Result};
 use eyrie_text::command;
 use serde::Serialize;
 
@@ -19,9 +19,9 @@ pub(super) struct LockState {
 
 impl LockState {
     /// `None` without the setting `object-lock`.
-    pub(super) async fn read(bucket: &Bucket, lock: Option<ObjectLock>) -> Result<Option<Self>> {
+    pub(super) async fn read(archive: &Archive, lock: Option<ObjectLock>) -> Result<Option<Self>> {
         let Some(lock) = lock else { return Ok(None) };
-        let locked_until_ms = read_last_pass(bucket, lock).await?.map(|pass| pass.locked_until());
+        let locked_until_ms = read_last_pass(archive, lock).await?.map(|pass| pass.locked_until());
         Ok(Some(Self { lock, locked_until_ms }))
     }
 

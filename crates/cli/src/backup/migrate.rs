@@ -45,10 +45,10 @@ impl Migrate {
         let replicas: Vec<&str> = config.replicas.iter().map(|replica| replica.name.as_str()).collect();
         match self.output {
             Output::Json => progress::json(&json!({
-                "event": if self.dry_run { "plan" } else { "migrated" }, "archive": archive.bucket.to_string(),
+                "event": if self.dry_run { "plan" } else { "migrated" }, "archive": archive.to_string(),
                 "from": from, "to": FORMAT, "replicas": replicas,
             })),
-            Output::Text => out(&self.describe(&archive.bucket.to_string(), from, &replicas)),
+            Output::Text => out(&self.describe(&archive.to_string(), from, &replicas)),
         }
         Ok(())
     }

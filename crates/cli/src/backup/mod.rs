@@ -38,6 +38,9 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
+use eyrie_archive::Reading;
+use eyrie_repository::archive::differs_from_pin;
+use eyrie_repository::archive::readers::finish_releases;
 use eyrie_repository::{Error, ErrorKind, Result};
 use eyrie_text::ArchiveFlags;
 
@@ -207,7 +210,7 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
         Ok(runtime) => runtime,
         Err(error) => return refused(&format!("cannot start: {error}")),
     };
-    runtime.block_on(async {
+    let code = runtime.block_on(async {
         match arguments.command {
             Command::Init(init) => init.run().await,
             Command::Take(take) => take.run().await,
@@ -240,7 +243,9 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
             Command::Keys(keys) => keys.run().await,
             Command::Keygen(keygen) => keygen.run(),
         }
-    })
+    });
+    runtime.block_on(finish_releases());
+    code
 }
 
 /// Parses the command line, and notes its flags for advice. The error is the exit code.
@@ -291,6 +296,13 @@ impl Keygen {
             }
             Err(error) => refused(&error),
         }
+    }
+}
+
+/// Prints the damage of a catalog, except that of which its archive has warned.
+fn warn_of_damage(reading: &Reading) {
+    for damage in reading.damage.iter().filter(|damage| !differs_from_pin(damage)) {
+        eprintln!("warning: the archive's catalog is damaged: {damage}");
     }
 }
 

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use eyrie_archive::{Completeness, HashKind, Verdict};
+use eyrie_repository::Result;
 use eyrie_repository::archive::point_objects::PointObjects;
 use eyrie_repository::wording::plural;
-use eyrie_repository::{Archive, Result};
 use eyrie_text::{byte_size, command};
 use serde_json::json;
 
@@ -49,7 +49,7 @@ pub(super) struct Get {
 impl Ls {
     pub(super) async fn run(self) -> i32 {
         let objects = match read(&self.settings, &self.moment).await {
-            Ok((_, objects)) => objects,
+            Ok(objects) => objects,
             Err(error) => return ended(self.output, &error),
         };
         let (mut count, mut bytes) = (0, 0);
@@ -87,7 +87,7 @@ impl Get {
     }
 
     async fn get(&self) -> Result<()> {
-        let (archive, objects) = read(&self.settings, &self.moment).await?;
+        let objects = read(&self.settings, &self.moment).await?;
         let Verdict { timeline, revision, .. } = objects.verdict;
         let Some(entry) = objects.get(&self.object) else {
             let cause =
@@ -97,7 +97,7 @@ impl Get {
                 invalid(cause).advise(format!("run {ls} to see its objects, or choose another point with --at"))
             );
         };
-        let sha256 = archive.save_object(&entry, &self.to).await?;
+        let sha256 = objects.save(&entry, &self.to).await?;
 
         match self.output {
             Output::Json => progress::json(&json!({
@@ -116,10 +116,9 @@ impl Get {
     }
 }
 
-async fn read(settings: &Settings, moment: &Moment) -> Result<(Archive, PointObjects)> {
+async fn read(settings: &Settings, moment: &Moment) -> Result<PointObjects> {
     let (_, archive) = settings.archive_with(&moment.identities()?)?;
     let reading = archive.read_catalog().await?;
-    reading.damage.iter().for_each(|damage| eprintln!("warning: the archive's catalog is damaged: {damage}"));
-    let objects = archive.objects_at(&reading.catalog, moment.at(), moment.timeline()).await?;
-    Ok((archive, objects))
+    crate::backup::warn_of_damage(&reading);
+    archive.objects_at(&reading.catalog, moment.at(), moment.timeline()).await
 }

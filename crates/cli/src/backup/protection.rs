@@ -1,8 +1,8 @@
 //! Displays the verdict on the newest point in time, in the same words for every command.
 
 use eyrie_archive::{Catalog, Completeness, MissingData, Protection, UnixMillis, Verdict};
-use eyrie_object_storage::bucket::Bucket;
-use eyrie_repository::archive::index::read_index;
+use eyrie_repository::Archive;
+
 use eyrie_repository::archive::point_in_time::format_at;
 use eyrie_repository::wording::duration;
 use eyrie_text::{ProposedCommand, command, command_name};
@@ -47,18 +47,22 @@ impl Advisor {
 }
 
 /// The verdict on the present.
-pub(super) async fn read(bucket: &Bucket, catalog: &Catalog) -> Protection {
+pub(super) async fn read(archive: &Archive, catalog: &Catalog) -> Protection {
     let mut protection = catalog.protection();
-    refine_keys(bucket, catalog, protection.newest.iter_mut().chain(&mut protection.restorable)).await;
+    refine_keys(archive, catalog, protection.newest.iter_mut().chain(&mut protection.restorable)).await;
     protection
 }
 
 /// If the recipients were ever changed, the object index tells exactly which keys are needed.
-pub(super) async fn refine_keys(bucket: &Bucket, catalog: &Catalog, verdicts: impl IntoIterator<Item = &mut Verdict>) {
+pub(super) async fn refine_keys(
+    archive: &Archive,
+    catalog: &Catalog,
+    verdicts: impl IntoIterator<Item = &mut Verdict>,
+) {
     if !catalog.has_earlier_keys() {
         return;
     }
-    let Ok(index) = read_index(bucket, catalog).await else { return };
+    let Ok(index) = archive.read_index(catalog).await else { return };
     for verdict in verdicts {
         if let Some(line) = catalog.timeline(verdict.timeline) {
             verdict.keys = catalog.keys_needed(line, verdict.revision, Some(&index));

@@ -268,7 +268,7 @@ impl Restore {
             local_path: self.milvus.milvus_local_path.clone(),
             renderer: renderer(Operation::Restore),
         };
-        Ok(CollectionRestore { config, archive, request })
+        Ok(CollectionRestore { config, archive: archive.deferring_holds(self.dry_run), request })
     }
 
     async fn run_full(self) -> i32 {

@@ -3,11 +3,10 @@
 use std::path::PathBuf;
 
 use eyrie_archive::rows::RowVerdict;
-use eyrie_archive::{Archived, Catalog, Installation, PointInTime, RestoreRequest, Revision, Scope, Timeline, Verdict};
+use eyrie_archive::{Archived, Catalog, Installation, PointInTime, Revision, Timeline, Verdict};
 use eyrie_basics::UnixMillis;
 use eyrie_milvus::Layout;
-use eyrie_repository::Error;
-use eyrie_repository::archive::archive_reader::{self, Description, KeySpace};
+use eyrie_repository::archive::archive_reader::{Description, KeySpace};
 use eyrie_text::{byte_size, plural};
 use serde_json::json;
 
@@ -43,18 +42,17 @@ impl Show {
             Ok(reading) => reading,
             Err(error) => return failed(&error),
         };
-        reading.damage.iter().for_each(|damage| eprintln!("warning: the archive's catalog is damaged: {damage}"));
+        crate::backup::warn_of_damage(&reading);
         let at = self.revision.map_or(PointInTime::Latest, |revision| PointInTime::Revision(Revision(revision)));
-        let point = match reading.catalog.resolve(RestoreRequest { at, timeline: None, scope: Scope::MetadataOnly }) {
+        let point = match archive.choose_metadata(&reading.catalog, at, None).await {
             Ok(point) => point,
-            Err(error) => return failed(&Error::from(error)),
+            Err(error) => return failed(&error),
         };
-        let temp_dir = config.temp_dir();
-        let space = match archive_reader::keys_at(&archive.bucket, &point, &archive.identities, &temp_dir).await {
+        let space = match point.hold().await.keys().await {
             Ok(space) => space,
             Err(error) => return failed(&error),
         };
-        let locks = match LockState::read(&archive.bucket, config.archive.object_lock).await {
+        let locks = match LockState::read(&archive, config.archive.object_lock).await {
             Ok(locks) => locks,
             Err(error) => return failed(&error),
         };
@@ -62,8 +60,8 @@ impl Show {
         let line = reading.catalog.timeline(point.timeline).unwrap_or_else(|| reading.catalog.current());
         let installed = Installed::of(&space, line);
         let mut verdict = reading.catalog.verdict(line, space.revision);
-        protection::refine_keys(&archive.bucket, &reading.catalog, [&mut verdict]).await;
-        let cost = Cost::read(&config, &archive.bucket, &reading.catalog).await;
+        protection::refine_keys(&archive, &reading.catalog, [&mut verdict]).await;
+        let cost = Cost::read(&config, &archive, &reading.catalog).await;
         match self.output {
             Output::Json => {
                 let (known, not): (Vec<_>, Vec<_>) = described.into_iter().partition(Result::is_ok);

@@ -133,7 +133,7 @@ impl Undo {
         if let Some(scratch) = &self.scratch {
             archive.scratch.clone_from(scratch);
         }
-        Ok((config, archive.keeping_holds()))
+        Ok((config, archive.deferring_holds(self.dry_run)))
     }
 
     async fn prepare(&self, config: &Config, archive: &Archive) -> Result<PreparedUndo> {

@@ -95,7 +95,7 @@ impl Verify {
         if let Some(shard) = self.shard {
             let verified = shards::verify_shard(&archive, shard, &job.reporter).await;
             progress.finish();
-            return self.print_shard(&archive.bucket, shard, verified);
+            return self.print_shard(&archive, shard, verified);
         }
 
         let mut repairs = Repairs::default();
@@ -112,7 +112,7 @@ impl Verify {
     }
 
     async fn record_and_print(&self, job: &Job<'_>, report: &Report, repairs: &Repairs) -> i32 {
-        let Job { config, archive: Archive { bucket, .. }, .. } = *job;
+        let Job { config, archive, .. } = *job;
         let is_kept_unchanged = report.is_replica && !self.record && !self.repair;
         let is_earlier_state = config.archive.as_of.is_some();
         let recorded = if self.no_record || is_earlier_state {
@@ -124,7 +124,7 @@ impl Verify {
         };
         // results that stay would count again in the next run, also if no shard has run
         if let Some(count) = self.finish_shards.filter(|_| recorded.is_ok() || self.no_record || is_kept_unchanged) {
-            shards::remove_results(bucket, count).await;
+            shards::remove_results(archive, count).await;
         }
 
         match self.output {
@@ -140,7 +140,7 @@ impl Verify {
                     None => "run this command again with --repair",
                 };
                 let conclusion = conclusion(report, (!self.repair).then_some(repair), has_copies, &advisor);
-                out(&format!("{}{}{}{conclusion}\n", repair_text(repairs), text(bucket, report), verdict(report)));
+                out(&format!("{}{}{}{conclusion}\n", repair_text(repairs), text(archive, report), verdict(report)));
                 if self.repair && job.options.check_depth == CheckDepth::Structure {
                     out("Only names and lengths were checked. To find and repair wrong contents, add --read-data.\n");
                 }
@@ -154,7 +154,7 @@ impl Verify {
         exit_code(report)
     }
 
-    fn print_shard(&self, bucket: &Bucket, shard: Shard, verified: Result<(Report, bool)>) -> i32 {
+    fn print_shard(&self, archive: &Archive, shard: Shard, verified: Result<(Report, bool)>) -> i32 {
         let (report, is_complete) = match verified {
             Ok(verified) => verified,
             Err(error) => return end_with(&error),
@@ -187,7 +187,7 @@ impl Verify {
         } else {
             format!("Shard {shard} is not complete: some files could not be checked. Next: run this command again.")
         };
-        out(&format!("{}{conclusion}\n", text(bucket, &report)));
+        out(&format!("{}{conclusion}\n", text(archive, &report)));
         code
     }
 
@@ -384,9 +384,9 @@ fn machine(report: &Report, recorded: &Result<(), String>, repairs: &Repairs) ->
     value
 }
 
-fn text(bucket: &Bucket, report: &Report) -> String {
+fn text(archive: &Archive, report: &Report) -> String {
     let mut page = format!(
-        "Archive {} in {bucket}: {} snapshot chains, {} objects, {} files checked, {} read, in {:.1} s\n",
+        "Archive {} in {archive}: {} snapshot chains, {} objects, {} files checked, {} read, in {:.1} s\n",
         report.archive,
         report.chains,
         report.objects,

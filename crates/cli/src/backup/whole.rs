@@ -54,7 +54,7 @@ pub(super) async fn run(
     make_room: impl Future<Output = Result<()>>,
     output: Output,
 ) -> i32 {
-    let archive = if confirm.is_some() { archive.keeping_holds() } else { archive.clone() };
+    let archive = archive.clone().deferring_holds(confirm.is_none());
     let code = plan_and_run(&archive, request, confirm, make_room, output).await;
     archive.release_holds().await;
     code

@@ -26,7 +26,7 @@ pub(crate) struct TakeBack {
 
 pub(super) async fn prepare(shared: &Shared, wanted: TakeBack, reporter: &Reporter) -> Result<PreparedAction> {
     let config = &shared.config;
-    let archive = Archive::open(config, &Identities::load(config.console.identity.as_ref())?)?;
+    let archive = Archive::open(config, &Identities::load(config.console.identity.as_ref())?)?.deferring_holds(true);
     let request = CollectionRequest {
         timeline: wanted.timeline,
         new_name: wanted.new_name.clone(),

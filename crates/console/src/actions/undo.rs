@@ -23,7 +23,7 @@ pub(crate) struct Undo {
 
 pub(super) async fn prepare(shared: &Shared, wanted: Undo, reporter: &Reporter) -> Result<PreparedAction> {
     let config = &shared.config;
-    let archive = Archive::open(config, &Identities::load(config.console.identity.as_ref())?)?;
+    let archive = Archive::open(config, &Identities::load(config.console.identity.as_ref())?)?.deferring_holds(true);
     let request = UndoRequest {
         collection: wanted.name.clone(),
         from_ms: wanted.from_ms,

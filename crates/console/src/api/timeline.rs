@@ -2,7 +2,7 @@
 
 use eyrie_agent::alarms::unflushed_collections;
 use eyrie_archive::rows::RowVerdict;
-use eyrie_archive::{EndBound, MissingData, PointInTime, Timeline, Verdict};
+use eyrie_archive::{EndBound, MissingData, PointInTime, RecoveryPoint, Timeline, Verdict};
 use eyrie_basics::UnixMillis;
 use eyrie_milvus::history::Deployments;
 use eyrie_repository::Point;
@@ -66,11 +66,12 @@ pub(super) async fn point(call: Call) -> RouteResult {
     let (known, reader) = (call.shared.archive.known().await, call.shared.archive.reader());
     let (catalog, at, timeline) =
         (known.required_catalog()?, call.at()?.unwrap_or(PointInTime::Latest), call.timeline()?);
-    let point = match reader.resolve(catalog, at, timeline).await {
-        Ok(point) => point,
+    let choice = reader.choose_metadata(catalog, at, timeline).await;
+    let point = match &choice {
+        Ok(point) => RecoveryPoint::clone(point),
         Err(error) => {
             let request = eyrie_archive::RestoreRequest { at, timeline, scope: eyrie_archive::Scope::MetadataOnly };
-            catalog.resolve(request).map_err(|_| error)?
+            catalog.resolve(request).map_err(|_| error.clone())?
         }
     };
     let (EndBound::Revision(revision) | EndBound::Time { first: revision, .. }) = point.stop;
@@ -79,7 +80,7 @@ pub(super) async fn point(call: Call) -> RouteResult {
     let chosen = Point::new(catalog, at, line.id, revision)?;
 
     let (mut content, mut problem, mut collection) = (None, None, None);
-    match Moment::Archived(reader, point.clone()).milvus().await {
+    match async { Moment::Archived(choice?.hold().await).milvus().await }.await {
         Ok((read, then)) => {
             collection = then.collections().into_iter().find(|one| one.id == call.text("collection"));
             content = Some(content_of(&call, read.at_ms, &then).await?);

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use eyrie_archive::names::Encoding;
 use eyrie_archive::record;
 use eyrie_archive::resolve::{EndBound, RecoveryPoint};
-use eyrie_archive::{Catalog, PointInTime, RestoreRequest, Revision, Scope, StoredPath, TimelineId, UnixMillis};
+use eyrie_archive::{Catalog, PointInTime, RestoreRequest, Revision, Scope, StoredPath, UnixMillis};
 use eyrie_disk::atomic;
 use eyrie_disk::snapshot::SnapshotFile;
 pub use eyrie_milvus::Description;
@@ -28,7 +28,7 @@ use sha2::{Digest, Sha256};
 use crate::archive::detour::Detour;
 use crate::archive::open_tasks::OpenTasks;
 use crate::archive::segment::Segment;
-use crate::archive::{Archive, download, point_in_time};
+use crate::archive::{Archive, HeldPoint, download};
 use crate::change::{Event, RevisionChanges};
 use crate::findings::ChangeWarning;
 use crate::limits::TAIL_FETCHES;
@@ -46,29 +46,14 @@ pub struct Snapshot {
     name: StoredPath,
 }
 
-impl Archive {
-    /// The recovery point of the metadata at a point in time. It ends at a revision.
-    ///
-    /// # Errors
-    /// It can't be restored, or the archive can't be read.
-    #[boxed]
-    pub async fn resolve(
-        &self,
-        catalog: &Catalog,
-        at: PointInTime,
-        timeline: Option<TimelineId>,
-    ) -> Result<RecoveryPoint> {
-        let request = RestoreRequest { at, timeline, scope: Scope::MetadataOnly };
-        point_in_time::resolve(&self.bucket, catalog, &self.identities, request).await
-    }
-
-    /// The live keys at a recovery point.
+impl HeldPoint {
+    /// Its live keys.
     ///
     /// # Errors
     /// A snapshot or a segment is damaged or can't be decrypted, or the bucket or a temporary file failed.
     #[boxed]
-    pub async fn keys(&self, point: &RecoveryPoint) -> Result<KeySpace> {
-        Ok(self.read_keys(point).await?.0)
+    pub async fn keys(&self) -> Result<KeySpace> {
+        Ok(self.read_keys().await?.0)
     }
 
     /// The same without the steps of those unfinished changes of Milvus that are wanted, and with a warning for each.
@@ -78,11 +63,10 @@ impl Archive {
     pub async fn read_settled_keys(
         &self,
         catalog: &Catalog,
-        point: &RecoveryPoint,
         is_wanted: impl Fn(&ChangeWarning) -> bool,
     ) -> Result<(KeySpace, Vec<ChangeWarning>)> {
-        let (mut keys, tasks) = self.read_keys(point).await?;
-        let taken = tasks.take_back((self, catalog, point.timeline), keys.pairs.iter(), is_wanted).await?;
+        let (mut keys, tasks) = self.read_keys().await?;
+        let taken = tasks.take_back((&self.files, catalog, self.timeline), keys.pairs.iter(), is_wanted).await?;
 
         for (key, value) in taken.edits {
             match value {
@@ -93,7 +77,7 @@ impl Archive {
         Ok((keys, taken.warnings))
     }
 
-    async fn read_keys(&self, point: &RecoveryPoint) -> Result<(KeySpace, OpenTasks)> {
+    async fn read_keys(&self) -> Result<(KeySpace, OpenTasks)> {
         let mut pairs = BTreeMap::new();
         let mut tasks = OpenTasks::default();
         let mut apply = |event: &Event| {
@@ -104,32 +88,33 @@ impl Archive {
             };
         };
 
-        let (revision, at_ms) = self.visit(point, &mut apply).await?;
+        let (revision, at_ms) = self.visit(&mut apply).await?;
         Ok((KeySpace { revision, at_ms, pairs }, tasks))
     }
 
-    /// Visits changes that together give the live keys at a recovery point. Returns its revision and time.
+    /// Visits changes that together give its live keys. Returns its revision and time.
     ///
     /// # Errors
     /// A snapshot or a segment is damaged or can't be decrypted, or the bucket or a temporary file failed.
     #[boxed]
-    pub async fn visit(&self, point: &RecoveryPoint, visit: &mut dyn Visitor) -> Result<(Revision, UnixMillis)> {
-        let error = match self.visit_files(point, visit).await {
-            Err(error) if self.may_avoid(&error) => error,
+    pub async fn visit(&self, visit: &mut dyn Visitor) -> Result<(Revision, UnixMillis)> {
+        let archive: &Archive = &self.files;
+        let error = match self.visit_files(visit).await {
+            Err(error) if archive.may_avoid(&error) => error,
             visited => return visited,
         };
-        let EndBound::Revision(revision) = point.stop else { return Err(error) };
+        let EndBound::Revision(revision) = self.stop else { return Err(error) };
 
         // other files of the same revision have all changes again that were visited so far
         let at = PointInTime::Revision(revision);
-        let request = RestoreRequest { at, timeline: Some(point.timeline), scope: Scope::MetadataOnly };
-        let mut detour = Detour::new(self, self.read_catalog().await?.catalog, request);
+        let request = RestoreRequest { at, timeline: Some(self.timeline), scope: Scope::MetadataOnly };
+        let mut detour = Detour::new(archive, archive.read_catalog().await?.catalog, request);
         while detour.find_way().await? {
-            let Ok(point) = detour.catalog.resolve(request) else { break };
-            match detour.archive.visit_files(&point, visit).await {
-                Err(error) if self.may_avoid(&error) => {}
+            let Ok(point) = detour.archive.choose(&detour.catalog, request).await else { break };
+            match point.hold().await.visit_files(visit).await {
+                Err(error) if archive.may_avoid(&error) => {}
                 visited => {
-                    detour.findings.into_iter().for_each(|finding| self.warn(finding));
+                    detour.findings.into_iter().for_each(|finding| archive.warn(finding));
                     return visited;
                 }
             }
@@ -137,11 +122,19 @@ impl Archive {
         Err(error)
     }
 
-    async fn visit_files(&self, point: &RecoveryPoint, visit: &mut dyn Visitor) -> Result<(Revision, UnixMillis)> {
-        let taken = &point.full.taken;
-        self.snapshot(taken).await?.visit(&mut *visit)?;
+    /// Visits the revisions of its change log, oldest first: those after the full snapshot, up to the end.
+    ///
+    /// # Errors
+    /// A segment is damaged, or the bucket failed; or the visitor's error.
+    pub async fn visit_tail(&self, visit: impl FnMut(RevisionChanges) -> Result<()>) -> Result<()> {
+        tail(&self.files.bucket, self, &self.files.identities, visit).await
+    }
+
+    async fn visit_files(&self, visit: &mut dyn Visitor) -> Result<(Revision, UnixMillis)> {
+        let taken = &self.full.taken;
+        self.files.read_snapshot(taken).await?.visit(&mut *visit)?;
         let mut last = (taken.revision, taken.taken_at_ms);
-        tail(&self.bucket, point, &self.identities, |changes| {
+        self.visit_tail(|changes| {
             changes.events.iter().for_each(&mut *visit);
             last = (changes.revision, changes.received_at);
             Ok(())
@@ -149,18 +142,14 @@ impl Archive {
         .await?;
         Ok(last)
     }
-
-    /// Downloads and verifies a full snapshot.
-    ///
-    /// # Errors
-    /// It is missing or damaged, no private key matches, or it can't be written to a temporary file.
-    pub async fn snapshot(&self, taken: &record::FullTaken) -> Result<Snapshot> {
-        let file = full(&self.bucket, taken, &self.identities, &self.scratch).await?;
-        Ok(Snapshot { file, name: taken.stored.path.clone() })
-    }
 }
 
 impl Snapshot {
+    pub(super) async fn read(archive: &Archive, taken: &record::FullTaken) -> Result<Self> {
+        let file = full(&archive.bucket, taken, &archive.identities, &archive.scratch).await?;
+        Ok(Self { file, name: taken.stored.path.clone() })
+    }
+
     /// Visits all changes that it has, oldest first. Together they give its live keys.
     ///
     /// # Errors
@@ -233,7 +222,7 @@ pub(crate) async fn full(
 /// # Errors
 /// It does not match its catalog record or can't be decrypted, or the bucket or the temporary file failed.
 #[boxed]
-pub async fn full_unchecked(
+pub(super) async fn full_unchecked(
     bucket: &Bucket,
     taken: &record::FullTaken,
     identities: &Identities,
@@ -272,7 +261,7 @@ pub fn invalid_database(name: impl std::fmt::Display, fault: &eyrie_disk::Error)
 ///
 /// # Errors
 /// A segment is damaged, or the bucket failed; or the visitor's error.
-pub async fn tail(
+pub(crate) async fn tail(
     bucket: &Bucket,
     point: &RecoveryPoint,
     identities: &Identities,
@@ -303,7 +292,7 @@ pub async fn tail(
 /// # Errors
 /// The segment is damaged, or the bucket failed.
 #[boxed]
-pub async fn change_log_segment(
+pub(crate) async fn change_log_segment(
     bucket: &Bucket,
     record: &record::Segment,
     identities: &Identities,
@@ -324,22 +313,6 @@ pub async fn change_log_segment(
     }
     let followed_as = record.followed_as.map_or_else(|| Sha256::digest(&bytes).into(), |hash| hash.0);
     Ok((segment, followed_as))
-}
-
-/// The live keys at a recovery point.
-///
-/// # Errors
-/// A snapshot or a segment is damaged or can't be decrypted, or the bucket or a temporary file failed.
-#[boxed]
-pub async fn keys_at(
-    bucket: &Bucket,
-    point: &RecoveryPoint,
-    identities: &Identities,
-    scratch: &Path,
-) -> Result<KeySpace> {
-    let mut archive = Archive::without_pin(bucket.clone(), identities);
-    scratch.clone_into(&mut archive.scratch);
-    archive.keys(point).await
 }
 
 fn is_wanted(stop: &EndBound, revised: &RevisionChanges) -> bool {

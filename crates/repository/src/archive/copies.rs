@@ -3,10 +3,11 @@
 use eyrie_archive::record::Stored;
 use eyrie_archive::{Entry, Reading, names};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig};
+use eyrie_object_storage::progress::Reporter;
 use tokio::sync::OnceCell;
 
 use super::index::Lookup;
-use super::{Archive, catalog, download};
+use super::{Archive, download};
 use crate::Result;
 
 /// The copies. None is contacted before a file is damaged.
@@ -18,8 +19,8 @@ pub(super) struct OtherCopies {
 
 /// A copy whose catalog could be read.
 pub struct OtherCopy {
-    /// Its bucket.
-    pub bucket: Bucket,
+    /// Reads it with the same private keys.
+    pub archive: Archive,
     /// Its catalog.
     pub reading: Reading,
     lookup: Lookup,
@@ -37,7 +38,7 @@ impl Archive {
         let open_all = async || {
             let mut opened = Vec::new();
             for config in &self.copies.configs {
-                match OtherCopy::open(config).await {
+                match OtherCopy::open(self, config).await {
                     Ok(copy) => opened.push(copy),
                     Err(error) => {
                         self.warn(format!("the other copy in {} does not help: {}", config.url, error.what()))
@@ -51,10 +52,16 @@ impl Archive {
 }
 
 impl OtherCopy {
-    async fn open(config: &BucketConfig) -> Result<Self> {
+    async fn open(of: &Archive, config: &BucketConfig) -> Result<Self> {
         let bucket = Bucket::open(config)?;
-        let reading = catalog::read(&bucket, None).await?;
-        Ok(Self { lookup: Lookup::new(&bucket, &reading.catalog), bucket, reading })
+        let pin = of.pin.as_ref().map(|pin| pin.beside(&bucket));
+        // a plan that uses the copy reports its damage, and holds its point when it runs
+        let mut archive =
+            Archive::new(bucket, &of.identities, pin).reporting_to(Reporter::none()).deferring_holds(true);
+        archive.scratch.clone_from(&of.scratch);
+
+        let reading = archive.read_catalog().await?;
+        Ok(Self { lookup: archive.open_lookup(&reading.catalog), archive, reading })
     }
 
     /// Its intact file with the bytes of a snapshot, a segment or a file of a row log.
@@ -75,6 +82,6 @@ impl OtherCopy {
     }
 
     pub(super) async fn has_intact(&self, file: &Stored) -> bool {
-        matches!(download::find_fault(&self.bucket, file).await, Ok(None))
+        matches!(download::find_fault(&self.archive.bucket, file).await, Ok(None))
     }
 }

@@ -12,13 +12,12 @@ use eyrie_milvus::file_ends::{END_LEN, FileEnd, head_len};
 use eyrie_milvus::object::is_written_again;
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::crypto::Identities;
 use futures::TryStreamExt;
 
 use super::download;
 use super::hole_cause::HoleCause;
 use super::zeroed_logs::is_zeroed_log;
-use crate::Result;
+use crate::{HeldFiles, Result};
 
 /// The archived files whose size or end is in doubt.
 #[derive(Debug, Clone, Default)]
@@ -68,17 +67,11 @@ impl SuspectFiles {
     ///
     /// # Errors
     /// The content can't be read.
-    pub async fn is_usable(
-        &self,
-        archive: &Bucket,
-        identities: &Identities,
-        entry: &Entry,
-        stated_len: Option<u64>,
-    ) -> Result<bool> {
+    pub async fn is_usable(&self, files: &HeldFiles, entry: &Entry, stated_len: Option<u64>) -> Result<bool> {
         if self.is_trusted(entry, stated_len) {
             return Ok(true);
         }
-        Ok(!self.is_outdated(entry, stated_len) && !is_cut_in_archive(archive, identities, entry).await?)
+        Ok(!self.is_outdated(entry, stated_len) && !is_cut_in_archive(files, entry).await?)
     }
 }
 
@@ -106,16 +99,15 @@ pub async fn examine_in_bucket(bucket: &Bucket, path: &str, len: u64) -> storage
 ///
 /// # Errors
 /// The bucket failed, or no private key matches.
-pub async fn is_cut_in_archive(archive: &Bucket, identities: &Identities, entry: &Entry) -> Result<bool> {
-    match examine_in_archive(archive, identities, entry).await {
+pub async fn is_cut_in_archive(files: &HeldFiles, entry: &Entry) -> Result<bool> {
+    match examine_in_archive(files, entry).await {
         Err(error) if download::is_damage(&error) => Ok(true),
         end => Ok(end? == FileEnd::Cut),
     }
 }
 
-async fn examine_in_archive(archive: &Bucket, identities: &Identities, entry: &Entry) -> Result<FileEnd> {
-    let stored = download::open_object(archive, entry).await?;
-    let mut content = download::object_stream(stored, entry, identities).await?;
+async fn examine_in_archive(files: &HeldFiles, entry: &Entry) -> Result<FileEnd> {
+    let mut content = files.stream_object(entry).await?;
 
     let mut head = Vec::new();
     let mut tail = Vec::new();

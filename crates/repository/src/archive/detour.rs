@@ -103,8 +103,8 @@ impl Detour {
         let archive = self.archive.clone();
         for copy in archive.other_copies().await {
             if let Some(intact) = copy.find_file(file).await {
-                self.archive.bucket.substitute(file.path.as_str(), &copy.bucket, intact.path.as_str());
-                self.findings.push(format!("{} is damaged ({what}), and was read from {}", file.path, copy.bucket));
+                self.archive.bucket.substitute(file.path.as_str(), &copy.archive.bucket, intact.path.as_str());
+                self.findings.push(format!("{} is damaged ({what}), and was read from {}", file.path, copy.archive));
                 return true;
             }
         }
@@ -115,7 +115,7 @@ impl Detour {
     async fn review_objects(&mut self, point: &RecoveryPoint) -> Result<()> {
         let (EndBound::Revision(revision) | EndBound::Time { first: revision, .. }) = point.stop;
         let damaged: Vec<StoredPath> = self.catalog.damaged_objects_at(point.timeline, revision).cloned().collect();
-        let (archive, lookup) = (&self.archive, &Lookup::new(&self.archive.bucket, &self.catalog));
+        let (archive, lookup) = (&self.archive, &self.archive.open_lookup(&self.catalog));
 
         let review = |path: StoredPath| async move {
             let Some(entry) = find_entry(lookup, &path).await else { return Ok(None) };

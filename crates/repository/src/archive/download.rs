@@ -22,7 +22,7 @@ pub const FROZEN: &str = "it is in an archive tier, such as Glacier, and cannot 
 
 /// The bucket with the first of these files in memory, as far as they are small and intact. Many are requested at once,
 /// so that a caller who reads one after another does not wait for each.
-pub async fn prefetch(bucket: &Bucket, files: Vec<Stored>) -> Bucket {
+pub(crate) async fn prefetch(bucket: &Bucket, files: Vec<Stored>) -> Bucket {
     let mut room = PREFETCHED_LEN_MAX;
     let is_wanted =
         |file: &Stored| file.len <= PREFETCHED_FILE_LEN_MAX && bucket.find_substitute(file.path.as_str()).is_none();
@@ -48,7 +48,7 @@ pub async fn prefetch(bucket: &Bucket, files: Vec<Stored>) -> Bucket {
     prefetched
 }
 
-/// How many of these files, from the first on, one [`prefetch`] has room for; at least one if there are any.
+/// How many of these files, from the first on, one prefetch has room for; at least one if there are any.
 pub fn count_prefetchable<'f>(files: impl Iterator<Item = &'f Stored>) -> usize {
     let mut room = PREFETCHED_LEN_MAX;
     let lens = files.map(|file| if file.len <= PREFETCHED_FILE_LEN_MAX { file.len } else { 0 });
@@ -129,7 +129,7 @@ async fn stored_bytes(bucket: &Bucket, stored: &Stored) -> Result<Bytes> {
 ///
 /// # Errors
 /// The file is missing or has another length, or the bucket failed.
-pub async fn open_object(archive: &Bucket, entry: &Entry) -> Result<Reading> {
+pub(crate) async fn open_object(archive: &Bucket, entry: &Entry) -> Result<Reading> {
     open_stored(archive, &entry.stored).await
 }
 
@@ -166,7 +166,7 @@ pub async fn stored_len(archive: &Bucket, stored: &Stored) -> Result<Option<u64>
 ///
 /// # Errors
 /// The content can't be decrypted or decoded.
-pub async fn object_stream(
+pub(crate) async fn object_stream(
     reading: Reading,
     entry: &Entry,
     identities: &Identities,
@@ -179,7 +179,7 @@ pub async fn object_stream(
 ///
 /// # Errors
 /// The content can't be decrypted or decoded.
-pub async fn decoded(
+pub(crate) async fn decoded(
     reading: Reading,
     entry: &Entry,
     identities: &Identities,
@@ -316,7 +316,7 @@ pub async fn object(archive: &Bucket, identities: &Identities, entry: &Entry) ->
 ///
 /// # Errors
 /// The object is missing or damaged, or can't be read.
-pub async fn check_object(archive: &Bucket, identities: &Identities, entry: &Entry, read: bool) -> Result<()> {
+pub(crate) async fn check_object(archive: &Bucket, identities: &Identities, entry: &Entry, read: bool) -> Result<()> {
     let stored = &entry.stored;
     if !read {
         return match stored_len(archive, stored).await? {

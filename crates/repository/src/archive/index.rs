@@ -14,7 +14,7 @@ use eyrie_object_storage::bucket::Bucket;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 
-pub use self::lookup::Lookup;
+pub use self::lookup::{Lookup, open_lookup};
 pub use self::store::store_sorted;
 use crate::archive::catalog::read_record;
 use crate::archive::download;

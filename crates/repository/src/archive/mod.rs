@@ -7,6 +7,7 @@ mod copies;
 pub mod cut_files;
 pub mod detour;
 pub mod download;
+mod held;
 pub mod hole_cause;
 pub mod index;
 pub mod installation;
@@ -14,6 +15,7 @@ pub mod key_rings;
 pub mod neighbors;
 pub mod open_tasks;
 mod opened;
+mod overview;
 pub mod pack;
 pub mod pin;
 pub mod point_in_time;
@@ -30,13 +32,17 @@ pub mod setup;
 pub mod state_file;
 pub mod traces;
 pub mod typed_time;
+pub mod undo_files;
+mod unguarded;
 pub mod upload;
 pub mod zeroed_logs;
 
 use eyrie_archive::UnixMillis;
 use eyrie_object_storage::bucket::Stat;
 
-pub use self::opened::Archive;
+pub use self::held::{ChosenPoint, HeldFiles, HeldPoint};
+pub use self::opened::{Archive, differs_from_pin};
+pub use self::unguarded::Unguarded;
 
 /// When a file was last written, if its bucket says so.
 pub fn modified_at(stat: &Stat) -> Option<UnixMillis> {

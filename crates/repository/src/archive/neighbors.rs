@@ -10,9 +10,10 @@ use eyrie_archive::names::{self, PackId};
 use eyrie_object_storage::bucket::{Bucket, Reading, Stat};
 use eyrie_paged::{Item, PagedMap};
 use futures::StreamExt;
+use futures::stream::BoxStream;
 use tokio::sync::OnceCell;
 
-use super::download;
+use super::{HeldFiles, download};
 use crate::limits::{PACK_READ_GAP_MAX, PACK_READ_LEN_MAX, PACK_READ_OBJECTS_MAX};
 use crate::{Error, Result};
 
@@ -76,11 +77,15 @@ impl StoredObject {
         Self { entry, shared: None }
     }
 
-    /// Like [`download::open_object`].
+    /// Like [`HeldFiles::stream_object`].
     ///
     /// # Errors
-    /// The file is missing or has another length, or the bucket failed.
-    pub async fn open(&self, archive: &Bucket) -> Result<Reading> {
+    /// The file is missing or has another length, no private key matches, or the bucket failed.
+    pub async fn stream(&self, files: &HeldFiles) -> Result<BoxStream<'static, Result<Bytes>>> {
+        download::object_stream(self.open(&files.bucket).await?, &self.entry, &files.identities).await
+    }
+
+    async fn open(&self, archive: &Bucket) -> Result<Reading> {
         let Some((own, read)) = &self.shared else { return download::open_object(archive, &self.entry).await };
         let all = read.bytes.get_or_init(|| read.fetch(archive)).await.clone()?;
 

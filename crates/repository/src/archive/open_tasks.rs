@@ -126,8 +126,8 @@ async fn read_keys(
         _ => drop(pairs.remove(&event.key()[..])),
     };
 
-    let visited = match archive.resolve(catalog, PointInTime::Revision(revision), Some(timeline)).await {
-        Ok(point) => archive.visit(&point, &mut apply).await,
+    let visited = match archive.choose_metadata(catalog, PointInTime::Revision(revision), Some(timeline)).await {
+        Ok(point) => point.hold().await.visit(&mut apply).await,
         Err(error) => Err(error),
     };
     match visited {

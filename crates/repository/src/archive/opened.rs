@@ -1,13 +1,11 @@
 //! An opened archive: its bucket, the keys that decrypt it, its pin, and the leases of its readers.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, Once, PoisonError};
 use std::time::Instant;
 
-use async_recursion::async_recursion as boxed;
-use eyrie_archive::{Link, PointInTime, Reading, Revision, TimelineId};
+use eyrie_archive::{Damage, Link, PointInTime, Reading, TimelineId};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig};
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
@@ -15,7 +13,7 @@ use eyrie_object_storage::progress::Reporter;
 use super::catalog::{self, OpenOptions};
 use super::copies::OtherCopies;
 use super::pin::PinFile;
-use super::readers::ReaderLease;
+use super::readers::Leases;
 use super::rows::RowCache;
 use super::{download, key_rings};
 use crate::config::Config;
@@ -23,32 +21,37 @@ use crate::limits::READING_SHARED_FOR;
 use crate::{Error, Result};
 
 /// An archive with everything that is needed to read it. Clones are cheap.
+///
+/// Every reading of its catalog is compared with the pin. The data of a point is read through [`Archive::choose`].
 #[derive(Clone)]
 pub struct Archive {
-    /// Its bucket.
-    pub bucket: Bucket,
+    pub(super) bucket: Bucket,
     /// The private keys, if it is encrypted.
     pub identities: Identities,
     /// A folder for temporary files.
     pub scratch: PathBuf,
     /// The files of the row log that its readers have downloaded.
     pub row_cache: RowCache,
-    pin: Option<PinFile>,
+    pub(super) pin: Option<PinFile>,
     /// A record that it must have, instead of the pin's.
-    expected: Option<Link>,
+    pub(super) expected: Option<Link>,
     /// Whether a command that writes to it stops a running backup, instead of asking that to write.
     takes_over: bool,
-    /// Gets the warning about an unreadable pin, once.
-    reporter: Reporter,
+    /// Gets its warnings.
+    reporter: Option<Reporter>,
     pin_warning: Arc<Once>,
+    mismatch_warning: Arc<Once>,
+    /// Whether it is a replica, by its last reading.
+    is_replica: Arc<Mutex<Option<bool>>>,
     /// Where an intact copy of a damaged file may be.
     pub(super) copies: Arc<OtherCopies>,
     /// Whether a reader uses other files in the place of a damaged one.
     avoids_damage: bool,
     /// Set if the steps of a command share one reading of the catalog.
-    shared: Option<SharedReading>,
-    /// Set if the leases last until the end of the command.
-    kept_leases: Option<Arc<tokio::sync::Mutex<BTreeMap<(TimelineId, Revision), ReaderLease>>>>,
+    pub(super) shared: Option<SharedReading>,
+    pub(super) leases: Arc<tokio::sync::Mutex<Leases>>,
+    /// Whether reading a point writes no lease.
+    pub(super) defers_holds: bool,
 }
 
 /// The last reading of a catalog, and when it began.
@@ -72,48 +75,35 @@ impl Archive {
     pub fn in_bucket(config: &Config, bucket: Bucket, identities: &Identities) -> Self {
         // an earlier state lacks the newest record that this machine has seen
         let pin = config.archive.as_of.is_none().then(|| config.pin(&bucket));
-        Self { pin, scratch: config.temp_dir(), ..Self::without_pin(bucket, identities) }
+        // each lease that cannot be deleted would stay as an empty file
+        Self { scratch: config.temp_dir(), defers_holds: config.append_only, ..Self::new(bucket, identities, pin) }
     }
 
-    /// An archive of which this machine remembers nothing, so that a loss of its newest records goes unnoticed.
-    pub fn without_pin(bucket: Bucket, identities: &Identities) -> Self {
+    pub(super) fn new(bucket: Bucket, identities: &Identities, pin: Option<PinFile>) -> Self {
         Self {
             identities: key_rings::attach(identities, &bucket),
             bucket,
             scratch: std::env::temp_dir(),
             row_cache: RowCache::default(),
-            pin: None,
+            pin,
             expected: None,
             takes_over: false,
-            reporter: Reporter::none(),
+            reporter: None,
             pin_warning: Arc::new(Once::new()),
+            mismatch_warning: Arc::new(Once::new()),
+            is_replica: Arc::default(),
             copies: Arc::default(),
             avoids_damage: true,
             shared: None,
-            kept_leases: None,
+            leases: Arc::default(),
+            defers_holds: false,
         }
-    }
-
-    /// The same without private keys, which the catalog does not need.
-    pub fn of(bucket: &Bucket) -> Self {
-        Self::without_pin(bucket.clone(), &Identities::default())
-    }
-
-    /// The archive that a writer with these options opens.
-    pub fn of_writer(bucket: &Bucket, options: &OpenOptions) -> Self {
-        Self { pin: options.pin.clone(), ..Self::of(bucket) }
-    }
-
-    /// The same archive, which must have this record, whatever its pin says from now on.
-    #[must_use]
-    pub fn expecting(&self, record: Option<Link>) -> Self {
-        Self { pin: None, expected: record, shared: None, ..self.clone() }
     }
 
     /// Sends its warnings to this reporter.
     #[must_use]
     pub fn reporting_to(self, reporter: Reporter) -> Self {
-        Self { reporter, ..self }
+        Self { reporter: Some(reporter), ..self }
     }
 
     /// Lets readers use these archives for files that are damaged in this one.
@@ -152,7 +142,9 @@ impl Archive {
     }
 
     pub(super) fn warn(&self, warning: String) {
-        self.reporter.warn(warning);
+        if let Some(reporter) = &self.reporter {
+            reporter.warn(warning);
+        }
     }
 
     /// Lets commands take it over from a writer that seems active.
@@ -172,7 +164,7 @@ impl Archive {
     /// # Errors
     /// The bucket failed, or there is no readable record. Partial damage is reported in the [`Reading`].
     pub async fn read_catalog(&self) -> Result<Reading> {
-        catalog::read(&self.bucket, self.pinned()).await
+        Ok(self.review(catalog::read(&self.bucket, self.pinned()).await?))
     }
 
     /// The same with a bounded number of requests. Ranges and verdicts are exact, but old files may be left out.
@@ -180,12 +172,13 @@ impl Archive {
     /// # Errors
     /// As [`Archive::read_catalog`].
     pub async fn read_recent_catalog(&self) -> Result<Reading> {
-        let Some(shared) = &self.shared else { return catalog::read_recent(&self.bucket, self.pinned()).await };
+        let read = || async { Ok(self.review(catalog::read_recent(&self.bucket, self.pinned()).await?)) };
+        let Some(shared) = &self.shared else { return read().await };
         let last = || shared.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((_, reading)) = last().as_ref().filter(|(at, _)| at.elapsed() < READING_SHARED_FOR) {
             return Ok(reading.clone());
         }
-        let reading = catalog::read_recent(&self.bucket, self.pinned()).await?;
+        let reading = read().await?;
         *last() = Some((Instant::now(), reading.clone()));
         Ok(reading)
     }
@@ -204,69 +197,30 @@ impl Archive {
     /// # Errors
     /// As [`Archive::read_catalog`].
     pub async fn read_newer_catalog(&self, known: &Reading) -> Result<Option<Reading>> {
-        catalog::read_newer(&self.bucket, known).await
+        Ok(catalog::read_newer(&self.bucket, known).await?.map(|reading| self.review(reading)))
+    }
+
+    /// Warns, once, of a catalog that contradicts the pin: a command that ignores the damage must not look successful.
+    pub(super) fn review(&self, reading: Reading) -> Reading {
+        *self.is_replica.lock().unwrap_or_else(PoisonError::into_inner) = Some(reading.catalog.replica().is_some());
+
+        if let Some(damage) = reading.damage.iter().find(|damage| differs_from_pin(damage)) {
+            let warning = format!("the archive's catalog is damaged: {damage}");
+            self.mismatch_warning.call_once(|| match &self.reporter {
+                Some(reporter) => reporter.warn(warning),
+                None => eprintln!("warning: {warning}"),
+            });
+        }
+        reading
     }
 
     /// Whether it is a replica, by any reading that it has.
     pub(super) async fn is_replica(&self) -> Result<bool> {
-        let of = |reading: &Reading| reading.catalog.replica().is_some();
-        let last = self.shared.as_ref().and_then(|shared| Some(of(&shared.lock().ok()?.as_ref()?.1)));
-        match last {
+        let known = *self.is_replica.lock().unwrap_or_else(PoisonError::into_inner);
+        match known {
             Some(is_replica) => Ok(is_replica),
-            None => Ok(of(&catalog::read_recent(&self.bucket, None).await?)),
+            None => Ok(self.read_recent_catalog().await?.catalog.replica().is_some()),
         }
-    }
-
-    /// Holds these points against retention. If that is not possible, the reporter is told, and the lease is empty.
-    pub async fn hold(&self, points: &[(TimelineId, Revision)], reporter: &Reporter) -> ReaderLease {
-        if self.kept_leases.is_none() {
-            return ReaderLease::acquire(self, points, reporter).await;
-        }
-        for point in points {
-            self.hold_chosen(*point, reporter).await;
-        }
-        ReaderLease::empty(&self.bucket)
-    }
-
-    /// The same archive for a command that plans, asks and then runs: each point is held from the moment that a plan
-    /// chooses it until [`Archive::release_holds`].
-    #[must_use]
-    pub fn keeping_holds(&self) -> Self {
-        Self { kept_leases: Some(Arc::default()), ..self.clone() }
-    }
-
-    /// Ends the holds of [`Archive::keeping_holds`], also those of its clones.
-    #[boxed]
-    pub async fn release_holds(&self) {
-        let Some(kept) = &self.kept_leases else { return };
-        let leases = std::mem::take(&mut *kept.lock().await);
-        for lease in leases.into_values() {
-            lease.release().await;
-        }
-    }
-
-    /// Holds a point if this archive is [keeping holds](Archive::keeping_holds).
-    pub async fn hold_chosen(&self, point: (TimelineId, Revision), reporter: &Reporter) {
-        let Some(kept) = &self.kept_leases else { return };
-        let mut kept = kept.lock().await;
-        // an archive that cannot be written is tried once
-        if kept.contains_key(&point) || kept.values().any(ReaderLease::is_empty) {
-            return;
-        }
-        kept.insert(point, ReaderLease::acquire(self, &[point], reporter).await);
-    }
-
-    /// Holds these points while `work` runs.
-    pub async fn holding<T>(
-        &self,
-        points: &[(TimelineId, Revision)],
-        reporter: &Reporter,
-        work: impl Future<Output = T>,
-    ) -> T {
-        let lease = self.hold(points, reporter).await;
-        let result = work.await;
-        lease.release().await;
-        result
     }
 
     /// The options with which a command becomes its writer, and updates the pin.
@@ -278,9 +232,21 @@ impl Archive {
     pub fn pinned(&self) -> Option<Link> {
         let Some(pin) = &self.pin else { return self.expected };
         pin.read().unwrap_or_else(|error| {
-            self.pin_warning.call_once(|| self.reporter.warn(error.to_string()));
+            self.pin_warning.call_once(|| self.warn(error.to_string()));
             None
         })
+    }
+}
+
+/// Whether the catalog lacks the pinned record, or has another in its place. The [`Archive`] has warned of that.
+pub fn differs_from_pin(damage: &Damage) -> bool {
+    matches!(damage, Damage::RolledBack { .. } | Damage::Rewritten { .. })
+}
+
+/// Its address.
+impl fmt::Display for Archive {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(&self.bucket, f)
     }
 }
 

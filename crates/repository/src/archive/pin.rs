@@ -59,6 +59,11 @@ impl PinFile {
         Self { path: state.join("pins").join(Self::name(bucket)), address: bucket.to_string() }
     }
 
+    /// The pin file of another archive, in the same folder.
+    pub(crate) fn beside(&self, bucket: &Bucket) -> Self {
+        Self { path: self.path.with_file_name(Self::name(bucket)), address: bucket.to_string() }
+    }
+
     /// The file's name in `pins`.
     pub(crate) fn name(bucket: &Bucket) -> String {
         let address = bucket.to_string();

@@ -1,14 +1,9 @@
-//! Points in time as users write and read them, and their revisions.
+//! Points in time as users write and read them.
 
-use eyrie_archive::resolve::EndBound;
-use eyrie_archive::{Catalog, PointInTime, RecoveryPoint, RestoreRequest, Revision, UnixMillis};
-use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::crypto::Identities;
+use eyrie_archive::{PointInTime, Revision};
 
 use super::typed_time::{EXAMPLES, TypedTime, parse_end};
 use crate::Result;
-use crate::archive::archive_reader;
-use crate::archive::segment::Segment;
 
 /// A number with more digits than a Unix time in seconds can be a time. No store reaches such revisions by writing.
 const REVISION_DIGITS_MAX: usize = 10;
@@ -67,37 +62,11 @@ pub fn format_at(at: PointInTime) -> String {
     }
 }
 
-/// The recovery point of a request. It ends at a revision, even if a time was requested.
-///
-/// # Errors
-/// The archive can't restore that point, or its change log can't be read.
-pub async fn resolve(
-    bucket: &Bucket,
-    catalog: &Catalog,
-    identities: &Identities,
-    request: RestoreRequest,
-) -> Result<RecoveryPoint> {
-    let point = catalog.resolve(request)?;
-    let EndBound::Time { at_ms, first, .. } = point.stop else { return Ok(point) };
-    let Some(last) = point.tail.last() else { return Ok(point) };
-    let (segment, _) = archive_reader::change_log_segment(bucket, last, identities).await?;
-    let at = PointInTime::Revision(newest_at(&segment, at_ms, first));
-    let exact = catalog.resolve(RestoreRequest { at, timeline: Some(point.timeline), ..request })?;
-    Ok(RecoveryPoint { outage: point.outage, notes: point.notes, ..exact })
-}
-
-/// The highest revision that was received by `at_ms`; at least `first`, which was.
-fn newest_at(segment: &Segment, at_ms: UnixMillis, first: Revision) -> Revision {
-    let existed = |received_at: u64| i64::try_from(received_at).is_ok_and(|received_at| received_at <= at_ms.0);
-    let newest = segment.revisions.iter().rev().find(|revised| existed(revised.received_at.unsigned()));
-    newest.map_or(first, |revised| revised.revision.max(first))
-}
-
 #[cfg(test)]
 mod tests {
+    use eyrie_archive::UnixMillis;
 
     use super::*;
-    use crate::change::{Event, RevisionChanges};
 
     #[test]
     fn common_spellings_are_accepted() {
@@ -118,18 +87,5 @@ mod tests {
         for text in ["", "yesterday", "-5", "99999999999999999999"] {
             assert!(parse_at(text).is_err(), "{text}");
         }
-    }
-
-    #[test]
-    fn the_newest_revision_counts_also_where_the_clock_went_back() {
-        let revised = |(revision, received_at)| RevisionChanges {
-            revision: eyrie_state::Revision(revision),
-            received_at: UnixMillis::from_unsigned(received_at),
-            events: vec![Event::Delete { key: "a".into() }],
-        };
-        let times = [(10, 100), (11, 200), (12, 150), (13, 300)];
-        let segment = Segment { previous: [0; 32], revisions: times.map(revised).into() };
-        let at = |ms| newest_at(&segment, UnixMillis(ms), Revision(9)).0;
-        assert_eq!([at(50), at(100), at(160), at(299), at(300)], [9, 10, 12, 12, 13]);
     }
 }

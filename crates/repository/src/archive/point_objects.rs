@@ -5,13 +5,11 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{Catalog, EndBound, Entry, FileHash, HashKind, Index, PointInTime, TimelineId, Verdict};
+use eyrie_archive::{Catalog, Entry, FileHash, HashKind, Index, PointInTime, TimelineId, Verdict};
 use eyrie_object_storage::ids;
 use futures::TryStreamExt;
 
-use super::Archive;
-use super::download;
-use super::index::read_index;
+use super::{Archive, HeldFiles};
 use crate::{Error, ErrorKind, Result};
 
 /// The objects of a point in time.
@@ -20,6 +18,7 @@ pub struct PointObjects {
     /// The verdict on the point: unless it is complete, objects may be missing.
     pub verdict: Verdict,
     index: Index,
+    files: HeldFiles,
 }
 
 impl Archive {
@@ -34,11 +33,11 @@ impl Archive {
         at: PointInTime,
         timeline: Option<TimelineId>,
     ) -> Result<Verdict> {
-        let point = self.resolve(catalog, at, timeline).await?;
+        let point = self.choose_metadata(catalog, at, timeline).await?;
         let line = catalog.required_timeline(point.timeline)?;
-        let (EndBound::Revision(revision) | EndBound::Time { first: revision, .. }) = point.stop;
+
         let restorable = if at == PointInTime::Latest { catalog.newest_restorable(line) } else { None };
-        Ok(catalog.verdict(line, restorable.unwrap_or(revision)))
+        Ok(catalog.verdict(line, restorable.unwrap_or(point.revision())))
     }
 
     /// The objects of a point in time. No private key is needed, unless it is given as a time.
@@ -53,17 +52,20 @@ impl Archive {
         timeline: Option<TimelineId>,
     ) -> Result<PointObjects> {
         let verdict = self.verdict_at(catalog, at, timeline).await?;
-        let index = read_index(&self.bucket, catalog).await?.as_of(verdict.timeline, verdict.revision);
-        Ok(PointObjects { verdict, index })
+        let files = self.hold((verdict.timeline, verdict.revision)).await;
+        let index = self.read_index(catalog).await?.as_of(verdict.timeline, verdict.revision);
+        Ok(PointObjects { verdict, index, files })
     }
+}
 
+impl PointObjects {
     /// Writes the content of an object to a new file, which appears only after its hash was compared. Returns the
     /// SHA-256 of the content, whichever hash the archive has.
     ///
     /// # Errors
     /// The file exists or can't be written, or the object is damaged or can't be decrypted.
     #[boxed]
-    pub async fn save_object(&self, entry: &Entry, to: &Path) -> Result<FileHash> {
+    pub async fn save(&self, entry: &Entry, to: &Path) -> Result<FileHash> {
         if to.symlink_metadata().is_ok() {
             return Err(Error::new(ErrorKind::Request, format!("{} exists", to.display())).advise("choose a new file"));
         }
@@ -81,8 +83,7 @@ impl Archive {
 
     async fn write_object(&self, entry: &Entry, path: &Path) -> Result<FileHash> {
         let failed = |cause| Error::local("write", path, cause);
-        let stored = download::open_object(&self.bucket, entry).await?;
-        let mut content = download::object_stream(stored, entry, &self.identities).await?;
+        let mut content = self.files.stream_object(entry).await?;
 
         let mut file = std::fs::File::options().write(true).create_new(true).mode(0o600).open(path).map_err(failed)?;
         let mut sha256 = HashKind::Sha256.hasher();
@@ -93,9 +94,7 @@ impl Archive {
         file.sync_all().map_err(failed)?;
         Ok(sha256.finish())
     }
-}
 
-impl PointObjects {
     /// The objects, sorted by their names at the source.
     pub fn entries(&self) -> impl Iterator<Item = Entry> {
         self.index.entries().filter(|entry| self.has(entry))

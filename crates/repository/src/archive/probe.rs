@@ -16,7 +16,7 @@ use futures::{StreamExt, TryStreamExt};
 
 use super::Archive;
 use super::download::{self, FROZEN};
-use super::index::Lookup;
+use super::index::open_lookup;
 use crate::limits::{PROBED_INDEX_LEN_MAX, PROBED_OF_EACH_KIND};
 use crate::wording::plural;
 use crate::{ErrorKind, Result};
@@ -134,7 +134,7 @@ async fn choose_objects(bucket: &Bucket, catalog: &Catalog, choice: usize) -> Re
         return Ok(pieces().cloned().collect());
     }
 
-    let (index, line) = (Lookup::new(bucket, catalog).sample(choice).await?, catalog.current());
+    let (index, line) = (open_lookup(bucket, catalog).sample(choice).await?, catalog.current());
     let revision = line.newest_revision().unwrap_or_default();
     let is_needed = |entry: &Entry| entry.is_used_at(line.id, revision);
     let (mut oldest, mut newest, mut largest) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());

@@ -1,10 +1,11 @@
-//! Lets a running restore or `open` hold its point in time, without a record in the catalog.
+//! Lets a running command hold its point in time, without a record in the catalog.
 //!
 //! The command keeps a lease file in `readers/`. Retention treats the point as held while that file is recent, so the
 //! lease of a killed command ends by itself. A recovery in containers has no process that outlasts its workers, so its lease
 //! needs no renewal for a day.
 
 use std::borrow::Cow;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
@@ -13,7 +14,7 @@ use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::ids;
 use eyrie_object_storage::progress::Reporter;
 use tokio::sync::oneshot;
-use tokio::task::JoinSet;
+use tokio::task::{JoinHandle, JoinSet};
 
 use super::{Archive, modified_at};
 use crate::archive::catalog;
@@ -31,11 +32,25 @@ const RECOVERY_LEASE_MS: u64 = 24 * LEASE_MS;
 /// A command does not wait longer than this for its lease to be written or removed.
 pub(super) const WAIT_LIMIT: Duration = Duration::from_secs(10);
 
-/// The leases of a command. They are renewed until they are released or dropped.
+/// The releases of archives that were dropped while they held points.
+static RELEASES: Mutex<Vec<JoinHandle<()>>> = Mutex::new(Vec::new());
+
+/// The leases of an archive and its clones.
+#[derive(Debug, Default)]
+pub(super) struct Leases {
+    lease: Option<ReaderLease>,
+    /// Why a lease could not be written. No further one is tried then.
+    refusal: Option<String>,
+    is_refusal_reported: bool,
+}
+
+/// Lease files. They are renewed until they are released or dropped.
 #[derive(Debug)]
-pub struct ReaderLease {
+struct ReaderLease {
     bucket: Bucket,
-    names: Vec<String>,
+    nonce: String,
+    /// Shared with the renewal.
+    names: Arc<Mutex<Vec<String>>>,
     cleanup: JoinSet<()>,
     renewal: Option<Renewal>,
 }
@@ -48,48 +63,101 @@ struct Renewal {
     ended: oneshot::Receiver<()>,
 }
 
-impl ReaderLease {
-    /// Holds these points, unless the archive is a replica. If it can't be written, the user is notified, and the
-    /// command continues.
+impl Archive {
+    /// With `true`, reading a point writes no lease; only [`Archive::hold_all`] and [`Archive::holding`] do. For a dry
+    /// run, a view that can be loaded again, and a plan whose execution holds the point.
+    #[must_use]
+    pub fn deferring_holds(mut self, defers_holds: bool) -> Self {
+        self.defers_holds = defers_holds;
+        self
+    }
+
+    /// Writes the leases that these points do not have yet. If that is not possible, the reporter is told.
     #[boxed]
-    pub(super) async fn acquire(archive: &Archive, points: &[(TimelineId, Revision)], reporter: &Reporter) -> Self {
-        Self::acquire_as(archive, points, &ids::random_hex(8), reporter).await
+    pub async fn hold_all(&self, points: &[(TimelineId, Revision)], reporter: &Reporter) {
+        let mut leases = self.leases.lock().await;
+        leases.add(self, points).await;
+        if let Some(why) = leases.refusal.as_ref().filter(|_| !leases.is_refusal_reported) {
+            report_refusal(why, reporter);
+            leases.is_refusal_reported = true;
+        }
     }
 
-    /// A lease that holds nothing.
-    pub(super) fn empty(bucket: &Bucket) -> Self {
-        Self { bucket: bucket.clone(), names: Vec::new(), cleanup: JoinSet::new(), renewal: None }
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.names.is_empty()
-    }
-
-    async fn acquire_as(
-        archive: &Archive,
+    /// Holds these points while `work` runs. An archive that is deferring holds releases them afterwards.
+    pub async fn holding<T>(
+        &self,
         points: &[(TimelineId, Revision)],
-        nonce: &str,
         reporter: &Reporter,
-    ) -> Self {
-        let mut names: Vec<String> = points.iter().map(|point| name_of(*point, nonce)).collect();
+        work: impl Future<Output = T>,
+    ) -> T {
+        self.hold_all(points, reporter).await;
+        let result = work.await;
+        if self.defers_holds {
+            self.release_holds().await;
+        }
+        result
+    }
+
+    /// Ends all holds, also those of its clones.
+    #[boxed]
+    pub async fn release_holds(&self) {
+        let mut leases = std::mem::take(&mut *self.leases.lock().await);
+        if let Some(lease) = leases.lease.take() {
+            lease.release().await;
+        }
+    }
+}
+
+impl Leases {
+    /// Holds these points too, unless that has failed before.
+    pub(super) async fn add(&mut self, archive: &Archive, points: &[(TimelineId, Revision)]) {
+        if self.refusal.is_none() {
+            let lease = self.lease.get_or_insert_with(|| ReaderLease::new(&archive.bucket, &ids::random_hex(8)));
+            self.refusal = lease.add(archive, points).await;
+        }
+    }
+}
+
+/// Without a runtime, the leases end by themselves.
+impl Drop for Leases {
+    fn drop(&mut self) {
+        if let (Some(lease), Ok(runtime)) = (self.lease.take(), tokio::runtime::Handle::try_current()) {
+            let release = runtime.spawn(lease.release());
+            let mut releases = lock(&RELEASES);
+            releases.retain(|release| !release.is_finished());
+            releases.push(release);
+        }
+    }
+}
+
+impl ReaderLease {
+    /// A lease that holds nothing yet.
+    fn new(bucket: &Bucket, nonce: &str) -> Self {
+        let (bucket, nonce) = (bucket.clone(), nonce.to_owned());
+        Self { bucket, nonce, names: Arc::default(), cleanup: JoinSet::new(), renewal: None }
+    }
+
+    /// Holds these points too. Returns why it does not: the archive is a replica, or can't be written.
+    async fn add(&mut self, archive: &Archive, points: &[(TimelineId, Revision)]) -> Option<String> {
+        let mut names: Vec<String> = points.iter().map(|point| name_of(*point, &self.nonce)).collect();
         names.sort();
         names.dedup();
-        let mut lease = Self { names, ..Self::empty(&archive.bucket) };
+        names.retain(|name| !lock(&self.names).contains(name));
+        if names.is_empty() {
+            return None;
+        }
 
-        let why = match tokio::time::timeout(WAIT_LIMIT, lease.begin(archive)).await {
-            Ok(Ok(true)) => return lease,
-            Ok(Ok(false)) => "a replica is not changed".to_owned(),
-            Ok(Err(error)) => error.what(),
-            Err(_) => "the archive did not respond in time".to_owned(),
-        };
-        reporter.info(format!("this point in time is not held against retention while it is read: {why}"));
-        lease.names.clear();
-        lease
+        match tokio::time::timeout(WAIT_LIMIT, self.begin(archive, names)).await {
+            Ok(Ok(true)) => None,
+            Ok(Ok(false)) => Some("a replica is not changed".to_owned()),
+            Ok(Err(error)) => Some(error.what()),
+            Err(_) => Some("the archive did not respond in time".to_owned()),
+        }
     }
 
     /// Ends the leases. One that can't be removed is emptied; if that fails too, it ends by itself.
     #[boxed]
-    pub async fn release(mut self) {
+    async fn release(mut self) {
         self.cleanup.shutdown().await;
         if let Some(Renewal { stop, ended }) = self.renewal.take() {
             // a write that is under way would bring the lease back
@@ -97,8 +165,8 @@ impl ReaderLease {
             let _ = tokio::time::timeout(WAIT_LIMIT, ended).await;
         }
 
-        let bucket = &self.bucket;
-        let removals = futures::future::join_all(self.names.iter().map(|name| async move {
+        let (bucket, names) = (&self.bucket, lock(&self.names).clone());
+        let removals = futures::future::join_all(names.iter().map(|name| async move {
             if bucket.delete(name).await.is_err() {
                 let _ = bucket.put(name, Vec::new()).await;
             }
@@ -107,11 +175,15 @@ impl ReaderLease {
     }
 
     /// Returns `false` for a replica.
-    async fn begin(&mut self, archive: &Archive) -> Result<bool> {
+    async fn begin(&mut self, archive: &Archive, names: Vec<String>) -> Result<bool> {
         if archive.is_replica().await? {
             return Ok(false);
         }
-        write(&self.bucket, &self.names).await?;
+        write(&self.bucket, &names).await?;
+        lock(&self.names).extend(names);
+        if self.renewal.is_some() {
+            return Ok(true);
+        }
 
         let bucket = self.bucket.clone();
         self.cleanup.spawn(async move { remove_ended(&bucket).await });
@@ -122,11 +194,12 @@ impl ReaderLease {
 }
 
 impl Renewal {
-    fn start(bucket: Bucket, names: Vec<String>, interval: Duration) -> std::io::Result<Self> {
+    fn start(bucket: Bucket, names: Arc<Mutex<Vec<String>>>, interval: Duration) -> std::io::Result<Self> {
         let (stop, mut stopped) = oneshot::channel::<()>();
         let (end, ended) = oneshot::channel();
         let renew = async move {
             while tokio::time::timeout(interval, &mut stopped).await.is_err() {
+                let names = lock(&names).clone();
                 // the next renewal is in time, too
                 let _ = write(&bucket, &names).await;
             }
@@ -140,12 +213,22 @@ impl Renewal {
     }
 }
 
+/// Waits until the leases of all dropped archives are removed. A process calls it before its runtime ends.
+pub async fn finish_releases() {
+    let releases = std::mem::take(&mut *lock(&RELEASES));
+    futures::future::join_all(releases).await;
+}
+
 /// Holds a point beyond the end of this process, for the workers of a recovery. Fails if the point is gone already.
 ///
 /// # Errors
 /// Retention has deleted the point, or the archive can't be read.
 pub async fn hold_for_recovery(archive: &Archive, point: (TimelineId, Revision), reporter: &Reporter) -> Result<()> {
-    let lease = ReaderLease::acquire_as(archive, &[point], OF_RECOVERY, reporter).await;
+    let mut lease = ReaderLease::new(&archive.bucket, OF_RECOVERY);
+    if let Some(why) = lease.add(archive, &[point]).await {
+        report_refusal(&why, reporter);
+    }
+
     let checked = check_point(archive, point).await;
     if checked.as_ref().is_err_and(|error| error.kind == ErrorKind::NotRestorable) {
         lease.release().await;
@@ -155,8 +238,8 @@ pub async fn hold_for_recovery(archive: &Archive, point: (TimelineId, Revision),
 
 /// Writes the leases of [`hold_for_recovery`] again, unless they have ended.
 /// After a failure, the next call is in time, too.
-pub async fn renew_for_recovery(bucket: &Bucket) {
-    let now = UnixMillis::now();
+pub async fn renew_for_recovery(archive: &Archive) {
+    let (bucket, now) = (&archive.bucket, UnixMillis::now());
     let leases = catalog::list(bucket, FOLDER).await.unwrap_or_default().into_iter();
     let held = leases.filter(|lease| lease.key.ends_with(OF_RECOVERY) && lease.stat.len > 0);
     let current = held.filter(|lease| modified_at(&lease.stat).is_some_and(|at| now.since(at) < RECOVERY_LEASE_MS));
@@ -168,7 +251,8 @@ pub async fn renew_for_recovery(bucket: &Bucket) {
 pub async fn release_for_recovery(archive: &Archive, point: (TimelineId, Revision)) {
     let name = name_of(point, OF_RECOVERY);
     if matches!(archive.bucket.stat(&name).await, Ok(Some(_))) {
-        ReaderLease { names: vec![name], ..ReaderLease::empty(&archive.bucket) }.release().await;
+        let names = Arc::new(Mutex::new(vec![name]));
+        ReaderLease { names, ..ReaderLease::new(&archive.bucket, OF_RECOVERY) }.release().await;
     }
 }
 
@@ -222,6 +306,14 @@ async fn write(bucket: &Bucket, names: &[String]) -> Result<()> {
     Ok(())
 }
 
+fn report_refusal(why: &str, reporter: &Reporter) {
+    reporter.info(format!("this point in time is not held against retention while it is read: {why}"));
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 fn lifetime_ms(name: &str) -> u64 {
     if name.ends_with(OF_RECOVERY) { RECOVERY_LEASE_MS } else { LEASE_MS }
 }
@@ -242,6 +334,7 @@ mod tests {
     use eyrie_object_storage::bucket::{BucketConfig, BucketUrl};
 
     use super::*;
+    use crate::Unguarded;
 
     const POINT: (TimelineId, Revision) = (TimelineId(1), Revision(7));
 
@@ -254,8 +347,8 @@ mod tests {
     #[tokio::test]
     async fn a_lease_is_renewed_while_the_thread_of_its_command_is_blocked() {
         let (folder, bucket) = open_folder();
-        let names = vec![name_of(POINT, "00")];
-        let file = folder.path().join(&names[0]);
+        let names = Arc::new(Mutex::new(vec![name_of(POINT, "00")]));
+        let file = folder.path().join(name_of(POINT, "00"));
         let renewal = Some(Renewal::start(bucket.clone(), names.clone(), Duration::from_millis(1)).unwrap());
 
         let began = Instant::now();
@@ -263,7 +356,7 @@ mod tests {
             assert!(began.elapsed() < Duration::from_secs(120), "the lease was not written");
             std::thread::sleep(Duration::from_millis(5));
         }
-        ReaderLease { names, renewal, ..ReaderLease::empty(&bucket) }.release().await;
+        ReaderLease { names, renewal, ..ReaderLease::new(&bucket, "00") }.release().await;
         assert!(!file.exists());
     }
 
@@ -277,7 +370,7 @@ mod tests {
             open(name).set_modified(SystemTime::now() - Duration::from_millis(hours * LEASE_MS)).unwrap();
         }
 
-        renew_for_recovery(&bucket).await;
+        renew_for_recovery(&Archive::of(&bucket)).await;
         let an_hour_ago = SystemTime::now() - Duration::from_millis(LEASE_MS);
         let is_new = |name: &String| open(name).metadata().unwrap().modified().unwrap() > an_hour_ago;
         assert_eq!(names.each_ref().map(is_new), [true, false, false]);

@@ -6,19 +6,19 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use eyrie_archive::{Entry, StoredPath, names};
-use eyrie_object_storage::bucket::Bucket;
+
 use tokio::sync::Mutex;
 
 use super::download::{is_damage, is_unusable};
-use super::index::Lookup;
-use super::{Archive, catalog};
+use super::index::{Lookup, open_lookup};
+use super::{HeldFiles, catalog};
 use crate::limits::{MOVES_CHECKED_EVERY, MOVES_FOLLOWED_MAX};
 use crate::{ErrorKind, Result};
 
 /// The object index, which is read only as far as needed, and again when it is outdated.
 #[derive(Debug)]
 pub struct CurrentIndex {
-    archive: Archive,
+    files: HeldFiles,
     /// Objects that were read from another copy.
     taken_elsewhere: AtomicU64,
     state: Mutex<State>,
@@ -34,8 +34,8 @@ struct State {
 
 impl CurrentIndex {
     /// Reads nothing yet.
-    pub fn new(archive: &Archive) -> Self {
-        Self { archive: archive.clone(), taken_elsewhere: AtomicU64::new(0), state: Mutex::default() }
+    pub fn new(files: &HeldFiles) -> Self {
+        Self { files: files.clone(), taken_elsewhere: AtomicU64::new(0), state: Mutex::default() }
     }
 
     /// How many objects were damaged, and were read from another copy of the archive.
@@ -53,8 +53,8 @@ impl CurrentIndex {
             return Ok(lookup.clone());
         }
 
-        let (read_at, bucket) = (Instant::now(), &self.archive.bucket);
-        let lookup = Arc::new(Lookup::new(bucket, &catalog::read_recent(bucket, None).await?.catalog));
+        let (read_at, bucket) = (Instant::now(), &self.files.bucket);
+        let lookup = Arc::new(open_lookup(bucket, &catalog::read_recent(bucket, None).await?.catalog));
         state.lookup = Some((lookup.clone(), read_at));
         Ok(lookup)
     }
@@ -65,14 +65,14 @@ impl CurrentIndex {
         &self,
         mut entry: Entry,
         mut outcome: Result<T>,
-        read: impl Fn(Bucket, Entry) -> F,
+        read: impl Fn(HeldFiles, Entry) -> F,
     ) -> (Entry, Result<T>) {
         for _ in 0..MOVES_FOLLOWED_MAX {
             if !outcome.as_ref().is_err_and(is_damage) {
                 break;
             }
             match self.find_moved(&entry).await {
-                Ok(Some(moved)) => (entry, outcome) = (moved.clone(), read(self.archive.bucket.clone(), moved).await),
+                Ok(Some(moved)) => (entry, outcome) = (moved.clone(), read(self.files.clone(), moved).await),
                 // the object is not known to be damaged
                 Err(error) if matches!(error.kind, ErrorKind::Storage(_)) && !is_damage(&error) => {
                     return (entry, Err(error));
@@ -81,8 +81,10 @@ impl CurrentIndex {
             }
         }
         if outcome.as_ref().is_err_and(is_unusable) {
-            for copy in self.archive.other_copies().await {
-                if let Ok(value) = read(copy.bucket.clone(), copy.locate(&entry).await).await {
+            for copy in self.files.other_copies().await {
+                if let Ok(value) =
+                    read(self.files.in_other(copy.archive.bucket.clone()), copy.locate(&entry).await).await
+                {
                     self.taken_elsewhere.fetch_add(1, Ordering::Relaxed);
                     return (entry, Ok(value));
                 }
@@ -98,9 +100,9 @@ impl CurrentIndex {
     pub async fn read_anywhere<T, F: Future<Output = Result<T>>>(
         &self,
         entry: &Entry,
-        read: impl Fn(Bucket, Entry) -> F,
+        read: impl Fn(HeldFiles, Entry) -> F,
     ) -> Result<T> {
-        let outcome = read(self.archive.bucket.clone(), entry.clone()).await;
+        let outcome = read(self.files.clone(), entry.clone()).await;
         self.follow(entry.clone(), outcome, read).await.1
     }
 

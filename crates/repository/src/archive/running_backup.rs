@@ -1,9 +1,10 @@
 //! Whether a backup writes the archive now, and how a reader asks it for a new mark of the row log.
 
 use eyrie_archive::{Catalog, UnixMillis};
-use eyrie_object_storage::bucket::Bucket;
+
 use eyrie_object_storage::ids;
 
+use super::Archive;
 use super::catalog::{is_dead, is_guest};
 use crate::Result;
 use crate::limits::WRITER_QUIET;
@@ -17,8 +18,8 @@ const RENEWAL: &str = ".renew";
 ///
 /// # Errors
 /// The bucket failed.
-pub async fn request_renewal(bucket: &Bucket) -> Result<()> {
-    Ok(bucket.put(&format!("{FOLDER}{}{RENEWAL}", ids::random_hex(8)), Vec::new()).await?)
+pub async fn request_renewal(archive: &Archive) -> Result<()> {
+    Ok(archive.bucket.put(&format!("{FOLDER}{}{RENEWAL}", ids::random_hex(8)), Vec::new()).await?)
 }
 
 /// Whether the file is one of [`request_renewal`].

@@ -6,9 +6,37 @@ use eyrie_object_storage::bucket::Bucket;
 use eyrie_text::{advice, command};
 use futures::StreamExt;
 
-use super::{Archive, catalog};
+use super::{Archive, Unguarded, catalog};
+use crate::archive::running_backup::is_backup_running;
 use crate::limits::REMAINS_LISTED_MAX;
 use crate::{Error, ErrorKind, Result};
+
+/// What a new configuration must know of the archive that it continues.
+#[derive(Debug)]
+pub struct ArchiveUse {
+    /// Whether it has a full snapshot.
+    pub has_backups: bool,
+    /// Whether an agent or a `tail` writes it.
+    pub is_being_written: bool,
+    /// Its public keys.
+    pub recipients: Vec<String>,
+}
+
+/// How the archive in a bucket is used; `None` if there is none. There is no pin yet without a configuration.
+///
+/// # Errors
+/// Its catalog can't be read.
+pub async fn find_use(bucket: &Bucket) -> Result<Option<ArchiveUse>> {
+    let catalog = match Archive::of(bucket).read_catalog().await {
+        Err(error) if error.kind == ErrorKind::NoArchive => return Ok(None),
+        reading => reading?.catalog,
+    };
+    Ok(Some(ArchiveUse {
+        has_backups: !catalog.fulls().is_empty(),
+        is_being_written: is_backup_running(&catalog),
+        recipients: catalog.sealed_to().to_vec(),
+    }))
+}
 
 /// Whether the archive has a backup, or a trace of one.
 ///

@@ -14,8 +14,8 @@ use eyrie_milvus::logical::stored_segments::{Removed, log_names, remove_incomple
 use eyrie_milvus::{ObjectName, ObjectRoot};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_repository::archive::cut_files::SuspectFiles;
-use eyrie_repository::archive::download::check_object;
-use eyrie_repository::archive::index::rebuild::{self, Reading};
+
+use eyrie_repository::archive::index::Reading;
 use eyrie_repository::findings::{CollectionWarning, Remedy};
 use eyrie_repository::wording::plural;
 use eyrie_repository::{Archive, Error, ErrorKind, Result};
@@ -59,7 +59,7 @@ impl Reader<'_> {
     }
 
     pub(super) async fn read_index(&mut self) -> Result<Reading> {
-        let reading = rebuild::read(&self.archive.bucket, &self.catalog, None, &self.archive.identities).await?;
+        let reading = self.archive.read_or_rebuild_index(&self.catalog).await?;
         self.notes.extend(reading.description());
         Ok(reading)
     }
@@ -73,7 +73,7 @@ impl Reader<'_> {
     ) -> Result<Vec<Contents>> {
         let mut all = Vec::new();
         for mut at_point in collections {
-            let mut removed = read_manifests(self.archive, logs, &mut at_point).await?;
+            let mut removed = read_manifests(&at_point.hold(self.archive).await, logs, &mut at_point).await?;
             if !self.partial
                 && let Some(why) = removed.faults.first()
             {
@@ -128,19 +128,19 @@ impl Reader<'_> {
             is_usable.then_some((name, entry))
         });
 
-        let (bucket, identities) = (&self.archive.bucket, &self.archive.identities);
+        let files = &collection.hold(self.archive).await;
         let suspects = &SuspectFiles::of(&self.catalog);
         let checks = futures::stream::iter(listed).map(|(name, entry)| async move {
-            if !suspects.is_usable(bucket, identities, entry, collection.sizes.get(&name).copied()).await? {
+            if !suspects.is_usable(files, entry, collection.sizes.get(&name).copied()).await? {
                 return Ok(None);
             }
-            match check_object(bucket, identities, entry, false).await {
+            match files.check_object(entry, false).await {
                 Ok(()) => Ok(Some((name, entry))),
                 Err(error) if error.kind == ErrorKind::Damaged => Ok(None),
                 Err(error) => Err(error),
             }
         });
-        let found: Vec<_> = checks.buffer_unordered(bucket.parallel()).try_collect().await?;
+        let found: Vec<_> = checks.buffer_unordered(files.parallel()).try_collect().await?;
         Ok(found.into_iter().flatten().collect())
     }
 

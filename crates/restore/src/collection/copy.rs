@@ -9,7 +9,7 @@ use eyrie_object_storage::progress::Reporter;
 use eyrie_repository::archive::download::is_damage;
 use eyrie_repository::archive::relocation::CurrentIndex;
 use eyrie_repository::findings::Remedy;
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_repository::{Error, ErrorKind, HeldFiles, Result};
 use futures::{StreamExt, TryStreamExt};
 
 use super::temporary_log::TemporaryLog;
@@ -36,7 +36,7 @@ impl Binlog {
 /// Makes `binlogs/` in the folder contain exactly these files, since Milvus imports all that it finds. Intact copies of
 /// an earlier run are kept.
 pub(super) async fn copy_binlogs(
-    archive: &Archive,
+    archive: &HeldFiles,
     binlogs: &BTreeMap<String, Binlog>,
     folder: &Bucket,
     reporter: &Reporter,
@@ -60,8 +60,8 @@ pub(super) async fn copy_binlogs(
                 }
                 match binlog {
                     Binlog::Archived(entry) => {
-                        let copy = |from: Bucket, entry: Entry| async move {
-                            copy_object(&from, &archive.identities, &entry, folder, path).await
+                        let copy = |from: HeldFiles, entry: Entry| async move {
+                            copy_object(&from, &entry, folder, path).await
                         };
                         index.read_anywhere(entry, copy).await?;
                     }

@@ -11,7 +11,7 @@ use eyrie_milvus::ids::CollectionId;
 use eyrie_milvus::logical::CollectionName;
 use eyrie_milvus::wal::is_collection;
 use eyrie_milvus_backup::restore::staged::StagedCollection;
-use eyrie_repository::archive::archive_reader::change_log_segment;
+
 use eyrie_repository::{Archive, Result};
 
 use super::point::Wanted;
@@ -82,7 +82,7 @@ pub(super) async fn is_deletion(archive: &Archive, catalog: &Catalog, drop: &Fou
     let Some(piece) = line.chain_after(drop.revision.before()).next().filter(|_| !drop.is_partition) else {
         return Ok(false);
     };
-    let (segment, _) = change_log_segment(&archive.bucket, &piece.segment, &archive.identities).await?;
+    let segment = archive.hold((drop.timeline, drop.before)).await.read_segment(&piece.segment).await?;
 
     let suffix = format!("/{}", drop.id);
     let changes = segment.revisions.iter().filter(|changes| changes.revision == drop.revision);

@@ -75,7 +75,8 @@ impl PreparedCollections {
 
         if let Some(folder) = restore.staging_folder() {
             reporter.step(format!("{}: copying binlogs to Milvus's bucket", job.target));
-            if let Err(mut error) = copy_binlogs(&self.archive, &contents.binlogs, folder, reporter).await {
+            let files = contents.at_point.hold(&self.archive).await;
+            if let Err(mut error) = copy_binlogs(&files, &contents.binlogs, folder, reporter).await {
                 let is_passing = error.kind == ErrorKind::Storage(storage::ErrorKind::Unavailable);
                 let kind = if is_passing { logical::ErrorKind::Unavailable } else { logical::ErrorKind::Damaged };
                 error.cause = format!("{}. {}", error.cause, restore.abandon(kind).await);

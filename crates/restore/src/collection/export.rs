@@ -126,8 +126,7 @@ async fn plan_export(
     }
     let warnings = request.renderer.bind(warnings);
     let collections = contents.iter().map(Contents::planned).collect();
-    let plan =
-        ExportPlan { from: archive.bucket.to_string(), to, name: name.to_string(), collections, warnings, notes };
+    let plan = ExportPlan { from: archive.to_string(), to, name: name.to_string(), collections, warnings, notes };
     Ok(PreparedExport { plan, contents, archive: archive.clone(), name, request })
 }
 
@@ -154,8 +153,11 @@ impl PreparedExport {
 
         reporter.step("copying binlogs");
         let binlogs: BTreeMap<_, _> = self.contents.iter().flat_map(|collection| collection.binlogs.clone()).collect();
-        let copied = copy_binlogs(&self.archive, &binlogs, writer.folder(), reporter).await;
-        copied.map_err(advise_on_archive)?;
+        // `run` holds the points of the other collections
+        if let Some(first) = self.contents.first() {
+            let files = first.at_point.hold(&self.archive).await;
+            copy_binlogs(&files, &binlogs, writer.folder(), reporter).await.map_err(advise_on_archive)?;
+        }
 
         let objects = binlogs.into_iter().map(|(path, binlog)| {
             let (len, hash) = binlog.content();

@@ -21,9 +21,11 @@ impl Reader<'_> {
             let is_own = |drop: &&FoundDrop| drop.id.0 == collection.archived.backup.collection_id && !drop.is_truncate;
             let Some(drop) = found.last.iter().chain(&found.earlier).find(is_own) else { continue };
 
-            let point =
-                self.archive.resolve(&self.catalog, PointInTime::Revision(drop.before), Some(drop.timeline)).await?;
-            let keys = self.archive.keys(&point).await?;
+            let point = self
+                .archive
+                .choose_metadata(&self.catalog, PointInTime::Revision(drop.before), Some(drop.timeline))
+                .await?;
+            let keys = point.hold().await.keys().await?;
             if let Some(instance) = Instance::find(&keys, point.timeline, Some(&drop.root), &self.wanted)? {
                 collection.archived.grants = instance.describe(drop.id, &self.wanted)?.archived.grants;
             }
@@ -33,8 +35,8 @@ impl Reader<'_> {
 
     /// Gives replacements the replicas, resource groups and loaded fields of the collections that have their names now.
     pub(super) async fn adopt_present_load(&self, collections: &mut [CollectionAtPoint]) -> Result<()> {
-        let point = self.archive.resolve(&self.catalog, PointInTime::Latest, None).await?;
-        let keys = self.archive.keys(&point).await?;
+        let point = self.archive.choose_metadata(&self.catalog, PointInTime::Latest, None).await?;
+        let keys = point.hold().await.keys().await?;
         let Some(instance) = Instance::find(&keys, point.timeline, self.root, &self.wanted)? else { return Ok(()) };
 
         for CollectionAtPoint { archived, .. } in collections {

@@ -11,11 +11,10 @@ use eyrie_milvus::logical::meta::SegmentBackup;
 use eyrie_milvus::logical::{Deletes, Grouping, RowCount, layout};
 use eyrie_milvus::salvage::schema::TIME_FIELD;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::archive::download;
 use eyrie_repository::archive::relocation::CurrentIndex;
 use eyrie_repository::archive::rows::millis_of;
 use eyrie_repository::findings::{ChangeOutcome, ChangeWarning, Warning};
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_repository::{Archive, Error, ErrorKind, HeldFiles, Result};
 use futures::{StreamExt, TryStreamExt};
 
 use super::contents::Contents;
@@ -28,7 +27,7 @@ use crate::whole::RestorePlan;
 
 /// Reads the logs of one collection.
 struct Counter<'a> {
-    archive: &'a Archive,
+    archive: &'a HeldFiles,
     contents: &'a Contents,
     /// Writes of the row log after this time do not count.
     until: Option<HybridTs>,
@@ -50,8 +49,9 @@ struct SegmentRows {
 pub async fn count_restored_rows(archive: &Archive, plan: &RestorePlan) -> Result<BTreeMap<CollectionId, u64>> {
     let root = plan.milvus.first().map(|milvus| milvus.root.as_str());
     let mut reader = Reader::open(root, archive, Wanted::default(), true).await?;
-    let point = archive.resolve(&reader.catalog, PointInTime::Revision(plan.revision), Some(plan.timeline)).await?;
-    let (keys, _) = archive.read_settled_keys(&reader.catalog, &point, |_| true).await?;
+    let point =
+        archive.choose_metadata(&reader.catalog, PointInTime::Revision(plan.revision), Some(plan.timeline)).await?;
+    let (keys, _) = point.hold().await.read_settled_keys(&reader.catalog, |_| true).await?;
     let Some(instance) = Instance::find(&keys, plan.timeline, root, &reader.wanted)? else {
         return Ok(BTreeMap::new());
     };
@@ -86,6 +86,7 @@ pub async fn count_restored_rows(archive: &Archive, plan: &RestorePlan) -> Resul
 impl Contents {
     /// Fails if a log is damaged, or if Milvus has encrypted it.
     pub(super) async fn count_rows(&self, archive: &Archive, until: Option<HybridTs>) -> Result<RowCount> {
+        let archive = &self.at_point.hold(archive).await;
         let (counter, backup) = (Counter { archive, contents: self, until }, &self.at_point.archived.backup);
         let mut fields = backup.schema.iter().flat_map(|schema| &schema.fields);
         let key =
@@ -157,7 +158,7 @@ impl Counter<'_> {
     async fn read(&self, path: &str) -> Result<Bytes> {
         match self.contents.binlogs.get(path) {
             Some(Binlog::Archived(entry)) => {
-                let read = |from, entry| async move { download::object(&from, &self.archive.identities, &entry).await };
+                let read = |from: HeldFiles, entry| async move { from.read_object(&entry).await };
                 CurrentIndex::new(self.archive).read_anywhere(entry, read).await
             }
             Some(Binlog::Replayed(log)) => Ok(log.read()?.into()),

@@ -11,7 +11,7 @@ use eyrie_milvus::long_texts::LongTextFile;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_repository::archive::download::is_damage;
 use eyrie_repository::limits::DOCUMENT_BYTES_MAX;
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_repository::{Archive, Error, ErrorKind, HeldFiles, Result};
 use eyrie_text::command_name;
 use futures::{StreamExt, TryStreamExt};
 
@@ -23,7 +23,7 @@ use crate::limits::SEGMENTS_COUNTED_AT_ONCE;
 
 /// Gives such segments the files that their manifests list. Returns what is left out for want of a usable manifest.
 pub(super) async fn read_manifests(
-    archive: &Archive,
+    archive: &HeldFiles,
     logs: &ArchivedLogs,
     collection: &mut CollectionAtPoint,
 ) -> Result<Removed> {
@@ -40,7 +40,7 @@ pub(super) async fn read_manifests(
             Err(error) => Err(advise_on_archive(error)),
         }
     });
-    let read: Vec<Option<(i64, Bytes)>> = reads.buffer_unordered(archive.bucket.parallel()).try_collect().await?;
+    let read: Vec<Option<(i64, Bytes)>> = reads.buffer_unordered(archive.parallel()).try_collect().await?;
     let manifests: BTreeMap<i64, Bytes> = read.into_iter().flatten().collect();
     Ok(apply_manifests(&mut collection.archived.backup, &manifests))
 }
@@ -78,6 +78,7 @@ impl Contents {
             Binlog::Archived(entry) => Some(entry),
             Binlog::Replayed(_) => None,
         });
+        let archive = &self.at_point.hold(archive).await;
         let checks = futures::stream::iter(entries).map(|entry| async move {
             let file = download_log(archive, entry).await.map_err(advise_on_archive)?;
             let refuse = |cause: eyrie_milvus::Error| {

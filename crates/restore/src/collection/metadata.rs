@@ -9,7 +9,7 @@ use eyrie_milvus::{Catalog, Generation, Layout, ObjectName, ObjectRoot, Referenc
 use eyrie_milvus_backup::archived::{ArchivedCollection, StoredMetadata};
 use eyrie_repository::archive::archive_reader::KeySpace;
 use eyrie_repository::findings::Warning;
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_repository::{Archive, Error, ErrorKind, HeldFiles, Result};
 
 use super::point::Wanted;
 use super::text::refusal;
@@ -54,6 +54,13 @@ pub(super) struct CollectionAtPoint {
     pub(super) sizes: BTreeMap<ObjectName, u64>,
     /// What the row log adds to `archived`, if it has the collection's messages.
     pub(super) unflushed: Option<Unflushed>,
+}
+
+impl CollectionAtPoint {
+    /// Holds its point in time.
+    pub(super) async fn hold(&self, archive: &Archive) -> HeldFiles {
+        archive.hold((self.timeline, self.revision)).await
+    }
 }
 
 impl<'k> Instance<'k> {

@@ -268,9 +268,11 @@ impl<'a> Reader<'a> {
     /// Whether this is the drop of a collection without the wanted partition.
     async fn lacks_partition(&self, drop: &FoundDrop) -> Result<bool> {
         let (Some(partition), false) = (&self.wanted.partition, drop.is_partition) else { return Ok(false) };
-        let point =
-            self.archive.resolve(&self.catalog, PointInTime::Revision(drop.before), Some(drop.timeline)).await?;
-        let keys = self.archive.keys(&point).await?;
+        let point = self
+            .archive
+            .choose_metadata(&self.catalog, PointInTime::Revision(drop.before), Some(drop.timeline))
+            .await?;
+        let keys = point.hold().await.keys().await?;
         let instance = metadata::Instance::find(&keys, point.timeline, Some(&drop.root), &self.wanted)?;
         Ok(instance.is_some_and(|instance| instance.stored.partition_id(drop.id, partition).is_none()))
     }
@@ -463,7 +465,7 @@ impl<'a> Reader<'a> {
             RestoreRequest { at, timeline, scope: Scope::MetadataOnly },
         );
         detour.review_known_damage().await?;
-        let point = detour.archive.resolve(&detour.catalog, at, timeline).await?;
+        let point = detour.archive.choose_metadata(&detour.catalog, at, timeline).await?;
         self.catalog = detour.catalog;
         self.warnings.extend(point.outage.map(|outage| Warning::InOutage { timeline: point.timeline, outage }));
         for note in &point.notes {
@@ -473,7 +475,10 @@ impl<'a> Reader<'a> {
         }
 
         let is_wanted = |change: &ChangeWarning| self.wanted.is_changed_by(change) && matters(change);
-        let (keys, changes) = self.archive.read_settled_keys(&self.catalog, &point, is_wanted).await?;
+        // the reader finds its own way around damage, and warns of it
+        let at = PointInTime::Revision(point.revision());
+        let held = self.archive.choose_metadata(&self.catalog, at, Some(point.timeline)).await?.hold().await;
+        let (keys, changes) = held.read_settled_keys(&self.catalog, is_wanted).await?;
         changes.into_iter().for_each(|change| change.add_to(&mut self.warnings));
         Ok((point.timeline, keys))
     }

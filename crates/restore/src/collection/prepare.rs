@@ -106,7 +106,7 @@ async fn plan_all(
 
     let Reader { warnings, notes, .. } = planner.reader;
     let warnings = request.renderer.bind(warnings);
-    let from = archive.bucket.to_string();
+    let from = archive.to_string();
     let plan = CollectionPlan { from, milvus: milvus.place().to_owned(), collections, warnings, notes };
     Ok(PreparedCollections { plan, jobs, archive: archive.clone(), milvus, renderer: request.renderer, began })
 }

@@ -18,7 +18,7 @@ use eyrie_repository::archive::download::is_damage;
 use eyrie_repository::archive::rows::millis_of;
 use eyrie_repository::findings::{ChangeOutcome, ChangeWarning, CollectionWarning, Remedy, RowWarning, Warning};
 use eyrie_repository::limits::MILVUS_CLOCK_LEAD_MAX_MS;
-use eyrie_repository::{Archive, Error, ErrorKind, Point, Result};
+use eyrie_repository::{Error, ErrorKind, HeldFiles, Point, Result};
 use eyrie_text::{command, printable};
 
 use super::ReplayedWrites;
@@ -73,7 +73,7 @@ struct Selected {
 
 /// One reading of the row log.
 struct Conversion<'a> {
-    archive: &'a Archive,
+    archive: &'a HeldFiles,
     rows: ArchivedRows,
     cut: Cut,
     /// The virtual channels, by physical channel and collection.
@@ -105,6 +105,7 @@ impl Reader<'_> {
         let wanted = collections.iter().map(id_of).collect();
 
         let mut catalog = if self.partial { self.catalog.clone().skipping_row_gaps() } else { self.catalog.clone() };
+        let files = self.archive.hold((instance.timeline, instance.keys.revision)).await;
         let conversion = loop {
             let Selected { rows, gap, is_damaged } = self.select(&catalog, instance, cut, &wanted).await?;
             if is_damaged && !self.partial {
@@ -121,7 +122,7 @@ impl Reader<'_> {
             };
 
             let builder = SegmentBuilder::new(collections.iter().map(|one| &one.archived.backup), self.used_ids);
-            let mut conversion = Conversion::new(self.archive, rows, cut, builder);
+            let mut conversion = Conversion::new(&files, rows, cut, builder);
             match conversion.read().await? {
                 None => break conversion,
                 Some((file, error)) if self.partial => catalog = catalog.with_damage(file.stored.path, error.cause),
@@ -175,7 +176,8 @@ impl Reader<'_> {
         else {
             return Ok(Vec::new());
         };
-        let mut reading = Conversion::new(self.archive, rows, cut, SegmentBuilder::new(std::iter::empty(), 0));
+        let files = self.archive.hold((instance.timeline, instance.keys.revision)).await;
+        let mut reading = Conversion::new(&files, rows, cut, SegmentBuilder::new(std::iter::empty(), 0));
         reading.channels.clear();
         reading.read().await?;
 
@@ -227,8 +229,8 @@ impl Reader<'_> {
             clock_of(instance.keys, roots)
         } else {
             let at = PointInTime::Revision(drop.revision);
-            let point = self.archive.resolve(&self.catalog, at, Some(drop.timeline)).await?;
-            clock_of(&self.archive.keys(&point).await?, roots)
+            let point = self.archive.choose_metadata(&self.catalog, at, Some(drop.timeline)).await?;
+            clock_of(&point.hold().await.keys().await?, roots)
         };
 
         // Milvus saves its clock before it passes it, and nothing is written to what was dropped. So this end has all
@@ -264,9 +266,7 @@ impl Reader<'_> {
 
         let point_at = |at| Point::new(catalog, at, instance.timeline, keys.revision);
         let source = RowSource {
-            archive: &self.archive.bucket,
-            identities: &self.archive.identities,
-            cache: &self.archive.row_cache,
+            archive: &self.archive.hold((instance.timeline, keys.revision)).await,
             scratch: &self.archive.scratch,
             catalog,
             line: catalog.required_timeline(instance.timeline)?,
@@ -354,7 +354,7 @@ fn refuse_damage(what: &str) -> Error {
 }
 
 impl<'a> Conversion<'a> {
-    fn new(archive: &'a Archive, mut rows: ArchivedRows, cut: Cut, builder: SegmentBuilder) -> Self {
+    fn new(archive: &'a HeldFiles, mut rows: ArchivedRows, cut: Cut, builder: SegmentBuilder) -> Self {
         // only a replay repeats deletes
         rows.earlier_files.clear();
         let shards = rows.positions.shards.iter();
@@ -367,7 +367,7 @@ impl<'a> Conversion<'a> {
     /// Converts all messages. Returns the first damaged file, if there is one; the result is useless then.
     async fn read(&mut self) -> Result<Option<(RowFile, Error)>> {
         let archive = self.archive;
-        self.rows.fetch(&archive.row_cache, &archive.bucket, &archive.scratch).await;
+        self.rows.fetch(archive, &archive.scratch).await;
         for file in self.rows.files.clone() {
             match self.read_file(&file).await {
                 Err(error) if is_damage(&error) => return Ok(Some((file.file, error))),
@@ -381,8 +381,7 @@ impl<'a> Conversion<'a> {
     }
 
     async fn read_file(&mut self, file: &LogFile) -> Result<()> {
-        let archive = self.archive;
-        let mut parts = self.rows.open(file, &archive.bucket, &archive.identities).await?;
+        let mut parts = self.rows.open(file, self.archive).await?;
         while let Some(messages) = parts.next().await? {
             for (physical, message) in messages {
                 let Some(request) = self.requests.push(&self.rows, file.origin, &physical, message) else { continue };

@@ -13,13 +13,11 @@ use eyrie_milvus::ids::SegmentPath;
 use eyrie_milvus::object::{is_written_again, may_change};
 use eyrie_milvus::rebuild::is_derived;
 use eyrie_milvus::{Key, ObjectClass, Roots, remedy};
-use eyrie_object_storage::crypto::Identities;
 use eyrie_repository::archive::archive_reader::KeySpace;
 use eyrie_repository::archive::cut_files::is_cut_in_archive;
-use eyrie_repository::archive::download::{self, is_damage};
-use eyrie_repository::config::Config;
+use eyrie_repository::archive::download::is_damage;
 use eyrie_repository::source::Source;
-use eyrie_repository::{Archive, ErrorKind, Result};
+use eyrie_repository::{ErrorKind, Result};
 
 use super::HealRequest;
 use crate::limits::PROOF_POINTS_MAX;
@@ -40,8 +38,6 @@ pub(super) enum NoCopy {
 
 /// What a search for copies reads.
 pub(super) struct CopyFinder<'a> {
-    pub(super) config: &'a Config,
-    pub(super) identities: &'a Identities,
     pub(super) source: &'a Source,
     pub(super) archived: Option<&'a ArchivedFiles>,
     pub(super) checked: &'a Checked,
@@ -73,13 +69,11 @@ impl<'a> CopyFinder<'a> {
             let Some(Ok(entry)) = found.get(&file.path) else { continue };
             if archived.catalog.is_damaged(&entry.stored.path) {
                 found.insert(file.path.clone(), Err(NoCopy::Damaged));
-            } else if may_be_cut(archived, file, entry)
-                && is_cut_in_archive(&archived.bucket, self.identities, entry).await?
-            {
+            } else if may_be_cut(archived, file, entry) && is_cut_in_archive(&archived.files, entry).await? {
                 found.insert(file.path.clone(), Err(NoCopy::OtherSize));
             } else if !has_tried_key || request.may_change_key_of(file) {
                 // the first one shows before any change whether the private key fits
-                match download::check_object(&archived.bucket, self.identities, entry, true).await {
+                match archived.files.check_object(entry, true).await {
                     Ok(()) => has_tried_key = true,
                     Err(error) if is_damage(&error) => drop(found.insert(file.path.clone(), Err(NoCopy::Damaged))),
                     Err(error) => return Err(error),
@@ -125,13 +119,12 @@ impl<'a> CopyFinder<'a> {
         }
         self.set_last_changes(&mut open).await?;
 
-        let reader = Archive::in_bucket(self.config, archived.bucket.clone(), self.identities);
         let mut points_read = 0;
         for (timeline, revision) in points_to_try(archived, &open) {
             if points_read == PROOF_POINTS_MAX || open.iter().all(|one| one.used_at(timeline, revision).is_none()) {
                 continue;
             }
-            let Some(then) = keys_at(&reader, archived, timeline, revision).await? else { continue };
+            let Some(then) = keys_at(archived, timeline, revision).await? else { continue };
             points_read += 1;
 
             open.retain(|one| {
@@ -210,17 +203,16 @@ fn points_to_try(archived: &ArchivedFiles, open: &[Ambiguous<'_>]) -> Vec<(Timel
 }
 
 /// `None` if the revision has expired, or its files are damaged.
-async fn keys_at(
-    reader: &Archive,
-    archived: &ArchivedFiles,
-    timeline: TimelineId,
-    revision: Revision,
-) -> Result<Option<KeySpace>> {
-    let point = match reader.resolve(&archived.catalog, PointInTime::Revision(revision), Some(timeline)).await {
+async fn keys_at(archived: &ArchivedFiles, timeline: TimelineId, revision: Revision) -> Result<Option<KeySpace>> {
+    let point = match archived
+        .files
+        .choose_metadata(&archived.catalog, PointInTime::Revision(revision), Some(timeline))
+        .await
+    {
         Err(error) if error.kind == ErrorKind::NotRestorable => return Ok(None),
         point => point?,
     };
-    match reader.keys(&point).await {
+    match point.hold().await.keys().await {
         Err(error) if is_damage(&error) => Ok(None),
         keys => keys.map(Some),
     }

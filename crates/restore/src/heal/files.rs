@@ -9,7 +9,6 @@ use eyrie_archive::Entry;
 use eyrie_basics::UnixMillis;
 use eyrie_milvus::ObjectRef;
 use eyrie_object_storage::bucket::{BucketUrl, CopyCheck};
-use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::owner::Owner;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_repository::archive::download::is_damage;
@@ -29,7 +28,7 @@ use crate::whole::replace_object;
 /// Copies files from the archive.
 pub(super) struct Copier<'a> {
     pub(super) config: &'a Config,
-    pub(super) identities: &'a Identities,
+
     pub(super) archived: &'a ArchivedFiles,
     pub(super) milvus: &'a MilvusBucket,
     /// That of `milvus`.
@@ -117,8 +116,7 @@ impl Copier<'_> {
         }
 
         // never a copy within the store: Milvus could read that before it is verified
-        let replace =
-            |from, entry| async move { replace_object(&from, self.identities, &entry, bucket, &copy.path).await };
+        let replace = |from, entry| async move { replace_object(&from, &entry, bucket, &copy.path).await };
         match self.archived.places.read_anywhere(entry, replace).await {
             Ok(_) => Ok((copy, CopyOutcome::Written)),
             Err(error) if is_damage(&error) => Ok((copy, CopyOutcome::Damaged)),

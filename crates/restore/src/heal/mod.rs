@@ -4,7 +4,7 @@
 //! prepare   check (live) ─▶ the right copy of each file (copies) ─▶ remedies for the others (plan)
 //! run       move (moves) ─▶ copy, verified ─▶ save the keys (undo) ─▶ change them (keys) ─▶ check again
 //! ```
-//! Nothing is written to the archive. A running backup sees the changed keys like any others.
+//! The archive gets only a lease, while files are copied. A running backup sees the changed keys like any others.
 
 mod copies;
 mod files;
@@ -21,7 +21,7 @@ use async_recursion::async_recursion as boxed;
 use eyrie_basics::UnixMillis;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::archive::key_rings::attach;
+
 use eyrie_repository::config::Config;
 use eyrie_repository::milvus_bucket::MilvusBucket;
 use eyrie_repository::milvus_bucket::local_storage::{Nesting, configured_subfolder};
@@ -84,9 +84,7 @@ pub async fn prepare(
 ) -> Result<PreparedHeal> {
     let (source, milvus) = live::connect(config).await?;
     reporter.step("reading the archive's object index");
-    let archived = ArchivedFiles::read(config).await?;
-    let with_rings = archived.as_ref().map(|files| attach(identities, &files.bucket));
-    let identities = with_rings.as_ref().unwrap_or(identities);
+    let archived = ArchivedFiles::read(config, identities).await?;
     reporter.step("checking the bucket");
     let checked = live::examine(&source, &milvus, archived.as_ref()).await?;
 
@@ -105,7 +103,7 @@ pub async fn prepare(
     damaged.retain(|collection| request.includes(&collection.name));
 
     reporter.step("looking for copies");
-    let finder = CopyFinder { config, identities, source: &source, archived: archived.as_ref(), checked: &checked };
+    let finder = CopyFinder { source: &source, archived: archived.as_ref(), checked: &checked };
     let copies = finder.find(&damaged, &request).await?;
     let mut plan = HealPlan::of(&checked, &damaged, &copies, &request);
     plan.moves = moves::plan(&checked, find_nesting(config, &checked).as_ref(), &request)?;
@@ -207,9 +205,10 @@ impl PreparedHeal {
             }
         }
 
-        let (config, identities) = (&self.config, &self.identities);
-        let copier = files::Copier { config, identities, archived, milvus: &milvus, nesting: nesting.as_ref() };
-        copier.copy_all(planned, &self.copies, reporter).await
+        let copier = files::Copier { config: &self.config, archived, milvus: &milvus, nesting: nesting.as_ref() };
+        let entries: Vec<_> = planned.iter().filter_map(|copy| self.copies.get(&copy.path)?.as_ref().ok()).collect();
+        let points = archived.list_points(&entries);
+        archived.files.holding(&points, reporter, copier.copy_all(planned, &self.copies, reporter)).await
     }
 
     /// No check sees the files that a lost manifest or snapshot lists, and those may list others. Copies all that turn

@@ -20,13 +20,13 @@ use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use eyrie_archive::catalog::Full;
 use eyrie_archive::record::Segment;
-use eyrie_archive::{Catalog, Revision, Timeline, UnixMillis};
+use eyrie_archive::{Catalog, Revision, Timeline, TimelineId, UnixMillis};
 use eyrie_milvus::history::{Action, Deployments, MilvusEvent, Subject};
 use eyrie_milvus::ids::CollectionId;
-use eyrie_repository::archive::{archive_reader, download};
+use eyrie_repository::archive::download;
 use eyrie_repository::change::{Event, RevisionChanges};
 use eyrie_repository::without_milvus::WithoutMilvus;
-use eyrie_repository::{Archive, Result};
+use eyrie_repository::{Archive, HeldFiles, Result};
 use futures::{StreamExt, TryStreamExt};
 
 pub use self::diff::{Difference, Differences, KeyDifferences, ObjectDifferences};
@@ -45,6 +45,8 @@ impl<F: FnMut(HistoryEntry) + Send> Sink for F {}
 /// Reads an archive's history, and continues when it has grown.
 pub struct History {
     archive: Archive,
+    /// The first point that was read. It is held, and all else that is read is newer.
+    first: Option<(TimelineId, Revision)>,
     query: HistoryQuery,
     bounds: Bounds,
     /// Everything up to here is reported.
@@ -68,6 +70,7 @@ impl History {
         let (bounds, milvus, selected) = (Bounds::of(&query, catalog)?, Deployments::default(), BTreeSet::new());
         Ok(Self {
             archive,
+            first: None,
             query,
             bounds,
             position: None,
@@ -168,15 +171,13 @@ impl History {
         segments: &[&Segment],
         sink: &mut dyn Sink,
     ) -> Result<()> {
-        let Archive { bucket, identities, .. } = self.archive.clone();
         let files = segments.iter().filter(|one| one.inline.is_none()).map(|one| one.stored.clone()).collect();
-        let bucket = download::prefetch(&bucket, files).await;
+        let files = self.hold(timeline.id, from).await.prefetch(files).await;
         let ahead_ms = segments.iter().map(|one| one.last_at_ms).max().unwrap_or_default();
 
-        let fetches: Vec<_> =
-            segments.iter().copied().map(|one| archive_reader::change_log_segment(&bucket, one, &identities)).collect();
+        let fetches: Vec<_> = segments.iter().copied().map(|one| files.read_segment(one)).collect();
         let mut fetched = futures::stream::iter(fetches).buffered(HISTORY_FETCHES);
-        while let Some((segment, _)) = fetched.try_next().await? {
+        while let Some(segment) = fetched.try_next().await? {
             let received = segment.revisions.iter().map(|changes| changes.received_at.0);
             self.read_rows(timeline, UnixMillis(received.max().unwrap_or_default()), ahead_ms).await?;
             for changes in segment.revisions.iter().filter(|changes| changes.revision.0 > from.0) {
@@ -196,7 +197,13 @@ impl History {
         if self.query.keys.is_some() || !has_wanted {
             return Ok(());
         }
-        self.rows.read_until(&self.archive.bucket, timeline, until_ms, ahead_ms).await
+        let files = self.hold(timeline.id, self.position.map(|now| now.revision).unwrap_or_default()).await;
+        self.rows.read_until(&files, timeline, until_ms, ahead_ms).await
+    }
+
+    /// Holds the beginning of what is read: this revision, unless an earlier one was read.
+    async fn hold(&mut self, timeline: TimelineId, revision: Revision) -> HeldFiles {
+        self.archive.hold(*self.first.get_or_insert((timeline, revision))).await
     }
 
     /// Reports the inserts and deletes before a time, with the revision that was the newest then.
@@ -269,7 +276,7 @@ impl History {
         sink: &mut dyn Sink,
     ) -> Result<()> {
         let now = Position::of(timeline, full);
-        let mut found = if self.needs_state() { self.load(full).await? } else { Vec::new() };
+        let mut found = if self.needs_state() { self.load(timeline.id, full).await? } else { Vec::new() };
         self.rows.begin(timeline.id, self.bounds.since_ms().map_or(now.at_ms, |since_ms| since_ms.max(now.at_ms)));
         let last = self.position.replace(now);
         let before = last.filter(|last| last.timeline == timeline.id);
@@ -293,10 +300,11 @@ impl History {
     }
 
     /// Replaces the state by that of a full snapshot, and returns the differences.
-    async fn load(&mut self, full: &Full) -> Result<Vec<EntryContent>> {
+    async fn load(&mut self, timeline: TimelineId, full: &Full) -> Result<Vec<EntryContent>> {
+        let files = self.hold(timeline, full.taken.revision).await;
         if let Some(KeySelection::Key(key)) = &self.query.keys {
             let mut value = None;
-            self.archive.snapshot(&full.taken).await?.visit(|event| {
+            files.read_snapshot(&full.taken).await?.visit(|event| {
                 if event.key() == key {
                     value = event.value().cloned();
                 }
@@ -307,7 +315,7 @@ impl History {
         }
         let mut milvus = Deployments::default();
         if !full.taken.is_without_milvus() {
-            let snapshot = self.archive.snapshot(&full.taken).await?;
+            let snapshot = files.read_snapshot(&full.taken).await?;
             snapshot.visit(|event| match event {
                 Event::Put { key, value, create_revision, .. } => {
                     milvus.load_created((key, Some(value)), create_revision.0)

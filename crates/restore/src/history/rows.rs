@@ -7,9 +7,8 @@ use eyrie_archive::{StoredPath, Timeline, TimelineId, UnixMillis};
 use eyrie_milvus::history::Action;
 use eyrie_milvus::ids::CollectionId;
 use eyrie_object_storage as storage;
-use eyrie_object_storage::bucket::Bucket;
-use eyrie_repository::archive::rows::{self, RowCount};
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_repository::archive::rows::RowCount;
+use eyrie_repository::{Error, ErrorKind, HeldFiles, Result};
 use futures::StreamExt;
 
 use crate::limits::HISTORY_HEADS_LEN_MAX;
@@ -48,7 +47,7 @@ impl RowHistory {
     /// `ahead_ms` are requested with them, for the next calls.
     pub(super) async fn read_until(
         &mut self,
-        archive: &Bucket,
+        archive: &HeldFiles,
         line: &Timeline,
         until_ms: UnixMillis,
         ahead_ms: UnixMillis,
@@ -109,7 +108,7 @@ impl RowHistory {
     }
 
     /// Reads the head of the first file, and side by side those of the next ones up to a time, as far as there is room.
-    async fn read_heads(&mut self, archive: &Bucket, files: &[RowLogFile], until_ms: UnixMillis) {
+    async fn read_heads(&mut self, archive: &HeldFiles, files: &[RowLogFile], until_ms: UnixMillis) {
         self.heads.clear();
         let (mut reads, mut len) = (Vec::new(), 0u64);
         for RowLogFile { file, .. } in files {
@@ -117,7 +116,7 @@ impl RowHistory {
             if !reads.is_empty() && (file.oldest_ms > until_ms || len > HISTORY_HEADS_LEN_MAX) {
                 break;
             }
-            reads.push(rows::read_counts(archive, file));
+            reads.push(archive.read_row_counts(file));
         }
 
         let mut heads = futures::stream::iter(reads).buffered(archive.parallel_small_reads());

@@ -10,13 +10,14 @@ use eyrie_milvus::ids::HybridTs;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_object_storage::testing::faults::FaultInjector;
-use eyrie_repository::archive::catalog::{OpenOptions, Writer};
-use eyrie_repository::archive::rows::{Part, encode_message};
-use eyrie_repository::archive::{segment, upload};
 use eyrie_repository::config::Config;
 use eyrie_repository::limits::RECORDS_LISTED_MAX;
 use eyrie_state::record::POSITION_KEY_LEN;
 use eyrie_state::{LogIndex, TableFault, Term};
+use eyrie_unguarded::Unguarded;
+use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
+use eyrie_unguarded::archive::rows::{Part, encode_message};
+use eyrie_unguarded::archive::{segment, upload};
 use tokio::time::Instant;
 
 use super::*;
@@ -203,7 +204,7 @@ impl AgedArchive {
 
         let number = self.row_files.len() as u64;
         let part = Part { number, oldest_ms: at_ms, newest_ms: at_ms, content, ..Part::default() };
-        let file = eyrie_repository::archive::rows::write(&self.bucket, &Recipients::none(), LINE, part).await.unwrap();
+        let file = eyrie_unguarded::archive::rows::write(&self.bucket, &Recipients::none(), LINE, part).await.unwrap();
         self.row_files.push(file.clone());
         self.mark_rows(Some(file)).await;
     }

@@ -1,22 +1,22 @@
 //! What an archive knows of Milvus's files.
 
-use eyrie_archive::{Catalog, Entry, Index};
+use eyrie_archive::{Catalog, Entry, Index, Revision, TimelineId};
 use eyrie_milvus::damage::{DamagedFile, Fault, has_header};
 use eyrie_milvus::object::is_written_again;
-use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_repository::archive::cut_files::SuspectFiles;
-use eyrie_repository::archive::index::read_index;
+
 use eyrie_repository::archive::relocation::CurrentIndex;
 use eyrie_repository::config::Config;
-use eyrie_repository::{Archive, ErrorKind, Result};
+use eyrie_repository::{Archive, ErrorKind, HeldFiles, Result};
 
 /// The catalog and the object index of an archive.
 #[derive(Debug)]
 pub(crate) struct ArchivedFiles {
+    /// Only a heal that copies writes leases, for [`ArchivedFiles::list_points`].
+    pub(crate) files: HeldFiles,
     /// Reads objects wherever they are intact.
     pub(crate) places: CurrentIndex,
-    pub(crate) bucket: Bucket,
     pub(crate) catalog: Catalog,
     pub(crate) suspects: SuspectFiles,
     index: Index,
@@ -24,15 +24,28 @@ pub(crate) struct ArchivedFiles {
 
 impl ArchivedFiles {
     /// Reads them; `None` if there has never been an archive at the address.
-    pub(crate) async fn read(config: &Config) -> Result<Option<Self>> {
-        let archive = Archive::open(config, &Identities::default())?;
+    pub(crate) async fn read(config: &Config, identities: &Identities) -> Result<Option<Self>> {
+        let archive = Archive::open(config, identities)?.deferring_holds(true);
         let catalog = match archive.read_catalog().await {
             Err(error) if error.kind == ErrorKind::NoArchive => return Ok(None),
             reading => reading?.catalog,
         };
-        let index = read_index(&archive.bucket, &catalog).await?;
+        let index = archive.read_index(&catalog).await?;
         let suspects = SuspectFiles::of(&catalog);
-        Ok(Some(Self { places: CurrentIndex::new(&archive), bucket: archive.bucket, suspects, catalog, index }))
+        let files = archive.hold((catalog.current().id, catalog.current().newest_revision().unwrap_or_default())).await;
+        Ok(Some(Self { places: CurrentIndex::new(&files), files, suspects, catalog, index }))
+    }
+
+    /// The fewest points whose holds keep these objects.
+    pub(crate) fn list_points(&self, entries: &[&Entry]) -> Vec<(TimelineId, Revision)> {
+        let newest = |id| self.catalog.timeline(id).and_then(|line| line.mirrored_to.min(line.newest_revision()));
+        let uses = entries.iter().filter_map(|entry| entry.uses.iter().max_by_key(|one| (one.timeline, one.from)));
+        let mut ranges: Vec<_> =
+            uses.filter_map(|one| Some((one.timeline, one.to.or(newest(one.timeline))?, one.from))).collect();
+
+        ranges.sort();
+        ranges.dedup_by(|(timeline, to, from), held| *timeline == held.0 && (*from).min(*to) <= held.1);
+        ranges.into_iter().map(|(timeline, to, _)| (timeline, to)).collect()
     }
 
     /// The archived contents of a name, oldest first.

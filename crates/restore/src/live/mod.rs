@@ -22,6 +22,7 @@ use std::path::Path;
 use async_recursion::async_recursion as boxed;
 pub use eyrie_milvus::damage::DamagedCollection;
 pub(crate) use eyrie_milvus::damage::{DamagedFile, DamagedSegment, Fault};
+use eyrie_object_storage::crypto::Identities;
 use eyrie_repository::archive::archive_reader::KeySpace;
 use eyrie_repository::config::Config;
 use eyrie_repository::milvus_bucket::MilvusBucket;
@@ -53,7 +54,7 @@ pub async fn check_running(source: &Source, milvus: &MilvusBucket) -> Result<Buc
 #[boxed]
 pub async fn check_configured(config: &Config) -> Result<BucketReport> {
     let (source, milvus) = connect(config).await?;
-    match ArchivedFiles::read(config).await {
+    match ArchivedFiles::read(config, &Identities::default()).await {
         Ok(archived) => Ok(check::examine_source(&source, &milvus, archived.as_ref()).await?.report),
         Err(error) => {
             let mut report = check_running(&source, &milvus).await?;

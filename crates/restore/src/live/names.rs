@@ -105,8 +105,9 @@ async fn ask_source(config: &Config, catalog: &Catalog, census: &mut Census) -> 
 }
 
 async fn read_archive(archive: &Archive, catalog: &Catalog, census: &mut Census) -> Result<()> {
-    let point = archive.resolve(catalog, PointInTime::Latest, None).await?;
-    archive.keys(&point).await?.iter().for_each(|(key, value)| census.put(key, value));
+    // names are a convenience, and not worth a lease
+    let point = archive.clone().deferring_holds(true).choose_metadata(catalog, PointInTime::Latest, None).await?;
+    point.hold().await.keys().await?.iter().for_each(|(key, value)| census.put(key, value));
     Ok(())
 }
 

@@ -146,8 +146,9 @@ impl PreparedOpen {
     /// # Errors
     /// The directory can't be written. The next attempt begins again.
     #[boxed(?Send)]
-    pub async fn write(self, archive: &Archive, into: &OpenedDirectory, reporter: &Reporter) -> Result<RestoreReport> {
+    pub async fn write(self, into: &OpenedDirectory, reporter: &Reporter) -> Result<RestoreReport> {
         let mut restore = self.restore;
+        let archive = &restore.archive.clone();
         let (plan, served) = (restore.plan().clone(), EntryTable::of(restore.take_unchanged())?);
         let objects = plan.objects.as_ref().map_or(0, |objects| objects.wanted);
         let unchecked = restore.unchecked_prefix().map(|prefix| Unchecked { prefix, objects });
@@ -200,9 +201,10 @@ impl Opened {
     ///
     /// # Errors
     /// Its files are missing or damaged.
-    pub fn resume(directory: OpenedDirectory, archive: &Archive, cache_len: u64) -> Result<Self> {
+    pub async fn resume(directory: OpenedDirectory, archive: &Archive, cache_len: u64) -> Result<Self> {
         let state = directory.state()?.ok_or_else(|| directory.damaged("it is incomplete"))?;
         directory.check_store()?;
+        let archive = &archive.hold((state.timeline, state.revision)).await;
         let served = match &state.unchecked {
             Some(unchecked) => ServedObjects::on_demand(archive, &state, unchecked.prefix.clone()),
             None => ServedObjects::complete(archive, directory.objects(&state)?),

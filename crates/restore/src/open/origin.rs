@@ -6,14 +6,14 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use bytes::Bytes;
-use eyrie_archive::names::{self, Encoding};
+use eyrie_archive::names::Encoding;
 use eyrie_archive::{Entry, StoredPath};
-use eyrie_object_storage::bucket::{Bucket, ByteRange};
+use eyrie_object_storage::bucket::{Bucket, ByteRange, Reading};
 use eyrie_object_storage::crypto::{ChunkKey, ChunkLayout};
 use eyrie_repository::archive::blocks;
 use eyrie_repository::archive::download::{self, Check};
 use eyrie_repository::limits::SMALL_OBJECT_LEN_MAX;
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_repository::{Error, ErrorKind, HeldFiles, Result};
 use eyrie_s3_endpoint::{ByteStream, Origin, OriginObject, Selection, Verification};
 use eyrie_text::{advice, command};
 use futures::future::BoxFuture;
@@ -28,7 +28,7 @@ type Content = BoxStream<'static, Result<Bytes>>;
 
 /// The archived objects.
 pub(super) struct ArchivedObjects {
-    pub(super) archive: Archive,
+    pub(super) archive: HeldFiles,
     pub(super) served: ServedObjects,
     /// The time that all objects have, in milliseconds since the Unix epoch.
     modified_ms: u64,
@@ -39,14 +39,13 @@ pub(super) struct ArchivedObjects {
 }
 
 impl ArchivedObjects {
-    pub(super) fn new(archive: &Archive, served: ServedObjects, modified_ms: u64) -> Self {
+    pub(super) fn new(archive: &HeldFiles, served: ServedObjects, modified_ms: u64) -> Self {
         Self { archive: archive.clone(), served, modified_ms, copies: OnceLock::new(), chunk_keys: Mutex::default() }
     }
 
     pub(super) async fn read_archived(&self, key: &str) -> Result<Content> {
         self.at_current_place(key, |archive, entry| async move {
-            let file = download::open_object(&archive, &entry).await?;
-            let content = download::decoded(file, &entry, &self.archive.identities).await?;
+            let content = archive.stream_unverified_object(&entry).await?;
             let is_small = blocks::of_entry(&entry).is_none() && entry.len <= SMALL_OBJECT_LEN_MAX;
             let content = verified(content, entry.stored.path.to_string(), entry);
             // damage that shows only at the end would come too late for another copy
@@ -57,20 +56,19 @@ impl ArchivedObjects {
 
     /// Copies an object to a bucket, and verifies it.
     pub(super) async fn copy(&self, key: &str, to: &Bucket) -> Result<()> {
-        let identities = &self.archive.identities;
         self.at_current_place(key, |archive, entry| async move {
-            whole::copy_object(&archive, identities, &entry, to, key).await.map(drop)
+            whole::copy_object(&archive, &entry, to, key).await.map(drop)
         })
         .await
     }
 
     /// Calls `read` with the entry of an object, and again if the object has moved within the archive.
-    async fn at_current_place<T, F>(&self, key: &str, read: impl Fn(Bucket, Entry) -> F) -> Result<T>
+    async fn at_current_place<T, F>(&self, key: &str, read: impl Fn(HeldFiles, Entry) -> F) -> Result<T>
     where
         F: Future<Output = Result<T>>,
     {
         let entry = self.served.get(key)?;
-        let (place, outcome) = (entry.stored.path.clone(), read(self.archive.bucket.clone(), entry.clone()).await);
+        let (place, outcome) = (entry.stored.path.clone(), read(self.archive.clone(), entry.clone()).await);
         let (entry, outcome) = self.served.index.follow(entry, outcome, read).await;
         if outcome.is_ok() && entry.stored.path != place {
             self.served.replace(entry);
@@ -84,12 +82,12 @@ impl ArchivedObjects {
     }
 
     async fn read_copied_block(&self, bucket: &Bucket, key: &str, block: &Range<u64>) -> Result<Bytes> {
-        let bytes = Bytes::from(read_range(bucket, key, block.clone()).await?);
+        let bytes = Bytes::from(read_all(bucket.read_stream(key, block.clone()).await?).await?);
         blocks::verify(&self.served.get(key)?, block, std::slice::from_ref(&bytes), &format!("{bucket}/{key}"))?;
         Ok(bytes)
     }
 
-    async fn read_archived_block(&self, archive: Bucket, entry: Entry, block: &Range<u64>) -> Result<Bytes> {
+    async fn read_archived_block(&self, archive: HeldFiles, entry: Entry, block: &Range<u64>) -> Result<Bytes> {
         let path = &entry.stored.path;
         let bytes = if Encoding::of(path).age {
             let layout = ChunkLayout::of(entry.stored.len, entry.len);
@@ -106,7 +104,7 @@ impl ArchivedObjects {
         Ok(bytes)
     }
 
-    async fn chunk_key(&self, archive: &Bucket, path: &StoredPath, layout: ChunkLayout) -> Result<Arc<ChunkKey>> {
+    async fn chunk_key(&self, archive: &HeldFiles, path: &StoredPath, layout: ChunkLayout) -> Result<Arc<ChunkKey>> {
         let kept = || self.chunk_keys.lock().unwrap_or_else(PoisonError::into_inner);
         let known = kept().iter().find(|(of, _)| of == path).map(|(_, key)| key.clone());
         if let Some(key) = known {
@@ -181,13 +179,11 @@ fn verified(content: Content, name: String, entry: Entry) -> Content {
 }
 
 /// Reads a range of the stored bytes of an object, whether they are a file or a part of a pack.
-async fn read_stored(archive: &Bucket, path: &StoredPath, range: Range<u64>) -> Result<Vec<u8>> {
-    let (file, offset) = names::packed_at(path).map_or((path.clone(), 0), |at| (names::pack(at.pack), at.offset));
-    read_range(archive, file.as_str(), range.start.saturating_add(offset)..range.end.saturating_add(offset)).await
+async fn read_stored(archive: &HeldFiles, path: &StoredPath, range: Range<u64>) -> Result<Vec<u8>> {
+    read_all(archive.open_range(path, range).await?).await
 }
 
-async fn read_range(bucket: &Bucket, name: &str, range: Range<u64>) -> Result<Vec<u8>> {
-    let reading = bucket.read_stream(name, range).await?;
+async fn read_all(reading: Reading) -> Result<Vec<u8>> {
     let (mut parts, mut bytes) = (reading.bytes, Vec::with_capacity(reading.len as usize));
     while let Some(part) = parts.try_next().await? {
         bytes.extend_from_slice(&part);

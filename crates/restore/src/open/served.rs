@@ -9,7 +9,7 @@ use eyrie_archive::{Entry, Revision, SourcePath, TimelineId};
 use eyrie_paged::PagedMap;
 use eyrie_repository::archive::index::{Lookup, is_damage};
 use eyrie_repository::archive::relocation::CurrentIndex;
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_repository::{Error, ErrorKind, HeldFiles, Result};
 use eyrie_s3_endpoint::Selection;
 
 use super::directory::OpenedState;
@@ -66,19 +66,19 @@ impl EntryTable {
 
 impl ServedObjects {
     /// All objects.
-    pub(super) fn complete(archive: &Archive, table: EntryTable) -> Self {
+    pub(super) fn complete(archive: &HeldFiles, table: EntryTable) -> Self {
         Self::new(archive, Known { table, point: None, listed: None })
     }
 
     /// None yet. In the archive, their names begin with `archived_prefix`.
-    pub(super) fn on_demand(archive: &Archive, state: &OpenedState, archived_prefix: String) -> Self {
+    pub(super) fn on_demand(archive: &HeldFiles, state: &OpenedState, archived_prefix: String) -> Self {
         let root_path = state.root_path.as_deref().filter(|path| !path.is_empty());
         let served_prefix = root_path.map(|path| format!("{path}/")).unwrap_or_default();
         let point = IndexedPoint { timeline: state.timeline, revision: state.revision, served_prefix, archived_prefix };
         Self::new(archive, Known { table: EntryTable::default(), point: Some(point), listed: None })
     }
 
-    fn new(archive: &Archive, known: Known) -> Self {
+    fn new(archive: &HeldFiles, known: Known) -> Self {
         let (index, index_for_listings) = (CurrentIndex::new(archive), CurrentIndex::new(archive));
         Self { known: RwLock::new(known), index, index_for_listings }
     }

@@ -9,7 +9,7 @@ use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::ids;
 use eyrie_paged::PagedList;
 use eyrie_repository::progress::{Event, Reporter};
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded};
 
 use super::sweep::{Deleted, Sweep, batches, delete_batch, delete_group};
 use super::{complete_index, marker};
@@ -17,7 +17,7 @@ use crate::maintenance::requests;
 
 /// Deletes the files of all unfinished expiries, and has that recorded. `backup` is the writer that has left them.
 pub(super) async fn delete_for_backup(archive: &Archive, backup: &WriterId, reporter: &Reporter) -> Result<Deleted> {
-    let bucket = &archive.bucket;
+    let bucket = archive.bucket();
     let me = ids::writer_id();
     marker::set(bucket, &me).await?;
     let catalog = archive.read_catalog().await?.whole_but_checkpoints()?;

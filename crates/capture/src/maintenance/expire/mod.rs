@@ -32,7 +32,7 @@ use eyrie_repository::archive::index::{read_index, rebuild, store_sorted};
 use eyrie_repository::archive::modified_at;
 use eyrie_repository::archive::readers::with_readers;
 use eyrie_repository::progress::Reporter;
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded};
 use eyrie_text::command;
 use serde::{Deserialize, Serialize};
 
@@ -127,7 +127,8 @@ impl ExpiryResult {
 /// # Errors
 /// The policy is invalid, or the bucket can't be listed.
 #[boxed]
-pub async fn prepare(bucket: &Bucket, catalog: &Catalog, policy: &Policy) -> Result<Prepared> {
+pub async fn prepare(archive: &Archive, catalog: &Catalog, policy: &Policy) -> Result<Prepared> {
+    let bucket = archive.bucket();
     let index = complete_index(bucket, catalog).await?;
     let mut prepared = prepare_at(bucket, catalog, &index, policy, UnixMillis::now()).await?;
     if let Ok(mut index) = index {

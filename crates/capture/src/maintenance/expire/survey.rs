@@ -7,7 +7,7 @@ use eyrie_archive::{Catalog, Damage, Entry, Index, Policy, References, Seq, Sour
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::PagedSet;
 use eyrie_repository::archive::index::read_index;
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded};
 use eyrie_text::{advice, command};
 
 use super::Prepared;
@@ -46,7 +46,7 @@ impl Survey {
     /// A record is lost or damaged. The backup has it in memory, and would plan with files that no restore can find.
     #[boxed]
     pub async fn read(archive: &Archive, policy: Policy) -> Result<Self> {
-        let (bucket, reading) = (&archive.bucket, archive.read_catalog().await?);
+        let (bucket, reading) = (archive.bucket(), archive.read_catalog().await?);
         // the records before an unusable checkpoint have the same state
         if let Some(damage) = reading.damage.iter().find(|damage| !matches!(damage, Damage::Checkpoint { .. })) {
             let cause = format!("retention has deleted nothing, because the catalog is damaged: {damage}");

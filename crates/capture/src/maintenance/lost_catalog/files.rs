@@ -22,7 +22,7 @@ use eyrie_repository::archive::segment::Segment;
 use eyrie_repository::change::RevisionChanges;
 use eyrie_repository::limits::{TAIL_FETCHES, UNPACK_LEN_MAX};
 use eyrie_repository::source::{self, TrailerCheck};
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded};
 use futures::{StreamExt, TryStreamExt};
 
 use crate::watch;
@@ -39,7 +39,7 @@ pub(super) struct Found {
 /// Reads every snapshot and segment. Each has a hash of its own content.
 pub(super) async fn read_all(archive: &Archive) -> Result<Found> {
     let mut found = Found::default();
-    for entry in catalog::list(&archive.bucket, names::FULL).await? {
+    for entry in catalog::list(archive.bucket(), names::FULL).await? {
         let Ok(path) = StoredPath::new(entry.key) else { continue };
         let Some((timeline, revision)) = parse_full_name(&path) else { continue };
         let full = read_full(archive, &path, revision, entry.stat.modified).await;
@@ -49,7 +49,7 @@ pub(super) async fn read_all(archive: &Archive) -> Result<Found> {
 
     let of_fulls: BTreeSet<_> = found.fulls.iter().map(|(timeline, full)| (*timeline, full.revision)).collect();
     let of_fulls = &of_fulls;
-    let listed = catalog::list(&archive.bucket, names::TAIL).await?;
+    let listed = catalog::list(archive.bucket(), names::TAIL).await?;
     let paths = listed.into_iter().filter_map(|entry| StoredPath::new(entry.key).ok());
     let reads = paths
         .filter_map(|path| Some((parse_segment_name(&path)?, path)))
@@ -90,7 +90,7 @@ async fn read_full(
     modified: Option<SystemTime>,
 ) -> Result<FullTaken> {
     let (database, plain) = download_snapshot(archive, path).await?;
-    let (len, sha256) = archive.bucket.sha256(path.as_str()).await?;
+    let (len, sha256) = archive.bucket().sha256(path.as_str()).await?;
     let invalid = |fault: eyrie_disk::Error| invalid_database(path, &fault);
 
     let (mut roots, mut last) = (RootFinder::default(), None);
@@ -129,7 +129,7 @@ async fn read_full(
 
 async fn download_snapshot(archive: &Archive, path: &StoredPath) -> Result<(SnapshotFile, Plain)> {
     let failed = |cause| temporary_fault(&archive.scratch, &cause);
-    let stored = archive.bucket.read_stream(path.as_str(), ByteRange::ALL).await?.bytes.map_err(Error::from);
+    let stored = archive.bucket().read_stream(path.as_str(), ByteRange::ALL).await?.bytes.map_err(Error::from);
     let mut content = open(stored, Encoding::of(path), &archive.identities, u64::MAX).await?;
     let (mut file, mut check) = (create_temporary(&archive.scratch).map_err(failed)?, TrailerCheck::default());
     while let Some(chunk) = content.try_next().await? {
@@ -149,7 +149,7 @@ async fn read_segment(
     (timeline, first, last): (TimelineId, Revision, Revision),
     of_fulls: &BTreeSet<(TimelineId, Revision)>,
 ) -> Result<FoundSegment> {
-    let file: Bytes = archive.bucket.read_max(path.as_str(), UNPACK_LEN_MAX).await?;
+    let file: Bytes = archive.bucket().read_max(path.as_str(), UNPACK_LEN_MAX).await?;
     let stored =
         Stored { path: path.clone(), len: file.len() as u64, hash: Sha256::of(&file).into(), locked_until_ms: None };
     let file = futures::stream::iter([Ok::<_, Error>(file)]);

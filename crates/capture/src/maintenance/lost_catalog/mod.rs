@@ -22,7 +22,7 @@ use eyrie_repository::archive::key_rings;
 use eyrie_repository::config::Config;
 use eyrie_repository::limits::WRITER_QUIET;
 use eyrie_repository::progress::Reporter;
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded};
 use eyrie_text::{advice, command};
 
 use super::repair;
@@ -47,7 +47,7 @@ pub struct CatalogPlan {
 /// The archive has a catalog, a writer or no snapshot; a private key is missing; the bucket failed.
 #[boxed(?Send)]
 pub async fn prepare(archive: &Archive, config: &Config) -> Result<CatalogPlan> {
-    let bucket = &archive.bucket;
+    let bucket = archive.bucket();
     match archive.expecting(None).read_catalog().await.map(|reading| reading.catalog) {
         Ok(catalog) if catalog.is_rebuilt() => {
             return Ok(CatalogPlan {
@@ -103,7 +103,7 @@ pub async fn prepare(archive: &Archive, config: &Config) -> Result<CatalogPlan> 
 /// Another writer came first, or a bucket failed.
 #[boxed(?Send)]
 pub async fn write(archive: &Archive, plan: &CatalogPlan, reporter: &Reporter) -> Result<()> {
-    let (bucket, mut catalog) = (&archive.bucket, plan.catalog.clone());
+    let (bucket, mut catalog) = (archive.bucket(), plan.catalog.clone());
     if !plan.is_written {
         // reading the files may have taken hours
         if archive.expecting(None).read_recent_catalog().await.is_ok() {

@@ -24,7 +24,7 @@ use eyrie_object_storage::progress::Reporter;
 use eyrie_repository::archive::catalog::{self, OpenOptions, Writer, is_guest};
 use eyrie_repository::archive::running_backup::is_active;
 use eyrie_repository::archive::traces;
-use eyrie_repository::{Archive, Error, ErrorKind, Result, progress};
+use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded, progress};
 use eyrie_text::{advice, command, command_name};
 use serde::Serialize;
 
@@ -147,7 +147,7 @@ impl Copier {
                 Ok(false) => {}
                 Err(error) if error.kind == ErrorKind::TakenOver => {}
                 Err(error) => {
-                    return Err(error.context(format!("cannot copy {} to {}", self.origin.bucket, self.replica)));
+                    return Err(error.context(format!("cannot copy {} to {}", self.origin.bucket(), self.replica)));
                 }
             }
         }
@@ -307,7 +307,7 @@ impl Copier {
 
         if let Some(position) = known.position
             && let Some(content) =
-                catalog::read_file(&self.origin.bucket, &names::record(position.head.seq), RECORD_BYTES_MAX as u64)
+                catalog::read_file(self.origin.bucket(), &names::record(position.head.seq), RECORD_BYTES_MAX as u64)
                     .await?
         {
             replica::check_pinned_record(replica, &content)?;

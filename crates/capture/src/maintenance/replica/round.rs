@@ -15,7 +15,7 @@ use eyrie_paged::{PagedList, PagedSet, Sorter};
 use eyrie_repository::archive::catalog::Writer;
 use eyrie_repository::archive::index::{read_index, rebuild, store_sorted};
 use eyrie_repository::archive::key_rings;
-use eyrie_repository::{Archive, Error, ErrorKind, Result, progress};
+use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded, progress};
 use futures::{StreamExt, TryStreamExt};
 
 use super::cached_index::{CachedIndex, index_files};
@@ -129,7 +129,7 @@ impl Round<'_> {
 
     /// `None` if the origin has deleted an index file since its catalog was read.
     async fn plan_objects(&mut self, kept: &[Kept], copied: &PagedSet<StoredPath>) -> Result<Option<ObjectChanges>> {
-        if let Err(error) = self.objects.theirs.refresh(&self.origin.bucket, self.catalog).await {
+        if let Err(error) = self.objects.theirs.refresh(self.origin.bucket(), self.catalog).await {
             let is_replaced = error.kind == ErrorKind::IndexDamaged
                 && !index_files(&self.origin.read_catalog().await?.catalog).starts_with(&index_files(self.catalog));
             return if is_replaced { Ok(None) } else { Err(error.context("the origin")) };
@@ -169,7 +169,7 @@ impl Round<'_> {
                 failed.insert(file.from, what);
             }
         };
-        let written = transfer_all((&self.origin.bucket, self.writer.bucket()), files, objects, &mut take).await?;
+        let written = transfer_all((self.origin.bucket(), self.writer.bucket()), files, objects, &mut take).await?;
         self.report.files += written.files;
         self.report.bytes += written.bytes;
 
@@ -200,7 +200,7 @@ impl Round<'_> {
         if objects.is_empty() || index_files(&now) == index_files(self.catalog) {
             return Ok(false);
         }
-        let index = read_index(&self.origin.bucket, &now).await?;
+        let index = read_index(self.origin.bucket(), &now).await?;
         let stored = |index: &eyrie_archive::Index, path: &StoredPath, source| {
             index.versions(source).map(|entry| entry.stored.clone()).find(|stored| stored.path == *path)
         };

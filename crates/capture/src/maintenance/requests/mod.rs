@@ -17,7 +17,7 @@ use eyrie_repository::archive::catalog::{Writer, is_dead, is_guest};
 use eyrie_repository::archive::index::rebuild::Rebuilt;
 use eyrie_repository::archive::running_backup::is_active;
 use eyrie_repository::limits::WRITER_QUIET;
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded};
 use serde::{Deserialize, Serialize};
 
 use self::files::Delivery;
@@ -110,6 +110,14 @@ fn still_applies(catalog: &Catalog, record: &RecordBody) -> Result<bool> {
 #[derive(Default)]
 pub(crate) struct Attempts(u32);
 
+/// Like [`record`], but the pin stays as it is: the next refresh of a plain copy would remove a pinned record.
+///
+/// # Errors
+/// As [`record`].
+pub async fn record_without_pinning(archive: &Archive, records: Vec<RecordBody>) -> Result<()> {
+    record(&Archive::without_pin(archive.bucket().clone(), &archive.identities), records).await
+}
+
 impl Attempts {
     /// The final outcome of a guest's work; `None` if it was replaced and should begin again.
     pub(crate) fn finish<T>(&mut self, writer: &mut Writer, outcome: Result<T>) -> Option<Result<T>> {
@@ -123,7 +131,7 @@ impl Attempts {
 /// Sends a request to the running backup, or becomes the writer if there is none.
 #[boxed]
 pub(crate) async fn route(archive: &Archive, request: &Request) -> Result<Route> {
-    let bucket = &archive.bucket;
+    let bucket = archive.bucket();
     let options = &archive.writer_options();
     if options.take_over {
         return Ok(Route::Direct(Box::new(Writer::join(bucket, options).await?)));

@@ -9,7 +9,7 @@ use eyrie_object_storage::bucket::{Bucket, ByteRange, Purpose};
 use eyrie_repository::archive::download;
 use eyrie_repository::archive::index::{is_damage, read_lines};
 use eyrie_repository::progress::{Event, Reporter};
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded};
 use futures::{StreamExt, TryStreamExt};
 
 use super::findings::Findings;
@@ -107,8 +107,8 @@ async fn check_file(bucket: &Bucket, check: Check) -> (Check, CheckResult) {
 }
 
 /// Reads one file or packed object, and returns its damage; `None` if it is intact or can't be checked.
-pub async fn find_damage(bucket: &Bucket, stored: &Stored) -> Option<String> {
-    read(bucket, stored).await.into_damage(stored)
+pub async fn find_damage(archive: &Archive, stored: &Stored) -> Option<String> {
+    read(archive.bucket(), stored).await.into_damage(stored)
 }
 
 async fn ask(bucket: &Bucket, stored: &Stored) -> CheckResult {

@@ -30,7 +30,7 @@ use eyrie_repository::archive::catalog::Writer;
 use eyrie_repository::archive::index::{dependent_revisions, rebuild};
 use eyrie_repository::archive::key_rings;
 use eyrie_repository::progress::Reporter;
-use eyrie_repository::{Archive, Result};
+use eyrie_repository::{Archive, Result, Unguarded};
 
 pub use self::check::find_damage;
 use self::findings::Findings;
@@ -103,7 +103,7 @@ async fn verify_state(
     let began = Instant::now();
     // a running backup moves the pin beyond the catalog that is checked
     let archive = archive.expecting(archive.pinned());
-    let bucket = &archive.bucket;
+    let bucket = archive.bucket();
     let Reading { catalog, mut damage } = archive.read_catalog().await?;
     let mut seen = Findings::default();
     seen.known.extend(catalog.damaged().map(|(path, _)| path.clone()));

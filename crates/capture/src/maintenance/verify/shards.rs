@@ -14,7 +14,7 @@ use eyrie_basics::UnixMillis;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_repository::archive::catalog;
 use eyrie_repository::progress::Reporter;
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded};
 use eyrie_text::{advice, command};
 
 use super::{CheckDepth, Options, Report, verify_state};
@@ -35,7 +35,7 @@ const NOT_RUN: &str = "it has not been run";
 pub async fn verify_shard(archive: &Archive, shard: Shard, reporter: &Reporter) -> Result<(Report, bool)> {
     // nothing is written to an address without an archive
     archive.read_catalog().await?;
-    let bucket = &archive.bucket;
+    let bucket = archive.bucket();
     // an earlier result must not stand in for a run that fails; it also shows at once whether results can be written
     bucket.put(&name(shard), "{}").await?;
 
@@ -74,7 +74,7 @@ pub async fn finish(archive: &Archive, count: u32, reporter: &Reporter) -> Resul
     let mut results = Vec::new();
     let mut faults = Vec::new();
     for shard in (1..=count).map(|number| Shard { number, count }) {
-        match read_result(&archive.bucket, &catalog, shard).await? {
+        match read_result(archive.bucket(), &catalog, shard).await? {
             Ok(result) => results.push(result),
             Err(why) => faults.push((shard, why)),
         }
@@ -119,7 +119,8 @@ fn incomplete(catalog: &Catalog, count: u32, faults: &[(Shard, &str)]) -> Error 
 
 /// Withdraws the results after they were recorded, so that no later verification counts them again.
 #[boxed]
-pub async fn remove_results(bucket: &Bucket, count: u32) {
+pub async fn remove_results(archive: &Archive, count: u32) {
+    let bucket = archive.bucket();
     for name in (1..=count).map(|number| name(Shard { number, count })) {
         if bucket.delete(&name).await.is_err() {
             let _ = bucket.put(&name, WITHDRAWN).await;

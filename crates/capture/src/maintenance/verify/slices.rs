@@ -19,7 +19,7 @@ use eyrie_basics::UnixMillis;
 use eyrie_object_storage::bucket::{Bucket, Purpose};
 use eyrie_repository::archive::index::read_index;
 use eyrie_repository::progress::{Event, Reporter};
-use eyrie_repository::{Archive, ErrorKind, Result};
+use eyrie_repository::{Archive, ErrorKind, Result, Unguarded};
 use futures::StreamExt;
 use tokio::sync::Semaphore;
 
@@ -104,7 +104,7 @@ impl Pass {
     pub async fn read_slice(&mut self, archive: &Archive, time: Duration, reporter: &Reporter) -> Result<Slice> {
         let (known, queue, has_caught_up) = match self.take_recent_state() {
             Some(state) => (Some(state.progress), state.queue, state.has_caught_up),
-            None => (self.store.load(&archive.bucket).await, None, false),
+            None => (self.store.load(archive.bucket()).await, None, false),
         };
         let is_plan_new = queue.is_none();
         let (mut progress, mut queue) = match (known, queue) {
@@ -113,7 +113,7 @@ impl Pass {
         };
 
         let bytes_before = queue.bytes;
-        let bucket = archive.bucket.with_purpose(Purpose::Verification);
+        let bucket = archive.bucket().with_purpose(Purpose::Verification);
         let suspects = self.read_files(&bucket, &mut progress, &mut queue, time, reporter).await?;
         let (bytes, files_left) = (bytes_before - queue.bytes, queue.files);
 
@@ -142,7 +142,8 @@ impl Pass {
 
     /// Accepts a slice whose report was recorded, and stores the progress. Returns the report.
     #[boxed(?Send)]
-    pub async fn commit(&mut self, bucket: &Bucket, slice: Slice) -> Option<Report> {
+    pub async fn commit(&mut self, archive: &Archive, slice: Slice) -> Option<Report> {
+        let bucket = archive.bucket();
         let state = (!slice.is_last).then_some(slice.state);
         self.store.save(bucket, state.as_ref().map(|state| &state.progress)).await;
         self.state = state;
@@ -214,7 +215,7 @@ impl Pass {
 
 /// Plans what `known` has left to read, or a new pass if that can't be continued.
 async fn plan(archive: &Archive, known: Option<PassProgress>) -> Result<(PassProgress, Queue)> {
-    let bucket = &archive.bucket;
+    let bucket = archive.bucket();
     let catalog = archive.read_catalog().await?.catalog;
     let (index, is_index_whole) = readable_index(bucket, &catalog).await?;
 
@@ -293,7 +294,7 @@ async fn leave_out_expired(archive: &Archive, files: BTreeSet<StoredPath>) -> Re
         return Ok(files);
     }
     let catalog = archive.read_catalog().await?.catalog;
-    let (index, is_index_whole) = readable_index(&archive.bucket, &catalog).await?;
+    let (index, is_index_whole) = readable_index(archive.bucket(), &catalog).await?;
     if !is_index_whole {
         return Ok(files);
     }

@@ -18,7 +18,7 @@ use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_repository::archive::{catalog, traces};
 use eyrie_repository::findings::Remedy;
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded};
 
 pub use self::adoption::AdoptionSummary;
 pub(crate) use self::copying::ShardJob;
@@ -39,7 +39,7 @@ pub(crate) async fn pending_receipts(archive: &Bucket, catalog: &Catalog) -> Res
 /// # Errors
 /// [`ErrorKind::Request`], [`ErrorKind::WriterActive`]; the archive can't be read.
 pub(crate) async fn check_archive(opened: &Archive) -> Result<Option<Catalog>> {
-    let archive = &opened.bucket;
+    let archive = opened.bucket();
     let catalog = match opened.read_recent_catalog().await {
         Err(error) if error.kind == ErrorKind::NoArchive => {
             return traces::check_unused(archive, true).await.map(|()| None);

@@ -144,6 +144,11 @@ impl History {
             self.conclude(&archive, &reading, &printer).await;
             return Ok(());
         }
+
+        // from here on it reads only the newest files, which retention keeps
+        let archive = archive.deferring_holds(true);
+        archive.release_holds().await;
+        history.set_archive(archive.clone());
         loop {
             tokio::time::sleep(FOLLOW_EVERY).await;
             let followed = async {

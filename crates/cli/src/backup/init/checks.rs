@@ -10,10 +10,10 @@ use eyrie_capture::QueueRetention;
 use eyrie_milvus::Roots;
 use eyrie_milvus::census::Census;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
-use eyrie_repository::archive::running_backup::is_backup_running;
+use eyrie_repository::archive::traces::find_use;
 use eyrie_repository::config::{Config, MilvusSection, QueueConfig};
 use eyrie_repository::source::Source;
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_repository::{Error, ErrorKind, Result};
 use eyrie_restore::live::{ApiState, RunningMilvus};
 
 use super::inside::{CONNECTION_LIMIT, Checks, Findings};
@@ -138,14 +138,10 @@ async fn read_archive(archive: &Bucket, findings: &mut Findings) -> Result<bool>
         }
         _ => {}
     }
-    match Archive::of(archive).read_catalog().await {
-        Ok(reading) => {
-            findings.has_backups = !reading.catalog.fulls().is_empty();
-            findings.is_being_written = is_backup_running(&reading.catalog);
-            findings.recipients = reading.catalog.sealed_to().to_vec();
-        }
-        Err(error) if error.kind == ErrorKind::NoArchive => {}
-        Err(error) => return Err(error),
+    if let Some(found) = find_use(archive).await? {
+        findings.has_backups = found.has_backups;
+        findings.is_being_written = found.is_being_written;
+        findings.recipients = found.recipients;
     }
     Ok(false)
 }

@@ -107,7 +107,7 @@ impl Open {
             Some(state) => self.check_same(&state, archive).await?,
             None => self.create(config, archive, &directory).await?,
         }
-        let mut opened = Opened::resume(directory, archive, self.cache_size)?;
+        let mut opened = Opened::resume(directory, archive, self.cache_size).await?;
         let mut promotion = None;
         if let Some(address) = self.promote.clone().or(opened.state().promoted_to.clone()) {
             let target = target_bucket(&address, self.promote_config.as_deref(), config)?;
@@ -140,7 +140,7 @@ impl Open {
         let progress = Progress::new("open", self.output);
         let reporter = progress.reporter();
         let prepared = self.request(config).prepare(archive, directory, &reporter).await?;
-        let report = prepared.write(archive, directory, &reporter).await?;
+        let report = prepared.write(directory, &reporter).await?;
         report.warnings.lines().into_iter().for_each(|warning| reporter.warn(warning));
         report.not_restored.lines().iter().for_each(|what| reporter.info(format!("Not included: {what}")));
         progress.finish();
@@ -156,7 +156,7 @@ impl Open {
             PointInTime::Time(at_ms) if state.rows_until_ms.is_some() => state.requested_ms == Some(at_ms),
             at @ (PointInTime::Time(_) | PointInTime::Held(_)) => match archive.read_catalog().await {
                 Ok(reading) => {
-                    let point = archive.resolve(&reading.catalog, at, self.moment.timeline()).await;
+                    let point = archive.choose_metadata(&reading.catalog, at, self.moment.timeline()).await;
                     point.is_ok_and(|point| {
                         (point.timeline, point.stop) == (state.timeline, EndBound::Revision(state.revision))
                     })

@@ -7,7 +7,7 @@ use eyrie_api::listener::Listener;
 use eyrie_api::sites::Sites;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig};
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::archive::readers::ReaderLease;
+
 use eyrie_repository::config::Config;
 use eyrie_repository::{Archive, Error, ErrorKind, Result};
 use eyrie_restore::limits::RESTORED_QUOTA;
@@ -29,7 +29,8 @@ pub(super) async fn run(flags: &Open) -> Result<()> {
     let (config, mut archive) = flags.settings.archive_with(&flags.moment.identities()?)?;
     archive.reconnect(Bucket::open(&BucketConfig { bypass_page_cache: true, ..config.archive.clone() })?);
     archive.scratch = flags.scratch.clone().unwrap_or(archive.scratch);
-    let archive = archive.sharing_catalog();
+    // the lease is written while the store starts
+    let archive = archive.sharing_catalog().deferring_holds(true);
     let secret_key = flags.secret_key()?;
     let (reserved, etcd, listener) = listen(flags).await?;
     let (opened, promotion) = tokio::select! {
@@ -80,9 +81,9 @@ pub(super) async fn run(flags: &Open) -> Result<()> {
     progress.finish();
     notify::stopping();
     if let Some(holding) = holding
-        && let Ok(Ok(lease)) = tokio::time::timeout(LEASE_WAIT, holding).await
+        && tokio::time::timeout(LEASE_WAIT, holding).await.is_ok()
     {
-        lease.release().await;
+        archive.release_holds().await;
     }
     let stopped = tokio::task::spawn_blocking(|| server.stop().map_err(|why| why.to_string())).await?;
     served.and(stopped).map_err(store_failed)?;
@@ -106,14 +107,14 @@ fn hold_point(
     opened: &Opened,
     promotion: Option<&Promotion>,
     reporter: &Reporter,
-) -> Option<JoinHandle<ReaderLease>> {
+) -> Option<JoinHandle<()>> {
     let state = opened.state();
     let points = [(state.timeline, state.revision)];
     let archive = archive.clone();
     let reporter = reporter.clone();
 
     let is_needed = promotion.is_none_or(|promotion| promotion.only_in_archive().0 > 0);
-    is_needed.then(|| tokio::spawn(async move { archive.hold(&points, &reporter).await }))
+    is_needed.then(|| tokio::spawn(async move { archive.hold_all(&points, &reporter).await }))
 }
 
 /// Takes both addresses before anything is written. The store's is only reserved.

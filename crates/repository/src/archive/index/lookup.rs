@@ -33,13 +33,13 @@ struct Fetched {
     lines: PagedMap<String, BTreeMap<usize, Vec<Line>>>,
 }
 
-impl Lookup {
-    /// Reads nothing yet.
-    pub fn new(bucket: &Bucket, catalog: &Catalog) -> Self {
-        let files = catalog.pieces().map(|(_, piece)| piece.stored.clone()).collect();
-        Self { bucket: bucket.clone(), files, fetched: Mutex::default() }
-    }
+/// The index of a catalog. Reads nothing yet.
+pub fn open_lookup(bucket: &Bucket, catalog: &Catalog) -> Lookup {
+    let files = catalog.pieces().map(|(_, piece)| piece.stored.clone()).collect();
+    Lookup { bucket: bucket.clone(), files, fetched: Mutex::default() }
+}
 
+impl Lookup {
     /// All versions of an object, oldest first.
     ///
     /// # Errors

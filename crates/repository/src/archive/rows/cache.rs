@@ -29,7 +29,7 @@ use crate::{ErrorKind, Result};
 #[derive(Debug, Clone, Default)]
 pub struct RowCache(Arc<Mutex<CacheState>>);
 
-/// Opens the files of one [`RowCache::fetch`]. They stay readable as long as it exists.
+/// Opens the files of one [`HeldFiles::fetch_rows`](crate::HeldFiles::fetch_rows). They stay readable as long as it exists.
 #[derive(Debug)]
 pub struct FetchedRows {
     /// The archive, with the small files in memory that found no room in the temporary folder.
@@ -64,7 +64,7 @@ struct Extent {
 impl RowCache {
     /// Downloads those of these files that it does not have yet into `folder`, as far as there is room. A failure
     /// is left to the reader of the file.
-    pub async fn fetch(&self, archive: &Bucket, folder: &Path, files: Vec<Stored>) -> FetchedRows {
+    pub(crate) async fn fetch(&self, archive: &Bucket, folder: &Path, files: Vec<Stored>) -> FetchedRows {
         self.fetch_within(archive, folder, files, ROWS_CACHE_LEN_MAX).await
     }
 

@@ -7,6 +7,7 @@
 
 mod cache;
 mod format;
+mod temporary;
 
 use bytes::{Bytes, BytesMut};
 use eyrie_archive::names::Encoding;
@@ -23,6 +24,7 @@ pub use self::cache::{FetchedRows, RowCache};
 use self::format::FRAME_LEN;
 pub(crate) use self::format::decode_messages;
 pub use self::format::{RowCount, encode_message};
+pub use self::temporary::TemporaryRows;
 use crate::archive::download::{self, Check};
 use crate::limits::{PACK_BLOCK_LEN, ROWS_PART_LEN_MAX, ROWS_PART_RESERVED_LEN_MAX, TAIL_FETCHES};
 pub use crate::point::{last_of, millis_of};
@@ -125,7 +127,7 @@ impl<'a> PartReader<'a> {
     ///
     /// # Errors
     /// The file can't be opened.
-    pub async fn open(archive: &Bucket, identities: &'a Identities, file: &'a RowFile) -> Result<Self> {
+    pub(super) async fn open(archive: &Bucket, identities: &'a Identities, file: &'a RowFile) -> Result<Self> {
         Self::over(request(archive, &file.stored).await?, identities, file).await
     }
 

@@ -11,7 +11,7 @@ use eyrie_milvus::logical::stored_segments::log_names;
 use eyrie_milvus::logical::{Grouping, layout};
 use eyrie_milvus::salvage::schema::TIME_FIELD;
 use eyrie_milvus::salvage::{PrimaryKey, read_deletes};
-use eyrie_repository::{Archive, Result};
+use eyrie_repository::{HeldFiles, Result};
 
 use super::obstacle;
 use super::turn::{Budget, CountCost, Extent};
@@ -22,7 +22,7 @@ use crate::limits::COMPARED_ROWS;
 
 /// The archived binlogs of one collection.
 pub(super) struct BinlogReader<'a> {
-    archive: &'a Archive,
+    archive: &'a HeldFiles,
     backup: &'a CollectionBackup,
     fields: &'a ComparedFields,
     /// The newest comes last.
@@ -46,7 +46,7 @@ struct BatchRows {
 impl<'a> BinlogReader<'a> {
     /// Finds the logs in the index, and reads none.
     pub(super) fn new(
-        archive: &'a Archive,
+        archive: &'a HeldFiles,
         collection: &'a CollectionAtPoint,
         logs: &'a ArchivedLogs,
         fields: &'a ComparedFields,

@@ -78,18 +78,17 @@ async fn compare_newest_point(
     report.is_encrypted = !reader.catalog.sealed_to().is_empty();
 
     // The objects of the very newest revision may still be on their way; the row log has their rows.
-    let point = reader.catalog.resolve(RequestedPoint::default().with_scope(Scope::Everything))?;
-    let keys = archive.keys(&point).await?;
+    let point = archive.choose(&reader.catalog, RequestedPoint::default().with_scope(Scope::Everything)).await?;
+    let point = point.hold().await;
+    let keys = point.keys().await?;
     let instance = Instance::find(&keys, point.timeline, config.milvus_root(), &reader.wanted)?;
     let instance = instance.ok_or_else(|| obstacle("the archive has no Milvus"))?;
     let settings = Setup::read(config)?.unwrap_or_default().milvus;
     let default_ttl_secs = settings.get("common.entityExpiration").and_then(|secs| secs.parse().ok());
-    let session = ComparisonSession { archive, milvus: &milvus, instance: &instance, default_ttl_secs };
+    let session = ComparisonSession { archive: point.files(), milvus: &milvus, instance: &instance, default_ttl_secs };
 
-    let lease = archive.hold(&[(point.timeline, keys.revision)], reporter).await;
-    let result = compare_in_turn(&session, &mut reader, report, reporter).await;
-    lease.release().await;
-    result
+    let compare = compare_in_turn(&session, &mut reader, report, reporter);
+    archive.holding(&[(point.timeline, keys.revision)], reporter, compare).await
 }
 
 /// Connects to Milvus, unless a comparison is impossible anyway.

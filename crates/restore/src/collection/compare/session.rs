@@ -11,7 +11,7 @@ use eyrie_milvus_backup::client::flush::collection_id;
 use eyrie_milvus_backup::client::queries::QueryTarget;
 use eyrie_milvus_backup::{Milvus, Version};
 use eyrie_repository::archive::archive_reader::KeySpace;
-use eyrie_repository::{Archive, Result};
+use eyrie_repository::{HeldFiles, Result};
 
 use super::binlogs::BinlogReader;
 use super::messages::MessageReader;
@@ -28,7 +28,7 @@ const HIDES_EXPIRED_SINCE: Version = Version(2, 6, 0);
 
 /// A running Milvus, and its keys at the newest complete point of the archive.
 pub(super) struct ComparisonSession<'a> {
-    pub(super) archive: &'a Archive,
+    pub(super) archive: &'a HeldFiles,
     pub(super) milvus: &'a Milvus,
     pub(super) instance: &'a Instance<'a>,
     /// The time to live of collections that set none.
@@ -110,7 +110,8 @@ impl ComparisonSession<'_> {
 
     async fn read_circumstances(&self, id: CollectionId, expiry: Option<Expiry>) -> Result<Circumstances> {
         let catalog = self.archive.read_catalog().await?.catalog;
-        let newest = self.archive.keys(&self.archive.resolve(&catalog, PointInTime::Latest, None).await?).await?;
+        let newest =
+            self.archive.choose_metadata(&catalog, PointInTime::Latest, None).await?.hold().await.keys().await?;
         let roots = &self.instance.layout.roots;
         Ok(Circumstances {
             has_changed: select_definition(roots, self.instance.keys, id) != select_definition(roots, &newest, id),

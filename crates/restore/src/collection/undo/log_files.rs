@@ -13,10 +13,8 @@ use eyrie_milvus::binlog::{Chunk, Column, Log, Parquet, Values};
 use eyrie_milvus::logical::meta::SegmentBackup;
 use eyrie_milvus::long_texts::{LongText, LongTextFile, TextColumn};
 use eyrie_milvus::undo::RowLayout;
-use eyrie_object_storage::bucket::Bucket;
-use eyrie_repository::archive::download;
 use eyrie_repository::archive::relocation::CurrentIndex;
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_repository::{Error, ErrorKind, HeldFiles, Result};
 use futures::TryStreamExt;
 
 use super::row_store::{create_unnamed, lack_room};
@@ -46,14 +44,13 @@ pub(in crate::collection) struct LogFile {
 
 impl LogFile {
     pub(in crate::collection) async fn fetch(
-        archive: &Archive,
+        archive: &HeldFiles,
         entry: &Entry,
         group: i64,
         folder: &Path,
     ) -> Result<Self> {
-        let copy = |from: Bucket, entry: Entry| async move {
-            let stored = download::open_object(&from, &entry).await?;
-            let mut content = download::object_stream(stored, &entry, &archive.identities).await?;
+        let copy = |from: HeldFiles, entry: Entry| async move {
+            let mut content = from.stream_object(&entry).await?;
             let mut file = create_unnamed(folder)?;
             while let Some(bytes) = content.try_next().await? {
                 file.write_all(&bytes).map_err(|cause| lack_room(folder, cause))?;
@@ -187,8 +184,8 @@ impl LogFile {
 }
 
 /// A verified log in memory.
-pub(in crate::collection) async fn download_log(archive: &Archive, entry: &Entry) -> Result<Bytes> {
-    let read = |from, entry| async move { download::object(&from, &archive.identities, &entry).await };
+pub(in crate::collection) async fn download_log(archive: &HeldFiles, entry: &Entry) -> Result<Bytes> {
+    let read = |from: HeldFiles, entry| async move { from.read_object(&entry).await };
     CurrentIndex::new(archive).read_anywhere(entry, read).await
 }
 

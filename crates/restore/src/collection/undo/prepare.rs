@@ -209,10 +209,9 @@ impl<'a> Start<'a> {
         self.schema = complete_schema(&mut reader, self.config.milvus_root(), &self.collection).await?;
         let (timeline, keys) = read_keys_before(&mut reader, request.from_ms).await?;
 
-        let lease = self.archive.hold(&[(timeline, keys.revision)], self.reporter).await;
-        let prepared = self.plan_from(request, &mut reader, (timeline, &keys)).await;
-        lease.release().await;
-        prepared
+        let (archive, reporter) = (self.archive, self.reporter);
+        let plan = self.plan_from(request, &mut reader, (timeline, &keys));
+        archive.holding(&[(timeline, keys.revision)], reporter, plan).await
     }
 
     async fn plan_from(

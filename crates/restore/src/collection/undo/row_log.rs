@@ -104,7 +104,7 @@ impl RowLogReader {
         if is_due && self.reading.catalog.replica().is_none() {
             self.asked_at = Some(Instant::now());
             // without the right to write to the archive, it only takes longer
-            let _ = request_renewal(&self.archive.bucket).await;
+            let _ = request_renewal(&self.archive).await;
         }
     }
 
@@ -193,7 +193,7 @@ impl RowLogReader {
             let mut files = self.select(from_ms, to_ms)?.0;
             files.retain(|file| file.last >= cursor.next_part);
             let stored = files.iter().map(|file| file.stored.clone()).collect();
-            let fetched = self.archive.row_cache.fetch(&self.archive.bucket, &self.archive.scratch, stored).await;
+            let fetched = self.archive.hold(self.point).await.fetch_rows(&self.archive.scratch, stored).await;
 
             for file in &files {
                 match self.read_file(&fetched, file, (cursor, from_ms), visit).await {

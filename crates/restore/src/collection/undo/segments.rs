@@ -16,7 +16,7 @@ use eyrie_milvus::undo::{Change, read_key_range};
 use eyrie_milvus::wal::Shard;
 use eyrie_milvus::{LogKind, ObjectName, ObjectRoot, References};
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::{Archive, Result};
+use eyrie_repository::{HeldFiles, Result};
 use eyrie_text::{Advice, advice, command};
 use futures::{StreamExt, TryStreamExt};
 
@@ -31,7 +31,7 @@ use crate::limits::SEGMENTS_COUNTED_AT_ONCE;
 
 /// Reads the binlogs of one collection.
 struct SegmentReader<'a> {
-    archive: &'a Archive,
+    archive: &'a HeldFiles,
     contents: &'a Contents,
     ledger: &'a mut Ledger,
 }
@@ -51,7 +51,8 @@ pub(super) async fn read_earlier_rows(
 
     let index = reader.read_index().await?;
     let logs = archived_logs(&index, &[collection.archived.backup.collection_id].into());
-    let needless = list_needless(reader.archive, (instance, shards), (&collection, &logs), ledger).await;
+    let archive = &collection.hold(reader.archive).await;
+    let needless = list_needless(archive, (instance, shards), (&collection, &logs), ledger).await;
     let backup = &mut collection.archived.backup;
     let lists = backup.partition_backups.iter_mut().map(|partition| &mut partition.segment_backups);
     for segments in lists.chain([&mut backup.l0_segments]) {
@@ -61,7 +62,7 @@ pub(super) async fn read_earlier_rows(
     let mut count = 0;
     for contents in &reader.find_binlogs_in(&index, &logs, vec![collection]).await? {
         let segments = || contents.at_point.archived.backup.segments();
-        let mut reader = SegmentReader { archive: reader.archive, contents, ledger };
+        let mut reader = SegmentReader { archive, contents, ledger };
         for segment in segments() {
             reader.read_deletes(segment).await.map_err(|error| error.context(describe(segment)))?;
         }
@@ -76,7 +77,7 @@ pub(super) async fn read_earlier_rows(
 
 /// The IDs of the segments that cannot have any of the keys. Statistics that cannot be read exclude nothing.
 async fn list_needless(
-    archive: &Archive,
+    archive: &HeldFiles,
     (instance, shards): (&Instance<'_>, &[Shard]),
     (collection, logs): (&CollectionAtPoint, &ArchivedLogs),
     ledger: &Ledger,

@@ -8,14 +8,14 @@ use bytes::Bytes;
 use eyrie_archive::Catalog;
 use eyrie_archive::names::Encoding;
 use eyrie_milvus::ids::CollectionId;
-use eyrie_milvus_backup::lock::{LockGuard, Unclaimed};
+use eyrie_milvus_backup::lock::Unclaimed;
 use eyrie_object_storage::crypto::{Compress, Recipients, open, seal};
+pub(super) use eyrie_repository::archive::undo_files::FOLDER;
 use eyrie_repository::{Archive, Error, ErrorKind, Result};
 use futures::{StreamExt, TryStreamExt};
 
 use crate::limits::UNDO_JOURNAL_LEN_MAX;
 
-pub(super) const FOLDER: &str = "undo";
 const START_OF_ENCRYPTED: &[u8] = b"age-encryption.org/";
 
 /// Writes journals to an archive.
@@ -27,9 +27,8 @@ pub(super) struct SharedJournals {
 
 /// The contents of the journals whose names begin with a prefix, by their names.
 pub(super) async fn read_all(archive: &Archive, prefix: &str) -> Result<BTreeMap<String, Vec<u8>>> {
-    let folder = format!("{FOLDER}/");
-    let files: Vec<_> = archive.bucket.list(&folder).try_collect().await?;
-    let names = files.iter().filter_map(|file| file.key.strip_prefix(&folder)).filter(|name| name.starts_with(prefix));
+    let files = archive.undo_files().list().await?;
+    let names = files.iter().map(String::as_str).filter(|name| name.starts_with(prefix));
 
     let reads = futures::stream::iter(names).map(|name| async move {
         let content = read(archive, name)
@@ -37,7 +36,7 @@ pub(super) async fn read_all(archive: &Archive, prefix: &str) -> Result<BTreeMap
             .map_err(|error| error.context(format!("cannot read {FOLDER}/{name} in the archive")));
         Ok((name.to_owned(), content?))
     });
-    reads.buffered(archive.bucket.parallel()).try_collect().await
+    reads.buffered(archive.parallel()).try_collect().await
 }
 
 impl SharedJournals {
@@ -52,16 +51,15 @@ impl SharedJournals {
         collection: CollectionId,
         undo: impl Future<Output = Result<T>>,
     ) -> Result<T> {
-        let key = format!("{FOLDER}/lock-{collection}.json");
+        let name = format!("lock-{collection}.json");
         let describe = |writer: &str| {
             let cause = format!("another undo of this collection is running, as {writer}");
             eyrie_milvus_backup::Error::new(eyrie_milvus_backup::ErrorKind::Exists, cause)
         };
-        let lock =
-            if self.is_replica { None } else { Some(LockGuard::take(&self.archive.bucket, &key, describe).await) };
+        let lock = if self.is_replica { None } else { Some(self.archive.undo_files().lock(&name, describe).await) };
         if let Some(Err(Unclaimed::Taken(error))) = lock {
             return Err(Error::new(ErrorKind::Request, error.what).advise(format!(
-                "wait until it has ended, then run this command again. If it was killed, wait a minute, or delete {key} in the archive"
+                "wait until it has ended, then run this command again. If it was killed, wait a minute, or delete {FOLDER}/{name} in the archive"
             )));
         }
 
@@ -83,20 +81,17 @@ impl SharedJournals {
         if self.is_replica {
             return Err(Error::new(ErrorKind::Request, "a replica is not changed"));
         }
-        Ok(self.archive.bucket.put(&format!("{FOLDER}/{name}"), content).await?)
+        self.archive.undo_files().write(name, content).await
     }
 
     /// A running journal that stays does no harm once the archive has the finished one.
     pub(super) async fn remove(&self, name: &str) {
-        let _ = self.archive.bucket.delete(&format!("{FOLDER}/{name}")).await;
+        self.archive.undo_files().remove(name).await;
     }
 }
 
 async fn read(archive: &Archive, name: &str) -> Result<Vec<u8>> {
-    let stored = match archive.bucket.read_max(&format!("{FOLDER}/{name}"), UNDO_JOURNAL_LEN_MAX).await {
-        Err(error) if error.is_not_found() => return Ok(Vec::new()),
-        stored => stored?,
-    };
+    let Some(stored) = archive.undo_files().read(name, UNDO_JOURNAL_LEN_MAX).await? else { return Ok(Vec::new()) };
     let encoding = Encoding { zstd: false, age: stored.starts_with(START_OF_ENCRYPTED) };
     let stored = futures::stream::iter([Ok::<_, Error>(stored)]);
     let plain: Vec<Bytes> =
@@ -110,6 +105,7 @@ mod tests {
     use eyrie_archive::{ArchiveId, UnixMillis, WriterId};
     use eyrie_object_storage::bucket::Bucket;
     use eyrie_object_storage::crypto::Identities;
+    use eyrie_unguarded::Unguarded;
 
     use super::*;
 

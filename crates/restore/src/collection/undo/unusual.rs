@@ -114,8 +114,8 @@ fn remove_everyday(requests: &mut Vec<(UnixMillis, u64)>, everyday: &[u64], ever
 }
 
 async fn read_around(archive: &Archive, reading: &Reading, run: &WriteRun) -> Result<BTreeMap<HybridTs, RequestSize>> {
-    let point = archive.resolve(&reading.catalog, PointInTime::Latest, Some(run.timeline)).await?;
-    let keys = archive.keys(&point).await?;
+    let point = archive.choose_metadata(&reading.catalog, PointInTime::Latest, Some(run.timeline)).await?;
+    let keys = point.hold().await.keys().await?;
     let layouts = layouts_of(&keys, None);
     let mut shards: Vec<_> =
         layouts.iter().flat_map(|layout| LogPositions::read(&layout.roots, keys.iter()).shards).collect();

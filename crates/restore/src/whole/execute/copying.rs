@@ -10,7 +10,7 @@
 
 use eyrie_archive::{Entry, SourcePath, names};
 use eyrie_milvus::rebuild::is_derived;
-use eyrie_object_storage::bucket::{Bucket, Stat};
+use eyrie_object_storage::bucket::Stat;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_paged::{PagedList, PagedSet};
 use eyrie_repository::archive::download::{self, is_damage};
@@ -18,7 +18,7 @@ use eyrie_repository::archive::neighbors::{StoredObject, in_reading_order};
 use eyrie_repository::archive::relocation::CurrentIndex;
 use eyrie_repository::findings::Remedy;
 use eyrie_repository::limits::{CHECKED_BY_LISTING_MIN, LISTED_PER_REQUEST};
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_repository::{Error, ErrorKind, HeldFiles, Result};
 use futures::{StreamExt, TryStreamExt};
 
 use super::objects;
@@ -134,29 +134,28 @@ impl Copying<'_> {
 
     /// Retention may move an object into another pack at any time, and a replica may have one that is damaged.
     async fn copy_from_any_place(&self, object: &StoredObject, action: ObjectAction) -> Result<Option<Stat>> {
-        let outcome = self.copy(&self.restore.archive.bucket, object, action).await;
+        let outcome = self.copy(&self.restore.archive, object, action).await;
         let again =
-            |archive: Bucket, entry| async move { self.copy(&archive, &StoredObject::alone(entry), action).await };
+            |archive: HeldFiles, entry| async move { self.copy(&archive, &StoredObject::alone(entry), action).await };
         self.index.follow(object.entry.clone(), outcome, again).await.1
     }
 
     /// Returns the metadata of the copy, if a request has confirmed it.
-    async fn copy(&self, archive: &Bucket, object: &StoredObject, action: ObjectAction) -> Result<Option<Stat>> {
-        let PreparedRestore { archive: Archive { identities, .. }, moved, .. } = self.restore;
+    async fn copy(&self, archive: &HeldFiles, object: &StoredObject, action: ObjectAction) -> Result<Option<Stat>> {
         let (entry, to) = (&object.entry, self.target.bucket);
         let name = self.target.name(&entry.source);
-        if let Some(file) = moved.get(&entry.source) {
-            return objects::write_moved(archive, identities, (file, &entry.stored), to, &name).await.map(|()| None);
+        if let Some(file) = self.restore.moved.get(&entry.source) {
+            return objects::write_moved(archive, (file, &entry.stored), to, &name).await.map(|()| None);
         }
         if entry.len > RESTORED_AT_ONCE_LEN_MAX && names::packed_at(&entry.stored.path).is_none() {
             let copied = match action {
-                ObjectAction::Replace => objects::replace(archive, identities, entry, to, &name).await,
-                ObjectAction::Copy | ObjectAction::Keep => objects::copy(archive, identities, entry, to, &name).await,
+                ObjectAction::Replace => objects::replace(archive, entry, to, &name).await,
+                ObjectAction::Copy | ObjectAction::Keep => objects::copy(archive, entry, to, &name).await,
             };
             return copied.map(Some);
         }
 
-        let content = download::object_stream(object.open(archive).await?, entry, identities).await?;
+        let content = object.stream(archive).await?;
         to.with_any_name().put(&name, download::joined(content).await?).await?;
         if self.is_confirmed_by_listing { Ok(None) } else { objects::confirm(to, &name, entry.len).await.map(Some) }
     }

@@ -17,7 +17,7 @@ use eyrie_basics::UnixMillis;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_repository::Result;
 use eyrie_repository::archive::archive_reader::{create_temporary, temporary_fault};
-use eyrie_repository::archive::readers::ReaderLease;
+
 use eyrie_repository::findings::{Loss, Warning};
 use eyrie_repository::wording::plural;
 
@@ -42,11 +42,6 @@ impl PreparedRestore {
     pub async fn run(self, reporter: &Reporter) -> Result<RestoreReport> {
         let archive = self.archive.clone();
         archive.holding(&[(self.plan.timeline, self.plan.revision)], reporter, self.run_without_lease(reporter)).await
-    }
-
-    /// Holds its point in time against retention.
-    pub async fn hold(&self, reporter: &Reporter) -> ReaderLease {
-        self.archive.hold(&[(self.plan.timeline, self.plan.revision)], reporter).await
     }
 
     /// For an operation that holds the point in time for longer.
@@ -107,7 +102,7 @@ impl PreparedRestore {
             let guard = to.write_marker(&plan)?;
             if let Some(rows) = rows {
                 reporter.step("rebuilding the message queue");
-                rows.rebuild(&archive.bucket, &archive.identities).await?;
+                rows.rebuild(&archive).await?;
             }
             if replaces_milvus {
                 archive.mark_restore().await;

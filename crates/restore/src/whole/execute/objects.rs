@@ -5,45 +5,30 @@ use eyrie_archive::Entry;
 use eyrie_archive::names::{self, Encoding};
 use eyrie_archive::record::Stored;
 use eyrie_object_storage as storage;
-use eyrie_object_storage::bucket::{Bucket, CopyCheck, Stat};
-use eyrie_object_storage::crypto::Identities;
+use eyrie_object_storage::bucket::{Bucket, Stat};
 use eyrie_object_storage::limits::COPY_ATTEMPTS;
-use eyrie_repository::archive::download;
 use eyrie_repository::archive::zeroed_logs::is_zeroed_log;
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_repository::{Error, ErrorKind, HeldFiles, Result};
 
 use crate::whole::plan::MovedFile;
 
 /// Copies one object to a name that is free, and returns the metadata of the copy.
-pub(crate) async fn copy(
-    archive: &Bucket,
-    identities: &Identities,
-    entry: &Entry,
-    to: &Bucket,
-    name: &str,
-) -> Result<Stat> {
+pub(crate) async fn copy(archive: &HeldFiles, entry: &Entry, to: &Bucket, name: &str) -> Result<Stat> {
     let is_plain =
         Encoding::of(&entry.stored.path) == Encoding::default() && names::packed_at(&entry.stored.path).is_none();
     // only the verification of a stream refuses zeros
     if is_plain && !is_zeroed_log(entry) {
-        return copy_plain(archive, entry, to, name).await;
+        return archive.copy_plain_object(entry, to, name).await;
     }
-    replace(archive, identities, entry, to, name).await
+    replace(archive, entry, to, name).await
 }
 
 /// The same for any name. An existing object stays as it is unless the archived content is intact.
-pub(crate) async fn replace(
-    archive: &Bucket,
-    identities: &Identities,
-    entry: &Entry,
-    to: &Bucket,
-    name: &str,
-) -> Result<Stat> {
+pub(crate) async fn replace(archive: &HeldFiles, entry: &Entry, to: &Bucket, name: &str) -> Result<Stat> {
     let to = &to.with_any_name();
     let mut attempt = 1;
     loop {
-        let file = download::open_object(archive, entry).await?;
-        let written = match download::object_stream(file, entry, identities).await {
+        let written = match archive.stream_object(entry).await {
             Ok(content) => to.write_unhashed(name, content, entry.len).await,
             Err(error) => Err(error),
         };
@@ -71,27 +56,15 @@ pub(super) async fn confirm(to: &Bucket, name: &str, len: u64) -> Result<Stat> {
     }
 }
 
-/// Copies an object that is stored as it was at the source.
-async fn copy_plain(archive: &Bucket, entry: &Entry, to: &Bucket, name: &str) -> Result<Stat> {
-    let hash = entry.hash.kind().into();
-    let copied = to.copy_hashed(archive, entry.stored.path.as_str(), name, CopyCheck::Hash, hash).await?;
-    if copied.len == entry.len && copied.hash == Some(entry.hash.bytes()) {
-        return Ok(copied.stat);
-    }
-    to.delete(name).await?;
-    Err(Error::damaged(&entry.stored.path, "checksum mismatch; the copy was deleted"))
-}
-
 /// Writes a file of a Milvus snapshot with its new paths. `stored` is its current place in the archive.
 pub(super) async fn write_moved(
-    archive: &Bucket,
-    identities: &Identities,
+    archive: &HeldFiles,
     (file, stored): (&MovedFile, &Stored),
     to: &Bucket,
     name: &str,
 ) -> Result<()> {
     let entry = Entry { stored: stored.clone(), ..file.archived.clone() };
-    let archived = download::object(archive, identities, &entry).await?;
+    let archived = archive.read_object(&entry).await?;
     let Some(restored) = file.restored(&archived) else {
         let cause = format!("{name} does not match the restore plan");
         return Err(Error::new(ErrorKind::Unverified, cause).advise("run the same command again"));

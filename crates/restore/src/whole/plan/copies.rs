@@ -21,7 +21,7 @@ use eyrie_repository::archive::cut_files::SuspectFiles;
 use eyrie_repository::archive::zeroed_logs::is_zeroed_log;
 use eyrie_repository::findings::{ObjectDoubt, Remedy, Warning};
 use eyrie_repository::milvus_bucket::local_storage::Nesting;
-use eyrie_repository::{Archive, Error, ErrorKind, Point, Result};
+use eyrie_repository::{Error, ErrorKind, HeldFiles, Point, Result};
 use futures::{StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
 
@@ -34,7 +34,7 @@ use crate::whole::shards::{Receipt, VerifiedRanges};
 
 /// The objects of one revision in the archive.
 pub(super) struct ArchivedObjects<'a> {
-    pub(super) archive: &'a Archive,
+    pub(super) archive: &'a HeldFiles,
     pub(super) suspects: SuspectFiles,
     pub(super) catalog: &'a Catalog,
     pub(super) line: &'a Timeline,
@@ -248,9 +248,9 @@ impl Comparison<'_> {
         let archived = self.archived.index.get(path.as_str());
         let existing = listing.objects.get(&path);
         let existing_len = existing.as_ref().map(|existing| existing.len);
-        let Archive { bucket, identities, .. } = self.archived.archive;
+
         let is_archived_usable = match &archived {
-            Some(entry) => self.archived.suspects.is_usable(bucket, identities, entry, wanted.len).await?,
+            Some(entry) => self.archived.suspects.is_usable(self.archived.archive, entry, wanted.len).await?,
             None => false,
         };
 

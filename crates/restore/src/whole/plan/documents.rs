@@ -5,12 +5,11 @@ use bytes::Bytes;
 use eyrie_archive::{Entry, Index, SourcePath};
 use eyrie_milvus::object::Document;
 use eyrie_milvus::{ObjectName, ObjectRef, References, SnapshotPart};
-use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::crypto::Identities;
+
 use eyrie_paged::PagedSet;
-use eyrie_repository::archive::download::{self, is_damage};
+use eyrie_repository::archive::download::is_damage;
 use eyrie_repository::limits::DOCUMENT_BYTES_MAX;
-use eyrie_repository::{Error, Result};
+use eyrie_repository::{Error, HeldFiles, Result};
 use futures::{StreamExt, TryStreamExt};
 
 use super::objects::ObjectTarget;
@@ -20,10 +19,8 @@ use crate::limits::DOCUMENTS_AT_ONCE;
 pub(super) enum DocumentSource<'a> {
     /// The archive, at the revision of the index.
     Archive {
-        /// Its bucket.
-        bucket: &'a Bucket,
-        /// The private keys.
-        identities: &'a Identities,
+        /// Its files.
+        files: &'a HeldFiles,
         /// The object index.
         index: &'a Index,
         /// Whether a damaged document counts as missing.
@@ -61,7 +58,7 @@ pub(super) async fn read(references: &mut References, source: &DocumentSource<'_
 impl DocumentSource<'_> {
     pub(super) fn parallel(&self) -> usize {
         match self {
-            Self::Archive { bucket, .. } => bucket.parallel(),
+            Self::Archive { files, .. } => files.parallel(),
             Self::Bucket(target) => target.bucket.parallel(),
         }
     }
@@ -93,10 +90,10 @@ impl DocumentSource<'_> {
     /// Reads an object completely; `None` if it does not exist.
     pub(super) async fn read(&self, path: &str) -> Result<Option<Bytes>> {
         match self {
-            Self::Archive { bucket, identities, index, is_partial } => match index.get(path) {
+            Self::Archive { files, index, is_partial } => match index.get(path) {
                 // returned empty, so that parsing an oversized document fails
                 Some(entry) if entry.len > DOCUMENT_BYTES_MAX => Ok(Some(Bytes::new())),
-                Some(entry) => match download::object(bucket, identities, &entry).await {
+                Some(entry) => match files.read_object(&entry).await {
                     Err(error) if *is_partial && is_damage(&error) => Ok(None),
                     read => read.map(Some),
                 },

@@ -52,10 +52,8 @@ impl Attempt<'_> {
             if copy.reading.catalog.replica().is_none_or(|replica| replica.of != *catalog.archive()) {
                 continue;
             }
-            let mut replica = Archive::without_pin(copy.bucket.clone(), &archive.identities);
-            replica.scratch.clone_from(&archive.scratch);
-            let Ok((Ok(other), _)) = self.plan_in_one_copy(&replica, copy.reading.clone()).await else { continue };
-            let candidate = ReplicaPlan { plan: other, catalog: &copy.reading.catalog, place: &copy.bucket };
+            let Ok((Ok(other), _)) = self.plan_in_one_copy(&copy.archive, copy.reading.clone()).await else { continue };
+            let candidate = ReplicaPlan { plan: other, catalog: &copy.reading.catalog, place: &copy.archive };
             best = candidate.compete(best, &catalog);
         }
         best
@@ -118,7 +116,7 @@ async fn has_lost_its_end(archive: &Archive, catalog: &Catalog) -> bool {
     let positions = replicas.filter(|replica| replica.of == *catalog.archive()).filter_map(|replica| replica.position);
     match positions.map(|position| position.head.seq).max().filter(|seq| *seq > catalog.head().seq) {
         // a running backup may have written it since the catalog was read
-        Some(seq) => matches!(archive.bucket.stat(names::record(seq).as_str()).await, Ok(None)),
+        Some(seq) => matches!(archive.stat(&names::record(seq)).await, Ok(None)),
         None => false,
     }
 }

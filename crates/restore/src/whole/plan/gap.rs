@@ -90,7 +90,11 @@ async fn has_all_later_data(detour: &Detour, prepared: &PreparedRestore, newest:
     let Detour { archive, catalog, .. } = detour;
     let read = async |revision| {
         archive
-            .keys(&archive.resolve(catalog, PointInTime::Revision(revision), Some(prepared.plan.timeline)).await?)
+            .choose_metadata(catalog, PointInTime::Revision(revision), Some(prepared.plan.timeline))
+            .await?
+            .hold()
+            .await
+            .keys()
             .await
     };
     let planned = read(prepared.plan.revision).await?;

@@ -7,11 +7,9 @@ use std::path::Path;
 
 use eyrie_archive::catalog::Full;
 use eyrie_archive::{Catalog, PointInTime, RecoveryPoint, Timeline, UnixMillis};
-use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::crypto::Identities;
-use eyrie_repository::Result;
-use eyrie_repository::archive::archive_reader::{self, invalid_database};
+use eyrie_repository::archive::archive_reader::invalid_database;
 use eyrie_repository::findings::Warning;
+use eyrie_repository::{HeldFiles, Result};
 
 use super::metadata::Metadata;
 use crate::whole::request::Request;
@@ -30,8 +28,7 @@ pub(super) struct LoginMessages {
 
 /// Restricts the users in `metadata` if they may have been changed near the point in time.
 pub(super) async fn restrict(
-    archive: &Bucket,
-    identities: &Identities,
+    archive: &HeldFiles,
     catalog: &Catalog,
     request: &Request,
     point: &RecoveryPoint,
@@ -50,7 +47,7 @@ pub(super) async fn restrict(
     let name = format!("the full snapshot of revision {} ({})", other.taken.revision, other.taken.taken_at_ms);
 
     let own = metadata.buckets.users();
-    let others = match read_users(archive, identities, other, &request.scratch).await {
+    let others = match read_users(archive, other, &request.scratch).await {
         Ok(others) => others,
         Err(error) => {
             let (revision, at_ms) = (other.taken.revision, other.taken.taken_at_ms);
@@ -96,8 +93,8 @@ fn other_snapshot<'c>(
     (own_auth != other_auth && !was_changed_later).then_some(other)
 }
 
-async fn read_users(archive: &Bucket, identities: &Identities, full: &Full, scratch: &Path) -> Result<Users> {
-    let file = archive_reader::full_unchecked(archive, &full.taken, identities, scratch).await?;
+async fn read_users(archive: &HeldFiles, full: &Full, scratch: &Path) -> Result<Users> {
+    let file = archive.read_unchecked_snapshot(&full.taken, scratch).await?;
     let buckets = SystemBuckets::of(&file).map_err(|fault| invalid_database(&full.taken.stored.path, &fault))?;
     Ok(buckets.users())
 }

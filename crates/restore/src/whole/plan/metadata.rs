@@ -9,13 +9,11 @@ use eyrie_archive::RecoveryPoint;
 use eyrie_archive::record::FullTaken;
 use eyrie_archive::resolve::EndBound;
 use eyrie_disk::snapshot::{HashKv, SnapshotFile};
-use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::limits::MIRROR_PROGRESS_EVERY;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::archive::archive_reader::{self, invalid_database, temporary_fault};
+use eyrie_repository::archive::archive_reader::{invalid_database, temporary_fault};
 use eyrie_repository::findings::ChangeWarning;
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_repository::{Error, ErrorKind, HeldPoint, Result};
 use eyrie_text::{advice, command};
 
 use crate::whole::Digest;
@@ -38,21 +36,15 @@ pub(super) struct Metadata {
 }
 
 /// Downloads the full snapshot, applies the change log, and reports progress.
-pub(super) async fn read(
-    archive: &Bucket,
-    point: &RecoveryPoint,
-    identities: &Identities,
-    scratch: &Path,
-    reporter: &Reporter,
-) -> Result<Metadata> {
+pub(super) async fn read(point: &HeldPoint, scratch: &Path, reporter: &Reporter) -> Result<Metadata> {
     let meter = Arc::<AtomicU64>::default();
-    let metered = archive.with_meter(meter.clone());
+    let metered = point.with_meter(meter.clone());
     reporter.found(0, stored_bytes(point));
     let report = || match meter.swap(0, Ordering::Relaxed) {
         0 => {}
         bytes => reporter.done(0, bytes),
     };
-    let mut reading = std::pin::pin!(read_all(&metered, point, identities, scratch));
+    let mut reading = std::pin::pin!(read_all(&metered, scratch));
     let mut tick = tokio::time::interval(MIRROR_PROGRESS_EVERY);
     loop {
         tokio::select! {
@@ -70,14 +62,9 @@ fn stored_bytes(point: &RecoveryPoint) -> u64 {
     point.full.taken.stored.len + point.tail.iter().map(|segment| segment.stored.len).sum::<u64>()
 }
 
-async fn read_all(
-    archive: &Bucket,
-    point: &RecoveryPoint,
-    identities: &Identities,
-    scratch: &Path,
-) -> Result<Metadata> {
+async fn read_all(point: &HeldPoint, scratch: &Path) -> Result<Metadata> {
     let taken = &point.full.taken;
-    let file = archive_reader::full_unchecked(archive, taken, identities, scratch).await?;
+    let file = point.files().read_unchecked_snapshot(taken, scratch).await?;
     let (full, name, scratch) = (taken.clone(), taken.stored.path.clone(), scratch.to_path_buf());
     let (mut history, buckets) = tokio::task::spawn_blocking(move || {
         let loaded = load(&file, &full, &scratch);
@@ -87,11 +74,12 @@ async fn read_all(
     })
     .await??;
     let mut at_ms = taken.taken_at_ms.0;
-    archive_reader::tail(archive, point, identities, |revised| {
-        at_ms = revised.received_at.0;
-        history.apply(&revised)
-    })
-    .await?;
+    point
+        .visit_tail(|revised| {
+            at_ms = revised.received_at.0;
+            history.apply(&revised)
+        })
+        .await?;
     if let EndBound::Revision(wanted) = point.stop
         && wanted.0 != history.revision
     {

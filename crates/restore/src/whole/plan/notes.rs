@@ -101,7 +101,7 @@ impl Planner<'_> {
     /// Warns if the objects go to the archive's server only because no other one was named.
     pub(super) fn warn_of_shared_server(&mut self, objects: Option<&ObjectsPlan>) {
         let Some(ObjectsPlan { to, server, .. }) = objects else { return };
-        if self.request.invocation.borrows_server && !server.is_empty() && *server == self.archive.bucket.server() {
+        if self.request.invocation.borrows_server && !server.is_empty() && *server == self.archive.server() {
             self.warnings.push(Warning::SharedServer { bucket: to.clone(), server: server.clone() });
         }
     }

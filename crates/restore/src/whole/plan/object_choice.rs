@@ -9,7 +9,7 @@ use eyrie_milvus::consistency::KeysToRemove;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_paged::PagedSet;
 use eyrie_repository::archive::cut_files::SuspectFiles;
-use eyrie_repository::archive::index::rebuild;
+
 use eyrie_repository::findings::{Remedy, UnknownObjects, Warning};
 use eyrie_repository::milvus_bucket::local_storage::Nesting;
 use eyrie_repository::{Error, ErrorKind, Result};
@@ -63,7 +63,7 @@ impl Planner<'_> {
         if self.request.objects.to().is_none() {
             return Ok(IndexAtPoint::default());
         }
-        let reading = rebuild::read(&self.archive.bucket, self.catalog, None, &self.archive.identities).await?;
+        let reading = self.archive.read_or_rebuild_index(self.catalog).await?;
         self.notes.extend(reading.description());
 
         let revision = revision_of(self.point);
@@ -116,7 +116,7 @@ impl Planner<'_> {
             self.choose_copies(&mut chosen, found, &archived, &target, reporter).await?;
             let copies = chosen.objects.values().filter(|object| object.action != ObjectAction::Keep);
             let entries = (chosen.steps.objects, copies.map(|object| object.entry));
-            private_keys::check(&self.archive.bucket, &self.archive.identities, &at_point.needed_keys, entries).await?;
+            private_keys::check(self.archive, &at_point.needed_keys, entries).await?;
         } else {
             reporter.step("checking the objects in the bucket");
             let rewritten = &at_point.rewritten;

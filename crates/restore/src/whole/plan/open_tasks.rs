@@ -16,7 +16,7 @@ impl Planner<'_> {
             return Ok(metadata);
         }
 
-        let source = (self.archive, self.catalog, self.point.timeline);
+        let source = (&**self.archive, self.catalog, self.point.timeline);
         let taken = metadata.keys.find_open_tasks().take_back(source, metadata.keys.pairs(), |_| true).await?;
         let edits = taken.edits.into_iter().map(|(key, value)| {
             let key = Bytes::from(key);

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use eyrie_archive::{Catalog, Index, RecoveryPoint, Revision, Timeline, UnixMillis};
+use eyrie_archive::{Catalog, Index, Revision, Timeline, UnixMillis};
 use eyrie_milvus::{Layout, TransformReport};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_repository::findings::{ChangeOutcome, ChangeWarning, Loss, RowWarning, Warning};
-use eyrie_repository::{Archive, Error, ErrorKind, Point, Result};
+use eyrie_repository::{Error, ErrorKind, HeldFiles, HeldPoint, Point, Result};
 
 use super::documents::{self, DocumentSource};
 use super::instances::{InstanceSplit, LeftOut};
@@ -31,13 +31,13 @@ use crate::whole::targets::MetadataTarget;
 
 /// State for planning.
 pub(super) struct Planner<'a> {
-    pub(super) archive: &'a Archive,
+    pub(super) archive: &'a HeldFiles,
     pub(super) request: &'a Request,
     pub(super) catalog: &'a Catalog,
     /// What is restored.
     pub(super) chosen: Point,
     /// The files of its metadata.
-    pub(super) point: &'a RecoveryPoint,
+    pub(super) point: &'a HeldPoint,
     /// Whether the caller compares the objects with the index later, so that a large one need not be read.
     pub(super) may_skip_index: bool,
     /// What happens to the queue that Milvus had.
@@ -87,7 +87,7 @@ impl<'p> Planner<'p> {
 
         let plan = RestorePlan {
             archive: self.catalog.archive().to_string(),
-            from: archive.bucket.to_string(),
+            from: archive.to_string(),
             point: self.chosen,
             timeline: point.timeline,
             revision: Revision(read.revision),
@@ -361,12 +361,9 @@ impl<'p> Planner<'p> {
             found = milvus::read(keys, timeline, wanted, Some(&target.from), &mut Vec::new());
         }
         let source = match self.request.objects {
-            ObjectMode::Restore(_) => DocumentSource::Archive {
-                bucket: &self.archive.bucket,
-                identities: &self.archive.identities,
-                index,
-                is_partial: self.request.partial,
-            },
+            ObjectMode::Restore(_) => {
+                DocumentSource::Archive { files: self.archive, index, is_partial: self.request.partial }
+            }
             _ => DocumentSource::Bucket(target),
         };
         for one in &mut found {

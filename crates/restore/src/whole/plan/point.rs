@@ -1,4 +1,4 @@
-//! Chooses the point in time. Stops where the default would lose data, and warns where the choice may surprise.
+//! Decides which point in time a request means. Stops where the default would lose data, and warns where the choice may surprise.
 
 use eyrie_archive::names;
 use eyrie_archive::{
@@ -6,21 +6,19 @@ use eyrie_archive::{
     Scope, SourceLoss, Timeline,
 };
 use eyrie_milvus::rebuild::is_derived;
-use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::crypto::Identities;
-use eyrie_repository::archive::point_in_time;
+
 use eyrie_repository::findings::{PartialRestore, Remedy, Warning};
-use eyrie_repository::{Error, ErrorKind, Point, RequestedPoint, Result, When};
+use eyrie_repository::{Archive, ChosenPoint, Error, ErrorKind, Point, RequestedPoint, Result, When};
 use futures::TryStreamExt;
 
 use crate::render::{Operation, describe_newest};
 use crate::whole::request::{InstanceSelection, ObjectMode, Request};
 
 /// The point in time to restore, and what the user must know about the choice.
-pub(super) struct ChosenPoint {
+pub(super) struct Decision {
     pub(super) chosen: Point,
     /// The files of its metadata.
-    pub(super) point: RecoveryPoint,
+    pub(super) point: ChosenPoint,
     pub(super) warnings: Vec<Warning>,
 }
 
@@ -35,38 +33,32 @@ pub(super) fn move_default_before_loss(catalog: &Catalog, request: &mut Request)
 }
 
 /// Resolves the requested point in time.
-pub(super) async fn choose(
-    archive: &Bucket,
-    identities: &Identities,
-    catalog: &Catalog,
-    request: &Request,
-) -> Result<ChosenPoint> {
+pub(super) async fn decide(archive: &Archive, catalog: &Catalog, request: &Request) -> Result<Decision> {
     let with_rebuilds = forgive_damaged_indexes(catalog, request);
     let catalog = with_rebuilds.as_ref().unwrap_or(catalog);
 
     let asked = request.point.with_scope(Scope::MetadataOnly);
-    let of_metadata = point_in_time::resolve(archive, catalog, identities, asked).await?;
+    let of_metadata = archive.choose(catalog, asked).await?;
     let line = catalog.required_timeline(of_metadata.timeline)?;
     let asked = Point::new(catalog, asked.at, line.id, revision_of(&of_metadata))?;
-    let choice = Choice { catalog, request, line, asked };
+    let choice = Choice { archive, catalog, request, line, asked };
 
     let mut warnings = Vec::from_iter(choice.check_loss()?);
     warnings.extend(of_metadata.outage.map(|outage| Warning::InOutage { timeline: line.id, outage }));
 
-    let point = match choice.resolve_with_objects() {
-        Ok(point) => RecoveryPoint { outage: of_metadata.outage, ..point },
+    let point = match choice.choose_with_objects().await {
+        Ok(point) => point.with_remarks_of(&of_metadata),
         Err(error) if error.kind == ErrorKind::ObjectsMissing => return Err(choice.advise_on_objects(error).await),
         Err(error) => return Err(error),
     };
-    let point =
-        if point.stop == of_metadata.stop { RecoveryPoint { notes: of_metadata.notes, ..point } } else { point };
+
     warnings.extend(choice.check_fallback(revision_of(&point)).await?);
     let mut chosen = asked;
     chosen.revision = revision_of(&point);
     let faults = choice.line.all_segment_faults().chain(&choice.line.mended_faults);
     warnings
         .extend(faults.filter(|fault| fault.may_affect(chosen.revision)).cloned().map(Warning::FollowsSegmentFault));
-    Ok(ChosenPoint { chosen, point, warnings })
+    Ok(Decision { chosen, point, warnings })
 }
 
 /// The catalog without the damage of files that Milvus computes again, if it has any. A drill tests the archive as it is.
@@ -98,6 +90,7 @@ pub(super) async fn restore_in_part(request: &Request, point: Point) -> PartialR
 
 /// A request, and the point that it asks for.
 struct Choice<'a> {
+    archive: &'a Archive,
     catalog: &'a Catalog,
     request: &'a Request,
     line: &'a Timeline,
@@ -142,14 +135,15 @@ impl Choice<'_> {
     }
 
     /// The recovery point with the objects that the request needs.
-    fn resolve_with_objects(&self) -> Result<RecoveryPoint> {
+    async fn choose_with_objects(&self) -> Result<ChosenPoint> {
         let at = match self.request.point.at() {
             PointInTime::Latest => self.find_last_copied().map_or(PointInTime::Latest, PointInTime::Revision),
             PointInTime::Revision(_) | PointInTime::Time(_) | PointInTime::Held(_) => {
                 PointInTime::Revision(self.asked.revision)
             }
         };
-        let resolve = |scope| self.catalog.resolve(RestoreRequest { at, timeline: Some(self.line.id), scope });
+        let choose =
+            |scope| self.archive.choose(self.catalog, RestoreRequest { at, timeline: Some(self.line.id), scope });
         let scope = match (self.restores_objects(), self.request.partial) {
             (true, false) => Scope::Everything,
             (true, true) => Scope::Partial,
@@ -160,16 +154,16 @@ impl Choice<'_> {
         let has_damaged_index =
             matches!(self.catalog.lack(self.line, self.asked.revision), Some(MissingData::DamagedIndex { .. }));
         if has_damaged_index && self.line.mirrored_to >= Some(self.asked.revision) {
-            return Ok(RecoveryPoint { lacks: None, ..resolve(Scope::Partial)? });
+            return Ok(choose(Scope::Partial).await?.without_lack());
         }
 
         let which = self.request.changes.as_ref().map(|changes| &changes.which);
-        match (resolve(scope).map_err(Error::from), which) {
+        match (choose(scope).await, which) {
             // the missing objects may belong to another instance; the planner checks those of this one
             (Err(error), Some(InstanceSelection::One(_))) if error.kind == ErrorKind::ObjectsMissing => {
-                Ok(RecoveryPoint { lacks: None, ..resolve(Scope::Partial)? })
+                Ok(choose(Scope::Partial).await?.without_lack())
             }
-            (resolved, _) => resolved,
+            (chosen, _) => chosen,
         }
     }
 

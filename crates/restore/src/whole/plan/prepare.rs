@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::{
-    Catalog, Damage, Entry, KeysNeeded, PointInTime, RecoveryPoint, RestoreRequest, Revision, Scope, Seq, UnixMillis,
+    Catalog, Damage, Entry, KeysNeeded, PointInTime, RestoreRequest, Revision, Scope, Seq, UnixMillis,
 };
 use eyrie_message_queue::Queue;
 use eyrie_object_storage::bucket::Bucket;
@@ -12,13 +12,13 @@ use eyrie_object_storage::progress::Reporter;
 use eyrie_repository::archive::detour::Detour;
 use eyrie_repository::archive::download::is_damage;
 use eyrie_repository::findings::{Loss, Remedy, Warning};
-use eyrie_repository::{Archive, Error, ErrorKind, Result, When};
+use eyrie_repository::{Archive, Error, ErrorKind, HeldFiles, HeldPoint, Result, When};
 
 use super::fallback::Attempt;
 use super::metadata::Metadata;
 use super::objects::ObjectTarget;
 use super::planner::Planner;
-use super::point::{self, ChosenPoint};
+use super::point::{self, Decision};
 use super::{MovedFiles, ObjectAction, PlannedObjects, RestorePlan, login, metadata, private_keys};
 use crate::render::{Findings, Operation};
 use crate::whole::live_keys::LiveKeys;
@@ -32,7 +32,7 @@ use crate::whole::system_buckets::SystemBuckets;
 /// A validated restore. Nothing is written yet.
 #[derive(Debug)]
 pub struct PreparedRestore {
-    pub(in crate::whole) archive: Archive,
+    pub(crate) archive: HeldFiles,
     pub(in crate::whole) request: Request,
     pub(in crate::whole) plan: RestorePlan,
     pub(in crate::whole) keys: LiveKeys,
@@ -63,6 +63,11 @@ impl PreparedRestore {
     /// The plan.
     pub fn plan(&self) -> &RestorePlan {
         &self.plan
+    }
+
+    /// Reads the files of its point.
+    pub fn files(&self) -> &HeldFiles {
+        &self.archive
     }
 
     /// The archive's entries of the objects that must exist afterwards, sorted by name.
@@ -148,8 +153,8 @@ impl PreparedRestore {
     }
 }
 
-/// Reads everything that is needed and validates the request. Writes only temporary files, and a lease if the
-/// archive is [keeping holds](Archive::keeping_holds).
+/// Reads everything that is needed and validates the request. Writes only temporary files, and a lease unless the
+/// archive is [deferring holds](Archive::deferring_holds).
 ///
 /// # Errors
 /// What is missing, conflicting or wrong, and how to correct the request.
@@ -202,9 +207,6 @@ async fn prepare_with(
         to.has_marker(&prepared.plan)?;
     }
     prepared.check_folders()?;
-
-    // the plan may have gone back from the chosen revision
-    prepared.archive.hold_chosen((prepared.plan.timeline, prepared.plan.revision), reporter).await;
     Ok(prepared)
 }
 
@@ -213,11 +215,11 @@ async fn prepare_with(
 pub(super) async fn plan_once(attempt: &Attempt<'_>, detour: &Detour, damage: &[Damage]) -> Result<PreparedRestore> {
     let Attempt { request, may_skip_index, reporter, began } = *attempt;
     let Detour { archive, catalog, .. } = detour;
-    let Archive { bucket, identities, .. } = archive;
-    let ChosenPoint { chosen, point, mut warnings } = point::choose(bucket, identities, catalog, request)
+    let identities = &archive.identities;
+    let Decision { chosen, point, mut warnings } = point::decide(archive, catalog, request)
         .await
         .map_err(|error| private_keys::name_missing(error, &keys_of_newest(catalog), identities))?;
-    archive.hold_chosen((point.timeline, point::revision_of(&point)), reporter).await;
+    let point = point.hold().await;
 
     warnings.extend(request.invocation.warnings.iter().cloned());
     warnings.extend((!detour.findings.is_empty()).then(|| Warning::DamageAvoided(detour.findings.clone())));
@@ -234,7 +236,7 @@ pub(super) async fn plan_once(attempt: &Attempt<'_>, detour: &Detour, damage: &[
     let needed = catalog.keys_needed(catalog.required_timeline(point.timeline)?, point::revision_of(&point), None);
     let may_skip_index = may_skip_index && notes.is_empty();
     let planner = Planner {
-        archive,
+        archive: point.files(),
         request,
         catalog,
         chosen,
@@ -282,6 +284,7 @@ async fn read_and_plan(mut planner: Planner<'_>, reporter: &Reporter, began: Ins
     if let Some((point, metadata, note)) = earlier {
         let notes = [planner.notes.clone(), vec![note]].concat();
         let stepped_back = Planner {
+            archive: point.files(),
             chosen,
             point: &point,
             notes,
@@ -300,11 +303,9 @@ async fn read_and_plan(mut planner: Planner<'_>, reporter: &Reporter, began: Ins
 }
 
 impl Planner<'_> {
-    async fn read_metadata(&self, point: &RecoveryPoint, reporter: &Reporter) -> Result<Metadata> {
+    async fn read_metadata(&self, point: &HeldPoint, reporter: &Reporter) -> Result<Metadata> {
         reporter.step("reading the metadata");
-        let read =
-            metadata::read(&self.archive.bucket, point, &self.archive.identities, &self.request.scratch, reporter)
-                .await;
+        let read = metadata::read(point, &self.request.scratch, reporter).await;
         read.map_err(|error| if is_damage(&error) { error.advise(Remedy::RecordMetadataDamage) } else { error })
     }
 
@@ -332,15 +333,16 @@ impl Planner<'_> {
         &self,
         newest: &Metadata,
         reporter: &Reporter,
-    ) -> Result<Option<(RecoveryPoint, Metadata, String)>> {
+    ) -> Result<Option<(HeldPoint, Metadata, String)>> {
         let Some(revision) = self.consistent_revision(&newest.keys, UnixMillis(newest.at_ms)).await? else {
             return Ok(None);
         };
         let (at, timeline) = (PointInTime::Revision(revision), Some(self.point.timeline));
         let scope = if self.point.lacks.is_some() && self.request.partial { Scope::Partial } else { Scope::Everything };
-        let Ok(point) = self.catalog.resolve(RestoreRequest { at, timeline, scope }) else {
+        let Ok(point) = self.archive.choose(self.catalog, RestoreRequest { at, timeline, scope }).await else {
             return Ok(None);
         };
+        let point = point.hold().await;
 
         let earlier = self.take_back_open_tasks(self.read_metadata(&point, reporter).await?).await?;
         let note = step_back((Revision(newest.revision), newest.keys.pairs()), (revision, earlier.keys.pairs()));
@@ -355,8 +357,7 @@ impl Planner<'_> {
         began: Instant,
     ) -> Result<PreparedRestore> {
         let Self { archive, request, catalog, point, .. } = self;
-        let login =
-            login::restrict(&archive.bucket, &archive.identities, catalog, request, point, &mut metadata).await?;
+        let login = login::restrict(archive, catalog, request, point, &mut metadata).await?;
         self.warnings.extend(login.warnings);
         self.notes.extend(login.notes);
         self.plan(metadata, reporter, began).await

@@ -1,34 +1,32 @@
 //! Checks before anything is written that the given private keys decrypt a point in time, and names those that lack.
 
-use eyrie_archive::names::{self, Encoding};
+use eyrie_archive::names::Encoding;
 use eyrie_archive::{Entry, KeysNeeded};
 use eyrie_object_storage as storage;
-use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::{Identities, open};
 use eyrie_object_storage::limits::SEAL_HEADER_BYTES_MAX;
 use eyrie_paged::PagedList;
 use eyrie_repository::archive::download::{self, is_damage};
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_repository::{Error, ErrorKind, HeldFiles, Result};
 use futures::{StreamExt, TryStreamExt};
 
 use crate::limits::ENCRYPTED_SAMPLE;
 
 /// Decrypts the headers of `count` objects: of a sample, or of all if the catalog says that a key may be missing.
 pub(super) async fn check(
-    archive: &Bucket,
-    identities: &Identities,
+    archive: &HeldFiles,
     needed: &KeysNeeded,
     (count, entries): (u64, impl Iterator<Item = Entry>),
 ) -> Result<()> {
-    let has_all_keys = missing(needed, identities).is_empty() && !needed.has_unknown_recipients;
+    let has_all_keys = missing(needed, &archive.identities).is_empty() && !needed.has_unknown_recipients;
     let step = if has_all_keys { (count as usize).div_ceil(ENCRYPTED_SAMPLE).max(1) } else { 1 };
     let sample: PagedList<Entry> = entries.filter(|entry| Encoding::of(&entry.stored.path).age).step_by(step).collect();
 
     let checks = sample.into_iter().map(|entry| async move {
-        let checked = match check_header(archive, identities, &entry).await {
+        let checked = match check_header(archive, &entry).await {
             // only the whole file shows whether its header is damaged
             Err(error) if has_all_keys && download::is_for_other_keys(&error) => {
-                download::check_object(archive, identities, &entry, true).await
+                archive.check_object(&entry, true).await
             }
             checked => checked,
         };
@@ -58,10 +56,9 @@ fn missing(needed: &KeysNeeded, identities: &Identities) -> Vec<String> {
     lacking.map(|any| any.join(" or ")).collect()
 }
 
-async fn check_header(archive: &Bucket, identities: &Identities, entry: &Entry) -> Result<()> {
-    let path = &entry.stored.path;
-    let (file, offset) = names::packed_at(path).map_or((path.clone(), 0), |at| (names::pack(at.pack), at.offset));
-    let range = offset..offset.saturating_add(entry.stored.len.min(SEAL_HEADER_BYTES_MAX));
-    let head = archive.read_stream(file.as_str(), range).await?;
-    open(head.bytes.map_err(Error::from), Encoding::of(&entry.stored.path), identities, entry.len).await.map(drop)
+async fn check_header(archive: &HeldFiles, entry: &Entry) -> Result<()> {
+    let head = archive.open_range(&entry.stored.path, 0..entry.stored.len.min(SEAL_HEADER_BYTES_MAX)).await?;
+    open(head.bytes.map_err(Error::from), Encoding::of(&entry.stored.path), &archive.identities, entry.len)
+        .await
+        .map(drop)
 }

@@ -1,9 +1,8 @@
 //! Decides whether the plan for a replica takes the place of the plan for a damaged archive.
 
 use eyrie_archive::{Catalog, EndBound, PointInTime, Revision, Scope, StoredPath, Timeline, TimelineId, UnixMillis};
-use eyrie_object_storage::bucket::Bucket;
-use eyrie_repository::Result;
 use eyrie_repository::findings::Warning;
+use eyrie_repository::{Archive, Result};
 
 use super::prepare::PreparedRestore;
 
@@ -11,7 +10,7 @@ use super::prepare::PreparedRestore;
 pub(super) struct ReplicaPlan<'a> {
     pub(super) plan: PreparedRestore,
     pub(super) catalog: &'a Catalog,
-    pub(super) place: &'a Bucket,
+    pub(super) place: &'a Archive,
 }
 
 impl ReplicaPlan<'_> {

@@ -4,7 +4,7 @@ use eyrie_archive::{PointInTime, Revision, UnixMillis};
 use eyrie_milvus::wal::{HiddenDeletes, LogPositions};
 use eyrie_milvus::{Catalog, Layout, ReleaseFault, TransformReport};
 use eyrie_repository::findings::{RowWarning, Warning};
-use eyrie_repository::{Archive, Point, Result, WritesEnd};
+use eyrie_repository::{Point, Result, WritesEnd};
 
 use super::instances::InstanceSplit;
 use super::milvus::{MilvusInstance, queue_steps};
@@ -88,9 +88,9 @@ impl<'p> Planner<'p> {
 
     fn row_source(&self, at_ms: UnixMillis, clock_ms: Option<u64>) -> RowSource<'p> {
         let Self { archive, request, catalog, chosen: point, .. } = *self;
-        let Archive { bucket: archive, identities, row_cache: cache, .. } = archive;
+
         let scratch = request.scratch.as_path();
-        RowSource { archive, identities, cache, scratch, catalog, line: self.timeline(), point, at_ms, clock_ms }
+        RowSource { archive, scratch, catalog, line: self.timeline(), point, at_ms, clock_ms }
     }
 
     /// Flushed deletes can hide each other without any replay. The replay in `rows` has its own warning.

@@ -33,7 +33,7 @@ impl Planner<'_> {
             return Ok(None);
         }
 
-        let (line, lookup) = (self.timeline(), Lookup::new(&self.archive.bucket, self.catalog));
+        let (line, lookup) = (self.timeline(), self.archive.open_lookup(self.catalog));
         let guesses = if to.from.is_some() { &[""][..] } else { &[ROOT_DEFAULT, ""] };
         for guess in guesses {
             let (target, mut notes) = (ObjectTarget::new(to, || ObjectRoot::bucket(guess)), Vec::new());
@@ -43,13 +43,7 @@ impl Planner<'_> {
             }
             let Some((required, sample)) = self.look_up_sample(&lookup, &found).await? else { continue };
             let needed = self.catalog.keys_needed(line, revision_of(self.point), None);
-            private_keys::check(
-                &self.archive.bucket,
-                &self.archive.identities,
-                &needed,
-                (sample.len() as u64, sample.into_iter()),
-            )
-            .await?;
+            private_keys::check(self.archive, &needed, (sample.len() as u64, sample.into_iter())).await?;
 
             self.notes.extend(notes);
             let mut chosen = self.without_objects(&found, Some(&target));

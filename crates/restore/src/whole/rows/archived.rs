@@ -14,14 +14,11 @@ use eyrie_milvus::ids::{CollectionId, HybridTs};
 use eyrie_milvus::wal::{Body, LogPositions, Replay, Shard};
 use eyrie_milvus::wal::{LaterChange, LaterChanges};
 use eyrie_milvus::{QueueKind, Roots};
-use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::crypto::Identities;
-use eyrie_repository::archive::archive_reader;
 use eyrie_repository::archive::download::is_damage;
-use eyrie_repository::archive::rows::{FetchedRows, RowCache, last_of, millis_of};
+use eyrie_repository::archive::rows::{FetchedRows, last_of, millis_of};
 use eyrie_repository::findings::{ChangeOutcome, RowWarning};
 use eyrie_repository::limits::MILVUS_CLOCK_LEAD_MAX_MS;
-use eyrie_repository::{Error, ErrorKind, Point, Result, WritesEnd};
+use eyrie_repository::{Error, ErrorKind, HeldFiles, Point, Result, WritesEnd};
 
 use super::files::{LogFile, Origin, Seam, choose_queue_type};
 use super::{Requests, decode_all};
@@ -33,9 +30,7 @@ const END: UnixMillis = UnixMillis(i64::MAX);
 /// A point in time in its archive.
 #[derive(Clone, Copy)]
 pub(crate) struct RowSource<'a> {
-    pub(crate) archive: &'a Bucket,
-    pub(crate) identities: &'a Identities,
-    pub(crate) cache: &'a RowCache,
+    pub(crate) archive: &'a HeldFiles,
     /// A folder for temporary files.
     pub(crate) scratch: &'a Path,
     pub(crate) catalog: &'a Catalog,
@@ -131,7 +126,7 @@ impl RowSource<'_> {
     pub(super) async fn verify_earlier_files(&self, rows: &mut ArchivedRows) -> Result<()> {
         for file in std::mem::take(&mut rows.earlier_files) {
             let read = async {
-                let mut parts = rows.open(&file, self.archive, self.identities).await?;
+                let mut parts = rows.open(&file, self.archive).await?;
                 while parts.next().await?.is_some() {}
                 Ok(())
             };
@@ -240,8 +235,8 @@ impl RowSource<'_> {
         };
         let Some(segment) = segment else { return Ok(self.at_ms) };
 
-        let revisions = match archive_reader::change_log_segment(self.archive, segment, self.identities).await {
-            Ok((segment, _)) => segment.revisions,
+        let revisions = match self.archive.read_segment(segment).await {
+            Ok(segment) => segment.revisions,
             Err(error) if is_damage(&error) => return Ok(self.at_ms),
             Err(error) => return Err(error),
         };
@@ -283,7 +278,7 @@ impl RowSource<'_> {
 
     /// Returns the first damaged file, if there is one.
     pub(super) async fn count(&self, rows: &mut ArchivedRows) -> Result<Option<(StoredPath, Error)>> {
-        rows.fetch(self.cache, self.archive, self.scratch).await;
+        rows.fetch(self.archive, self.scratch).await;
 
         let (requests, unknown) = loop {
             let mut uncounted = rows.replay.clone();
@@ -330,7 +325,7 @@ impl RowSource<'_> {
     /// Returns the number of replayed messages whose type is unknown.
     async fn count_file(&self, file: &LogFile, rows: &mut ArchivedRows, requests: &mut Requests) -> Result<u64> {
         let mut unknown = 0;
-        let mut parts = rows.open(file, self.archive, self.identities).await?;
+        let mut parts = rows.open(file, self.archive).await?;
         while let Some(messages) = parts.next().await? {
             for (channel, message) in messages {
                 let Some(request) = requests.push(rows, file.origin, &channel, message) else { continue };

@@ -15,11 +15,9 @@ use eyrie_message_queue::{QueueConfig, kind_of_type};
 use eyrie_milvus::Roots;
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::wal::{LogPositions, Replay};
-use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::crypto::Identities;
-use eyrie_repository::Result;
-use eyrie_repository::archive::rows::{PartReader, RowCache, millis_of};
+use eyrie_repository::archive::rows::{PartReader, millis_of};
 use eyrie_repository::findings::RowWarning;
+use eyrie_repository::{HeldFiles, Result};
 
 use super::archived::warn_of_skipped;
 use super::{ArchivedRows, RowSource};
@@ -163,23 +161,18 @@ impl ArchivedRows {
     }
 
     /// Downloads its files into the folder `scratch`, so that no reading waits for the archive.
-    pub(crate) async fn fetch(&mut self, cache: &RowCache, archive: &Bucket, scratch: &Path) {
+    pub(crate) async fn fetch(&mut self, archive: &HeldFiles, scratch: &Path) {
         let all = self.files.iter().chain(&self.earlier_files);
         let files = all.filter(|file| file.origin != Origin::Rescued).map(|file| file.file.stored.clone()).collect();
-        self.prefetched = Some(cache.fetch(archive, scratch, files).await);
+        self.prefetched = Some(archive.fetch_rows(scratch, files).await);
     }
 
     /// Opens one of its files.
-    pub(crate) async fn open<'f>(
-        &self,
-        file: &'f LogFile,
-        archive: &Bucket,
-        identities: &'f Identities,
-    ) -> Result<PartReader<'f>> {
+    pub(crate) async fn open<'f>(&self, file: &'f LogFile, archive: &'f HeldFiles) -> Result<PartReader<'f>> {
         match (file.origin, &self.rescued, &self.prefetched) {
-            (Origin::Rescued, Some(rescued), _) => PartReader::open(&rescued.bucket, rescued.key, &file.file).await,
-            (_, _, Some(fetched)) => fetched.open(identities, &file.file).await,
-            _ => PartReader::open(archive, identities, &file.file).await,
+            (Origin::Rescued, Some(rescued), _) => rescued.folder.open(&file.file).await,
+            (_, _, Some(fetched)) => fetched.open(&archive.identities, &file.file).await,
+            _ => archive.open_rows(&file.file).await,
         }
     }
 }

@@ -353,7 +353,7 @@ impl RowPlanner<'_> {
         let compares = present == PresentMessages::Continue;
         let rehearsed = async {
             let writer = if compares { queue.comparing_writer(channels).await? } else { queue.dry_writer(channels) };
-            prepared.write_to(writer, self.source.archive, self.source.identities).await
+            prepared.write_to(writer, self.source.archive).await
         };
 
         let rebuilt = match rehearsed.await {

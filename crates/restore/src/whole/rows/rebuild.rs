@@ -8,8 +8,7 @@ use eyrie_milvus::QueueKind;
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::wal::{Body, LogMessage, Replay, Request, confirm_from, describe_tick};
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::crypto::Identities;
-use eyrie_repository::Result;
+use eyrie_repository::{HeldFiles, Result};
 
 use super::{PreparedRows, Requests, decode_all};
 use crate::limits::{ROWS_MESSAGE_OVERHEAD_LEN, ROWS_REBUILD_BATCH_LEN};
@@ -38,16 +37,11 @@ impl PreparedRows {
     }
 
     /// Rebuilds the queue, and reads it back. After an interruption, it continues.
-    pub(in crate::whole) async fn rebuild(&self, archive: &Bucket, identities: &Identities) -> Result<()> {
-        self.write_to(self.queue.writer(&self.channels).await?, archive, identities).await.map(drop)
+    pub(in crate::whole) async fn rebuild(&self, archive: &HeldFiles) -> Result<()> {
+        self.write_to(self.queue.writer(&self.channels).await?, archive).await.map(drop)
     }
 
-    pub(super) async fn write_to(
-        &self,
-        mut writer: Box<dyn QueueWriter>,
-        archive: &Bucket,
-        identities: &Identities,
-    ) -> Result<Rebuilt> {
+    pub(super) async fn write_to(&self, mut writer: Box<dyn QueueWriter>, archive: &HeldFiles) -> Result<Rebuilt> {
         let rows = &self.archived;
         let mut new: BTreeMap<&str, NewChannel> = self
             .channels
@@ -59,7 +53,7 @@ impl PreparedRows {
         let mut batch_len = 0;
 
         for file in rows.earlier_files.iter().chain(&rows.files) {
-            let mut parts = rows.open(file, archive, identities).await?;
+            let mut parts = rows.open(file, archive).await?;
             while let Some(messages) = parts.next().await? {
                 for (name, message) in messages {
                     batch_len += message.payload.len() + ROWS_MESSAGE_OVERHEAD_LEN;

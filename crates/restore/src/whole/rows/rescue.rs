@@ -1,20 +1,16 @@
 //! Reads the messages that a queue has and the archive lacks, into temporary files of the row log's format.
 
 use std::path::Path;
-use std::sync::LazyLock;
 
 use eyrie_archive::record::{ChannelMark, RowFile, RowLogStart, RowMark};
-use eyrie_archive::{Revision, TimelineId, UnixMillis};
+use eyrie_archive::{Revision, UnixMillis};
 use eyrie_message_queue::{Batch, Channel, Numbering, Queue, QueueConfig};
 use eyrie_milvus::QueueKind;
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::wal::{Body, LogMessage, LogPositions};
-use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
-use eyrie_object_storage::crypto::Identities;
-use eyrie_repository::archive::rows::{self, last_of, millis_of};
+use eyrie_repository::archive::rows::{TemporaryRows, last_of, millis_of};
 use eyrie_repository::limits::{ROWS_BATCH_LEN, ROWS_PART_LEN};
 use eyrie_repository::queue::{LogState, begin_channel, has_checkpoints, list_used_channels, read_on};
-use eyrie_repository::scratch::Scratch;
 use eyrie_repository::{Error, ErrorKind, Result};
 use futures::future::join_all;
 
@@ -24,9 +20,6 @@ const LATER_CHANNELS_MAX: u32 = 16;
 /// How far the clock of rocksmq may be behind that of the backup.
 const CLOCK_DIFFERENCE_MAX_MS: u64 = 3600 * 1000;
 
-/// Encrypts the temporary files. It exists only in memory, so nobody can read what a killed process leaves.
-static KEY: LazyLock<Identities> = LazyLock::new(Identities::generate);
-
 /// The rest of a queue. Its files are removed on drop.
 #[derive(Debug)]
 pub(crate) struct RescuedRows {
@@ -34,15 +27,12 @@ pub(crate) struct RescuedRows {
     pub(crate) from: QueueConfig,
     /// Whether they follow the row log. Otherwise they begin at Milvus's checkpoints.
     pub(crate) follows_log: bool,
-    pub(crate) bucket: Bucket,
-    /// Decrypts the files.
-    pub(crate) key: &'static Identities,
+    pub(crate) folder: TemporaryRows,
     pub(crate) files: Vec<RowFile>,
     /// The time of the newest message in the queue, or an earlier one at which they must end.
     pub(crate) end: HybridTs,
     /// What could not be read.
     pub(crate) shortfall: Option<Shortfall>,
-    _folder: Scratch,
 }
 
 /// The logs of a Woodpecker service that a rescue has not read to their end.
@@ -181,8 +171,7 @@ impl Rescue<'_> {
     }
 
     async fn read(&self, from: RowMark, follows_log: bool) -> Result<Option<RescuedRows>> {
-        let folder = Scratch::make(self.scratch, "eyrie-rescue-")?;
-        let bucket = Bucket::open(&BucketConfig::new(BucketUrl::File(folder.path().to_owned())))?;
+        let folder = TemporaryRows::create(self.scratch)?;
         let start = RowLogStart {
             began_ms: UnixMillis::now(),
             from: Revision::default(),
@@ -193,7 +182,7 @@ impl Rescue<'_> {
         let mut log = LogState::new(start, from, self.config.kind());
 
         let mut files = Vec::new();
-        let Some(interrupted) = self.read_channels(&mut log, &bucket, &mut files).await? else { return Ok(None) };
+        let Some(interrupted) = self.read_channels(&mut log, &folder, &mut files).await? else { return Ok(None) };
 
         let has_only_gaps = interrupted.iter().all(|(_, cause)| matches!(cause, Interruption::Gap));
         let shortfall = match Shortfall::of(interrupted) {
@@ -205,15 +194,15 @@ impl Rescue<'_> {
         let last_read = log.mark.channels.iter().filter_map(|channel| channel.time).map(HybridTs);
         let end = last_read.fold(last_of(log.mark.newest_ms), HybridTs::max);
         let from = self.config.clone();
-        Ok(Some(RescuedRows { from, follows_log, bucket, key: &KEY, files, end, shortfall, _folder: folder }))
+        Ok(Some(RescuedRows { from, follows_log, folder, files, end, shortfall }))
     }
 
-    /// Reads the channels of a log to their ends, into `files` in `bucket`. Returns the channels of a service that end
+    /// Reads the channels of a log to their ends, into `files` in `folder`. Returns the channels of a service that end
     /// early; `None` if any other has a gap.
     async fn read_channels(
         &self,
         log: &mut LogState,
-        bucket: &Bucket,
+        folder: &TemporaryRows,
         files: &mut Vec<RowFile>,
     ) -> Result<Option<Vec<(ChannelMark, Interruption)>>> {
         let channels: Vec<Channel> =
@@ -244,11 +233,11 @@ impl Rescue<'_> {
                         Err(Interruption::Failure(error)) => return Err(error),
                     }
                     if log.pending_len() >= ROWS_PART_LEN {
-                        store_part(log, bucket, files).await?;
+                        store_part(log, folder, files).await?;
                     }
                 }
             }
-            store_part(log, bucket, files).await?;
+            store_part(log, folder, files).await?;
         }
 
         interrupted.sort_by(|(one, _), (other, _)| one.name.cmp(&other.name));
@@ -276,9 +265,9 @@ impl Shortfall {
     }
 }
 
-async fn store_part(log: &mut LogState, bucket: &Bucket, files: &mut Vec<RowFile>) -> Result<()> {
+async fn store_part(log: &mut LogState, folder: &TemporaryRows, files: &mut Vec<RowFile>) -> Result<()> {
     if let Some(part) = log.cut() {
-        files.push(rows::write(bucket, &KEY.to_recipients(), TimelineId(1), part).await?);
+        files.push(folder.write(part).await?);
     }
     Ok(())
 }

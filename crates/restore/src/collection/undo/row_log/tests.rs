@@ -4,8 +4,9 @@ use eyrie_milvus::wal::{LogPositions, describe_tick};
 use eyrie_milvus::{Roots, proto};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
-use eyrie_repository::archive::catalog::{OpenOptions, Writer};
-use eyrie_repository::archive::rows::{self, Part};
+use eyrie_unguarded::Unguarded;
+use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
+use eyrie_unguarded::archive::rows::{self, Part};
 
 use super::*;
 

@@ -1,0 +1,264 @@
+//! Chooses a point in time, and holds it. These types are the only way to its data.
+//!
+//! ```text
+//! Archive::choose ─▶ ChosenPoint ─▶ hold ─▶ HeldPoint: keys ─▶ HeldFiles: objects, rows, single files
+//! ```
+
+use std::ops::{Deref, Range};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use async_recursion::async_recursion as boxed;
+use bytes::Bytes;
+use eyrie_archive::record::{self, RowFile, Stored};
+use eyrie_archive::{
+    Catalog, EndBound, Entry, PointInTime, RecoveryPoint, RestoreRequest, Revision, Scope, StoredPath, TimelineId,
+    UnixMillis, names,
+};
+use eyrie_disk::snapshot::SnapshotFile;
+use eyrie_object_storage::bucket::{Bucket, CopyCheck, Reading, Stat};
+use futures::stream::BoxStream;
+
+use super::archive_reader::{self, Snapshot};
+use super::rows::{self, FetchedRows, PartReader, RowCount};
+use super::segment::Segment;
+use super::{Archive, download};
+use crate::{Error, Result};
+
+/// A point in time that an archive can restore. It ends at a revision. Its data cannot be read before it is held.
+#[derive(Debug)]
+pub struct ChosenPoint {
+    archive: Archive,
+    point: RecoveryPoint,
+}
+
+/// A chosen point that is held against retention.
+#[derive(Debug)]
+pub struct HeldPoint {
+    pub(super) files: HeldFiles,
+    point: RecoveryPoint,
+}
+
+/// Reads the files of a held point. Clones are cheap.
+#[derive(Debug, Clone)]
+pub struct HeldFiles(Archive);
+
+impl Archive {
+    /// Chooses the point in time of a request.
+    ///
+    /// # Errors
+    /// The archive can't restore that point, or its change log can't be read.
+    #[boxed]
+    pub async fn choose(&self, catalog: &Catalog, request: RestoreRequest) -> Result<ChosenPoint> {
+        let mut point = catalog.resolve(request)?;
+        if let (EndBound::Time { at_ms, first, .. }, Some(last)) = (point.stop, point.tail.last()) {
+            let (segment, _) = archive_reader::change_log_segment(&self.bucket, last, &self.identities).await?;
+            let at = PointInTime::Revision(newest_at(&segment, at_ms, first));
+            let exact = catalog.resolve(RestoreRequest { at, timeline: Some(point.timeline), ..request })?;
+            point = RecoveryPoint { outage: point.outage, notes: point.notes, ..exact };
+        }
+        Ok(ChosenPoint { archive: self.clone(), point })
+    }
+
+    /// [Chooses](Self::choose) a point in time whose objects need not be complete.
+    ///
+    /// # Errors
+    /// As [`Archive::choose`].
+    pub async fn choose_metadata(
+        &self,
+        catalog: &Catalog,
+        at: PointInTime,
+        timeline: Option<TimelineId>,
+    ) -> Result<ChosenPoint> {
+        self.choose(catalog, RestoreRequest { at, timeline, scope: Scope::MetadataOnly }).await
+    }
+
+    /// Holds a revision that was chosen before, or that an object belongs to.
+    ///
+    /// The lease lasts until [`Archive::release_holds`], or until the archive and all that came from it are dropped. There is
+    /// none if the archive can't be written, is a replica, or is [deferring holds](Archive::deferring_holds).
+    #[boxed]
+    pub async fn hold(&self, point: (TimelineId, Revision)) -> HeldFiles {
+        if !self.defers_holds {
+            self.leases.lock().await.add(self, &[point]).await;
+        }
+        HeldFiles(self.clone())
+    }
+}
+
+impl ChosenPoint {
+    /// The revision at which it ends.
+    pub fn revision(&self) -> Revision {
+        let (EndBound::Revision(revision) | EndBound::Time { first: revision, .. }) = self.point.stop;
+        revision
+    }
+
+    /// The same point for a caller that checks by itself which objects are missing.
+    #[must_use]
+    pub fn without_lack(mut self) -> Self {
+        self.point.lacks = None;
+        self
+    }
+
+    /// Takes over the remarks on the point that was asked for: its outage, and its notes if it ends at the same revision.
+    #[must_use]
+    pub fn with_remarks_of(mut self, asked: &Self) -> Self {
+        self.point.outage = asked.outage;
+        if self.stop == asked.stop {
+            self.point.notes.clone_from(&asked.notes);
+        }
+        self
+    }
+
+    /// Holds it, as [`Archive::hold`] does.
+    pub async fn hold(&self) -> HeldPoint {
+        HeldPoint { files: self.archive.hold((self.timeline, self.revision())).await, point: self.point.clone() }
+    }
+}
+
+impl HeldPoint {
+    /// Reads its objects and rows.
+    pub fn files(&self) -> &HeldFiles {
+        &self.files
+    }
+
+    /// The same point, which adds the bytes that it reads to `meter`.
+    #[must_use]
+    pub fn with_meter(&self, meter: Arc<AtomicU64>) -> Self {
+        Self { files: self.files.in_other(self.files.bucket.with_meter(meter)), point: self.point.clone() }
+    }
+}
+
+/// Each function fails if a file is missing or damaged, no private key matches, or the bucket failed.
+impl HeldFiles {
+    /// Downloads and verifies a full snapshot.
+    pub async fn read_snapshot(&self, taken: &record::FullTaken) -> Result<Snapshot> {
+        Snapshot::read(self, taken).await
+    }
+
+    /// Downloads a full snapshot into an unlinked temporary file, without a check of the database in it.
+    pub async fn read_unchecked_snapshot(&self, taken: &record::FullTaken, scratch: &Path) -> Result<SnapshotFile> {
+        archive_reader::full_unchecked(&self.bucket, taken, &self.identities, scratch).await
+    }
+
+    /// Downloads and verifies a segment of the change log.
+    pub async fn read_segment(&self, record: &record::Segment) -> Result<Segment> {
+        Ok(archive_reader::change_log_segment(&self.bucket, record, &self.identities).await?.0)
+    }
+
+    /// The same files, with the first of these in memory as far as they are small and intact. It never fails.
+    pub async fn prefetch(&self, files: Vec<Stored>) -> Self {
+        self.in_other(download::prefetch(&self.bucket, files).await)
+    }
+
+    /// Reads an object into memory, and verifies it.
+    pub async fn read_object(&self, entry: &Entry) -> Result<Bytes> {
+        download::object(&self.bucket, &self.identities, entry).await
+    }
+
+    /// The content of an object. The stream ends with an error if its hash is wrong, or if it is a log of zeros.
+    pub async fn stream_object(&self, entry: &Entry) -> Result<BoxStream<'static, Result<Bytes>>> {
+        download::object_stream(download::open_object(&self.bucket, entry).await?, entry, &self.identities).await
+    }
+
+    /// The same for a caller that verifies it.
+    pub async fn stream_unverified_object(&self, entry: &Entry) -> Result<BoxStream<'static, Result<Bytes>>> {
+        download::decoded(download::open_object(&self.bucket, entry).await?, entry, &self.identities).await
+    }
+
+    /// Checks that an object exists with its length, or with `read` its complete content.
+    pub async fn check_object(&self, entry: &Entry, read: bool) -> Result<()> {
+        download::check_object(&self.bucket, &self.identities, entry, read).await
+    }
+
+    /// Opens a range of the stored bytes of an object, whether they are a file or a part of a pack.
+    pub async fn open_range(&self, path: &StoredPath, range: Range<u64>) -> Result<Reading> {
+        let (file, offset) = names::packed_at(path).map_or((path.clone(), 0), |at| (names::pack(at.pack), at.offset));
+        let range = range.start.saturating_add(offset)..range.end.saturating_add(offset);
+        Ok(self.bucket.read_stream(file.as_str(), range).await?)
+    }
+
+    /// Copies an object that is stored as it was at the source, and verifies the copy.
+    pub async fn copy_plain_object(&self, entry: &Entry, to: &Bucket, name: &str) -> Result<Stat> {
+        let hash = entry.hash.kind().into();
+        let copied = to.copy_hashed(&self.bucket, entry.stored.path.as_str(), name, CopyCheck::Hash, hash).await?;
+        if copied.len == entry.len && copied.hash == Some(entry.hash.bytes()) {
+            return Ok(copied.stat);
+        }
+        to.delete(name).await?;
+        Err(Error::damaged(&entry.stored.path, "checksum mismatch; the copy was deleted"))
+    }
+
+    /// Downloads files of the row log into `folder`, as far as there is room. A failure is left to the reader of the file.
+    pub async fn fetch_rows(&self, folder: &Path, files: Vec<Stored>) -> FetchedRows {
+        self.row_cache.fetch(&self.bucket, folder, files).await
+    }
+
+    /// Opens a file of the row log.
+    pub async fn open_rows<'f>(&'f self, file: &'f RowFile) -> Result<PartReader<'f>> {
+        PartReader::open(&self.bucket, &self.identities, file).await
+    }
+
+    /// Reads and verifies the head of a file of the row log.
+    pub async fn read_row_counts(&self, file: &RowFile) -> Result<Vec<RowCount>> {
+        rows::read_counts(&self.bucket, file).await
+    }
+
+    /// The same point in another view or copy of the archive.
+    pub(super) fn in_other(&self, bucket: Bucket) -> Self {
+        let mut files = self.clone();
+        files.0.bucket = bucket;
+        files
+    }
+}
+
+impl Deref for ChosenPoint {
+    type Target = RecoveryPoint;
+
+    fn deref(&self) -> &RecoveryPoint {
+        &self.point
+    }
+}
+
+impl Deref for HeldPoint {
+    type Target = RecoveryPoint;
+
+    fn deref(&self) -> &RecoveryPoint {
+        &self.point
+    }
+}
+
+impl Deref for HeldFiles {
+    type Target = Archive;
+
+    fn deref(&self) -> &Archive {
+        &self.0
+    }
+}
+
+/// The highest revision that was received by `at_ms`; at least `first`, which was.
+fn newest_at(segment: &Segment, at_ms: UnixMillis, first: Revision) -> Revision {
+    let existed = |received_at: u64| i64::try_from(received_at).is_ok_and(|received_at| received_at <= at_ms.0);
+    let newest = segment.revisions.iter().rev().find(|revised| existed(revised.received_at.unsigned()));
+    newest.map_or(first, |revised| revised.revision.max(first))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::change::{Event, RevisionChanges};
+
+    #[test]
+    fn the_newest_revision_counts_also_where_the_clock_went_back() {
+        let revised = |(revision, received_at)| RevisionChanges {
+            revision: eyrie_state::Revision(revision),
+            received_at: UnixMillis::from_unsigned(received_at),
+            events: vec![Event::Delete { key: "a".into() }],
+        };
+        let times = [(10, 100), (11, 200), (12, 150), (13, 300)];
+        let segment = Segment { previous: [0; 32], revisions: times.map(revised).into() };
+        let at = |ms| newest_at(&segment, UnixMillis(ms), Revision(9)).0;
+        assert_eq!([at(50), at(100), at(160), at(299), at(300)], [9, 10, 12, 12, 13]);
+    }
+}

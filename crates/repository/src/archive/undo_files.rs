@@ -1,0 +1,75 @@
+//! The journals and locks that an undo keeps in the archive. No other file can be reached through them.
+
+use bytes::Bytes;
+use eyrie_milvus_backup::lock::{LockGuard, Unclaimed};
+use eyrie_object_storage::bucket::Bucket;
+use futures::TryStreamExt;
+
+use super::Archive;
+use crate::Result;
+
+/// Their folder.
+pub const FOLDER: &str = "undo";
+
+/// The files of [`FOLDER`], by their names in it.
+#[derive(Debug)]
+pub struct UndoFiles<'a>(&'a Bucket);
+
+impl Archive {
+    /// Its files of undos.
+    pub fn undo_files(&self) -> UndoFiles<'_> {
+        UndoFiles(&self.bucket)
+    }
+}
+
+impl UndoFiles<'_> {
+    /// Lists their names.
+    ///
+    /// # Errors
+    /// The bucket failed.
+    pub async fn list(&self) -> Result<Vec<String>> {
+        let folder = key_of("");
+        let files: Vec<_> = self.0.list(&folder).try_collect().await?;
+        Ok(files.iter().filter_map(|file| file.key.strip_prefix(&folder)).map(str::to_owned).collect())
+    }
+
+    /// The content of a file; `None` if it is missing.
+    ///
+    /// # Errors
+    /// It is longer than `len_max`, or the bucket failed.
+    pub async fn read(&self, name: &str, len_max: u64) -> Result<Option<Bytes>> {
+        match self.0.read_max(&key_of(name), len_max).await {
+            Err(error) if error.is_not_found() => Ok(None),
+            content => Ok(Some(content?)),
+        }
+    }
+
+    /// Creates or replaces a file.
+    ///
+    /// # Errors
+    /// The bucket failed.
+    pub async fn write(&self, name: &str, content: Vec<u8>) -> Result<()> {
+        Ok(self.0.put(&key_of(name), content).await?)
+    }
+
+    /// Deletes a file, if that is possible.
+    pub async fn remove(&self, name: &str) {
+        let _ = self.0.delete(&key_of(name)).await;
+    }
+
+    /// Takes a lock.
+    ///
+    /// # Errors
+    /// As [`LockGuard::take`].
+    pub async fn lock(
+        &self,
+        name: &str,
+        taken: impl Fn(&str) -> eyrie_milvus_backup::Error,
+    ) -> Result<LockGuard, Unclaimed> {
+        LockGuard::take(self.0, &key_of(name), taken).await
+    }
+}
+
+fn key_of(name: &str) -> String {
+    format!("{FOLDER}/{name}")
+}

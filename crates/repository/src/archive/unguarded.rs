@@ -1,0 +1,51 @@
+//! The ways past the pin and the hold, for the crate that writes, repairs and deletes an archive's files.
+
+use eyrie_archive::Link;
+use eyrie_object_storage::bucket::Bucket;
+use eyrie_object_storage::crypto::Identities;
+use eyrie_object_storage::progress::Reporter;
+
+use super::Archive;
+use super::catalog::OpenOptions;
+
+/// What only upkeep may do with an [`Archive`]. These methods are a trait's, because only a crate that can name a trait
+/// can call them, and `eyrie-guards` does not list it.
+pub trait Unguarded: Sized {
+    /// An archive of which this machine remembers nothing, so that a loss of its newest records goes unnoticed.
+    fn without_pin(bucket: Bucket, identities: &Identities) -> Self;
+
+    /// The same without private keys, which the catalog does not need.
+    fn of(bucket: &Bucket) -> Self {
+        Self::without_pin(bucket.clone(), &Identities::default())
+    }
+
+    /// The archive that a writer with these options opens. The writer reports what contradicts the pin.
+    fn of_writer(bucket: &Bucket, options: &OpenOptions) -> Self;
+
+    /// The same archive, which must have this record, whatever its pin says from now on. The caller reports if it has not.
+    #[must_use]
+    fn expecting(&self, record: Option<Link>) -> Self;
+
+    /// Its bucket.
+    fn bucket(&self) -> &Bucket;
+}
+
+impl Unguarded for Archive {
+    fn without_pin(bucket: Bucket, identities: &Identities) -> Self {
+        Self::new(bucket, identities, None).deferring_holds(true)
+    }
+
+    fn of_writer(bucket: &Bucket, options: &OpenOptions) -> Self {
+        Self::new(bucket.clone(), &Identities::default(), options.pin.clone()).reporting_to(Reporter::none())
+    }
+
+    fn expecting(&self, record: Option<Link>) -> Self {
+        let mut archive = self.clone().reporting_to(Reporter::none());
+        (archive.pin, archive.expected, archive.shared) = (None, record, None);
+        archive
+    }
+
+    fn bucket(&self) -> &Bucket {
+        &self.bucket
+    }
+}
