@@ -24,6 +24,7 @@ mod etcd_format;
 mod etcd_regressions;
 mod flush;
 mod founding;
+mod guards;
 mod hard_disk;
 mod heal;
 mod heavy;

@@ -1,0 +1,84 @@
+//! No command is silent about a catalog that contradicts the pin, and none reads a point that it does not hold.
+
+use std::fs;
+
+use anyhow::{Result, ensure};
+use eyrie_tests::files::files;
+use eyrie_tests::small_milvus::{PAUSE, SmallMilvus, log_name};
+
+#[test]
+fn every_reader_warns_once_of_a_rolled_back_archive() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    let first = take_with(&milvus, 1)?;
+    let earlier = files(&milvus.path("archive/catalog"))?;
+    take_with(&milvus, 2)?;
+    for name in files(&milvus.path("archive/catalog"))?.into_keys().filter(|name| !earlier.contains_key(name)) {
+        fs::remove_file(milvus.path("archive/catalog").join(name))?;
+    }
+
+    for line in [&format!("diff --at {first} --to latest"), "heal --dry-run", "show", "ls", "hold kept"] {
+        let outcome = milvus.backup(line)?;
+        let warnings =
+            outcome.text.lines().filter(|line| line.starts_with("warning:") && line.contains("seen earlier"));
+        ensure!(warnings.count() == 1, "`{line}`: {outcome:?}");
+    }
+    Ok(())
+}
+
+#[test]
+fn readers_leave_no_lease() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    let first = take_with(&milvus, 1)?;
+    take_with(&milvus, 2)?;
+
+    for line in [&format!("diff --at {first} --to latest"), "history", "show", "ls"] {
+        milvus.backup_ok(line)?;
+        ensure!(list_leases(&milvus)?.is_empty(), "`{line}`");
+    }
+    ensure!(milvus.backup("get no-such-object --to saved")?.code == 2 && list_leases(&milvus)?.is_empty());
+    Ok(())
+}
+
+#[test]
+fn heavy_get_holds_its_point_while_it_reads() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    let revision = take_with(&milvus, 2)?;
+    check_hold(&milvus, &format!("get {} --to saved", log_name(2, 1000)), revision)
+}
+
+#[test]
+fn heavy_heal_holds_its_point_while_it_copies() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    take_with(&milvus, 1)?;
+    let revision = take_with(&milvus, 2)?;
+    for segment in [1, 2] {
+        fs::remove_file(milvus.path("bucket").join(log_name(segment, 1000)))?;
+    }
+
+    // the plan reads only the first copy
+    check_hold(&milvus, "heal", revision)
+}
+
+/// Pauses a command when it opens the log of segment 2 in the archive.
+fn check_hold(milvus: &SmallMilvus, line: &str, revision: i64) -> Result<()> {
+    let running = milvus.backup_traced(line, "openat", "archive/objects/insert_log/1/2/2/100", PAUSE)?;
+    running.await_call()?;
+    let leases = list_leases(milvus)?;
+    ensure!(leases.len() == 1 && leases[0].starts_with(&format!("readers/1-{revision}-")), "{leases:?}");
+
+    running.resume()?;
+    let outcome = running.finish()?;
+    ensure!(outcome.code == 0 && list_leases(milvus)?.is_empty(), "{outcome:?}");
+    Ok(())
+}
+
+/// Takes a backup with a new segment, and returns its revision.
+fn take_with(milvus: &SmallMilvus, segment: u64) -> Result<i64> {
+    milvus.flush(segment)?;
+    milvus.backup_ok("take")?;
+    milvus.store.revision()
+}
+
+fn list_leases(milvus: &SmallMilvus) -> Result<Vec<String>> {
+    Ok(files(&milvus.path("archive"))?.into_keys().filter(|name| name.starts_with("readers/")).collect())
+}
