@@ -337,7 +337,7 @@ pub(super) const RULES: &[Rule] = &[
             "yaml_serde",
             "zstd",
         ],
-        tools: &["blake3", "proptest", "prost", "tempfile"],
+        tools: &["eyrie-test-support", "blake3", "proptest", "prost", "tempfile"],
         reason: "backup and restore share it, so it knows neither; it uses the public API of etcd: no server, no raft",
     },
     Rule {
@@ -367,7 +367,7 @@ pub(super) const RULES: &[Rule] = &[
             "tonic",
             "zstd",
         ],
-        tools: &["proptest"],
+        tools: &["eyrie-test-support", "proptest"],
         reason: "a backup knows no restore, server or raft, and deletes nothing without a plan from archive",
     },
     Rule {
@@ -408,7 +408,7 @@ pub(super) const RULES: &[Rule] = &[
             "sha2",
             "tokio",
         ],
-        tools: &["base64", "eyrie-repository", "proptest", "tempfile"],
+        tools: &["eyrie-test-support", "base64", "eyrie-repository", "proptest", "tempfile"],
         reason: "a restore knows no capture, server or raft",
     },
     Rule {
@@ -503,7 +503,7 @@ pub(super) const RULES: &[Rule] = &[
             "serde_json",
             "tokio",
         ],
-        tools: &[],
+        tools: &["eyrie-test-support"],
         reason: "the console reads through the backup, and never links the server",
     },
     Rule {
