@@ -13,7 +13,7 @@ use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use eyrie_archive::names::Encoding;
 use eyrie_archive::record;
-use eyrie_archive::resolve::{EndBound, RecoveryPoint};
+use eyrie_archive::resolve::EndBound;
 use eyrie_archive::{Catalog, PointInTime, RestoreRequest, Revision, Scope, StoredPath, UnixMillis};
 use eyrie_disk::atomic;
 use eyrie_disk::snapshot::SnapshotFile;
@@ -28,7 +28,7 @@ use sha2::{Digest, Sha256};
 use crate::archive::detour::Detour;
 use crate::archive::open_tasks::OpenTasks;
 use crate::archive::segment::Segment;
-use crate::archive::{Archive, HeldPoint, download};
+use crate::archive::{Archive, HeldFiles, HeldPoint, download};
 use crate::change::{Event, RevisionChanges};
 use crate::findings::ChangeWarning;
 use crate::limits::TAIL_FETCHES;
@@ -122,12 +122,31 @@ impl HeldPoint {
         Err(error)
     }
 
-    /// Visits the revisions of its change log, oldest first: those after the full snapshot, up to the end.
+    /// Visits the revisions of its change log, oldest first: those after the full snapshot, up to the end. Downloads
+    /// several segments in parallel.
     ///
     /// # Errors
     /// A segment is damaged, or the bucket failed; or the visitor's error.
-    pub async fn visit_tail(&self, visit: impl FnMut(RevisionChanges) -> Result<()>) -> Result<()> {
-        tail(&self.files.bucket, self, &self.files.identities, visit).await
+    pub async fn visit_tail(&self, mut visit: impl FnMut(RevisionChanges) -> Result<()>) -> Result<()> {
+        let bucket = &download::prefetch(&self.files.bucket, self.tail_files().cloned().collect()).await;
+        let identities = &self.files.identities;
+        let fetches: Vec<_> = self.tail.iter().map(|segment| change_log_segment(bucket, segment, identities)).collect();
+        let mut fetched = futures::stream::iter(fetches).buffered(TAIL_FETCHES);
+
+        let mut before = None;
+        for record in &self.tail {
+            let Some((segment, hash)) = fetched.try_next().await? else { break };
+            if before.is_some_and(|before| before != segment.previous) {
+                return Err(Error::damaged(&record.stored.path, "it does not continue the previous segment"));
+            }
+            before = Some(hash);
+            for revised in segment.revisions {
+                if revised.revision.0 > self.full.taken.revision.0 && is_wanted(&self.stop, &revised) {
+                    visit(revised)?;
+                }
+            }
+        }
+        Ok(())
     }
 
     async fn visit_files(&self, visit: &mut dyn Visitor) -> Result<(Revision, UnixMillis)> {
@@ -145,11 +164,6 @@ impl HeldPoint {
 }
 
 impl Snapshot {
-    pub(super) async fn read(archive: &Archive, taken: &record::FullTaken) -> Result<Self> {
-        let file = full(&archive.bucket, taken, &archive.identities, &archive.scratch).await?;
-        Ok(Self { file, name: taken.stored.path.clone() })
-    }
-
     /// Visits all changes that it has, oldest first. Together they give its live keys.
     ///
     /// # Errors
@@ -202,88 +216,50 @@ impl KeySpace {
     }
 }
 
-/// Downloads a full snapshot into an unlinked temporary file in `scratch`, and verifies it.
-///
-/// # Errors
-/// It does not match its catalog record or can't be decrypted, or the bucket or the temporary file failed.
-pub(crate) async fn full(
-    bucket: &Bucket,
-    taken: &record::FullTaken,
-    identities: &Identities,
-    scratch: &Path,
-) -> Result<SnapshotFile> {
-    let file = full_unchecked(bucket, taken, identities, scratch).await?;
-    file.check_content().map_err(|fault| invalid_database(&taken.stored.path, &fault))?;
-    Ok(file)
-}
+impl HeldFiles {
+    /// Downloads a full snapshot into an unlinked temporary file, and verifies it.
+    ///
+    /// # Errors
+    /// It does not match its catalog record or can't be decrypted, or the bucket or the temporary file failed.
+    pub async fn read_snapshot(&self, taken: &record::FullTaken) -> Result<Snapshot> {
+        let file = self.read_unchecked_snapshot(taken, &self.scratch).await?;
+        file.check_content().map_err(|fault| invalid_database(&taken.stored.path, &fault))?;
+        Ok(Snapshot { file, name: taken.stored.path.clone() })
+    }
 
-/// Downloads a full snapshot into an unlinked temporary file, without a check of the file's content.
-///
-/// # Errors
-/// It does not match its catalog record or can't be decrypted, or the bucket or the temporary file failed.
-#[boxed]
-pub(super) async fn full_unchecked(
-    bucket: &Bucket,
-    taken: &record::FullTaken,
-    identities: &Identities,
-    scratch: &Path,
-) -> Result<SnapshotFile> {
-    let name = &taken.stored.path;
-    let failed = |cause| temporary_fault(scratch, &cause);
-    let reading = bucket.read_stream(name.as_str(), ByteRange::ALL).await?;
-    if reading.len != taken.stored.len {
-        return Err(Error::damaged(name, "size mismatch"));
+    /// The same in the folder `scratch`, without a check of the database in the file.
+    ///
+    /// # Errors
+    /// As [`HeldFiles::read_snapshot`].
+    #[boxed]
+    pub async fn read_unchecked_snapshot(&self, taken: &record::FullTaken, scratch: &Path) -> Result<SnapshotFile> {
+        let name = &taken.stored.path;
+        let failed = |cause| temporary_fault(scratch, &cause);
+        let reading = self.bucket.read_stream(name.as_str(), ByteRange::ALL).await?;
+        if reading.len != taken.stored.len {
+            return Err(Error::damaged(name, "size mismatch"));
+        }
+        let bytes = reading.bytes.map_err(Error::from);
+        let mut plain = open(bytes, Encoding::of(name), &self.identities, taken.plain.len).await?;
+        let mut file = create_temporary(scratch).map_err(failed)?;
+        let (mut hash, mut len) = (Sha256::new(), 0u64);
+        while let Some(chunk) = plain.try_next().await? {
+            hash.update(&chunk);
+            len += chunk.len() as u64;
+            file.write_all(&chunk).map_err(failed)?;
+        }
+        file.rewind().map_err(failed)?;
+        if len != taken.plain.len || <[u8; 32]>::from(hash.finalize()) != taken.plain.sha256.0 {
+            return Err(Error::damaged(name, "checksum mismatch"));
+        }
+        // the hash at its end is a part of what was just verified
+        SnapshotFile::open(&nameless(&file), true).map_err(|fault| invalid_database(name, &fault))
     }
-    let bytes = reading.bytes.map_err(Error::from);
-    let mut plain = open(bytes, Encoding::of(name), identities, taken.plain.len).await?;
-    let mut file = create_temporary(scratch).map_err(failed)?;
-    let (mut hash, mut len) = (Sha256::new(), 0u64);
-    while let Some(chunk) = plain.try_next().await? {
-        hash.update(&chunk);
-        len += chunk.len() as u64;
-        file.write_all(&chunk).map_err(failed)?;
-    }
-    file.rewind().map_err(failed)?;
-    if len != taken.plain.len || <[u8; 32]>::from(hash.finalize()) != taken.plain.sha256.0 {
-        return Err(Error::damaged(name, "checksum mismatch"));
-    }
-    // the hash at its end is a part of what was just verified
-    SnapshotFile::open(&nameless(&file), true).map_err(|fault| invalid_database(name, &fault))
 }
 
 /// The database of a full snapshot can't be read.
 pub fn invalid_database(name: impl std::fmt::Display, fault: &eyrie_disk::Error) -> Error {
     Error::new(ErrorKind::Damaged, fault.to_string()).context(name)
-}
-
-/// Visits the revisions of a recovery point's change log, oldest first: those after the full snapshot, up to the end.
-/// Downloads several segments in parallel.
-///
-/// # Errors
-/// A segment is damaged, or the bucket failed; or the visitor's error.
-pub(crate) async fn tail(
-    bucket: &Bucket,
-    point: &RecoveryPoint,
-    identities: &Identities,
-    mut visit: impl FnMut(RevisionChanges) -> Result<()>,
-) -> Result<()> {
-    let bucket = &download::prefetch(bucket, point.tail_files().cloned().collect()).await;
-    let mut before = None;
-    let fetches: Vec<_> = point.tail.iter().map(|segment| change_log_segment(bucket, segment, identities)).collect();
-    let mut fetched = futures::stream::iter(fetches).buffered(TAIL_FETCHES);
-    for record in &point.tail {
-        let Some((segment, hash)) = fetched.try_next().await? else { break };
-        if before.is_some_and(|before| before != segment.previous) {
-            return Err(Error::damaged(&record.stored.path, "it does not continue the previous segment"));
-        }
-        before = Some(hash);
-        for revised in segment.revisions {
-            if revised.revision.0 > point.full.taken.revision.0 && is_wanted(&point.stop, &revised) {
-                visit(revised)?;
-            }
-        }
-    }
-    Ok(())
 }
 
 /// Downloads one change-log segment and verifies it against its record. Also returns the hash by which the next segment

@@ -167,8 +167,8 @@ impl Writer {
         }
     }
 
-    fn take_over_record(&self, why: &str, sealed_to: Vec<String>) -> RecordBody {
-        RecordBody::WriterTookOver(self.takeover(why, sealed_to))
+    fn take_over_record(&self, why: &str) -> RecordBody {
+        RecordBody::WriterTookOver(self.takeover(why, self.catalog.sealed_to().to_vec()))
     }
 
     fn takeover(&self, why: &str, sealed_to: Vec<String>) -> WriterTookOver {
@@ -245,8 +245,7 @@ impl Writer {
     #[boxed]
     pub async fn still_here(&mut self) -> Result<()> {
         if self.wrote_at.elapsed() >= STILL_HERE_EVERY {
-            let record = self.take_over_record("still at work", self.catalog.sealed_to().to_vec());
-            return self.append(record).await;
+            return self.append(self.take_over_record("still at work")).await;
         }
         match &self.fenced {
             Some(error) => Err(error.clone()),
@@ -334,8 +333,7 @@ impl Writer {
         for _ in 0..ATTEMPTS_AGAINST_GUEST {
             let is_takeover = matches!(what, RecordBody::WriterTookOver(_));
             if !is_takeover && self.catalog.writer() != &self.me {
-                let record = self.take_over_record("continues after a guest", self.catalog.sealed_to().to_vec());
-                if !self.try_write(record).await? {
+                if !self.try_write(self.take_over_record("continues after a guest")).await? {
                     self.follow_guest().await?;
                 } else if matches!(what, RecordBody::Checkpoint(_)) {
                     // its file has an earlier state; the checkpoint is still due

@@ -13,8 +13,8 @@ use crate::Result;
 /// The copies. None is contacted before a file is damaged.
 #[derive(Default)]
 pub(super) struct OtherCopies {
-    configs: Vec<BucketConfig>,
-    opened: OnceCell<Vec<OtherCopy>>,
+    pub(super) configs: Vec<BucketConfig>,
+    pub(super) opened: OnceCell<Vec<OtherCopy>>,
 }
 
 /// A copy whose catalog could be read.
@@ -24,12 +24,6 @@ pub struct OtherCopy {
     /// Its catalog.
     pub reading: Reading,
     lookup: Lookup,
-}
-
-impl OtherCopies {
-    pub(super) fn new(configs: Vec<BucketConfig>) -> Self {
-        Self { configs, opened: OnceCell::new() }
-    }
 }
 
 impl Archive {

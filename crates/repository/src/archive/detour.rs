@@ -41,7 +41,7 @@ impl Detour {
     /// The archive's bucket failed.
     pub async fn review_known_damage(&mut self) -> Result<()> {
         let known: Vec<StoredPath> = self.catalog.damaged().map(|(path, _)| path.clone()).collect();
-        if known.is_empty() || !self.archive.avoids_damage() {
+        if known.is_empty() || !self.archive.avoids_damage {
             return Ok(());
         }
         let Ok(point) = self.catalog.clone().without_damage(&known).resolve(self.request) else { return Ok(()) };

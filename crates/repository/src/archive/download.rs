@@ -7,7 +7,7 @@ use async_recursion::async_recursion as boxed;
 use bytes::{Bytes, BytesMut};
 use eyrie_archive::names::{self, Encoding};
 use eyrie_archive::record::Stored;
-use eyrie_archive::{Entry, FileHash, FileHasher, SourcePath};
+use eyrie_archive::{Entry, FileHash, FileHasher, SourcePath, StoredPath};
 use eyrie_milvus::file_ends::{END_LEN, is_zeroed};
 use eyrie_object_storage::bucket::{Bucket, ByteRange, Reading};
 use eyrie_object_storage::crypto::{Identities, open};
@@ -60,16 +60,18 @@ pub fn count_prefetchable<'f>(files: impl Iterator<Item = &'f Stored>) -> usize 
 /// # Errors
 /// The bucket failed.
 pub async fn find_fault(bucket: &Bucket, stored: &Stored) -> Result<Option<String>> {
-    let read = async {
-        let content = open_stored(bucket, stored).await?.bytes.map_err(Error::from).boxed();
-        let check = Check::of(stored.hash);
-        verified(content, stored.path.to_string(), check).try_for_each(|_| std::future::ready(Ok(()))).await
-    };
+    let read =
+        async { verify_stored(open_stored(bucket, stored).await?.bytes.map_err(Error::from).boxed(), stored).await };
     match read.await {
         Ok(()) => Ok(None),
         Err(error) if is_unusable(&error) => Ok(Some(describe_fault(error))),
         Err(error) => Err(error),
     }
+}
+
+/// Reads the stored bytes of a file to their end, and compares their hash.
+async fn verify_stored(bytes: BoxStream<'static, Result<Bytes>>, stored: &Stored) -> Result<()> {
+    verified(bytes, stored.path.to_string(), Check::of(stored.hash)).try_for_each(|_| std::future::ready(Ok(()))).await
 }
 
 /// What is wrong with the file of an error that [`is_unusable`].
@@ -125,12 +127,9 @@ async fn stored_bytes(bucket: &Bucket, stored: &Stored) -> Result<Bytes> {
     Ok(file)
 }
 
-/// Opens the file of an object for [`object_stream`].
-///
-/// # Errors
-/// The file is missing or has another length, or the bucket failed.
-pub(crate) async fn open_object(archive: &Bucket, entry: &Entry) -> Result<Reading> {
-    open_stored(archive, &entry.stored).await
+/// The file that has the stored bytes of this name, and where they begin in it: the file itself, or a pack.
+pub(super) fn locate(path: &StoredPath) -> (StoredPath, u64) {
+    names::packed_at(path).map_or_else(|| (path.clone(), 0), |at| (names::pack(at.pack), at.offset))
 }
 
 /// Opens stored bytes with one request, whether they are a file or a part of a pack. Checks only their length.
@@ -198,9 +197,7 @@ pub(crate) async fn decoded(
     // a damaged header looks like one for other keys
     if !identities.is_empty() && opened.as_ref().is_err_and(is_for_other_keys) {
         let rest = std::mem::replace(&mut Rewindable::lock(&shared).rest, futures::stream::empty().boxed());
-        let all = futures::stream::iter(head).map(Ok).chain(rest).boxed();
-        let check = Check::of(entry.stored.hash);
-        verified(all, entry.stored.path.to_string(), check).try_for_each(|_| std::future::ready(Ok(()))).await?;
+        verify_stored(futures::stream::iter(head).map(Ok).chain(rest).boxed(), &entry.stored).await?;
     }
     opened
 }
@@ -231,54 +228,36 @@ pub fn is_for_other_keys(error: &Error) -> bool {
 }
 
 /// What an object's content is compared with, and what was computed so far.
-pub enum Check {
-    /// The expected hash, and that of the content so far.
-    Hash(FileHash, FileHasher),
-    /// The same for an object of Milvus, which also must not be a log of zeros.
-    Object {
-        /// The expected hash.
-        expected: FileHash,
-        /// That of the content so far.
-        hash: FileHasher,
-        /// The object's path in Milvus's bucket.
-        source: SourcePath,
-        /// Its first bytes.
-        head: Vec<u8>,
-    },
+pub struct Check {
+    expected: FileHash,
+    hash: FileHasher,
+    /// The path in Milvus's bucket of an object, which also must not be a log of zeros.
+    source: Option<SourcePath>,
+    /// The first bytes.
+    head: Vec<u8>,
 }
 
 impl Check {
     /// Expects this hash.
     pub fn of(expected: FileHash) -> Self {
-        Self::Hash(expected, expected.kind().hasher())
+        Self { expected, hash: expected.kind().hasher(), source: None, head: Vec::new() }
     }
 
     /// Expects the content of this object.
     pub fn hash(entry: &Entry) -> Self {
-        Self::Object {
-            expected: entry.hash,
-            hash: entry.hash.kind().hasher(),
-            source: entry.source.clone(),
-            head: Vec::new(),
-        }
+        Self { source: Some(entry.source.clone()), ..Self::of(entry.hash) }
     }
 
     fn update(&mut self, chunk: &[u8]) {
-        if let Self::Object { head, .. } = self {
-            head.extend(chunk.iter().take(END_LEN - head.len()));
-        }
-        let (Self::Hash(_, hash) | Self::Object { hash, .. }) = self;
-        hash.update(chunk);
+        self.head.extend(chunk.iter().take(END_LEN - self.head.len()));
+        self.hash.update(chunk);
     }
 
     fn finish(self, name: &str) -> Result<()> {
-        let has_zeros =
-            matches!(&self, Self::Object { source, head, .. } if !head.is_empty() && is_zeroed(source.as_str(), head));
-        let (Self::Hash(expected, hash) | Self::Object { expected, hash, .. }) = self;
-        if hash.finish() != expected {
+        if self.hash.finish() != self.expected {
             return Err(Error::damaged(name, "checksum mismatch"));
         }
-        if has_zeros {
+        if !self.head.is_empty() && self.source.is_some_and(|source| is_zeroed(source.as_str(), &self.head)) {
             let cause = "Milvus's file had zeros in place of its content when it was archived";
             return Err(Error::new(crate::ErrorKind::Damaged, cause).context(format!("{name} is of no use")));
         }
@@ -309,7 +288,7 @@ pub fn verified(
 /// # Errors
 /// The file is missing or damaged, no private key matches, or the bucket failed.
 pub async fn object(archive: &Bucket, identities: &Identities, entry: &Entry) -> Result<Bytes> {
-    joined(object_stream(open_object(archive, entry).await?, entry, identities).await?).await
+    joined(object_stream(open_stored(archive, &entry.stored).await?, entry, identities).await?).await
 }
 
 /// Checks an object of the archive: its existence and length, or with `read` its complete content.
@@ -325,7 +304,7 @@ pub(crate) async fn check_object(archive: &Bucket, identities: &Identities, entr
             None => Err(Error::damaged(&stored.path, "the file is missing")),
         };
     }
-    let content = object_stream(open_object(archive, entry).await?, entry, identities).await?;
+    let content = object_stream(open_stored(archive, &entry.stored).await?, entry, identities).await?;
     let len = content.try_fold(0, async |sum, chunk| Ok(sum + chunk.len() as u64)).await?;
     if len == entry.len { Ok(()) } else { Err(Error::damaged(&stored.path, "size mismatch")) }
 }

@@ -14,13 +14,12 @@ use bytes::Bytes;
 use eyrie_archive::record::{self, RowFile, Stored};
 use eyrie_archive::{
     Catalog, EndBound, Entry, PointInTime, RecoveryPoint, RestoreRequest, Revision, Scope, StoredPath, TimelineId,
-    UnixMillis, names,
+    UnixMillis,
 };
-use eyrie_disk::snapshot::SnapshotFile;
 use eyrie_object_storage::bucket::{Bucket, CopyCheck, Reading, Stat};
 use futures::stream::BoxStream;
 
-use super::archive_reader::{self, Snapshot};
+use super::archive_reader;
 use super::rows::{self, FetchedRows, PartReader, RowCount};
 use super::segment::Segment;
 use super::{Archive, download};
@@ -132,16 +131,6 @@ impl HeldPoint {
 
 /// Each function fails if a file is missing or damaged, no private key matches, or the bucket failed.
 impl HeldFiles {
-    /// Downloads and verifies a full snapshot.
-    pub async fn read_snapshot(&self, taken: &record::FullTaken) -> Result<Snapshot> {
-        Snapshot::read(self, taken).await
-    }
-
-    /// Downloads a full snapshot into an unlinked temporary file, without a check of the database in it.
-    pub async fn read_unchecked_snapshot(&self, taken: &record::FullTaken, scratch: &Path) -> Result<SnapshotFile> {
-        archive_reader::full_unchecked(&self.bucket, taken, &self.identities, scratch).await
-    }
-
     /// Downloads and verifies a segment of the change log.
     pub async fn read_segment(&self, record: &record::Segment) -> Result<Segment> {
         Ok(archive_reader::change_log_segment(&self.bucket, record, &self.identities).await?.0)
@@ -159,12 +148,13 @@ impl HeldFiles {
 
     /// The content of an object. The stream ends with an error if its hash is wrong, or if it is a log of zeros.
     pub async fn stream_object(&self, entry: &Entry) -> Result<BoxStream<'static, Result<Bytes>>> {
-        download::object_stream(download::open_object(&self.bucket, entry).await?, entry, &self.identities).await
+        download::object_stream(download::open_stored(&self.bucket, &entry.stored).await?, entry, &self.identities)
+            .await
     }
 
     /// The same for a caller that verifies it.
     pub async fn stream_unverified_object(&self, entry: &Entry) -> Result<BoxStream<'static, Result<Bytes>>> {
-        download::decoded(download::open_object(&self.bucket, entry).await?, entry, &self.identities).await
+        download::decoded(download::open_stored(&self.bucket, &entry.stored).await?, entry, &self.identities).await
     }
 
     /// Checks that an object exists with its length, or with `read` its complete content.
@@ -174,7 +164,7 @@ impl HeldFiles {
 
     /// Opens a range of the stored bytes of an object, whether they are a file or a part of a pack.
     pub async fn open_range(&self, path: &StoredPath, range: Range<u64>) -> Result<Reading> {
-        let (file, offset) = names::packed_at(path).map_or((path.clone(), 0), |at| (names::pack(at.pack), at.offset));
+        let (file, offset) = download::locate(path);
         let range = range.start.saturating_add(offset)..range.end.saturating_add(offset);
         Ok(self.bucket.read_stream(file.as_str(), range).await?)
     }

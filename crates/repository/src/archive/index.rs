@@ -32,7 +32,7 @@ const RECORDS_SEARCHED_MAX: usize = 1000;
 pub async fn read_index(bucket: &Bucket, catalog: &Catalog) -> Result<Index> {
     let (bucket, mut index) = (&prefetch_index(bucket, catalog).await, Index::new());
     for (_, piece) in catalog.pieces() {
-        apply_file(bucket, &piece.stored, &mut index).await?;
+        read_lines(bucket, &piece.stored, &mut |lines| index.take(lines)).await.map_err(of_index)?;
     }
     Ok(index)
 }
@@ -40,12 +40,6 @@ pub async fn read_index(bucket: &Bucket, catalog: &Catalog) -> Result<Index> {
 /// The bucket with the small index files in memory.
 pub(crate) async fn prefetch_index(bucket: &Bucket, catalog: &Catalog) -> Bucket {
     download::prefetch(bucket, catalog.pieces().map(|(_, piece)| piece.stored.clone()).collect()).await
-}
-
-/// Applies one index file. Fails like [`read_index`].
-pub(crate) async fn apply_file(bucket: &Bucket, stored: &Stored, index: &mut Index) -> Result<()> {
-    let outcome = read_lines(bucket, stored, &mut |lines| index.take(lines)).await;
-    outcome.map_err(of_index)
 }
 
 /// Says of a missing or damaged index file that it makes the index unusable.

@@ -86,7 +86,7 @@ impl StoredObject {
     }
 
     async fn open(&self, archive: &Bucket) -> Result<Reading> {
-        let Some((own, read)) = &self.shared else { return download::open_object(archive, &self.entry).await };
+        let Some((own, read)) = &self.shared else { return download::open_stored(archive, &self.entry.stored).await };
         let all = read.bytes.get_or_init(|| read.fetch(archive)).await.clone()?;
 
         let (start, end) = (own.start - read.range.start, own.end - read.range.start);

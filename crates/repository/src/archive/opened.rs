@@ -46,7 +46,7 @@ pub struct Archive {
     /// Where an intact copy of a damaged file may be.
     pub(super) copies: Arc<OtherCopies>,
     /// Whether a reader uses other files in the place of a damaged one.
-    avoids_damage: bool,
+    pub(super) avoids_damage: bool,
     /// Set if the steps of a command share one reading of the catalog.
     pub(super) shared: Option<SharedReading>,
     pub(super) leases: Arc<tokio::sync::Mutex<Leases>>,
@@ -109,7 +109,7 @@ impl Archive {
     /// Lets readers use these archives for files that are damaged in this one.
     #[must_use]
     pub fn with_copies(self, copies: Vec<BucketConfig>) -> Self {
-        Self { copies: Arc::new(OtherCopies::new(copies)), ..self }
+        Self { copies: Arc::new(OtherCopies { configs: copies, ..OtherCopies::default() }), ..self }
     }
 
     /// The same archive for a test of it: damage is an error, even if other files have the same data.
@@ -128,11 +128,6 @@ impl Archive {
     /// Keeps the downloaded files of the row log in this cache.
     pub fn with_row_cache(self, row_cache: RowCache) -> Self {
         Self { row_cache, ..self }
-    }
-
-    /// Whether readers use other files in the place of damaged ones.
-    pub(crate) fn avoids_damage(&self) -> bool {
-        self.avoids_damage
     }
 
     /// Whether other files might help with this error. A damaged header looks like one for other keys.

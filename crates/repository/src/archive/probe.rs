@@ -89,8 +89,7 @@ async fn probe(bucket: &Bucket, catalog: &Catalog, choice: usize) -> Result<BTre
     // the least length of each file
     let mut wanted = BTreeMap::from([(names::record(Seq::FIRST), 1)]);
     for file in files.into_iter().filter(|file| !catalog.is_damaged(&file.path)) {
-        let (path, offset) =
-            names::packed_at(&file.path).map_or((file.path, 0), |at| (names::pack(at.pack), at.offset));
+        let (path, offset) = download::locate(&file.path);
         let len = wanted.entry(path).or_default();
         *len = offset.saturating_add(file.len).max(*len);
     }

@@ -9,7 +9,7 @@ use eyrie_archive::{Entry, StoredPath, names};
 
 use tokio::sync::Mutex;
 
-use super::download::{is_damage, is_unusable};
+use super::download::{is_damage, is_unusable, locate};
 use super::index::{Lookup, open_lookup};
 use super::{HeldFiles, catalog};
 use crate::limits::{MOVES_CHECKED_EVERY, MOVES_FOLLOWED_MAX};
@@ -112,8 +112,7 @@ impl CurrentIndex {
             return Ok(Some(moved));
         }
 
-        let path = &entry.stored.path;
-        let file = names::packed_at(path).map_or_else(|| path.clone(), |at| names::pack(at.pack));
+        let (file, _) = locate(&entry.stored.path);
         let is_known = |(damaged, at): &(StoredPath, Instant)| *damaged == file && at.elapsed() < MOVES_CHECKED_EVERY;
         if self.state.lock().await.damaged.as_ref().is_some_and(is_known) {
             return Ok(None);
