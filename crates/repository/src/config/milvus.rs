@@ -9,7 +9,7 @@ use eyrie_object_storage::bucket::{BucketConfig, SecretSource};
 use reqwest::Url;
 use serde::{Deserialize, Serialize};
 
-use super::invalid;
+use super::{check_pair, check_path, invalid};
 use crate::Result;
 use crate::limits::MAX_UNFLUSHED_MIN_MS;
 
@@ -107,17 +107,11 @@ impl MilvusSection {
         if let Some(queue) = &self.queue {
             queue.check().map_err(|error| invalid(error.cause).context("`milvus.queue`"))?;
         }
-        if self.user.is_some() != self.password.is_some() {
-            return Err(invalid("only one of `milvus.user` and `milvus.password` is set; set both or neither"));
-        }
-        if self.cert_file.is_some() != self.key_file.is_some() {
-            return Err(invalid("only one of `milvus.cert-file` and `milvus.key-file` is set; set both or neither"));
-        }
-        for (name, path) in [("ca-file", &self.ca_file), ("cert-file", &self.cert_file), ("key-file", &self.key_file)] {
-            let text = path.as_deref().and_then(|path| path.to_str()).unwrap_or_default();
-            eyrie_text::path(text)
-                .map_err(|why| invalid(why.to_string()).context(format!("`milvus.{name}: {text}`")))?;
-        }
+        check_pair(["milvus.user", "milvus.password"], [self.user.is_some(), self.password.is_some()])?;
+        check_pair(["milvus.cert-file", "milvus.key-file"], [self.cert_file.is_some(), self.key_file.is_some()])?;
+        check_path("milvus.ca-file", self.ca_file.as_deref())?;
+        check_path("milvus.cert-file", self.cert_file.as_deref())?;
+        check_path("milvus.key-file", self.key_file.as_deref())?;
 
         if self.address.is_some() || self.max_unflushed.is_some() {
             self.api_address()?;

@@ -26,7 +26,7 @@ use crate::limits::{IDLE_AGE_MAX_MS, IDLE_AGE_MS, SEGMENT_AGE, SEGMENT_LEN};
 use crate::{Error, ErrorKind, Result};
 
 /// The complete configuration.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct Config {
     /// The etcd cluster to back up.
@@ -187,10 +187,13 @@ impl Config {
             return Err(invalid("`source.endpoints` is empty"));
         }
         check_endpoints(&self.source.endpoints).map_err(|why| invalid(why).context("`source.endpoints`"))?;
-        self.check_paths()?;
-        if self.source.user.is_some() != self.source.password.is_some() {
-            return Err(invalid("only one of `source.user` and `source.password` is set; set both or neither"));
-        }
+        check_path("source.ca-file", self.source.ca_file.as_deref())?;
+        check_path("source.cert-file", self.source.cert_file.as_deref())?;
+        check_path("source.key-file", self.source.key_file.as_deref())?;
+        check_path("source.temp-dir", self.source.temp_dir.as_deref())?;
+        check_path("agent.drill-scratch", self.agent.drill_scratch.as_deref())?;
+        check_path("state", self.state.as_deref())?;
+        check_pair(["source.user", "source.password"], [self.source.user.is_some(), self.source.password.is_some()])?;
         if self.tail.segment_bytes < 1024 || self.tail.segment_bytes > 256 << 20 {
             return Err(invalid("`tail.segment-bytes` must be between 1 KiB and 256 MiB"));
         }
@@ -201,9 +204,8 @@ impl Config {
             return Err(invalid(format!("`tail.idle-age-ms` must be at most {IDLE_AGE_MAX_MS}")));
         }
         self.check_format()?;
-        if self.console.cert_file.is_some() != self.console.key_file.is_some() {
-            return Err(invalid("only one of `console.cert-file` and `console.key-file` is set; set both or neither"));
-        }
+        let ConsoleSection { cert_file, key_file, .. } = &self.console;
+        check_pair(["console.cert-file", "console.key-file"], [cert_file.is_some(), key_file.is_some()])?;
         self.milvus.iter().try_for_each(MilvusSection::check)?;
         self.retention.iter().try_for_each(Policy::check)?;
         self.check_replicas()?;
@@ -238,39 +240,9 @@ impl Config {
         Duration::from_millis(self.tail.idle_age_ms.min(limit_ms / 4))
     }
 
-    fn check_paths(&self) -> Result<()> {
-        let source = &self.source;
-        for (name, path) in [
-            ("source.ca-file", &source.ca_file),
-            ("source.cert-file", &source.cert_file),
-            ("source.key-file", &source.key_file),
-            ("source.temp-dir", &source.temp_dir),
-            ("agent.drill-scratch", &self.agent.drill_scratch),
-            ("state", &self.state),
-        ] {
-            let text = path.as_deref().and_then(Path::to_str).unwrap_or_default();
-            eyrie_text::path(text).map_err(|why| invalid(why.to_string()).context(format!("`{name}: {text}`")))?;
-        }
-        Ok(())
-    }
-
     /// A configuration without a source, for commands that only read an archive.
     pub fn of_archive(archive: BucketConfig) -> Self {
-        Self {
-            source: SourceSection::default(),
-            milvus: None,
-            archive,
-            append_only: false,
-            replicas: Vec::new(),
-            recipients: Vec::new(),
-            allow_unencrypted: false,
-            tail: TailSection::default(),
-            retention: None,
-            logical: None,
-            agent: AgentSection::default(),
-            console: ConsoleSection::default(),
-            state: None,
-        }
+        Self { archive, ..Self::default() }
     }
 
     /// The `etcd.rootPath` of the one Milvus that is meant, if it is set.
@@ -300,30 +272,29 @@ pub fn check_endpoints(endpoints: &[String]) -> Result<(), String> {
     }
 }
 
+/// Validates the path in the setting `name`, if that is set.
+fn check_path(name: &str, path: Option<&Path>) -> Result<()> {
+    let text = path.and_then(Path::to_str).unwrap_or_default();
+    eyrie_text::path(text).map_err(|why| invalid(why.to_string()).context(format!("`{name}: {text}`")))
+}
+
+/// Validates two settings that need each other.
+fn check_pair([first, second]: [&str; 2], are_set: [bool; 2]) -> Result<()> {
+    if are_set[0] == are_set[1] {
+        return Ok(());
+    }
+    Err(invalid(format!("only one of `{first}` and `{second}` is set; set both or neither")))
+}
+
 /// Adds the most similar valid key to an error about an unknown key.
 fn with_nearest(error: &str) -> String {
     let mut quoted = error.split('`').skip(1).step_by(2);
     let (true, Some(wrong)) = (error.contains("unknown field"), quoted.next()) else { return error.to_owned() };
-    let near = quoted.map(|known| (distance(wrong, known), known)).min();
+    let near = quoted.map(|known| (strsim::levenshtein(wrong, known), known)).min();
     match near.filter(|(steps, known)| *steps <= 1 + known.len() / 5) {
         Some((_, known)) => format!("{error} (did you mean `{known}`?)"),
         None => error.to_owned(),
     }
-}
-
-/// Levenshtein distance.
-fn distance(one: &str, other: &str) -> usize {
-    let other: Vec<char> = other.chars().collect();
-    let mut row: Vec<usize> = (0..=other.len()).collect();
-    for (at, letter) in one.chars().enumerate() {
-        let mut corner = std::mem::replace(&mut row[0], at + 1);
-        for (place, against) in other.iter().enumerate() {
-            let exchanged = corner + usize::from(letter != *against);
-            corner = row[place + 1];
-            row[place + 1] = exchanged.min(row[place] + 1).min(corner + 1);
-        }
-    }
-    row[other.len()]
 }
 
 impl TailSection {

@@ -38,8 +38,6 @@ pub struct Member {
     pub has_leader: bool,
     /// Whether it has raised the CORRUPT alarm.
     pub corrupt: bool,
-    /// Size of its database file in bytes.
-    pub database_len: u64,
 }
 
 impl Source {
@@ -138,6 +136,5 @@ async fn status(client: &Client, address: &Address) -> Result<Member, CallError>
         leader: status.leader != 0 && status.leader == header.member_id,
         has_leader: status.leader != 0,
         corrupt,
-        database_len: u64::try_from(status.db_size).unwrap_or_default(),
     })
 }

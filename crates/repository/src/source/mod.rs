@@ -16,7 +16,6 @@ mod snapshot;
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 pub use compare_members::{MemberComparison, MemberDigest};
@@ -49,8 +48,6 @@ pub struct SourceConfig {
     pub insecure_skip_verify: bool,
     /// User to authenticate as.
     pub user: Option<User>,
-    /// Time limit of one connection attempt.
-    pub dial_timeout: Option<Duration>,
     /// Directory for the temporary file of a full snapshot; empty: the system's temporary directory.
     pub temp_dir: PathBuf,
 }
@@ -91,7 +88,6 @@ impl crate::config::Config {
             key_file: text(&section.key_file),
             insecure_skip_verify: section.insecure_skip_verify,
             user,
-            dial_timeout: None,
             temp_dir: section.temp_dir.clone().unwrap_or_default(),
         })
     }
@@ -118,9 +114,6 @@ impl SourceConfig {
         let mut client = Config::new(self.endpoints.iter().map(Address::new).collect(), tls);
         client.user = self.user.clone();
         client.reply_bytes_max = MESSAGE_LEN_MAX;
-        if let Some(limit) = self.dial_timeout {
-            client.dial_timeout = limit;
-        }
         Ok(client)
     }
 }

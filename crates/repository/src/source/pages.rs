@@ -45,10 +45,7 @@ impl Source {
     /// # Errors
     /// The source does not respond, or rejects the request.
     pub async fn pairs_now(&self, prefix: &[u8], visit: impl FnMut(KeyValue)) -> Result<Revision> {
-        let read = self.read_pairs(prefix, Revision(0), visit).await?;
-        read.ok_or_else(|| {
-            Error::new(ErrorKind::SourceUnavailable, "the source was compacted while its keys were read")
-        })
+        self.read_pairs(prefix, Revision(0), visit).await?.ok_or_else(compacted)
     }
 
     /// Visits the keys from `first` up to `end` at the latest revision, without their values.
@@ -59,9 +56,7 @@ impl Source {
         let key = Bytes::copy_from_slice(first.max(b"\0"));
         let range_end = Bytes::copy_from_slice(end);
         let request = RangeRequest { key, range_end, keys_only: true, ..RangeRequest::default() };
-        self.read_range(request, visit).await?.map(drop).ok_or_else(|| {
-            Error::new(ErrorKind::SourceUnavailable, "the source was compacted while its keys were read")
-        })
+        self.read_range(request, visit).await?.map(drop).ok_or_else(compacted)
     }
 
     /// Returns the revision that was read; `None` if the source does not have it.
@@ -109,13 +104,12 @@ impl Source {
     /// It does not.
     #[boxed]
     pub async fn read_any(&self) -> Result<()> {
-        let request = RangeRequest {
-            key: b"\0".to_vec().into(),
-            range_end: b"\0".to_vec().into(),
-            limit: 1,
-            ..RangeRequest::default()
-        };
-        let read = self.read(request);
-        read.await.map(drop).map_err(|error| self.failed("read a key", &error))
+        let first = Bytes::from_static(b"\0");
+        let request = RangeRequest { key: first.clone(), range_end: first, limit: 1, ..RangeRequest::default() };
+        self.read(request).await.map(drop).map_err(|error| self.failed("read a key", &error))
     }
+}
+
+fn compacted() -> Error {
+    Error::new(ErrorKind::SourceUnavailable, "the source was compacted while its keys were read")
 }
