@@ -5,13 +5,13 @@
 //! hash of the address and the server, since two servers may have buckets of the same name. It is replaced atomically,
 //! and never goes back to an older record automatically.
 
-use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use eyrie_archive::{ArchiveId, Catalog, Link, Sha256};
 use eyrie_object_storage::bucket::Bucket;
 use serde::{Deserialize, Serialize};
 
+use super::state_file;
 use crate::config::Config;
 use crate::limits::PIN_ADDRESS_CHARS;
 use crate::{Error, ErrorKind, Result};
@@ -91,9 +91,9 @@ impl PinFile {
 
     fn pinned(&self) -> Result<Option<Pinned>> {
         match std::fs::read(&self.path) {
-            Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(|error| self.error(&error)),
+            Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(|error| self.error(error)),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(self.error(&error)),
+            Err(error) => Err(self.error(error)),
         }
     }
 
@@ -109,24 +109,15 @@ impl PinFile {
         {
             return Ok(());
         }
-        self.replace(&serde_json::to_vec(&pinned).unwrap_or_default()).map_err(|error| self.error(&error))
+        state_file::replace(&self.path, &pinned, std::fs::File::sync_all).map_err(|error| self.error(error))
     }
 
-    fn replace(&self, bytes: &[u8]) -> std::io::Result<()> {
-        if let Some(folder) = self.path.parent() {
-            std::fs::create_dir_all(folder)?;
-        }
-        let temporary = self.path.with_extension(format!("{}.new", std::process::id()));
-        let mut file = std::fs::File::create(&temporary)?;
-        file.write_all(bytes).and_then(|()| file.sync_all())?;
-        std::fs::rename(&temporary, &self.path)
-    }
-
-    fn error(&self, cause: &dyn std::fmt::Display) -> Error {
-        let cause = format!("{cause}. Without this file, a removal of the archive's newest records is not detected");
+    fn error(&self, source: impl std::error::Error + Send + Sync + 'static) -> Error {
+        let cause = format!("{source}. Without this file, a removal of the archive's newest records is not detected");
         Error::new(ErrorKind::LocalFile, cause)
             .context(format!("cannot use the pin file {}", self.path.display()))
             .advise("make the file readable and writable, or remove it")
+            .caused_by(source)
     }
 }
 

@@ -1,6 +1,8 @@
 //! The JSON files of the agent and the console in the state directory.
 
 use std::fmt::Display;
+use std::fs::File;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use eyrie_disk::atomic;
@@ -9,6 +11,14 @@ use serde::de::DeserializeOwned;
 
 use super::pin::state_folder;
 use crate::config::Config;
+
+/// A file cannot be written. Its source has the kind.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot write {}: {source}", .path.display())]
+pub struct WriteError {
+    path: PathBuf,
+    source: io::Error,
+}
 
 /// The file for this archive in a folder of the state directory.
 pub fn path(config: &Config, folder: &str, archive: &impl Display) -> PathBuf {
@@ -24,27 +34,29 @@ pub fn read<T: DeserializeOwned + Default>(path: &Path) -> T {
 /// Replaces the file atomically, without a sync: losing a file of the agent only repeats a job or a notice.
 ///
 /// # Errors
-/// A message with the path and the cause.
-pub fn write(path: &Path, content: &impl Serialize) -> Result<(), String> {
-    let replace = || -> std::io::Result<()> {
-        if let Some(folder) = path.parent() {
-            std::fs::create_dir_all(folder)?;
-        }
-        let temporary = path.with_extension("new");
-        std::fs::write(&temporary, serde_json::to_vec(content)?)?;
-        std::fs::rename(&temporary, path)
-    };
-    replace().map_err(|error| format!("cannot write {}: {error}", path.display()))
+/// The file or its folder can't be written.
+pub fn write(path: &Path, content: &impl Serialize) -> Result<(), WriteError> {
+    replace(path, content, |_| Ok(())).map_err(|source| WriteError { path: path.to_owned(), source })
 }
 
-/// Replaces the file atomically, and waits for the disk.
+/// Replaces the file atomically, with access for the owner only, and waits for the disk.
 ///
 /// # Errors
-/// A message with the path and the cause.
-pub fn write_durably(path: &Path, content: &impl Serialize) -> Result<(), String> {
+/// As [`write()`].
+pub fn write_durably(path: &Path, content: &impl Serialize) -> Result<(), WriteError> {
     let replace = || {
         atomic::create_dir(atomic::parent_of(path))?;
         atomic::write(path, &serde_json::to_vec(content)?)
     };
-    replace().map_err(|error| format!("cannot write {}: {error}", path.display()))
+    replace().map_err(|source| WriteError { path: path.to_owned(), source })
+}
+
+/// Replaces a file that commands of other users read, and that several processes may write at once. [`atomic::write`] allows
+/// neither. `sync` gets the new file before it has its name.
+pub(super) fn replace(path: &Path, content: &impl Serialize, sync: fn(&File) -> io::Result<()>) -> io::Result<()> {
+    std::fs::create_dir_all(atomic::parent_of(path))?;
+    let temporary = path.with_extension(format!("{}.new", std::process::id()));
+    let mut file = File::create(&temporary)?;
+    let written = file.write_all(&serde_json::to_vec(content)?).and_then(|()| sync(&file));
+    written.and_then(|()| std::fs::rename(&temporary, path)).inspect_err(|_| drop(std::fs::remove_file(&temporary)))
 }
