@@ -53,7 +53,7 @@ pub mod archive {
     /// Key spaces, and temporary files.
     pub mod archive_reader {
         pub use eyrie_repository::archive::archive_reader::{
-            Description, KeySpace, create_temporary, invalid_database, nameless, temporary_fault,
+            KeySpace, create_temporary, invalid_database, nameless, temporary_fault,
         };
     }
 

@@ -17,8 +17,7 @@ use eyrie_archive::resolve::EndBound;
 use eyrie_archive::{Catalog, PointInTime, RestoreRequest, Revision, Scope, StoredPath, UnixMillis};
 use eyrie_disk::atomic;
 use eyrie_disk::snapshot::SnapshotFile;
-pub use eyrie_milvus::Description;
-use eyrie_milvus::{Catalog as MilvusCatalog, Layout, UnsupportedLayout};
+use eyrie_milvus::{Catalog as MilvusCatalog, Description, Layout, UnsupportedLayout};
 use eyrie_object_storage::bucket::{Bucket, ByteRange};
 use eyrie_object_storage::crypto::{Identities, open};
 use eyrie_object_storage::ids;
@@ -203,14 +202,14 @@ impl KeySpace {
     }
 
     /// Describes every Milvus instance in the key space, and says what is not understood of each.
-    pub fn describe(&self) -> Vec<Result<Description, String>> {
+    pub fn describe(&self) -> Vec<Result<Description, UnsupportedLayout>> {
         let mut described = Vec::new();
         for layout in Layout::detect(self.iter()) {
             let refusal = layout.check().err();
             if !matches!(refusal, Some(UnsupportedLayout::MetadataElsewhere { .. })) {
                 described.push(Ok(Description::of(&layout, &MilvusCatalog::read(&layout.roots, self.iter()))));
             }
-            described.extend(refusal.map(|refusal| Err(refusal.to_string())));
+            described.extend(refusal.map(Err));
         }
         described
     }

@@ -2,7 +2,7 @@
 
 use eyrie_archive::{PointInTime, Revision};
 
-use super::typed_time::{EXAMPLES, TypedTime, parse_end};
+use super::typed_time::{EXAMPLES, TimeError, TypedTime, parse_end};
 use crate::Result;
 
 /// A number with more digits than a Unix time in seconds can be a time. No store reaches such revisions by writing.
@@ -12,7 +12,7 @@ const REVISION_DIGITS_MAX: usize = 10;
 ///
 /// # Errors
 /// Describes the expected format.
-pub fn parse_at(text: &str) -> Result<PointInTime, String> {
+pub fn parse_at(text: &str) -> Result<PointInTime, TimeError> {
     let text = text.trim();
     if text.eq_ignore_ascii_case("latest") || text.eq_ignore_ascii_case("now") {
         return Ok(PointInTime::Latest);
@@ -21,7 +21,7 @@ pub fn parse_at(text: &str) -> Result<PointInTime, String> {
     let time = TypedTime::parse(text);
     let is_time = time.is_ok() && text.len() > REVISION_DIGITS_MAX;
     if !is_time && !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit()) {
-        let revision = number.parse().map_err(|_| format!("`{text}` is larger than any revision"))?;
+        let revision = number.parse().map_err(|_| TimeError::RevisionTooLarge(text.to_owned()))?;
         return Ok(PointInTime::Revision(Revision(revision)));
     }
     let forms = format!("`latest`, a revision such as 4711, {EXAMPLES}");
@@ -32,7 +32,7 @@ pub fn parse_at(text: &str) -> Result<PointInTime, String> {
 ///
 /// # Errors
 /// Describes the expected format.
-pub fn parse_at_or_label(text: &str) -> Result<PointInTime, String> {
+pub fn parse_at_or_label(text: &str) -> Result<PointInTime, TimeError> {
     parse_at(text).or_else(|why| text.trim().parse().map(PointInTime::Held).map_err(|_| why))
 }
 
@@ -40,7 +40,7 @@ pub fn parse_at_or_label(text: &str) -> Result<PointInTime, String> {
 ///
 /// # Errors
 /// Describes the expected format.
-pub fn parse_until(text: &str) -> Result<PointInTime, String> {
+pub fn parse_until(text: &str) -> Result<PointInTime, TimeError> {
     match parse_at_or_label(text)? {
         PointInTime::Time(_) => parse_end(text).map(PointInTime::Time),
         other => Ok(other),

@@ -188,7 +188,8 @@ impl ReaderLease {
         let bucket = self.bucket.clone();
         self.cleanup.spawn(async move { remove_ended(&bucket).await });
         let renewal = Renewal::start(self.bucket.clone(), self.names.clone(), RENEW_EVERY);
-        self.renewal = Some(renewal.map_err(|cause| Error::new(ErrorKind::Internal, cause.to_string()))?);
+        self.renewal =
+            Some(renewal.map_err(|cause| Error::new(ErrorKind::Internal, cause.to_string()).caused_by(cause))?);
         Ok(true)
     }
 }

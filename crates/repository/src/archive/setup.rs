@@ -232,7 +232,7 @@ fn refuse_missing(missing: Vec<(String, String)>, mut archived: Config) -> Error
 /// # Errors
 /// It can't be expressed in YAML.
 pub fn write_config(config: &Config) -> Result<String> {
-    yaml_serde::to_string(config).map_err(|cause| Error::new(ErrorKind::Internal, cause.to_string()))
+    yaml_serde::to_string(config).map_err(|cause| Error::new(ErrorKind::Internal, cause.to_string()).caused_by(cause))
 }
 
 /// References to files and variables stay. Receivers of notices and commands are left out, since they can contain secrets.

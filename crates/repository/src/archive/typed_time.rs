@@ -28,11 +28,23 @@ pub(super) enum Unclear {
     ClocksChanged(NaiveDateTime),
 }
 
+/// A text that is no point in time.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages explain the variants")]
+pub enum TimeError {
+    #[error("`{text}` is not a point in time: use {forms}")]
+    UnknownForm { text: String, forms: String },
+    #[error("clocks were changed at `{text}`: add date and UTC offset, as in {}T{}+01:00", .at.date(), .at.time())]
+    ClocksChanged { text: String, at: NaiveDateTime },
+    #[error("`{0}` is larger than any revision")]
+    RevisionTooLarge(String),
+}
+
 /// Parses the beginning of a period.
 ///
 /// # Errors
 /// Describes the expected forms.
-pub fn parse_start(text: &str) -> Result<UnixMillis, String> {
+pub fn parse_start(text: &str) -> Result<UnixMillis, TimeError> {
     TypedTime::parse(text).map(|time| time.first).map_err(|unclear| unclear.explain(text, EXAMPLES))
 }
 
@@ -40,7 +52,7 @@ pub fn parse_start(text: &str) -> Result<UnixMillis, String> {
 ///
 /// # Errors
 /// As [`parse_start`].
-pub fn parse_end(text: &str) -> Result<UnixMillis, String> {
+pub fn parse_end(text: &str) -> Result<UnixMillis, TimeError> {
     TypedTime::parse(text).map(|time| time.last).map_err(|unclear| unclear.explain(text, EXAMPLES))
 }
 
@@ -82,16 +94,10 @@ impl TypedTime {
 }
 
 impl Unclear {
-    pub(super) fn explain(&self, text: &str, forms: &str) -> String {
+    pub(super) fn explain(self, text: &str, forms: &str) -> TimeError {
         match self {
-            Self::UnknownForm => format!("`{text}` is not a point in time: use {forms}"),
-            Self::ClocksChanged(at) => {
-                format!(
-                    "clocks were changed at `{text}`: add date and UTC offset, as in {}T{}+01:00",
-                    at.date(),
-                    at.time()
-                )
-            }
+            Self::UnknownForm => TimeError::UnknownForm { text: text.to_owned(), forms: forms.to_owned() },
+            Self::ClocksChanged(at) => TimeError::ClocksChanged { text: text.to_owned(), at },
         }
     }
 }

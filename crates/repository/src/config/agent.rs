@@ -177,7 +177,7 @@ macro_rules! schedules {
     ($($name:ident = $key:literal),*) => {
         $(fn $name<'de, D: serde::Deserializer<'de>>(from: D) -> Result<When, D::Error> {
             let text = String::deserialize(from)?;
-            When::parse(&text).map_err(|why| serde::de::Error::custom(format!("`agent.{}`: {why}", $key)))
+            When::parse(&text).map_err(|why| serde::de::Error::custom(format!("`agent.{}`: {}", $key, why.what())))
         })*
     };
 }

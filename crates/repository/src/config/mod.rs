@@ -186,7 +186,7 @@ impl Config {
         if self.source.endpoints.is_empty() {
             return Err(invalid("`source.endpoints` is empty"));
         }
-        check_endpoints(&self.source.endpoints).map_err(|why| invalid(why).context("`source.endpoints`"))?;
+        check_endpoints(&self.source.endpoints).map_err(|error| error.context("`source.endpoints`"))?;
         check_path("source.ca-file", self.source.ca_file.as_deref())?;
         check_path("source.cert-file", self.source.cert_file.as_deref())?;
         check_path("source.key-file", self.source.key_file.as_deref())?;
@@ -264,10 +264,10 @@ pub fn invalid(cause: impl Into<String>) -> Error {
 /// Validates endpoints: an IPv6 address needs brackets.
 ///
 /// # Errors
-/// A message with the correct spelling.
-pub fn check_endpoints(endpoints: &[String]) -> Result<(), String> {
+/// [`ErrorKind::Config`], with the correct spelling.
+pub fn check_endpoints(endpoints: &[String]) -> Result<()> {
     match endpoints.iter().find_map(|typed| Some((typed, eyrie_text::bracketed(typed)?))) {
-        Some((typed, right)) => Err(format!("{typed} has an IPv6 address without brackets; write {right}")),
+        Some((typed, right)) => Err(invalid(format!("{typed} has an IPv6 address without brackets; write {right}"))),
         None => Ok(()),
     }
 }

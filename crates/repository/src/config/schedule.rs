@@ -8,6 +8,9 @@ use chrono::{DateTime, Local, Utc};
 use croner::Cron;
 use serde::{Deserialize, Serialize};
 
+use super::invalid;
+use crate::Result;
+
 /// Disables a job.
 const NEVER: &str = "never";
 
@@ -40,7 +43,7 @@ impl When {
     ///
     /// # Errors
     /// Describes the syntax error.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self> {
         let text = text.trim();
         if text == NEVER {
             return Ok(Self::never());
@@ -48,7 +51,8 @@ impl When {
         match Cron::from_str(text) {
             Ok(cron) => Ok(Self { text: text.into(), cron: Some(cron) }),
             Err(error) => {
-                Err(format!("{text:?} is not a schedule: {error}. Write for example \"0 */6 * * *\", or never"))
+                let cause = format!("{text:?} is not a schedule: {error}. Write for example \"0 */6 * * *\", or never");
+                Err(invalid(cause).caused_by(error))
             }
         }
     }
@@ -96,7 +100,7 @@ impl TryFrom<String> for When {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
-        Self::parse(&text)
+        Self::parse(&text).map_err(|error| error.what())
     }
 }
 
@@ -108,6 +112,8 @@ impl From<When> for String {
 
 #[cfg(test)]
 mod tests {
+    use eyrie_test_support::assert_says;
+
     use super::*;
 
     const HOUR: i64 = 3_600_000;
@@ -142,8 +148,8 @@ mod tests {
     #[test]
     fn a_schedule_that_is_none_is_refused_with_a_message() {
         for bad in ["", "61 * * * *", "hourly please", "* * *"] {
-            let why = When::parse(bad).unwrap_err();
-            assert!(why.contains("is not a schedule"), "{why}");
+            assert_eq!(When::parse(bad).unwrap_err().kind, crate::ErrorKind::Config);
+            assert_says!(When::parse(bad).unwrap_err(), "no_schedule");
         }
     }
 }

@@ -110,7 +110,7 @@ impl SourceConfig {
             insecure_transport: true,
             insecure_skip_verify: self.insecure_skip_verify,
         };
-        let tls = Tls::read(&files).map_err(|error| failure::unusable_settings(error.to_string()))?;
+        let tls = Tls::read(&files).map_err(|error| failure::unusable_settings(error.to_string()).caused_by(error))?;
         let mut client = Config::new(self.endpoints.iter().map(Address::new).collect(), tls);
         client.user = self.user.clone();
         client.reply_bytes_max = MESSAGE_LEN_MAX;

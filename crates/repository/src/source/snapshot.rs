@@ -71,7 +71,7 @@ impl Source {
     /// # Errors
     /// The stream failed or is damaged, or the temporary file failed. No files are left behind.
     pub async fn snapshot(&self, member: &Member, progress: &mut impl FnMut(u64, u64)) -> Result<DownloadedSnapshot> {
-        let mut scratch = Scratch::create(&self.temp_dir)?;
+        let mut scratch = SpillFile::create(&self.temp_dir)?;
         let client = self.at(member);
         let failed = |error: &CallError| self.failed("read a snapshot", error);
         let channel = client.channel(soon()).await.map_err(|error| failed(&error))?;
@@ -92,7 +92,7 @@ impl Source {
             scratch.write(&part.blob)?;
             progress(check.len(), check.len().saturating_add(part.remaining_bytes));
         }
-        let (len, sha256) = check.finish().map_err(|cause| damaged(&member.endpoint, cause))?;
+        let (len, sha256) = check.finish().map_err(|error| damaged(&member.endpoint, &error.cause))?;
         let member = member.clone();
         tokio::task::spawn_blocking(move || scratch.verify(member, len, sha256))
             .await
@@ -207,26 +207,27 @@ impl TrailerCheck {
     ///
     /// # Errors
     /// The stream is truncated or damaged.
-    pub fn finish(self) -> Result<(u64, [u8; 32]), String> {
+    pub fn finish(self) -> Result<(u64, [u8; 32])> {
         if self.len % 512 != HASH_LEN as u64 {
-            return Err(format!("it is truncated after {} bytes", self.len));
+            return Err(Error::new(ErrorKind::Damaged, format!("it is truncated after {} bytes", self.len)));
         }
         if self.body.clone().finalize().as_slice() != self.held {
-            return Err("its content does not match the SHA-256 at its end".into());
+            return Err(Error::new(ErrorKind::Damaged, "its content does not match the SHA-256 at its end"));
         }
         Ok((self.len, self.body.chain_update(&self.held).finalize().into()))
     }
 }
 
-/// A temporary file. It keeps its name only on a system without `/proc`, and then is removed on drop.
-struct Scratch {
+/// A temporary file. It keeps its name only on a system without `/proc`, where a backup must work too, and then is
+/// removed on drop.
+struct SpillFile {
     file: File,
     path: PathBuf,
     /// Opens the file again.
     link: PathBuf,
 }
 
-impl Scratch {
+impl SpillFile {
     fn create(folder: &Path) -> Result<Self> {
         static NUMBER: AtomicU64 = AtomicU64::new(0);
         remove_leftovers(folder);
@@ -249,11 +250,11 @@ impl Scratch {
 
     /// Verifies every page and record of the file.
     fn verify(self, member: Member, len: u64, sha256: [u8; 32]) -> Result<DownloadedSnapshot> {
-        let damaged = |cause: String| damaged(&member.endpoint, cause);
+        let damaged = |fault: eyrie_disk::Error| damaged(&member.endpoint, &fault.to_string()).caused_by(fault);
         // verify the hash again on what was written to disk
         let database = SnapshotFile::open_for_restore(&self.link, false).map_err(|fault| match fault.kind {
             eyrie_disk::ErrorKind::StorageVersion => unsupported(&member.endpoint, &fault),
-            _ => damaged(fault.to_string()),
+            _ => damaged(fault),
         })?;
         let (mut revision, mut last, mut milvus) = (Revision(1), None, RootFinder::default());
         history(&database, |revised| {
@@ -263,9 +264,9 @@ impl Scratch {
             }
             last = Some(revised);
         })
-        .map_err(|fault| damaged(fault.to_string()))?;
+        .map_err(damaged)?;
         let super::LiveSummary { key_count, digest, hash_of_other_release } =
-            super::count_and_hash(&database).map_err(|fault| damaged(fault.to_string()))?;
+            super::count_and_hash(&database).map_err(damaged)?;
         let file = self.file.try_clone().map_err(|cause| failed("reopen", self.path.display(), cause))?;
         let revision = Revision(revision.0.max(digest.revision));
         Ok(DownloadedSnapshot {
@@ -284,14 +285,14 @@ impl Scratch {
     }
 }
 
-impl Drop for Scratch {
+impl Drop for SpillFile {
     fn drop(&mut self) {
         let _ = std::fs::remove_file(&self.path);
     }
 }
 
 /// A snapshot that was damaged on its way, or by its sender.
-fn damaged(endpoint: &str, cause: String) -> Error {
+fn damaged(endpoint: &str, cause: &str) -> Error {
     let cause = format!("{cause}. The snapshot was discarded; the archive was not changed");
     Error::new(ErrorKind::SourceUnavailable, cause)
         .context(format!("the snapshot from {endpoint} is damaged"))
@@ -304,10 +305,11 @@ fn unsupported(endpoint: &str, fault: &eyrie_disk::Error) -> Error {
 }
 
 /// A failed operation on the temporary file; `doing` is a verb.
-fn failed(doing: &str, file: impl Display, cause: impl Display) -> Error {
+fn failed(doing: &str, file: impl Display, cause: impl std::error::Error + Send + Sync + 'static) -> Error {
     Error::new(ErrorKind::LocalFile, format!("{cause}. The archive was not changed"))
         .context(format!("cannot {doing} the temporary file {file}"))
         .advise("free disk space there, or set another directory in `source.temp-dir`")
+        .caused_by(cause)
 }
 
 /// Removes temporary files of killed processes: these are no longer locked.
@@ -333,10 +335,10 @@ mod tests {
         bytes
     }
 
-    fn check(parts: &[&[u8]]) -> Result<(u64, [u8; 32]), String> {
+    fn check(parts: &[&[u8]]) -> Result<(u64, [u8; 32]), ErrorKind> {
         let mut check = TrailerCheck::default();
         parts.iter().for_each(|part| check.update(part));
-        check.finish()
+        check.finish().map_err(|error| error.kind)
     }
 
     #[test]
@@ -370,7 +372,7 @@ mod tests {
         let other = folder.path().join("precious.db");
         std::fs::write(&dead, b"x").unwrap();
         std::fs::write(&other, b"x").unwrap();
-        let live = Scratch::create(folder.path()).unwrap();
+        let live = SpillFile::create(folder.path()).unwrap();
         assert!(!dead.exists());
         assert!(!live.path.exists() && live.link.exists() && other.exists());
     }
