@@ -23,7 +23,14 @@ use crate::{ErrorKind, Result};
 
 /// The files that were looked up and can't be used, each with the reason. There may be many more.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct UnusableFiles(BTreeMap<String, String>);
+pub struct UnusableFiles(BTreeMap<String, Fault>);
+
+/// What is wrong with a file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Fault {
+    Frozen,
+    Other(String),
+}
 
 impl UnusableFiles {
     /// Their number.
@@ -33,13 +40,17 @@ impl UnusableFiles {
 
     /// The name of the first, and what is wrong with it.
     pub fn describe_first(&self) -> String {
-        self.0.first_key_value().map(|(name, what)| format!("{name}: {what}")).unwrap_or_default()
+        match self.0.first_key_value() {
+            Some((name, Fault::Frozen)) => format!("{name}: {FROZEN}"),
+            Some((name, Fault::Other(what))) => format!("{name}: {what}"),
+            None => String::new(),
+        }
     }
 
     /// What to do, without a full stop. `command` writes a command for the user.
     pub fn advise(&self, command: impl Fn(ProposedCommand) -> String) -> String {
         let repair = command(command!("verify --repair"));
-        if self.0.values().any(|what| what == FROZEN) {
+        if self.0.values().any(|fault| *fault == Fault::Frozen) {
             format!("remove the bucket's rule that moves files to an archive tier, thaw them, and run {repair}")
         } else {
             format!("find out what deletes or changes the archive's files, and run {repair}")
@@ -76,12 +87,13 @@ impl Archive {
     }
 }
 
-async fn probe(bucket: &Bucket, catalog: &Catalog, choice: usize) -> Result<BTreeMap<String, String>> {
+async fn probe(bucket: &Bucket, catalog: &Catalog, choice: usize) -> Result<BTreeMap<String, Fault>> {
     let (mut files, mut found) = (choose_metadata(catalog), BTreeMap::new());
     match choose_objects(bucket, catalog, choice).await {
         Ok(objects) => files.extend(objects),
         Err(error) if error.kind == ErrorKind::IndexDamaged || download::is_unusable(&error) => {
-            found.insert("the object index".to_owned(), download::describe_fault(error));
+            let fault = if error.is_frozen() { Fault::Frozen } else { Fault::Other(download::describe_fault(error)) };
+            found.insert("the object index".to_owned(), fault);
         }
         Err(error) => return Err(error),
     }
@@ -95,12 +107,12 @@ async fn probe(bucket: &Bucket, catalog: &Catalog, choice: usize) -> Result<BTre
     }
 
     let look_up = |(path, len): (StoredPath, u64)| async move {
-        let what = match bucket.stat(path.as_str()).await? {
-            None => Some("it is missing"),
-            Some(stat) if stat.len < len => Some("it is too short"),
-            Some(stat) => stat.is_frozen.then_some(FROZEN),
+        let fault = match bucket.stat(path.as_str()).await? {
+            None => Some(Fault::Other("it is missing".into())),
+            Some(stat) if stat.len < len => Some(Fault::Other("it is too short".into())),
+            Some(stat) => stat.is_frozen.then_some(Fault::Frozen),
         };
-        Ok::<_, crate::Error>(what.map(|what| (path.to_string(), what.to_owned())))
+        Ok::<_, crate::Error>(fault.map(|fault| (path.to_string(), fault)))
     };
     let faults: Vec<_> =
         futures::stream::iter(wanted).map(look_up).buffer_unordered(bucket.parallel()).try_collect().await?;
