@@ -55,12 +55,14 @@ impl Source {
         let (mut digests, mut not_compared) = (Vec::new(), Vec::new());
         for (member, response) in members.iter().zip(futures::future::join_all(asked).await) {
             match response {
-                Ok(digest) if Some(digest.hash) == snapshot.hash_of_other_release => {
-                    digests.push(MemberDigest { hash: file.hash, ..digest });
-                }
                 Ok(digest) => digests.push(digest),
                 Err(error) => not_compared.push(format!("{}: {}", member.endpoint, error.text())),
             }
+        }
+
+        if digests.iter().any(|digest| digest.hash != file.hash) {
+            let other = snapshot.hash_of_other_release().await?;
+            digests.iter_mut().filter(|digest| Some(digest.hash) == other).for_each(|digest| digest.hash = file.hash);
         }
         compare(file, digests, not_compared)
     }

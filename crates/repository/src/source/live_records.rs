@@ -1,6 +1,6 @@
 //! Counts and hashes the live keys of a snapshot file, without holding its keys in memory.
 
-use eyrie_disk::snapshot::{HashKv, SnapshotFile};
+use eyrie_disk::snapshot::{HashKv, SnapshotFile, is_bump};
 use eyrie_paged::Sorter;
 use eyrie_state::record;
 use sha2::{Digest, Sha256};
@@ -20,11 +20,12 @@ enum Effect {
 }
 
 /// The records that are the last of their key, and do not delete it.
-#[derive(Default)]
-struct LiveRecords {
+#[derive(Debug, Default)]
+pub(super) struct LiveRecords {
     /// One bit for each record.
     bits: Vec<u64>,
     key_count: u64,
+    has_bump: bool,
 }
 
 /// What a snapshot file has at its last revision.
@@ -34,8 +35,7 @@ pub struct LiveSummary {
     pub key_count: u64,
     /// Its `HashKV`.
     pub digest: HashKv,
-    /// See [`SnapshotFile::hash_of_other_release`].
-    pub hash_of_other_release: Option<u32>,
+    pub(super) live: LiveRecords,
 }
 
 /// Reads a snapshot file to its last revision.
@@ -44,27 +44,23 @@ pub struct LiveSummary {
 /// A record is invalid.
 pub fn count_and_hash(file: &SnapshotFile) -> Result<LiveSummary, eyrie_disk::Error> {
     let (mut by_key, mut count) = (Sorter::<KeyName, Numbered>::default(), 0);
-    let mut has_empty_record = false;
     file.history::<eyrie_disk::Error>(|_, is_tombstone, bytes| {
-        let effect = match (is_tombstone, bytes.is_empty()) {
+        let effect = match (is_tombstone, is_bump(bytes)) {
             (true, _) => Effect::Delete,
             (false, true) => Effect::Bump,
             (false, false) => Effect::Put,
         };
         by_key.push(name_of(&bytes[record::view(bytes).unwrap_or_default().key]), (count, effect));
         count += 1;
-        has_empty_record |= effect == Effect::Bump;
         Ok(())
     })?;
     let live: LiveRecords = by_key.finish();
 
-    let list_flags = || (0..).map(|number| live.contains(number));
-    let (mut first_pass, mut second_pass) = (list_flags(), list_flags());
-    Ok(LiveSummary {
-        key_count: live.key_count,
-        digest: file.hash_kv_of(|_, _| first_pass.next() == Some(true))?,
-        hash_of_other_release: file.hash_of_other_release(has_empty_record, || second_pass.next() == Some(true))?,
-    })
+    let digest = {
+        let mut is_live = live.in_file_order();
+        file.hash_kv_of(|_, _| is_live())?
+    };
+    Ok(LiveSummary { key_count: live.key_count, digest, live })
 }
 
 fn name_of(key: &[u8]) -> KeyName {
@@ -74,6 +70,17 @@ fn name_of(key: &[u8]) -> KeyName {
 }
 
 impl LiveRecords {
+    /// See [`SnapshotFile::hash_of_other_release`]. It may read the whole file.
+    pub(super) fn hash_of_other_release(&self, file: &SnapshotFile) -> Result<Option<u32>, eyrie_disk::Error> {
+        file.hash_of_other_release(self.has_bump, self.in_file_order())
+    }
+
+    /// Each call returns whether the next record is live.
+    fn in_file_order(&self) -> impl FnMut() -> bool {
+        let mut numbers = 0..;
+        move || numbers.next().is_some_and(|number| self.contains(number))
+    }
+
     fn contains(&self, number: usize) -> bool {
         self.bits.get(number / 64).is_some_and(|bits| bits & (1 << (number % 64)) != 0)
     }
@@ -84,6 +91,7 @@ impl FromIterator<(KeyName, Numbered)> for LiveRecords {
     fn from_iter<I: IntoIterator<Item = (KeyName, Numbered)>>(records: I) -> Self {
         let (mut live, mut records) = (Self::default(), records.into_iter().peekable());
         while let Some((name, (number, effect))) = records.next() {
+            live.has_bump |= effect == Effect::Bump;
             let is_last = records.peek().is_none_or(|(next, _)| *next != name);
             if is_last && effect != Effect::Delete {
                 live.bits.resize(live.bits.len().max(number / 64 + 1), 0);

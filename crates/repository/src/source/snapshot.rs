@@ -10,6 +10,7 @@ use std::io::{Seek, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
@@ -17,13 +18,14 @@ use eyrie_api::client::CallError;
 use eyrie_api::pb::SnapshotRequest;
 use eyrie_api::pb::maintenance_client::MaintenanceClient;
 use eyrie_basics::UnixMillis;
-use eyrie_disk::snapshot::{HASH_LEN, HashKv, SnapshotFile};
+use eyrie_disk::snapshot::{HASH_LEN, HashKv, SnapshotFile, is_bump};
 use eyrie_disk::storage_version;
 use eyrie_milvus::RootFinder;
 use eyrie_state::record;
 use eyrie_state::{Position, Revision};
 use sha2::{Digest, Sha256};
 
+use super::live_records::{LiveRecords, LiveSummary, count_and_hash};
 use super::{Member, Source, soon};
 use crate::change::{Event, RevisionChanges};
 use crate::limits::{MESSAGE_LEN_MAX, SNAPSHOT_SILENCE_MAX};
@@ -35,7 +37,8 @@ const SCRATCH_PREFIX: &str = "eyrie-full-";
 /// A complete, verified snapshot in an unlinked temporary file, which is deleted on drop.
 pub struct DownloadedSnapshot {
     file: File,
-    database: SnapshotFile,
+    database: Arc<SnapshotFile>,
+    live: Arc<LiveRecords>,
     /// The sender.
     pub member: Member,
     /// Size of the file, including the trailing hash.
@@ -48,8 +51,6 @@ pub struct DownloadedSnapshot {
     pub key_count: u64,
     /// The `HashKV` that a member with the same data returns, with the compacted revision.
     pub digest: HashKv,
-    /// What such a member returns instead if it runs another release, and the revision was raised.
-    pub hash_of_other_release: Option<u32>,
     /// The changes of its last revision, by which a watch recognizes the store.
     pub last: Option<RevisionChanges>,
     /// Has seen all keys of its history.
@@ -121,6 +122,13 @@ impl DownloadedSnapshot {
     pub fn history(&self, visit: impl FnMut(RevisionChanges)) -> Result<()> {
         history(&self.database, visit).map_err(|fault| failed("read", "of the snapshot", fault))
     }
+
+    /// What a member with the same data returns instead of the digest if it runs another release, and the revision was raised.
+    pub(super) async fn hash_of_other_release(&self) -> Result<Option<u32>> {
+        let (database, live) = (self.database.clone(), self.live.clone());
+        let hash = tokio::task::spawn_blocking(move || live.hash_of_other_release(&database)).await?;
+        hash.map_err(|fault| failed("read", "of the snapshot", fault))
+    }
 }
 
 /// Visits the complete history in a snapshot file, revision by revision, oldest first. For changes before the last
@@ -132,8 +140,7 @@ pub fn history(file: &SnapshotFile, mut visit: impl FnMut(RevisionChanges)) -> R
     let mut pending: Option<RevisionChanges> = None;
     file.history::<eyrie_disk::Error>(|at: Position, tombstone, bytes| {
         let revision = at.revision();
-        // `--bump-revision` creates empty records
-        let events = if bytes.is_empty() { Vec::new() } else { vec![event(bytes, tombstone)] };
+        let events = if is_bump(bytes) { Vec::new() } else { vec![event(bytes, tombstone)] };
         match &mut pending {
             Some(open) if open.revision == revision => open.events.extend(events),
             _ => {
@@ -265,23 +272,11 @@ impl SpillFile {
             last = Some(revised);
         })
         .map_err(damaged)?;
-        let super::LiveSummary { key_count, digest, hash_of_other_release } =
-            super::count_and_hash(&database).map_err(damaged)?;
+        let LiveSummary { key_count, digest, live } = count_and_hash(&database).map_err(damaged)?;
         let file = self.file.try_clone().map_err(|cause| failed("reopen", self.path.display(), cause))?;
         let revision = Revision(revision.0.max(digest.revision));
-        Ok(DownloadedSnapshot {
-            file,
-            database,
-            member,
-            len,
-            sha256,
-            revision,
-            key_count,
-            digest,
-            hash_of_other_release,
-            last,
-            milvus,
-        })
+        let (database, live) = (Arc::new(database), Arc::new(live));
+        Ok(DownloadedSnapshot { file, database, live, member, len, sha256, revision, key_count, digest, last, milvus })
     }
 }
 
