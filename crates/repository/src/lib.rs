@@ -38,6 +38,8 @@ pub mod without_milvus;
 pub mod wording;
 pub mod write_checks;
 
-pub use self::archive::{Archive, ChosenPoint, HeldFiles, HeldPoint, Unguarded};
+pub use self::archive::held::{ChosenPoint, HeldFiles, HeldPoint};
+pub use self::archive::opened::Archive;
+pub use self::archive::unguarded::Unguarded;
 pub use self::error::{Error, ErrorKind, Result};
 pub use self::point::{Point, RequestedPoint, When, WritesEnd};

@@ -7,14 +7,14 @@ mod copies;
 pub mod cut_files;
 pub mod detour;
 pub mod download;
-mod held;
+pub(crate) mod held;
 pub mod hole_cause;
 pub mod index;
 pub mod installation;
 pub mod key_rings;
 pub mod neighbors;
 pub mod open_tasks;
-mod opened;
+pub(crate) mod opened;
 mod overview;
 pub mod pack;
 pub mod pin;
@@ -33,16 +33,15 @@ pub mod state_file;
 pub mod traces;
 pub mod typed_time;
 pub mod undo_files;
-mod unguarded;
+pub(crate) mod unguarded;
 pub mod upload;
 pub mod zeroed_logs;
 
 use eyrie_archive::UnixMillis;
 use eyrie_object_storage::bucket::Stat;
 
-pub use self::held::{ChosenPoint, HeldFiles, HeldPoint};
-pub use self::opened::{Archive, differs_from_pin};
-pub use self::unguarded::Unguarded;
+pub use self::opened::differs_from_pin;
+use crate::{Archive, HeldFiles, HeldPoint, Unguarded};
 
 /// When a file was last written, if its bucket says so.
 pub fn modified_at(stat: &Stat) -> Option<UnixMillis> {
