@@ -185,6 +185,8 @@ impl MilvusSection {
 
 #[cfg(test)]
 mod tests {
+    use eyrie_test_support::assert_says;
+
     use super::*;
     use crate::config::Config;
 
@@ -209,10 +211,13 @@ mod tests {
 
     #[test]
     fn invalid_settings_are_named_without_their_secrets() {
+        assert_says!(parse("max-unflushed: 60s").unwrap_err(), "address_is_needed");
+        assert_says!(parse("max-unflushed: 9s, address: milvus").unwrap_err(), "period_is_too_short", "10s");
+        let login = parse("address: 'root:hunter2@milvus:19530'").unwrap_err().to_string();
+        assert_says!(login, "address_has_login");
+        assert!(!login.contains("hunter2"), "{login}");
+
         for (settings, expected) in [
-            ("max-unflushed: 60s", "needs `milvus.address`"),
-            ("max-unflushed: 9s, address: milvus", "at least 10s"),
-            ("address: 'root:hunter2@milvus:19530'", "contains a login"),
             ("address: 'root:hunter2'", "HOST:PORT"),
             ("address: 'milvus:19530/db'", "HOST:PORT"),
             ("address: ''", "HOST:PORT"),

@@ -311,6 +311,8 @@ impl TailSection {
 
 #[cfg(test)]
 mod tests {
+    use eyrie_test_support::assert_says;
+
     use super::*;
 
     #[test]
@@ -342,7 +344,7 @@ mod tests {
         let long = "source: {endpoints: [a]}\narchive: {url: s3://backups/milvus}\nmilvus: {bucket: {url: s3://milvus-bucket}}";
         assert_eq!(Config::parse(short).unwrap(), Config::parse(long).unwrap());
         let wrong = Config::parse("source: {endpoints: [a]}\narchive: [s3://backups/milvus]").unwrap_err().to_string();
-        assert!(wrong.contains("an address such as s3://bucket/folder"), "{wrong}");
+        assert_says!(wrong, "address_is_expected");
     }
 
     #[test]
@@ -371,12 +373,13 @@ mod tests {
         let secret = why("source: {endpoints: [a], user: root, password: hunter2}\narchive: {url: 'memory:'}");
         assert!(!secret.contains("hunter2"), "{secret}");
         let typing = why("source: {endpoints: [a]}\narchive: {url: 'memory:'}\nretention: {keep-lst: 3}");
-        assert!(typing.contains("(did you mean `keep-last`?)"), "{typing}");
+        assert_says!(typing, "nearest_key", "keep-last");
         let never = why("source: {endpoints: [a]}\narchive: {url: 'memory:'}\nagent: {full: '61 * * * *'}");
         assert!(never.contains("agent.full"), "{never}");
         let home = why("source: {endpoints: [a]}\narchive: {url: 'memory:'}\nstate: ~/eyrie");
-        assert!(home.contains("`state: ~/eyrie`") && home.contains("not expanded"), "{home}");
+        assert!(home.contains("`state: ~/eyrie`"), "{home}");
+        assert_says!(home, "tilde_is_refused");
         let root = why("source: {endpoints: [a]}\narchive: ~/archive");
-        assert!(root.contains("not expanded"), "{root}");
+        assert_says!(root, "tilde_is_refused");
     }
 }

@@ -141,6 +141,8 @@ fn members_differ(revision: Revision, table: &str) -> Error {
 
 #[cfg(test)]
 mod tests {
+    use eyrie_test_support::assert_says;
+
     use super::*;
 
     fn digest(endpoint: &str, hash: u32, compact_revision: i64) -> MemberDigest {
@@ -159,8 +161,8 @@ mod tests {
     #[test]
     fn a_member_that_differs_from_the_file_or_from_another_is_named() {
         let text = compare(&FILE, vec![digest("a", 8, 3)], Vec::new()).unwrap_err().to_string();
-        assert!(text.contains("the snapshot has 00000007 (compacted 3), a has 00000008"), "{text}");
+        assert_says!(text, "differs_from_snapshot", "00000007", 3, "a", "00000008");
         let text = compare(&FILE, vec![digest("a", 8, 5), digest("b", 9, 5)], Vec::new()).unwrap_err().to_string();
-        assert!(text.contains("a has 00000008 (compacted 5), b has 00000009"), "{text}");
+        assert_says!(text, "members_differ", "a", "00000008", 5, "b", "00000009");
     }
 }

@@ -141,6 +141,7 @@ fn has_exited(pid: u32) -> bool {
 mod tests {
     use eyrie_archive::record::{Opened, Source};
     use eyrie_archive::{ArchiveId, UnixMillis};
+    use eyrie_test_support::assert_says;
 
     use super::*;
 
@@ -183,12 +184,11 @@ mod tests {
         };
         assert_eq!(check(61), Ok(()));
         let why = check(20).unwrap_err();
-        assert!(
-            why.contains("elsewhere:1:a") && why.contains("wait 40 s more") && why.contains("--take-over"),
-            "{why}"
-        );
+        assert!(why.contains("elsewhere:1:a") && why.contains("--take-over"), "{why}");
+        assert_says!(why, "wait_longer", 40);
         // a clock that was set back must not cause an hour of waiting
         let why = check(-3600).unwrap_err();
-        assert!(why.contains(" s ahead of") && why.contains("--take-over") && !why.contains("wait"), "{why}");
+        assert_says!(why, "clock_is_ahead");
+        assert!(why.contains("--take-over") && !why.contains("wait"), "{why}");
     }
 }
