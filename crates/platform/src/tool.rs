@@ -73,7 +73,12 @@ impl Tool {
     /// # Errors
     /// As [`Self::run`], or the output is not JSON.
     pub fn json(&self, args: &[&str]) -> Result<Value> {
-        serde_json::from_str(&self.run(args)?).map_err(|error| {
+        self.parse_json(args, &self.run(args)?)
+    }
+
+    /// Parses what the call with these arguments has printed.
+    pub(crate) fn parse_json(&self, args: &[&str], printed: &str) -> Result<Value> {
+        serde_json::from_str(printed).map_err(|error| {
             Error::caused(ErrorKind::Tool, &format!("`{}` did not print JSON", self.command_line(args)), error)
         })
     }
@@ -92,7 +97,7 @@ impl Tool {
     /// It cannot be started.
     pub fn stream(&self, args: &[&str], stdin: &[u8], mut show: impl FnMut(&str) + Send) -> Result<Output> {
         let cannot_run = |error: std::io::Error| {
-            Error::new(ErrorKind::Tool, format!("cannot run {}: {error}", self.program))
+            Error::caused(ErrorKind::Tool, &format!("cannot run {}", self.program), error)
                 .advise(format!("install {}, or add its folder to PATH", self.program))
         };
         let mut command = Command::new(&self.program);

@@ -103,7 +103,7 @@ pub(crate) fn project_of(
             .advise("name the Compose file that starts Milvus, or Milvus's container with --container"));
     };
     if standalone_count > 0 && milvus.iter().filter_map(role).filter(|role| serves_data(role)).count() > 1 {
-        return Err(Error::new(ErrorKind::Unsupported, "this project has more than one Milvus")
+        return Err(Error::unsupported("this project has more than one Milvus")
             .advise("give each Milvus a Compose file of its own"));
     }
 
@@ -181,7 +181,7 @@ fn settings_file(
         None => {
             let cause =
                 format!("Milvus's {path} is in the volume {}, and no container runs on it", text(&mount["source"]));
-            Err(Error::new(ErrorKind::Unsupported, cause)
+            Err(Error::unsupported(cause)
                 .advise("start Milvus's container, or mount its configuration from a file of the host"))
         }
     }

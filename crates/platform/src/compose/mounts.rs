@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::Service;
 use crate::json::{items, text};
-use crate::{Error, ErrorKind, Result};
+use crate::{Error, Result};
 
 /// Refuses a service whose container has other volumes.
 pub(super) fn check(service: &Service) -> Result<()> {
@@ -19,7 +19,7 @@ pub(super) fn check(service: &Service) -> Result<()> {
     };
 
     let cause = format!("the container of the service {} has {difference}", eyrie_text::printable(&service.name));
-    Err(Error::new(ErrorKind::Unsupported, cause)
+    Err(Error::unsupported(cause)
         .safe("Nothing was changed")
         .advise("set the variables with which the project was started. If the files are right, remove that container"))
 }

@@ -106,11 +106,8 @@ impl Compose {
         }
         if let Some(other) = found.iter().find(|one| one.label("project") != found[0].label("project")) {
             let names = eyrie_text::printable(format!("{} and {}", found[0].label("project"), other.label("project")));
-            return Err(Error::new(
-                ErrorKind::Unsupported,
-                format!("the projects {names} both have a Milvus from this file"),
-            )
-            .advise("name one in the variable COMPOSE_PROJECT_NAME"));
+            return Err(Error::unsupported(format!("the projects {names} both have a Milvus from this file"))
+                .advise("name one in the variable COMPOSE_PROJECT_NAME"));
         }
 
         let mut origin = match (found.first(), remembered) {

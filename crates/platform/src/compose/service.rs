@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::container::{Container, docker};
 use crate::json::{fields, innermost_mount, items, text};
-use crate::{Error, ErrorKind, MILVUS_HOME, Result};
+use crate::{Error, MILVUS_HOME, Result};
 
 const LOOPBACK: &str = "127.0.0.1";
 
@@ -65,10 +65,9 @@ impl Service {
         }
         self.container.as_ref().and_then(|container| container.find_published(port)).ok_or_else(|| {
             let name = eyrie_text::shell_word(&self.name);
-            Error::new(ErrorKind::Unsupported, format!("no other container can reach the port {port} of {name}"))
-                .advise(format!(
-                    "give it a network: `docker network create milvus; docker network connect milvus {name}`"
-                ))
+            Error::unsupported(format!("no other container can reach the port {port} of {name}")).advise(format!(
+                "give it a network: `docker network create milvus; docker network connect milvus {name}`"
+            ))
         })
     }
 

@@ -18,7 +18,7 @@ use crate::recover::{
     Access, Heartbeat, Journal, Layout, Neighbor, Part, Progress, QueueLayout, Replicas, Site, StoreLayout,
     StoreProcess, cluster_of,
 };
-use crate::settings::{Overrides, Queue, Storage};
+use crate::settings::{Overrides, Queue};
 use crate::{Error, ErrorKind, Result};
 
 const JOURNAL_FILE: &str = "eyrie-recovery.json";
@@ -78,12 +78,9 @@ impl ComposeSite {
 
         let front = &project.milvus[0];
         if front.container.as_ref().is_some_and(Container::is_removed_at_stop) {
-            return Err(Error::new(
-                ErrorKind::Unsupported,
-                "Milvus's container was started with --rm, so a stop would remove it",
-            )
-            .safe("Nothing was changed")
-            .advise("check that its data is on volumes, start it again without --rm, and run this again"));
+            return Err(Error::unsupported("Milvus's container was started with --rm, so a stop would remove it")
+                .safe("Nothing was changed")
+                .advise("check that its data is on volumes, start it again without --rm, and run this again"));
         }
         let store = read_store(&compose, &project, &agent);
         let members = store.as_ref().map(|(_, members)| members.clone()).unwrap_or_default();
@@ -113,16 +110,8 @@ impl ComposeSite {
                 false => compose.tool().command_line(&["logs", "--tail=20"]),
             },
         };
-        Ok(Self {
-            compose,
-            project,
-            agent,
-            layout,
-            members,
-            is_dry_run: false,
-            heartbeat: Heartbeat::default(),
-            _lock: lock,
-        })
+        let heartbeat = Heartbeat::default();
+        Ok(Self { compose, project, agent, layout, members, is_dry_run: false, heartbeat, _lock: lock })
     }
 
     /// From now on, the examination starts no service. If one that Milvus depends on is stopped, returns how to start it.
@@ -345,7 +334,7 @@ impl Site for ComposeSite {
     }
 
     fn run_workers(&mut self, _: &[Order], _: Progress<'_>) -> Result<Vec<Reply>> {
-        Err(Error::new(ErrorKind::Unsupported, ONE_MACHINE).advise("add --start-over, and leave out --workers"))
+        Err(Error::unsupported(ONE_MACHINE).advise("add --start-over, and leave out --workers"))
     }
 
     fn run_worker(&mut self, access: Access, _: Option<&str>, order: &Order, progress: Progress<'_>) -> Result<Reply> {
@@ -386,7 +375,7 @@ fn check_files(compose: &Compose, project: &Project) -> Result<Option<String>> {
         }
         None => return Ok(new.version.clone()),
     };
-    Err(Error::new(ErrorKind::Unsupported, cause).safe("Nothing was changed").advise(concat!(
+    Err(Error::unsupported(cause).safe("Nothing was changed").advise(concat!(
         "set the variables with which the project was started. If the change is intended, start Milvus so, and run \
          `",
         command_name!("init"),
@@ -430,19 +419,8 @@ fn read_store(compose: &Compose, project: &Project, agent: &Service) -> Result<(
 
 /// The mounts of Milvus that have its queue and its objects.
 fn milvus_mounts(project: &Project) -> Vec<Value> {
-    let mut paths = Vec::new();
-    if let Queue::Rocksmq { path } = &project.settings.queue {
-        paths.extend([path.clone(), format!("{}_meta_kv", path.trim_end_matches('/'))]);
-    }
-    if let Queue::LocalWoodpecker { path } = &project.settings.queue {
-        paths.push(path.clone());
-    }
-    if let Storage::Local { path } = &project.settings.storage {
-        paths.push(path.clone());
-    }
-
     let mut mounts: Vec<Value> = Vec::new();
-    for mount in paths.iter().filter_map(|path| project.milvus[0].shared_mount(path)) {
+    for mount in project.settings.list_data_paths().iter().filter_map(|path| project.milvus[0].shared_mount(path)) {
         if !mounts.contains(mount) {
             mounts.push(mount.clone());
         }

@@ -26,13 +26,12 @@ pub struct ComposeSite {
     compose: Compose,
     milvus: Milvus,
     layout: Layout,
-    /// The agent's service without its command and its own volumes.
-    service: Value,
-    /// The networks and volumes that it uses, and that no file of the project declares.
-    declarations: Value,
     archive_folder: Option<PathBuf>,
-    /// The installed [`AGENT_FILE`] as it was written, and as it is now.
-    installed: [String; 2],
+    /// The content of [`AGENT_FILE`] without the user's changes.
+    pub(super) agent_file: Value,
+    /// The same with them.
+    edited_file: Value,
+    edits: Edits,
 }
 
 impl ComposeSite {
@@ -74,23 +73,19 @@ impl ComposeSite {
             .reach_files(&files, choices)?;
         (milvus.version, milvus.host) = (project.version.clone(), Some(host));
 
-        let (service, declarations) = (base_service(project, &milvus, choices), project.declarations.clone());
-        let edited = eyrie_text::read(&compose.folder().join(AGENT_FILE)).unwrap_or_default();
-        let (installed, archive_folder) =
-            ([project.record.written_service.clone(), edited], choices.archive_folder.clone());
-        Ok(Self { compose, milvus, layout, service, declarations, archive_folder, installed })
-    }
+        let agent_file = draft_agent_file(&compose, project, base_service(project, &milvus, choices));
+        let installed = eyrie_text::read(&compose.folder().join(AGENT_FILE)).unwrap_or_default();
+        let mut edited = parse_config(&to_yaml(&agent_file));
+        let edits = Edits::apply(&project.record.written_service, &installed, &mut edited);
+        let edited_file = serde_json::to_value(edited).unwrap_or_else(|_| agent_file.clone());
 
-    /// The content of [`AGENT_FILE`] with the user's changes.
-    fn edited_file(&self) -> (Value, Edits) {
-        let mut file = parse_config(&to_yaml(&self.agent_file()));
-        let edits = Edits::apply(&self.installed[0], &self.installed[1], &mut file);
-        (serde_json::to_value(file).unwrap_or_else(|_| self.agent_file()), edits)
+        let archive_folder = choices.archive_folder.clone();
+        Ok(Self { compose, milvus, layout, archive_folder, agent_file, edited_file, edits })
     }
 
     /// The content of [`CHECK_FILE`]: the agent's service without its command, its names, its ports and its own volumes.
     fn check_file(&self) -> Value {
-        let (mut file, _) = self.edited_file();
+        let mut file = self.edited_file.clone();
         let mut service = file["services"][AGENT_NAME].take();
         remove_fields(&mut service, &["command", "restart", "container_name", "ports", "healthcheck"]);
         if let Some(volumes) = service["volumes"].as_array_mut() {
@@ -101,30 +96,8 @@ impl ComposeSite {
         file
     }
 
-    /// The content of [`AGENT_FILE`] without them.
-    pub(super) fn agent_file(&self) -> Value {
-        let mut service = self.service.clone();
-        service["command"] = json!(["eyrie", "agent", "--config", AGENT_CONFIG, "--standby"]);
-        service["restart"] = json!("unless-stopped");
-        service["stop_grace_period"] = json!("90s");
-        if let Some(volumes) = service["volumes"].as_array_mut() {
-            let source = self.compose.name_beside(FOLDER);
-            volumes.push(json!({"type": "bind", "source": source, "target": AGENT_FOLDER, "read_only": true}));
-            volumes.push(json!({"type": "volume", "source": STATE_VOLUME, "target": CONTAINER_STATE}));
-        }
-        let mut file = self.declarations.clone();
-        file["services"][AGENT_NAME] = service;
-        file["volumes"][STATE_VOLUME] = json!({});
-        file
-    }
-
     fn beside(&self, name: &str) -> PathBuf {
         self.compose.folder().join(name)
-    }
-
-    /// With the agent's file, once that exists.
-    fn compose(&self) -> Tool {
-        self.compose.tool()
     }
 }
 
@@ -144,7 +117,7 @@ impl Site for ComposeSite {
             file.display(),
             folder.display()
         );
-        let up = self.compose().command_line(&["up", "--detach"]);
+        let up = self.compose.tool().command_line(&["up", "--detach"]);
         vec![
             place,
             match self.compose.origin() {
@@ -156,7 +129,7 @@ impl Site for ComposeSite {
 
     fn print(&self, files: &AgentFiles) -> String {
         let secrets = to_yaml(&files.secrets);
-        let (service, config) = (to_yaml(&self.edited_file().0), &files.config);
+        let (service, config) = (to_yaml(&self.edited_file), &files.config);
         format!(
             "# {AGENT_FILE}\n{service}---\n# {FOLDER}/{CONFIG}\n{config}---\n# The files in {FOLDER}/{SECRETS}/\n{secrets}"
         )
@@ -170,7 +143,7 @@ impl Site for ComposeSite {
         if !self.beside(AGENT_FILE).exists() {
             return Ok(AgentState::Absent);
         }
-        let states = self.compose().run(&["ps", "--all", "--format", "{{.State}}", AGENT_NAME])?;
+        let states = self.compose.tool().run(&["ps", "--all", "--format", "{{.State}}", AGENT_NAME])?;
         let has = |state: &str| states.lines().any(|line| line.trim() == state);
         Ok(if has("running") {
             AgentState::Running
@@ -189,7 +162,7 @@ impl Site for ComposeSite {
         let file = self.beside(CHECK_FILE);
         folder::write(&file, &to_yaml(&self.check_file()))?;
 
-        let compose = self.compose().with([Path::new("--file"), file.as_path()]);
+        let compose = self.compose.tool().with([Path::new("--file"), file.as_path()]);
         let output = compose.with(["run", "--rm", "-T", "--no-deps", CHECK_SERVICE, "eyrie"]).output(args, stdin);
         std::fs::remove_file(&file).map_err(|error| folder::failed("delete", &file, error))?;
         output
@@ -197,7 +170,7 @@ impl Site for ComposeSite {
 
     fn install(&self, files: &AgentFiles) -> Result<()> {
         folder::write_files(&self.beside(FOLDER), files)?;
-        folder::write(&self.beside(AGENT_FILE), &to_yaml(&self.edited_file().0))
+        folder::write(&self.beside(AGENT_FILE), &to_yaml(&self.edited_file))
     }
 
     fn write_record(&self, record: &Record) -> Result<()> {
@@ -209,24 +182,43 @@ impl Site for ComposeSite {
     }
 
     fn describe_service(&self) -> (String, Edits) {
-        (to_yaml(&self.agent_file()), self.edited_file().1)
+        (to_yaml(&self.agent_file), self.edits.clone())
     }
 
     fn start(&self) -> Result<()> {
-        self.compose().run(&["up", "--detach", "--no-deps", "--force-recreate", AGENT_NAME]).map(drop)
+        self.compose.tool().run(&["up", "--detach", "--no-deps", "--force-recreate", AGENT_NAME]).map(drop)
     }
 
     fn eyrie(&self) -> Tool {
-        self.compose().with(["exec", "-T", AGENT_NAME, "eyrie"])
+        self.compose.tool().with(["exec", "-T", AGENT_NAME, "eyrie"])
     }
 
     fn log(&self) -> String {
         let lines = format!("--tail={AGENT_LOG_LINES}");
-        let output = self.compose().output(&["logs", "--no-log-prefix", &lines, AGENT_NAME], b"").unwrap_or_default();
+        let output =
+            self.compose.tool().output(&["logs", "--no-log-prefix", &lines, AGENT_NAME], b"").unwrap_or_default();
         output.stdout + &output.stderr
     }
 }
 
+/// Completes the agent's service, and declares the networks and volumes that no file of the project has.
+fn draft_agent_file(compose: &Compose, project: &Project, mut service: Value) -> Value {
+    service["command"] = json!(["eyrie", "agent", "--config", AGENT_CONFIG, "--standby"]);
+    service["restart"] = json!("unless-stopped");
+    service["stop_grace_period"] = json!("90s");
+    if let Some(volumes) = service["volumes"].as_array_mut() {
+        let source = compose.name_beside(FOLDER);
+        volumes.push(json!({"type": "bind", "source": source, "target": AGENT_FOLDER, "read_only": true}));
+        volumes.push(json!({"type": "volume", "source": STATE_VOLUME, "target": CONTAINER_STATE}));
+    }
+
+    let mut file = project.declarations.clone();
+    file["services"][AGENT_NAME] = service;
+    file["volumes"][STATE_VOLUME] = json!({});
+    file
+}
+
+/// The agent's service without its command and its own volumes.
 fn base_service(project: &Project, milvus: &Milvus, choices: &Choices) -> Value {
     let front = &project.milvus[0];
     let mut volumes: Vec<Value> = Vec::new();

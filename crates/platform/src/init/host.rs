@@ -13,11 +13,10 @@ use eyrie_text::shell_word;
 use super::folder::{self, CONFIG, FOLDER, SECRETS};
 use super::milvus::MilvusFiles;
 use super::{AgentFiles, AgentFolder, AgentState, Choices, Layout, Milvus, Record, Site, to_yaml};
-use crate::compose::Origin;
 use crate::limits::{AGENT_LOG_LINES, AGENT_STOP_LIMIT};
 use crate::recover::wait_until;
 use crate::settings::{Mode, read_layers};
-use crate::{Error, ErrorKind, Output, Result, Tool};
+use crate::{Error, Output, Result, Tool};
 
 const LOG: &str = "agent.log";
 
@@ -72,8 +71,7 @@ impl HostSite {
         if let Some(path) = milvus.paths.iter().find(|path| Path::new(path).is_relative()) {
             let cause =
                 format!("Milvus's configuration has the relative path {path}, and its working directory is unknown");
-            return Err(Error::new(ErrorKind::Unsupported, cause)
-                .advise("write the absolute path there, or state it with --set"));
+            return Err(Error::unsupported(cause).advise("write the absolute path there, or state it with --set"));
         }
         Ok(Self { program, folder, milvus, layout })
     }
@@ -84,9 +82,9 @@ impl HostSite {
         let group = std::fs::read_to_string(format!("/proc/{id}/cgroup")).unwrap_or_default();
         let is_service = group.lines().any(|line| line.ends_with(".service") && line.contains("eyrie"));
         if is_service || Tool::new("sh").run(&["-c", "kill \"$0\"", &id.to_string()]).is_err() {
-            return Err(Error::new(ErrorKind::Unsupported, "the agent is running with the old configuration").advise(
-                format!("stop it (`kill {id}`, or with systemctl), then repeat this with --continue-archive"),
-            ));
+            return Err(Error::unsupported("the agent is running with the old configuration").advise(format!(
+                "stop it (`kill {id}`, or with systemctl), then repeat this with --continue-archive"
+            )));
         }
         wait_until(AGENT_STOP_LIMIT, || {
             Ok(find_agent(&self.layout.config)
@@ -144,10 +142,6 @@ impl Site for HostSite {
 
     fn write_record(&self, record: &Record) -> Result<()> {
         folder::write_record(&self.folder, record)
-    }
-
-    fn origin(&self) -> Option<&Origin> {
-        None
     }
 
     fn start(&self) -> Result<()> {

@@ -6,9 +6,8 @@ use base64::Engine;
 
 use super::manifests::{Manifests, SECRETS, pod_state};
 use super::{AgentFiles, AgentState, CONTAINER_STATE, Choices, Layout, Milvus, Record, Site};
-use crate::compose::Origin;
 use crate::json::text;
-use crate::kubernetes::{Kubectl, ReleaseName, discover_with, read_agent_secrets};
+use crate::kubernetes::{Kubectl, Objects, ReleaseName, discover_with, read_agent_secrets};
 use crate::limits::{AGENT_LOG_LINES, CHECK_POD_POLL, CHECK_POD_START_LIMIT, REQUEST_TIMEOUT_FLAG};
 use crate::{AGENT_CONFIG, AGENT_LABEL, AGENT_NAME, Error, ErrorKind, Output, Result, Tool};
 
@@ -39,7 +38,7 @@ impl KubernetesSite {
             release.agent.iter().find(|agent| agent.kind != "Deployment" || agent.name != manifests.name)
         {
             let cause = format!("{name} already has an agent, the {} {}", other.kind, other.name);
-            return Err(Error::new(ErrorKind::Unsupported, cause).advise("keep using it, or delete it first"));
+            return Err(Error::unsupported(cause).advise("keep using it, or delete it first"));
         }
 
         // The class of a claim cannot be changed; and not every cluster has a default one.
@@ -168,10 +167,6 @@ impl Site for KubernetesSite {
         let Some(mut secret) = self.kubectl.get("secret", &self.manifests.name)? else { return Ok(()) };
         secret["data"][Record::NAME] = base64::engine::general_purpose::STANDARD.encode(record.to_text()).into();
         self.kubectl.submit("replace", &secret).map(drop)
-    }
-
-    fn origin(&self) -> Option<&Origin> {
-        None
     }
 
     fn start(&self) -> Result<()> {

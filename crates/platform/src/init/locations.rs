@@ -8,7 +8,7 @@ use yaml_serde::Value;
 
 use super::{Record, config, parse_config};
 use crate::settings::MilvusSettings;
-use crate::{Error, ErrorKind, Result};
+use crate::{Error, Result};
 
 /// The settings of `eyrie.yaml` that say where Milvus has its data.
 const KEYS: [&str; 9] = [
@@ -157,7 +157,7 @@ fn refuse(differences: &[Difference]) -> Result<()> {
     let describe = |one: &Difference| format!("its `{}` is {}, and Milvus uses {}", one.key, one.other, one.own);
     let differences: Vec<String> = differences.iter().map(describe).collect();
     let cause = format!("the agent does NOT back up the data of this Milvus: {}", differences.join("; "));
-    Err(Error::new(ErrorKind::Unsupported, cause))
+    Err(Error::unsupported(cause))
 }
 
 fn simplify(location: &str) -> &str {

@@ -12,7 +12,7 @@ use crate::json::{fields, items, text};
 use crate::kubernetes::{Mount, Objects, Release, Workload, draft_job, read_agent_secrets};
 use crate::limits::CHECK_POD_LIFE_SECS;
 use crate::settings::Storage;
-use crate::{AGENT_CONFIG, AGENT_LABEL, AGENT_NAME, Error, ErrorKind, Result};
+use crate::{AGENT_CONFIG, AGENT_LABEL, AGENT_NAME, Error, Result};
 
 /// The folder of the agent's secrets.
 pub(super) const SECRETS: &str = "/etc/eyrie-secrets";
@@ -62,24 +62,22 @@ impl Manifests {
     ) -> Result<Self> {
         if release.settings.etcd.embedded_dir.is_some() {
             let cause = "this Milvus has an embedded etcd, which no other pod can reach";
-            return Err(Error::new(ErrorKind::Unsupported, cause).advise(concat!(
+            return Err(Error::unsupported(cause).advise(concat!(
                 "run `",
                 command_name!("init --from"),
                 "` in a container of Milvus's pod"
             )));
         }
         if choices.archive_folder.is_some() {
-            return Err(Error::new(
-                ErrorKind::Unsupported,
-                "in Kubernetes, the archive must be a bucket, not a folder",
-            )
-            .advise("pass --archive s3://BUCKET/FOLDER"));
+            return Err(Error::unsupported("in Kubernetes, the archive must be a bucket, not a folder")
+                .advise("pass --archive s3://BUCKET/FOLDER"));
         }
 
         if choices.workers.is_some() && matches!(release.settings.storage, Storage::Local { .. }) {
             let cause = "several workers cannot copy the objects: Milvus has them on a volume, which one node has";
-            return Err(Error::new(ErrorKind::Unsupported, cause)
-                .advise("leave out --workers; the agent copies many objects at a time"));
+            return Err(
+                Error::unsupported(cause).advise("leave out --workers; the agent copies many objects at a time")
+            );
         }
 
         let (front, namespace) = (release.milvus[0].clone(), objects.namespace());

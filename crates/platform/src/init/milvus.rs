@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::{Choices, Record, Secrets};
 use crate::settings::{MilvusSettings, Overrides, Queue, Storage};
-use crate::{Error, ErrorKind, Result};
+use crate::{Error, Result};
 
 /// The name of the copy of the certificates with which Milvus serves its clients.
 pub(super) const SERVER_CERTIFICATES: &str = "milvus-ca.pem";
@@ -162,5 +162,5 @@ impl std::fmt::Debug for Copies {
 
 fn unreachable(path: &str) -> Error {
     let cause = format!("the backup must read Milvus's {path}, which is not on a volume that can be shared");
-    Error::new(ErrorKind::Unsupported, cause).advise("move it to a volume, then run the same command again")
+    Error::unsupported(cause).advise("move it to a volume, then run the same command again")
 }

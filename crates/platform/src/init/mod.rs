@@ -145,7 +145,9 @@ pub trait Site {
     fn write_record(&self, record: &Record) -> Result<()>;
 
     /// How the Compose project was started, if this is one.
-    fn origin(&self) -> Option<&Origin>;
+    fn origin(&self) -> Option<&Origin> {
+        None
+    }
 
     /// The agent's Compose file without the user's changes, and these; empty elsewhere.
     fn describe_service(&self) -> (String, Edits) {

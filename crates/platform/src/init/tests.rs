@@ -155,7 +155,7 @@ fn an_embedded_etcd_is_reached_by_the_name_of_its_service() {
     let site = ComposeSite::new(compose, &project, &Choices::default()).unwrap();
 
     assert_eq!(site.milvus().settings.etcd.endpoints, ["http://milvus:2379"]);
-    let service = &site.agent_file()["services"]["eyrie-agent"];
+    let service = &site.agent_file["services"]["eyrie-agent"];
     assert_eq!(service["networks"], json!(["default"]));
     assert_eq!(
         service["volumes"][0],

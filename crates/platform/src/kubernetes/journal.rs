@@ -10,8 +10,8 @@ use eyrie_text::command_name;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::Kubectl;
 use super::job::RECOVERY_LABEL;
+use super::{Kubectl, Objects};
 use crate::json::text;
 use crate::limits::{JOURNAL_FIELD_BYTES_MAX, JOURNAL_PART_BYTES_MAX, REQUEST_TIMEOUT_FLAG};
 use crate::recover::Journal;
@@ -204,7 +204,7 @@ impl StoredJournal {
 
     fn unreadable(&self, cause: &dyn std::fmt::Display) -> Error {
         let cause = format!("cannot read the unfinished recovery in the ConfigMap {}: {cause}", self.name());
-        Error::new(ErrorKind::Unsupported, cause)
+        Error::unsupported(cause)
             .advise("use the release of eyrie that began it; or delete that ConfigMap, and add --at latest")
     }
 }

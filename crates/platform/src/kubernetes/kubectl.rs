@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::Objects;
 use crate::json::items;
 use crate::limits::REQUEST_TIMEOUT_FLAG;
-use crate::{Error, ErrorKind, Result, Tool};
+use crate::{Result, Tool};
 
 /// Calls `kubectl` in one namespace.
 #[derive(Debug, Clone)]
@@ -28,36 +28,16 @@ impl Kubectl {
         Self::new(namespace, self.context.as_deref())
     }
 
-    /// The namespace.
-    pub fn namespace(&self) -> &str {
-        &self.namespace
-    }
-
     /// `kubectl` with the flags for context and namespace.
-    pub fn tool(&self) -> &Tool {
+    pub(crate) fn tool(&self) -> &Tool {
         &self.tool
-    }
-
-    /// Reads an object, if it exists.
-    ///
-    /// # Errors
-    /// `kubectl` has failed.
-    pub fn get(&self, kind: &str, name: &str) -> Result<Option<Value>> {
-        let args = ["get", "--ignore-not-found", "--output=json", REQUEST_TIMEOUT_FLAG, "--", kind, name];
-        let printed = self.tool.run(&args)?;
-        if printed.trim().is_empty() {
-            return Ok(None);
-        }
-        serde_json::from_str(&printed).map(Some).map_err(|error| {
-            Error::caused(ErrorKind::Tool, &format!("`{}` did not print JSON", self.tool.command_line(&args)), error)
-        })
     }
 
     /// Lists the objects of some kinds, separated by commas, that have these labels. An empty selector matches all.
     ///
     /// # Errors
     /// `kubectl` has failed.
-    pub fn list(&self, kinds: &str, selector: &str) -> Result<Vec<Value>> {
+    pub(crate) fn list(&self, kinds: &str, selector: &str) -> Result<Vec<Value>> {
         let selector = format!("--selector={selector}");
         let list = self.tool.json(&["get", kinds, &selector, "--output=json", REQUEST_TIMEOUT_FLAG])?;
         Ok(items(&list["items"]).to_vec())
@@ -67,7 +47,7 @@ impl Kubectl {
     ///
     /// # Errors
     /// `kubectl` has failed.
-    pub fn apply(&self, object: &Value) -> Result<()> {
+    pub(crate) fn apply(&self, object: &Value) -> Result<()> {
         let args = ["apply", "--filename=-", REQUEST_TIMEOUT_FLAG];
         self.tool.run_with_input(&args, object.to_string().as_bytes()).map(drop)
     }
@@ -75,9 +55,7 @@ impl Kubectl {
     /// Sends an object with `create` or `replace`, and returns it as it was stored.
     pub(crate) fn submit(&self, verb: &str, object: &Value) -> Result<Value> {
         let args = [verb, "--filename=-", "--output=json", REQUEST_TIMEOUT_FLAG];
-        serde_json::from_str(&self.tool.run_with_input(&args, object.to_string().as_bytes())?).map_err(|error| {
-            Error::caused(ErrorKind::Tool, &format!("`{}` did not print JSON", self.tool.command_line(&args)), error)
-        })
+        self.tool.parse_json(&args, &self.tool.run_with_input(&args, object.to_string().as_bytes())?)
     }
 }
 
@@ -87,7 +65,9 @@ impl Objects for Kubectl {
     }
 
     fn get(&self, kind: &str, name: &str) -> Result<Option<Value>> {
-        Kubectl::get(self, kind, name)
+        let args = ["get", "--ignore-not-found", "--output=json", REQUEST_TIMEOUT_FLAG, "--", kind, name];
+        let printed = self.tool.run(&args)?;
+        if printed.trim().is_empty() { Ok(None) } else { self.tool.parse_json(&args, &printed).map(Some) }
     }
 
     fn all(&self, kinds: &str) -> Result<Vec<Value>> {

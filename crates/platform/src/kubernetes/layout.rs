@@ -8,7 +8,7 @@ use super::{Mount, Objects, Release, Workload};
 use crate::json::{items, text};
 use crate::recover::task::{Member, StoreFormat};
 use crate::recover::{QueueLayout, Replicas, StoreLayout, StoreProcess, cluster_of};
-use crate::settings::{Mode, Queue, Storage};
+use crate::settings::{Mode, Queue};
 use crate::{Error, Result};
 
 /// The volume of a member.
@@ -74,19 +74,9 @@ pub(super) fn read_store(
 
 /// The mounts of Milvus that have its queue and its objects.
 pub(super) fn milvus_mounts(release: &Release) -> Vec<Mount> {
-    let mut paths = Vec::new();
-    if let Queue::Rocksmq { path } = &release.settings.queue {
-        paths.extend([path.clone(), format!("{}_meta_kv", path.trim_end_matches('/'))]);
-    }
-    if let Queue::LocalWoodpecker { path } = &release.settings.queue {
-        paths.push(path.clone());
-    }
-    if let Storage::Local { path } = &release.settings.storage {
-        paths.push(path.clone());
-    }
-
     let mut mounts: Vec<Mount> = Vec::new();
-    for mount in paths.iter().filter_map(|path| persistent_mount(&release.milvus[0], path)) {
+    for mount in release.settings.list_data_paths().iter().filter_map(|path| persistent_mount(&release.milvus[0], path))
+    {
         if !mounts.iter().any(|known| known.mount == mount.mount) {
             mounts.push(mount);
         }

@@ -9,7 +9,7 @@ use super::job::{RECOVERY_LABEL, WorkerPod, claim_of};
 use super::journal::StoredJournal;
 use super::layout::{self, MemberVolume, key_of};
 use super::stop::{self, Remains};
-use super::{Kubectl, Mount, Release, Workload, discover, neighbors, worker};
+use super::{Kubectl, Mount, Objects, Release, Workload, discover, neighbors, worker};
 use crate::json::text;
 use crate::limits::{AGENT_CATCH_UP, HEARTBEAT_EVERY, REQUEST_TIMEOUT_FLAG};
 use crate::recover::task::{Order, Reply};

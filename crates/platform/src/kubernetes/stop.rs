@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use super::layout::key_of;
-use super::{Kubectl, Workload};
+use super::{Kubectl, Objects, Workload};
 use crate::json::{fields, items, text};
 use crate::limits::{KUBELET_KILL_LIMIT, MILVUS_STOP_GRACE, REQUEST_TIMEOUT_FLAG};
 use crate::recover::wait_until;

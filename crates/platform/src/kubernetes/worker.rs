@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use super::Kubectl;
 use super::job::CONTAINER;
+use super::{Kubectl, Objects};
 use crate::json::{items, text};
 use crate::limits::{API_OUTAGE_LIMIT, REQUEST_TIMEOUT_FLAG, WAIT_REPORTED_AFTER, WORKER_START_LIMIT};
 use crate::recover::task::{Order, RECEIVED, Reply, WORKER_COMMAND};

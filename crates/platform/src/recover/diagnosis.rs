@@ -6,7 +6,7 @@ use eyrie_text::{ArchiveFlags, ProposedCommand, command, command_name, plural, p
 
 use super::task::{Collection, Findings, Live, Loss, Preview};
 use super::{Layout, Options, QueueLayout, StoreLayout};
-use crate::{AGENT_CONFIG, Error, ErrorKind, Result};
+use crate::{AGENT_CONFIG, Error, Result};
 
 /// What a recovery must do.
 #[derive(Debug, Clone)]
@@ -355,7 +355,7 @@ pub fn parse_release(release: &str) -> Vec<u32> {
 }
 
 pub(super) fn refusal(cause: impl Into<String>) -> Error {
-    Error::new(ErrorKind::Unsupported, cause).safe("Nothing was changed")
+    Error::unsupported(cause).safe("Nothing was changed")
 }
 
 pub(super) fn unsupported_store(cause: &str) -> Error {

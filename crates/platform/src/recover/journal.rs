@@ -10,7 +10,7 @@ use crate::limits::{JOURNAL_VALID_SECS, PLAN_VALID_SECS};
 use crate::{Error, ErrorKind, Result};
 
 /// A recovery that has begun. It has no secrets.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Journal {
     /// When its first attempt was planned, in seconds since the Unix epoch.
     pub began_secs: u64,
@@ -116,29 +116,11 @@ impl Journal {
             began_secs: options.now_secs,
             continued_secs: options.now_secs,
             site: layout.name.clone(),
-            has_paused: false,
             choice: options.choice.clone(),
-            point: None,
-            held: None,
-            needs_probe: false,
             format: options.choice.format.or(layout.store.as_ref().ok().map(|store| store.format)),
             archive_folder: findings.archive.folder.clone(),
-            undo_timeline: None,
-            summary: Vec::new(),
-            lost: Vec::new(),
-            restore_warnings: Vec::new(),
-            undone: Vec::new(),
-            warnings: Vec::new(),
             replicas: layout.replicas.clone(),
-            steps: Vec::new(),
-            done: 0,
-            runs: 0,
-            restored: None,
-            replay: None,
-            may_keep_queue: false,
-            snapshot: None,
-            objects_copied: 0,
-            moved: Vec::new(),
+            ..Self::default()
         };
 
         match diagnosis {
@@ -265,14 +247,13 @@ impl Journal {
             printable(&self.site),
             printable(&layout.name)
         );
-        Err(Error::new(ErrorKind::Unsupported, cause)
-            .advise("finish that one first, or move its eyrie-recovery.json aside"))
+        Err(Error::unsupported(cause).advise("finish that one first, or move its eyrie-recovery.json aside"))
     }
 
     /// Checks that a command may continue this recovery.
     pub(super) fn check_continuable(&self, options: &Options, is_milvus_started: bool) -> Result<()> {
         let refuse = |cause: &str| {
-            Err(Error::new(ErrorKind::Unsupported, format!("a recovery is unfinished, and {cause}"))
+            Err(Error::unsupported(format!("a recovery is unfinished, and {cause}"))
                 .advise("to give it up, and to examine Milvus again, add --start-over"))
         };
         // until data is replaced, a rollback must be asked for each time

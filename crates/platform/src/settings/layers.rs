@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{EffectiveSettings, FILES, Overrides, table, yaml};
-use crate::{Error, ErrorKind, Result};
+use crate::{Error, Result};
 
 /// Where the `milvus.yaml` of Milvus's image differs from the built-in defaults, which are all empty.
 const OF_IMAGE: [(&str, &str); 3] =
@@ -35,7 +35,7 @@ impl Layers {
     /// The text is not YAML.
     pub fn add_yaml(&mut self, name: &str, text: &str) -> Result<()> {
         let values = yaml::read_values(text).map_err(|why| {
-            Error::new(ErrorKind::Unsupported, format!("cannot read Milvus's settings in {name}: {}", why.cause()))
+            Error::unsupported(format!("cannot read Milvus's settings in {name}: {}", why.cause()))
                 .advise("correct that file")
         })?;
         values.into_iter().for_each(|(name, value)| self.add_value(name, value));
@@ -114,7 +114,7 @@ impl Layers {
     pub(super) fn get_port(&self, name: &str, default: u16) -> Result<u16> {
         let Some(text) = self.get_filled(name) else { return Ok(default) };
         text.parse().map_err(|_| {
-            Error::new(ErrorKind::Unsupported, format!("Milvus's setting {name} is {text:?}, which is not a port"))
+            Error::unsupported(format!("Milvus's setting {name} is {text:?}, which is not a port"))
                 .advise("correct it in Milvus's configuration")
         })
     }

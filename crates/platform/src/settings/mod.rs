@@ -140,6 +140,21 @@ impl std::fmt::Debug for Secret {
     }
 }
 
+impl MilvusSettings {
+    /// The folders in which Milvus has its queue and its objects.
+    pub(crate) fn list_data_paths(&self) -> Vec<String> {
+        let mut paths = match &self.queue {
+            Queue::Rocksmq { path } => vec![path.clone(), format!("{}_meta_kv", path.trim_end_matches('/'))],
+            Queue::LocalWoodpecker { path } => vec![path.clone()],
+            Queue::Kafka(_) | Queue::Pulsar(_) | Queue::Woodpecker | Queue::Other(_) => Vec::new(),
+        };
+        if let Storage::Local { path } = &self.storage {
+            paths.push(path.clone());
+        }
+        paths
+    }
+}
+
 impl TlsFiles {
     /// Its paths, each with a name for a copy.
     pub(crate) fn list_files(&mut self, peer: &str) -> Vec<(String, &mut String)> {
@@ -158,7 +173,10 @@ pub fn read_settings(path: &Path) -> Result<MilvusSettings> {
 }
 
 /// The files of [`read_settings`]. One with another name takes the place of `milvus.yaml`.
-pub(crate) fn read_layers(path: &Path) -> Result<Layers> {
+///
+/// # Errors
+/// A file cannot be read.
+pub fn read_layers(path: &Path) -> Result<Layers> {
     let is_standard = FILES.iter().any(|name| path.ends_with(name));
     let mut layers = Layers::default();
     for name in FILES {
@@ -196,7 +214,7 @@ pub(crate) fn read_file(path: &Path) -> Result<String> {
         Ok(text) => Ok(text),
         // Milvus accepts an empty file
         Err(_) if is_blank(path) => Ok(String::new()),
-        Err(error) => Err(Error::new(ErrorKind::NotFound, format!("cannot read {}: {error}", path.display()))
+        Err(error) => Err(Error::caused(ErrorKind::NotFound, &format!("cannot read {}", path.display()), error)
             .advise("check the path and its permissions")),
     }
 }

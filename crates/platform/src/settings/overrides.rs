@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::layers::normalize;
 use super::table::FOLLOWED;
-use crate::{Error, ErrorKind, Result};
+use crate::{Error, Result};
 
 /// Values by the names of Milvus's settings. They may be secret.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,11 +23,7 @@ impl Overrides {
             let Some(known) = FOLLOWED.iter().find(|known| normalize(known) == normalize(name)) else {
                 // without `=`, the rest may be a value
                 let name = eyrie_text::printable(name.split([':', ' ']).next().unwrap_or_default());
-                return Err(Error::new(
-                    ErrorKind::Unsupported,
-                    format!("--set names {name}, which Eyrie does not read"),
-                )
-                .advise(
+                return Err(Error::unsupported(format!("--set names {name}, which Eyrie does not read")).advise(
                     "write NAME=VALUE with a setting of Milvus, such as minio.rootPath=files (docs/milvus-settings.md)",
                 ));
             };

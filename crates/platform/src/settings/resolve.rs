@@ -1,7 +1,7 @@
 //! Interprets merged settings: the store, and Milvus's own API.
 
 use super::{Etcd, Layers, Login, MilvusSettings, Mode, Queue, Secret, ServerTls, Storage, TlsFiles};
-use crate::{Error, ErrorKind, Result};
+use crate::{Error, Result};
 
 const DEFAULT_TOPIC_PREFIX: &str = "by-dev";
 /// Both the user and the password with which Milvus 3.0 logs in to etcd.
@@ -18,7 +18,7 @@ impl Layers {
         if store != "etcd" {
             let cause =
                 format!("this Milvus keeps its metadata in {store} (metastore.type), and Eyrie backs up only etcd");
-            return Err(Error::new(ErrorKind::Unsupported, cause).advise("use `eyrie milvus-backup` for it"));
+            return Err(Error::unsupported(cause).advise("use `eyrie milvus-backup` for it"));
         }
 
         let (storage, queue) = (self.resolve_storage()?, self.resolve_queue(mode));
