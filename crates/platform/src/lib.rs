@@ -21,9 +21,9 @@ pub use error::{Error, ErrorKind, Result};
 pub use tool::{Output, Tool};
 
 /// The name of the backup agent's service in a Compose project.
-pub const AGENT_NAME: &str = "eyrie-agent";
+const AGENT_NAME: &str = "eyrie-agent";
 /// The label of the agent's workload in Kubernetes. Its value is the name of Milvus's release.
-pub const AGENT_LABEL: &str = "eyrie.io/backup-of";
+const AGENT_LABEL: &str = "eyrie.io/backup-of";
 /// The working directory of Milvus's image.
 const MILVUS_HOME: &str = "/milvus";
 /// The agent's configuration file, in its container.

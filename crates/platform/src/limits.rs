@@ -3,58 +3,58 @@
 use std::time::Duration;
 
 /// Time limit of one request to the API server. Without one, `kubectl` waits for ever for a server that hangs.
-pub const REQUEST_TIMEOUT_FLAG: &str = "--request-timeout=60s";
+pub(crate) const REQUEST_TIMEOUT_FLAG: &str = "--request-timeout=60s";
 /// Lines at the end of a tool's error output that a message repeats. The cause is in the last ones.
-pub const ERROR_LINES_MAX: usize = 8;
+pub(crate) const ERROR_LINES_MAX: usize = 8;
 /// Maximum length of a name in Kubernetes that is also used as a label or in DNS.
-pub const NAME_BYTES_MAX: usize = 63;
+pub(crate) const NAME_BYTES_MAX: usize = 63;
 /// Maximum length of the full name of a setting of Milvus. Each name repeats those of its sections.
-pub const SETTING_NAME_BYTES_MAX: usize = 1024;
+pub(crate) const SETTING_NAME_BYTES_MAX: usize = 1024;
 /// Time in which the pod for the checks of `init` must start. It may have to pull its image.
-pub const CHECK_POD_START_LIMIT: std::time::Duration = std::time::Duration::from_secs(240);
+pub(crate) const CHECK_POD_START_LIMIT: Duration = Duration::from_secs(240);
 /// Seconds after which that pod ends by itself, if `init` was killed before it could delete it.
-pub const CHECK_POD_LIFE_SECS: u32 = 900;
+pub(crate) const CHECK_POD_LIFE_SECS: u32 = 900;
 /// Pause between two queries of that pod's state; each starts a `kubectl`.
-pub const CHECK_POD_POLL: std::time::Duration = std::time::Duration::from_secs(2);
+pub(crate) const CHECK_POD_POLL: Duration = Duration::from_secs(2);
 /// Lines at the end of the agent's log that are shown when it does not work.
-pub const AGENT_LOG_LINES: usize = 6;
+pub(crate) const AGENT_LOG_LINES: usize = 6;
 /// First pause between two polls: short steps end soon.
-pub const POLL_FIRST: Duration = Duration::from_millis(500);
+pub(crate) const POLL_FIRST: Duration = Duration::from_millis(500);
 /// Longest pause between two polls. Each one starts `kubectl`.
-pub const POLL_MAX: Duration = Duration::from_secs(3);
+pub(crate) const POLL_MAX: Duration = Duration::from_secs(3);
 /// Time that Milvus gets to stop. It often hangs then, and a kill loses no acknowledged write.
-pub const MILVUS_STOP_GRACE: Duration = Duration::from_secs(15);
+pub(crate) const MILVUS_STOP_GRACE: Duration = Duration::from_secs(15);
 /// Time after that in which the kubelet ends a pod, if it accepts a shorter grace period at all.
-pub const KUBELET_KILL_LIMIT: Duration = Duration::from_secs(8);
+pub(crate) const KUBELET_KILL_LIMIT: Duration = Duration::from_secs(8);
 /// Time in which an agent ends after SIGTERM. It first stores what it has read.
-pub const AGENT_STOP_LIMIT: Duration = Duration::from_secs(90);
+pub(crate) const AGENT_STOP_LIMIT: Duration = Duration::from_secs(90);
 /// Seconds after which a worker that gets its order through `kubectl exec` ends by itself.
-pub const WAITING_WORKER_LIFE_SECS: u32 = 3600;
+pub(crate) const WAITING_WORKER_LIFE_SECS: u32 = 3600;
 /// Seconds for which a store that the user restores is awaited, before the command says how to do that.
-pub const OWN_STORE_WAIT_SECS: u64 = 5;
+pub(crate) const OWN_STORE_WAIT_SECS: u64 = 5;
 /// Time in which the agent archives Milvus's last writes, which takes it two seconds, before it is stopped.
-pub const AGENT_CATCH_UP: Duration = Duration::from_secs(5);
+pub(crate) const AGENT_CATCH_UP: Duration = Duration::from_secs(5);
 /// Time in which a worker must start and get its order, including the pull of its image and the attachment of volumes.
 pub const WORKER_START_LIMIT: Duration = Duration::from_secs(600);
 /// Time after which Kubernetes deletes a finished Job that an interrupted command has left.
-pub const JOB_KEPT_SECS: u64 = 3600;
+pub(crate) const JOB_KEPT_SECS: u64 = 3600;
 /// Time for which the API server may fail while a worker runs on without a connection. A copy may take days.
-pub const API_OUTAGE_LIMIT: Duration = Duration::from_secs(900);
+pub(crate) const API_OUTAGE_LIMIT: Duration = Duration::from_secs(900);
 /// Size of a field of the journal from which it gets `ConfigMap`s of its own. Fewer than ten fields can grow.
-pub const JOURNAL_FIELD_BYTES_MAX: usize = 64 << 10;
+pub(crate) const JOURNAL_FIELD_BYTES_MAX: usize = 64 << 10;
 /// Size of each of them. A `ConfigMap` holds 1 MiB.
-pub const JOURNAL_PART_BYTES_MAX: usize = 768 << 10;
+pub(crate) const JOURNAL_PART_BYTES_MAX: usize = 768 << 10;
 /// Interval at which the journal gets the present time while a worker runs.
-pub const HEARTBEAT_EVERY: Duration = Duration::from_secs(600);
+pub(crate) const HEARTBEAT_EVERY: Duration = Duration::from_secs(600);
 /// Age up to which a plan is continued that has not replaced data yet. Milvus may have been started and stopped meanwhile.
-pub const PLAN_VALID_SECS: u64 = 900;
+pub(crate) const PLAN_VALID_SECS: u64 = 900;
 
 /// Time after a command last worked on it for which any other recovery is continued. It may wait overnight.
-pub const JOURNAL_VALID_SECS: u64 = 24 * 3600;
+pub(crate) const JOURNAL_VALID_SECS: u64 = 24 * 3600;
 /// Collections that a plan lists, so that it fits on a screen.
-pub const COLLECTIONS_SHOWN_MAX: usize = 20;
+pub(crate) const COLLECTIONS_SHOWN_MAX: usize = 20;
 /// Time after which the user is told why a worker has not started. Most pods start sooner.
-pub const WAIT_REPORTED_AFTER: Duration = Duration::from_secs(20);
+pub(crate) const WAIT_REPORTED_AFTER: Duration = Duration::from_secs(20);
 /// Time in which a running backup archives a revision. It collects the changes of an idle Milvus for 30 seconds.
 pub const ARCHIVED_WITHIN: Duration = Duration::from_secs(60);
 /// Maximum of `--workers`. Each worker has a `kubectl` process on the user's machine, and reads all metadata.

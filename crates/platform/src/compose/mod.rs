@@ -17,32 +17,32 @@ pub(crate) use discover::discover;
 pub(crate) use discover::project_of;
 pub use origin::{Compose, Origin};
 use serde_json::Value;
-pub use service::Service;
+pub(crate) use service::Service;
 pub use site::ComposeSite;
 
 use crate::init::Record;
 use crate::settings::MilvusSettings;
 
 /// The file with the agent's service, beside the user's Compose file.
-pub const AGENT_FILE: &str = "eyrie-compose.yaml";
+pub(crate) const AGENT_FILE: &str = "eyrie-compose.yaml";
 
 /// A Milvus with its store and its backup.
 #[derive(Debug, Clone)]
-pub struct Project {
+pub(crate) struct Project {
     /// The name of the project, or of the single container.
-    pub name: String,
+    pub(crate) name: String,
     /// Milvus's settings.
-    pub settings: MilvusSettings,
+    pub(crate) settings: MilvusSettings,
     /// Milvus's release, if the tag of its image names one.
-    pub version: Option<String>,
+    pub(crate) version: Option<String>,
     /// Milvus's services. The first one serves clients.
-    pub milvus: Vec<Service>,
+    pub(crate) milvus: Vec<Service>,
     /// The services behind `etcd.endpoints`; none if etcd is embedded or external.
-    pub store: Vec<Service>,
+    pub(crate) store: Vec<Service>,
     /// The backup agent, if it is installed.
-    pub agent: Option<Service>,
+    pub(crate) agent: Option<Service>,
     /// The networks and volumes of a single container, as a Compose file declares them.
-    pub declarations: Value,
+    pub(crate) declarations: Value,
     /// What `init` remembers, with the overrides that `settings` include.
-    pub record: Record,
+    pub(crate) record: Record,
 }

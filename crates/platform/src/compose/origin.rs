@@ -121,7 +121,7 @@ impl Compose {
     }
 
     /// `docker compose` with the flags for the project, and with [`AGENT_FILE`] once that exists.
-    pub fn tool(&self) -> Tool {
+    pub(crate) fn tool(&self) -> Tool {
         let Origin { name, files, directory, env_files, profiles } = &self.origin;
         let flag = |name: &str, path: &PathBuf| format!("--{name}={}", self.folder.join(path).display());
         let agent_file = Some(PathBuf::from(AGENT_FILE)).filter(|file| self.folder.join(file).exists());

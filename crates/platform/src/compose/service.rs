@@ -13,11 +13,11 @@ const LOOPBACK: &str = "127.0.0.1";
 
 /// A service of a project.
 #[derive(Debug, Clone)]
-pub struct Service {
+pub(crate) struct Service {
     /// Its name.
-    pub name: String,
+    pub(crate) name: String,
     /// Its entry in the output of `docker compose config`. For Milvus and its store, the container's process counts.
-    pub definition: Value,
+    pub(crate) definition: Value,
     pub(super) container: Option<Container>,
     /// Whether another container reaches it only through the ports that it publishes.
     pub(super) is_behind_ports: bool,
@@ -25,7 +25,7 @@ pub struct Service {
 
 impl Service {
     /// The entry of `volumes` that contains this path.
-    pub fn mount_of(&self, path: &str) -> Option<&Value> {
+    pub(crate) fn mount_of(&self, path: &str) -> Option<&Value> {
         innermost_mount(&self.definition["volumes"], "target", path)
     }
 
@@ -35,7 +35,7 @@ impl Service {
     }
 
     /// The words of its entry point and its command.
-    pub fn command(&self) -> Vec<String> {
+    pub(crate) fn command(&self) -> Vec<String> {
         let words = |value: &Value| match value.as_str() {
             Some(line) => line.split_whitespace().map(unescape).collect::<Vec<_>>(),
             None => items(value).iter().map(|word| unescape(text(word))).collect(),
@@ -44,7 +44,7 @@ impl Service {
     }
 
     /// Its environment.
-    pub fn variables(&self) -> BTreeMap<String, String> {
+    pub(crate) fn variables(&self) -> BTreeMap<String, String> {
         let entries = fields(&self.definition["environment"]);
         entries.filter_map(|(name, value)| Some((name.clone(), unescape(value.as_str()?)))).collect()
     }

@@ -15,7 +15,7 @@ const INSTANCE_LABEL: &str = "app.kubernetes.io/instance";
 const NAME_LABEL: &str = "app.kubernetes.io/name";
 
 /// Reads the objects of one namespace.
-pub trait Objects {
+pub(crate) trait Objects {
     /// The namespace.
     fn namespace(&self) -> &str;
 
@@ -36,7 +36,7 @@ pub trait Objects {
 ///
 /// # Errors
 /// There is no such Milvus, or its settings cannot be read.
-pub fn discover(objects: &impl Objects, release: &str) -> Result<Release> {
+pub(crate) fn discover(objects: &impl Objects, release: &str) -> Result<Release> {
     discover_with(objects, release, &Overrides::default())
 }
 

@@ -16,12 +16,11 @@ mod workload;
 
 use std::str::FromStr;
 
-pub use discover::{Objects, discover};
-pub(crate) use discover::{discover_with, read_agent_secrets};
+pub(crate) use discover::{Objects, discover, discover_with, read_agent_secrets};
 pub(crate) use job::draft_job;
 pub use kubectl::Kubectl;
 pub use site::KubernetesSite;
-pub use workload::{Mount, Workload};
+pub(crate) use workload::{Mount, Workload};
 
 use crate::init::Record;
 use crate::limits::NAME_BYTES_MAX;
@@ -60,25 +59,25 @@ impl std::fmt::Display for ReleaseName {
 
 /// A Milvus with its store and its backup.
 #[derive(Debug, Clone)]
-pub struct Release {
+pub(crate) struct Release {
     /// The name of the Helm release, or of the `Milvus` resource.
-    pub name: String,
+    pub(crate) name: String,
     /// Milvus's settings.
-    pub settings: MilvusSettings,
+    pub(crate) settings: MilvusSettings,
     /// Milvus's release, if the tag of its image names one.
-    pub version: Option<String>,
+    pub(crate) version: Option<String>,
     /// Whether Milvus's operator manages it.
-    pub is_operated: bool,
+    pub(crate) is_operated: bool,
     /// Milvus's Deployments. The first one serves clients.
-    pub milvus: Vec<Workload>,
+    pub(crate) milvus: Vec<Workload>,
     /// The `StatefulSet` behind `etcd.endpoints`, if it is in this namespace.
-    pub store: Option<Workload>,
+    pub(crate) store: Option<Workload>,
     /// The backup agent, if it is installed.
-    pub agent: Option<Workload>,
+    pub(crate) agent: Option<Workload>,
     /// The Service for Milvus's clients.
-    pub service: Option<String>,
+    pub(crate) service: Option<String>,
     /// What `init` remembers, with the overrides that `settings` include.
-    pub record: Record,
+    pub(crate) record: Record,
 }
 
 /// Whether this is a name that cannot be mistaken for a flag, or for a part of a label selector.

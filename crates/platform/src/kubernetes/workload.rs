@@ -12,29 +12,29 @@ use crate::{Error, ErrorKind, Result};
 
 /// A Deployment or a `StatefulSet`.
 #[derive(Debug, Clone)]
-pub struct Workload {
+pub(crate) struct Workload {
     /// `Deployment` or `StatefulSet`.
-    pub kind: String,
+    pub(crate) kind: String,
     /// Its name.
-    pub name: String,
+    pub(crate) name: String,
     /// The number of pods that it should have.
-    pub replicas: u32,
+    pub(crate) replicas: u32,
     /// The complete object.
-    pub object: Value,
+    pub(crate) object: Value,
 }
 
 /// Where a path of a container is stored.
 #[derive(Debug, Clone)]
-pub struct Mount {
+pub(crate) struct Mount {
     /// The entry of `volumeMounts`.
-    pub mount: Value,
+    pub(crate) mount: Value,
     /// The entry of `volumes`; none for a claim template of a `StatefulSet`.
-    pub volume: Option<Value>,
+    pub(crate) volume: Option<Value>,
 }
 
 impl Workload {
     /// Wraps an object.
-    pub fn new(object: Value) -> Self {
+    pub(crate) fn new(object: Value) -> Self {
         let replicas = object["spec"]["replicas"].as_u64().and_then(|count| u32::try_from(count).ok());
         Self {
             kind: text(&object["kind"]).to_owned(),
@@ -45,27 +45,27 @@ impl Workload {
     }
 
     /// The specification of its pods.
-    pub fn pod(&self) -> &Value {
+    pub(crate) fn pod(&self) -> &Value {
         &self.object["spec"]["template"]["spec"]
     }
 
     /// The first container of its pods.
-    pub fn container(&self) -> &Value {
+    pub(crate) fn container(&self) -> &Value {
         &self.pod()["containers"][0]
     }
 
     /// The value of one of its labels, or an empty string.
-    pub fn label(&self, name: &str) -> &str {
+    pub(crate) fn label(&self, name: &str) -> &str {
         text(&self.object["metadata"]["labels"][name])
     }
 
     /// The command and the arguments of the first container.
-    pub fn command(&self) -> Vec<&str> {
+    pub(crate) fn command(&self) -> Vec<&str> {
         ["command", "args"].into_iter().flat_map(|field| items(&self.container()[field])).map(text).collect()
     }
 
     /// The mount of the first container that contains this path.
-    pub fn mount_of(&self, path: &str) -> Option<Mount> {
+    pub(crate) fn mount_of(&self, path: &str) -> Option<Mount> {
         let mount = innermost_mount(&self.container()["volumeMounts"], "mountPath", path)?;
         Some(Mount { mount: mount.clone(), volume: self.volume(mount).cloned() })
     }
@@ -75,7 +75,7 @@ impl Workload {
     ///
     /// # Errors
     /// A `ConfigMap` or a Secret cannot be read.
-    pub fn variables(&self, objects: &impl Objects, pod_name: &str) -> Result<BTreeMap<String, String>> {
+    pub(crate) fn variables(&self, objects: &impl Objects, pod_name: &str) -> Result<BTreeMap<String, String>> {
         let mut variables = BTreeMap::new();
         for source in items(&self.container()["envFrom"]) {
             for (field, kind) in [("configMapRef", "configmap"), ("secretRef", "secret")] {
@@ -104,7 +104,7 @@ impl Workload {
     ///
     /// # Errors
     /// One of these objects cannot be read.
-    pub fn mounted_files(&self, objects: &impl Objects, names: &[&str]) -> Result<BTreeMap<String, String>> {
+    pub(crate) fn mounted_files(&self, objects: &impl Objects, names: &[&str]) -> Result<BTreeMap<String, String>> {
         let mut files = BTreeMap::new();
         for mount in items(&self.container()["volumeMounts"]) {
             let Some(volume) = self.volume(mount) else { continue };

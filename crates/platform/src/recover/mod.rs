@@ -3,7 +3,7 @@
 //! ```text
 //! worker: examine ─▶ diagnosis ─▶ journal with the steps ─▶ stop ─▶ workers: restore ─▶ start ─▶ worker: verify
 //! ```
-//! A *worker* is a container like the backup agent's that executes one [`Task`]. Only workers read the archive and
+//! A *worker* is a container like the backup agent's that executes one [`Task`](task::Task). Only workers read the archive and
 //! write data. The [`Journal`] counts the completed steps, and each step can be repeated, so a recovery continues
 //! after any interruption. Only `run`, `hold` and `first_backup` have I/O; they drive a [`Site`].
 
@@ -40,7 +40,6 @@ pub use run::{Prepared, Recovery};
 use serde::{Deserialize, Serialize};
 pub(crate) use site::wait_until;
 pub use site::{Access, Layout, Part, Progress, QueueLayout, Replicas, Site, StoreLayout};
-pub use task::Task;
 
 use self::task::StoreFormat;
 use crate::settings::Secret;

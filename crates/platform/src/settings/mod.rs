@@ -197,7 +197,7 @@ pub(crate) fn find_role(line: &str) -> Option<String> {
 
 /// The release in the tag of an image, without its `v`: `2.5.4` of `milvusdb/milvus:v2.5.4-gpu`. A number that no
 /// supported release has counts only for Milvus's own image.
-pub fn version_of_image(image: &str) -> Option<String> {
+pub(crate) fn version_of_image(image: &str) -> Option<String> {
     let name = image.split('@').next()?.rsplit('/').next()?;
     let tag = name.split_once(':')?.1.trim_start_matches('v');
     let version: String = tag.chars().take_while(|letter| letter.is_ascii_digit() || *letter == '.').collect();
