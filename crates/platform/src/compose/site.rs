@@ -15,8 +15,8 @@ use crate::json::{fields, items, remove_fields, text};
 use crate::limits::{AGENT_CATCH_UP, HEARTBEAT_EVERY, MILVUS_STOP_GRACE};
 use crate::recover::task::{Member, Order, RECEIVED, Reply, StoreFormat, Task, WORKER_COMMAND};
 use crate::recover::{
-    Access, Heartbeat, Journal, Layout, Neighbor, Part, Progress, QueueLayout, Replicas, Site, StoreLayout,
-    StoreProcess, cluster_of,
+    Access, Counts, Heartbeat, Journal, Layout, Neighbor, Part, Progress, ProgressLine, QueueLayout, Replicas, Site,
+    StoreLayout, StoreProcess, cluster_of,
 };
 use crate::settings::{Overrides, Queue};
 use crate::{Error, ErrorKind, Result};
@@ -183,7 +183,9 @@ impl ComposeSite {
         let mut has_order = false;
         let show = |line: &str| {
             if has_order {
-                progress(&format!("  {line}"));
+                progress(
+                    Counts::parse(line).map_or_else(|| ProgressLine::Detail(line.to_owned()), ProgressLine::Counts),
+                );
             }
             has_order |= line == RECEIVED;
         };

@@ -11,7 +11,7 @@ use super::{Kubectl, Objects};
 use crate::json::{items, text};
 use crate::limits::{API_OUTAGE_LIMIT, REQUEST_TIMEOUT_FLAG, WAIT_REPORTED_AFTER, WORKER_START_LIMIT};
 use crate::recover::task::{Order, RECEIVED, Reply, WORKER_COMMAND};
-use crate::recover::{Counts, Progress, wait_until};
+use crate::recover::{Counts, Progress, ProgressLine, wait_until};
 use crate::{Error, ErrorKind, Result};
 
 /// The annotation with the index of a pod in its Job, from 0.
@@ -72,12 +72,12 @@ impl<'a> JobLog<'a> {
         let line = match Counts::parse(line) {
             Some(counts) => {
                 all[index] = counts;
-                format!("  {}", all.iter().copied().fold(Counts::default(), Counts::plus))
+                ProgressLine::Counts(all.iter().copied().fold(Counts::default(), Counts::plus))
             }
-            None if all.len() > 1 => format!("  worker {}:{line}", index + 1),
-            None => line.to_owned(),
+            None if all.len() > 1 => ProgressLine::Detail(format!("worker {}:  {line}", index + 1)),
+            None => ProgressLine::Detail(line.to_owned()),
         };
-        (self.progress)(&line);
+        (self.progress)(line);
     }
 
     /// A worker ends between two lines of its counts.
@@ -117,7 +117,7 @@ impl Workers<'_> {
                 return Err(self.not_started(&missing));
             }
             if waiting_since.elapsed() > WAIT_REPORTED_AFTER && missing != reported {
-                progress(&format!("  {missing}"));
+                progress(ProgressLine::Detail(missing.clone()));
                 reported.clone_from(&missing);
             }
             Ok(Err(missing))
@@ -166,11 +166,11 @@ impl Workers<'_> {
 }
 
 /// Sends the order, and returns the reply. The worker goes on if the connection breaks; its log then has the reply.
-fn converse(kubectl: &Kubectl, pod: &str, order: &Order, progress: Progress<'_>) -> Result<Reply> {
+fn converse(kubectl: &Kubectl, pod: &str, order: &Order, log: &(dyn Fn(&str) + Sync)) -> Result<Reply> {
     let container = format!("--container={CONTAINER}");
     let show = |line: &str| {
         if line != RECEIVED {
-            progress(&format!("  {line}"));
+            log(line);
         }
     };
     let input = format!("{}\n", json!(order));
@@ -202,9 +202,9 @@ fn converse(kubectl: &Kubectl, pod: &str, order: &Order, progress: Progress<'_>)
     })?;
 
     // The node splits a long reply into lines of 16 KiB, and `--tail` counts those.
-    let log = read_log("--tail=-1").unwrap_or_default();
-    Reply::find(&log).ok_or_else(|| {
-        let last = crate::Output { stderr: log, ..crate::Output::default() }.error_summary();
+    let logged = read_log("--tail=-1").unwrap_or_default();
+    Reply::find(&logged).ok_or_else(|| {
+        let last = crate::Output { stderr: logged, ..crate::Output::default() }.error_summary();
         Error::new(ErrorKind::Failed, format!("the worker {pod} has no result ({ended}): {last}")).advise(
             "check that the agent's image has this release of eyrie, and enough memory; then run this command again",
         )
@@ -236,21 +236,21 @@ mod tests {
     #[test]
     fn the_counts_of_all_workers_are_shown_as_their_sum() {
         let shown = Mutex::new(Vec::new());
-        let progress = |line: &str| shown.lock().unwrap().push(line.to_owned());
+        let progress = |line: ProgressLine| shown.lock().unwrap().push(line);
         let counts = |objects| Counts { objects, objects_total: 10, bytes: objects * 100, bytes_total: 1000 };
 
         let log = JobLog::new(2, &progress);
-        log.show(0, &format!("  {}", counts(1)));
-        log.show(1, &format!("  {}", counts(2)));
+        log.show(0, &counts(1).to_string());
+        log.show(1, &counts(2).to_string());
         log.complete(0);
-        log.show(1, &format!("  {}", counts(5)));
-        log.show(1, "  copied 10 objects");
+        log.show(1, &counts(5).to_string());
+        log.show(1, "copied 10 objects");
         assert_eq!(
             shown.lock().unwrap()[1..],
             [
-                "  progress: 3 of 20 objects, 300 of 2000 bytes",
-                "  progress: 15 of 20 objects, 1500 of 2000 bytes",
-                "  worker 2:  copied 10 objects",
+                ProgressLine::Counts(Counts { objects: 3, objects_total: 20, bytes: 300, bytes_total: 2000 }),
+                ProgressLine::Counts(Counts { objects: 15, objects_total: 20, bytes: 1500, bytes_total: 2000 }),
+                ProgressLine::Detail("worker 2:  copied 10 objects".into()),
             ]
         );
     }

@@ -17,7 +17,7 @@ pub struct Counts {
 
 impl Counts {
     /// Reads a line that was formatted from counts; none for any other line.
-    pub fn parse(line: &str) -> Option<Self> {
+    pub(crate) fn parse(line: &str) -> Option<Self> {
         let (objects, bytes) =
             line.trim().strip_prefix("progress: ")?.strip_suffix(" bytes")?.split_once(" objects, ")?;
         let pair = |text: &str| -> Option<(u64, u64)> {

@@ -39,7 +39,7 @@ pub use report::Report;
 pub use run::{Prepared, Recovery};
 use serde::{Deserialize, Serialize};
 pub(crate) use site::wait_until;
-pub use site::{Access, Layout, Part, Progress, QueueLayout, Replicas, Site, StoreLayout};
+pub use site::{Access, Layout, Part, Progress, ProgressLine, QueueLayout, Replicas, Site, StoreLayout};
 
 use self::task::StoreFormat;
 use crate::settings::Secret;

@@ -10,7 +10,8 @@ use super::task::{
     Findings, Order, PROTOCOL, Rehearsed, Restored, Snapshot, StoredPointChoice, Task, Verified, Written,
 };
 use super::{
-    Access, Journal, Options, Part, Progress, Report, Site, Step, StoreLayout, cluster_of, neighbors, own_store, report,
+    Access, Journal, Options, Part, Progress, ProgressLine, Report, Site, Step, StoreLayout, cluster_of, neighbors,
+    own_store, report,
 };
 use crate::limits::OWN_STORE_WAIT_SECS;
 use crate::{Error, ErrorKind, Result};
@@ -55,7 +56,7 @@ impl Recovery<'_> {
         neighbors::check(&self.site.layout().name, &found, self.options)?;
         self.check_workers(self.site.layout().one_worker_because)?;
 
-        (self.progress)("examining the store, the bucket, the queue and the archive");
+        (self.progress)(ProgressLine::Step("examining the store, the bucket, the queue and the archive".into()));
         let is_interrupted = |journal: &Journal| journal.is_half_restored() && !journal.is_abandoned(self.options);
         let is_half_restored = !is_milvus_started && unfinished.as_ref().is_some_and(is_interrupted);
         let mut options = self.options.clone();
@@ -127,7 +128,11 @@ impl Recovery<'_> {
 
         loop {
             let step = journal.steps.get(journal.done).cloned().unwrap_or(Step::Verify);
-            (self.progress)(&format!("step {} of {}: {step}", journal.done + 1, journal.steps.len()));
+            (self.progress)(ProgressLine::Step(format!(
+                "step {} of {}: {step}",
+                journal.done + 1,
+                journal.steps.len()
+            )));
             match &step {
                 Step::ArchiveRows => self.archive_rows(&mut journal)?,
                 Step::Stop(part) => self.site.stop(*part)?,
@@ -175,7 +180,9 @@ impl Recovery<'_> {
         if !findings.archive.was_just_written || !starts_agent || self.site.is_started(Part::Agent)? {
             return Ok(());
         }
-        (self.progress)("checking for up to a minute that no other agent writes to the archive");
+        (self.progress)(ProgressLine::Step(
+            "checking for up to a minute that no other agent writes to the archive".into(),
+        ));
         let writer: Option<String> =
             self.ask(Access::Archive, findings.archive.folder.as_deref(), Task::WatchArchive)?;
         writer.map_or(Ok(()), |writer| Err(neighbors::unknown_writer(&writer)))
@@ -243,7 +250,7 @@ impl Recovery<'_> {
         let Ok(store) = self.site.layout().store.clone() else { return Ok(0) };
         let mut count = 0;
         for (index, member) in store.members.iter().enumerate() {
-            (self.progress)(&format!("looking for the data of the member {}", member.name));
+            (self.progress)(ProgressLine::Step(format!("looking for the data of the member {}", member.name)));
             let task = Task::InspectMember { data_dir: store.member_in_worker(index).data_dir };
             count +=
                 usize::from(self.site.has_volume(index)? && self.ask::<bool>(Access::ReadMember(index), None, task)?);

@@ -6,13 +6,24 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 
 use super::task::{Member, Order, Reply, StoreFormat};
-use super::{Journal, Neighbor};
+use super::{Counts, Journal, Neighbor};
 use crate::init::Locations;
 use crate::limits::{POLL_FIRST, POLL_MAX};
 use crate::{Error, ErrorKind, Result};
 
 /// Receives lines for the user while a recovery runs.
-pub type Progress<'a> = &'a (dyn Fn(&str) + Sync);
+pub type Progress<'a> = &'a (dyn Fn(ProgressLine) + Sync);
+
+/// One of these lines.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ProgressLine {
+    /// It begins a step.
+    Step(String),
+    /// It belongs to the present step.
+    Detail(String),
+    /// How far the workers of that step have come.
+    Counts(Counts),
+}
 
 /// The number of pods with which each workload is started, by name.
 pub type Replicas = BTreeMap<String, u32>;
