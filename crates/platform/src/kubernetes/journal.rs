@@ -15,7 +15,7 @@ use super::{Kubectl, Objects};
 use crate::json::text;
 use crate::limits::{JOURNAL_FIELD_BYTES_MAX, JOURNAL_PART_BYTES_MAX, REQUEST_TIMEOUT_FLAG};
 use crate::recover::Journal;
-use crate::{Error, ErrorKind, Result};
+use crate::{Error, Result};
 
 /// The label of parts. Its value is the name of Milvus's release.
 const PART_LABEL: &str = "eyrie.io/recovery-part-of";
@@ -230,6 +230,7 @@ mod tests {
     use eyrie_test_support::assert_says;
 
     use super::*;
+    use crate::ErrorKind;
     use crate::json::fields;
 
     /// An API server with its limit of the size, and its check of versions.

@@ -74,9 +74,9 @@ pub(super) fn read_store(
 
 /// The mounts of Milvus that have its queue and its objects.
 pub(super) fn milvus_mounts(release: &Release) -> Vec<Mount> {
+    let paths = release.settings.list_data_paths();
     let mut mounts: Vec<Mount> = Vec::new();
-    for mount in release.settings.list_data_paths().iter().filter_map(|path| persistent_mount(&release.milvus[0], path))
-    {
+    for mount in paths.iter().filter_map(|path| persistent_mount(&release.milvus[0], path)) {
         if !mounts.iter().any(|known| known.mount == mount.mount) {
             mounts.push(mount);
         }

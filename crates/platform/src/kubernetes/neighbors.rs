@@ -24,7 +24,7 @@ pub(super) fn find(kubectl: &Kubectl, release: &Release, named: Option<&str>) ->
     let archive = release.agent.as_ref().and_then(|agent| archive_of(kubectl, agent));
     let mut neighbors = Vec::new();
     if let Some(named) = named {
-        let name: ReleaseName = named.parse().map_err(|cause: String| Error::unsupported(cause))?;
+        let name = named.parse::<ReleaseName>().map_err(Error::unsupported)?;
         let there = kubectl.in_namespace(&name.namespace);
         let other = discover(&there, &name.name).map_err(|error| match error.kind {
             ErrorKind::NotFound => error.advise("correct --beside; or leave it out, if the old Milvus is gone"),

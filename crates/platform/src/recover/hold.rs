@@ -2,7 +2,7 @@
 //! and between two commands.
 
 use super::task::Task;
-use super::{Access, Journal, ProgressLine, Recovery};
+use super::{Access, Journal, Recovery};
 use crate::Result;
 
 impl Recovery<'_> {
@@ -20,8 +20,7 @@ impl Recovery<'_> {
         let Some((timeline, revision)) = journal.held else { return };
         let task = Task::Release { timeline, revision };
         if let Err(error) = self.ask::<()>(Access::Archive, journal.archive_folder.as_deref(), task) {
-            let line = format!("retention keeps this point in time for another day: {}", error.cause());
-            (self.progress)(ProgressLine::Step(line));
+            self.announce(format!("retention keeps this point in time for another day: {}", error.cause()));
         }
     }
 }

@@ -3,8 +3,8 @@
 //! ```text
 //! worker: examine ─▶ diagnosis ─▶ journal with the steps ─▶ stop ─▶ workers: restore ─▶ start ─▶ worker: verify
 //! ```
-//! A *worker* is a container like the backup agent's that executes one [`Task`](task::Task). Only workers read the archive and
-//! write data. The [`Journal`] counts the completed steps, and each step can be repeated, so a recovery continues
+//! A *worker* is a container like the backup agent's that executes one [`task::Task`]. Only workers read the archive
+//! and write data. The [`Journal`] counts the completed steps, and each step can be repeated, so a recovery continues
 //! after any interruption. Only `run`, `hold` and `first_backup` have I/O; they drive a [`Site`].
 
 mod counts;

@@ -56,7 +56,7 @@ impl Recovery<'_> {
         neighbors::check(&self.site.layout().name, &found, self.options)?;
         self.check_workers(self.site.layout().one_worker_because)?;
 
-        (self.progress)(ProgressLine::Step("examining the store, the bucket, the queue and the archive".into()));
+        self.announce("examining the store, the bucket, the queue and the archive");
         let is_interrupted = |journal: &Journal| journal.is_half_restored() && !journal.is_abandoned(self.options);
         let is_half_restored = !is_milvus_started && unfinished.as_ref().is_some_and(is_interrupted);
         let mut options = self.options.clone();
@@ -128,11 +128,7 @@ impl Recovery<'_> {
 
         loop {
             let step = journal.steps.get(journal.done).cloned().unwrap_or(Step::Verify);
-            (self.progress)(ProgressLine::Step(format!(
-                "step {} of {}: {step}",
-                journal.done + 1,
-                journal.steps.len()
-            )));
+            self.announce(format!("step {} of {}: {step}", journal.done + 1, journal.steps.len()));
             match &step {
                 Step::ArchiveRows => self.archive_rows(&mut journal)?,
                 Step::Stop(part) => self.site.stop(*part)?,
@@ -180,9 +176,7 @@ impl Recovery<'_> {
         if !findings.archive.was_just_written || !starts_agent || self.site.is_started(Part::Agent)? {
             return Ok(());
         }
-        (self.progress)(ProgressLine::Step(
-            "checking for up to a minute that no other agent writes to the archive".into(),
-        ));
+        self.announce("checking for up to a minute that no other agent writes to the archive");
         let writer: Option<String> =
             self.ask(Access::Archive, findings.archive.folder.as_deref(), Task::WatchArchive)?;
         writer.map_or(Ok(()), |writer| Err(neighbors::unknown_writer(&writer)))
@@ -250,7 +244,7 @@ impl Recovery<'_> {
         let Ok(store) = self.site.layout().store.clone() else { return Ok(0) };
         let mut count = 0;
         for (index, member) in store.members.iter().enumerate() {
-            (self.progress)(ProgressLine::Step(format!("looking for the data of the member {}", member.name)));
+            self.announce(format!("looking for the data of the member {}", member.name));
             let task = Task::InspectMember { data_dir: store.member_in_worker(index).data_dir };
             count +=
                 usize::from(self.site.has_volume(index)? && self.ask::<bool>(Access::ReadMember(index), None, task)?);
@@ -367,6 +361,10 @@ impl Recovery<'_> {
         self.check_stopped(journal)?;
         let order = Order { stopped: journal.list_stopped(), ..self.order(task) };
         self.site.run_worker(access, journal.archive_folder.as_deref(), &order, self.progress)?.parse()
+    }
+
+    pub(super) fn announce(&self, step: impl Into<String>) {
+        (self.progress)(ProgressLine::Step(step.into()));
     }
 
     fn outdated(&self, cause: &str) -> Error {
