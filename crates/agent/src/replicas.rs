@@ -17,7 +17,6 @@ use eyrie_capture::maintenance::verify::{self, CheckDepth, Options, Report};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter as CopyReporter;
-use eyrie_repository::archive::catalog::OpenOptions;
 use eyrie_repository::archive::state_file;
 use eyrie_repository::config::{Config, ReplicaSection};
 use eyrie_repository::progress::Reporter;
@@ -90,9 +89,8 @@ impl ReplicaKeeper {
         };
         let path = state_file::path(&self.config, "replicas", &replica);
         let memory = JobMemory::new(&self.config, &replica);
-        let options = OpenOptions { pin: Some(self.config.pin(&replica)), ..OpenOptions::default() };
-        let origin = Archive::in_bucket(&self.config, origin, &Identities::default());
-        let copier = Mutex::new(Copier::new(origin, replica, options));
+        let options = self.archive_in(&replica).writer_options();
+        let copier = Mutex::new(Copier::new(self.archive_in(&origin), replica, options));
 
         tokio::select! {
             never = self.copy_regularly(&copier) => never,
@@ -102,6 +100,10 @@ impl ReplicaKeeper {
 
     fn open(&self) -> Result<(Bucket, Bucket)> {
         Ok((Bucket::open(&self.config.archive)?, Bucket::open(&self.section.archive)?))
+    }
+
+    fn archive_in(&self, bucket: &Bucket) -> Archive {
+        Archive::in_bucket(&self.config, bucket.clone(), &Identities::default())
     }
 
     fn interval(&self) -> Duration {

@@ -9,11 +9,11 @@ use eyrie_capture::tail::commands::{self, TailHandle};
 use eyrie_capture::tail::retry_policy::RetryPolicy;
 use eyrie_capture::tail::run::Until;
 use eyrie_milvus_backup::scheduled::ScheduledRun;
-use eyrie_repository::archive::catalog::OpenOptions;
+use eyrie_object_storage::crypto::Identities;
 use eyrie_repository::config::Config;
 use eyrie_repository::progress::Reporter;
 use eyrie_repository::wording::plural;
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_repository::{Archive, Error, ErrorKind, Result};
 
 use crate::alarms::Phase;
 use crate::flushes::Flushes;
@@ -80,11 +80,13 @@ impl Supervisor {
     /// secrets take effect.
     async fn follow(&self, history: &mut JobHistory, flushes: Option<&mut Flushes>, retry: &RetryPolicy) -> Result<()> {
         let backup = BackupJob::open(self.config.clone(), retry.observe(&self.reporter)).await?;
-        let (pin, must_exist) = (Some(self.config.pin(&backup.archive)), retry.has_worked());
-        // applies only once: a writer that took over since must not be displaced
-        let StartOptions { take_over, accept_damage, .. } =
-            if must_exist { StartOptions::default() } else { self.options };
-        let options = OpenOptions { take_over, accept_damage, must_exist, format: None, pin };
+        let archive = Archive::in_bucket(&self.config, backup.archive.clone(), &Identities::default());
+        let mut options = archive.writer_options();
+        options.must_exist = retry.has_worked();
+        // these apply only once: a writer that took over since must not be displaced
+        options.take_over = self.options.take_over && !options.must_exist;
+        options.accept_damage = self.options.accept_damage && !options.must_exist;
+
         let (handle, mut commands) = commands::channel();
         let stop = self.stopped.clone().wait();
         let tail = backup.run_with(Until::Stopped, &options, Some(&mut commands), stop);
