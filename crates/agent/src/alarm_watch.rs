@@ -36,7 +36,8 @@ impl AlarmWatch {
         loop {
             tokio::time::sleep(EVALUATE_EVERY).await;
             let now = Now::read();
-            self.agent.status.set_queue(self.queue(&mut waiting_since, now));
+            let queue = self.queue(&mut waiting_since, now);
+            self.agent.status.note(|facts| facts.queue = queue);
 
             let changes = tracker.update(&self.agent.status.health(), &self.config_word, now.steady_ms);
             if changes.is_empty() {

@@ -59,8 +59,10 @@ impl Flushes {
         while let Some(joined) = self.calls.try_join_next() {
             // a call that is lost would block its collection without an alarm
             let (call, outcome) = joined.expect("calls are not aborted, and do not panic");
-            if let Outcome::Flush(result) = &outcome {
-                self.status.count_flush(result.is_ok());
+            match &outcome {
+                Outcome::Flush(Ok(_)) => self.status.metrics.flushes.inc(),
+                Outcome::Flush(Err(_)) => self.status.metrics.failures.with_label_values(&["flush"]).inc(),
+                _ => {}
             }
             self.schedule.finish(&call, outcome, now_ms);
         }
@@ -78,6 +80,7 @@ impl Flushes {
 
     fn publish_trouble(&self, now_ms: u64) {
         let trouble = self.schedule.trouble(now_ms);
-        self.status.set_flush_trouble(if self.is_encrypted { trouble.map(Trouble::without_names) } else { trouble });
+        let trouble = if self.is_encrypted { trouble.map(Trouble::without_names) } else { trouble };
+        self.status.note(|facts| facts.flush_trouble = trouble);
     }
 }

@@ -207,13 +207,13 @@ pub(crate) async fn run(
 
 /// Requests a full snapshot and waits until it is in the archive.
 pub(crate) async fn full(tail: &TailHandle, status: &Status) -> Result<JobReport, String> {
-    let (before, failed) = (status.fulls(), status.full_failures());
+    let before = status.now();
     tail.full().await;
     let mut followed_at = Instant::now();
     loop {
         tokio::time::sleep(Duration::from_millis(200)).await;
         let state = status.now();
-        if status.fulls() > before {
+        if state.fulls > before.fulls {
             return Ok(JobReport::Nothing);
         }
         if state.is_following() {
@@ -222,7 +222,7 @@ pub(crate) async fn full(tail: &TailHandle, status: &Status) -> Result<JobReport
             tail.cancel_full().await;
             return Ok(JobReport::Postponed);
         }
-        if status.full_failures() > failed {
+        if state.full_failures > before.full_failures {
             return Err(state.trouble.unwrap_or_else(|| "the full snapshot failed; will retry".into()));
         }
         if !state.running {
@@ -260,7 +260,7 @@ async fn verify_data(
 ) -> Result<JobReport, String> {
     let archive = Archive::in_bucket(&backup.config, backup.archive.clone(), &Identities::default());
     let record = async |slice: &Slice| {
-        status.count_verified(slice.bytes);
+        status.metrics.verified_bytes.inc_by(slice.bytes);
         let Some(report) = &slice.report else { return Ok(()) };
         record_and_repair(backup, tail, &archive, report).await
     };

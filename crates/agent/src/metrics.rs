@@ -1,6 +1,7 @@
 //! Prometheus metrics of the agent. Dashboards and alerts depend on the names.
 
 use eyrie_archive::Completeness;
+use eyrie_archive::record::Drilled;
 use eyrie_text::build;
 use prometheus::{Gauge, GaugeVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
 
@@ -44,8 +45,8 @@ pub(crate) struct Metrics {
     pub(crate) verified_bytes: IntCounter,
     pub(crate) expired_files: IntCounter,
     pub(crate) locked_files: IntGauge,
-    pub(crate) drill_ok: IntGauge,
-    pub(crate) drill_secs: GaugeVec,
+    drill_ok: IntGauge,
+    drill_secs: GaugeVec,
     pub(crate) notices_failed: IntCounter,
     replica_lag_secs: GaugeVec,
     replica_rpo_secs: GaugeVec,
@@ -143,7 +144,7 @@ impl Metrics {
         }
 
         for (of, millis) in [("rows", health.rows_rpo_ms), ("metadata", health.metadata_rpo_ms)] {
-            self.rpo_secs.with_label_values(&[of]).set(millis.map_or(f64::NAN, |millis| millis as f64 / 1000.0));
+            self.rpo_secs.with_label_values(&[of]).set(secs(millis));
         }
         health.replicas.iter().for_each(|replica| self.set_replica(replica));
         let until = health.protection.as_ref().and_then(|known| known.rows_until_ms);
@@ -156,12 +157,18 @@ impl Metrics {
 
     fn set_replica(&self, replica: &ReplicaStatus) {
         let name = replica.name.as_str();
-        let secs = |millis: Option<u64>| millis.map_or(f64::NAN, |millis| millis as f64 / 1000.0);
         self.replica_lag_secs.with_label_values(&[name]).set(secs(replica.behind_ms));
         self.replica_damaged.with_label_values(&[name]).set(replica.damaged_files as f64);
         for (of, millis) in [("rows", replica.rows_rpo_ms), ("metadata", replica.metadata_rpo_ms)] {
             self.replica_rpo_secs.with_label_values(&[name, of]).set(secs(millis));
         }
+    }
+
+    /// Sets the result of a drill.
+    pub(crate) fn set_drill(&self, drilled: &Drilled) {
+        self.drill_ok.set(i64::from(drilled.ok));
+        self.drill_secs.with_label_values(&["rpo"]).set(secs(drilled.measured_rpo_ms()));
+        self.drill_secs.with_label_values(&["rto"]).set(secs(drilled.measured_rto_ms()));
     }
 
     /// Records a completed run of a job.
@@ -211,4 +218,8 @@ impl Metrics {
             self.drill_secs.with_label_values(&[of]).set(f64::NAN);
         }
     }
+}
+
+fn secs(millis: Option<u64>) -> f64 {
+    millis.map_or(f64::NAN, |millis| millis as f64 / 1000.0)
 }

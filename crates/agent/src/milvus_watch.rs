@@ -101,7 +101,7 @@ pub(crate) async fn watch(config: &Config, status: &Status, reporter: &Reporter)
         let moved =
             changed.or_else(|| is_elsewhere.then(|| "it runs, but has no session in the agent's store".to_owned()));
 
-        status.set_milvus_move(moved.clone());
+        status.note(|facts| facts.milvus_move.clone_from(&moved));
         followed.moved = moved.map(|how| (how, UnixMillis::now()));
         if followed != stored {
             stored = followed.clone();

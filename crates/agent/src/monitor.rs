@@ -265,7 +265,7 @@ async fn check_source(check: &SourceCheck, status: &Status) {
 
         let is_settled = report.findings.len() == found.len() && report.unreachable.is_none();
         earlier = found;
-        status.set_source(report);
+        status.note(|facts| facts.source = Some(report));
         tokio::time::sleep(if is_settled { CHECK_PAUSE } else { CONFIRM_PAUSE }).await;
     }
 }

@@ -39,10 +39,7 @@ impl Supervisor {
         let mut retry = RetryPolicy::default();
         let mut flushes = Flushes::new(&self.config, self.agent.status.clone());
         loop {
-            let error = match self.follow(&mut history, flushes.as_mut(), &retry).await {
-                Ok(()) => return Ok(()),
-                Err(error) => error,
-            };
+            let Err(error) = self.follow(&mut history, flushes.as_mut(), &retry).await else { return Ok(()) };
             if self.stopped.is() {
                 return Ok(());
             }
@@ -277,7 +274,7 @@ impl Supervisor {
                 }
             }
             JobReport::Drilled(drilled) => {
-                status.drilled(drilled);
+                status.metrics.set_drill(drilled);
                 let (rpo, rto) = (drilled.rpo_ms as f64 / 1000.0, drilled.rto_ms as f64 / 1000.0);
                 let drill = format!("restore drill of revision {}", drilled.revision);
                 if drilled.ok {
@@ -290,7 +287,7 @@ impl Supervisor {
                 }
             }
             JobReport::Bucket(outcome) => {
-                status.count_healed(outcome.files_healed);
+                status.metrics.healed_files.inc_by(outcome.files_healed);
                 if let Some(found) = &outcome.healed {
                     let files = plural(outcome.files_healed, "file");
                     let message =
@@ -300,7 +297,8 @@ impl Supervisor {
             }
             JobReport::Logical(run) => self.report_logical(run),
             JobReport::Expired(outcome) => {
-                status.expired(outcome);
+                status.metrics.expired_files.inc_by(outcome.deleted);
+                status.locked(outcome.left.len() as u64);
                 if outcome.deleted > 0 {
                     self.reporter.info(format!("retention deleted {} files", outcome.deleted));
                 }
@@ -332,9 +330,6 @@ impl Supervisor {
 
     /// Pauses, or returns at once when the agent is stopped.
     async fn pause(&self, pause: Duration) {
-        tokio::select! {
-            () = tokio::time::sleep(pause) => {}
-            () = self.stopped.clone().wait() => {}
-        }
+        let _ = tokio::time::timeout(pause, self.stopped.clone().wait()).await;
     }
 }

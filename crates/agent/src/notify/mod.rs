@@ -121,7 +121,7 @@ impl Notifications {
     fn enqueue(&self, notice: &Notice) {
         for queue in &self.queues {
             if queue.try_send(notice.clone()).is_err() {
-                self.status.notice_failed();
+                self.status.metrics.notices_failed.inc();
             }
         }
     }
@@ -138,7 +138,7 @@ async fn deliver_all(target: Target, mut waiting: mpsc::Receiver<Notice>, status
     while let Some(notice) = waiting.recv().await {
         if let Err(why) = deliver(&target, &notice).await {
             reporter.warn(format!("cannot deliver the notice {} to {}: {why}", notice.event, describe(&target)));
-            status.notice_failed();
+            status.metrics.notices_failed.inc();
         }
     }
 }

@@ -12,7 +12,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use eyrie_archive::record::Drilled;
 use eyrie_archive::{Completeness, Protection, Revision, Seq};
 use eyrie_basics::UnixMillis;
-use eyrie_capture::maintenance::expire::ExpiryResult;
 use eyrie_repository::config::{AgentSection, Config};
 use eyrie_repository::progress::{Count, Event};
 use eyrie_repository::without_milvus::WithoutMilvus;
@@ -32,11 +31,9 @@ use crate::time_left::Backlog;
 #[derive(Debug)]
 pub struct Status {
     section: AgentSection,
-    is_loss_accepted: bool,
-    tail_kept_ms: u64,
     state: Mutex<State>,
     observed: Mutex<Observed>,
-    metrics: Metrics,
+    pub(crate) metrics: Metrics,
 }
 
 /// The current state; also the response of `/status`.
@@ -97,9 +94,12 @@ pub struct State {
     /// Revisions that can't be restored yet: the last one of each message, and when it was received.
     #[serde(skip)]
     behind: VecDeque<(i64, u64)>,
-    /// Full snapshots taken, and failures since the last success.
+    /// Full snapshots taken since the agent started.
     #[serde(skip)]
-    fulls: (u64, u64),
+    pub(crate) fulls: u64,
+    /// Failed full snapshots since the last success.
+    #[serde(skip)]
+    pub(crate) full_failures: u64,
     /// Counters of the current run, to compute increments.
     #[serde(skip)]
     copied: (u64, u64, u64),
@@ -139,8 +139,6 @@ impl Default for Status {
         let state = State { jobs, phase_began_ms: Now::read().steady_ms, ..State::default() };
         Self {
             section: AgentSection::default(),
-            is_loss_accepted: false,
-            tail_kept_ms: 0,
             state: Mutex::new(state),
             observed: Mutex::default(),
             metrics: Metrics::new(),
@@ -150,11 +148,13 @@ impl Default for Status {
 
 impl Status {
     pub(crate) fn new(config: &Config, phase: Phase) -> Self {
-        let is_loss_accepted = !config.keeps_before_loss();
-        let tail_kept_ms = config.retention.clone().unwrap_or_default().tail.millis();
-        let status = Self { section: config.agent.clone(), is_loss_accepted, tail_kept_ms, ..Self::default() };
+        let status = Self { section: config.agent.clone(), ..Self::default() };
         status.state().phase = phase;
-        status.observed().replicas = config.replicas.iter().map(ReplicaFacts::new).collect();
+        status.note(|facts| {
+            facts.is_loss_accepted = !config.keeps_before_loss();
+            facts.tail_kept_ms = config.retention.clone().unwrap_or_default().tail.millis();
+            facts.replicas = config.replicas.iter().map(ReplicaFacts::new).collect();
+        });
         status
     }
 
@@ -205,7 +205,8 @@ impl Status {
             }
             Event::FullTaken { revision, stored_len, .. } => {
                 state.archived_revision = state.archived_revision.max(revision.0);
-                state.fulls = (state.fulls.0 + 1, 0);
+                state.fulls += 1;
+                state.full_failures = 0;
                 metrics.bytes.with_label_values(&["full"]).inc_by(*stored_len);
             }
             Event::Recoverable { revision } => state.recoverable_to(revision.0, now),
@@ -218,7 +219,7 @@ impl Status {
             }
             Event::CheckingShards(is_checking) => state.checking_shards = *is_checking,
             Event::Failed { what, .. } => {
-                state.fulls.1 += u64::from(*what == "full");
+                state.full_failures += u64::from(*what == "full");
                 metrics.failures.with_label_values(&[what]).inc();
             }
             _ => {}
@@ -261,37 +262,9 @@ impl Status {
         self.state().jobs.get(job.name()).cloned().unwrap_or_default()
     }
 
-    pub(crate) fn expired(&self, outcome: &ExpiryResult) {
-        self.metrics.expired_files.inc_by(outcome.deleted);
-        self.locked(outcome.left.len() as u64);
-    }
-
     /// Sets the number of files that retention could not delete.
     pub(crate) fn locked(&self, files: u64) {
         self.metrics.locked_files.set(i64::try_from(files).unwrap_or(i64::MAX));
-    }
-
-    /// Sets the result of a drill.
-    pub(crate) fn drilled(&self, drilled: &Drilled) {
-        self.metrics.drill_ok.set(i64::from(drilled.ok));
-        for (of, ms) in [("rpo", drilled.measured_rpo_ms()), ("rto", drilled.measured_rto_ms())] {
-            let secs = ms.map_or(f64::NAN, |ms| ms as f64 / 1000.0);
-            self.metrics.drill_secs.with_label_values(&[of]).set(secs);
-        }
-    }
-
-    pub(crate) fn notice_failed(&self) {
-        self.metrics.notices_failed.inc();
-    }
-
-    /// Full snapshots taken since the agent started.
-    pub(crate) fn fulls(&self) -> u64 {
-        self.state().fulls.0
-    }
-
-    /// Failed full snapshots since the last success.
-    pub(crate) fn full_failures(&self) -> u64 {
-        self.state().fulls.1
     }
 
     /// A copy of the current state.

@@ -3,13 +3,10 @@
 use std::sync::{MutexGuard, PoisonError};
 
 use eyrie_archive::{Seq, UnixMillis};
-use eyrie_capture::flush::Trouble;
 use eyrie_capture::maintenance::verify::Report;
 
 use super::{LastDrill, Status, drill_result};
-use crate::alarms::{
-    ArchiveFailure, ArchiveSummary, Damage, Facts, Health, JobFacts, JobQueue, Phase, ReplicaFacts, SourceReport,
-};
+use crate::alarms::{ArchiveFailure, ArchiveSummary, Damage, Facts, Health, JobFacts, Phase, ReplicaFacts};
 use crate::clock::Now;
 use crate::job_history::JobState;
 use crate::jobs::{Job, first_damage};
@@ -21,20 +18,13 @@ const FINDING_LASTS_MS: u64 = 6000;
 /// The results of the last checks.
 #[derive(Debug, Default)]
 pub(super) struct Observed {
-    is_archive_checked: bool,
-    archive: Option<ArchiveSummary>,
-    archive_failure: Option<ArchiveFailure>,
+    /// The facts that depend neither on the time nor on the writer.
+    pub(super) facts: Facts,
     missing: Option<Damage>,
     /// What the last verification found, and until when that counts by the steady clock.
     verified: Option<(Damage, u64)>,
-    source: Option<SourceReport>,
-    queue: JobQueue,
-    pub(super) replicas: Vec<ReplicaFacts>,
     /// When the agent became responsible for the replicas, by the steady clock.
     replicas_since_ms: Option<u64>,
-    has_seen_milvus: bool,
-    flush_trouble: Option<Trouble>,
-    milvus_move: Option<String>,
 }
 
 /// The result of an attempt to read the archive.
@@ -54,18 +44,19 @@ impl Status {
 
     /// Records that the source has a Milvus. The catalog of a backup without objects may learn that much later.
     pub fn note_milvus(&self) {
-        self.observed().has_seen_milvus = true;
+        self.observed().facts.has_seen_milvus = true;
     }
 
     pub(crate) fn set_archive(&self, check: ArchiveCheck) {
         if let Some(summary) = &check.summary {
-            let known = self.observed().archive.as_ref().map(|known| known.last_drill.as_ref().map(|drill| drill.seq));
+            let known =
+                self.observed().facts.archive.as_ref().map(|known| known.last_drill.as_ref().map(|drill| drill.seq));
             self.adopt_drill(summary, known);
         }
         let mut observed = self.observed();
-        observed.is_archive_checked = true;
-        observed.archive = check.summary.or(observed.archive.take());
-        observed.archive_failure = check.failure;
+        observed.facts.is_archive_checked = true;
+        observed.facts.archive = check.summary.or(observed.facts.archive.take());
+        observed.facts.archive_failure = check.failure;
         observed.missing = check.missing;
     }
 
@@ -73,25 +64,14 @@ impl Status {
     pub(crate) fn set_archive_slow(&self, why: String) {
         let has_agent = self.state().phase != Phase::Absent;
         let mut observed = self.observed();
-        if observed.is_archive_checked || !has_agent {
-            observed.archive_failure.get_or_insert(ArchiveFailure::Unreachable(why));
+        if observed.facts.is_archive_checked || !has_agent {
+            observed.facts.archive_failure.get_or_insert(ArchiveFailure::Unreachable(why));
         }
     }
 
-    pub(crate) fn set_source(&self, report: SourceReport) {
-        self.observed().source = Some(report);
-    }
-
-    pub(crate) fn set_queue(&self, queue: JobQueue) {
-        self.observed().queue = queue;
-    }
-
-    pub(crate) fn set_milvus_move(&self, how: Option<String>) {
-        self.observed().milvus_move = how;
-    }
-
-    pub(crate) fn set_flush_trouble(&self, trouble: Option<Trouble>) {
-        self.observed().flush_trouble = trouble;
+    /// Records the result of a check.
+    pub(crate) fn note(&self, change: impl FnOnce(&mut Facts)) {
+        change(&mut self.observed().facts);
     }
 
     /// Whether this agent copies to the replicas: it is, or has been, the archive's writer.
@@ -103,32 +83,13 @@ impl Status {
     }
 
     pub(crate) fn replica(&self, position: usize) -> ReplicaFacts {
-        self.observed().replicas.get(position).cloned().unwrap_or_default()
+        self.observed().facts.replicas.get(position).cloned().unwrap_or_default()
     }
 
     pub(crate) fn update_replica(&self, position: usize, change: impl FnOnce(&mut ReplicaFacts)) {
-        if let Some(replica) = self.observed().replicas.get_mut(position) {
+        if let Some(replica) = self.observed().facts.replicas.get_mut(position) {
             change(replica);
         }
-    }
-
-    /// Counts a request to flush a collection.
-    pub(crate) fn count_flush(&self, is_accepted: bool) {
-        if is_accepted {
-            self.metrics.flushes.inc();
-        } else {
-            self.metrics.failures.with_label_values(&["flush"]).inc();
-        }
-    }
-
-    /// Counts files that were copied back to Milvus's bucket.
-    pub(crate) fn count_healed(&self, files: u64) {
-        self.metrics.healed_files.inc_by(files);
-    }
-
-    /// Counts bytes that a slice of a verification has read.
-    pub(crate) fn count_verified(&self, bytes: u64) {
-        self.metrics.verified_bytes.inc_by(bytes);
     }
 
     pub(crate) fn verified(&self, report: &Report) {
@@ -151,7 +112,7 @@ impl Status {
         };
 
         let observed = self.observed();
-        let archive = observed.archive.as_ref();
+        let archive = observed.facts.archive.as_ref();
         let verified = observed.verified.as_ref().filter(|(_, until_ms)| now.steady_ms < *until_ms);
         let recorded = archive.and_then(|archive| archive.damage.as_ref());
         let damage = [recorded, observed.missing.as_ref(), verified.map(|(damage, _)| damage)];
@@ -166,8 +127,6 @@ impl Status {
         Facts {
             now: now.wall,
             lag_limit_ms: section.healthy_lag_secs.saturating_mul(1000),
-            is_loss_accepted: self.is_loss_accepted,
-            tail_kept_ms: self.tail_kept_ms,
             phase: state.phase,
             is_catching_up: state.is_catching_up,
             phase_ms: now.since(state.phase_began_ms),
@@ -177,19 +136,12 @@ impl Status {
             lag_ms: state.lag_ms(now),
             objects_open: state.objects_open,
             objects_left_ms: state.objects_left_ms,
-            has_seen_milvus: observed.has_seen_milvus,
             protection: state.protection.clone().or_else(|| archive?.protection.clone()),
-            is_archive_checked: observed.is_archive_checked,
-            archive: archive.cloned(),
-            archive_failure: observed.archive_failure.clone(),
             damage: damage.into_iter().flatten().max().cloned(),
             verification_due: verification_due.map(UnixMillis),
-            source: observed.source.clone(),
             jobs: Job::ALL.map(job_facts).into(),
-            queue: observed.queue.clone(),
-            replicas: observed.replicas.iter().map(with_lag).collect(),
-            milvus_move: observed.milvus_move.clone(),
-            flush_trouble: observed.flush_trouble.clone(),
+            replicas: observed.facts.replicas.iter().map(with_lag).collect(),
+            ..observed.facts.clone()
         }
     }
 
@@ -200,7 +152,7 @@ impl Status {
         let Some(last) = summary.last_drill.as_ref().filter(|last| known != Some(Some(last.seq))) else { return };
         let millis = |at: UnixMillis| u64::try_from(at.0).unwrap_or_default();
         let at_ms = millis(last.at_ms);
-        self.drilled(&last.what);
+        self.metrics.set_drill(&last.what);
         self.state().last_drill = Some(LastDrill::of(&last.what, at_ms));
 
         let job = self.job(Job::Drill);
