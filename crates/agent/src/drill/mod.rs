@@ -145,7 +145,7 @@ impl Drill<'_> {
         let queue = report.rows.as_ref().map(|_| self.scratch.path().join(QUEUE).display().to_string());
         self.run_command(&store, restored.revision, vec![("EYRIE_QUEUE".into(), queue.unwrap_or_default())], report)
             .await?;
-        store.stop().await;
+        store.process.stop().await;
         Ok(())
     }
 
@@ -185,7 +185,7 @@ impl Drill<'_> {
             never = opened.serve(listener, access, self.reporter.clone()) => match never {},
         };
         tokio::join!(running.process.stop(), self.check_objects(objects, report));
-        store.stop().await;
+        store.process.stop().await;
         checked
     }
 
@@ -261,8 +261,7 @@ impl Drill<'_> {
     ) -> Result<Store, String> {
         report.restore_ms = Some(millis(self.began.elapsed()));
         self.reporter.step("starting a store on the restored data");
-        let mut store = Store::open(&self.request.program, &data_dir, self.scratch).await?;
-        store.wait_until_it_serves().await?;
+        let store = Store::open(&self.request.program, &data_dir, self.scratch).await?;
         report.rto_ms = Some(millis(self.began.elapsed()));
         self.reporter.step("comparing the store's data");
         let served = Digest::read(&store.source, restored.final_revision).await.map_err(text)?;

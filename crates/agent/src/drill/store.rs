@@ -15,7 +15,7 @@ use eyrie_restore::limits::RESTORED_QUOTA;
 use eyrie_restore::open::MEMBER_NAME;
 use eyrie_restore::ports::free_ports;
 use eyrie_restore::whole::ClusterTarget;
-use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process_group};
 
 use super::CommandReport;
 use crate::limits::{DRILL_OUTPUT_LEN_MAX, DRILL_START_LIMIT, DRILL_STOP_LIMIT};
@@ -25,108 +25,71 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A running store; killed on drop.
 pub(super) struct Store {
-    child: Child,
-    log: PathBuf,
+    pub(super) process: Group,
     pub(super) source: Source,
     pub(super) address: SocketAddr,
 }
 
 impl Store {
-    /// Starts `program serve` on a data directory, on free loopback ports.
+    /// Starts `program serve` on a data directory, on free loopback ports, and waits until it responds to a read.
     pub(super) async fn open(program: &Path, data: &Path, scratch: &Scratch) -> Result<Self, String> {
         let started = Self::start(program, data, scratch);
-        let (child, log, address) = started.map_err(|error| format!("cannot start {}: {error}", program.display()))?;
+        let (mut process, address) = started.map_err(|error| format!("cannot start {}: {error}", program.display()))?;
         let config = SourceConfig { endpoints: vec![format!("http://{address}")], ..SourceConfig::default() };
-        let mut child = Some(child);
-        match Source::connect(&config).await {
-            Ok(source) => Ok(Self { child: child.take().ok_or("the store has exited")?, log, source, address }),
-            Err(error) => {
-                child.iter_mut().for_each(|child| drop(child.kill().and_then(|()| child.wait())));
-                Err(error.to_string())
+        let source = Source::connect(&config).await.map_err(|error| error.to_string())?;
+
+        let since = Instant::now();
+        let problem = loop {
+            if let Some(status) = process.ended() {
+                break format!("the store exited during startup ({status})");
             }
-        }
+            if source.read_any().await.is_ok() {
+                return Ok(Self { process, source, address });
+            }
+            if since.elapsed() > DRILL_START_LIMIT {
+                break format!("the store did not respond within {} s", DRILL_START_LIMIT.as_secs());
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        };
+        Err(format!("{problem}:\n{}", tail_of(&process.log)))
     }
 
-    fn start(program: &Path, data: &Path, scratch: &Scratch) -> std::io::Result<(Child, PathBuf, SocketAddr)> {
+    fn start(program: &Path, data: &Path, scratch: &Scratch) -> std::io::Result<(Group, SocketAddr)> {
         let addresses = free_ports()?.map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
         let [client, peer] = addresses.map(|address| format!("http://{address}"));
-        let log = scratch.path().join("store.log");
-        let file = File::create(&log)?;
-        let child = command_for(program)
+        let mut command = command_for(program);
+        command
             .arg("serve")
             .args(["--name", MEMBER_NAME, "--quota-backend-bytes", &RESTORED_QUOTA.to_string(), "--data-dir"])
             .arg(data)
             .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
             .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", ClusterTarget::PEER_URL])
-            .args(["--initial-cluster", &format!("{MEMBER_NAME}={}", ClusterTarget::PEER_URL)])
-            .stdin(Stdio::null())
-            .stdout(file.try_clone()?)
-            .stderr(file)
-            .process_group(0)
-            .spawn()?;
-        scratch.record_child("store", child.id())?;
-        Ok((child, log, addresses[0]))
-    }
-
-    /// Waits until the store responds to a read.
-    pub(super) async fn wait_until_it_serves(&mut self) -> Result<(), String> {
-        let since = Instant::now();
-        loop {
-            if let Ok(Some(status)) = self.child.try_wait() {
-                return Err(format!("the store exited during startup ({status}):\n{}", tail_of(&self.log)));
-            }
-            if self.source.read_any().await.is_ok() {
-                return Ok(());
-            }
-            if since.elapsed() > DRILL_START_LIMIT {
-                return Err(format!(
-                    "the store did not respond within {} s:\n{}",
-                    DRILL_START_LIMIT.as_secs(),
-                    tail_of(&self.log)
-                ));
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-    }
-
-    /// Terminates the store and waits for its exit.
-    pub(super) async fn stop(mut self) {
-        if let Some(pid) = pid(&self.child) {
-            let _ = kill_process(pid, Signal::TERM);
-        }
-        let since = Instant::now();
-        while matches!(self.child.try_wait(), Ok(None)) && since.elapsed() < DRILL_STOP_LIMIT {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+            .args(["--initial-cluster", &format!("{MEMBER_NAME}={}", ClusterTarget::PEER_URL)]);
+        Ok((Group::spawn("store", &mut command, scratch)?, addresses[0]))
     }
 }
 
-impl Drop for Store {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-/// A command of the user with all processes that it started; ended on drop.
+/// A child process with all processes that it started; ended on drop.
 pub(super) struct Group {
     child: Child,
     log: PathBuf,
 }
 
 impl Group {
-    /// Passes a command to `sh -c`. Its files in `scratch` begin with `name`.
+    /// Passes a command of the user to `sh -c`. Its files in `scratch` begin with `name`.
     pub(super) fn start(
         name: &str,
         command: &str,
         variables: &[(String, String)],
         scratch: &Scratch,
     ) -> std::io::Result<Self> {
+        Self::spawn(name, Command::new("sh").args(["-c", command]).envs(variables.iter().cloned()), scratch)
+    }
+
+    fn spawn(name: &str, command: &mut Command, scratch: &Scratch) -> std::io::Result<Self> {
         let log = scratch.path().join(name).with_extension("log");
         let file = File::create(&log)?;
-        let mut shell = Command::new("sh");
-        shell.args(["-c", command]).envs(variables.iter().cloned());
-        let child = shell.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file).process_group(0).spawn()?;
+        let child = command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file).process_group(0).spawn()?;
         let group = Self { child, log };
         scratch.record_child(name, group.child.id())?;
         Ok(group)
@@ -160,7 +123,7 @@ impl Group {
     }
 
     fn signal(&self, signal: Signal) {
-        if let Some(pid) = pid(&self.child) {
+        if let Some(pid) = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw) {
             let _ = kill_process_group(pid, signal);
         }
     }
@@ -182,10 +145,6 @@ fn command_for(program: &Path) -> Command {
     let mut command = Command::new("/proc/self/exe");
     command.arg0("eyrie");
     command
-}
-
-fn pid(child: &Child) -> Option<Pid> {
-    Pid::from_raw(i32::try_from(child.id()).ok()?)
 }
 
 fn tail_of(log: &Path) -> String {
