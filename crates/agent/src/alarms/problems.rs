@@ -157,11 +157,6 @@ pub const UNNAMED_ADVICE: &str = "Do not restart Milvus: first copy the rows to 
                                   they are not needed, run";
 
 impl WrongRows {
-    /// The first of [`Self::list`].
-    pub(crate) fn of(protection: &Protection) -> Option<Self> {
-        Self::list(protection).into_iter().next()
-    }
-
     /// All reasons.
     pub fn list(protection: &Protection) -> Vec<Self> {
         let checks = protection.write_checks.iter().filter_map(|check| match check.is_of_restore() {

@@ -207,7 +207,7 @@ impl Worker {
             object_bytes: plan.objects.as_ref().map_or(0, |objects| objects.copy_bytes),
             has_objects,
             is_newest: plan.point.writes == WritesEnd::Newest,
-            is_in_bucket: recovered.is_in_bucket,
+            is_in_bucket: recovered.choice.is_in_bucket,
             writes_to_bucket: !is_folder && (!has_objects || writes_log),
             can_replace_queue: recovered.can_replace_queue(),
             has_broker: recovered.queue().is_some_and(|queue| queue.kind().is_broker()),
@@ -237,8 +237,8 @@ impl Worker {
         let archived = recovered.plan().await;
         let is_later = archived.as_ref().ok().is_none_or(|other| other.revision < plan.revision);
         // the workers of the members have no folder of Milvus
-        recovered.is_in_bucket = is_later && !point.is_beside && self.find_object_folder().is_none();
-        if recovered.is_in_bucket { Ok(plan) } else { archived }
+        recovered.choice.is_in_bucket = is_later && !point.is_beside && self.find_object_folder().is_none();
+        if recovered.choice.is_in_bucket { Ok(plan) } else { archived }
     }
 
     fn choose_point(&self, point: &StoredPointChoice, state: &ArchiveState) -> Result<RecoveredPoint<'_>> {

@@ -239,7 +239,7 @@ pub fn find_queue_loss(catalog: &Catalog) -> Option<(UnixMillis, String)> {
 
 /// The rows that the backup has seen Milvus store wrongly, with what to do about them.
 pub(super) fn find_wrong_rows(catalog: &Catalog) -> Option<Failure> {
-    let wrong = WrongRows::of(&catalog.protection())?;
+    let wrong = WrongRows::list(&catalog.protection()).into_iter().next()?;
     Some(Failure { what: wrong.to_string(), next: wrong.advise(|command| format!("`{command}`")) })
 }
 

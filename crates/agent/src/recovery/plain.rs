@@ -9,11 +9,10 @@ use eyrie_object_storage::progress::Reporter;
 use eyrie_platform::init::Locations;
 use eyrie_platform::recover::task::{Order, PROTOCOL, Rehearsed, StoredPointChoice, Task};
 use eyrie_platform::recover::{Diagnosis, Host, Options, Step};
-use eyrie_repository::archive::point_in_time::parse_at_or_label;
 use eyrie_repository::config::{Config, QueueConfig};
 use eyrie_repository::findings::Warning;
 use eyrie_repository::milvus_bucket::MilvusBucket;
-use eyrie_repository::{Archive, RequestedPoint, Result, When};
+use eyrie_repository::{Archive, RequestedPoint, Result};
 use eyrie_restore::limits::BUMP_REVISION;
 use eyrie_restore::whole::{
     Changes, ClusterTarget, Invocation, MetadataTarget, ObjectMode, ObjectsTarget, OldQueue, OldQueueUse, QueueTarget,
@@ -23,6 +22,7 @@ use eyrie_text::{advice, command};
 
 use super::live::{ArchiveState, DEFAULT_ROOT, open_bucket};
 use super::old_topics::OldTopics;
+use super::point::parse_point;
 use super::signs_of_life::find_data_dir;
 use super::stopped::does_milvus_respond;
 use super::worker::{Worker, invalid};
@@ -185,9 +185,7 @@ fn choose_point(
     if asked.at.is_none() && asked.timeline.is_none() && loss.is_some_and(SourceLoss::is_lost_store) {
         return Ok(RequestedPoint::default());
     }
-    let at = planned.at.as_deref().map(parse_at_or_label);
-    let when = at.transpose().map_err(invalid)?.map_or(When::Default, When::Named);
-    Ok(RequestedPoint { when, timeline: planned.timeline.map(TimelineId) })
+    parse_point(planned)
 }
 
 fn create_worker(

@@ -4,19 +4,19 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::PointInTime;
+use eyrie_archive::{PointInTime, TimelineId};
 use eyrie_message_queue::{Queue, QueueConfig};
 use eyrie_milvus::QueueKind;
 use eyrie_object_storage::ErrorKind::{Denied, Expired, Unavailable};
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::crypto::Identities;
-use eyrie_object_storage::progress::Reporter;
+use eyrie_platform::recover::task::{Restored, Snapshot, StoredPointChoice, Written};
 use eyrie_repository::archive::archive_reader::{nameless, temporary_fault};
+use eyrie_repository::archive::point_in_time::parse_at_or_label;
 use eyrie_repository::archive::rows::RowCache;
-use eyrie_repository::config::Config;
 use eyrie_repository::scratch::Scratch;
 use eyrie_repository::{Archive, Error, ErrorKind, RequestedPoint, Result, When};
 use eyrie_restore::limits::BUMP_REVISION;
+use eyrie_restore::render::{Operation, Renderer};
 use eyrie_restore::whole::{
     Changes, ClusterTarget, Invocation, MetadataTarget, ObjectMode, ObjectsTarget, OldQueue, OldQueueUse,
     PreparedRestore, QueueTarget, Request, RestorePlan, RestoreReport, Shard, prepare,
@@ -27,36 +27,23 @@ use super::live::open_bucket;
 use super::replaced;
 use super::replay::Replay;
 use super::verify::await_time;
+use super::worker::{Worker, invalid};
 
 /// The target of the metadata in a plan without a member. No file gets this name.
 const SNAPSHOT: &str = "db";
 
 /// A point in time. As long as the archive does not change, every part gets the same metadata.
-#[derive(Debug)]
-#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(super) struct RecoveredPoint<'a> {
-    /// The agent's configuration.
-    pub config: &'a Config,
-    /// The private keys.
-    pub identities: &'a Identities,
+    /// Has the configuration and the private keys, and receives the progress.
+    worker: &'a Worker,
+    /// What the user and the examination have decided.
+    pub choice: StoredPointChoice,
     /// The point in time.
     pub point: RequestedPoint,
-    /// Accepts that the archive lacks objects.
-    pub is_partial: bool,
-    /// Milvus replays its present queue.
-    pub keeps_queue: bool,
-    /// The folder of Milvus's queue, if that is a rocksmq on a volume.
-    pub rocksmq: Option<PathBuf>,
-    /// Milvus will run beside the one that was archived.
-    pub is_beside: bool,
-    /// Milvus's bucket has all objects, so the archive need not.
-    pub is_in_bucket: bool,
     /// The user's command.
     pub invocation: Invocation,
-    /// Receives the progress.
-    pub reporter: &'a Reporter,
     /// The files of the row log, which all its plans share.
-    pub row_cache: RowCache,
+    row_cache: RowCache,
 }
 
 /// A plan for which Milvus's bucket has all objects.
@@ -65,25 +52,6 @@ pub(super) struct CheckedPlan {
     pub plan: RestorePlan,
     /// Whether the archive has them, too, as far as its catalog and its index show.
     pub is_in_archive: bool,
-}
-
-/// What a part of a restore has done.
-#[derive(Debug)]
-pub(super) struct Replaced {
-    /// The plan of the metadata.
-    pub plan: RestorePlan,
-    /// What the members need to know of the queue.
-    pub replay: Option<Replay>,
-    /// The objects that were copied.
-    pub objects_copied: u64,
-    /// Where the previous files are now.
-    pub moved: Vec<PathBuf>,
-    /// The folder in Milvus's bucket with the previous content of replaced objects, if there are any.
-    pub kept_objects: Option<String>,
-    /// What is not restored; with what turned out to be damaged when it was copied.
-    pub lost: Vec<String>,
-    /// What the user must know.
-    pub warnings: Vec<String>,
 }
 
 /// What a restore does with Milvus's bucket.
@@ -98,6 +66,21 @@ enum BucketUse {
     FillShare(Shard),
 }
 
+impl Worker {
+    /// A point in time that the user has confirmed.
+    pub(super) fn point(&self, choice: &StoredPointChoice) -> Result<RecoveredPoint<'_>> {
+        let typed = choice.at.iter().flat_map(|at| ["--at".to_owned(), at.clone()]);
+        let renderer = Renderer::new(Operation::Recover, self.order.flags.iter().cloned().chain(typed));
+        Ok(RecoveredPoint {
+            worker: self,
+            choice: choice.clone(),
+            point: parse_point(choice)?,
+            invocation: Invocation { accepts_loss: true, ..Invocation::new(&self.config, renderer) },
+            row_cache: RowCache::default(),
+        })
+    }
+}
+
 impl RecoveredPoint<'_> {
     /// Plans the metadata. Reads only the archive, unless only the bucket has the objects.
     ///
@@ -105,9 +88,7 @@ impl RecoveredPoint<'_> {
     /// The point in time cannot be restored.
     #[boxed(?Send)]
     pub(super) async fn plan(&self) -> Result<RestorePlan> {
-        let scratch = self.scratch()?;
-        let prepared = self.prepare(&scratch, None, BucketUse::Ignore, self.private_queue(&scratch)).await?;
-        Ok(prepared.plan().clone())
+        Ok(self.prepare_privately(BucketUse::Ignore).await?.0.plan().clone())
     }
 
     /// Plans the metadata once Milvus has run on it, and so may have changed the bucket.
@@ -116,9 +97,8 @@ impl RecoveredPoint<'_> {
     /// The point in time cannot be restored.
     #[boxed(?Send)]
     pub(super) async fn plan_afterwards(&self) -> Result<RestorePlan> {
-        let scratch = self.scratch()?;
-        let bucket_use = if self.is_in_bucket { BucketUse::Skip } else { BucketUse::Ignore };
-        Ok(self.prepare(&scratch, None, bucket_use, self.private_queue(&scratch)).await?.plan().clone())
+        let bucket_use = if self.choice.is_in_bucket { BucketUse::Skip } else { BucketUse::Ignore };
+        Ok(self.prepare_privately(bucket_use).await?.0.plan().clone())
     }
 
     /// Replaces `latest` in an archive that still grows by the time at the end of its plan, so that all parts get the same
@@ -126,9 +106,9 @@ impl RecoveredPoint<'_> {
     #[boxed(?Send)]
     pub(super) async fn fix_time(&mut self, latest: &RestorePlan, limit: Duration) -> Option<RestorePlan> {
         let time = latest.rows.as_ref().map_or(latest.at_ms, |rows| rows.until_ms.max(latest.at_ms));
-        if await_time(self.config, latest.timeline, (time, latest.rows.is_some()), limit).await.is_err() {
+        if await_time(&self.worker.config, latest.timeline, (time, latest.rows.is_some()), limit).await.is_err() {
             // The row log may have stopped. If the metadata has, too, `latest` stays the same.
-            await_time(self.config, latest.timeline, (time, false), Duration::ZERO).await.ok()?;
+            await_time(&self.worker.config, latest.timeline, (time, false), Duration::ZERO).await.ok()?;
         }
 
         let asked = std::mem::replace(&mut self.point.when, When::Named(PointInTime::Time(time)));
@@ -148,7 +128,7 @@ impl RecoveredPoint<'_> {
     pub(super) async fn plan_with_bucket(&self) -> Result<Option<CheckedPlan>> {
         let scratch = self.scratch()?;
         let is_unreachable = |error: &Error| matches!(error.kind, ErrorKind::Storage(Denied | Expired | Unavailable));
-        match self.prepare(&scratch, None, BucketUse::Check, self.private_queue(&scratch)).await {
+        match self.prepare(&scratch, BucketUse::Check, self.private_queue(&scratch)).await {
             Err(error) if self.invocation.needs_proof_of_loss && is_unreachable(&error) => Err(error),
             Err(_) => Ok(None),
             Ok(checked) => {
@@ -164,8 +144,7 @@ impl RecoveredPoint<'_> {
     #[boxed(?Send)]
     pub(super) async fn check_broker(&self) -> Result<()> {
         let Some(broker) = self.queue().filter(|queue| queue.kind().is_broker()) else { return Ok(()) };
-        let scratch = self.scratch()?;
-        let prepared = self.prepare(&scratch, None, BucketUse::Ignore, self.private_queue(&scratch)).await?;
+        let (prepared, _scratch) = self.prepare_privately(BucketUse::Ignore).await?;
         prepared.check_broker(&broker).await
     }
 
@@ -175,10 +154,10 @@ impl RecoveredPoint<'_> {
     /// It does not.
     #[boxed(?Send)]
     pub(super) async fn check_kept_queue(&self) -> Result<()> {
-        if self.keeps_queue {
+        if self.choice.keeps_queue {
             let is_in_bucket = self.queue() == Some(QueueConfig::Woodpecker);
             let bucket_use = if is_in_bucket { BucketUse::Fill } else { BucketUse::Ignore };
-            self.prepare(&self.scratch()?, None, bucket_use, self.real_queue()).await?;
+            self.prepare(&self.scratch()?, bucket_use, self.real_queue()).await?;
         }
         Ok(())
     }
@@ -186,12 +165,14 @@ impl RecoveredPoint<'_> {
     /// Whether a restore would keep Milvus's queue by itself.
     #[boxed(?Send)]
     pub(super) async fn finds_queue_to_keep(&self) -> bool {
-        let Some(queue) = self.queue().filter(|_| !self.can_replace_queue() && !self.is_beside) else { return false };
+        let Some(queue) = self.queue().filter(|_| !self.can_replace_queue() && !self.choice.is_beside) else {
+            return false;
+        };
         let planned = async {
             let scratch = self.scratch()?;
-            let mut request = self.request(&scratch, None, BucketUse::Ignore, QueueTarget::Configured(queue))?;
+            let mut request = self.request(&scratch, BucketUse::Ignore, QueueTarget::Configured(queue))?;
             request.changes.iter_mut().for_each(|changes| changes.queue_use = OldQueueUse::Automatic);
-            let prepared = prepare(&self.open_archive()?, request, self.reporter).await?;
+            let prepared = prepare(&self.open_archive()?, request, &self.worker.reporter).await?;
             Ok::<_, Error>(prepared.plan().changes.iter().any(|changes| changes.queue_kept))
         };
         planned.await.unwrap_or(false)
@@ -204,7 +185,7 @@ impl RecoveredPoint<'_> {
     #[boxed(?Send)]
     pub(super) async fn restore_share(&self, share: Shard, label: &str) -> Result<u64> {
         let scratch = self.scratch()?;
-        let prepared = self.prepare(&scratch, None, BucketUse::FillShare(share), QueueTarget::Empty).await?;
+        let prepared = self.prepare(&scratch, BucketUse::FillShare(share), QueueTarget::Empty).await?;
         Ok(self.write(prepared, label).await?.objects_copied)
     }
 
@@ -214,7 +195,7 @@ impl RecoveredPoint<'_> {
     /// # Errors
     /// The archive, the bucket or the queue has failed.
     #[boxed(?Send)]
-    pub(super) async fn restore_data(&self, label: &str, follows_shares: bool) -> Result<Replaced> {
+    pub(super) async fn restore_data(&self, label: &str, follows_shares: bool) -> Result<Written> {
         let scratch = self.scratch()?;
         let moved = self.move_queue_aside(label).await?;
 
@@ -223,21 +204,21 @@ impl RecoveredPoint<'_> {
         let (prepared, of_member) = match checked {
             Some(checked) => checked,
             None => {
-                let prepared = self.prepare(&scratch, None, BucketUse::Fill, self.real_queue()).await?;
+                let prepared = self.prepare(&scratch, BucketUse::Fill, self.real_queue()).await?;
                 let of_member = self.prepare_member(&scratch, None, Replay::of(&prepared)).await?.plan().clone();
                 (prepared, of_member)
             }
         };
-        let plan = RestorePlan { restored_digest: of_member.restored_digest, ..prepared.plan().clone() };
+        let metadata = Restored { digest: of_member.restored_digest.blake3, ..identify(prepared.plan()) };
         let replay = Replay::of(&prepared);
         let report = self.write(prepared, label).await?;
 
-        let kept_objects = replaced::find(&open_bucket(self.config)?, label).await?;
-        Ok(Replaced {
-            plan,
-            replay,
+        let kept_objects = replaced::find(&open_bucket(&self.worker.config)?, label).await?;
+        Ok(Written {
+            metadata: Some(metadata),
+            replay: replay.as_ref().map(Replay::pack).transpose()?,
             objects_copied: report.objects_copied,
-            moved,
+            moved: name_paths(&moved),
             kept_objects,
             lost: report.not_restored.lines(),
             warnings: report.warnings.lines(),
@@ -254,7 +235,7 @@ impl RecoveredPoint<'_> {
         mut cluster: ClusterTarget,
         replay: Option<Replay>,
         label: &str,
-    ) -> Result<Replaced> {
+    ) -> Result<Written> {
         let [member] = &mut cluster.write[..] else {
             return Err(Error::new(ErrorKind::Internal, "a worker restores exactly one member"));
         };
@@ -263,18 +244,10 @@ impl RecoveredPoint<'_> {
 
         let scratch = self.scratch()?;
         let prepared = self.prepare_member(&scratch, Some(cluster), replay).await?;
-        let plan = prepared.plan().clone();
-        drop(prepared.without_copies().run(self.reporter).await?);
+        let metadata = Some(identify(prepared.plan()));
+        drop(prepared.without_copies().run(&self.worker.reporter).await?);
 
-        Ok(Replaced {
-            plan,
-            replay: None,
-            objects_copied: 0,
-            moved: staging.install(label)?,
-            kept_objects: None,
-            lost: Vec::new(),
-            warnings: Vec::new(),
-        })
+        Ok(Written { metadata, moved: name_paths(&staging.install(label)?), ..Written::default() })
     }
 
     /// The metadata as a snapshot of etcd. `replay` is that of [`Self::restore_data`].
@@ -282,83 +255,80 @@ impl RecoveredPoint<'_> {
     /// # Errors
     /// The archive or a temporary file has failed.
     #[boxed(?Send)]
-    pub(super) async fn restore_snapshot(&self, replay: Option<Replay>) -> Result<(RestorePlan, Vec<u8>)> {
+    pub(super) async fn restore_snapshot(&self, replay: Option<Replay>) -> Result<Snapshot> {
         let scratch = self.scratch()?;
         let prepared = self.prepare_member(&scratch, None, replay).await?;
-        let plan = prepared.plan().clone();
-        let (_, file) = prepared.without_copies().run_to_unnamed(self.reporter).await?;
-        Ok((plan, std::fs::read(nameless(&file)).map_err(|cause| temporary_fault(scratch.path(), &cause))?))
+        let metadata = identify(prepared.plan());
+        let (_, file) = prepared.without_copies().run_to_unnamed(&self.worker.reporter).await?;
+        let content = std::fs::read(nameless(&file)).map_err(|cause| temporary_fault(scratch.path(), &cause))?;
+        Ok(Snapshot::new(metadata, &content))
     }
 
     /// Keeps the objects that a restore replaces, and runs it. A lease holds its point in time against retention.
     async fn write(&self, prepared: PreparedRestore, label: &str) -> Result<RestoreReport> {
-        let milvus = open_bucket(self.config)?;
+        let milvus = open_bucket(&self.worker.config)?;
         let points = [(prepared.plan().timeline, prepared.plan().revision)];
         let work = async {
             replaced::keep(&milvus, label, prepared.replaced_names()).await?;
-            prepared.run_to_unnamed(self.reporter).await.map(|(report, _)| report)
+            prepared.run_to_unnamed(&self.worker.reporter).await.map(|(report, _)| report)
         };
-        self.open_archive()?.holding(&points, self.reporter, work).await
+        self.open_archive()?.holding(&points, &self.worker.reporter, work).await
     }
 
     /// The restore that copies nothing, if the bucket has all objects and members get the same keys; with their plan.
     async fn prepare_checked(&self, scratch: &Scratch) -> Option<(PreparedRestore, RestorePlan)> {
-        let checked = self.prepare(scratch, None, BucketUse::Check, self.real_queue()).await.ok()?;
+        let checked = self.prepare(scratch, BucketUse::Check, self.real_queue()).await.ok()?;
         let of_member = self.prepare_member(scratch, None, Replay::of(&checked)).await.ok()?.plan().clone();
         let plan = checked.plan();
         let is_equal = plan.revision == of_member.revision && plan.restored_digest == of_member.restored_digest;
         is_equal.then_some((checked, of_member))
     }
 
-    /// The restore of a member, which needs neither the queue nor the bucket.
+    /// The restore of a member, which needs neither the queue nor the bucket. Without `cluster`, that of a snapshot.
     async fn prepare_member(
         &self,
         scratch: &Scratch,
         cluster: Option<ClusterTarget>,
         replay: Option<Replay>,
     ) -> Result<PreparedRestore> {
-        let mut request = self.request(scratch, cluster, BucketUse::Ignore, self.unwritten_queue(scratch))?;
+        let mut request = self.request(scratch, BucketUse::Ignore, self.unwritten_queue(scratch))?;
+        request.metadata = cluster.map(MetadataTarget::Members).or(request.metadata);
         if let Some(Replay { revision, .. }) = replay {
             request.point.when = When::Named(PointInTime::Revision(revision));
         }
         if let Some(changes) = &mut request.changes {
             (changes.old_queue, changes.replay_keys) = (None, replay.map(|replay| replay.keys));
         }
-        prepare(&self.open_archive()?, request, self.reporter).await
+        prepare(&self.open_archive()?, request, &self.worker.reporter).await
     }
 
-    async fn prepare(
-        &self,
-        scratch: &Scratch,
-        cluster: Option<ClusterTarget>,
-        bucket_use: BucketUse,
-        queue: QueueTarget,
-    ) -> Result<PreparedRestore> {
-        prepare(&self.open_archive()?, self.request(scratch, cluster, bucket_use, queue)?, self.reporter).await
+    /// A restore that leaves Milvus's queue alone, with its temporary folder.
+    async fn prepare_privately(&self, bucket_use: BucketUse) -> Result<(PreparedRestore, Scratch)> {
+        let scratch = self.scratch()?;
+        Ok((self.prepare(&scratch, bucket_use, self.private_queue(&scratch)).await?, scratch))
+    }
+
+    async fn prepare(&self, scratch: &Scratch, bucket_use: BucketUse, queue: QueueTarget) -> Result<PreparedRestore> {
+        prepare(&self.open_archive()?, self.request(scratch, bucket_use, queue)?, &self.worker.reporter).await
     }
 
     fn open_archive(&self) -> Result<Archive> {
-        let archive = Archive::open(self.config, self.identities)?.with_row_cache(self.row_cache.clone());
+        let archive =
+            Archive::open(&self.worker.config, &self.worker.identities)?.with_row_cache(self.row_cache.clone());
         // the recovery has a lease of its own, which outlasts this worker
-        Ok(archive.reporting_to(self.reporter.clone()).deferring_holds(true))
+        Ok(archive.reporting_to(self.worker.reporter.clone()).deferring_holds(true))
     }
 
-    /// Without `cluster`, the metadata goes to a temporary file.
-    fn request(
-        &self,
-        scratch: &Scratch,
-        cluster: Option<ClusterTarget>,
-        bucket_use: BucketUse,
-        queue: QueueTarget,
-    ) -> Result<Request> {
-        let is_checked = self.is_in_bucket && bucket_use != BucketUse::Skip;
+    /// The metadata goes to a temporary file.
+    fn request(&self, scratch: &Scratch, bucket_use: BucketUse, queue: QueueTarget) -> Result<Request> {
+        let is_checked = self.choice.is_in_bucket && bucket_use != BucketUse::Skip;
         let bucket_use = if is_checked { BucketUse::Check } else { bucket_use };
-        let milvus = open_bucket(self.config)?;
-        let old_queue = self.queue().filter(|_| !self.is_beside);
+        let milvus = open_bucket(&self.worker.config)?;
+        let old_queue = self.queue().filter(|_| !self.choice.is_beside);
         let old_queue = old_queue.map(|config| OldQueue { config, bucket: Some(milvus.with_root()) });
         // a queue on a volume was moved aside before
         let queue_use = match &queue {
-            _ if self.keeps_queue => OldQueueUse::Keep,
+            _ if self.choice.keeps_queue => OldQueueUse::Keep,
             QueueTarget::Named(QueueConfig::Woodpecker) => OldQueueUse::MoveAside,
             _ => OldQueueUse::Untouched,
         };
@@ -371,18 +341,21 @@ impl RecoveredPoint<'_> {
 
         Ok(Request {
             point: self.point,
-            metadata: Some(
-                cluster
-                    .map_or_else(|| MetadataTarget::Snapshot(scratch.path().join(SNAPSHOT)), MetadataTarget::Members),
-            ),
+            metadata: Some(MetadataTarget::Snapshot(scratch.path().join(SNAPSHOT))),
             objects: match bucket_use {
                 BucketUse::Skip => ObjectMode::Skip,
                 BucketUse::Check => ObjectMode::Check(target),
                 _ => ObjectMode::Restore(target),
             },
-            changes: Some(Changes { queue_use, old_queue, beside_source: self.is_beside, queue, ..Changes::default() }),
+            changes: Some(Changes {
+                queue_use,
+                old_queue,
+                beside_source: self.choice.is_beside,
+                queue,
+                ..Changes::default()
+            }),
             bump_revision: BUMP_REVISION,
-            partial: self.is_partial && bucket_use != BucketUse::Check,
+            partial: self.choice.is_partial && bucket_use != BucketUse::Check,
             scratch: scratch.path().to_owned(),
             disable_auth: false,
             shard,
@@ -397,34 +370,34 @@ impl RecoveredPoint<'_> {
 
     /// Milvus's queue, if it can be rebuilt.
     pub(super) fn queue(&self) -> Option<QueueConfig> {
-        let configured = self.config.milvus.as_ref().and_then(|section| section.queue.clone());
+        let configured = self.worker.config.milvus.as_ref().and_then(|section| section.queue.clone());
         let external = configured.filter(|queue| queue.kind() != QueueKind::RocksMq);
-        self.rocksmq.clone().map(|path| QueueConfig::RocksMq { path }).or(external)
+        self.choice.rocksmq.as_ref().map(|path| QueueConfig::RocksMq { path: path.into() }).or(external)
     }
 
     fn real_queue(&self) -> QueueTarget {
         match self.queue() {
             None => QueueTarget::Empty,
-            Some(queue) if self.keeps_queue => QueueTarget::Configured(queue),
+            Some(queue) if self.choice.keeps_queue => QueueTarget::Configured(queue),
             Some(queue) => QueueTarget::Named(queue),
         }
     }
 
     /// A queue that gives the same rows as the real one, and leaves it alone.
     fn private_queue(&self, scratch: &Scratch) -> QueueTarget {
-        let is_rebuilt = self.queue().is_some() && !self.keeps_queue;
+        let is_rebuilt = self.queue().is_some() && !self.choice.keeps_queue;
         if is_rebuilt { QueueTarget::Private(scratch.path().join("queue")) } else { QueueTarget::Empty }
     }
 
     /// A queue that gives the same keys as the real one. A broker's topics are only compared once they are filled.
     fn unwritten_queue(&self, scratch: &Scratch) -> QueueTarget {
         let is_broker = self.queue().is_some_and(|queue| queue.kind().is_broker());
-        if is_broker && !self.keeps_queue { self.real_queue() } else { self.private_queue(scratch) }
+        if is_broker && !self.choice.keeps_queue { self.real_queue() } else { self.private_queue(scratch) }
     }
 
     /// Returns the folders that this attempt and earlier ones have moved.
     async fn move_queue_aside(&self, label: &str) -> Result<Vec<PathBuf>> {
-        let Some(config) = self.queue().filter(|_| !self.keeps_queue) else { return Ok(Vec::new()) };
+        let Some(config) = self.queue().filter(|_| !self.choice.keeps_queue) else { return Ok(Vec::new()) };
         let Some(path) = config.folder() else { return Ok(Vec::new()) };
         let folders = [path.parent().unwrap_or(Path::new("/")), path];
         let queue = Queue::new(&config, None)?;
@@ -433,6 +406,26 @@ impl RecoveredPoint<'_> {
     }
 
     fn scratch(&self) -> Result<Scratch> {
-        Scratch::make(&self.config.temp_dir(), "eyrie-recover-")
+        Scratch::make(&self.worker.config.temp_dir(), "eyrie-recover-")
     }
+}
+
+/// The point in time of a choice, as a restore is asked for it.
+pub(super) fn parse_point(choice: &StoredPointChoice) -> Result<RequestedPoint> {
+    let at = choice.at.as_deref().map(parse_at_or_label).transpose().map_err(invalid)?;
+    Ok(RequestedPoint { when: at.map_or(When::Default, When::Named), timeline: choice.timeline.map(TimelineId) })
+}
+
+fn identify(plan: &RestorePlan) -> Restored {
+    Restored {
+        revision: plan.revision.0,
+        time: plan.at_ms.to_string(),
+        rows_until: plan.rows.as_ref().map(|rows| rows.until_ms.to_string()),
+        final_revision: plan.final_revision.0,
+        digest: plan.restored_digest.blake3.clone(),
+    }
+}
+
+fn name_paths(paths: &[PathBuf]) -> Vec<String> {
+    paths.iter().map(|path| path.display().to_string()).collect()
 }

@@ -1,24 +1,19 @@
 //! Executes one task of `recover`.
 
 use std::convert::Infallible;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::{Revision, TimelineId};
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_platform::recover::task::{
-    Failure, Member, Order, Restored, Snapshot, StoreFormat, StoredPointChoice, Task, Verified, Written,
-};
-use eyrie_repository::archive::point_in_time::parse_at_or_label;
+use eyrie_platform::recover::task::{Failure, Member, Order, StoreFormat, StoredPointChoice, Task, Verified, Written};
 use eyrie_repository::archive::readers::{RENEW_EVERY, hold_for_recovery, release_for_recovery, renew_for_recovery};
-use eyrie_repository::archive::rows::RowCache;
 use eyrie_repository::config::Config;
 use eyrie_repository::findings::Loss;
-use eyrie_repository::{Archive, Error, ErrorKind, RequestedPoint, Result, When};
-use eyrie_restore::render::{Operation, Renderer};
-use eyrie_restore::whole::{ClusterTarget, Invocation, RestorePlan, Shard, probe_bucket};
+use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_restore::whole::{ClusterTarget, Shard, probe_bucket};
 use eyrie_text::{plural, printable};
 use serde_json::{Value, json};
 
@@ -27,7 +22,6 @@ use super::first_backup::take_share;
 use super::live::{
     BucketState, LiveStore, find_writer, find_wrong_rows, heal_bucket, heal_share, open_bucket, read_catalog,
 };
-use super::point::{RecoveredPoint, Replaced};
 use super::replay::Replay;
 use super::secrets::check_secrets;
 use super::stopped::prove_stopped;
@@ -118,16 +112,15 @@ impl Worker {
             }
             Task::ClearQueue { point, topic_prefix } => json!(self.clear_queue(point, topic_prefix).await?),
             Task::RestoreData { point, label, follows_shares } => {
-                json!(written(self.point(point)?.restore_data(label, *follows_shares).await?)?)
+                json!(self.point(point)?.restore_data(label, *follows_shares).await?)
             }
             Task::RestoreMember { point, label, member, cluster, format, replay } => {
                 let target = cluster_target(member, cluster, label, *format)?;
                 let replay = parse_replay(replay.as_ref())?;
-                json!(written(self.point(point)?.restore_member(target, replay, label).await?)?)
+                json!(self.point(point)?.restore_member(target, replay, label).await?)
             }
             Task::WriteSnapshot { point, replay } => {
-                let (plan, file) = self.point(point)?.restore_snapshot(parse_replay(replay.as_ref())?).await?;
-                json!(Snapshot::new(identify(plan), &file))
+                json!(self.point(point)?.restore_snapshot(parse_replay(replay.as_ref())?).await?)
             }
             Task::AwaitStore { revision, digest } => {
                 await_store(&self.config, Revision(*revision), self.timeout()).await.map_err(invalid)?;
@@ -137,29 +130,6 @@ impl Worker {
                 Value::Null
             }
             Task::Verify(point) => json!(self.verify(point.as_ref()).await?),
-        })
-    }
-
-    /// A point in time that the user has confirmed.
-    pub(super) fn point(&self, point: &StoredPointChoice) -> Result<RecoveredPoint<'_>> {
-        let at = point.at.as_deref().map(parse_at_or_label).transpose().map_err(invalid)?;
-        let typed = point.at.iter().flat_map(|at| ["--at".to_owned(), at.clone()]);
-        let renderer = Renderer::new(Operation::Recover, self.order.flags.iter().cloned().chain(typed));
-        Ok(RecoveredPoint {
-            config: &self.config,
-            identities: &self.identities,
-            point: RequestedPoint {
-                when: at.map_or(When::Default, When::Named),
-                timeline: point.timeline.map(TimelineId),
-            },
-            is_partial: point.is_partial,
-            keeps_queue: point.keeps_queue,
-            rocksmq: point.rocksmq.as_ref().map(PathBuf::from),
-            is_beside: point.is_beside,
-            is_in_bucket: point.is_in_bucket,
-            invocation: Invocation { accepts_loss: true, ..Invocation::new(&self.config, renderer) },
-            reporter: &self.reporter,
-            row_cache: RowCache::default(),
         })
     }
 
@@ -269,29 +239,6 @@ fn parse_replay(replay: Option<&Value>) -> Result<Option<Replay>> {
 
 fn parse_shard(number: u32, count: u32) -> Result<Shard> {
     format!("{number}/{count}").parse().map_err(|cause: String| invalid(cause))
-}
-
-fn identify(plan: RestorePlan) -> Restored {
-    Restored {
-        revision: plan.revision.0,
-        time: plan.at_ms.to_string(),
-        rows_until: plan.rows.as_ref().map(|rows| rows.until_ms.to_string()),
-        final_revision: plan.final_revision.0,
-        digest: plan.restored_digest.blake3,
-    }
-}
-
-fn written(replaced: Replaced) -> Result<Written> {
-    let Replaced { plan, replay, objects_copied, moved, kept_objects, lost, warnings } = replaced;
-    Ok(Written {
-        metadata: Some(identify(plan)),
-        replay: replay.as_ref().map(Replay::pack).transpose()?,
-        objects_copied,
-        moved: moved.iter().map(|path| path.display().to_string()).collect(),
-        kept_objects,
-        lost,
-        warnings,
-    })
 }
 
 fn describe(expected: &Expected, searched: &eyrie_milvus_backup::client::search::Searched) -> String {
