@@ -13,6 +13,7 @@ use eyrie_text::command;
 use serde::{Deserialize, Serialize};
 
 use crate::clock::Now;
+use crate::error::AgentError;
 use crate::time_left::CopyLog;
 
 /// Collections that an alarm names; the others are counted.
@@ -45,9 +46,9 @@ pub(crate) struct BucketOutcome {
 ///
 /// # Errors
 /// Why the check was not possible, or is incomplete and found no damage.
-pub(crate) async fn run(config: &Config, reporter: &Reporter) -> Result<BucketOutcome, String> {
+pub(crate) async fn run(config: &Config, reporter: &Reporter) -> Result<BucketOutcome, AgentError> {
     reporter.step("checking Milvus's bucket");
-    let mut report = live::check_configured(config).await.map_err(|error| error.to_string())?;
+    let mut report = live::check_configured(config).await?;
     let (mut files_healed, mut healed, mut trouble) = (0, None, Vec::new());
 
     // a disk that is not mounted must not be filled from the archive
@@ -69,8 +70,10 @@ pub(crate) async fn run(config: &Config, reporter: &Reporter) -> Result<BucketOu
             sentence: [vec![describe(&report, config)], trouble].concat().join("; "),
         }),
         // without a Milvus, no file is needed
-        BucketVerdict::Incomplete if !report.roots.is_empty() => return Err(report.lines().join("; ")),
-        _ if !trouble.is_empty() => return Err(trouble.join("; ")),
+        BucketVerdict::Incomplete if !report.roots.is_empty() => {
+            return Err(AgentError::Unfinished(report.lines().join("; ")));
+        }
+        _ if !trouble.is_empty() => return Err(AgentError::Unfinished(trouble.join("; "))),
         _ => None,
     };
     Ok(BucketOutcome { damage, has_milvus: !report.roots.is_empty(), files_healed, healed })

@@ -62,6 +62,16 @@ pub struct LogLine {
     text: String,
 }
 
+/// Why a job cannot be cancelled.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the message describes each variant")]
+pub enum CancelError {
+    #[error("its deletions are recorded already, so it must complete them")]
+    MustComplete,
+    #[error("this job is not running")]
+    NotRunning,
+}
+
 impl JobControl {
     /// The current state. The agent waits while it is held.
     pub fn now(&self) -> impl Deref<Target = Jobs> {
@@ -102,13 +112,13 @@ impl JobControl {
     ///
     /// # Errors
     /// Why that is not possible.
-    pub fn cancel(&self, job: Job) -> Result<(), &'static str> {
+    pub fn cancel(&self, job: Job) -> Result<(), CancelError> {
         let mut result = Ok(());
         self.change(|jobs| match (jobs.requested.remove(&job), jobs.running.as_mut().filter(|run| run.job == job)) {
             (_, Some(run)) if job.can_be_cancelled() => run.cancelled = true,
             (true, _) => {}
-            (false, Some(_)) => result = Err("its deletions are recorded already, so it must complete them"),
-            (false, None) => result = Err("this job is not running"),
+            (false, Some(_)) => result = Err(CancelError::MustComplete),
+            (false, None) => result = Err(CancelError::NotRunning),
         });
         result
     }

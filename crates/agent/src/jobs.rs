@@ -24,6 +24,7 @@ use eyrie_text::command;
 use crate::AgentHandle;
 use crate::bucket::{self, BucketOutcome};
 use crate::drill::{self, DrillRequest};
+use crate::error::AgentError;
 use crate::job_history::JobResult;
 use crate::limits::VERIFY_SLICE;
 use crate::status::{Status, drill_result};
@@ -116,9 +117,13 @@ impl JobMemory {
     }
 
     /// Whether the last expiry still holds. If not, it is forgotten.
-    pub(crate) async fn has_nothing_to_expire(&mut self, archive: &Archive, policy: &Policy) -> Result<bool, String> {
+    pub(crate) async fn has_nothing_to_expire(
+        &mut self,
+        archive: &Archive,
+        policy: &Policy,
+    ) -> Result<bool, AgentError> {
         let Some(settled) = self.expiry.take() else { return Ok(false) };
-        let holds = settled.still_holds(archive, policy).await.map_err(|error| error.to_string())?;
+        let holds = settled.still_holds(archive, policy).await?;
         self.expiry = holds.then_some(settled);
         Ok(holds)
     }
@@ -189,7 +194,7 @@ pub(crate) async fn run(
     tail: &TailHandle,
     agent: &AgentHandle,
     memory: &mut JobMemory,
-) -> Result<JobReport, String> {
+) -> Result<JobReport, AgentError> {
     let reporter = agent.jobs.reporter(backup.reporter.clone());
     let seed = UnixMillis::now().unsigned();
     let percent = f64::from(backup.config.agent.sampled_percent());
@@ -206,7 +211,7 @@ pub(crate) async fn run(
 }
 
 /// Requests a full snapshot and waits until it is in the archive.
-pub(crate) async fn full(tail: &TailHandle, status: &Status) -> Result<JobReport, String> {
+pub(crate) async fn full(tail: &TailHandle, status: &Status) -> Result<JobReport, AgentError> {
     let before = status.now();
     tail.full().await;
     let mut followed_at = Instant::now();
@@ -223,31 +228,35 @@ pub(crate) async fn full(tail: &TailHandle, status: &Status) -> Result<JobReport
             return Ok(JobReport::Postponed);
         }
         if state.full_failures > before.full_failures {
-            return Err(state.trouble.unwrap_or_else(|| "the full snapshot failed; will retry".into()));
+            return Err(AgentError::Unfinished(
+                state.trouble.unwrap_or_else(|| "the full snapshot failed; will retry".into()),
+            ));
         }
         if !state.running {
-            return Err(state.trouble.unwrap_or_else(|| "continuous backup has stopped".into()));
+            return Err(AgentError::Unfinished(
+                state.trouble.unwrap_or_else(|| "continuous backup has stopped".into()),
+            ));
         }
     }
 }
 
 /// Locks are extended whatever the verification finds, and damage is reported whatever happens to them.
-async fn reconcile(backup: &BackupJob, tail: &TailHandle, reporter: &Reporter) -> Result<JobReport, String> {
+async fn reconcile(backup: &BackupJob, tail: &TailHandle, reporter: &Reporter) -> Result<JobReport, AgentError> {
     let verified = verify(backup, tail, CheckDepth::Structure).await;
     let extended = locks::extend_if_due(&backup.archive, backup.config.archive.object_lock, reporter).await;
     match (verified?, extended) {
-        (report, Err(error)) if report.result().0 == JobResult::Ok => Err(error.to_string()),
+        (report, Err(error)) if report.result().0 == JobResult::Ok => Err(error.into()),
         (report, _) => Ok(report),
     }
 }
 
-async fn verify(backup: &BackupJob, tail: &TailHandle, check_depth: CheckDepth) -> Result<JobReport, String> {
+async fn verify(backup: &BackupJob, tail: &TailHandle, check_depth: CheckDepth) -> Result<JobReport, AgentError> {
     let archive = Archive::in_bucket(&backup.config, backup.archive.clone(), &Identities::default());
     let options = Options { check_depth, ..Options::default() };
-    let report = verify::verify(&archive, &options, &backup.reporter).await.map_err(|error| error.to_string())?;
+    let report = verify::verify(&archive, &options, &backup.reporter).await?;
     record_and_repair(backup, tail, &archive, &report).await?;
     match report.describe_unseen() {
-        Some(why) if !report.is_damaged() => Err(why),
+        Some(why) if !report.is_damaged() => Err(AgentError::Unfinished(why)),
         _ => Ok(JobReport::Verified(Box::new(report))),
     }
 }
@@ -257,7 +266,7 @@ async fn verify_data(
     tail: &TailHandle,
     status: &Status,
     pass: &mut Pass,
-) -> Result<JobReport, String> {
+) -> Result<JobReport, AgentError> {
     let archive = Archive::in_bucket(&backup.config, backup.archive.clone(), &Identities::default());
     let record = async |slice: &Slice| {
         status.metrics.verified_bytes.inc_by(slice.bytes);
@@ -272,12 +281,12 @@ pub(crate) async fn verify_slice(
     archive: &Archive,
     pass: &mut Pass,
     reporter: &progress::Reporter,
-    record: impl AsyncFnOnce(&Slice) -> Result<(), String>,
-) -> Result<JobReport, String> {
-    let slice = pass.read_slice(archive, VERIFY_SLICE, reporter).await.map_err(|error| error.to_string())?;
+    record: impl AsyncFnOnce(&Slice) -> Result<(), AgentError>,
+) -> Result<JobReport, AgentError> {
+    let slice = pass.read_slice(archive, VERIFY_SLICE, reporter).await?;
     record(&slice).await?;
     if let Some(why) = &slice.failure {
-        return Err(why.clone());
+        return Err(AgentError::Unfinished(why.clone()));
     }
     let (is_last, files_left) = (slice.is_last, slice.files_left);
     Ok(match pass.commit(archive, slice).await.map(Box::new) {
@@ -291,13 +300,13 @@ async fn record_and_repair(
     tail: &TailHandle,
     archive: &Archive,
     report: &Report,
-) -> Result<(), String> {
-    tail.record(report.records()).await.map_err(|error| error.to_string())?;
+) -> Result<(), AgentError> {
+    tail.record(report.records()).await?;
     if report.is_index_damaged() {
         tail.rebuild_index().await;
     }
     if report.has_damaged_key_files {
-        eyrie_capture::maintenance::keys::repair(archive).await.map_err(|error| error.to_string())?;
+        eyrie_capture::maintenance::keys::repair(archive).await?;
     }
     let damaged = report.damaged_objects();
     if !damaged.is_empty() {
@@ -309,9 +318,9 @@ async fn record_and_repair(
     Ok(())
 }
 
-async fn expire(backup: &BackupJob, tail: &TailHandle, memory: &mut JobMemory) -> Result<JobReport, String> {
+async fn expire(backup: &BackupJob, tail: &TailHandle, memory: &mut JobMemory) -> Result<JobReport, AgentError> {
     let archive = Archive::in_bucket(&backup.config, backup.archive.clone(), &Identities::default());
-    let reading = archive.read_recent_catalog().await.map_err(|error| error.to_string())?;
+    let reading = archive.read_recent_catalog().await?;
     let policy = backup.config.policy_for(&reading.catalog);
     if policy == Policy::keeping_all() {
         backup
@@ -322,11 +331,10 @@ async fn expire(backup: &BackupJob, tail: &TailHandle, memory: &mut JobMemory) -
         return Ok(JobReport::Nothing);
     }
     let survey = Survey::read(&archive, policy).await;
-    let outcome = tail.expire(survey.map_err(|error| error.to_string())?).await;
-    let outcome = outcome.map_err(|error| error.to_string())?;
+    let outcome = tail.expire(survey?).await?;
     memory.expiry = SettledExpiry::of(&outcome);
     match &outcome.unfinished {
-        Some(why) => Err(why.clone()),
+        Some(why) => Err(AgentError::Unfinished(why.clone())),
         None => Ok(JobReport::Expired(Box::new(outcome))),
     }
 }
@@ -337,11 +345,11 @@ async fn drill(
     tail: &TailHandle,
     status: &Status,
     reporter: Reporter,
-) -> Result<JobReport, String> {
+) -> Result<JobReport, AgentError> {
     let section = &backup.config.agent;
-    let identities = Identities::load(section.drill_identity.as_ref()).map_err(|error| error.to_string())?;
+    let identities = Identities::load(section.drill_identity.as_ref()).map_err(AgentError::other)?;
     let loss = status.health().protection.and_then(|known| known.loss);
-    let request = DrillRequest::scheduled(&backup.config, loss).map_err(|error| error.to_string())?;
+    let request = DrillRequest::scheduled(&backup.config, loss)?;
 
     // open the bucket again: connections are bound to the runtime that created them
     let config = backup.config.clone();
@@ -353,9 +361,8 @@ async fn drill(
         backup.reporter.info(format!("comparison with the running Milvus: {compared}"));
     }
 
-    let Some(drilled) = report.record() else { return Err(report.wrong.join("; ")) };
-    let recorded = tail.record(report.records()).await;
-    recorded.map_err(|error| error.to_string())?;
+    let drilled = report.record().ok_or_else(|| AgentError::Unfinished(report.wrong.join("; ")))?;
+    tail.record(report.records()).await?;
     if !report.damaged.is_empty() {
         let sources = report.damaged.iter().filter_map(|file| names::object_source(&file.path));
         tail.repair(sources.map(|source| source.as_str().to_owned()).collect()).await;
@@ -363,13 +370,14 @@ async fn drill(
     Ok(JobReport::Drilled(Box::new(drilled)))
 }
 
-async fn logical(backup: &BackupJob, reporter: Reporter) -> Result<JobReport, String> {
-    let section = backup.config.logical.clone().ok_or("there is no section `logical` in eyrie.yaml")?;
-    let ran = on_own_thread(Job::Logical, async move || scheduled::run(&section, &reporter).await).await?;
-    Ok(JobReport::Logical(Box::new(ran)))
+async fn logical(backup: &BackupJob, reporter: Reporter) -> Result<JobReport, AgentError> {
+    let missing = || AgentError::Config("there is no section `logical` in eyrie.yaml".into());
+    let section = backup.config.logical.clone().ok_or_else(missing)?;
+    let run = async move || scheduled::run(&section, &reporter).await.map_err(AgentError::other);
+    Ok(JobReport::Logical(Box::new(on_own_thread(Job::Logical, run).await?)))
 }
 
-async fn check_bucket(backup: &BackupJob, status: &Status, reporter: Reporter) -> Result<JobReport, String> {
+async fn check_bucket(backup: &BackupJob, status: &Status, reporter: Reporter) -> Result<JobReport, AgentError> {
     let config = backup.config.clone();
     match on_own_thread(Job::Bucket, async move || bucket::run(&config, &reporter).await).await {
         Ok(outcome) => Ok(JobReport::Bucket(outcome)),
@@ -379,21 +387,23 @@ async fn check_bucket(backup: &BackupJob, status: &Status, reporter: Reporter) -
 }
 
 /// Runs work whose computations would block the tail. Dropping the future stops it.
-async fn on_own_thread<T: Send + 'static, E: ToString>(
+async fn on_own_thread<T: Send + 'static, E: Into<AgentError>>(
     job: Job,
     work: impl AsyncFnOnce() -> Result<T, E> + Send + 'static,
-) -> Result<T, String> {
+) -> Result<T, AgentError> {
     let (mut sender, ended) = tokio::sync::oneshot::channel();
     let run = move || match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Err(error) => drop(sender.send(Err(error.to_string()))),
+        Err(error) => drop(sender.send(Err(AgentError::other(error)))),
         Ok(runtime) => runtime.block_on(async {
             tokio::select! {
-                result = work() => drop(sender.send(result.map_err(|error| error.to_string()))),
+                result = work() => drop(sender.send(result.map_err(Into::into))),
                 () = sender.closed() => {}
             }
         }),
     };
     let thread = std::thread::Builder::new().name(job.name().into()).spawn(run);
-    thread.map_err(|error| format!("cannot start a thread for the job {}: {error}", job.name()))?;
-    ended.await.map_err(|_| format!("the job {} stopped unexpectedly", job.name()))?
+    thread.map_err(|error| {
+        AgentError::other(error).context(format!("cannot start a thread for the job {}", job.name()))
+    })?;
+    ended.await.map_err(|_| AgentError::Unfinished(format!("the job {} stopped unexpectedly", job.name())))?
 }

@@ -83,7 +83,7 @@ impl Monitor {
             unusable: None,
         };
 
-        let no_thread = |cause: std::io::Error| Error::new(ErrorKind::Internal, cause.to_string());
+        let no_thread = |cause: std::io::Error| Error::new(ErrorKind::Internal, cause.to_string()).caused_by(cause);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(no_thread)?;
         let status = monitor.status.clone();
         let observe = move || runtime.block_on(async { tokio::join!(follower.run(), check_source(&check, &status)) });

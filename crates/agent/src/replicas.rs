@@ -26,6 +26,7 @@ use tokio::sync::Mutex;
 
 use crate::alarms::{ReplicaFacts, ReplicaFailure};
 use crate::clock::Now;
+use crate::error::AgentError;
 use crate::jobs::{Job, JobMemory, first_damage, verify_slice};
 use crate::run::Stopped;
 use crate::status::Status;
@@ -53,7 +54,7 @@ pub(crate) fn start(config: &Config, status: &Arc<Status>, reporter: &Reporter, 
         };
         let stopped = stopped.clone();
 
-        let no_thread = |cause: std::io::Error| Error::new(ErrorKind::Internal, cause.to_string());
+        let no_thread = |cause: std::io::Error| Error::new(ErrorKind::Internal, cause.to_string()).caused_by(cause);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(no_thread)?;
         let run = move || {
             runtime.block_on(async {
@@ -211,7 +212,7 @@ impl ReplicaKeeper {
                 } else if job != Job::VerifyData || !memory.pass.has_slices_left() {
                     *last = now.wall.0;
                 }
-                self.note_job(job, outcome.err());
+                self.note_job(job, outcome.err().map(|error| error.to_string()));
                 if let Err(why) = state_file::write(&path, &succeeded_at) {
                     self.reporter.warn(format!("{why}; jobs of replicas may be repeated after a restart"));
                 }
@@ -229,7 +230,7 @@ impl ReplicaKeeper {
         });
     }
 
-    async fn run_job(&self, job: Job, copier: &Mutex<Copier>, memory: &mut JobMemory) -> Result<(), String> {
+    async fn run_job(&self, job: Job, copier: &Mutex<Copier>, memory: &mut JobMemory) -> Result<(), AgentError> {
         let percent = f64::from(self.config.agent.sampled_percent());
         match job {
             Job::Reconcile => {
@@ -237,36 +238,36 @@ impl ReplicaKeeper {
                 let bucket = copier.lock().await.bucket().clone();
                 let extended =
                     locks::extend_if_due(&bucket, self.section.archive.object_lock, &CopyReporter::none()).await;
-                verified.and(extended.map_err(|error| error.to_string()))
+                verified.and(extended.map_err(AgentError::Operation))
             }
             Job::Verify => self.verify(CheckDepth::Sample { percent, seed: Now::read().wall.unsigned() }, copier).await,
             Job::VerifyData => self.verify_data(copier, &mut memory.pass).await,
             _ => {
                 let mut copier = copier.lock().await;
                 let replica = Archive::in_bucket(&self.config, copier.bucket().clone(), &Identities::default());
-                let reading = replica.read_recent_catalog().await.map_err(|error| error.to_string())?;
+                let reading = replica.read_recent_catalog().await?;
                 let policy = self.config.of_replica(&self.section).policy_for(&reading.catalog);
                 if memory.has_nothing_to_expire(&replica, &policy).await? {
                     return Ok(());
                 }
-                let outcome = copier.expire(&policy).await.map_err(|error| error.to_string())?;
+                let outcome = copier.expire(&policy).await?;
                 memory.expiry = SettledExpiry::of(&outcome);
-                outcome.unfinished.map_or(Ok(()), Err)
+                outcome.unfinished.map_or(Ok(()), |why| Err(AgentError::Unfinished(why)))
             }
         }
     }
 
     /// Copies continue while the files are read. The next one repairs the damage that is recorded here.
-    async fn verify(&self, check_depth: CheckDepth, copier: &Mutex<Copier>) -> Result<(), String> {
+    async fn verify(&self, check_depth: CheckDepth, copier: &Mutex<Copier>) -> Result<(), AgentError> {
         let bucket = copier.lock().await.bucket().clone();
         let replica = Archive::in_bucket(&self.config, bucket, &Identities::default());
         let options = Options { check_depth, ..Options::default() };
-        let report = verify::verify(&replica, &options, &Reporter::none()).await.map_err(|error| error.to_string())?;
+        let report = verify::verify(&replica, &options, &Reporter::none()).await?;
         self.record(&replica, &report, copier).await?;
         check_complete(&report)
     }
 
-    async fn verify_data(&self, copier: &Mutex<Copier>, pass: &mut Pass) -> Result<(), String> {
+    async fn verify_data(&self, copier: &Mutex<Copier>, pass: &mut Pass) -> Result<(), AgentError> {
         let bucket = copier.lock().await.bucket().clone();
         let replica = Archive::in_bucket(&self.config, bucket, &Identities::default());
         let record = async |slice: &Slice| {
@@ -277,22 +278,20 @@ impl ReplicaKeeper {
         verify_slice(&replica, pass, &Reporter::none(), record).await.map(drop)
     }
 
-    async fn record(&self, replica: &Archive, report: &Report, copier: &Mutex<Copier>) -> Result<(), String> {
+    async fn record(&self, replica: &Archive, report: &Report, copier: &Mutex<Copier>) -> Result<(), AgentError> {
         // the catalog can't record its own damage
         let unrecorded = (!report.catalog.is_empty() || !report.notes.is_empty()).then(|| first_damage(report));
         self.update(|facts| facts.unrecorded_damage = unrecorded);
 
         let mut copier = copier.lock().await;
-        copier.record(report.records()).await.map_err(|error| error.to_string())?;
+        copier.record(report.records()).await?;
         self.update(|facts| facts.note_catalog(copier.catalog()));
-        repair_pack_contents(replica, report).await.map(drop).map_err(|error| error.to_string())
+        repair_pack_contents(replica, report).await?;
+        Ok(())
     }
 }
 
-fn check_complete(report: &Report) -> Result<(), String> {
-    match report.describe_unseen() {
-        Some(why) => Err(why),
-        None if report.verdicts.is_empty() => Err("no snapshot chain could be checked completely".into()),
-        None => Ok(()),
-    }
+fn check_complete(report: &Report) -> Result<(), AgentError> {
+    let no_chain = report.verdicts.is_empty().then(|| "no snapshot chain could be checked completely".to_owned());
+    report.describe_unseen().or(no_chain).map_or(Ok(()), |why| Err(AgentError::Unfinished(why)))
 }

@@ -97,7 +97,9 @@ impl Agent {
             config.agent.bucket = When::never();
         }
         let listener = Listener::bind(config.agent.listen, None).await.map_err(|cause| {
-            Error::new(ErrorKind::Config, cause.to_string()).advise("set another address in `agent.listen`")
+            Error::new(ErrorKind::Config, cause.to_string())
+                .advise("set another address in `agent.listen`")
+                .caused_by(cause)
         })?;
 
         let history = JobHistory::open(state_file::path(&config, "agent", &archive), UnixMillis::now());

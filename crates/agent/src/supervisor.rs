@@ -16,6 +16,7 @@ use eyrie_repository::wording::plural;
 use eyrie_repository::{Archive, Error, ErrorKind, Result};
 
 use crate::alarms::Phase;
+use crate::error::AgentError;
 use crate::flushes::Flushes;
 use crate::job_history::{JobHistory, JobResult, JobState};
 use crate::jobs::{self, Job, JobMemory, JobReport};
@@ -203,7 +204,7 @@ impl Supervisor {
         &self,
         job: Job,
         began: UnixMillis,
-        outcome: Result<JobReport, String>,
+        outcome: Result<JobReport, AgentError>,
         history: &mut JobHistory,
     ) -> JobResult {
         let before = self.agent.status.job(job);
@@ -225,8 +226,10 @@ impl Supervisor {
             }
             Err(why) => {
                 self.reporter.warn(format!("{} failed: {why}", job.name()));
-                let state =
-                    JobState { is_retried: true, ..before.after(JobResult::Failed, Some(why), UnixMillis::now()) };
+                let state = JobState {
+                    is_retried: true,
+                    ..before.after(JobResult::Failed, Some(why.to_string()), UnixMillis::now())
+                };
                 if job == Job::VerifyData && self.config.agent.verify_data.is_never() {
                     history.abandon_pass();
                 }

@@ -66,7 +66,7 @@ impl Console {
     /// # Errors
     /// The section `console` is invalid, or its address can't be used.
     pub fn start(setup: Setup) -> Result<Self> {
-        let no_thread = |cause: std::io::Error| Error::new(ErrorKind::Internal, cause.to_string());
+        let no_thread = |cause: std::io::Error| Error::new(ErrorKind::Internal, cause.to_string()).caused_by(cause);
         let Setup { config, config_file, program, agent, monitor, inspector } = setup;
 
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(no_thread)?;
@@ -143,6 +143,7 @@ async fn listen(section: &ConsoleSection) -> Result<Listener> {
         Error::new(ErrorKind::Config, cause.to_string())
             .context("the console cannot start")
             .advise("correct its address or files")
+            .caused_by(cause)
     })
 }
 

@@ -21,6 +21,7 @@ use serde::Serialize;
 
 use super::store::{Group, Store};
 use super::{Drill, millis};
+use crate::error::AgentError;
 use crate::limits::DRILL_MILVUS_POLL;
 
 /// How a drill starts Milvus.
@@ -56,18 +57,16 @@ impl Drill<'_> {
         command: &MilvusCommand,
         opened: &Opened,
         store: &Store,
-    ) -> Result<(RunningMilvus, Listener, Access), String> {
-        let failed = |cause: std::io::Error| format!("cannot start the command of --milvus: {cause}");
-        let listener =
-            Listener::bind((Ipv4Addr::LOCALHOST, 0).into(), None).await.map_err(|error| error.to_string())?;
+    ) -> Result<(RunningMilvus, Listener, Access), AgentError> {
+        let failed = |cause: std::io::Error| AgentError::other(cause).context("cannot start the command of --milvus");
+        let listener = Listener::bind((Ipv4Addr::LOCALHOST, 0).into(), None).await.map_err(AgentError::other)?;
         let secret_key = opened.state().secret_key.clone();
         let access = Access { bucket: "drill".into(), access_key: "drill".into(), secret_key };
         let at = Addresses { etcd: store.address, s3: listener.address(), certificate: None };
-        let mut settings = opened
-            .milvus_settings(&at, &access)
-            .ok_or("this point in time has no Milvus whose objects are archived")?;
+        let no_milvus = || AgentError::Mismatch("this point in time has no Milvus whose objects are archived".into());
+        let mut settings = opened.milvus_settings(&at, &access).ok_or_else(no_milvus)?;
         let port = settings.use_free_ports(true).map_err(failed)?;
-        opened.write_settings(&settings).map_err(|error| error.to_string())?;
+        opened.write_settings(&settings)?;
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let variables = vec![
             ("EYRIE_MILVUS".to_owned(), address.to_string()),
@@ -85,10 +84,10 @@ impl Drill<'_> {
         running: &mut RunningMilvus,
         (expected, replayed, counts): (&Description, &[ReplayedCollection], &BTreeMap<CollectionId, u64>),
         report: &mut MilvusReport,
-    ) -> Result<(), String> {
+    ) -> Result<(), AgentError> {
         let (address, limit) = (running.address, self.request.command_limit);
-        let connect = async || search::connect(address, command.login.clone()).await.map_err(|error| error.what);
-        let milvus = running.retry(limit, connect).await.map_err(|why| format!("Milvus does not answer: {why}"))?;
+        let connect = async || search::connect(address, command.login.clone()).await.map_err(AgentError::Milvus);
+        let milvus = running.retry(limit, connect).await.map_err(|why| why.context("Milvus does not answer"))?;
         report.answered_ms = Some(millis(self.began.elapsed()));
         for database in &expected.databases {
             let exists = |one: &&CollectionDescription| one.state == CollectionState::Created && !one.name.is_empty();
@@ -100,7 +99,7 @@ impl Drill<'_> {
                 let live = counts.get(&collection.id).copied();
                 let searched =
                     running.retry(limit, async || check(&milvus, &name, collection, &rows, live).await).await;
-                report.collections.push(searched.map_err(|why| format!("collection {name}: {why}"))?);
+                report.collections.push(searched.map_err(|why| why.context(format!("collection {name}")))?);
                 if !collection.loaded {
                     // only to free memory for the next one
                     let _ = search::release(&milvus, &name).await;
@@ -114,21 +113,27 @@ impl Drill<'_> {
 impl RunningMilvus {
     /// Repeats an attempt until it succeeds, Milvus ends, or the time is over. A Milvus that is still loading answers
     /// with errors or with a part of the rows.
-    async fn retry<T>(&mut self, limit: Duration, attempt: impl AsyncFn() -> Result<T, String>) -> Result<T, String> {
+    async fn retry<T>(
+        &mut self,
+        limit: Duration,
+        attempt: impl AsyncFn() -> Result<T, AgentError>,
+    ) -> Result<T, AgentError> {
         let (began, mut last) = (Instant::now(), "no response".to_owned());
         while let Some(left) = limit.checked_sub(began.elapsed()) {
             match tokio::time::timeout(left, attempt()).await {
                 Ok(Ok(done)) => return Ok(done),
-                Ok(Err(why)) => last = why,
+                Ok(Err(why)) => last = why.to_string(),
                 Err(_) => break,
             }
             if let Some(status) = self.process.ended() {
                 let output = self.process.last_lines();
-                return Err(format!("the command of --milvus must keep running, but ended with {status}:\n{output}"));
+                let why = format!("the command of --milvus must keep running, but ended with {status}:\n{output}");
+                return Err(AgentError::Unfinished(why));
             }
             tokio::time::sleep(DRILL_MILVUS_POLL).await;
         }
-        Err(format!("{last} (after {} s, the --command-limit):\n{}", limit.as_secs(), self.process.last_lines()))
+        let why = format!("{last} (after {} s, the --command-limit):\n{}", limit.as_secs(), self.process.last_lines());
+        Err(AgentError::Unfinished(why))
     }
 }
 
@@ -140,8 +145,8 @@ async fn check(
     expected: &CollectionDescription,
     replayed: &Replayed,
     live: Option<u64>,
-) -> Result<Searched, String> {
-    let searched = search::load_and_search(milvus, name).await.map_err(|error| error.what)?;
+) -> Result<Searched, AgentError> {
+    let searched = search::load_and_search(milvus, name).await?;
     let rows = searched.rows;
     let possible =
         possible_rows((expected.rows.unsigned_abs(), expected.deletes.unsigned_abs()), replayed, live, &searched);
@@ -149,10 +154,10 @@ async fn check(
         let source = if replayed.inserts > 0 { "metadata and the row log have" } else { "metadata has" };
         let (least, most) = possible.into_inner();
         let has = if least == most { most.to_string() } else { format!("{least} to {most}") };
-        return Err(format!("Milvus counts {rows} rows, but the {source} {has}"));
+        return Err(AgentError::Mismatch(format!("Milvus counts {rows} rows, but the {source} {has}")));
     }
     if rows > 0 && searched.results == Some(0) {
-        return Err(format!("a search in its {rows} rows has no result"));
+        return Err(AgentError::Mismatch(format!("a search in its {rows} rows has no result")));
     }
     if searched.loaded {
         compare_keys(milvus, name, replayed, searched.rows_expire).await?;
@@ -184,18 +189,22 @@ pub(crate) async fn compare_keys(
     name: &CollectionName,
     replayed: &Replayed,
     rows_expire: bool,
-) -> Result<(), String> {
-    let count = async |expression| search::count_matching(milvus, name, expression).await.map_err(|error| error.what);
+) -> Result<(), AgentError> {
+    let count = async |expression| search::count_matching(milvus, name, expression).await;
     if let Some((expression, keys)) = replayed.sample.present().filter(|_| !rows_expire) {
         let found = count(expression).await?;
         if found < keys {
-            return Err(format!("Milvus has only {found} of {keys} rows that the row log inserts"));
+            return Err(AgentError::Mismatch(format!(
+                "Milvus has only {found} of {keys} rows that the row log inserts"
+            )));
         }
     }
     if let Some((expression, keys)) = replayed.sample.absent() {
         let found = count(expression).await?;
         if found > 0 {
-            return Err(format!("Milvus still has {found} of {keys} rows that the row log deletes"));
+            return Err(AgentError::Mismatch(format!(
+                "Milvus still has {found} of {keys} rows that the row log deletes"
+            )));
         }
     }
     Ok(())

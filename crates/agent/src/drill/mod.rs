@@ -28,7 +28,7 @@ use eyrie_object_storage::progress::Reporter;
 use eyrie_repository::config::Config;
 use eyrie_repository::findings::Warning;
 use eyrie_repository::scratch::Scratch;
-use eyrie_repository::{Archive, Error, RequestedPoint, Result};
+use eyrie_repository::{Archive, RequestedPoint, Result};
 use eyrie_restore::collection::{self, compare};
 use eyrie_restore::limits::BUMP_REVISION;
 use eyrie_restore::open::{self, MEMBER_NAME, OpenRequest, OpenedDirectory};
@@ -43,6 +43,7 @@ pub use self::milvus::{MilvusCommand, MilvusReport};
 use self::objects::NeededObjects;
 pub use self::report::{CommandReport, DrillReport};
 use self::store::{Group, Store};
+use crate::error::AgentError;
 use crate::limits::{DRILL_CACHE_LEN, DRILL_COMMAND_LIMIT};
 
 /// The folder of the rebuilt message queue.
@@ -109,7 +110,7 @@ pub async fn drill(archive: &Archive, request: &DrillRequest, reporter: &Reporte
     };
 
     if let Err(problem) = ended {
-        report.wrong.push(problem);
+        report.wrong.push(problem.to_string());
     }
     if report.full.is_none() {
         drill.name_attempt(&mut report);
@@ -133,13 +134,13 @@ struct Drill<'a> {
 
 impl Drill<'_> {
     /// Restores, starts a store and checks it. Returns a problem that ends the drill; adds all others to the report.
-    async fn run(&self, report: &mut DrillReport) -> Result<(), String> {
+    async fn run(&self, report: &mut DrillReport) -> Result<(), AgentError> {
         let data_dir = self.scratch.path().join("store");
         let request = self.restore_request(data_dir.clone());
-        let prepared = whole::prepare(self.archive, request, self.reporter).await.map_err(text)?;
+        let prepared = whole::prepare(self.archive, request, self.reporter).await?;
         let objects = self.begin(&prepared, report).await;
         let prepared = if self.request.objects_to.is_some() { prepared } else { prepared.without_copies() };
-        let restored = prepared.run_without_lease(self.reporter).await.map_err(text)?;
+        let restored = prepared.run_without_lease(self.reporter).await?;
         let store = self.start_store(data_dir, &restored, report).await?;
         self.check_objects(objects, report).await;
         let queue = report.rows.as_ref().map(|_| self.scratch.path().join(QUEUE).display().to_string());
@@ -150,10 +151,10 @@ impl Drill<'_> {
     }
 
     /// The same on an opened point in time, with a Milvus.
-    async fn run_with_milvus(&self, command: &MilvusCommand, report: &mut DrillReport) -> Result<(), String> {
+    async fn run_with_milvus(&self, command: &MilvusCommand, report: &mut DrillReport) -> Result<(), AgentError> {
         let mut archive = self.archive.clone();
         self.scratch.path().clone_into(&mut archive.scratch);
-        let directory = OpenedDirectory::kept(&self.scratch.path().join("opened")).map_err(text)?;
+        let directory = OpenedDirectory::kept(&self.scratch.path().join("opened"))?;
         let request = OpenRequest {
             point: self.request.point,
             which: InstanceSelection::Archived,
@@ -164,13 +165,14 @@ impl Drill<'_> {
             disable_auth: true,
             invocation: self.request.invocation.clone(),
         };
-        let prepared = request.prepare(&archive, &directory, self.reporter).await.map_err(text)?;
+        let prepared = request.prepare(&archive, &directory, self.reporter).await?;
         let objects = self.begin(&prepared.restore, report).await;
-        let expected = prepared.restore.plan().milvus.first().cloned().ok_or("this point in time has no Milvus")?;
+        let no_milvus = || AgentError::Mismatch("this point in time has no Milvus".into());
+        let expected = prepared.restore.plan().milvus.first().cloned().ok_or_else(no_milvus)?;
         self.reporter.step("counting the rows in the archive");
-        let counts = collection::count_restored_rows(&archive, prepared.restore.plan()).await.map_err(text)?;
-        let restored = prepared.write(&directory, self.reporter).await.map_err(text)?;
-        let opened = open::Opened::resume(directory, &archive, DRILL_CACHE_LEN).await.map_err(text)?;
+        let counts = collection::count_restored_rows(&archive, prepared.restore.plan()).await?;
+        let restored = prepared.write(&directory, self.reporter).await?;
+        let opened = open::Opened::resume(directory, &archive, DRILL_CACHE_LEN).await?;
         let store = self.start_store(opened.store(), &restored, report).await?;
         self.reporter.step("starting Milvus");
         let (mut running, listener, access) = self.start_milvus(command, &opened, &store).await?;
@@ -258,13 +260,13 @@ impl Drill<'_> {
         data_dir: PathBuf,
         restored: &RestoreReport,
         report: &mut DrillReport,
-    ) -> Result<Store, String> {
+    ) -> Result<Store, AgentError> {
         report.restore_ms = Some(millis(self.began.elapsed()));
         self.reporter.step("starting a store on the restored data");
         let store = Store::open(&self.request.program, &data_dir, self.scratch).await?;
         report.rto_ms = Some(millis(self.began.elapsed()));
         self.reporter.step("comparing the store's data");
-        let served = Digest::read(&store.source, restored.final_revision).await.map_err(text)?;
+        let served = Digest::read(&store.source, restored.final_revision).await?;
         if served.as_ref() != Some(&restored.restored_digest) {
             let found = served.as_ref().map_or("nothing".into(), ToString::to_string);
             report.wrong.push(format!("the store has {found}, expected {}", restored.restored_digest));
@@ -280,7 +282,7 @@ impl Drill<'_> {
         revision: Revision,
         mut variables: Vec<(String, String)>,
         report: &mut DrillReport,
-    ) -> Result<(), String> {
+    ) -> Result<(), AgentError> {
         let Some(command) = &self.request.command else { return Ok(()) };
         self.reporter.step("running the command");
         let endpoint = format!("http://{}", store.address);
@@ -293,7 +295,7 @@ impl Drill<'_> {
         ];
         variables.extend(own.map(|(name, value)| (name.to_owned(), value)));
         let started = Group::start("command", command, &variables, self.scratch);
-        let started = started.map_err(|error| format!("cannot start the command: {error}"))?;
+        let started = started.map_err(|error| AgentError::other(error).context("cannot start the command"))?;
         let ran = started.finish(self.request.command_limit).await;
         if ran.code != Some(0) {
             let how = ran.code.map_or("was killed at its time limit".into(), |code| format!("exited with code {code}"));
@@ -343,10 +345,6 @@ pub async fn record(archive: &Archive, report: &DrillReport) -> Result<()> {
         return Ok(());
     }
     requests::record_without_pinning(archive, records).await
-}
-
-fn text(error: Error) -> String {
-    error.to_string()
 }
 
 fn millis(time: Duration) -> u64 {

@@ -18,6 +18,7 @@ use eyrie_restore::whole::ClusterTarget;
 use rustix::process::{Pid, Signal, kill_process_group};
 
 use super::CommandReport;
+use crate::error::AgentError;
 use crate::limits::{DRILL_OUTPUT_LEN_MAX, DRILL_START_LIMIT, DRILL_STOP_LIMIT};
 
 /// Interval between checks of a process.
@@ -32,11 +33,12 @@ pub(super) struct Store {
 
 impl Store {
     /// Starts `program serve` on a data directory, on free loopback ports, and waits until it responds to a read.
-    pub(super) async fn open(program: &Path, data: &Path, scratch: &Scratch) -> Result<Self, String> {
-        let started = Self::start(program, data, scratch);
-        let (mut process, address) = started.map_err(|error| format!("cannot start {}: {error}", program.display()))?;
+    pub(super) async fn open(program: &Path, data: &Path, scratch: &Scratch) -> Result<Self, AgentError> {
+        let failed =
+            |error: std::io::Error| AgentError::other(error).context(format!("cannot start {}", program.display()));
+        let (mut process, address) = Self::start(program, data, scratch).map_err(failed)?;
         let config = SourceConfig { endpoints: vec![format!("http://{address}")], ..SourceConfig::default() };
-        let source = Source::connect(&config).await.map_err(|error| error.to_string())?;
+        let source = Source::connect(&config).await?;
 
         let since = Instant::now();
         let problem = loop {
@@ -51,7 +53,7 @@ impl Store {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         };
-        Err(format!("{problem}:\n{}", tail_of(&process.log)))
+        Err(AgentError::Unfinished(format!("{problem}:\n{}", tail_of(&process.log))))
     }
 
     fn start(program: &Path, data: &Path, scratch: &Scratch) -> std::io::Result<(Group, SocketAddr)> {

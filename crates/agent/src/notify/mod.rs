@@ -21,6 +21,7 @@ use tokio::sync::mpsc;
 
 use self::services::Service;
 use crate::alarms::AlarmKind;
+use crate::error::AgentError;
 use crate::limits::{NOTICE_ATTEMPTS, NOTICE_LIMIT, NOTICES_WAITING};
 use crate::status::Status;
 
@@ -128,7 +129,7 @@ impl Notifications {
 }
 
 /// Sends the event `test` to each receiver of `agent.notify`. Returns a description of each, with its result.
-pub async fn send_test_notice(config: &Config) -> Vec<(String, Result<(), String>)> {
+pub async fn send_test_notice(config: &Config) -> Vec<(String, Result<(), AgentError>)> {
     let text = "This is a test of `agent.notify`. It says nothing about the state of the backup.";
     let notice = Notice::new("test", Severity::Info, text.into(), config.archive.url.to_string());
     join_all(config.agent.notify.iter().map(async |target| (describe(target), deliver(target, &notice).await))).await
@@ -155,37 +156,30 @@ fn describe(target: &Target) -> String {
     }
 }
 
-async fn deliver(target: &Target, notice: &Notice) -> Result<(), String> {
-    let json = serde_json::to_string(notice).map_err(|error| error.to_string())?;
+async fn deliver(target: &Target, notice: &Notice) -> Result<(), AgentError> {
+    let json = serde_json::to_string(notice).map_err(AgentError::other)?;
     let body = eyrie_text::safe_json(&json).into_bytes();
-    let mut last = String::new();
-    for attempt in 1..=NOTICE_ATTEMPTS {
-        let outcome = match &target.webhook {
-            None if target.webhook_from.is_none() => command(&target.command, &body, notice).await,
-            _ => post(target, &body, notice).await,
+    let mut attempt = 1;
+    loop {
+        let outcome = match (&target.webhook, &target.webhook_from) {
+            (Some(address), _) => post(address, &body, notice).await,
+            (None, Some(source)) => match source.resolve() {
+                Ok(secret) => post(secret.reveal(), &body, notice).await,
+                Err(error) => Err(AgentError::Config(error.cause)),
+            },
+            (None, None) => command(&target.command, &body, notice).await,
         };
-        match outcome {
-            Ok(()) => return Ok(()),
-            Err(why) => last = why,
+        if outcome.is_ok() || attempt >= NOTICE_ATTEMPTS {
+            return outcome;
         }
-        if attempt < NOTICE_ATTEMPTS {
-            tokio::time::sleep(Duration::from_secs(u64::from(attempt))).await;
-        }
+        tokio::time::sleep(Duration::from_secs(u64::from(attempt))).await;
+        attempt += 1;
     }
-    Err(last)
 }
 
-async fn post(target: &Target, plain: &[u8], notice: &Notice) -> Result<(), String> {
-    let secret;
-    let address = match (&target.webhook, &target.webhook_from) {
-        (Some(address), _) => address.as_str(),
-        (None, Some(source)) => {
-            secret = source.resolve().map_err(|error| error.cause)?;
-            secret.reveal()
-        }
-        (None, None) => return Err("no webhook address is set".into()),
-    };
-    let mut url = reqwest::Url::parse(address.trim()).map_err(|_| "its address is not a URL")?;
+async fn post(address: &str, plain: &[u8], notice: &Notice) -> Result<(), AgentError> {
+    let mut url =
+        reqwest::Url::parse(address.trim()).map_err(|_| AgentError::Config("its address is not a URL".into()))?;
     let service = Service::of(&url);
     let body = match service {
         Some(service) => service.prepare(&mut url, notice, UnixMillis::now().unsigned())?.to_string().into_bytes(),
@@ -193,7 +187,7 @@ async fn post(target: &Target, plain: &[u8], notice: &Notice) -> Result<(), Stri
     };
 
     // the client's errors contain the URL, which may be a secret
-    let failed = |error: reqwest::Error| cause(error);
+    let failed = |error: reqwest::Error| AgentError::other(cause(error));
     // an error means that a provider is already installed
     let _ = rustls::crypto::ring::default_provider().install_default();
     let builder = || reqwest::Client::builder().timeout(NOTICE_LIMIT).redirect(keeping_body());
@@ -211,14 +205,13 @@ async fn post(target: &Target, plain: &[u8], notice: &Notice) -> Result<(), Stri
         Some(service) => service.find_refusal(&response.text().await.map_err(failed)?),
         None => None,
     };
-    match refusal {
-        Some(why) => Err(format!("it returned {status}, with the error: {why}")),
-        None if status.is_redirection() => {
-            Err(format!("it returned {status}, which drops the notice; name the new address"))
-        }
-        None if status.is_success() => Ok(()),
-        None => Err(format!("it returned {status}")),
-    }
+    let detail = match refusal {
+        Some(why) => format!(", with the error: {why}"),
+        None if status.is_redirection() => ", which drops the notice; name the new address".to_owned(),
+        None if status.is_success() => return Ok(()),
+        None => String::new(),
+    };
+    Err(AgentError::Rejected(format!("it returned {status}{detail}")))
 }
 
 /// After any other redirect, the request would be repeated without its body.
@@ -230,11 +223,11 @@ fn keeping_body() -> reqwest::redirect::Policy {
 }
 
 /// Runs the program on a separate thread, and kills it at the time limit.
-async fn command(command: &[String], body: &[u8], notice: &Notice) -> Result<(), String> {
-    let (program, arguments) = command.split_first().ok_or("no command is set")?;
+async fn command(command: &[String], body: &[u8], notice: &Notice) -> Result<(), AgentError> {
+    let (program, arguments) = command.split_first().ok_or_else(|| AgentError::Config("no command is set".into()))?;
     let (program, arguments, body, event) = (program.clone(), arguments.to_vec(), body.to_vec(), notice.event);
     let run = move || {
-        let failed = |error: std::io::Error| format!("{program}: {error}");
+        let failed = |error: std::io::Error| AgentError::other(error).context(program.as_str());
         let mut command = std::process::Command::new(&program);
         command.args(arguments).env("EYRIE_EVENT", event).stdin(Stdio::piped()).stdout(Stdio::null());
         let mut child = command.spawn().map_err(failed)?;
@@ -246,14 +239,15 @@ async fn command(command: &[String], body: &[u8], notice: &Notice) -> Result<(),
         loop {
             match child.try_wait().map_err(failed)? {
                 Some(ended) if ended.success() => return Ok(()),
-                Some(ended) => return Err(format!("{program} failed: {ended}")),
+                Some(ended) => return Err(AgentError::Rejected(format!("{program} failed: {ended}"))),
                 None if began.elapsed() > NOTICE_LIMIT => {
                     let _ = child.kill().and_then(|()| child.wait());
-                    return Err(format!("{program} did not finish within {} s and was killed", NOTICE_LIMIT.as_secs()));
+                    let why = format!("{program} did not finish within {} s and was killed", NOTICE_LIMIT.as_secs());
+                    return Err(AgentError::Unfinished(why));
                 }
                 None => std::thread::sleep(Duration::from_millis(50)),
             }
         }
     };
-    tokio::task::spawn_blocking(run).await.map_err(|error| error.to_string())?
+    tokio::task::spawn_blocking(run).await.map_err(AgentError::other)?
 }

@@ -6,6 +6,7 @@ use ring::hmac;
 use serde_json::{Value, json};
 
 use super::{Notice, Severity};
+use crate::error::AgentError;
 
 /// `PagerDuty`'s limit of a summary.
 const SUMMARY_CHARS_MAX: usize = 1024;
@@ -39,7 +40,7 @@ impl Service {
     }
 
     /// Returns the body, and changes the address as the service needs it.
-    pub(super) fn prepare(self, url: &mut Url, notice: &Notice, now_ms: u64) -> Result<Value, String> {
+    pub(super) fn prepare(self, url: &mut Url, notice: &Notice, now_ms: u64) -> Result<Value, AgentError> {
         let secret = url.fragment().and_then(|fragment| fragment.strip_prefix("secret=")).map(str::to_owned);
         url.set_fragment(None);
         let text = eyrie_text::hide_secrets(&format!(
@@ -96,10 +97,11 @@ impl Service {
 }
 
 /// The end of an alarm resolves the incident that its beginning has opened.
-fn prepare_event(url: &mut Url, notice: &Notice, text: &str) -> Result<Value, String> {
+fn prepare_event(url: &mut Url, notice: &Notice, text: &str) -> Result<Value, AgentError> {
     let of_query = url.query_pairs().find(|(name, _)| name == "routing_key").map(|(_, key)| key.into_owned());
     let of_path = url.path().strip_prefix("/integration/").and_then(|rest| rest.split('/').next()).map(str::to_owned);
-    let key = of_query.or(of_path).ok_or("its address lacks the integration key: add ?routing_key=KEY")?;
+    let no_key = || AgentError::Config("its address lacks the integration key: add ?routing_key=KEY".into());
+    let key = of_query.or(of_path).ok_or_else(no_key)?;
     url.set_path("/v2/enqueue");
     url.set_query(None);
 

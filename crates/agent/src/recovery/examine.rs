@@ -25,6 +25,7 @@ use super::point::{CheckedPlan, RecoveredPoint};
 use super::signs_of_life::{find_follower, find_listener};
 use super::verify::{Expected, await_backup, check_collections};
 use super::worker::{Worker, invalid, to_failure};
+use crate::error::AgentError;
 
 impl Worker {
     #[boxed(?Send)]
@@ -94,9 +95,9 @@ impl Worker {
 
         let checked = match live.is_running {
             true => check_collections(&self.config, &collections, Duration::ZERO, &self.reporter).await,
-            false => Err("none of its processes runs".to_owned()),
+            false => Err(AgentError::Mismatch("none of its processes runs".into())),
         };
-        live.problem = checked.as_ref().err().cloned();
+        live.problem = checked.as_ref().err().map(ToString::to_string);
         for (collection, result) in live.collections.iter_mut().zip(checked.unwrap_or_default()) {
             match result {
                 Ok(searched) if searched.loaded => (collection.rows, collection.deletes) = (searched.rows, 0),

@@ -14,7 +14,7 @@ use eyrie_milvus::wal::Replayed;
 use eyrie_milvus_backup::Milvus;
 use eyrie_milvus_backup::client::search::{self, Searched};
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::config::Config;
+use eyrie_repository::config::{Config, MilvusSection};
 use eyrie_restore::whole::{Digest, ReplayedCollection, RestorePlan};
 use eyrie_text::command_name;
 use futures::StreamExt;
@@ -22,6 +22,7 @@ use futures::StreamExt;
 use super::live::{LiveStore, connect, read_catalog};
 use super::worker::invalid;
 use crate::alarms::WrongRows;
+use crate::error::AgentError;
 use crate::limits::{RECOVERY_CALL_LIMIT, RECOVERY_CHECKS_AT_ONCE, RECOVERY_FLUSH_LIMIT, RECOVERY_POLL};
 
 /// A collection with the rows that it must have.
@@ -72,18 +73,18 @@ impl Expected {
     }
 
     /// More rows are no fault: clients write as soon as Milvus runs.
-    async fn check(&self, milvus: &Milvus) -> Result<Searched, String> {
-        let searched =
-            search::count_and_search(milvus, &self.name, self.is_loaded).await.map_err(|error| error.what)?;
+    async fn check(&self, milvus: &Milvus) -> Result<Searched, AgentError> {
+        let searched = search::count_and_search(milvus, &self.name, self.is_loaded).await?;
         // without queries, only flushed rows are counted
         let inserted = if searched.loaded { self.rows } else { self.rows - self.replayed.inserts };
         let least = inserted.saturating_sub(self.deletes);
         let may_have_fewer = searched.rows_expire || (self.lacks_deletes && searched.loaded);
         if searched.rows < least && !may_have_fewer {
-            return Err(format!("Milvus counts {} rows, but it must have at least {least}", searched.rows));
+            let why = format!("Milvus counts {} rows, but it must have at least {least}", searched.rows);
+            return Err(AgentError::Mismatch(why));
         }
         if searched.rows > 0 && searched.results == Some(0) {
-            return Err(format!("a search in its {} rows has no result", searched.rows));
+            return Err(AgentError::Mismatch(format!("a search in its {} rows has no result", searched.rows)));
         }
         if searched.loaded {
             crate::drill::compare_keys(milvus, &self.name, &self.replayed, searched.rows_expire).await?;
@@ -103,26 +104,26 @@ pub(super) async fn check_collections(
     collections: &[Expected],
     limit: Duration,
     reporter: &Reporter,
-) -> Result<Vec<Result<Searched, String>>, String> {
+) -> Result<Vec<Result<Searched, AgentError>>, AgentError> {
     let began = &Cell::new(Instant::now());
-    let section = config.milvus.as_ref().ok_or("the agent's configuration has no section `milvus`")?;
-    let settings = section.connection().map_err(|error| error.what())?;
+    let settings = require_section(config)?.connection().map_err(AgentError::Unreadable)?;
     let connect = async || match search::connect_ready(&settings).await {
-        Err(error) if error.kind == eyrie_milvus_backup::ErrorKind::Denied => Ok(Err(format!(
+        Err(error) if error.kind == eyrie_milvus_backup::ErrorKind::Denied => Ok(Err(AgentError::Rejected(format!(
             "its rows cannot be checked without a login ({}). A restored Milvus has the passwords of its point \
                  in time: give one to `{init} --milvus-user`, or set `milvus.user` and `milvus.password` in the \
                  agent's eyrie.yaml",
             error.what,
             init = command_name!("init")
-        ))),
-        connected => connected.map(Ok).map_err(|error| format!("Milvus does not respond: {}", error.what)),
+        )))),
+        connected => connected.map(Ok).map_err(|error| AgentError::Milvus(error).context("Milvus does not respond")),
     };
     let milvus = &retry(began, limit, connect).await??;
 
     let checks = collections.iter().map(|collection| async move {
         let shown = RefCell::new(String::new());
-        let show = |why: &String| {
-            if !limit.is_zero() && shown.replace(why.clone()) != *why {
+        let show = |why: &AgentError| {
+            let why = why.to_string();
+            if !limit.is_zero() && shown.replace(why.clone()) != why {
                 reporter.info(format!("waiting for {}: {why}", collection.name));
             }
         };
@@ -132,8 +133,7 @@ pub(super) async fn check_collections(
         }
         result
     });
-    let results: Vec<_> = futures::stream::iter(checks).buffered(RECOVERY_CHECKS_AT_ONCE).collect().await;
-    Ok(results)
+    Ok(futures::stream::iter(checks).buffered(RECOVERY_CHECKS_AT_ONCE).collect::<Vec<_>>().await)
 }
 
 /// Waits until the store serves this revision or a later one.
@@ -141,14 +141,15 @@ pub(super) async fn check_collections(
 /// # Errors
 /// Why it does not.
 #[boxed(?Send)]
-pub(super) async fn await_store(config: &Config, revision: Revision, limit: Duration) -> Result<(), String> {
+pub(super) async fn await_store(config: &Config, revision: Revision, limit: Duration) -> Result<(), AgentError> {
     let read = async || {
-        let source = connect(config).await.map_err(|error| error.what())?;
-        source.pairs_now(b"eyrie/no-such-key", drop).await.map_err(|error| error.what())
+        let source = connect(config).await.map_err(AgentError::Unreadable)?;
+        source.pairs_now(b"eyrie/no-such-key", drop).await.map_err(AgentError::Unreadable)
     };
     let found = retry(&Cell::new(Instant::now()), limit, read).await?;
     if found.0 < revision.0 {
-        return Err(format!("it is at revision {}, but was restored with {revision}, so it uses other data", found.0));
+        let why = format!("it is at revision {}, but was restored with {revision}, so it uses other data", found.0);
+        return Err(AgentError::Mismatch(why));
     }
     Ok(())
 }
@@ -185,17 +186,19 @@ pub(super) async fn await_backup(
     revision: Revision,
     needs_rows: bool,
     limit: Duration,
-) -> Result<(), String> {
+) -> Result<(), AgentError> {
     let check = async || {
-        let protection = read_catalog(config).await.map_err(|error| error.what())?.protection();
+        let protection = read_catalog(config).await.map_err(AgentError::Unreadable)?.protection();
         if protection.restorable.as_ref().is_none_or(|point| point.revision < revision) {
-            return Err(format!("the archive has no complete point in time at revision {revision} or later"));
+            let why = format!("the archive has no complete point in time at revision {revision} or later");
+            return Err(AgentError::Unfinished(why));
         }
         if !needs_rows {
             return Ok(());
         }
         let waiting = WrongRows::list(&protection).into_iter().find(WrongRows::is_waiting);
-        protection.row_log_problem().or(waiting.map(|wrong| wrong.to_string())).map_or(Ok(()), Err)
+        let problem = protection.row_log_problem().or(waiting.map(|wrong| wrong.to_string()));
+        problem.map_or(Ok(()), |why| Err(AgentError::Unfinished(why)))
     };
     retry(&Cell::new(Instant::now()), limit, check).await
 }
@@ -205,20 +208,22 @@ pub(super) async fn await_backup(
 /// # Errors
 /// Why it does not.
 #[boxed(?Send)]
-pub(super) async fn archive_rows(config: &Config, root: &str, limit: Duration) -> Result<(), String> {
+pub(super) async fn archive_rows(config: &Config, root: &str, limit: Duration) -> Result<(), AgentError> {
     let (began, began_ms) = (&Cell::new(Instant::now()), UnixMillis::now());
-    let section = config.milvus.as_ref().ok_or("the agent's configuration has no section `milvus`")?;
+    let section = require_section(config)?;
     let (client, limit) = (FlushClient::new(section), limit.min(RECOVERY_FLUSH_LIMIT));
-    for collection in LiveStore::read(config, root).await.map_err(|error| error.what())?.write_states() {
+    for collection in LiveStore::read(config, root).await.map_err(AgentError::Unreadable)?.write_states() {
         // Milvus limits the rate of flushes
-        let flush = async || client.flush(&collection).await.map_err(|failure| failure.cause);
-        retry(began, limit, flush).await.map_err(|why| format!("{} cannot be flushed: {why}", collection.name))?;
+        let flush = async || client.flush(&collection).await.map_err(|failure| AgentError::Rejected(failure.cause));
+        retry(began, limit, flush)
+            .await
+            .map_err(|why| why.context(format!("{} cannot be flushed", collection.name)))?;
     }
 
     let check = async || {
-        let until_ms = read_catalog(config).await.map_err(|error| error.what())?.protection().rows_until_ms;
-        let is_archived = until_ms >= Some(began_ms);
-        if is_archived { Ok(()) } else { Err("no checkpoint of Milvus proves that its flush has ended".to_owned()) }
+        let until_ms = read_catalog(config).await.map_err(AgentError::Unreadable)?.protection().rows_until_ms;
+        let unproven = || AgentError::Unfinished("no checkpoint of Milvus proves that its flush has ended".into());
+        if until_ms >= Some(began_ms) { Ok(()) } else { Err(unproven()) }
     };
     retry(began, limit, check).await
 }
@@ -230,26 +235,31 @@ pub(super) async fn await_time(
     timeline: TimelineId,
     (time, needs_rows): (UnixMillis, bool),
     limit: Duration,
-) -> Result<(), String> {
+) -> Result<(), AgentError> {
     let check = async || {
-        let catalog = read_catalog(config).await.map_err(|error| error.what())?;
+        let catalog = read_catalog(config).await.map_err(AgentError::Unreadable)?;
         let protection = catalog.protection();
         let has_rows = !needs_rows || protection.replayed_until_ms() > Some(time);
         let has_passed = catalog.current().id == timeline && protection.metadata_until_ms > Some(time) && has_rows;
-        if has_passed { Ok(()) } else { Err(format!("the archive ends before {time}")) }
+        if has_passed { Ok(()) } else { Err(AgentError::Unfinished(format!("the archive ends before {time}"))) }
     };
     retry(&Cell::new(Instant::now()), limit, check).await
+}
+
+fn require_section(config: &Config) -> Result<&MilvusSection, AgentError> {
+    config.milvus.as_ref().ok_or_else(|| AgentError::Config("the agent's configuration has no section `milvus`".into()))
 }
 
 /// Tries until `limit` has passed since `began`, which may advance meanwhile.
 async fn retry<T>(
     began: &Cell<Instant>,
     limit: Duration,
-    attempt: impl AsyncFn() -> Result<T, String>,
-) -> Result<T, String> {
+    attempt: impl AsyncFn() -> Result<T, AgentError>,
+) -> Result<T, AgentError> {
+    let silence = || AgentError::Unfinished(format!("no response within {} s", RECOVERY_CALL_LIMIT.as_secs()));
     loop {
         let result = tokio::time::timeout(RECOVERY_CALL_LIMIT, attempt()).await;
-        match result.unwrap_or_else(|_| Err(format!("no response within {} s", RECOVERY_CALL_LIMIT.as_secs()))) {
+        match result.unwrap_or_else(|_| Err(silence())) {
             Err(_) if began.get().elapsed() < limit => tokio::time::sleep(RECOVERY_POLL).await,
             result => return result,
         }

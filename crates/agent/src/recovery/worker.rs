@@ -95,7 +95,9 @@ impl Worker {
                 Value::Null
             }
             Task::ArchiveRows => {
-                json!(archive_rows(&self.config, &self.order.root, self.timeout()).await.err())
+                json!(
+                    archive_rows(&self.config, &self.order.root, self.timeout()).await.err().map(|why| why.to_string())
+                )
             }
             Task::Heal { label } => json!(self.heal(label).await?),
             Task::CopyShare { point, label, number, count } => {
@@ -123,7 +125,8 @@ impl Worker {
                 json!(self.point(point)?.restore_snapshot(parse_replay(replay.as_ref())?).await?)
             }
             Task::AwaitStore { revision, digest } => {
-                await_store(&self.config, Revision(*revision), self.timeout()).await.map_err(invalid)?;
+                let served = await_store(&self.config, Revision(*revision), self.timeout()).await;
+                served.map_err(|why| invalid(why.to_string()).caused_by(why))?;
                 if let Some(digest) = digest {
                     compare_store(&self.config, &self.order.root, Revision(*revision), digest).await?;
                 }
@@ -186,7 +189,7 @@ impl Worker {
                 }
             }
             Err(why) => {
-                verified.failed.push(why);
+                verified.failed.push(why.to_string());
                 return Ok(verified);
             }
         }
