@@ -116,16 +116,26 @@ impl JobMemory {
         Self { pass: Pass::new(state_file::path(config, "verify", archive)), expiry: None }
     }
 
-    /// Whether the last expiry still holds. If not, it is forgotten.
-    pub(crate) async fn has_nothing_to_expire(
+    /// Applies the retention policy to the archive or a replica through `execute`, unless the last expiry still holds.
+    pub(crate) async fn expire(
         &mut self,
         archive: &Archive,
         policy: &Policy,
-    ) -> Result<bool, AgentError> {
-        let Some(settled) = self.expiry.take() else { return Ok(false) };
-        let holds = settled.still_holds(archive, policy).await?;
-        self.expiry = holds.then_some(settled);
-        Ok(holds)
+        execute: impl Future<Output = eyrie_repository::Result<ExpiryResult>>,
+    ) -> Result<JobReport, AgentError> {
+        if let Some(settled) = self.expiry.take()
+            && settled.still_holds(archive, policy).await?
+        {
+            self.expiry = Some(settled);
+            return Ok(JobReport::Nothing);
+        }
+
+        let outcome = execute.await?;
+        self.expiry = SettledExpiry::of(&outcome);
+        match &outcome.unfinished {
+            Some(why) => Err(AgentError::Unfinished(why.clone())),
+            None => Ok(JobReport::Expired(Box::new(outcome))),
+        }
     }
 }
 
@@ -195,19 +205,24 @@ pub(crate) async fn run(
     agent: &AgentHandle,
     memory: &mut JobMemory,
 ) -> Result<JobReport, AgentError> {
+    let archive = Archive::in_bucket(&backup.config, backup.archive.clone(), &Identities::default());
+    let run = JobRun { backup, tail, status: &agent.status, archive };
     let reporter = agent.jobs.reporter(backup.reporter.clone());
-    let seed = UnixMillis::now().unsigned();
-    let percent = f64::from(backup.config.agent.sampled_percent());
     match job {
         Job::Full => full(tail, &agent.status).await,
-        Job::Reconcile => reconcile(backup, tail, &reporter).await,
-        Job::Verify => verify(backup, tail, CheckDepth::Sample { percent, seed }).await,
-        Job::VerifyData => verify_data(backup, tail, &agent.status, &mut memory.pass).await,
-        Job::Expire => expire(backup, tail, memory).await,
-        Job::Drill => drill(backup, tail, &agent.status, reporter).await,
-        Job::Logical => logical(backup, reporter).await,
-        Job::Bucket => check_bucket(backup, &agent.status, reporter).await,
+        Job::Reconcile => run.reconcile(&reporter).await,
+        Job::Verify => run.verify(choose_sample(&backup.config)).await,
+        Job::VerifyData => run.verify_data(&mut memory.pass).await,
+        Job::Expire => run.expire(memory).await,
+        Job::Drill => run.drill(reporter).await,
+        Job::Logical => run.take_logical(reporter).await,
+        Job::Bucket => run.check_bucket(reporter).await,
     }
+}
+
+/// A new sample for the job `verify`.
+pub(crate) fn choose_sample(config: &Config) -> CheckDepth {
+    CheckDepth::Sample { percent: f64::from(config.agent.sampled_percent()), seed: UnixMillis::now().unsigned() }
 }
 
 /// Requests a full snapshot and waits until it is in the archive.
@@ -240,42 +255,6 @@ pub(crate) async fn full(tail: &TailHandle, status: &Status) -> Result<JobReport
     }
 }
 
-/// Locks are extended whatever the verification finds, and damage is reported whatever happens to them.
-async fn reconcile(backup: &BackupJob, tail: &TailHandle, reporter: &Reporter) -> Result<JobReport, AgentError> {
-    let verified = verify(backup, tail, CheckDepth::Structure).await;
-    let extended = locks::extend_if_due(&backup.archive, backup.config.archive.object_lock, reporter).await;
-    match (verified?, extended) {
-        (report, Err(error)) if report.result().0 == JobResult::Ok => Err(error.into()),
-        (report, _) => Ok(report),
-    }
-}
-
-async fn verify(backup: &BackupJob, tail: &TailHandle, check_depth: CheckDepth) -> Result<JobReport, AgentError> {
-    let archive = Archive::in_bucket(&backup.config, backup.archive.clone(), &Identities::default());
-    let options = Options { check_depth, ..Options::default() };
-    let report = verify::verify(&archive, &options, &backup.reporter).await?;
-    record_and_repair(backup, tail, &archive, &report).await?;
-    match report.describe_unseen() {
-        Some(why) if !report.is_damaged() => Err(AgentError::Unfinished(why)),
-        _ => Ok(JobReport::Verified(Box::new(report))),
-    }
-}
-
-async fn verify_data(
-    backup: &BackupJob,
-    tail: &TailHandle,
-    status: &Status,
-    pass: &mut Pass,
-) -> Result<JobReport, AgentError> {
-    let archive = Archive::in_bucket(&backup.config, backup.archive.clone(), &Identities::default());
-    let record = async |slice: &Slice| {
-        status.metrics.verified_bytes.inc_by(slice.bytes);
-        let Some(report) = &slice.report else { return Ok(()) };
-        record_and_repair(backup, tail, &archive, report).await
-    };
-    verify_slice(&archive, pass, &backup.reporter, record).await
-}
-
 /// Reads the next slice of the archive or a replica, and commits it once `record` has stored its findings.
 pub(crate) async fn verify_slice(
     archive: &Archive,
@@ -295,94 +274,116 @@ pub(crate) async fn verify_slice(
     })
 }
 
-async fn record_and_repair(
-    backup: &BackupJob,
-    tail: &TailHandle,
-    archive: &Archive,
-    report: &Report,
-) -> Result<(), AgentError> {
-    tail.record(report.records()).await?;
-    if report.is_index_damaged() {
-        tail.rebuild_index().await;
-    }
-    if report.has_damaged_key_files {
-        eyrie_capture::maintenance::keys::repair(archive).await?;
-    }
-    let damaged = report.damaged_objects();
-    if !damaged.is_empty() {
-        tail.repair(damaged).await;
-    }
-    if let Err(error) = repair_pack_contents(archive, report).await {
-        backup.reporter.warn(format!("cannot repair the table of contents of a pack: {error}"));
-    }
-    Ok(())
+/// What the jobs on the archive work with.
+struct JobRun<'a> {
+    backup: &'a BackupJob,
+    tail: &'a TailHandle,
+    status: &'a Status,
+    /// Without private keys.
+    archive: Archive,
 }
 
-async fn expire(backup: &BackupJob, tail: &TailHandle, memory: &mut JobMemory) -> Result<JobReport, AgentError> {
-    let archive = Archive::in_bucket(&backup.config, backup.archive.clone(), &Identities::default());
-    let reading = archive.read_recent_catalog().await?;
-    let policy = backup.config.policy_for(&reading.catalog);
-    if policy == Policy::keeping_all() {
-        backup
-            .reporter
-            .warn(format!("no point in time expires, because no retention policy was chosen. Next: {CHOOSE_POLICY}"));
-    }
-    if memory.has_nothing_to_expire(&archive, &policy).await? {
-        return Ok(JobReport::Nothing);
-    }
-    let survey = Survey::read(&archive, policy).await;
-    let outcome = tail.expire(survey?).await?;
-    memory.expiry = SettledExpiry::of(&outcome);
-    match &outcome.unfinished {
-        Some(why) => Err(AgentError::Unfinished(why.clone())),
-        None => Ok(JobReport::Expired(Box::new(outcome))),
-    }
-}
-
-/// Runs a restore drill and records its result. After a large loss, it tests the point in time before that.
-async fn drill(
-    backup: &BackupJob,
-    tail: &TailHandle,
-    status: &Status,
-    reporter: Reporter,
-) -> Result<JobReport, AgentError> {
-    let section = &backup.config.agent;
-    let identities = Identities::load(section.drill_identity.as_ref()).map_err(AgentError::other)?;
-    let loss = status.health().protection.and_then(|known| known.loss);
-    let request = DrillRequest::scheduled(&backup.config, loss)?;
-
-    // open the bucket again: connections are bound to the runtime that created them
-    let config = backup.config.clone();
-    let report = on_own_thread(Job::Drill, async move || {
-        drill::drill(&Archive::open(&config, &identities)?, &request, &reporter).await
-    })
-    .await?;
-    for compared in report.comparison.iter().flat_map(|comparison| &comparison.collections) {
-        backup.reporter.info(format!("comparison with the running Milvus: {compared}"));
+impl JobRun<'_> {
+    /// Locks are extended whatever the verification finds, and damage is reported whatever happens to them.
+    async fn reconcile(&self, reporter: &Reporter) -> Result<JobReport, AgentError> {
+        let verified = self.verify(CheckDepth::Structure).await;
+        let extended =
+            locks::extend_if_due(&self.backup.archive, self.backup.config.archive.object_lock, reporter).await;
+        match (verified?, extended) {
+            (report, Err(error)) if report.result().0 == JobResult::Ok => Err(error.into()),
+            (report, _) => Ok(report),
+        }
     }
 
-    let drilled = report.record().ok_or_else(|| AgentError::Unfinished(report.wrong.join("; ")))?;
-    tail.record(report.records()).await?;
-    if !report.damaged.is_empty() {
-        let sources = report.damaged.iter().filter_map(|file| names::object_source(&file.path));
-        tail.repair(sources.map(|source| source.as_str().to_owned()).collect()).await;
+    async fn verify(&self, check_depth: CheckDepth) -> Result<JobReport, AgentError> {
+        let options = Options { check_depth, ..Options::default() };
+        let report = verify::verify(&self.archive, &options, &self.backup.reporter).await?;
+        self.record_and_repair(&report).await?;
+        match report.describe_unseen() {
+            Some(why) if !report.is_damaged() => Err(AgentError::Unfinished(why)),
+            _ => Ok(JobReport::Verified(Box::new(report))),
+        }
     }
-    Ok(JobReport::Drilled(Box::new(drilled)))
-}
 
-async fn logical(backup: &BackupJob, reporter: Reporter) -> Result<JobReport, AgentError> {
-    let missing = || AgentError::Config("there is no section `logical` in eyrie.yaml".into());
-    let section = backup.config.logical.clone().ok_or_else(missing)?;
-    let run = async move || scheduled::run(&section, &reporter).await.map_err(AgentError::other);
-    Ok(JobReport::Logical(Box::new(on_own_thread(Job::Logical, run).await?)))
-}
+    async fn verify_data(&self, pass: &mut Pass) -> Result<JobReport, AgentError> {
+        let record = async |slice: &Slice| {
+            self.status.metrics.verified_bytes.inc_by(slice.bytes);
+            let Some(report) = &slice.report else { return Ok(()) };
+            self.record_and_repair(report).await
+        };
+        verify_slice(&self.archive, pass, &self.backup.reporter, record).await
+    }
 
-async fn check_bucket(backup: &BackupJob, status: &Status, reporter: Reporter) -> Result<JobReport, AgentError> {
-    let config = backup.config.clone();
-    match on_own_thread(Job::Bucket, async move || bucket::run(&config, &reporter).await).await {
-        Ok(outcome) => Ok(JobReport::Bucket(outcome)),
-        Err(_) if !status.now().is_following() => Ok(JobReport::Postponed),
-        Err(why) => Err(why),
+    async fn record_and_repair(&self, report: &Report) -> Result<(), AgentError> {
+        self.tail.record(report.records()).await?;
+        if report.is_index_damaged() {
+            self.tail.rebuild_index().await;
+        }
+        if report.has_damaged_key_files {
+            eyrie_capture::maintenance::keys::repair(&self.archive).await?;
+        }
+        let damaged = report.damaged_objects();
+        if !damaged.is_empty() {
+            self.tail.repair(damaged).await;
+        }
+        if let Err(error) = repair_pack_contents(&self.archive, report).await {
+            self.backup.reporter.warn(format!("cannot repair the table of contents of a pack: {error}"));
+        }
+        Ok(())
+    }
+
+    async fn expire(&self, memory: &mut JobMemory) -> Result<JobReport, AgentError> {
+        let reading = self.archive.read_recent_catalog().await?;
+        let policy = self.backup.config.policy_for(&reading.catalog);
+        if policy == Policy::keeping_all() {
+            self.backup.reporter.warn(format!(
+                "no point in time expires, because no retention policy was chosen. Next: {CHOOSE_POLICY}"
+            ));
+        }
+        let execute = async { self.tail.expire(Survey::read(&self.archive, policy.clone()).await?).await };
+        memory.expire(&self.archive, &policy, execute).await
+    }
+
+    /// Runs a restore drill and records its result. After a large loss, it tests the point in time before that.
+    async fn drill(&self, reporter: Reporter) -> Result<JobReport, AgentError> {
+        let section = &self.backup.config.agent;
+        let identities = Identities::load(section.drill_identity.as_ref()).map_err(AgentError::other)?;
+        let loss = self.status.health().protection.and_then(|known| known.loss);
+        let request = DrillRequest::scheduled(&self.backup.config, loss)?;
+
+        // open the bucket again: connections are bound to the runtime that created them
+        let config = self.backup.config.clone();
+        let report = on_own_thread(Job::Drill, async move || {
+            drill::drill(&Archive::open(&config, &identities)?, &request, &reporter).await
+        })
+        .await?;
+        for compared in report.comparison.iter().flat_map(|comparison| &comparison.collections) {
+            self.backup.reporter.info(format!("comparison with the running Milvus: {compared}"));
+        }
+
+        let drilled = report.record().ok_or_else(|| AgentError::Unfinished(report.wrong.join("; ")))?;
+        self.tail.record(report.records()).await?;
+        if !report.damaged.is_empty() {
+            let sources = report.damaged.iter().filter_map(|file| names::object_source(&file.path));
+            self.tail.repair(sources.map(|source| source.as_str().to_owned()).collect()).await;
+        }
+        Ok(JobReport::Drilled(Box::new(drilled)))
+    }
+
+    async fn take_logical(&self, reporter: Reporter) -> Result<JobReport, AgentError> {
+        let missing = || AgentError::Config("there is no section `logical` in eyrie.yaml".into());
+        let section = self.backup.config.logical.clone().ok_or_else(missing)?;
+        let run = async move || scheduled::run(&section, &reporter).await.map_err(AgentError::other);
+        Ok(JobReport::Logical(Box::new(on_own_thread(Job::Logical, run).await?)))
+    }
+
+    async fn check_bucket(&self, reporter: Reporter) -> Result<JobReport, AgentError> {
+        let config = self.backup.config.clone();
+        match on_own_thread(Job::Bucket, async move || bucket::run(&config, &reporter).await).await {
+            Ok(outcome) => Ok(JobReport::Bucket(outcome)),
+            Err(_) if !self.status.now().is_following() => Ok(JobReport::Postponed),
+            Err(why) => Err(why),
+        }
     }
 }
 

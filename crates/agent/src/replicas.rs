@@ -8,7 +8,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use eyrie_capture::maintenance::expire::SettledExpiry;
 use eyrie_capture::maintenance::locks;
 use eyrie_capture::maintenance::repair_from::repair_pack_contents;
 use eyrie_capture::maintenance::replica::{Copier, CopyReport};
@@ -27,7 +26,7 @@ use tokio::sync::Mutex;
 use crate::alarms::{ReplicaFacts, ReplicaFailure};
 use crate::clock::Now;
 use crate::error::AgentError;
-use crate::jobs::{Job, JobMemory, first_damage, verify_slice};
+use crate::jobs::{Job, JobMemory, choose_sample, first_damage, verify_slice};
 use crate::run::Stopped;
 use crate::status::Status;
 use crate::time_left::CopyLog;
@@ -231,51 +230,43 @@ impl ReplicaKeeper {
     }
 
     async fn run_job(&self, job: Job, copier: &Mutex<Copier>, memory: &mut JobMemory) -> Result<(), AgentError> {
-        let percent = f64::from(self.config.agent.sampled_percent());
+        let bucket = copier.lock().await.bucket().clone();
+        let replica = self.archive_in(&bucket);
         match job {
             Job::Reconcile => {
-                let verified = self.verify(CheckDepth::Structure, copier).await;
+                let verified = self.verify(&replica, CheckDepth::Structure, copier).await;
+                // the verification may have outlasted the secrets of `bucket`
                 let bucket = copier.lock().await.bucket().clone();
                 let extended =
                     locks::extend_if_due(&bucket, self.section.archive.object_lock, &CopyReporter::none()).await;
                 verified.and(extended.map_err(AgentError::Operation))
             }
-            Job::Verify => self.verify(CheckDepth::Sample { percent, seed: Now::read().wall.unsigned() }, copier).await,
-            Job::VerifyData => self.verify_data(copier, &mut memory.pass).await,
+            Job::Verify => self.verify(&replica, choose_sample(&self.config), copier).await,
+            Job::VerifyData => self.verify_data(&replica, copier, &mut memory.pass).await,
             _ => {
                 let mut copier = copier.lock().await;
-                let replica = Archive::in_bucket(&self.config, copier.bucket().clone(), &Identities::default());
                 let reading = replica.read_recent_catalog().await?;
                 let policy = self.config.of_replica(&self.section).policy_for(&reading.catalog);
-                if memory.has_nothing_to_expire(&replica, &policy).await? {
-                    return Ok(());
-                }
-                let outcome = copier.expire(&policy).await?;
-                memory.expiry = SettledExpiry::of(&outcome);
-                outcome.unfinished.map_or(Ok(()), |why| Err(AgentError::Unfinished(why)))
+                memory.expire(&replica, &policy, copier.expire(&policy)).await.map(drop)
             }
         }
     }
 
     /// Copies continue while the files are read. The next one repairs the damage that is recorded here.
-    async fn verify(&self, check_depth: CheckDepth, copier: &Mutex<Copier>) -> Result<(), AgentError> {
-        let bucket = copier.lock().await.bucket().clone();
-        let replica = Archive::in_bucket(&self.config, bucket, &Identities::default());
-        let options = Options { check_depth, ..Options::default() };
-        let report = verify::verify(&replica, &options, &Reporter::none()).await?;
-        self.record(&replica, &report, copier).await?;
+    async fn verify(&self, replica: &Archive, depth: CheckDepth, copier: &Mutex<Copier>) -> Result<(), AgentError> {
+        let options = Options { check_depth: depth, ..Options::default() };
+        let report = verify::verify(replica, &options, &Reporter::none()).await?;
+        self.record(replica, &report, copier).await?;
         check_complete(&report)
     }
 
-    async fn verify_data(&self, copier: &Mutex<Copier>, pass: &mut Pass) -> Result<(), AgentError> {
-        let bucket = copier.lock().await.bucket().clone();
-        let replica = Archive::in_bucket(&self.config, bucket, &Identities::default());
+    async fn verify_data(&self, replica: &Archive, copier: &Mutex<Copier>, pass: &mut Pass) -> Result<(), AgentError> {
         let record = async |slice: &Slice| {
             let Some(report) = &slice.report else { return Ok(()) };
-            self.record(&replica, report, copier).await?;
+            self.record(replica, report, copier).await?;
             if slice.is_last { check_complete(report) } else { Ok(()) }
         };
-        verify_slice(&replica, pass, &Reporter::none(), record).await.map(drop)
+        verify_slice(replica, pass, &Reporter::none(), record).await.map(drop)
     }
 
     async fn record(&self, replica: &Archive, report: &Report, copier: &Mutex<Copier>) -> Result<(), AgentError> {
