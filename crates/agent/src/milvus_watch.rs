@@ -120,13 +120,7 @@ fn is_other_queue(milvus: &Locations, agent: &Locations) -> bool {
 /// Whether Milvus keeps the kind of its queue in the store, as those releases do that can switch it.
 async fn has_queue_type(config: &Config, section: &MilvusSection) -> Option<bool> {
     let key = format!("{}/config/mqtype", section.root.as_deref().unwrap_or(ROOT_DEFAULT).trim_end_matches('/'));
-    let read = async {
-        let mut exists = false;
-        let source = Source::connect(&config.source().ok()?).await.ok()?;
-        source.pairs_now(key.as_bytes(), |_| exists = true).await.ok()?;
-        Some(exists)
-    };
-    tokio::time::timeout(MILVUS_PROBE_LIMIT, read).await.ok()?
+    Some(count_keys(config, &key, |_| true).await? > 0)
 }
 
 async fn runs_without_session(config: &Config, section: &MilvusSection) -> bool {
@@ -137,15 +131,19 @@ async fn runs_without_session(config: &Config, section: &MilvusSection) -> bool 
     }
 
     let folder = milvus.read_file().map_or_else(|| "meta".to_owned(), |settings| settings.etcd.meta_path);
-    let count = async {
-        let mut sessions = 0;
+    // `session/id` is a counter, and has no lease
+    count_keys(config, &format!("{root}/{folder}/session/"), |lease| lease != 0).await == Some(0)
+}
+
+/// Counts the keys with a prefix whose lease is accepted; `None` if the store does not respond.
+async fn count_keys(config: &Config, prefix: &str, accepts_lease: fn(i64) -> bool) -> Option<u32> {
+    let read = async {
+        let mut count = 0;
         let source = Source::connect(&config.source().ok()?).await.ok()?;
-        // `session/id` is a counter, and has no lease
-        let prefix = format!("{root}/{folder}/session/");
-        source.pairs_now(prefix.as_bytes(), |pair| sessions += u32::from(pair.lease != 0)).await.ok()?;
-        Some(sessions)
+        source.pairs_now(prefix.as_bytes(), |pair| count += u32::from(accepts_lease(pair.lease))).await.ok()?;
+        Some(count)
     };
-    tokio::time::timeout(MILVUS_PROBE_LIMIT, count).await == Ok(Some(0))
+    tokio::time::timeout(MILVUS_PROBE_LIMIT, read).await.ok()?
 }
 
 fn find_path(config: &Config) -> PathBuf {

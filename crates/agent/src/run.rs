@@ -75,12 +75,6 @@ pub struct AgentHandle {
     pub monitor: Monitor,
 }
 
-impl std::fmt::Debug for Agent {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Agent").field("archive", &self.archive.to_string()).finish_non_exhaustive()
-    }
-}
-
 impl Agent {
     /// Checks the settings, binds the address for metrics and health checks, and starts the monitor. `file` is the
     /// configuration file that advice names.

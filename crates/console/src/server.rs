@@ -9,6 +9,7 @@ use eyrie_api::listener::Listener;
 use eyrie_repository::archive::state_file;
 use eyrie_repository::config::{Config, ConsoleSection};
 use eyrie_repository::{Error, ErrorKind, Result};
+use futures::FutureExt;
 use futures::future::join_all;
 use tokio::sync::Semaphore;
 
@@ -47,10 +48,11 @@ pub struct Console {
 }
 
 /// What all requests share. If the private key is only the agent's, clients without a token get a copy that lacks it.
+#[derive(Clone)]
 pub(crate) struct Shared {
     pub(crate) config: Config,
     pub(crate) access: Arc<Access>,
-    pub(crate) archive: FollowedArchive,
+    pub(crate) archive: Arc<FollowedArchive>,
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) commands: Arc<Commands>,
     pub(crate) actions: Arc<Actions>,
@@ -81,7 +83,7 @@ impl Console {
             actions: Actions::open(state.with_extension("actions.json")).into(),
             trends: Trends::open(state.with_extension("trends.json")).into(),
             access: access.into(),
-            archive: FollowedArchive::open(&config)?,
+            archive: FollowedArchive::open(&config)?.into(),
             cluster: Cluster::new(inspector).into(),
             commands: Commands::new(&program, &config_file, &config).into(),
             agent,
@@ -91,6 +93,7 @@ impl Console {
         });
         let with_key = shared.add_agent_key().map(Arc::new);
         let router = api::router(shared.clone(), with_key.clone().unwrap_or(shared.clone()));
+        let router = router.merge(assets::router()).layer(axum::middleware::map_response(assets::secured));
         let views: Vec<Arc<Shared>> = with_key.into_iter().chain([shared.clone()]).collect();
 
         let (handle, indexed) = (runtime.handle().clone(), views.clone());
@@ -99,7 +102,7 @@ impl Console {
         };
         let all = async move {
             tokio::join!(
-                serve(listener, router),
+                serve_http(listener, router).map(drop),
                 join_all(views.iter().map(|view| view.archive.follow_catalog(&view.monitor, &view.config))),
                 shared.cluster.follow(),
                 shared.trends.follow(&shared)
@@ -117,18 +120,7 @@ impl Shared {
         let mut config = self.config.clone();
         config.console.identity =
             Some(config.agent.drill_identity.clone().filter(|_| config.console.identity.is_none())?);
-        Some(Self {
-            archive: FollowedArchive::open(&config).ok()?,
-            config,
-            access: self.access.clone(),
-            cluster: self.cluster.clone(),
-            commands: self.commands.clone(),
-            actions: self.actions.clone(),
-            trends: self.trends.clone(),
-            agent: self.agent.clone(),
-            monitor: self.monitor.clone(),
-            reads: self.reads.clone(),
-        })
+        Some(Self { archive: FollowedArchive::open(&config).ok()?.into(), config, ..self.clone() })
     }
 }
 
@@ -145,9 +137,4 @@ async fn listen(section: &ConsoleSection) -> Result<Listener> {
             .advise("correct its address or files")
             .caused_by(cause)
     })
-}
-
-async fn serve(listener: Listener, api: axum::Router) {
-    let router = api.merge(assets::router());
-    serve_http(listener, router.layer(axum::middleware::map_response(assets::secured))).await;
 }

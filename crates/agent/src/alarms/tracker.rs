@@ -1,8 +1,8 @@
 //! Decides which notices to send: one when an alarm begins, and one when it ends.
 
-use eyrie_archive::Completeness;
 use serde::{Deserialize, Serialize};
 
+use super::problems::incomplete_point;
 use super::{Alarm, AlarmKind, Health};
 use crate::notify::Severity;
 
@@ -54,15 +54,10 @@ impl NoticeTracker {
                 kind == AlarmKind::HistoryDamaged && self.open.iter().any(|open| open.kind == AlarmKind::Damaged);
             let (event, severity) =
                 if is_remainder { ("history-damaged", Severity::Warning) } else { (texts.event, texts.severity) };
+            let subject = alarm.subject.to_string();
             let sentence = alarm.sentence.clone();
-            self.open.push(OpenAlarm { kind, subject: alarm.subject.to_string(), sentence, absent_since_ms: None });
-            changes.push(AlarmChange {
-                kind,
-                subject: alarm.subject.to_string(),
-                event,
-                severity,
-                text: alarm.text(config),
-            });
+            self.open.push(OpenAlarm { kind, subject: subject.clone(), sentence, absent_since_ms: None });
+            changes.push(AlarmChange { kind, subject, event, severity, text: alarm.text(config) });
         }
 
         self.open.retain_mut(|open| {
@@ -104,9 +99,8 @@ impl OpenAlarm {
 
 /// Whether an alarm about the newest point in time is absent only because another one describes that point now.
 fn is_replaced(kind: AlarmKind, health: &Health) -> bool {
-    let newest = health.protection.as_ref().and_then(|known| known.newest.as_ref());
     let is_incomplete =
-        newest.is_none_or(|point| matches!(point.state, Completeness::ObjectsMissing | Completeness::Lost));
+        health.protection.as_ref().is_none_or(|known| known.newest.is_none() || incomplete_point(known).is_some());
     let is_of_newest = matches!(kind, AlarmKind::ObjectsMissing | AlarmKind::NeverBackedUp | AlarmKind::Behind);
     let is_worse =
         kind == AlarmKind::HistoryDamaged && health.alarms.iter().any(|alarm| alarm.kind == AlarmKind::Damaged);

@@ -2,7 +2,7 @@
 
 use eyrie_agent::drill::{self, DrillReport, DrillRequest};
 use eyrie_agent::limits::DRILL_OBJECTS_READ;
-use eyrie_archive::{Catalog, Completeness, EndBound, PointInTime, Revision, Scope, TimelineId};
+use eyrie_archive::{Catalog, Completeness, EndBound, Revision, Scope, TimelineId};
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_repository::config::Config;
@@ -31,8 +31,7 @@ pub(super) async fn prepare(
         return Err(error.advise("set `agent.drill-identity` or `console.identity`"));
     }
 
-    let request =
-        DrillRequest { point: RequestedPoint::named(PointInTime::Revision(revision), Some(timeline)), ..scheduled };
+    let request = DrillRequest { point: RequestedPoint::revision(timeline, revision), ..scheduled };
 
     let loss = protection.loss.filter(|loss| (loss.timeline, loss.revision) == (timeline, revision));
     let is_newest_damaged = protection.newest.is_some_and(|newest| {

@@ -2,11 +2,11 @@
 
 use eyrie_agent::alarms::unflushed_collections;
 use eyrie_archive::rows::RowVerdict;
-use eyrie_archive::{EndBound, MissingData, PointInTime, RecoveryPoint, Timeline, Verdict};
+use eyrie_archive::{EndBound, MissingData, PointInTime, RecoveryPoint, Scope, Timeline, Verdict};
 use eyrie_basics::UnixMillis;
 use eyrie_milvus::history::Deployments;
-use eyrie_repository::Point;
 use eyrie_repository::archive::point_in_time::format_at;
+use eyrie_repository::{Point, RequestedPoint};
 use eyrie_restore::history::Difference;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -66,13 +66,11 @@ pub(super) async fn point(call: Call) -> RouteResult {
     let (known, reader) = (call.shared.archive.known().await, call.shared.archive.reader());
     let (catalog, at, timeline) =
         (known.required_catalog()?, call.at()?.unwrap_or(PointInTime::Latest), call.timeline()?);
-    let choice = reader.choose_metadata(catalog, at, timeline).await;
+    let request = RequestedPoint::named(at, timeline).with_scope(Scope::MetadataOnly);
+    let choice = reader.choose(catalog, request).await;
     let point = match &choice {
         Ok(point) => RecoveryPoint::clone(point),
-        Err(error) => {
-            let request = eyrie_archive::RestoreRequest { at, timeline, scope: eyrie_archive::Scope::MetadataOnly };
-            catalog.resolve(request).map_err(|_| error.clone())?
-        }
+        Err(error) => catalog.resolve(request).map_err(|_| error.clone())?,
     };
     let (EndBound::Revision(revision) | EndBound::Time { first: revision, .. }) = point.stop;
     let line = catalog.timeline(point.timeline).unwrap_or(catalog.current());

@@ -50,10 +50,7 @@ impl Trends {
 /// The figures of the overview. While the archive cannot be read, nothing is known.
 fn measure(shared: &Shared) -> Figures {
     let known = shared.archive.last_known();
-    let Some(catalog) = known.catalog() else { return Figures::default() };
-    if known.failure.is_some() {
-        return Figures::default();
-    }
+    let (Some(catalog), None) = (known.catalog(), &known.failure) else { return Figures::default() };
 
     let health = shared.monitor.status.health();
     Figures {
