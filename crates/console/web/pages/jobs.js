@@ -22,11 +22,13 @@ import {
 } from "../widgets.js";
 
 const LEVELS = { ok: "ok", failed: "critical", damaged: "critical", never: "muted", unknown: "muted" };
+/** The text of the button for each verb of the API. @type {Record<string, string>} */
+const LABELS = { run: "Run", cancel: "Cancel", pause: "Pause", resume: "Resume" };
 /** What an action does, for those that ask first. @type {Record<string, string>} */
 const QUESTIONS = {
-  Pause: "It will not start for one hour. The continuous backup goes on.",
-  Cancel: "It stops now, and runs again at its next scheduled time.",
-  "Run expire": "This deletes what the retention policy no longer keeps. `eyrie backup expire --dry-run` lists it.",
+  pause: "It will not start for one hour. The continuous backup goes on.",
+  cancel: "It stops now, and runs again at its next scheduled time.",
+  "run expire": "This deletes what the retention policy no longer keeps. `eyrie backup expire --dry-run` lists it.",
 };
 
 /** @param {Api["Overview"]} overview @returns {Page} */
@@ -37,26 +39,26 @@ export function open(overview) {
 
   /** @param {string} verb @param {Api["Job"]} job */
   function action(verb, { name }) {
-    const title = `${verb} ${name}`;
-    const question = QUESTIONS[title] ?? QUESTIONS[verb];
+    const title = `${LABELS[verb]} ${name}`;
+    const question = QUESTIONS[`${verb} ${name}`] ?? QUESTIONS[verb];
     async function act() {
-      await api.post(`/jobs/${name}/${verb.toLowerCase()}`);
+      await api.post(`/jobs/${name}/${verb}`);
       announce(`${title}: accepted`);
       fill(result);
       requests++;
       update();
     }
     const element = button(
-      verb,
+      LABELS[verb],
       () => {
-        if (title === "Run drill") actions.plan("drill");
+        if (verb === "run" && name === "drill") actions.plan("drill");
         else if (question) ask(title, p(prose(question)), act);
         else act().catch((error) => fill(result, failure(error)));
       },
       title,
     );
     // the focus stays when one of two buttons replaces the other
-    element.name = `${name} ${verb === "Run" || verb === "Cancel" ? "run" : "pause"}`;
+    element.name = `${name} ${verb === "run" || verb === "cancel" ? "run" : "pause"}`;
     return element;
   }
 
@@ -65,9 +67,9 @@ export function open(overview) {
     (job.can_run || job.next_ms !== null) &&
     row(
       job.requested || (job.running && job.can_cancel)
-        ? action("Cancel", job)
-        : !job.running && job.can_run && action("Run", job),
-      job.next_ms !== null && action(job.paused_until_ms ? "Resume" : "Pause", job),
+        ? action("cancel", job)
+        : !job.running && job.can_run && action("run", job),
+      job.next_ms !== null && action(job.paused_until_ms ? "resume" : "pause", job),
     );
 
   function update() {
