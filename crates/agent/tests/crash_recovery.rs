@@ -11,26 +11,19 @@ use eyrie_unguarded::archive::index::read_index;
 use futures::StreamExt;
 
 use crate::common;
-use crate::common::{Etcd, Segment, backup, must_be_recoverable, take};
+use crate::common::{Etcd, Segment, backup, must_be_recoverable, start_source, take};
 
 /// Parallel runs: each has its own archive, and mostly waits between retries.
 const AT_ONCE: usize = 48;
 
 #[tokio::test]
 async fn the_next_run_converges() {
-    let mut etcd = Etcd::start().await;
     let segment = Segment::recorded();
     assert!(segment.keys.len() >= 3 && segment.objects.len() >= 3, "{:?}", segment.objects);
-    let milvus = Bucket::memory();
-    segment.store(&milvus).await;
-    let revision = segment.write(&mut etcd).await;
-    let (clean, faults) = FaultInjector::over(&Bucket::memory());
-    take(&backup(&etcd, Some(&milvus), &clean).await).await.unwrap();
-    let wanted = read_index(&clean, &common::must_be_whole(&clean).await).await.unwrap().len();
-    assert!(wanted >= 3, "only {wanted} objects are wanted");
+    let (etcd, milvus, revision) = start_source(&segment).await;
+    let (calls, wanted) = measure_clean_run(&etcd, &milvus).await;
     // the number of calls varies slightly between runs, so test a few more
-    let calls = faults.calls() + 4;
-    let deaths = (1..=calls).flat_map(|call| Fault::DEATHS.map(|death| (call, death)));
+    let deaths = (1..=calls + 4).flat_map(|call| Fault::DEATHS.map(|death| (call, death)));
     let (etcd, milvus) = (&etcd, &milvus);
     futures::stream::iter(deaths)
         .for_each_concurrent(AT_ONCE, |(call, death)| async move {
@@ -48,11 +41,8 @@ async fn the_next_run_converges() {
 
 #[tokio::test]
 async fn passing_faults_change_nothing() {
-    let mut etcd = Etcd::start().await;
     let segment = Segment::recorded();
-    let milvus = Bucket::memory();
-    segment.store(&milvus).await;
-    let revision = segment.write(&mut etcd).await;
+    let (etcd, milvus, revision) = start_source(&segment).await;
     for seed in 0..4 {
         let (archive, faults) = FaultInjector::over(&Bucket::memory());
         faults.by_chance(seed, 100);
@@ -82,15 +72,9 @@ async fn passing_faults_change_nothing() {
 /// completes it.
 #[tokio::test]
 async fn any_fault_at_any_call_is_survived_or_reported() {
-    let mut etcd = Etcd::start().await;
     let segment = Segment::recorded();
-    let milvus = Bucket::memory();
-    segment.store(&milvus).await;
-    let revision = segment.write(&mut etcd).await;
-    let (clean, faults) = FaultInjector::over(&Bucket::memory());
-    take(&backup(&etcd, Some(&milvus), &clean).await).await.unwrap();
-    let wanted = read_index(&clean, &common::must_be_whole(&clean).await).await.unwrap().len();
-    let calls = faults.calls();
+    let (etcd, milvus, revision) = start_source(&segment).await;
+    let (calls, wanted) = measure_clean_run(&etcd, &milvus).await;
     let step = if std::env::var_os("EYRIE_LONG").is_some() { 1 } else { 3 };
     let cases = (1..=calls).step_by(step).flat_map(|call| Fault::ANSWERED.map(|fault| (call, fault)));
     let (etcd, milvus) = (&etcd, &milvus);
@@ -111,4 +95,13 @@ async fn any_fault_at_any_call_is_survived_or_reported() {
             must_be_recoverable(&archive, revision, wanted).await;
         })
         .await;
+}
+
+/// The calls to the archive's bucket of a run without faults and of its check, and the objects that it archives.
+async fn measure_clean_run(etcd: &Etcd, milvus: &Bucket) -> (usize, usize) {
+    let (clean, faults) = FaultInjector::over(&Bucket::memory());
+    take(&backup(etcd, Some(milvus), &clean).await).await.unwrap();
+    let wanted = read_index(&clean, &common::must_be_whole(&clean).await).await.unwrap().len();
+    assert!(wanted >= 3, "only {wanted} objects are wanted");
+    (faults.calls(), wanted)
 }

@@ -11,6 +11,7 @@ use eyrie_api::pb::kv_client::KvClient;
 use eyrie_api::pb::{CompactionRequest, DeleteRangeRequest, PutRequest};
 use eyrie_archive::{Catalog, PointInTime, RestoreRequest, Scope};
 use eyrie_capture::snapshot::BackupJob;
+use eyrie_capture::tail::commands::{self, TailHandle};
 use eyrie_capture::tail::run::{RunSummary, Until};
 use eyrie_disk::snapshot::SnapshotFile;
 use eyrie_milvus::ObjectRoot;
@@ -240,6 +241,30 @@ pub(crate) async fn backup(etcd: &Etcd, milvus: Option<&Bucket>, archive: &Bucke
         config,
         reporter: Reporter::none(),
     }
+}
+
+/// An etcd with the keys of a segment, a bucket with its objects, and the revision of the last key.
+pub(crate) async fn start_source(segment: &Segment) -> (Etcd, Bucket, i64) {
+    let mut etcd = Etcd::start().await;
+    let milvus = Bucket::memory();
+    segment.store(&milvus).await;
+    let revision = segment.write(&mut etcd).await;
+    (etcd, milvus, revision)
+}
+
+/// Runs a backup that takes commands, as the agent does. The returned future stops it, and checks its result.
+pub(crate) fn start_tail(backup: BackupJob) -> (TailHandle, impl Future<Output = ()>) {
+    let (handle, mut commands) = commands::channel();
+    let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
+    let tail = tokio::spawn(async move {
+        let stop = async { drop(stopped.await) };
+        backup.run_with(Until::Stopped, &OpenOptions::default(), Some(&mut commands), stop).await
+    });
+    let finish = async move {
+        stop.send(()).unwrap();
+        tail.await.unwrap().unwrap();
+    };
+    (handle, finish)
 }
 
 /// The keys that a request gives, from an archive that is not encrypted.

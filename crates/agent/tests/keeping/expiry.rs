@@ -10,8 +10,6 @@ use eyrie_archive::retention::{Period, Rule};
 use eyrie_archive::{Catalog, Completeness, Policy, RecordBody, Revision, Seq, Sha256, StoredPath, TimelineId, names};
 use eyrie_capture::maintenance::expire::{self, ExpiryResult, Survey, delete, expire, prepare};
 use eyrie_capture::maintenance::verify::{CheckDepth, Options, verify};
-use eyrie_capture::tail::commands;
-use eyrie_capture::tail::run::Until;
 use eyrie_object_storage::bucket::{Action, Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use eyrie_repository::progress::Reporter;
@@ -23,7 +21,7 @@ use tempfile::TempDir;
 use super::pack_upkeep::{aged, flip};
 use super::replica::{assert_intact, read, short_policy, state};
 use super::sample::{HOUR, Sample, contents, copy_of, now, stored_full};
-use crate::common::{Etcd, Segment, backup, open_without_keys};
+use crate::common::{Segment, backup, open_without_keys, start_source, start_tail};
 
 /// Twelve days with a full snapshot each, an object each that the next day no longer needs, and two new orphans.
 async fn archive() -> Sample {
@@ -364,25 +362,16 @@ async fn a_reader_keeps_its_point_although_the_clock_is_ahead_of_the_store() {
 
 #[tokio::test]
 async fn a_running_backup_spares_the_objects_of_a_reader_that_began_after_the_survey() {
-    let (archive, milvus) = (aged().await.0.bucket, Bucket::memory());
+    let archive = aged().await.0.bucket;
     let survey = Survey::read(&open_without_keys(&archive), short_policy()).await.unwrap();
     let silent = eyrie_object_storage::progress::Reporter::none();
     let reader = open_without_keys(&archive);
     reader.hold_all(&[(TimelineId(1), Revision(25))], &silent).await;
 
-    let (mut etcd, segment) = (Etcd::start().await, Segment::recorded());
-    segment.store(&milvus).await;
-    segment.write(&mut etcd).await;
-    let backup = backup(&etcd, Some(&milvus), &archive).await;
-    let (handle, mut commands) = commands::channel();
-    let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
-    let tail = tokio::spawn(async move {
-        let stop = async { drop(stopped.await) };
-        backup.run_with(Until::Stopped, &OpenOptions::default(), Some(&mut commands), stop).await
-    });
+    let (etcd, milvus, _) = start_source(&Segment::recorded()).await;
+    let (handle, stop) = start_tail(backup(&etcd, Some(&milvus), &archive).await);
     handle.expire(survey).await.unwrap();
-    stop.send(()).unwrap();
-    tail.await.unwrap().unwrap();
+    stop.await;
     reader.release_holds().await;
 
     let files = contents(&archive).await;

@@ -14,8 +14,6 @@ use eyrie_capture::maintenance::expire::{self, Deleted, ExpiryResult, Survey};
 use eyrie_capture::maintenance::repair_from::{repair_from, repair_pack_contents};
 use eyrie_capture::maintenance::requests;
 use eyrie_capture::maintenance::verify::{CheckDepth, Options, Report, verify};
-use eyrie_capture::tail::commands;
-use eyrie_capture::tail::run::Until;
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::mirror::mirror;
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
@@ -28,8 +26,7 @@ use eyrie_unguarded::archive::pack::PackWriter;
 
 use super::replica::{add_day, assert_intact, copier, days, read, run, short_policy, state};
 use super::sample::{HOUR, Sample, contents, copy_of, entry, hasty, now};
-use crate::common::{Etcd, Segment, backup};
-use crate::common::{open_archive, open_without_keys};
+use crate::common::{Segment, backup, open_archive, open_without_keys, start_source, start_tail};
 
 /// Length of each packed object.
 const LEN: usize = 2000;
@@ -123,19 +120,10 @@ async fn killed_after_any_change_retention_deletes_and_replaces_only_what_is_unu
 #[tokio::test]
 async fn a_running_backup_deletes_and_replaces_packs() {
     let (sample, [unused, sparse, _]) = aged().await;
-    let (archive, milvus) = (sample.bucket, Bucket::memory());
-    let mut etcd = Etcd::start().await;
-    let segment = Segment::recorded();
-    segment.store(&milvus).await;
-    segment.write(&mut etcd).await;
-    let backup = backup(&etcd, Some(&milvus), &archive).await;
+    let archive = sample.bucket;
+    let (etcd, milvus, _) = start_source(&Segment::recorded()).await;
+    let (handle, stop) = start_tail(backup(&etcd, Some(&milvus), &archive).await);
 
-    let (handle, mut commands) = commands::channel();
-    let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
-    let tail = tokio::spawn(async move {
-        let stop = async { drop(stopped.await) };
-        backup.run_with(Until::Stopped, &OpenOptions::default(), Some(&mut commands), stop).await
-    });
     let outcome =
         handle.expire(Survey::read(&open_without_keys(&archive), short_policy()).await.unwrap()).await.unwrap();
     assert_eq!((outcome.unfinished, outcome.prepared.repacked.objects), (None, 1));
@@ -144,8 +132,7 @@ async fn a_running_backup_deletes_and_replaces_packs() {
     let at_once = Policy { min_age: Period::hours(0), superseded: Period::hours(0), ..short_policy() };
     handle.expire(Survey::read(&open_without_keys(&archive), at_once).await.unwrap()).await.unwrap();
     assert!(archive.stat(&sparse).await.unwrap().is_none());
-    stop.send(()).unwrap();
-    tail.await.unwrap().unwrap();
+    stop.await;
     assert_intact(&archive).await;
 }
 
