@@ -51,13 +51,16 @@ fn find_path(config: &Config) -> PathBuf {
 
 #[cfg(test)]
 mod tests {
+    use eyrie_test_support::{assert_says, phrase};
+
     use super::*;
 
     #[test]
     fn the_note_of_an_agent_that_has_ended_is_not_shown() {
         let note = Note { at_ms: UnixMillis(0), copied: 5, open: 20, left_ms: 3 * 3_600_000 };
-        let shown = note.describe(UnixMillis(1000));
-        assert_eq!(shown.as_deref(), Some("The agent has copied 5 objects; 20 to go, about 3 hours left."));
+        let shown = note.describe(UnixMillis(1000)).unwrap();
+        assert_says!(shown, "progress", 5, 20, "3 hours");
+        assert_eq!(shown, phrase!("progress", 5, 20, "3 hours"));
         assert_eq!(note.describe(UnixMillis::from_unsigned(BACKLOG_NOTE_VALID_MS)), None);
     }
 }

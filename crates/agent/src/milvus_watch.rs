@@ -152,6 +152,8 @@ fn find_path(config: &Config) -> PathBuf {
 
 #[cfg(test)]
 mod tests {
+    use eyrie_test_support::assert_says;
+
     use super::*;
 
     fn at(bucket: &str) -> Locations {
@@ -165,7 +167,7 @@ mod tests {
         assert_eq!(followed.find_changes(Some(at("old")), Some(at("edited"))), None);
 
         let moved = followed.find_changes(Some(at("new")), None).unwrap();
-        assert!(moved.contains("s3://new, and the agent's is s3://old"), "{moved}");
+        assert_says!(moved, "both_addresses_are_named", "s3://new", "s3://old");
         followed.moved = Some((moved.clone(), UnixMillis(0)));
         assert_eq!(followed.find_changes(None, None), Some(moved));
         assert!(followed.find_move(UnixMillis(1000)).is_some() && followed.find_move(UnixMillis::now()).is_none());

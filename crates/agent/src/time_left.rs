@@ -80,6 +80,8 @@ pub fn extrapolate(elapsed_ms: u64, done: u64, left: u64) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use eyrie_test_support::{assert_says, phrase};
+
     use super::*;
 
     const MINUTE: u64 = 60_000;
@@ -113,8 +115,9 @@ mod tests {
         assert_eq!(log.note(&done, 10 * MINUTE + 1), None);
 
         assert_eq!(log.note(&Event::Found { objects: 10, bytes: 1000 }, 20 * MINUTE), None);
-        let line = log.note(&done, 21 * MINUTE);
-        assert_eq!(line.as_deref(), Some("1 of 10 files, 100 B of 1000 B, about 9 minutes left"));
+        let line = log.note(&done, 21 * MINUTE).unwrap();
+        assert_says!(line, "progress", 1, 10, "100 B", "1000 B", "9 minutes");
+        assert_eq!(line, phrase!("progress", 1, 10, "100 B", "1000 B", "9 minutes"));
         assert_eq!(log.note(&done, 21 * MINUTE + 1), None);
     }
 }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use eyrie_archive::{PointInTime, RestoreRequest, Scope};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
+use eyrie_test_support::says;
 use eyrie_unguarded::archive::index::read_index;
 use futures::StreamExt;
 
@@ -85,7 +86,7 @@ async fn any_fault_at_any_call_is_survived_or_reported() {
             let first = take(&backup(etcd, Some(milvus), &archive).await).await;
             if let Err(error) = first {
                 let words = error.to_string();
-                assert!(words.contains("Next:"), "{fault:?} at call {call}: what is to be done? {words}");
+                assert!(says!(words, "advice"), "{fault:?} at call {call}: what is to be done? {words}");
                 faults.clear();
                 let second = take(&backup(etcd, Some(milvus), &archive).await).await;
                 assert!(second.is_ok(), "after {fault:?} at call {call}: {}", second.unwrap_err());

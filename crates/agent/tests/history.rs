@@ -13,6 +13,7 @@ use eyrie_capture::tail::commands::channel;
 use eyrie_capture::tail::run::Until;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_repository::Archive;
+use eyrie_test_support::assert_says;
 use eyrie_unguarded::Unguarded;
 use eyrie_unguarded::archive::catalog::OpenOptions;
 use eyrie_unguarded::archive::index::read_index;
@@ -125,7 +126,7 @@ async fn history_that_is_compacted_is_a_named_gap_and_a_new_full_follows() {
     };
     assert!(ask(first).is_ok() && ask(last).is_ok());
     let why = ask(first + 5).unwrap_err().to_string();
-    assert!(why.contains("compacted"), "{why}");
+    assert_says!(why, "history_was_compacted");
 }
 
 #[tokio::test]
@@ -211,7 +212,8 @@ async fn an_object_that_vanished_is_a_hole_until_nothing_needs_it() {
     let at = PointInTime::Revision(eyrie_archive::Revision(revision));
     let catalog = must_be_whole(&archive).await;
     let why = catalog.resolve(RestoreRequest { at, timeline: None, scope: Scope::Everything }).unwrap_err().to_string();
-    assert!(why.contains("not found in Milvus's bucket") && why.contains(&lost), "{why}");
+    assert_says!(why, "object_is_missing");
+    assert!(why.contains(&lost), "{why}");
 }
 
 #[tokio::test]

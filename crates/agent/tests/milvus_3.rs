@@ -18,6 +18,7 @@ use eyrie_repository::milvus_bucket::MilvusBucket;
 use eyrie_restore::whole::{
     Changes, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, OldQueueUse, Request, RestoreReport, prepare,
 };
+use eyrie_test_support::{assert_says, says};
 use futures::TryStreamExt;
 use prost::Message;
 
@@ -295,14 +296,19 @@ async fn an_older_milvus_gets_only_what_it_can_read() {
     };
     let before = PointInTime::Revision(Revision(unreadable));
     let why = prepared(before, "2.6", false).await.unwrap_err();
-    assert!(why.contains(SEGMENT) && why.contains("Nothing was changed") && why.contains("--for-milvus 3.0"), "{why}");
+    assert_says!(why, "nothing_was_changed");
+    assert!(why.contains(SEGMENT), "{why}");
+    assert!(why.contains("--for-milvus 3.0"), "{why}");
     let why = prepared(PointInTime::Latest, "2.6", true).await.unwrap_err();
     assert!(why.contains("--keep-queue"), "{why}");
     for (at, release, goes_down) in [(before, "3.0.2", false), (PointInTime::Latest, "2.6.20", true)] {
         let prepared = prepared(at, release, false).await.unwrap();
-        let warned = prepared.plan().to_string().contains("does not support downgrades");
+        let warned = says!(prepared.plan(), "downgrade_warning");
         let done = prepared.run(&Reporter::none()).await.unwrap();
-        assert_eq!((warned, done.to_string().contains("does not support downgrades")), (goes_down, goes_down));
+        if goes_down {
+            assert_says!(done, "downgrade_warning");
+        }
+        assert_eq!((warned, says!(done, "downgrade_warning")), (goes_down, goes_down));
         assert_eq!(live_pairs(&file).contains_key("by-dev/meta/session/version"), !goes_down, "{release}");
         std::fs::remove_file(&file).unwrap();
     }
@@ -381,7 +387,7 @@ async fn a_recorded_snapshot_of_local_storage_moves_to_a_folder_or_a_bucket() {
             assert_eq!(bucket.read(&format!("{prefix}{path}")).await.unwrap(), content, "{root}: {path}");
         }
         assert_eq!(SnapshotInfo::decode(&live_pairs(&file)[KEY][..]).unwrap().location, format!("{root}/{LOCAL_JSON}"));
-        assert!(!report.contains("cannot restore its snapshot"), "{report}");
+        assert!(!says!(report, "snapshot_is_unusable"), "{report}");
     }
 }
 

@@ -16,6 +16,7 @@ use eyrie_repository::milvus_bucket::MilvusBucket;
 use eyrie_restore::heal::{self, HealReport, HealRequest};
 use eyrie_restore::live::{self, BucketVerdict};
 use eyrie_restore::whole::{Changes, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, prepare};
+use eyrie_test_support::assert_says;
 use eyrie_unguarded::archive::index::read_index;
 use futures::TryStreamExt;
 use prost::Message;
@@ -401,7 +402,7 @@ async fn rows_are_not_moved_between_subfolders_without_the_settings() {
     let prepared = heal::prepare(&config, &Identities::default(), HealRequest::default(), &Reporter::none()).await;
 
     let why = prepared.unwrap_err().to_string();
-    assert!(why.contains("several subfolders"), "{why}");
+    assert_says!(why, "subfolder_is_ambiguous");
 }
 
 #[tokio::test]
@@ -451,7 +452,7 @@ async fn a_manifest_is_not_restored_to_another_root_with_unchanged_keys() {
     let request = Request { changes: None, ..local.request_restore(Bucket::memory(), ObjectRoot::bucket("other")) };
     let why = prepare(&open_without_keys(&job.archive), request, &Reporter::none()).await.unwrap_err().to_string();
 
-    assert!(why.contains("add --for-milvus"), "{why}");
+    assert_says!(why, "release_must_be_named", "--for-milvus");
 }
 
 #[tokio::test]
@@ -479,6 +480,6 @@ async fn a_snapshot_whose_file_has_no_copy_is_named_with_its_remedy() {
 
     let text = run_heal(&job.config).await.lines().join("\n");
 
-    assert!(text.contains("cannot restore the snapshot nightly of default.birds"), "{text}");
-    assert!(text.contains("drop the snapshot nightly of default.birds in Milvus"), "{text}");
+    assert_says!(text, "snapshot_is_unusable", "nightly", "default.birds");
+    assert_says!(text, "snapshot_should_be_dropped", "nightly", "default.birds");
 }

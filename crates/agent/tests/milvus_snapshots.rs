@@ -7,6 +7,7 @@ use eyrie_milvus::{LossImpact, ObjectName, References, Roots};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_restore::whole::{Changes, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, prepare};
+use eyrie_test_support::{assert_says, says};
 use prost::Message;
 
 use crate::common::snapshot::{Lists, SegmentFile, description};
@@ -98,8 +99,8 @@ async fn a_snapshot_of_local_storage_moves_to_a_folder_or_a_bucket() {
         assert_eq!(read(JSON).await, description(root, &[201], "").into_bytes());
         assert_eq!(read(AVRO).await, encode_segment(&format!("{root}/{LOG}"), Lists::Plain));
         assert_eq!(read(LOG).await, b"rows");
-        assert_eq!(report.contains("only with /new as its localStorage.path"), prefix.is_empty(), "{report}");
-        assert!(!report.contains("cannot restore its snapshot"), "{report}");
+        assert_eq!(says!(report, "snapshot_needs_its_path", "/new"), prefix.is_empty(), "{report}");
+        assert!(!says!(report, "snapshot_is_unusable"), "{report}");
     }
 }
 
@@ -111,7 +112,7 @@ async fn a_snapshot_stays_if_only_the_metadata_of_local_storage_is_restored() {
 
     let (report, keys) = restore(&archive, objects, false).await;
 
-    assert!(keys.contains_key(SNAPSHOT) && !report.contains("cannot restore its snapshot"), "{report}");
+    assert!(keys.contains_key(SNAPSHOT) && !says!(report, "snapshot_is_unusable"), "{report}");
 }
 
 #[tokio::test]
@@ -124,7 +125,7 @@ async fn rows_that_only_a_snapshot_names_are_restored() {
     let (report, _) = restore(&archive, objects, false).await;
 
     assert_eq!(bucket.read(&format!("files/{OLD_LOG}")).await.unwrap().to_vec(), b"old rows");
-    assert!(!report.contains("cannot restore its snapshot"), "{report}");
+    assert!(!says!(report, "snapshot_is_unusable"), "{report}");
 }
 
 #[test]
@@ -161,7 +162,8 @@ async fn a_snapshot_that_names_a_missing_file_is_reported() {
 
     let (report, keys) = restore(&archive, objects, false).await;
 
-    assert!(report.contains("cannot restore its snapshot nightly of default.birds"), "{report}");
+    assert_says!(report, "snapshot_is_unusable");
+    assert_says!(report, "unusable_snapshot_is_named", "nightly", "default.birds");
     assert!(report.contains("index_files/9/1/101/201/HNSW") && keys.contains_key(SNAPSHOT), "{report}");
 }
 
@@ -175,7 +177,7 @@ async fn a_partial_restore_leaves_no_key_of_a_snapshot_without_its_json_file() {
 
     let (report, keys) = restore(&archive, ObjectMode::Check(same_root), true).await;
 
-    assert!(report.contains("snapshot nightly of default.birds is not restored"), "{report}");
+    assert_says!(report, "snapshot_is_left_out", "nightly", "default.birds");
     assert!(!keys.contains_key(SNAPSHOT));
 }
 
@@ -190,5 +192,5 @@ async fn a_collection_that_milvus_was_filling_from_a_snapshot_is_a_warning() {
 
     let (report, _) = restore(&archive, objects, false).await;
 
-    assert!(report.contains("default.birds is incomplete: Milvus was still restoring a snapshot"), "{report}");
+    assert_says!(report, "collection_is_incomplete", "default.birds");
 }

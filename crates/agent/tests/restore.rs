@@ -18,6 +18,7 @@ use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use eyrie_repository::progress::Event;
 use eyrie_repository::{Error, ErrorKind, RequestedPoint};
 use eyrie_restore::whole::{Changes, Digester, MetadataTarget, ObjectMode, ObjectsTarget, Request, prepare};
+use eyrie_test_support::{assert_says, says};
 
 use eyrie_unguarded::archive::catalog::OpenOptions;
 use futures::{StreamExt, TryStreamExt};
@@ -217,7 +218,7 @@ async fn whatever_happens_to_any_call_the_result_is_right_or_an_error() {
             writes.clear();
             let found = contents(&target).await;
             if let Err(error) = &outcome {
-                assert!(error.to_string().contains("Next: "), "{name}: {error}");
+                assert!(says!(error, "advice"), "{name}: {error}");
                 assert!(found.iter().all(|(key, hash)| expected.get(key) == Some(hash)), "{name}: {error}");
                 restore(&source, objects(&target)).await.unwrap_or_else(|error| panic!("after {name}: {error}"));
             }
@@ -245,7 +246,7 @@ async fn a_restore_killed_before_its_report_can_be_repeated() {
     // as if killed before the third member was started: the marker exists, two members are complete
     let folder = dir.path().join("cluster");
     let finished = restore(&archive, request()).await.unwrap_err().to_string();
-    assert!(finished.contains("already holds a store"), "{finished}");
+    assert_says!(finished, "target_has_a_store");
     let seen = dir.path().join("seen");
     let note = folder.join(".eyrie-restore.json");
     assert!(!note.exists());
@@ -263,7 +264,7 @@ async fn a_restore_killed_before_its_report_can_be_repeated() {
     std::fs::write(seen.join(".eyrie-restore.json"), note).unwrap();
     // by the plan, before any object is copied
     let why = prepare(&open_without_keys(&archive), refused, &Reporter::none()).await.unwrap_err().to_string();
-    assert!(why.contains("another restore was started here"), "{why}");
+    assert_says!(why, "another_restore_began");
     assert!(!seen.join("c").exists());
 }
 
@@ -284,7 +285,7 @@ async fn a_store_that_appears_after_the_plan_is_refused_and_stays() {
         let before = contents(&files).await;
 
         let refusal = planned.run(&Reporter::none()).await.map(drop).expect_err(name).to_string();
-        assert!(refusal.contains("already holds a store"), "{name}: {refusal}");
+        assert!(says!(refusal, "target_has_a_store"), "{name}: {refusal}");
         assert_eq!(contents(&files).await, before, "{name}");
     }
 }
@@ -331,7 +332,7 @@ async fn objects_sealed_to_a_key_that_is_not_given_are_found_before_anything_is_
         .await
         .unwrap_err()
         .to_string();
-    assert!(error.contains("can decrypt this data"), "{error}");
+    assert_says!(error, "no_key_matches");
     assert!(contents(&target).await.is_empty() && !dir.path().join("data").exists());
     let both = format!("{}{}", std::fs::read_to_string(&first).unwrap(), std::fs::read_to_string(&second).unwrap());
     let keys = Identities::parse(&both).unwrap();
@@ -372,7 +373,7 @@ async fn a_changed_byte_anywhere_is_refused_or_harmless() {
                     // only encrypted objects have a checksum of their own
                     let refused =
                         prepare(&open_archive(&archive, &keys), asked.clone(), &Reporter::none()).await.map(drop);
-                    assert!(refused.is_err_and(|error| error.to_string().contains("cannot be verified")));
+                    assert_says!(refused.unwrap_err(), "objects_are_unverifiable");
                     asked.partial = true;
                 }
                 let outcome = match prepare(&open_archive(&archive, &keys), asked, &Reporter::none()).await {
@@ -410,7 +411,7 @@ async fn a_forged_archive_can_not_name_a_place_outside() {
     forge(&archive, "insert_log/", "../../../x/").await;
     let request = whole(dir.path(), "data", &Bucket::at(target.to_str().unwrap()).unwrap());
     let error = prepare(&open_without_keys(&archive), request, &Reporter::none()).await.unwrap_err().to_string();
-    assert!(error.contains("index"), "{error}");
+    assert_says!(error, "index_is_named");
     assert!(!dir.path().join("x").exists() && !dir.path().join("data").exists() && !target.exists());
 }
 
@@ -433,7 +434,7 @@ async fn what_is_in_the_way_stays_and_what_is_damaged_is_replaced_when_asked_for
     let request = whole(dir.path(), "second", &target);
     let why = refused(restore(&archive, request.clone()).await.unwrap_err());
     assert!(
-        why.contains("different content") || why.contains("a different object") || why.contains("not empty"),
+        says!(why, "content_differs") || says!(why, "object_differs") || says!(why, "bucket_is_not_empty"),
         "{why}"
     );
     assert_eq!(contents(&target).await, before, "a refused restore has changed the bucket");
@@ -502,6 +503,6 @@ async fn milvus_moves_to_another_root_and_nothing_else_does() {
     take(&backup(&etcd, Some(&milvus), &archive).await).await.unwrap();
     let moved = Changes { to_root: Some("other/root/".into()), ..Changes::default() };
     let why = restore(&archive, to("again", Some(moved))).await.unwrap_err().to_string();
-    assert!(why.contains("Nothing was changed"), "{why}");
+    assert_says!(why, "nothing_was_changed");
     assert!(!file("again").exists());
 }

@@ -15,6 +15,7 @@ use eyrie_repository::change::{Event, RevisionChanges};
 use eyrie_repository::source::{Source, SourceConfig};
 use eyrie_repository::{Error, ErrorKind};
 use eyrie_state::{ClusterId, Revision};
+use eyrie_test_support::assert_says;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
@@ -501,7 +502,7 @@ async fn what_is_compacted_is_never_handed_out_in_part() {
             None => assert_eq!(heard.last().unwrap().revision, to.revision),
             Some(error) if error.kind == ErrorKind::HistoryCompacted => {
                 let last = heard.last().unwrap().revision;
-                assert!(error.cause.contains(&format!("after revision {last} ")), "{last}: {error}");
+                assert_says!(error.cause, "last_read_revision_is_named", last);
                 breaks += 1;
             }
             Some(other) => panic!("round {round}: {other}"),

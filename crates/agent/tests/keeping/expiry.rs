@@ -14,6 +14,7 @@ use eyrie_object_storage::bucket::{Action, Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use eyrie_repository::progress::Reporter;
 use eyrie_repository::{Archive, ErrorKind};
+use eyrie_test_support::{assert_says, says};
 use eyrie_unguarded::Unguarded;
 use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 use tempfile::TempDir;
@@ -150,7 +151,7 @@ async fn whatever_a_store_answers_nothing_else_is_deleted() {
             let (faulty, faults) = FaultInjector::over(&bucket);
             faults.at(call, fault);
             if let Err(why) = run(&faulty).await {
-                assert!(why.contains("Next:") || why.contains("cannot"), "{fault:?} at call {call}: {why}");
+                assert!(says!(why, "advice") || says!(why, "failed_operation"), "{fault:?} at call {call}: {why}");
             }
             run(&bucket).await.unwrap();
             assert_eq!(settled(&bucket).await.0, expected, "{fault:?} at call {call}");
@@ -288,7 +289,7 @@ async fn nothing_is_deleted_if_a_newest_snapshot_was_damaged_after_its_verificat
         flip(&bucket, full.taken.stored.path.as_str(), 0).await;
         let beside_a_backup = Survey::read(&open_without_keys(&bucket), policy()).await.unwrap_err().to_string();
         for why in [beside_a_backup, run(&bucket).await.unwrap_err()] {
-            assert!(why.contains("retention has deleted nothing"), "{why}");
+            assert_says!(why, "nothing_was_deleted");
         }
         assert_eq!(data(&contents(&bucket).await), data(&whole));
     }
@@ -389,7 +390,7 @@ async fn a_pack_stays_in_use_unless_its_replacement_can_be_read() {
 
     let (faulty, faults) = FaultInjector::over(&sample.bucket);
     faults.at(reading.expect("the new pack is read back") + 1, Fault::Missing);
-    assert!(run(&faulty).await.unwrap_err().contains("The old packs stay in use"));
+    assert_says!(run(&faulty).await.unwrap_err(), "old_packs_stay");
     assert_eq!(read(&sample.bucket).await.superseded().count(), 0);
     assert_intact(&sample.bucket).await;
 }

@@ -11,6 +11,7 @@ use eyrie_object_storage::crypto::{Identities, Recipients};
 use eyrie_object_storage::testing::faults::FaultInjector;
 use eyrie_repository::change::{Event, RevisionChanges};
 use eyrie_repository::progress::Reporter;
+use eyrie_test_support::assert_says;
 use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 use eyrie_unguarded::archive::index::{open_lookup, read_index, rebuild, store_sorted};
 
@@ -144,7 +145,7 @@ async fn a_lost_part_takes_only_its_own_lines() {
     assert!(read_index(archive, catalog).await.unwrap_err().to_string().contains(&part));
     let reading = rebuild::read(archive, catalog, None, &Identities::default()).await.unwrap();
     assert_eq!(reading.index.len(), OBJECTS - INDEX_PART_LINES);
-    assert!(reading.description().unwrap().contains(&format!("missing: {INDEX_PART_LINES}")));
+    assert_says!(reading.description().unwrap(), "missing_lines_are_counted", INDEX_PART_LINES);
 }
 
 #[tokio::test(start_paused = true)]

@@ -18,6 +18,7 @@ use eyrie_object_storage::progress;
 use eyrie_repository::Archive;
 use eyrie_repository::config::{Config, SourceSection, TailSection};
 use eyrie_repository::progress::{Event, Reporter};
+use eyrie_test_support::phrase;
 use eyrie_unguarded::Unguarded;
 use eyrie_unguarded::archive::catalog::OpenOptions;
 use tokio::net::{TcpListener, TcpStream};
@@ -145,7 +146,7 @@ async fn lose_the_source(etcd: &mut Etcd, line: &Line, tail: &Tail) -> i64 {
     let first = etcd.put("a", "before").await;
     tail.until_archived(first).await;
     line.cut(true);
-    tail.until_reported("the source does not respond; retrying").await;
+    tail.until_reported(&phrase!("source_is_silent")).await;
     first
 }
 
@@ -200,7 +201,7 @@ async fn an_archive_whose_disk_was_away_continues_where_it_was() {
     for n in 0..10 {
         etcd.put("a", n.to_string()).await;
     }
-    tail.until_reported("continuous backup failed; restarting in 4 s").await;
+    tail.until_reported(&phrase!("backup_restarts", 4)).await;
     assert!(!tail.folder.join("catalog").exists(), "a record was written into the empty folder");
     std::fs::remove_dir_all(&tail.folder).unwrap();
     std::fs::rename(&away, &tail.folder).unwrap();

@@ -19,6 +19,7 @@ use eyrie_object_storage::mirror::mirror;
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use eyrie_repository::Archive;
 use eyrie_repository::progress::Reporter;
+use eyrie_test_support::{assert_says, phrase};
 use eyrie_unguarded::Unguarded;
 use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 use eyrie_unguarded::archive::index::{read_index, store_sorted};
@@ -43,7 +44,8 @@ async fn damage_to_a_pack_is_reported_for_each_object_with_its_revisions() {
     flip(&sample.bucket, &pack, LEN + 5).await;
     let report = check(&sample.bucket, CheckDepth::Data).await;
     assert_eq!(report.damaged_objects(), ["b"]);
-    assert_eq!(report.damaged[0].means(), "needed by revisions 13 to 15 of timeline 1");
+    assert_says!(report.damaged[0].means(), "revisions_need_object", 13, 15, 1);
+    assert_eq!(report.damaged[0].means(), phrase!("revisions_need_object", 13, 15, 1));
     assert!(check(&sample.bucket, CheckDepth::Sample { percent: 1.0, seed: 1 }).await.is_damaged());
 
     sample.bucket.put(&pack, good.clone()).await.unwrap();

@@ -12,6 +12,7 @@ use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use eyrie_repository::progress::Reporter;
+use eyrie_test_support::says;
 use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 use eyrie_unguarded::archive::download;
 use eyrie_unguarded::archive::index::{read_index, rebuild, store_sorted};
@@ -235,7 +236,7 @@ async fn expired_objects_in_packs_cannot_hide_missing_ones() {
 
     scene.lose_newest_index_file_and_rebuild().await;
     let causes: Vec<&str> = scene.writer.catalog().current().holes.values().map(|hole| &*hole.found.cause).collect();
-    assert!(causes.iter().any(|cause| cause.contains("cannot be told")), "{causes:?}");
+    assert!(causes.iter().any(|cause| says!(cause, "objects_are_unknown")), "{causes:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -24,6 +24,7 @@ use eyrie_object_storage::testing::faults::FaultInjector;
 use eyrie_repository::Archive;
 use eyrie_repository::change::RevisionChanges;
 use eyrie_repository::progress::Reporter;
+use eyrie_test_support::says;
 use eyrie_unguarded::Unguarded;
 use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 use eyrie_unguarded::archive::index::read_index;
@@ -427,7 +428,7 @@ impl World {
         for (line, stretch) in stretches {
             let RevisionRange::Span(span) = stretch else { continue };
             let lacks = span.lacks.as_ref().map(ToString::to_string).unwrap_or_default();
-            assert!(!lacks.contains("not understood"), "the model writes what Milvus does: {lacks}");
+            assert!(!says!(lacks, "key_is_not_understood"), "the model writes what Milvus does: {lacks}");
             if span.lacks.is_some() {
                 continue;
             }

@@ -13,6 +13,7 @@ use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use eyrie_repository::progress::Reporter;
 use eyrie_repository::{Archive, ErrorKind, Result};
+use eyrie_test_support::assert_says;
 use eyrie_unguarded::Unguarded;
 use eyrie_unguarded::archive::catalog::OpenOptions;
 use eyrie_unguarded::archive::index::read_index;
@@ -233,16 +234,17 @@ async fn an_origin_that_was_erased_or_set_back_changes_nothing() {
     let replica = hasty();
     copy(&origin.bucket, &replica).await.unwrap();
     let (before, pinned) = (contents(&replica).await, origin.head().seq);
-    let assert_refused = async |from: &Bucket, kind: ErrorKind, why: &str| {
+    let refuse = async |from: &Bucket, kind: ErrorKind| {
         let error = copy(from, &replica).await.unwrap_err();
-        assert!(error.kind == kind && error.to_string().contains(why), "{error}");
+        assert_eq!(error.kind, kind, "{error}");
         assert_eq!(contents(&replica).await, before);
+        error
     };
 
-    assert_refused(&hasty(), ErrorKind::NoArchive, "no archive").await;
-    assert_refused(&replica, ErrorKind::Request, "it is a replica of archive sample").await;
+    assert_says!(refuse(&hasty(), ErrorKind::NoArchive).await, "origin_is_empty");
+    assert_says!(refuse(&replica, ErrorKind::Request).await, "origin_is_a_replica", "sample");
     (origin.bucket, origin.catalog) = (copy_of(&earlier).await, earlier_catalog);
-    assert_refused(&origin.bucket, ErrorKind::Request, "set back").await;
+    assert_says!(refuse(&origin.bucket, ErrorKind::Request).await, "origin_was_set_back");
 
     // another history, also when its record with the copied number is gone
     origin.now.0 += HOUR;
@@ -253,10 +255,10 @@ async fn an_origin_that_was_erased_or_set_back_changes_nothing() {
     origin.cut(21, 30).await;
     origin.checkpoint().await;
     origin.bucket.delete(names::record(pinned).as_str()).await.unwrap();
-    assert_refused(&origin.bucket, ErrorKind::Request, "set back").await;
+    assert_says!(refuse(&origin.bucket, ErrorKind::Request).await, "origin_was_set_back");
 
     let error = copy(&replica, &origin.bucket).await.unwrap_err();
-    assert!(error.to_string().contains("not a replica"), "{error}");
+    assert_says!(error, "target_is_no_replica");
 }
 
 #[tokio::test]

@@ -9,6 +9,7 @@ use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::testing::faults::FaultInjector;
 use eyrie_repository::Archive;
 use eyrie_repository::progress::Reporter;
+use eyrie_test_support::assert_says;
 use eyrie_unguarded::Unguarded;
 
 use super::pack_upkeep::{aged, flip};
@@ -42,7 +43,7 @@ async fn the_result_has_the_damage_of_all_shards_and_ends_at_the_oldest_state() 
     run_shards(&sample.bucket, &[1]).await;
     add_day(&mut sample, 6).await;
     run_shards(&sample.bucket, &[2, 3]).await;
-    assert!(refusal(&sample.bucket).await.contains("shard 1/3: it began before the last verification"));
+    assert_says!(refusal(&sample.bucket).await, "shard_is_outdated", "1/3");
 
     run_shards(&sample.bucket, &[1]).await;
     sample.cut(81, 85).await;
@@ -61,18 +62,18 @@ async fn results_that_are_missing_used_or_of_another_history_are_refused() {
     let (earlier, earlier_catalog) = (contents(&sample.bucket).await, sample.catalog.clone());
     sample.cut(71, 72).await;
     run_shards(&sample.bucket, &[1, 3]).await;
-    assert!(refusal(&sample.bucket).await.contains("1 of 3 shards are not complete: shard 2/3: it has not been run"));
+    assert_says!(refusal(&sample.bucket).await, "shard_has_not_run", 1, 3, "2/3");
 
     run_shards(&sample.bucket, &[2]).await;
     let mut set_back = earlier;
     set_back.extend(contents(&sample.bucket).await.into_iter().filter(|(name, _)| name.starts_with("shards/")));
     requests::record(&open_without_keys(&sample.bucket), assert_intact(&sample.bucket).await.records()).await.unwrap();
-    assert!(refusal(&sample.bucket).await.contains("3 of 3"));
+    assert_says!(refusal(&sample.bucket).await, "incomplete_shards_are_counted", 3, 3);
 
     (sample.bucket, sample.catalog) = (copy_of(&set_back).await, earlier_catalog);
-    assert!(refusal(&sample.bucket).await.contains("a newer state"));
+    assert_says!(refusal(&sample.bucket).await, "shard_read_newer_state");
     sample.cut(71, 75).await;
-    assert!(refusal(&sample.bucket).await.contains("another history"));
+    assert_says!(refusal(&sample.bucket).await, "shard_read_another_history");
 }
 
 async fn run_shards(bucket: &Bucket, numbers: &[u32]) {

@@ -13,6 +13,7 @@ use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use eyrie_repository::Archive;
 use eyrie_repository::progress::Reporter;
+use eyrie_test_support::{assert_says, phrase, says};
 use eyrie_unguarded::Unguarded;
 use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 use futures::FutureExt;
@@ -86,7 +87,7 @@ async fn a_checkpoint_that_contradicts_the_earlier_records_is_named() {
     sample.write(record).await;
 
     let report = look(&sample.bucket, CheckDepth::Structure).await.unwrap();
-    assert!(report.catalog.iter().any(|one| one.what.contains("does not match the earlier records")), "{report:#?}");
+    assert!(report.catalog.iter().any(|one| says!(one.what, "record_contradicts_earlier_ones")), "{report:#?}");
 }
 
 #[tokio::test]
@@ -158,8 +159,10 @@ async fn two_files_in_each_others_place_are_reported_as_that() {
     sample.bucket.put("objects/files/b", a).await.unwrap();
     let report = look(&sample.bucket, CheckDepth::Data).await.unwrap();
     let told: BTreeMap<_, _> = report.damaged.iter().map(|one| (one.path.as_str(), one.what.as_str())).collect();
-    assert_eq!(told["objects/files/a"], "it holds the content of objects/files/b");
-    assert_eq!(told["objects/files/b"], "it holds the content of objects/files/a");
+    assert_says!(told["objects/files/a"], "content_of_another_file", "objects/files/b");
+    assert_eq!(told["objects/files/a"], phrase!("content_of_another_file", "objects/files/b"));
+    assert_says!(told["objects/files/b"], "content_of_another_file", "objects/files/a");
+    assert_eq!(told["objects/files/b"], phrase!("content_of_another_file", "objects/files/a"));
 }
 
 #[tokio::test]
@@ -169,7 +172,7 @@ async fn an_older_state_of_the_bucket_is_noticed_by_the_pin() {
     sample.cut(41, 50).await;
     let (options, pin) = (Options::default(), Some(sample.head()));
     let report = verify(&Archive::of(&older).expecting(pin), &options, &Reporter::none()).await.unwrap();
-    assert!(report.catalog[0].what.contains("older state"), "{report:#?}");
+    assert_says!(report.catalog[0].what, "catalog_was_set_back");
     let refusal = Survey::read(&Archive::of(&older).expecting(pin), Policy::default()).await.unwrap_err();
     assert_eq!(refusal.kind, eyrie_repository::ErrorKind::CatalogDamaged);
     assert!(verify(&Archive::of(&sample.bucket).expecting(pin), &options, &Reporter::none()).await.unwrap().is_well());
@@ -187,9 +190,12 @@ async fn what_damage_means_is_reported_and_listed() {
     bucket.delete("objects/files/a").await.unwrap();
     let report = look(bucket, CheckDepth::Data).await.unwrap();
     let means: BTreeMap<_, _> = report.damaged.iter().map(|one| (one.path.as_str(), one.means())).collect();
-    assert_eq!(means[first_tail.as_str()], "lost: revisions 11 to 40 of timeline 1");
-    assert_eq!(means[newest_full.as_str()], "lost: revisions 30 to 40 of timeline 1");
-    assert_eq!(means["objects/files/a"], "needed by revisions 10 to 15 of timeline 1");
+    assert_says!(means[first_tail.as_str()], "revisions_are_lost", 11, 40, 1);
+    assert_eq!(means[first_tail.as_str()], phrase!("revisions_are_lost", 11, 40, 1));
+    assert_says!(means[newest_full.as_str()], "revisions_are_lost", 30, 40, 1);
+    assert_eq!(means[newest_full.as_str()], phrase!("revisions_are_lost", 30, 40, 1));
+    assert_says!(means["objects/files/a"], "revisions_need_object", 10, 15, 1);
+    assert_eq!(means["objects/files/a"], phrase!("revisions_need_object", 10, 15, 1));
     assert!(report.verdicts.iter().all(|one| one.depth == Depth::Data && !one.ok));
 
     let mut writer = Writer::join(bucket, &OpenOptions::default()).await.unwrap();
@@ -221,10 +227,8 @@ async fn the_loss_of_one_file_is_reported_alike_by_every_verification() {
         let sample = archive().await;
         let line = sample.catalog.current();
         let (file, expected) = match is_segment {
-            true => (&line.tail[&Revision(11)].segment.stored, "lost: revisions 11 to 29 of timeline 1"),
-            false => {
-                (&line.newest_full().unwrap().taken.stored, "no revision is lost: other files contain the same data")
-            }
+            true => (&line.tail[&Revision(11)].segment.stored, phrase!("revisions_are_lost", 11, 29, 1)),
+            false => (&line.newest_full().unwrap().taken.stored, phrase!("nothing_is_lost")),
         };
         sample.bucket.delete(file.path.as_str()).await.unwrap();
 

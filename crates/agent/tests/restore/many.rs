@@ -13,6 +13,7 @@ use eyrie_object_storage::progress::Reporter;
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use eyrie_repository::RequestedPoint;
 use eyrie_restore::whole::{Request, RestoreReport, prepare};
+use eyrie_test_support::{phrase, says};
 use eyrie_unguarded::Unguarded;
 use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 use eyrie_unguarded::archive::index::{read_index, store_sorted};
@@ -155,7 +156,7 @@ async fn a_stale_listing_is_no_failure_but_a_lost_write_is() {
     let target = Bucket::memory();
     let deleting = target.clone();
     let reporter = Reporter::new(move |event| {
-        if format!("{event:?}").contains("checking that the bucket has") {
+        if says!(format!("{event:?}"), "bucket_is_checked") {
             futures::executor::block_on(deleting.delete(&log_name(7))).unwrap();
         }
     });
@@ -209,7 +210,7 @@ async fn the_last_step_reads_only_what_no_shard_has_verified() {
     for shard in ["3/4", "1/4", "2/4"] {
         let done = archived.restore(archive, archived.shard(dir, &target, shard)).await.unwrap();
         assert_eq!((done.objects_copied, done.objects_verified), (10, 10));
-        assert!(done.metadata.is_empty() && !done.to_string().contains("Restored:"), "{done}");
+        assert!(done.metadata.is_empty() && !says!(done, "restore_is_complete"), "{done}");
     }
     assert!(!dir.join("store").exists());
 
@@ -224,7 +225,11 @@ async fn the_last_step_reads_only_what_no_shard_has_verified() {
     let done = restore(archive, last_step()).await.unwrap();
     assert_eq!((done.objects_copied, done.objects_verified), (11, 40));
     assert_eq!(count(&calls, Action::Read, "insert_log/"), 9);
-    assert!(done.notes.to_vec().iter().any(|note| note.starts_with("2 of 4 shards")), "{:?}", done.notes);
+    assert!(
+        done.notes.to_vec().iter().any(|note| note.starts_with(&phrase!("shards_are_counted", 2, 4))),
+        "{:?}",
+        done.notes
+    );
     assert_eq!(contents(&target).await, archived.objects);
     assert!(dir.join("store").exists());
 }

@@ -10,6 +10,7 @@ use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use eyrie_restore::whole::{ObjectMode, ObjectsTarget, Request, prepare};
+use eyrie_test_support::assert_says;
 use eyrie_unguarded::archive::index::read_index;
 use prost::Message;
 
@@ -101,7 +102,7 @@ async fn another_content_of_the_same_length_never_passes() {
 
     for bucket in [&older, &milvus] {
         let refusal = restore(&archive, restore_onto(dir.path(), "a", bucket, ObjectMode::Check)).await.unwrap_err();
-        assert!(refusal.to_string().contains("other content"), "{refusal}");
+        assert_says!(refusal, "object_differs");
         let refusal = restore(&archive, whole(dir.path(), "a", bucket)).await.unwrap_err();
         assert!(refusal.to_string().contains(&name), "{refusal}");
     }

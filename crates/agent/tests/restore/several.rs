@@ -12,6 +12,7 @@ use eyrie_repository::{Archive, ErrorKind};
 use eyrie_restore::whole::{
     Changes, InstanceSelection, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, RestorePlan, prepare,
 };
+use eyrie_test_support::{assert_says, phrase, says};
 use eyrie_unguarded::Unguarded;
 use futures::TryStreamExt;
 use tokio::sync::oneshot;
@@ -107,7 +108,7 @@ async fn of_two_milvus_the_one_without_objects_is_left_out_unless_it_is_asked_fo
     );
 
     let told = |plan: &RestorePlan| {
-        plan.notes.to_vec().iter().any(|note| note.contains("`test`") && note.contains("only the keys"))
+        plan.notes.to_vec().iter().any(|note| note.contains("`test`") && says!(note, "only_keys_are_restored"))
     };
     let all = to_snapshot(dir, "all", into_new_bucket(), Some(InstanceSelection::All));
     let verbatim = to_snapshot(dir, "verbatim", into_new_bucket(), None);
@@ -181,18 +182,29 @@ async fn settings_that_find_no_object_are_named_and_nothing_is_archived() {
     let (bucket, other, archive) = (Bucket::memory(), Bucket::memory(), Bucket::memory());
     install(&mut etcd, "by-dev", &bucket, "file/").await;
     other.put("elsewhere/insert_log/1/2/3/4/5", vec![1]).await.unwrap();
-    let cases: [(&Bucket, Option<&str>, &str, &[&str]); 5] = [
-        (&bucket, None, "files", &["files/", "they lie below `file`", "milvus.root-path to `file`"]),
-        (&bucket, Some("by-dev"), "", &["they lie below `file`"]),
-        (&Bucket::memory(), None, "file", &["the bucket is empty", "minio.bucketName"]),
-        (&other, None, "file", &["only objects of another Milvus, below `elsewhere`", "minio.bucketName"]),
-        (&bucket, Some("by-def"), "file", &["no Milvus at `by-def`", "there is one at `by-dev`"]),
+    let cases: [(&Bucket, Option<&str>, &str, &[String]); 5] = [
+        (
+            &bucket,
+            None,
+            "files",
+            &["files/".into(), phrase!("objects_are_elsewhere", "file"), phrase!("root_path_is_proposed", "file")],
+        ),
+        (&bucket, Some("by-dev"), "", &[phrase!("objects_are_elsewhere", "file")]),
+        (&Bucket::memory(), None, "file", &[phrase!("bucket_is_empty"), "minio.bucketName".into()]),
+        (&other, None, "file", &[phrase!("objects_of_another_milvus", "elsewhere"), "minio.bucketName".into()]),
+        (
+            &bucket,
+            Some("by-def"),
+            "file",
+            &[phrase!("root_has_no_milvus", "by-def"), phrase!("other_root_is_named", "by-dev")],
+        ),
     ];
     for (bucket, root, root_path, words) in cases {
         let error = take(&backup(&etcd, bucket, &archive, root, root_path).await).await.unwrap_err();
         let said = error.to_string();
         assert_eq!(error.kind, ErrorKind::Config, "{said}");
-        assert!(words.iter().all(|word| said.contains(word)) && said.contains("Next: "), "{said}");
+        assert!(words.iter().all(|word| said.contains(word)), "{said}");
+        assert_says!(said, "advice");
         assert!(contents(&archive).await.is_empty(), "{said}");
     }
     // equivalent spellings are accepted
@@ -210,7 +222,8 @@ async fn two_milvus_with_one_root_path_are_distinguished_in_the_advice() {
     install(&mut etcd, "/milvus", &bucket, "production/").await;
     install_segment(&mut etcd, "by-dev", &bucket, "test/", &Segment::recorded_as(1)).await;
     let said = take(&backup(&etcd, &bucket, &archive, None, "production").await).await.unwrap_err().to_string();
-    assert!(said.contains("`root: by-dev` with `root-path: test`") && said.contains("`/milvus`"), "{said}");
+    assert_says!(said, "settings_are_proposed", "by-dev", "test");
+    assert!(said.contains("`/milvus`"), "{said}");
 }
 
 #[tokio::test]
@@ -237,7 +250,8 @@ async fn a_new_milvus_is_not_misplaced_and_wrong_settings_show_with_its_first_ob
     }
     stop.send(()).unwrap();
     tail.await.unwrap().unwrap();
-    assert!(cause.contains("they lie below `file`") && cause.contains("milvus.root-path"), "{cause}");
+    assert_says!(cause, "objects_are_elsewhere", "file");
+    assert!(cause.contains("milvus.root-path"), "{cause}");
     // with corrected settings the same archive continues, and its latest revision is complete
     let done = take(&backup(&etcd, &bucket, &archive, None, "file").await).await.unwrap();
     assert!(done.objects > 0 && done.mirrored_to == Some(done.revision), "{done:?}");
@@ -250,7 +264,7 @@ async fn an_archive_does_not_continue_with_another_place_or_another_milvus_unnot
     install(&mut etcd, "a", &bucket, "files/").await;
     take(&backup(&etcd, &bucket, &archive, None, "files").await).await.unwrap();
     let said = take(&backup(&etcd, &bucket, &archive, None, "file").await).await.unwrap_err().to_string();
-    assert!(said.contains("they lie below `files`"), "{said}");
+    assert_says!(said, "objects_are_elsewhere", "files");
     // the bucket is lost, but its objects are archived: the metadata is still backed up
     take(&backup(&etcd, &Bucket::memory(), &archive, None, "files").await).await.unwrap();
     assert_eq!(catalog(&archive).await.timelines().count(), 1);
@@ -280,5 +294,6 @@ async fn a_restore_finds_the_objects_whatever_root_path_the_settings_name() {
     let to = ObjectsTarget { bucket, at: wrong.clone(), from: wrong, into_existing: false };
     let request = to_snapshot(dir.path(), "checked", ObjectMode::Check(to), Some(InstanceSelection::Archived));
     let said = prepare(&open_without_keys(&archive), request, &Reporter::none()).await.unwrap_err().to_string();
-    assert!(said.contains("they lie below `production`") && said.contains("milvus.root-path"), "{said}");
+    assert_says!(said, "objects_are_elsewhere", "production");
+    assert!(said.contains("milvus.root-path"), "{said}");
 }
