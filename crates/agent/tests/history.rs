@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use eyrie_archive::record::GapCause;
 use eyrie_archive::{PointInTime, RestoreRequest, Scope};
-use eyrie_capture::tail::commands::channel;
 use eyrie_capture::tail::run::Until;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_repository::Archive;
@@ -19,7 +18,7 @@ use eyrie_unguarded::archive::catalog::OpenOptions;
 use eyrie_unguarded::archive::index::read_index;
 use tokio::sync::oneshot;
 
-use crate::common::{Etcd, Segment, backup, must_be_recoverable, must_be_whole, take, wait_for};
+use crate::common::{Etcd, Segment, backup, must_be_recoverable, must_be_whole, start_tail, take, wait_for};
 
 #[tokio::test]
 async fn every_revision_is_what_it_was() {
@@ -145,16 +144,11 @@ async fn a_damaged_index_stops_neither_the_next_run_nor_the_running_one() {
     assert_eq!(done.objects, 0, "what lies in the archive is not copied again");
     must_be_recoverable(&archive, revision, objects).await;
     // send commands to a running tail, as the agent does
-    let (desk, mut orders) = channel();
-    let (stop, stopped) = oneshot::channel::<()>();
-    let tail = tokio::spawn(async move {
-        let stop = async { drop(stopped.await) };
-        backup.run_with(Until::Stopped, &OpenOptions::default(), Some(&mut orders), stop).await
-    });
+    let (handle, stop) = start_tail(backup);
     let last = etcd.put("a", "x").await;
     wait_for(&archive, last).await;
     spoil_index(&archive).await;
-    desk.rebuild_index().await;
+    handle.rebuild_index().await;
     for tries in 0.. {
         let catalog = Archive::of(&archive).read_catalog().await.unwrap().catalog;
         if read_index(&archive, &catalog).await.is_ok_and(|index| index.len() == objects) {
@@ -163,8 +157,7 @@ async fn a_damaged_index_stops_neither_the_next_run_nor_the_running_one() {
         assert!(tries < 600, "nobody mends the index");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    stop.send(()).unwrap();
-    tail.await.unwrap().unwrap();
+    stop.await;
     must_be_recoverable(&archive, last, objects).await;
 }
 

@@ -3,15 +3,13 @@
 
 use eyrie_archive::Policy;
 use eyrie_capture::maintenance::expire::Survey;
-use eyrie_capture::tail::commands;
-use eyrie_capture::tail::run::Until;
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use eyrie_repository::{Archive, ErrorKind};
 use eyrie_unguarded::Unguarded;
 use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 
-use crate::common::{self, Etcd, Segment, backup, must_be_recoverable, must_be_whole, take, wait_for};
+use crate::common::{self, Etcd, Segment, backup, must_be_recoverable, must_be_whole, start_tail, take, wait_for};
 
 /// A bucket without conditional writes.
 fn plain() -> Bucket {
@@ -31,18 +29,12 @@ async fn a_milvus_is_taken_and_followed_there() {
     let done = take(&backup).await.unwrap();
     must_be_recoverable(&archive, revision, usize::try_from(done.objects).unwrap()).await;
 
-    let (desk, mut orders) = commands::channel();
-    let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
-    let tail = tokio::spawn(async move {
-        let stop = async { drop(stopped.await) };
-        backup.run_with(Until::Stopped, &OpenOptions::default(), Some(&mut orders), stop).await
-    });
+    let (handle, stop) = start_tail(backup);
     let last = etcd.put("a", "x").await;
     wait_for(&archive, last).await;
     // retention writes records alongside the tail
-    desk.expire(Survey::read(&Archive::of(&archive), Policy::default()).await.unwrap()).await.unwrap();
-    stop.send(()).unwrap();
-    tail.await.unwrap().unwrap();
+    handle.expire(Survey::read(&Archive::of(&archive), Policy::default()).await.unwrap()).await.unwrap();
+    stop.await;
     must_be_whole(&archive).await;
 }
 
