@@ -101,8 +101,7 @@ pub(super) struct Arguments {
     /// Storage endpoint of DST, if not the cloud provider's default
     #[arg(long, value_name = "URL")]
     target_endpoint: Option<String>,
-    /// Output format
-    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value_t = Output::Text)]
+    #[command(flatten)]
     output: Output,
 }
 

@@ -51,8 +51,7 @@ pub(super) struct Arguments {
     /// Only send a test notice to each receiver of `agent.notify`; a running agent is not disturbed
     #[arg(long, conflicts_with_all = ["standby", "take_over", "accept_damage"])]
     test_notice: bool,
-    /// Output format
-    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
+    #[command(flatten)]
     output: Output,
 }
 

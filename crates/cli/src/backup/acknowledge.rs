@@ -16,8 +16,7 @@ use crate::progress;
 pub(super) struct Acknowledge {
     #[command(flatten)]
     settings: Settings,
-    /// Output format
-    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
+    #[command(flatten)]
     output: Output,
 }
 

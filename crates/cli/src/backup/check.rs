@@ -29,8 +29,7 @@ pub(super) struct Check {
     /// Also fail if a restore may lose older inserts or deletes; an idle Milvus proves them safe after 80s
     #[arg(long, value_name = "PERIOD")]
     max_row_age: Option<Period>,
-    /// Output format
-    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
+    #[command(flatten)]
     output: Output,
 }
 

@@ -37,30 +37,19 @@ pub(super) struct SelectionFlags {
 
 /// Where a selection goes.
 #[derive(clap::Args)]
+#[command(next_help_heading = "One collection or database")]
 pub(super) struct MilvusFlags {
     /// Restore the collection or the database under this name; a partition becomes a collection of this name
-    #[arg(long = "as", help_heading = "One collection or database", value_name = "NAME", requires = "selection")]
+    #[arg(long = "as", value_name = "NAME", requires = "selection")]
     pub(super) new_name: Option<String>,
     /// Replace an existing collection after the new one is verified; it is kept under another name
-    #[arg(long, help_heading = "One collection or database", requires = "selection")]
+    #[arg(long, requires = "selection")]
     pub(super) replace: bool,
     /// The running Milvus [default: milvus.address]
-    #[arg(
-        long,
-        help_heading = "One collection or database",
-        hide_short_help = true,
-        value_name = "HOST:PORT",
-        requires = "selection"
-    )]
+    #[arg(long, hide_short_help = true, value_name = "HOST:PORT", requires = "selection")]
     pub(super) milvus_address: Option<String>,
     /// Milvus's localStorage.path, if it sees the folder milvus.bucket under another path, as in a container
-    #[arg(
-        long,
-        help_heading = "One collection or database",
-        hide_short_help = true,
-        value_name = "PATH",
-        requires = "selection"
-    )]
+    #[arg(long, hide_short_help = true, value_name = "PATH", requires = "selection")]
     pub(super) milvus_local_path: Option<PathBuf>,
 }
 

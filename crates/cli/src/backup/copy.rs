@@ -42,8 +42,7 @@ pub(super) struct CopyArchive {
     /// Continue even if the replica's catalog is damaged
     #[arg(long)]
     accept_damage: bool,
-    /// Output format
-    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
+    #[command(flatten)]
     output: Output,
 }
 

@@ -36,8 +36,7 @@ pub(super) struct Diff {
     /// Compare the etcd keys with this prefix instead
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<String>,
-    /// Output format
-    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
+    #[command(flatten)]
     output: Output,
 }
 

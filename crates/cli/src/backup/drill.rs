@@ -71,8 +71,7 @@ pub(super) struct Drill {
     /// Do not record the result in the archive
     #[arg(long)]
     no_record: bool,
-    /// Output format
-    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
+    #[command(flatten)]
     output: Output,
 }
 

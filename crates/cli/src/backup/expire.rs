@@ -28,8 +28,7 @@ pub(super) struct Expire {
     /// Stop a running backup and take over the archive, instead of asking that backup to do the work
     #[arg(long)]
     take_over: bool,
-    /// Output format
-    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
+    #[command(flatten)]
     output: Output,
 }
 

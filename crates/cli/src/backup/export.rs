@@ -47,8 +47,7 @@ pub(super) struct Export {
     /// Print what would be exported, and write nothing
     #[arg(long)]
     dry_run: bool,
-    /// Output format
-    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
+    #[command(flatten)]
     output: Output,
 }
 

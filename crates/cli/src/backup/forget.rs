@@ -34,8 +34,7 @@ pub(super) struct Forget {
     /// Show what would be lost, and change nothing
     #[arg(long)]
     dry_run: bool,
-    /// Output format
-    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
+    #[command(flatten)]
     output: Output,
 }
 

@@ -50,8 +50,7 @@ pub(super) struct Heal {
     /// Show the plan, and change nothing
     #[arg(long)]
     dry_run: bool,
-    /// Output format
-    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
+    #[command(flatten)]
     output: Output,
 }
 

@@ -31,8 +31,7 @@ pub(super) struct Hold {
     settings: Settings,
     #[command(flatten)]
     moment: Moment,
-    /// Output format
-    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
+    #[command(flatten)]
     output: Output,
 }
 
@@ -43,8 +42,7 @@ pub(super) struct Release {
     label: Label,
     #[command(flatten)]
     settings: Settings,
-    /// Output format
-    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
+    #[command(flatten)]
     output: Output,
 }
 

@@ -74,8 +74,7 @@ enum Command {
 struct Common {
     #[command(flatten)]
     settings: Settings,
-    /// Output format
-    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
+    #[command(flatten)]
     output: Output,
 }
 

@@ -30,8 +30,7 @@ const OUTAGES_SHOWN: usize = 3;
 pub(super) struct List {
     #[command(flatten)]
     settings: Settings,
-    /// Output format
-    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
+    #[command(flatten)]
     output: Output,
 }
 

@@ -25,8 +25,7 @@ pub(super) struct Migrate {
     /// Show what would happen, and change nothing
     #[arg(long)]
     dry_run: bool,
-    /// Output format
-    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
+    #[command(flatten)]
     output: Output,
 }
 

@@ -24,8 +24,7 @@ pub(super) struct Ls {
     settings: Settings,
     #[command(flatten)]
     moment: Moment,
-    /// Output format
-    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
+    #[command(flatten)]
     output: Output,
 }
 
@@ -41,8 +40,7 @@ pub(super) struct Get {
     settings: Settings,
     #[command(flatten)]
     moment: Moment,
-    /// Output format
-    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
+    #[command(flatten)]
     output: Output,
 }
 

@@ -33,8 +33,7 @@ pub(super) struct Rebuild {
     /// Show what the files have, and change nothing
     #[arg(long)]
     dry_run: bool,
-    /// Output format
-    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
+    #[command(flatten)]
     output: Output,
 }
 

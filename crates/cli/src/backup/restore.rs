@@ -81,141 +81,113 @@ pub(super) struct Restore {
     #[command(flatten)]
     queue: QueueFlags,
     /// Print what would be restored and what would be lost, and change nothing
-    #[arg(long, short = 'n')]
+    #[arg(long, short = 'n', help_heading = None::<&str>)]
     dry_run: bool,
     /// Folder for temporary files; needs space for twice the metadata
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", help_heading = None::<&str>)]
     scratch: Option<PathBuf>,
-    /// Output format
-    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
+    #[command(flatten)]
     output: Output,
 }
 
 /// Where the metadata goes, and what is changed in it.
 #[derive(clap::Args, Default)]
+#[command(next_help_heading = "All of Milvus: metadata")]
 struct MetadataFlags {
     /// New data directory; with several members in --initial-cluster and no --name, the parent folder of their directories
-    #[arg(long, help_heading = "All of Milvus: metadata", value_name = "DIR")]
+    #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// Which server the data directory is for: eyrie, or etcd (also the one inside Milvus) [default: eyrie]
-    #[arg(
-        long,
-        help_heading = "All of Milvus: metadata",
-        hide_short_help = true,
-        value_name = "SERVER",
-        requires = "data_dir"
-    )]
+    #[arg(long, hide_short_help = true, value_name = "SERVER", requires = "data_dir")]
     data_dir_format: Option<DataDirFormat>,
     /// Directory for the write-ahead log, if not in the data directory
-    #[arg(
-        long,
-        help_heading = "All of Milvus: metadata",
-        hide_short_help = true,
-        value_name = "DIR",
-        requires = "data_dir"
-    )]
+    #[arg(long, hide_short_help = true, value_name = "DIR", requires = "data_dir")]
     wal_dir: Option<PathBuf>,
     /// Member to restore
-    #[arg(long, help_heading = "All of Milvus: metadata", hide_short_help = true, value_name = "NAME")]
+    #[arg(long, hide_short_help = true, value_name = "NAME")]
     name: Option<String>,
     /// All members of the new cluster: name=peer-URL,…
-    #[arg(long, help_heading = "All of Milvus: metadata", hide_short_help = true, value_name = "LIST")]
+    #[arg(long, hide_short_help = true, value_name = "LIST")]
     initial_cluster: Option<String>,
     /// Token of the new cluster, from which its ids are computed [default: a new one for this archive]
-    #[arg(long, help_heading = "All of Milvus: metadata", hide_short_help = true, value_name = "WORD")]
+    #[arg(long, hide_short_help = true, value_name = "WORD")]
     initial_cluster_token: Option<String>,
     /// Peer URLs of the member [default: those in --initial-cluster]
-    #[arg(long, help_heading = "All of Milvus: metadata", hide_short_help = true, value_name = "URL,...")]
+    #[arg(long, hide_short_help = true, value_name = "URL,...")]
     initial_advertise_peer_urls: Option<String>,
     /// Write a snapshot file for etcd's tools instead of data directories: `--to etcd-snapshot FILE`
-    #[arg(long, help_heading = "All of Milvus: metadata", hide_short_help = true, num_args = 2, value_names = ["FORM", "FILE"], conflicts_with = "data_dir")]
+    #[arg(long, hide_short_help = true, num_args = 2, value_names = ["FORM", "FILE"], conflicts_with = "data_dir")]
     to: Vec<String>,
     /// Adapt Milvus's keys so that Milvus starts (default for data directories). With the version of an older Milvus, such as 2.6:
     /// restore only if that version can read the keys
-    #[arg(long, help_heading = "All of Milvus: metadata", hide_short_help = true, value_name = "VERSION")]
+    #[arg(long, hide_short_help = true, value_name = "VERSION")]
     for_milvus: Option<Option<Release>>,
     /// Restore keys unmodified, including stale sessions and queue positions
-    #[arg(long, help_heading = "All of Milvus: metadata", hide_short_help = true, conflicts_with_all = ["for_milvus", "to_root_path", "keep_queue", "QueueFlags"])]
+    #[arg(long, hide_short_help = true, conflicts_with_all = ["for_milvus", "to_root_path", "keep_queue", "QueueFlags"])]
     verbatim: bool,
     /// New etcd.rootPath of Milvus
-    #[arg(long, help_heading = "All of Milvus: metadata", hide_short_help = true, value_name = "PATH")]
+    #[arg(long, hide_short_help = true, value_name = "PATH")]
     to_root_path: Option<String>,
     /// Let Milvus replay its old message queue; for an intact one that the archive cannot rebuild
-    #[arg(long, help_heading = "All of Milvus: metadata", hide_short_help = true, conflicts_with = "QueueFlags")]
+    #[arg(long, hide_short_help = true, conflicts_with = "QueueFlags")]
     keep_queue: bool,
     /// If several Milvus shared the etcd, restore the keys of all, including those whose objects are not in the archive. These can load
     /// only what their own bucket still has. To restore only one: --milvus-root PATH
-    #[arg(long, help_heading = "All of Milvus: metadata", hide_short_help = true, conflicts_with = "milvus_root")]
+    #[arg(long, hide_short_help = true, conflicts_with = "milvus_root")]
     all_milvus: bool,
     /// Increase the revision by this number, so that no client has seen a higher one [default: 1000000000 above the archive's
     /// newest revision; 0 for a snapshot without --for-milvus]
-    #[arg(long, help_heading = "All of Milvus: metadata", hide_short_help = true, value_name = "N")]
+    #[arg(long, hide_short_help = true, value_name = "N")]
     bump_revision: Option<u64>,
 }
 
 /// Where the objects go.
 #[derive(clap::Args)]
+#[command(next_help_heading = "All of Milvus: objects")]
 struct ObjectFlags {
     /// Restore no objects, because Milvus's bucket is intact; the bucket is checked if it is configured
-    #[arg(long, help_heading = "All of Milvus: objects", conflicts_with = "objects_only")]
+    #[arg(long, conflicts_with = "objects_only")]
     metadata_only: bool,
     /// Restore no metadata
-    #[arg(long, help_heading = "All of Milvus: objects", hide_short_help = true, conflicts_with_all = ["data_dir", "to", "for_milvus", "QueueFlags"])]
+    #[arg(long, hide_short_help = true, conflicts_with_all = ["data_dir", "to", "for_milvus", "QueueFlags"])]
     objects_only: bool,
     /// New bucket of Milvus, or folder for local storage [default: the bucket in section milvus]
-    #[arg(long, help_heading = "All of Milvus: objects", value_name = "ADDRESS")]
+    #[arg(long, value_name = "ADDRESS")]
     to_bucket: Option<String>,
     /// Storage settings of the new bucket (YAML) [default: those in section milvus]
-    #[arg(
-        long,
-        help_heading = "All of Milvus: objects",
-        hide_short_help = true,
-        value_name = "FILE",
-        requires = "to_bucket"
-    )]
+    #[arg(long, hide_short_help = true, value_name = "FILE", requires = "to_bucket")]
     to_bucket_config: Option<PathBuf>,
     /// Milvus's minio.rootPath in the new bucket [default: unchanged]
-    #[arg(
-        long,
-        help_heading = "All of Milvus: objects",
-        hide_short_help = true,
-        value_name = "PATH",
-        requires = "to_bucket"
-    )]
+    #[arg(long, hide_short_help = true, value_name = "PATH", requires = "to_bucket")]
     to_bucket_root: Option<String>,
     /// Restore into a bucket in use: add missing objects, replace damaged ones, leave all others
-    #[arg(long, help_heading = "All of Milvus: objects")]
+    #[arg(long)]
     into_existing: bool,
     /// Restore only this share of the objects, from 1/N to N/N, of a fixed --at. The same command without it is the last step
-    #[arg(
-        long,
-        help_heading = "All of Milvus: objects",
-        hide_short_help = true,
-        value_name = "I/N",
-        conflicts_with = "metadata_only"
-    )]
+    #[arg(long, hide_short_help = true, value_name = "I/N", conflicts_with = "metadata_only")]
     shard: Option<Shard>,
     /// Continue even if objects are missing or damaged, or keys are of an unknown kind
-    #[arg(long, help_heading = "All of Milvus: objects", hide_short_help = true)]
+    #[arg(long, hide_short_help = true)]
     partial: bool,
 }
 
 /// Where the archived messages of Milvus's queue go.
 #[derive(clap::Args)]
+#[command(next_help_heading = "All of Milvus: message queue")]
 struct QueueFlags {
     /// Message queue to rebuild with the writes that Milvus had not flushed: rocksmq:///PATH, kafka://HOST:PORT,
     /// pulsar://HOST:PORT[/TENANT/NAMESPACE], woodpecker or woodpecker:///PATH [default: milvus.queue]
-    #[arg(long, help_heading = "All of Milvus: message queue", value_name = "ADDRESS")]
+    #[arg(long, value_name = "ADDRESS")]
     to_queue: Option<QueueConfig>,
     /// Replace the queue in --to-queue or milvus.queue, and keep its files; Milvus must be stopped [default: if the store is lost,
     /// and its newest point in time is restored]
-    #[arg(long, help_heading = "All of Milvus: message queue", hide_short_help = true)]
+    #[arg(long, hide_short_help = true)]
     move_queue_aside: bool,
     /// Has no effect: the messages of every release are replayed
-    #[arg(long, help_heading = "All of Milvus: message queue", hide_short_help = true, hide = true)]
+    #[arg(long, hide_short_help = true, hide = true)]
     replay_unverified: bool,
     /// Give up the archived writes that Milvus had not flushed, and prepare the keys for an empty queue
-    #[arg(long, help_heading = "All of Milvus: message queue", hide_short_help = true, conflicts_with_all = ["to_queue", "move_queue_aside", "replay_unverified"])]
+    #[arg(long, hide_short_help = true, conflicts_with_all = ["to_queue", "move_queue_aside", "replay_unverified"])]
     empty_queue: bool,
 }
 

@@ -26,8 +26,7 @@ pub(super) struct Show {
     /// Revision to show [default: the newest]
     #[arg(long, value_name = "N")]
     revision: Option<i64>,
-    /// Output format
-    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
+    #[command(flatten)]
     output: Output,
 }
 

@@ -35,8 +35,7 @@ struct Writing {
     /// Continue an encrypted archive without recipients, and so write new data in clear
     #[arg(long)]
     allow_unencrypted: bool,
-    /// Output format
-    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
+    #[command(flatten)]
     output: Output,
 }
 

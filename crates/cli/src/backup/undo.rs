@@ -76,8 +76,7 @@ pub(super) struct Undo {
     /// Directory for temporary files, which hold the rows to write
     #[arg(long, value_name = "DIR", hide_short_help = true)]
     scratch: Option<PathBuf>,
-    /// Output format
-    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
+    #[command(flatten)]
     output: Output,
 }
 

@@ -26,8 +26,7 @@ pub(super) struct Usage {
     /// Show all collections and folders, not only the largest
     #[arg(long)]
     all: bool,
-    /// Output format
-    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
+    #[command(flatten)]
     output: Output,
 }
 

@@ -66,8 +66,7 @@ pub(super) struct Verify {
     /// File with a private key, needed only to repair the index of an encrypted archive; may be repeated
     #[arg(long, value_name = "FILE")]
     identity: Vec<PathBuf>,
-    /// Output format
-    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
+    #[command(flatten)]
     output: Output,
 }
 

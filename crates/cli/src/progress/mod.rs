@@ -3,6 +3,7 @@
 //! Progress goes to standard error, except for JSON, which is the result itself and goes to standard output.
 
 pub(crate) mod backup;
+mod format;
 pub(crate) mod log;
 mod throttling;
 pub(crate) mod workers;
@@ -21,6 +22,8 @@ use indicatif::{HumanDuration, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
 use serde_json::json;
 
+pub(crate) use self::format::Output;
+
 /// Interval between lines in a pipe.
 const LINE_EVERY: Duration = Duration::from_secs(5);
 /// Interval between the steps of long work in a daemon's log.
@@ -32,15 +35,6 @@ const JSON_EVERY: Duration = Duration::from_secs(1);
 const STATUS: &str = "{wide_msg}";
 const BYTES: &str = "{wide_msg}\n{prefix}[{wide_bar}] {bytes} of {total_bytes}, {bytes_per_sec}, {eta} left";
 const ITEMS: &str = "{wide_msg}\n{prefix}[{wide_bar}] {human_pos} of {human_len}, {per_sec:0}, {eta} left";
-
-/// Output format
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Output {
-    /// Human-readable text
-    Text,
-    /// One JSON object per line
-    Json,
-}
 
 /// The progress of one command.
 pub(crate) struct Progress {

@@ -69,8 +69,7 @@ pub(super) struct History {
     /// File with a private key, if the archive is encrypted; may be repeated
     #[arg(long, value_name = "FILE")]
     identity: Vec<PathBuf>,
-    /// Output format
-    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
+    #[command(flatten)]
     output: Output,
 }
 

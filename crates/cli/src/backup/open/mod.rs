@@ -84,8 +84,7 @@ pub(super) struct Open {
     /// Folder for temporary files
     #[arg(long, value_name = "DIR")]
     scratch: Option<PathBuf>,
-    /// Output format
-    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
+    #[command(flatten)]
     output: Output,
 }
 

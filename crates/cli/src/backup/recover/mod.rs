@@ -106,8 +106,7 @@ pub(super) struct Recover {
     /// Print the plan, and change nothing
     #[arg(long, short = 'n', conflicts_with = "yes")]
     dry_run: bool,
-    /// Output format
-    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
+    #[command(flatten)]
     output: Output,
 }
 
