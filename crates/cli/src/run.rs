@@ -161,11 +161,13 @@ async fn serve(server: &Server, ready: impl FnOnce()) -> std::convert::Infallibl
     std::future::pending().await
 }
 
-fn signals() -> std::io::Result<(Signal, Signal)> {
+/// Catches SIGTERM and SIGINT.
+pub(crate) fn signals() -> std::io::Result<(Signal, Signal)> {
     Ok((signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?))
 }
 
-async fn next(term: &mut Signal, int: &mut Signal) -> i32 {
+/// Waits for one of them, and returns its number.
+pub(crate) async fn next(term: &mut Signal, int: &mut Signal) -> i32 {
     tokio::select! {
         _ = term.recv() => SIGTERM,
         _ = int.recv() => SIGINT,

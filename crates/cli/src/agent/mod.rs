@@ -8,8 +8,8 @@ use eyrie_agent::{Agent, StartOptions, send_test_notice};
 use eyrie_repository::ErrorKind;
 use eyrie_repository::config::{Config, ConsoleSection};
 
-use crate::backup::Output;
 use crate::backup::take::stop;
+use crate::backup::{Exit, OrExit, Output, refused};
 use crate::progress::{self, Progress, log};
 use crate::{console, doctor, memory, notify, output};
 
@@ -17,8 +17,6 @@ use crate::{console, doctor, memory, notify, output};
 const DONE: i32 = 0;
 /// Stopped by an error that needs an operator; recorded backups are safe.
 const ENDED: i32 = 1;
-/// Nothing was done.
-const REFUSED: i32 = 2;
 
 /// Back up Milvus continuously
 ///
@@ -60,42 +58,32 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
     memory::use_small_pages();
     memory::release_early();
     let args = std::iter::once(OsString::from("eyrie agent")).chain(args);
-    let arguments = match crate::arguments::parse::<Arguments>(args) {
-        Ok(arguments) => arguments,
-        Err(code) => return code,
-    };
-    let read = crate::config::named_or_found(arguments.config.as_ref())
-        .and_then(|file| Ok((crate::config::read(&file)?, file)));
-    let (config, file) = match read {
-        Ok(read) => read,
-        Err(error) => return refused(&error.to_string()),
-    };
-    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(error) => return refused(&format!("cannot start: {error}")),
-    };
+    let (Ok(code) | Err(code)) = crate::arguments::parse::<Arguments>(args).and_then(serve);
+    code
+}
+
+fn serve(arguments: Arguments) -> Exit {
+    let file = crate::config::named_or_found(arguments.config.as_ref()).or_refuse(Output::Text)?;
+    let config = crate::config::read(&file).or_refuse(Output::Text)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| refused(&format!("cannot start: {error}")))?;
     if arguments.test_notice {
-        return runtime.block_on(test_notice(&config, arguments.output));
+        return Ok(runtime.block_on(test_notice(&config, arguments.output)));
     }
 
-    let stop = match runtime.block_on(async { stop() }) {
-        Ok(stop) => stop,
-        Err(error) => return refused(&format!("cannot install signal handlers: {error}")),
-    };
+    let stop = runtime.block_on(async { stop() });
+    let stop = stop.map_err(|error| refused(&format!("cannot install signal handlers: {error}")))?;
     let Arguments { standby, take_over, accept_damage, output, .. } = arguments;
     let options = StartOptions { standby, take_over, accept_damage };
-    let agent =
-        match runtime.block_on(Agent::start(config.clone(), &file, options, doctor::source_check(config.clone()))) {
-            Ok(agent) => agent,
-            Err(error) => return refused(&error.to_string()),
-        };
+    let starting = Agent::start(config.clone(), &file, options, doctor::source_check(config.clone()));
+    let agent = runtime.block_on(starting).or_refuse(Output::Text)?;
     match config.console.enabled.then(|| console::start(&config, &file, Some(agent.handle()))) {
         Some(Ok(started)) => log::print(&console::announcement(&started)),
         // a console that nobody has asked for must not stop the backup
         Some(Err(error)) if config.console == ConsoleSection::default() => {
             log::print(&format!("Warning: no console: {error}"))
         }
-        Some(Err(error)) => return refused(&error.to_string()),
+        Some(Err(error)) => return Err(refused(&error)),
         None => {}
     }
 
@@ -108,11 +96,11 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
         let ended = agent.run(notify::ready, progress::backup::reporter(&progress), stopping).await;
         progress.finish();
         match ended {
-            Ok(()) => DONE,
-            Err(error) if error.kind == ErrorKind::WriterActive => refused(&error.to_string()),
+            Ok(()) => Ok(DONE),
+            Err(error) if error.kind == ErrorKind::WriterActive => Err(refused(&error)),
             Err(error) => {
                 log::print(&format!("Error: {error}"));
-                ENDED
+                Err(ENDED)
             }
         }
     })
@@ -123,7 +111,7 @@ async fn test_notice(config: &Config, format: Output) -> i32 {
     let results = send_test_notice(config).await;
     if results.is_empty() {
         return refused(
-            "`agent.notify` has no receiver. Nothing was sent.\n  Next: add one; docs/agent.md has examples.",
+            &"`agent.notify` has no receiver. Nothing was sent.\n  Next: add one; docs/agent.md has examples.",
         );
     }
 
@@ -140,9 +128,4 @@ async fn test_notice(config: &Config, format: Output) -> i32 {
         }
     }
     if results.iter().all(|(_, result)| result.is_ok()) { DONE } else { ENDED }
-}
-
-fn refused(why: &str) -> i32 {
-    eprintln!("Error: {why}");
-    REFUSED
 }

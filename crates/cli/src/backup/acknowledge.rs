@@ -8,36 +8,18 @@ use eyrie_repository::Result;
 use serde_json::json;
 
 use super::settings::Settings;
-use super::{DONE, Output, ended};
-use crate::output::out;
-use crate::progress;
+use super::{DONE, Output};
 
 #[derive(clap::Args)]
 pub(super) struct Acknowledge {
     #[command(flatten)]
     settings: Settings,
     #[command(flatten)]
-    output: Output,
+    pub(super) output: Output,
 }
 
 impl Acknowledge {
-    pub(super) async fn run(self) -> i32 {
-        match (self.record().await, self.output) {
-            (Ok(Protection { loss, unnamed, segment_faults, mut write_checks, .. }), Output::Json) => {
-                write_checks.retain(|check| check.state != CheckState::Waiting);
-                let mut event = json!({"event": "acknowledged", "loss": loss, "unnamed": unnamed});
-                event["segment_faults"] = json!(segment_faults);
-                event["write_checks"] = json!(write_checks);
-                progress::json(&event);
-            }
-            (Ok(protection), Output::Text) => out(&describe(protection)),
-            (Err(error), _) => return ended(self.output, &error),
-        }
-        DONE
-    }
-
-    /// Returns the state that it has acknowledged.
-    async fn record(&self) -> Result<Protection> {
+    pub(super) async fn run(self) -> Result<i32> {
         let (_, archive) = self.settings.archive()?;
         let protection = archive.read_catalog().await?.catalog.protection();
         if let Some(newest) = &protection.newest
@@ -46,7 +28,15 @@ impl Acknowledge {
             let seen = Acknowledged { timeline: newest.timeline, revision: newest.revision };
             requests::record(&archive, vec![RecordBody::Acknowledged(seen)]).await?;
         }
-        Ok(protection)
+
+        let checks: Vec<_> =
+            protection.write_checks.iter().filter(|check| check.state != CheckState::Waiting).collect();
+        let event = json!({
+            "event": "acknowledged", "loss": protection.loss, "unnamed": protection.unnamed,
+            "segment_faults": protection.segment_faults, "write_checks": checks,
+        });
+        self.output.print(&event, &describe(protection));
+        Ok(DONE)
     }
 }
 

@@ -11,7 +11,7 @@ use eyrie_text::{ProposedCommand, command};
 use serde_json::json;
 
 use super::settings::Settings;
-use super::{DONE, FAILED, Output, REFUSED, print_error, protection};
+use super::{DONE, Exit, FAILED, OrExit, Output, protection};
 use crate::output::out;
 
 /// The first word of the output if the backup works, and only waits for a restored Milvus.
@@ -34,21 +34,12 @@ pub(super) struct Check {
 }
 
 impl Check {
-    pub(super) async fn run(self) -> i32 {
-        let (config, archive) = match self.settings.archive() {
-            Ok(opened) => opened,
-            Err(error) => return print_error(self.output, &error, REFUSED),
-        };
-        let reading = match archive.read_recent_catalog().await {
-            Ok(reading) => reading,
-            Err(error) => return print_error(self.output, &error, REFUSED),
-        };
+    pub(super) async fn run(self) -> Exit {
+        let (config, archive) = self.settings.archive().or_refuse(self.output)?;
+        let reading = archive.read_recent_catalog().await.or_refuse(self.output)?;
 
         let now = UnixMillis::now();
-        let unusable = match archive.probe(&reading.catalog).await {
-            Ok(unusable) => unusable,
-            Err(error) => return print_error(self.output, &error, REFUSED),
-        };
+        let unusable = archive.probe(&reading.catalog).await.or_refuse(self.output)?;
         let verdict = protection::read(&archive, &reading.catalog).await;
         let limits = CheckLimits { max_age: self.max_age, max_row_age: self.max_row_age };
         let mut found = find_problems(&config, (&reading, &verdict), limits, now);
@@ -105,7 +96,7 @@ impl Check {
             }
             Output::Text => out(&fill_in_names(&page, &names)),
         }
-        if problems.is_empty() { DONE } else { FAILED }
+        Ok(if problems.is_empty() { DONE } else { FAILED })
     }
 }
 

@@ -1,15 +1,14 @@
 //! `restore --collection` and `restore --database`: restore into a running Milvus.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
 
 use eyrie_object_storage::progress::{Event, Reporter};
 use eyrie_repository::Archive;
 use eyrie_repository::config::Config;
-use eyrie_restore::collection::{CollectionReport, CollectionRequest, PreparedCollections, Selection, prepare};
+use eyrie_restore::collection::{CollectionRequest, Selection, prepare};
 use serde_json::json;
 
-use super::{DONE, FAILED, Output, REFUSED, print_error};
+use super::{DONE, Exit, FAILED, OrExit, Output};
 use crate::output::out;
 use crate::progress::{self, Progress};
 
@@ -53,13 +52,6 @@ pub(super) struct MilvusFlags {
     pub(super) milvus_local_path: Option<PathBuf>,
 }
 
-/// Everything that such a restore needs.
-pub(super) struct CollectionRestore {
-    pub(super) config: Config,
-    pub(super) archive: Archive,
-    pub(super) request: CollectionRequest,
-}
-
 impl SelectionFlags {
     /// The selection, if there is one.
     pub(super) fn selection(&self) -> Option<Selection> {
@@ -71,59 +63,43 @@ impl SelectionFlags {
     }
 }
 
-impl CollectionRestore {
-    /// Prints the plan, executes it unless this is a dry run, and returns the exit code.
-    pub(super) async fn run(self, dry_run: bool, output: Output) -> i32 {
-        let progress = Progress::new("restore", output);
-        let reporter = progress.reporter();
-        let prepared = match prepare(&self.config, &self.archive, self.request, &reporter).await {
-            Ok(prepared) => prepared,
-            Err(error) => {
-                progress.finish();
-                return print_error(output, &error, REFUSED);
-            }
-        };
-        match output {
-            Output::Json => progress::json(&json!({"event": "plan", "plan": prepared.plan()})),
-            Output::Text if dry_run => {
-                progress.finish();
-                out(&format!("{}\nNothing was changed.\n", prepared.plan()));
-            }
-            Output::Text => progress.line(&prepared.plan().to_string()),
-        }
-        if dry_run {
-            return DONE;
-        }
-
-        let restored = run_holding_warnings(prepared, &reporter, output).await;
-        progress.finish();
-        let code = if restored.as_ref().is_ok_and(|report| report.is_complete()) { DONE } else { FAILED };
-        match (restored, output) {
-            (Ok(report), Output::Json) => progress::json(&json!({"event": "done", "done": report})),
-            (Ok(report), Output::Text) => out(&report.to_string()),
-            (Err(error), _) => return print_error(output, &error, FAILED),
-        }
-        code
-    }
-}
-
-/// The report has the warnings of a run, so as text they are shown separately only if there is no report.
-async fn run_holding_warnings(
-    prepared: PreparedCollections,
-    reporter: &Reporter,
+/// Prints the plan, and executes it unless this is a dry run.
+pub(super) async fn run(
+    config: &Config,
+    archive: &Archive,
+    request: CollectionRequest,
+    dry_run: bool,
     output: Output,
-) -> eyrie_repository::Result<CollectionReport> {
-    let warnings = Arc::new(Mutex::new(Vec::new()));
-    let (held, shown) = (Arc::clone(&warnings), reporter.clone());
-    let holding = Reporter::new(move |event: Event| match event {
-        Event::Warning(_) if output == Output::Text => held.lock().unwrap_or_else(PoisonError::into_inner).push(event),
-        _ => shown.report(event),
-    });
+) -> Exit {
+    let progress = Progress::new("restore", output);
+    let reporter = progress.reporter();
+    let prepared = prepare(config, archive, request, &reporter).await;
+    let prepared = prepared.inspect_err(|_| progress.finish()).or_refuse(output)?;
+    match output {
+        Output::Json => progress::json(&json!({"event": "plan", "plan": prepared.plan()})),
+        Output::Text if dry_run => {
+            progress.finish();
+            out(&format!("{}\nNothing was changed.\n", prepared.plan()));
+        }
+        Output::Text => progress.line(&prepared.plan().to_string()),
+    }
+    if dry_run {
+        return Ok(DONE);
+    }
 
+    // The report has the warnings, so as text they are shown separately only if there is no report.
+    let (hold, held) = std::sync::mpsc::channel();
+    let holding = Reporter::new(move |event: Event| match event {
+        Event::Warning(_) if output == Output::Text => drop(hold.send(event)),
+        _ => reporter.report(event),
+    });
     let restored = prepared.run(&holding).await;
     if restored.is_err() {
-        let mut warnings = warnings.lock().unwrap_or_else(PoisonError::into_inner);
-        warnings.drain(..).for_each(|warning| reporter.report(warning));
+        held.try_iter().for_each(|warning| progress.show(warning));
     }
-    restored
+    progress.finish();
+
+    let report = restored.or_fail(output)?;
+    output.print(&json!({"event": "done", "done": report}), &report.to_string());
+    Ok(if report.is_complete() { DONE } else { FAILED })
 }

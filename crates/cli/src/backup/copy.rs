@@ -6,7 +6,6 @@ use eyrie_basics::UnixMillis;
 use eyrie_capture::maintenance::replica::{Copier, CopyReport};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig};
 use eyrie_object_storage::crypto::Identities;
-use eyrie_repository::archive::catalog::OpenOptions;
 use eyrie_repository::config::Config;
 use eyrie_repository::wording::plural;
 use eyrie_repository::{Archive, ErrorKind, Result};
@@ -14,7 +13,7 @@ use eyrie_text::{byte_size, command};
 use serde_json::json;
 
 use super::settings::{Settings, other_bucket};
-use super::{DONE, FAILED, Output, REFUSED, ended, invalid, print_error, protection};
+use super::{DONE, Exit, FAILED, OrExit, Output, conclude, invalid, protection};
 use crate::output::out;
 use crate::progress::{self, Progress};
 
@@ -47,18 +46,14 @@ pub(super) struct CopyArchive {
 }
 
 impl CopyArchive {
-    pub(super) async fn run(self) -> i32 {
-        let opened = self.settings.config().and_then(|config| Ok((self.targets(&config)?, config)));
-        let (targets, config) = match opened {
-            Ok(opened) => opened,
-            Err(error) => return print_error(self.output, &error, REFUSED),
-        };
-
+    pub(super) async fn run(self) -> Exit {
+        let config = self.settings.config().or_refuse(self.output)?;
         let mut codes = Vec::new();
-        for target in &targets {
-            codes.push(self.copy_to(&config, target).await);
+        for target in self.targets(&config).or_refuse(self.output)? {
+            let (Ok(code) | Err(code)) = self.copy_to(&config, &target).await;
+            codes.push(code);
         }
-        if codes.iter().all(|code| *code == codes[0]) { codes[0] } else { FAILED }
+        Ok(if codes.iter().all(|code| *code == codes[0]) { codes[0] } else { FAILED })
     }
 
     /// At least one.
@@ -75,14 +70,15 @@ impl CopyArchive {
         }
     }
 
-    async fn copy_to(&self, config: &Config, target: &BucketConfig) -> i32 {
-        let (origin, replica) =
-            match Bucket::open(&config.archive).and_then(|origin| Ok((origin, Bucket::open(target)?))) {
-                Ok(buckets) => buckets,
-                Err(error) => return print_error(self.output, &error, REFUSED),
-            };
-        let pin = Some(config.pin(&replica));
-        let options = OpenOptions { accept_damage: self.accept_damage, pin, ..OpenOptions::default() };
+    async fn copy_to(&self, config: &Config, target: &BucketConfig) -> Exit {
+        let origin = Bucket::open(&config.archive).or_refuse(self.output)?;
+        let replica = Bucket::open(target).or_refuse(self.output)?;
+
+        // --as-of applies to the origin; the replica must still be compared with its pin
+        let mut of_replica = config.clone();
+        of_replica.archive.as_of = None;
+        let mut options = Archive::in_bucket(&of_replica, replica.clone(), &Identities::default()).writer_options();
+        options.accept_damage = self.accept_damage;
         let origin = Archive::in_bucket(config, origin, &Identities::default());
         let mut copier = Copier::new(origin, replica, options);
 
@@ -90,11 +86,10 @@ impl CopyArchive {
         let copied = copier.copy(&progress.reporter()).await;
         progress.finish();
         match copied {
-            Ok(report) => self.print_result(&copier, &report),
             Err(error) if matches!(error.kind, ErrorKind::ArchiveVanished | ErrorKind::CatalogDamaged) => {
-                print_error(self.output, &error, REFUSED)
+                Err(error).or_refuse(self.output)
             }
-            Err(error) => ended(self.output, &error),
+            copied => conclude(self.output, copied.map(|report| self.print_result(&copier, &report))),
         }
     }
 

@@ -12,7 +12,7 @@ use eyrie_text::command;
 use serde_json::json;
 
 use super::settings::{Moment, Settings};
-use super::{DONE, Output, ended};
+use super::{DONE, Output};
 use crate::output::out;
 
 #[derive(clap::Args)]
@@ -37,7 +37,7 @@ pub(super) struct Diff {
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<String>,
     #[command(flatten)]
-    output: Output,
+    pub(super) output: Output,
 }
 
 #[derive(Clone, Copy)]
@@ -47,12 +47,8 @@ enum Side {
 }
 
 impl Diff {
-    pub(super) async fn run(self) -> i32 {
-        self.print().await.map_or_else(|error| ended(self.output, &error), |()| DONE)
-    }
-
-    async fn print(&self) -> Result<()> {
-        let (_, archive) = self.settings.archive_with(&self.moment.identities()?)?;
+    pub(super) async fn run(self) -> Result<i32> {
+        let (_, archive) = self.settings.archive_with(&self.moment.identity)?;
         let catalog = archive.read_catalog().await?.catalog;
         let archived = async |at, timeline| -> Result<_> {
             let point = archive.choose_metadata(&catalog, at, timeline).await?;
@@ -89,14 +85,14 @@ impl Diff {
                 all[name] = json!({"revision": keys.revision, "at_ms": keys.at_ms, "timeline": timeline, "live": timeline.is_none()});
             }
             out(&format!("{all}\n"));
-            return Ok(());
+            return Ok(DONE);
         }
         let [from, to] = [old, new].map(|(keys, timeline)| {
             let of = timeline.map_or("the live source".into(), |timeline| format!("timeline {timeline}"));
             format!("revision {} of {of} ({})", keys.revision, keys.at_ms.to_readable())
         });
         out(&format!("From {from}\nto   {to}:\n{differences}"));
-        Ok(())
+        Ok(DONE)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use eyrie_agent::drill::{self, DrillReport, DrillRequest, MilvusCommand};
+use eyrie_agent::drill::{self, DrillRequest, MilvusCommand};
 use eyrie_archive::PointInTime;
 use eyrie_object_storage::bucket::{Bucket, BucketUrl, SecretSource};
 use eyrie_repository::config::Config;
@@ -13,12 +13,10 @@ use eyrie_restore::render::Operation;
 use eyrie_restore::whole::{Invocation, ObjectRoot, ObjectsTarget};
 use serde_json::json;
 
-use super::settings::open_archive;
-use super::settings::{Moment, Settings, or_found, other_bucket};
+use super::settings::{Moment, Settings, identities, open_archive, or_found, other_bucket};
 use super::whole::renderer;
-use super::{DONE, FAILED, Output, REFUSED, invalid, print_error, stop_signal};
-use crate::output::out;
-use crate::progress::{self, Progress};
+use super::{DONE, Exit, FAILED, OrExit, Output, REFUSED, invalid, stop_signal};
+use crate::progress::Progress;
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -76,11 +74,8 @@ pub(super) struct Drill {
 }
 
 impl Drill {
-    pub(super) async fn run(self) -> i32 {
-        let (archive, request) = match self.open() {
-            Ok(opened) => opened,
-            Err(error) => return print_error(self.output, &error, REFUSED),
-        };
+    pub(super) async fn run(self) -> Exit {
+        let (archive, request) = self.open().or_refuse(self.output)?;
         let progress = Progress::new("drill", self.output);
         let reporter = progress.reporter();
         // its child processes end when it is dropped
@@ -92,25 +87,25 @@ impl Drill {
         };
         let drilled = drilled.await;
         progress.finish();
-        let report = match drilled {
-            Ok(report) => report,
-            Err(error) => return print_error(self.output, &error, REFUSED),
-        };
-        let recorded = match self.no_record {
-            true => Ok(()),
-            false => drill::record(&archive, &report).await.map_err(|error| error.to_string()),
-        };
-        self.print_result(&report, recorded.err());
-        match (report.ok, report.lacks_key) {
+        let report = drilled.or_refuse(self.output)?;
+        let recorded = if self.no_record { Ok(()) } else { drill::record(&archive, &report).await };
+        let not_recorded = recorded.err().map(|error| error.to_string());
+
+        let event = json!({"event": "drilled", "report": report, "not_recorded": not_recorded});
+        self.output.print(&event, &report.to_string());
+        if let (Some(why), Output::Text) = (not_recorded, self.output) {
+            eprintln!("Result not recorded in the catalog: {why}");
+        }
+        Ok(match (report.ok, report.lacks_key) {
             (true, _) => DONE,
             (false, true) => REFUSED,
             (false, false) => FAILED,
-        }
+        })
     }
 
     fn open(&self) -> Result<(Archive, DrillRequest)> {
         let config = self.settings.config()?;
-        let identities = or_found(self.moment.identities()?, &config);
+        let identities = or_found(identities(&self.moment.identity)?, &config);
         let archive = open_archive(&config, &identities)?;
         let program = std::env::current_exe()
             .map_err(|error| invalid(format!("cannot determine the path of this program: {error}")))?;
@@ -146,19 +141,5 @@ impl Drill {
         };
         let bucket = Bucket::open(&bucket)?;
         Ok(Some(ObjectsTarget { bucket, at, from: source.map(|source| source.objects_at), into_existing: false }))
-    }
-
-    fn print_result(&self, report: &DrillReport, not_recorded: Option<String>) {
-        match self.output {
-            Output::Json => {
-                progress::json(&json!({"event": "drilled", "report": report, "not_recorded": not_recorded}));
-            }
-            Output::Text => {
-                out(&report.to_string());
-                if let Some(why) = not_recorded {
-                    eprintln!("Result not recorded in the catalog: {why}");
-                }
-            }
-        }
     }
 }

@@ -11,7 +11,7 @@ use eyrie_text::byte_size;
 use serde_json::json;
 
 use super::settings::Settings;
-use super::{DONE, FAILED, Output, failed, refused};
+use super::{DONE, Exit, FAILED, OrExit, Output, failed, refused};
 use crate::output::out;
 use crate::progress::{self, Progress};
 
@@ -33,22 +33,15 @@ pub(super) struct Expire {
 }
 
 impl Expire {
-    pub(super) async fn run(self) -> i32 {
-        let (config, archive) = match self.settings.archive() {
-            Ok(opened) => opened,
-            Err(why) => return refused(&why),
-        };
+    pub(super) async fn run(self) -> Exit {
+        let (config, archive) = self.settings.archive().or_refuse(Output::Text)?;
         let archive = archive.taking_over(self.take_over);
-        let reading = match archive.read_catalog().await {
-            Ok(reading) => reading,
-            Err(error) => return refused(&error),
-        };
+        let reading = archive.read_catalog().await.or_refuse(Output::Text)?;
         let policy = config.policy_for(&reading.catalog);
         if self.dry_run {
-            return match expire::prepare(&archive, &reading.catalog, &policy).await {
-                Ok(prepared) => self.plan(&prepared),
-                Err(error) => refused(&error),
-            };
+            let prepared = expire::prepare(&archive, &reading.catalog, &policy).await.or_refuse(Output::Text)?;
+            self.print_plan(&prepared);
+            return Ok(DONE);
         }
         drop(reading);
 
@@ -63,29 +56,21 @@ impl Expire {
         };
 
         // after the deletions, so that expired files are not locked again
-        match config.archive.object_lock {
-            Some(lock) => self.extend_locks(&archive, lock).await.max(code),
-            None => code,
+        if let Some(lock) = config.archive.object_lock {
+            self.extend_locks(&archive, lock).await.map_err(|failure| failure.max(code))?;
         }
+        Ok(code)
     }
 
-    async fn extend_locks(&self, archive: &Archive, lock: ObjectLock) -> i32 {
-        let extended = match locks::extend(archive, lock, &Reporter::none()).await {
-            Ok(extended) => extended,
-            Err(error) => return failed(&error),
-        };
-        match self.output {
-            Output::Json => progress::json(&json!({"event": "locks_extended", "outcome": extended})),
-            Output::Text => out(&format!(
-                "Extended the locks of {}. No lock ends before {}.\n",
-                plural(extended.files, "file"),
-                extended.locked_until_ms
-            )),
-        }
-        DONE
+    async fn extend_locks(&self, archive: &Archive, lock: ObjectLock) -> Exit<()> {
+        let extended = locks::extend(archive, lock, &Reporter::none()).await.or_fail(Output::Text)?;
+        let files = plural(extended.files, "file");
+        let text = format!("Extended the locks of {files}. No lock ends before {}.\n", extended.locked_until_ms);
+        self.output.print(&json!({"event": "locks_extended", "outcome": extended}), &text);
+        Ok(())
     }
 
-    fn plan(&self, prepared: &Prepared) -> i32 {
+    fn print_plan(&self, prepared: &Prepared) {
         match self.output {
             Output::Json => {
                 let mut value = serde_json::to_value(prepared).unwrap_or_default();
@@ -93,11 +78,8 @@ impl Expire {
                 value["orphan_names"] = prepared.list_orphans().map(|name| name.to_string()).collect();
                 out(&format!("{value}\n"));
             }
-            Output::Text => {
-                out(&format!("{}Nothing was changed. This is a preview.\n", self.text(prepared)));
-            }
+            Output::Text => out(&format!("{}Nothing was changed. This is a preview.\n", self.text(prepared))),
         }
-        DONE
     }
 
     fn done(&self, outcome: &ExpiryResult) -> i32 {

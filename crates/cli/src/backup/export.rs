@@ -12,9 +12,8 @@ use serde_json::json;
 use super::collection::SelectionFlags;
 use super::settings::{Moment, Settings, target_bucket};
 use super::whole::renderer;
-use super::{DONE, FAILED, Output, REFUSED, print_error};
-use crate::output::out;
-use crate::progress::{self, Progress};
+use super::{DONE, Exit, FAILED, OrExit, Output};
+use crate::progress::Progress;
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -52,45 +51,30 @@ pub(super) struct Export {
 }
 
 impl Export {
-    pub(super) async fn run(self) -> i32 {
+    pub(super) async fn run(self) -> Exit {
         let progress = Progress::new("export", self.output);
         let reporter = progress.reporter();
-        let prepared = match self.prepare(&reporter).await {
-            Ok(prepared) => prepared,
-            Err(error) => {
-                progress.finish();
-                return print_error(self.output, &error, REFUSED);
-            }
-        };
+        let prepared = self.prepare(&reporter).await.inspect_err(|_| progress.finish()).or_refuse(self.output)?;
         let plan = prepared.plan();
         if self.dry_run {
             progress.finish();
-            match self.output {
-                Output::Json => progress::json(&json!({"event": "plan", "plan": plan})),
-                Output::Text => out(&format!("{plan}\nNothing was written.\n")),
-            }
-            return DONE;
+            self.output.print(&json!({"event": "plan", "plan": plan}), &format!("{plan}\nNothing was written.\n"));
+            return Ok(DONE);
         }
 
         progress.line(&plan.to_string());
         let exported = prepared.run(&reporter).await;
         progress.finish();
-        match (exported, self.output) {
-            (Ok(()), Output::Json) => progress::json(&json!({"event": "done", "done": plan})),
-            (Ok(()), Output::Text) => out(&conclusion(plan)),
-            (Err(error), _) => {
-                return print_error(
-                    self.output,
-                    &error.context(format!("the backup {} is incomplete", plan.name)),
-                    FAILED,
-                );
-            }
-        }
-        if has_all_rows(plan) { DONE } else { FAILED }
+        exported
+            .map_err(|error| error.context(format!("the backup {} is incomplete", plan.name)))
+            .or_fail(self.output)?;
+
+        self.output.print(&json!({"event": "done", "done": plan}), &conclusion(plan));
+        Ok(if has_all_rows(plan) { DONE } else { FAILED })
     }
 
     async fn prepare(&self, reporter: &Reporter) -> Result<PreparedExport> {
-        let (config, archive) = self.settings.archive_with(&self.point.identities()?)?;
+        let (config, archive) = self.settings.archive_with(&self.point.identity)?;
         let archive = archive.deferring_holds(self.dry_run);
         let request = ExportRequest {
             selection: self.selection.selection(),

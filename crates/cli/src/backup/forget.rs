@@ -10,9 +10,7 @@ use eyrie_text::command;
 use serde_json::json;
 
 use super::settings::Settings;
-use super::{DONE, FAILED, Output, ended, invalid};
-use crate::output::out;
-use crate::progress;
+use super::{DONE, FAILED, Output, invalid};
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -35,29 +33,11 @@ pub(super) struct Forget {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    output: Output,
+    pub(super) output: Output,
 }
 
 impl Forget {
-    pub(super) async fn run(self) -> i32 {
-        let (plan, deleted) = match self.forget().await {
-            Ok(outcome) => outcome,
-            Err(error) => return ended(self.output, &error),
-        };
-        let locked = |done: &Deleted| done.left.first().map(|left| format!("{}: {}", left.stored.path, left.why));
-        let unfinished = deleted.as_ref().and_then(|done| done.unfinished.clone().or_else(|| locked(done)));
-
-        match self.output {
-            Output::Json => progress::json(&json!({
-                "event": if self.dry_run { "plan" } else { "forgotten" }, "plan": plan,
-                "deleted": deleted.as_ref().map(|done| done.files), "unfinished": unfinished,
-            })),
-            Output::Text => out(&self.text(&plan, deleted.as_ref(), unfinished.as_deref())),
-        }
-        if unfinished.is_some() { FAILED } else { DONE }
-    }
-
-    async fn forget(&self) -> Result<(ForgetPlan, Option<Deleted>)> {
+    pub(super) async fn run(self) -> Result<i32> {
         let (_, archive) = self.settings.archive()?;
         let catalog = archive.read_catalog().await?.whole_but_checkpoints()?;
 
@@ -69,7 +49,15 @@ impl Forget {
         };
         let plan = forget::prepare(&archive, &catalog, timeline, self.at.map(Revision)).await?;
         let deleted = if self.dry_run { None } else { forget::run(&archive, &plan).await? };
-        Ok((plan, deleted))
+
+        let locked = |done: &Deleted| done.left.first().map(|left| format!("{}: {}", left.stored.path, left.why));
+        let unfinished = deleted.as_ref().and_then(|done| done.unfinished.clone().or_else(|| locked(done)));
+        let event = json!({
+            "event": if self.dry_run { "plan" } else { "forgotten" }, "plan": plan,
+            "deleted": deleted.as_ref().map(|done| done.files), "unfinished": unfinished,
+        });
+        self.output.print(&event, &self.text(&plan, deleted.as_ref(), unfinished.as_deref()));
+        Ok(if unfinished.is_some() { FAILED } else { DONE })
     }
 
     fn text(&self, plan: &ForgetPlan, deleted: Option<&Deleted>, unfinished: Option<&str>) -> String {

@@ -9,9 +9,8 @@ use eyrie_text::{command, shell_word};
 use serde::Serialize;
 
 use super::settings::{Settings, identities, or_found};
-use super::{DONE, FAILED, Output, ended};
-use crate::output::out;
-use crate::progress::{self, Progress};
+use super::{DONE, FAILED, Output};
+use crate::progress::Progress;
 
 #[derive(clap::Args)]
 #[allow(clippy::struct_excessive_bools, reason = "they are flags")]
@@ -51,18 +50,18 @@ pub(super) struct Heal {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    output: Output,
+    pub(super) output: Output,
 }
 
 impl Heal {
-    pub(super) async fn run(self) -> i32 {
+    pub(super) async fn run(self) -> Result<i32> {
         let progress = Progress::new("healing", self.output);
         let result = match &self.undo {
             Some(file) => self.undo(file).await,
             None => self.heal(&progress).await,
         };
         progress.finish();
-        result.unwrap_or_else(|error| ended(self.output, &error))
+        result
     }
 
     async fn heal(&self, progress: &std::sync::Arc<Progress>) -> Result<i32> {
@@ -103,7 +102,7 @@ impl Heal {
         self.print("plan", plan, plan.lines());
 
         if self.dry_run || plan.keys.is_empty() {
-            self.print_text(&["Nothing was changed.".into()]);
+            self.output.print_text("Nothing was changed.\n");
         } else {
             prepared.run().await?;
             let next =
@@ -151,18 +150,10 @@ impl Heal {
     }
 
     fn print(&self, event: &str, value: &impl Serialize, lines: Vec<String>) {
-        self.print_text(&lines);
-        if self.output == Output::Json {
-            let mut value = serde_json::to_value(value).unwrap_or_default();
-            value["event"] = event.into();
-            value["lines"] = lines.into();
-            progress::json(&value);
-        }
-    }
-
-    fn print_text(&self, lines: &[String]) {
-        if self.output == Output::Text {
-            out(&format!("{}\n", lines.join("\n")));
-        }
+        let text = lines.join("\n") + "\n";
+        let mut value = serde_json::to_value(value).unwrap_or_default();
+        value["event"] = event.into();
+        value["lines"] = lines.into();
+        self.output.print(&value, &text);
     }
 }

@@ -8,10 +8,8 @@ use eyrie_repository::{Error, ErrorKind, Result};
 use eyrie_text::command;
 use serde_json::{Value, json};
 
-use super::settings::{Moment, Settings};
-use super::{DONE, FAILED, Output, ended, invalid};
-use crate::output::out;
-use crate::progress;
+use super::settings::{PointFlags, Settings};
+use super::{DONE, FAILED, Output, invalid};
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -28,11 +26,7 @@ pub(super) struct Hold {
     #[arg(value_name = "LABEL")]
     label: Label,
     #[command(flatten)]
-    settings: Settings,
-    #[command(flatten)]
-    moment: Moment,
-    #[command(flatten)]
-    output: Output,
+    pub(super) point: PointFlags,
 }
 
 #[derive(clap::Args)]
@@ -43,34 +37,18 @@ pub(super) struct Release {
     #[command(flatten)]
     settings: Settings,
     #[command(flatten)]
-    output: Output,
+    pub(super) output: Output,
 }
 
 impl Hold {
-    pub(super) async fn run(self) -> i32 {
-        let (verdict, details) = match self.hold().await {
-            Ok(held) => held,
-            Err(error) => return ended(self.output, &error),
-        };
-        let Verdict { timeline, revision, .. } = verdict;
-        match self.output {
-            Output::Json => progress::json(&json!({"event": "held", "label": self.label, "verdict": verdict})),
-            Output::Text => out(&format!(
-                "Revision {revision} of timeline {timeline} is held as {}. It {verdict}.\n{details}",
-                self.label
-            )),
-        }
-        if verdict.is_restorable() && !matches!(verdict.rows, Some(RowVerdict::Gap { .. })) { DONE } else { FAILED }
-    }
-
-    /// The verdict on the point, and a line on its time.
-    async fn hold(&self) -> Result<(Verdict, String)> {
-        let (_, archive) = self.settings.archive_with(&self.moment.identities()?)?;
+    pub(super) async fn run(self) -> Result<i32> {
+        let PointFlags { settings, moment, output } = &self.point;
+        let (_, archive) = settings.archive_with(&moment.identity)?;
         let catalog = archive.read_catalog().await?.catalog;
-        let verdict = archive.verdict_at(&catalog, self.moment.at(), self.moment.timeline()).await?;
+        let verdict = archive.verdict_at(&catalog, moment.at(), moment.timeline()).await?;
 
         let until = catalog.required_timeline(verdict.timeline)?.current_until(verdict.revision);
-        let until_ms = match self.moment.at() {
+        let until_ms = match moment.at() {
             PointInTime::Latest => until,
             PointInTime::Time(at_ms) => Some(at_ms),
             PointInTime::Revision(_) => None,
@@ -83,30 +61,18 @@ impl Hold {
             let cause = format!("the label {} already holds the rows of another time", self.label);
             return Err(Error::new(ErrorKind::Request, cause).advise("choose another label, or release that hold"));
         }
-        Ok((verdict, until.map(|until| format!("It has the source's metadata as of {until}.\n")).unwrap_or_default()))
+
+        let Verdict { timeline, revision, .. } = verdict;
+        let mut text = format!("Revision {revision} of timeline {timeline} is held as {}. It {verdict}.\n", self.label);
+        text.extend(until.map(|until| format!("It has the source's metadata as of {until}.\n")));
+        output.print(&json!({"event": "held", "label": self.label, "verdict": verdict}), &text);
+        let is_complete = verdict.is_restorable() && !matches!(verdict.rows, Some(RowVerdict::Gap { .. }));
+        Ok(if is_complete { DONE } else { FAILED })
     }
 }
 
 impl Release {
-    pub(super) async fn run(self) -> i32 {
-        let Held { label, timeline, revision, .. } = match self.release().await {
-            Ok(held) => held,
-            Err(error) => return ended(self.output, &error),
-        };
-        match self.output {
-            Output::Json => {
-                progress::json(
-                    &json!({"event": "released", "label": label, "timeline": timeline, "revision": revision}),
-                );
-            }
-            Output::Text => out(&format!(
-                "The hold {label} is released. Retention may now delete revision {revision} of timeline {timeline}.\n"
-            )),
-        }
-        DONE
-    }
-
-    async fn release(&self) -> Result<Held> {
+    pub(super) async fn run(self) -> Result<i32> {
         let (_, archive) = self.settings.archive()?;
         let catalog = archive.read_catalog().await?.catalog;
 
@@ -122,7 +88,15 @@ impl Release {
             return Err(invalid(cause).advise("release it there"));
         }
         requests::record(&archive, vec![RecordBody::Released(Released { label })]).await?;
-        Ok(hold.held)
+
+        let Held { timeline, revision, .. } = hold.held;
+        self.output.print(
+            &json!({"event": "released", "label": label, "timeline": timeline, "revision": revision}),
+            &format!(
+                "The hold {label} is released. Retention may now delete revision {revision} of timeline {timeline}.\n"
+            ),
+        );
+        Ok(DONE)
     }
 }
 

@@ -11,9 +11,7 @@ use eyrie_text::command;
 use serde_json::{Value, json};
 
 use super::settings::{Settings, identities};
-use super::{DONE, FAILED, Output, ended, invalid};
-use crate::output::out;
-use crate::progress;
+use super::{DONE, Exit, FAILED, Output, conclude, invalid};
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -88,14 +86,14 @@ struct Overview {
 }
 
 impl Keys {
-    pub(super) async fn run(self) -> i32 {
+    pub(super) async fn run(self) -> Exit {
         let (common, outcome) = match &self.command {
             Command::List(common) => (common, common.list().await),
             Command::Add { keys, identity, common } => (common, common.change(keys, &[], identity).await),
             Command::Remove { keys, common } => (common, common.change(&[], keys, &[]).await),
             Command::Rotate { from, to, identity, common } => (common, common.change(to, from, identity).await),
         };
-        outcome.unwrap_or_else(|error| ended(common.output, &error))
+        conclude(common.output, outcome)
     }
 }
 
@@ -103,10 +101,7 @@ impl Common {
     async fn list(&self) -> Result<i32> {
         let (_, archive) = self.settings.archive()?;
         let overview = Overview::read(&archive).await?;
-        match self.output {
-            Output::Json => progress::json(&overview.machine("keys")),
-            Output::Text => out(&overview.text()),
-        }
+        self.output.print(&overview.machine("keys"), &overview.text());
         Ok(DONE)
     }
 
@@ -122,19 +117,13 @@ impl Common {
 
         let overview = Overview::read(&archive).await?;
         let problems = find_problems(&change, &plan, &overview);
-        match self.output {
-            Output::Json => {
-                let mut value = overview.machine("keys_changed");
-                value["set_recipients"] = json!(plan.recipients);
-                value["problems"] = json!(problems);
-                progress::json(&value);
-            }
-            Output::Text => {
-                let problems: String = problems.iter().map(|problem| format!("Not complete: {problem}.\n")).collect();
-                let next = self.next_steps(&change, &plan);
-                out(&format!("{}\n{}{problems}{next}", overview.text(), warnings(&plan)));
-            }
-        }
+        let mut event = overview.machine("keys_changed");
+        event["set_recipients"] = json!(plan.recipients);
+        event["problems"] = json!(problems);
+
+        let mut text = format!("{}\n{}", overview.text(), warnings(&plan));
+        text.extend(problems.iter().map(|problem| format!("Not complete: {problem}.\n")));
+        self.output.print(&event, &(text + &self.next_steps(&change, &plan)));
         Ok(if problems.is_empty() { DONE } else { FAILED })
     }
 

@@ -17,7 +17,7 @@ use serde_json::json;
 
 use super::settings::Settings;
 use super::show::archived_text;
-use super::{DONE, FAILED, Output, failed, hold, protection, refused};
+use super::{DONE, Exit, FAILED, OrExit, Output, hold, protection};
 use crate::milvus_backup::list;
 use crate::output::out;
 
@@ -35,15 +35,9 @@ pub(super) struct List {
 }
 
 impl List {
-    pub(super) async fn run(self) -> i32 {
-        let (config, archive) = match self.settings.archive() {
-            Ok(opened) => opened,
-            Err(error) => return refused(&error),
-        };
-        let reading = match archive.read_recent_catalog().await {
-            Ok(reading) => reading,
-            Err(error) => return failed(&error),
-        };
+    pub(super) async fn run(self) -> Exit {
+        let (config, archive) = self.settings.archive().or_refuse(Output::Text)?;
+        let reading = archive.read_recent_catalog().await.or_fail(Output::Text)?;
         // Logical backups are stored separately; they are included so that one command lists all backups.
         let logical = match &config.logical {
             None => None,
@@ -85,7 +79,7 @@ impl List {
                 out(&page);
             }
         }
-        if reading.damage.is_empty() && !matches!(logical, Some(Err(_))) { DONE } else { FAILED }
+        Ok(if reading.damage.is_empty() && !matches!(logical, Some(Err(_))) { DONE } else { FAILED })
     }
 }
 

@@ -7,9 +7,7 @@ use eyrie_text::command;
 use serde_json::json;
 
 use super::settings::Settings;
-use super::{DONE, Output, ended};
-use crate::output::out;
-use crate::progress;
+use super::{DONE, Output};
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -26,15 +24,11 @@ pub(super) struct Migrate {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    output: Output,
+    pub(super) output: Output,
 }
 
 impl Migrate {
-    pub(super) async fn run(self) -> i32 {
-        self.migrate().await.map_or_else(|error| ended(self.output, &error), |()| DONE)
-    }
-
-    async fn migrate(&self) -> Result<()> {
+    pub(super) async fn run(self) -> Result<i32> {
         let (config, archive) = self.settings.archive()?;
         let from = archive.read_catalog().await?.whole_but_checkpoints()?.format();
         if from < FORMAT && !self.dry_run {
@@ -42,14 +36,12 @@ impl Migrate {
         }
 
         let replicas: Vec<&str> = config.replicas.iter().map(|replica| replica.name.as_str()).collect();
-        match self.output {
-            Output::Json => progress::json(&json!({
-                "event": if self.dry_run { "plan" } else { "migrated" }, "archive": archive.to_string(),
-                "from": from, "to": FORMAT, "replicas": replicas,
-            })),
-            Output::Text => out(&self.describe(&archive.to_string(), from, &replicas)),
-        }
-        Ok(())
+        let event = json!({
+            "event": if self.dry_run { "plan" } else { "migrated" }, "archive": archive.to_string(),
+            "from": from, "to": FORMAT, "replicas": replicas,
+        });
+        self.output.print(&event, &self.describe(&archive.to_string(), from, &replicas));
+        Ok(DONE)
     }
 
     fn describe(&self, archive: &str, from: u32, replicas: &[&str]) -> String {

@@ -54,6 +54,26 @@ const FAILED: i32 = 1;
 /// Nothing was done.
 const REFUSED: i32 = 2;
 
+/// The result of a command or of a step. An error has been printed, and only its exit code is left.
+pub(crate) type Exit<T = i32> = Result<T, i32>;
+
+/// Prints the error of a step that ends its command.
+pub(crate) trait OrExit<T> {
+    /// For a step before which nothing was done.
+    fn or_refuse(self, output: Output) -> Exit<T>;
+    fn or_fail(self, output: Output) -> Exit<T>;
+}
+
+impl<T, E: std::fmt::Display> OrExit<T> for Result<T, E> {
+    fn or_refuse(self, output: Output) -> Exit<T> {
+        self.map_err(|error| print_error(output, &error, REFUSED))
+    }
+
+    fn or_fail(self, output: Output) -> Exit<T> {
+        self.map_err(|error| print_error(output, &error, FAILED))
+    }
+}
+
 /// Back up Milvus, metadata and objects, to a bucket, and restore it
 ///
 /// The source can be Eyrie or etcd; only `heal` can modify it, if it is asked to.
@@ -210,40 +230,7 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
         Ok(runtime) => runtime,
         Err(error) => return refused(&format!("cannot start: {error}")),
     };
-    let code = runtime.block_on(async {
-        match arguments.command {
-            Command::Init(init) => init.run().await,
-            Command::Take(take) => take.run().await,
-            Command::Tail(tail) => tail.run().await,
-            Command::List(list) => list.run().await,
-            Command::Check(check) => check.run().await,
-            Command::Acknowledge(acknowledge) => acknowledge.run().await,
-            Command::Show(show) => show.run().await,
-            Command::History(history) => history.run().await,
-            Command::Diff(diff) => diff.run().await,
-            Command::Open(open) => open.run().await,
-            Command::Verify(verify) => verify.run().await,
-            Command::Heal(heal) => heal.run().await,
-            Command::Usage(usage) => usage.run().await,
-            Command::Copy(copy) => copy.run().await,
-            Command::Expire(expire) => expire.run().await,
-            Command::Hold(hold) => hold.run().await,
-            Command::Release(release) => release.run().await,
-            Command::Migrate(migrate) => migrate.run().await,
-            Command::Rebuild(rebuild) => rebuild.run().await,
-            Command::Forget(forget) => forget.run().await,
-            Command::Ls(ls) => ls.run().await,
-            Command::Get(get) => get.run().await,
-            Command::Restore(restore) => restore.run().await,
-            Command::Undo(undo) => undo.run().await,
-            Command::Recover(recover) => recover.run().await,
-            Command::RecoverWorker(worker) => worker.run().await,
-            Command::Export(export) => export.run().await,
-            Command::Drill(drill) => drill.run().await,
-            Command::Keys(keys) => keys.run().await,
-            Command::Keygen(keygen) => keygen.run(),
-        }
-    });
+    let (Ok(code) | Err(code)) = runtime.block_on(arguments.command.run());
     runtime.block_on(finish_releases());
     code
 }
@@ -262,6 +249,41 @@ fn parse(args: &[OsString]) -> Result<Arguments, i32> {
 }
 
 impl Command {
+    async fn run(self) -> Exit {
+        match self {
+            Self::Init(init) => Ok(init.run().await),
+            Self::Take(take) => take.run().await,
+            Self::Tail(tail) => tail.run().await,
+            Self::List(list) => list.run().await,
+            Self::Check(check) => check.run().await,
+            Self::Acknowledge(acknowledge) => conclude(acknowledge.output, acknowledge.run().await),
+            Self::Show(show) => show.run().await,
+            Self::History(history) => conclude(history.output, history.run().await),
+            Self::Diff(diff) => conclude(diff.output, diff.run().await),
+            Self::Open(open) => conclude(open.output, open.run().await),
+            Self::Verify(verify) => verify.run().await,
+            Self::Heal(heal) => conclude(heal.output, heal.run().await),
+            Self::Usage(usage) => conclude(usage.output, usage.run().await),
+            Self::Copy(copy) => copy.run().await,
+            Self::Expire(expire) => expire.run().await,
+            Self::Hold(hold) => conclude(hold.point.output, hold.run().await),
+            Self::Release(release) => conclude(release.output, release.run().await),
+            Self::Migrate(migrate) => conclude(migrate.output, migrate.run().await),
+            Self::Rebuild(rebuild) => conclude(rebuild.output, rebuild.run().await),
+            Self::Forget(forget) => conclude(forget.output, forget.run().await),
+            Self::Ls(ls) => conclude(ls.point.output, ls.run().await),
+            Self::Get(get) => conclude(get.point.output, get.run().await),
+            Self::Restore(restore) => restore.run().await,
+            Self::Undo(undo) => undo.run().await,
+            Self::Recover(recover) => recover.run().await,
+            Self::RecoverWorker(worker) => Ok(worker.run().await),
+            Self::Export(export) => export.run().await,
+            Self::Drill(drill) => drill.run().await,
+            Self::Keys(keys) => keys.run().await,
+            Self::Keygen(keygen) => keygen.run(),
+        }
+    }
+
     /// Whether it waits for a store that throttles. `tail` starts again by itself, and all others report the store.
     fn copies_much(&self) -> bool {
         matches!(
@@ -282,20 +304,16 @@ impl Command {
 }
 
 impl Keygen {
-    fn run(&self) -> i32 {
+    fn run(&self) -> Exit {
         let created = eyrie_basics::UnixMillis::now().to_readable();
-        match eyrie_object_storage::crypto::keygen(&self.file, &created) {
-            Ok(recipient) => {
-                crate::output::out(&format!(
-                    "{recipient}\n\nThe private key is in {}. It decrypts every backup; without it no backup can be read.\n\
-                     Keep copies of it, away from the machine that takes the backups. Add the public key above to the configuration:\n  \
-                     recipients: [{recipient}]      in eyrie.yaml, or --recipient {recipient}\n",
-                    self.file.display()
-                ));
-                DONE
-            }
-            Err(error) => refused(&error),
-        }
+        let recipient = eyrie_object_storage::crypto::keygen(&self.file, &created).or_refuse(Output::Text)?;
+        crate::output::out(&format!(
+            "{recipient}\n\nThe private key is in {}. It decrypts every backup; without it no backup can be read.\n\
+             Keep copies of it, away from the machine that takes the backups. Add the public key above to the configuration:\n  \
+             recipients: [{recipient}]      in eyrie.yaml, or --recipient {recipient}\n",
+            self.file.display()
+        ));
+        Ok(DONE)
     }
 }
 
@@ -317,26 +335,27 @@ fn stop_signal() -> Result<impl Future<Output = ()>> {
 }
 
 /// Runs work that only reads until Ctrl-C or SIGTERM.
-async fn until_stopped(work: impl Future<Output = Result<()>>) -> Result<()> {
+async fn until_stopped(work: impl Future<Output = Result<i32>>) -> Result<i32> {
     tokio::select! {
-        () = stop_signal()? => Ok(()),
+        () = stop_signal()? => Ok(DONE),
         ended = work => ended,
     }
 }
 
-/// Prints the error that ends a command, and returns the exit code for its kind.
-fn ended(output: Output, error: &Error) -> i32 {
+/// Prints the error that has ended a command, if any, with the exit code for its kind.
+fn conclude(output: Output, result: Result<i32>) -> Exit {
     use eyrie_object_storage::ErrorKind::{Config, Identity, KeyFile, NoMatchingKey};
-    let code = match error.kind {
-        ErrorKind::Config
-        | ErrorKind::Request
-        | ErrorKind::NoArchive
-        | ErrorKind::NotRestorable
-        | ErrorKind::ObjectsMissing
-        | ErrorKind::Storage(Config | Identity | KeyFile | NoMatchingKey) => REFUSED,
-        _ => FAILED,
-    };
-    print_error(output, error, code)
+    match result.as_ref().err().map(|error| error.kind) {
+        Some(
+            ErrorKind::Config
+            | ErrorKind::Request
+            | ErrorKind::NoArchive
+            | ErrorKind::NotRestorable
+            | ErrorKind::ObjectsMissing
+            | ErrorKind::Storage(Config | Identity | KeyFile | NoMatchingKey),
+        ) => result.or_refuse(output),
+        _ => result.or_fail(output),
+    }
 }
 
 /// Prints an error as text or as an event, and returns the exit code.
@@ -350,13 +369,11 @@ fn print_error(output: Output, error: &dyn std::fmt::Display, code: i32) -> i32 
 }
 
 /// Prints why nothing was done.
-fn refused(why: &dyn std::fmt::Display) -> i32 {
-    eprintln!("Error: {}", describe_error(why));
-    REFUSED
+pub(crate) fn refused(why: &dyn std::fmt::Display) -> i32 {
+    print_error(Output::Text, why, REFUSED)
 }
 
 /// Prints why the command failed.
 fn failed(why: &dyn std::fmt::Display) -> i32 {
-    eprintln!("Error: {}", describe_error(why));
-    FAILED
+    print_error(Output::Text, why, FAILED)
 }

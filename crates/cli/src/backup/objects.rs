@@ -9,8 +9,8 @@ use eyrie_repository::wording::plural;
 use eyrie_text::{byte_size, command};
 use serde_json::json;
 
-use super::settings::{Moment, Settings};
-use super::{DONE, FAILED, Output, ended, invalid};
+use super::settings::PointFlags;
+use super::{DONE, FAILED, Output, invalid};
 use crate::output::out;
 use crate::progress;
 
@@ -21,11 +21,7 @@ pub(super) struct Ls {
     #[arg(value_name = "PREFIX", default_value = "", hide_default_value = true)]
     prefix: String,
     #[command(flatten)]
-    settings: Settings,
-    #[command(flatten)]
-    moment: Moment,
-    #[command(flatten)]
-    output: Output,
+    pub(super) point: PointFlags,
 }
 
 #[derive(clap::Args)]
@@ -37,24 +33,17 @@ pub(super) struct Get {
     #[arg(long, value_name = "FILE")]
     to: PathBuf,
     #[command(flatten)]
-    settings: Settings,
-    #[command(flatten)]
-    moment: Moment,
-    #[command(flatten)]
-    output: Output,
+    pub(super) point: PointFlags,
 }
 
 impl Ls {
-    pub(super) async fn run(self) -> i32 {
-        let objects = match read(&self.settings, &self.moment).await {
-            Ok(objects) => objects,
-            Err(error) => return ended(self.output, &error),
-        };
+    pub(super) async fn run(self) -> Result<i32> {
+        let objects = read(&self.point).await?;
         let (mut count, mut bytes) = (0, 0);
         for entry in objects.entries().filter(|entry| entry.source.as_str().starts_with(&self.prefix)) {
             count += 1;
             bytes += entry.len;
-            match self.output {
+            match self.point.output {
                 Output::Json => progress::json(&json!({
                     "event": "object", "name": entry.source, "len": entry.len,
                     "sha256": entry.sha256(), "blake3": entry.hash.hex_if(HashKind::Blake3),
@@ -65,7 +54,7 @@ impl Ls {
 
         let verdict = &objects.verdict;
         let Verdict { timeline, revision, .. } = verdict;
-        match self.output {
+        match self.point.output {
             Output::Json => {
                 progress::json(&json!({"event": "listed", "objects": count, "bytes": bytes, "verdict": verdict}));
             }
@@ -75,47 +64,39 @@ impl Ls {
                 byte_size(bytes)
             ),
         }
-        if verdict.state == Completeness::Complete { DONE } else { FAILED }
+        Ok(if verdict.state == Completeness::Complete { DONE } else { FAILED })
     }
 }
 
 impl Get {
-    pub(super) async fn run(self) -> i32 {
-        self.get().await.map_or_else(|error| ended(self.output, &error), |()| DONE)
-    }
-
-    async fn get(&self) -> Result<()> {
-        let objects = read(&self.settings, &self.moment).await?;
+    pub(super) async fn run(self) -> Result<i32> {
+        let objects = read(&self.point).await?;
         let Verdict { timeline, revision, .. } = objects.verdict;
         let Some(entry) = objects.get(&self.object) else {
             let cause =
                 format!("the archive has no object {} at revision {revision} of timeline {timeline}", self.object);
-            let ls = self.settings.advisor(None).command(command!("ls --timeline {} --at {}", timeline, revision));
+            let ls =
+                self.point.settings.advisor(None).command(command!("ls --timeline {} --at {}", timeline, revision));
             return Err(
                 invalid(cause).advise(format!("run {ls} to see its objects, or choose another point with --at"))
             );
         };
         let sha256 = objects.save(&entry, &self.to).await?;
 
-        match self.output {
-            Output::Json => progress::json(&json!({
-                "event": "saved", "name": entry.source, "len": entry.len,
-                "sha256": sha256.to_string(), "blake3": entry.hash.hex_if(HashKind::Blake3),
-                "timeline": timeline, "revision": revision,
-            })),
-            Output::Text => out(&format!(
-                "Saved {} of revision {revision} to {} ({}); its hash is the recorded one.\n",
-                entry.source,
-                self.to.display(),
-                byte_size(entry.len)
-            )),
-        }
-        Ok(())
+        let event = json!({
+            "event": "saved", "name": entry.source, "len": entry.len,
+            "sha256": sha256.to_string(), "blake3": entry.hash.hex_if(HashKind::Blake3),
+            "timeline": timeline, "revision": revision,
+        });
+        let (name, file, size) = (&entry.source, self.to.display(), byte_size(entry.len));
+        let text = format!("Saved {name} of revision {revision} to {file} ({size}); its hash is the recorded one.\n");
+        self.point.output.print(&event, &text);
+        Ok(DONE)
     }
 }
 
-async fn read(settings: &Settings, moment: &Moment) -> Result<PointObjects> {
-    let (_, archive) = settings.archive_with(&moment.identities()?)?;
+async fn read(PointFlags { settings, moment, .. }: &PointFlags) -> Result<PointObjects> {
+    let (_, archive) = settings.archive_with(&moment.identity)?;
     let reading = archive.read_catalog().await?;
     crate::backup::warn_of_damage(&reading);
     archive.objects_at(&reading.catalog, moment.at(), moment.timeline()).await

@@ -10,10 +10,8 @@ use eyrie_repository::wording::plural;
 use eyrie_text::command;
 use serde_json::json;
 
-use super::settings::{Settings, identities};
-use super::{DONE, FAILED, Output, ended};
-use crate::output::out;
-use crate::progress;
+use super::settings::Settings;
+use super::{DONE, FAILED, Output};
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -34,34 +32,25 @@ pub(super) struct Rebuild {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    output: Output,
+    pub(super) output: Output,
 }
 
 impl Rebuild {
-    pub(super) async fn run(self) -> i32 {
-        let plan = match self.rebuild().await {
-            Ok(plan) => plan,
-            Err(error) => return ended(self.output, &error),
-        };
-        match self.output {
-            Output::Json => progress::json(&json!({
-                "event": if self.dry_run { "plan" } else { "rebuilt" }, "timelines": plan.catalog.spans(),
-                "objects": (!self.dry_run).then(|| plan.catalog.totals()), "damaged": plan.damaged,
-                "unused_row_files": plan.unused_row_files,
-            })),
-            Output::Text => out(&(self.describe_contents(&plan) + &self.describe_limits(&plan))),
-        }
-        if plan.damaged.is_empty() { DONE } else { FAILED }
-    }
-
-    async fn rebuild(&self) -> Result<CatalogPlan> {
-        let (config, archive) = self.settings.archive_with(&identities(&self.identity)?)?;
+    pub(super) async fn run(self) -> Result<i32> {
+        let (config, archive) = self.settings.archive_with(&self.identity)?;
         let mut plan = lost_catalog::prepare(&archive, &config).await?;
         if !self.dry_run {
             lost_catalog::write(&archive, &plan, &Reporter::none()).await?;
             plan.catalog = archive.read_catalog().await?.catalog;
         }
-        Ok(plan)
+
+        let event = json!({
+            "event": if self.dry_run { "plan" } else { "rebuilt" }, "timelines": plan.catalog.spans(),
+            "objects": (!self.dry_run).then(|| plan.catalog.totals()), "damaged": plan.damaged,
+            "unused_row_files": plan.unused_row_files,
+        });
+        self.output.print(&event, &(self.describe_contents(&plan) + &self.describe_limits(&plan)));
+        Ok(if plan.damaged.is_empty() { DONE } else { FAILED })
     }
 
     fn describe_contents(&self, plan: &CatalogPlan) -> String {

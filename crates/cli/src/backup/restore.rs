@@ -18,10 +18,10 @@ use eyrie_restore::whole::{
 };
 use eyrie_text::command_name;
 
-use super::collection::{CollectionRestore, MilvusFlags, SelectionFlags};
+use super::collection::{self, MilvusFlags, SelectionFlags};
 use super::settings::{Moment, Settings, target_bucket};
 use super::whole::renderer;
-use super::{Output, REFUSED, invalid, print_error, whole};
+use super::{Exit, OrExit, Output, invalid, whole};
 use crate::progress::Progress;
 use crate::utl::cluster::{Bootstrap, parse_cluster};
 
@@ -213,22 +213,21 @@ impl QueueFlags {
 }
 
 impl Restore {
-    pub(super) async fn run(self) -> i32 {
-        match self.selection.selection().map(|selection| self.of_collections(selection)) {
-            Some(Ok(restore)) => restore.run(self.dry_run, self.output).await,
-            Some(Err(error)) => print_error(self.output, &error, REFUSED),
-            None => self.run_full().await,
+    pub(super) async fn run(self) -> Exit {
+        if let Some(selection) = self.selection.selection() {
+            return self.restore_collections(selection).await;
         }
+
+        let (archive, request, refusal) = self.open().await.or_refuse(self.output)?;
+        let confirm = |_: &_| refusal.check();
+        let confirm: Option<whole::Confirm<'_>> = (!self.dry_run).then_some(&confirm);
+        whole::run(&archive, request, confirm, std::future::ready(Ok(())), self.output).await
     }
 
-    fn of_collections(&self, selection: Selection) -> Result<CollectionRestore> {
-        let (mut config, mut archive) = self.settings.archive_with(&self.moment.identities()?)?;
-        if let (Some(section), Some(address)) = (&mut config.milvus, &self.milvus.milvus_address) {
-            section.address = Some(address.clone());
-        }
-        if let Some(scratch) = &self.scratch {
-            archive.scratch.clone_from(scratch);
-        }
+    async fn restore_collections(&self, selection: Selection) -> Exit {
+        let (address, scratch) = (self.milvus.milvus_address.as_deref(), self.scratch.as_deref());
+        let opened = self.settings.archive_for_milvus(&self.moment.identity, address, scratch);
+        let (config, archive) = opened.or_refuse(self.output)?;
 
         let request = CollectionRequest {
             selection,
@@ -240,22 +239,11 @@ impl Restore {
             local_path: self.milvus.milvus_local_path.clone(),
             renderer: renderer(Operation::Restore),
         };
-        Ok(CollectionRestore { config, archive: archive.deferring_holds(self.dry_run), request })
-    }
-
-    async fn run_full(self) -> i32 {
-        match self.open().await {
-            Ok((archive, request, refusal)) => {
-                let confirm = |_: &_| refusal.check();
-                let confirm: Option<whole::Confirm<'_>> = (!self.dry_run).then_some(&confirm);
-                whole::run(&archive, request, confirm, std::future::ready(Ok(())), self.output).await
-            }
-            Err(error) => print_error(self.output, &error, REFUSED),
-        }
+        collection::run(&config, &archive.deferring_holds(self.dry_run), request, self.dry_run, self.output).await
     }
 
     async fn open(&self) -> Result<(Archive, Request, PendingRefusal)> {
-        let (mut config, archive) = self.settings.archive_with(&self.moment.identities()?)?;
+        let (mut config, archive) = self.settings.archive_with(&self.moment.identity)?;
         let archive = archive.sharing_catalog();
         if !self.queue.names_configured(&config) {
             apply_queue_switch(&mut config, &archive, self.moment.timeline()).await;

@@ -15,8 +15,8 @@ use eyrie_repository::{Archive, Error, RequestedPoint, Result, When};
 use eyrie_restore::collection::RestorePoint;
 use eyrie_text::command_name;
 
-use super::invalid;
 use super::protection::Advisor;
+use super::{Output, invalid};
 
 /// The flags that every command has.
 #[derive(clap::Args)]
@@ -74,6 +74,17 @@ pub(super) struct Moment<At: AtFlag = PointInTime> {
     /// File with a private key, if the archive is encrypted; may be repeated
     #[arg(long, value_name = "FILE")]
     pub(super) identity: Vec<PathBuf>,
+}
+
+/// The flags of a command that needs only a point in time.
+#[derive(clap::Args)]
+pub(super) struct PointFlags {
+    #[command(flatten)]
+    pub(super) settings: Settings,
+    #[command(flatten)]
+    pub(super) moment: Moment,
+    #[command(flatten)]
+    pub(super) output: Output,
 }
 
 /// A value of `--at`.
@@ -137,11 +148,6 @@ impl<At: AtFlag> Moment<At> {
     pub(super) fn timeline(&self) -> Option<TimelineId> {
         self.timeline.map(TimelineId)
     }
-
-    /// The private keys.
-    pub(super) fn identities(&self) -> Result<Identities> {
-        identities(&self.identity)
-    }
 }
 
 /// Reads the private keys in these files.
@@ -198,10 +204,27 @@ impl Settings {
         Ok((config, archive))
     }
 
-    /// The configuration and the archive; without `identities`, with the private key that [`or_found`] finds.
-    pub(super) fn archive_with(&self, identities: &Identities) -> Result<(Config, Archive)> {
-        let config = self.config()?;
-        let archive = self.open_with_copies(&config, &or_found(identities.clone(), &config))?;
+    /// The configuration and the archive; without `key_files`, with the private key that [`or_found`] finds.
+    pub(super) fn archive_with(&self, key_files: &[PathBuf]) -> Result<(Config, Archive)> {
+        let (given, config) = (identities(key_files)?, self.config()?);
+        let archive = self.open_with_copies(&config, &or_found(given, &config))?;
+        Ok((config, archive))
+    }
+
+    /// The same, with the flags of a command that writes into the running Milvus.
+    pub(super) fn archive_for_milvus(
+        &self,
+        key_files: &[PathBuf],
+        address: Option<&str>,
+        scratch: Option<&Path>,
+    ) -> Result<(Config, Archive)> {
+        let (mut config, mut archive) = self.archive_with(key_files)?;
+        if let (Some(section), Some(address)) = (&mut config.milvus, address) {
+            section.address = Some(address.to_owned());
+        }
+        if let Some(scratch) = scratch {
+            archive.scratch = scratch.to_owned();
+        }
         Ok((config, archive))
     }
 

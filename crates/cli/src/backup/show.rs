@@ -12,8 +12,8 @@ use serde_json::json;
 
 use super::cost::Cost;
 use super::locks::LockState;
-use super::settings::{Settings, identities};
-use super::{DONE, Output, failed, protection, refused};
+use super::settings::Settings;
+use super::{DONE, Exit, OrExit, Output, protection};
 use crate::output::out;
 
 #[derive(clap::Args)]
@@ -31,30 +31,14 @@ pub(super) struct Show {
 }
 
 impl Show {
-    pub(super) async fn run(self) -> i32 {
-        let opened = identities(self.identity.as_slice()).and_then(|keys| self.settings.archive_with(&keys));
-        let (config, archive) = match opened {
-            Ok(opened) => opened,
-            Err(error) => return refused(&error),
-        };
-        let reading = match archive.read_catalog().await {
-            Ok(reading) => reading,
-            Err(error) => return failed(&error),
-        };
+    pub(super) async fn run(self) -> Exit {
+        let (config, archive) = self.settings.archive_with(self.identity.as_slice()).or_refuse(Output::Text)?;
+        let reading = archive.read_catalog().await.or_fail(Output::Text)?;
         crate::backup::warn_of_damage(&reading);
         let at = self.revision.map_or(PointInTime::Latest, |revision| PointInTime::Revision(Revision(revision)));
-        let point = match archive.choose_metadata(&reading.catalog, at, None).await {
-            Ok(point) => point,
-            Err(error) => return failed(&error),
-        };
-        let space = match point.hold().await.keys().await {
-            Ok(space) => space,
-            Err(error) => return failed(&error),
-        };
-        let locks = match LockState::read(&archive, config.archive.object_lock).await {
-            Ok(locks) => locks,
-            Err(error) => return failed(&error),
-        };
+        let point = archive.choose_metadata(&reading.catalog, at, None).await.or_fail(Output::Text)?;
+        let space = point.hold().await.keys().await.or_fail(Output::Text)?;
+        let locks = LockState::read(&archive, config.archive.object_lock).await.or_fail(Output::Text)?;
         let described = space.describe();
         let line = reading.catalog.timeline(point.timeline).unwrap_or_else(|| reading.catalog.current());
         let installed = Installed::of(&space, line);
@@ -81,7 +65,7 @@ impl Show {
                 out(&(page + &cost.text()));
             }
         }
-        DONE
+        Ok(DONE)
     }
 }
 

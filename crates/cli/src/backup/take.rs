@@ -10,16 +10,15 @@ use eyrie_capture::snapshot::BackupJob;
 use eyrie_capture::tail::resume;
 use eyrie_capture::tail::run::{RunSummary, Until};
 use eyrie_object_storage::crypto::Identities;
-use eyrie_repository::archive::catalog::OpenOptions;
 use eyrie_repository::config::Config;
 use eyrie_repository::wording::plural;
 use eyrie_repository::{Archive, ErrorKind};
 use eyrie_text::{byte_size, command};
-use tokio::signal::unix::{SignalKind, signal};
 
 use super::settings::Settings;
-use super::{DONE, FAILED, Output, failed, protection, refused};
+use super::{DONE, Exit, FAILED, OrExit, Output, failed, protection, refused};
 use crate::progress::{self, Progress};
+use crate::run;
 
 /// What both commands have.
 #[derive(clap::Args)]
@@ -72,11 +71,8 @@ enum Mode {
 }
 
 impl Take {
-    pub(super) async fn run(self) -> i32 {
-        let mut config = match self.writing.settings.for_backup() {
-            Ok(config) => config,
-            Err(why) => return refused(&why),
-        };
+    pub(super) async fn run(self) -> Exit {
+        let mut config = self.writing.settings.for_backup().or_refuse(Output::Text)?;
         if let (Some(milvus), Some(address)) = (&mut config.milvus, self.milvus_address) {
             milvus.address = Some(address);
         }
@@ -90,20 +86,15 @@ impl Take {
 }
 
 impl Tail {
-    pub(super) async fn run(self) -> i32 {
-        match self.writing.settings.for_backup() {
-            Ok(config) => self.writing.run(config, Mode::Tail).await,
-            Err(why) => refused(&why),
-        }
+    pub(super) async fn run(self) -> Exit {
+        let config = self.writing.settings.for_backup().or_refuse(Output::Text)?;
+        self.writing.run(config, Mode::Tail).await
     }
 }
 
 impl Writing {
-    async fn run(self, mut config: Config, mode: Mode) -> i32 {
-        let stop = match stop() {
-            Ok(stop) => stop,
-            Err(error) => return refused(&format!("cannot install signal handlers: {error}")),
-        };
+    async fn run(self, mut config: Config, mode: Mode) -> Exit {
+        let stop = stop().map_err(|error| refused(&format!("cannot install signal handlers: {error}")))?;
         config.allow_unencrypted |= self.allow_unencrypted;
         let kept = config.milvus.is_some();
         let progress = match mode {
@@ -114,14 +105,11 @@ impl Writing {
             progress.line("Warning: `milvus.max-unflushed` has no effect on `backup tail`; run `eyrie agent` instead");
         }
 
-        let backup = match BackupJob::open(config, progress::backup::reporter(&progress)).await {
-            Ok(backup) => backup,
-            Err(error) => return refused(&error),
-        };
+        let backup = BackupJob::open(config, progress::backup::reporter(&progress)).await.or_refuse(Output::Text)?;
         let archive =
             Archive::in_bucket(&backup.config, backup.archive.clone(), &Identities::default()).sharing_catalog();
-        let (take_over, accept_damage) = (self.take_over, self.accept_damage);
-        let options = OpenOptions { take_over, accept_damage, ..archive.writer_options() };
+        let mut options = archive.writer_options();
+        (options.take_over, options.accept_damage) = (self.take_over, self.accept_damage);
         let done = match mode {
             Mode::Tail => resume::follow(backup, options, stop).await.map(|done| (done, None)),
             Mode::Take => backup.run(Until::CaughtUp, &options, stop).await.map(|done| (done, None)),
@@ -134,23 +122,20 @@ impl Writing {
         };
         progress.finish();
 
-        match done {
-            Ok((done, flush)) => {
-                if mode != Mode::Tail
-                    && let Err(error) = self.check_files(&archive, &done).await
-                {
-                    return failed(&error);
-                }
-                self.print_result(&done, flush.as_ref(), kept, &archive).await;
-                // Stopping `tail` is a success; `take` succeeds only if what it took can be restored.
-                let is_taken = !done.fulls.is_empty() && done.verdict.as_ref().is_some_and(Verdict::is_restorable);
-                let is_taken = is_taken && done.row_log_problem.is_none();
-                let is_flushed = flush.is_none_or(|flush| flush.problem.is_none());
-                if mode == Mode::Tail || (is_taken && is_flushed) { DONE } else { FAILED }
-            }
-            Err(error) if matches!(error.kind, ErrorKind::Config | ErrorKind::UnsupportedLayout) => refused(&error),
-            Err(error) => failed(&error),
+        let (done, flush) = done.map_err(|error| match error.kind {
+            ErrorKind::Config | ErrorKind::UnsupportedLayout => refused(&error),
+            _ => failed(&error),
+        })?;
+        if mode != Mode::Tail {
+            self.check_files(&archive, &done).await.or_fail(Output::Text)?;
         }
+        self.print_result(&done, flush.as_ref(), kept, &archive).await;
+
+        // Stopping `tail` is a success; `take` succeeds only if what it took can be restored.
+        let is_taken = !done.fulls.is_empty() && done.verdict.as_ref().is_some_and(Verdict::is_restorable);
+        let is_taken = is_taken && done.row_log_problem.is_none();
+        let is_flushed = flush.is_none_or(|flush| flush.problem.is_none());
+        Ok(if mode == Mode::Tail || (is_taken && is_flushed) { DONE } else { FAILED })
     }
 
     /// A run copies only what the catalog lacks, so it does not notice files that the bucket has lost.
@@ -165,16 +150,12 @@ impl Writing {
         Err(error.advise(files.advise(|command| advisor.command(command))))
     }
 
-    /// Returns the exit code.
-    fn print_shard(&self, shard: Shard, done: eyrie_repository::Result<ShardSummary>) -> i32 {
+    fn print_shard(&self, shard: Shard, done: eyrie_repository::Result<ShardSummary>) -> Exit {
         use ErrorKind::{Config, Request, UnsupportedLayout, WriterActive};
-        let done = match done {
-            Ok(done) => done,
-            Err(error) if matches!(error.kind, Config | Request | UnsupportedLayout | WriterActive) => {
-                return refused(&error);
-            }
-            Err(error) => return failed(&error),
-        };
+        let done = done.map_err(|error| match error.kind {
+            Config | Request | UnsupportedLayout | WriterActive => refused(&error),
+            _ => failed(&error),
+        })?;
         match self.output {
             Output::Json => {
                 let mut value = serde_json::to_value(done).unwrap_or_default();
@@ -184,7 +165,7 @@ impl Writing {
             }
             Output::Text => eprintln!("{}", describe_shard(shard, &done, &self.settings.advisor(None))),
         }
-        if done.complete { DONE } else { FAILED }
+        Ok(if done.complete { DONE } else { FAILED })
     }
 
     async fn print_result(&self, done: &RunSummary, flush: Option<&FlushReport>, kept: bool, archive: &Archive) {
@@ -278,18 +259,12 @@ fn describe(done: &RunSummary, kept: bool, advisor: &protection::Advisor) -> Str
 
 /// Completes on the first SIGTERM or SIGINT.
 pub(crate) fn stop() -> std::io::Result<impl Future<Output = ()>> {
-    let (mut term, mut int) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let (mut term, mut int) = run::signals()?;
     Ok(async move {
-        tokio::select! {
-            _ = term.recv() => {}
-            _ = int.recv() => {}
-        }
+        run::next(&mut term, &mut int).await;
         // a second signal ends the process immediately
         tokio::spawn(async move {
-            tokio::select! {
-                _ = term.recv() => {}
-                _ = int.recv() => {}
-            }
+            run::next(&mut term, &mut int).await;
             std::process::exit(FAILED);
         });
     })

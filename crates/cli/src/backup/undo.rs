@@ -12,9 +12,9 @@ use eyrie_restore::render::Operation;
 use eyrie_text::printable;
 use serde_json::json;
 
-use super::settings::{Settings, identities};
+use super::settings::Settings;
 use super::whole::renderer;
-use super::{DONE, FAILED, Output, REFUSED, invalid, print_error};
+use super::{DONE, Exit, FAILED, Output, REFUSED, invalid, print_error};
 use crate::output::out;
 use crate::progress::{self, Progress};
 
@@ -81,58 +81,38 @@ pub(super) struct Undo {
 }
 
 impl Undo {
-    pub(super) async fn run(self) -> i32 {
-        let (config, archive) = match self.open() {
-            Ok(opened) => opened,
-            Err(error) => return self.report_error(&error, REFUSED),
-        };
+    pub(super) async fn run(self) -> Exit {
+        let opened =
+            self.settings.archive_for_milvus(&self.identity, self.milvus_address.as_deref(), self.scratch.as_deref());
+        let (config, archive) = opened.map_err(|error| self.report_error(&error, REFUSED))?;
+        let archive = archive.deferring_holds(self.dry_run);
         let code = self.plan_and_run(&config, &archive).await;
         archive.release_holds().await;
         code
     }
 
-    async fn plan_and_run(&self, config: &Config, archive: &Archive) -> i32 {
-        let prepared = match self.prepare(config, archive).await {
-            Ok(prepared) => prepared,
-            Err(error) => return self.report_error(&error, REFUSED),
-        };
+    async fn plan_and_run(&self, config: &Config, archive: &Archive) -> Exit {
+        let refuse = |error: Error| self.report_error(&error, REFUSED);
+        let prepared = self.prepare(config, archive).await.map_err(refuse)?;
         self.print_plan(&prepared);
         if self.dry_run || !prepared.has_work() {
-            if self.output == Output::Text {
-                out("Nothing was changed.\n");
-                prepared
-                    .check_keys()
-                    .err()
-                    .into_iter()
-                    .for_each(|error| out(&format!("Next: {}.\n", localize_times(&error.next_step()))));
+            self.output.print_text("Nothing was changed.\n");
+            if let Err(error) = prepared.check_keys() {
+                self.output.print_text(&format!("Next: {}.\n", localize_times(&error.next_step())));
             }
-            return DONE;
+            return Ok(DONE);
         }
-        if let Err(error) = prepared.check_keys().and_then(|()| self.confirm()) {
-            return self.report_error(&error, REFUSED);
-        }
+        prepared.check_keys().and_then(|()| self.confirm()).map_err(refuse)?;
 
         let progress = Progress::status(self.output);
         let undone = prepared.run(&progress.reporter()).await;
         progress.finish();
-        match (undone, self.output) {
-            (Ok(report), Output::Json) => progress::json(&json!({"event": "done", "done": report})),
-            (Ok(report), Output::Text) => out(&localize_times(&format!("\n{report}"))),
-            (Err(error), _) if error.kind == ErrorKind::Unverified => return self.report_error(&error, FAILED),
-            (Err(error), _) => return self.report_error(&error, REFUSED),
-        }
-        DONE
-    }
-
-    fn open(&self) -> Result<(Config, Archive)> {
-        let (mut config, mut archive) = self.settings.archive_with(&identities(&self.identity)?)?;
-        if let (Some(section), Some(address)) = (&mut config.milvus, &self.milvus_address) {
-            section.address = Some(address.clone());
-        }
-        if let Some(scratch) = &self.scratch {
-            archive.scratch.clone_from(scratch);
-        }
-        Ok((config, archive.deferring_holds(self.dry_run)))
+        let report = undone.map_err(|error| match error.kind {
+            ErrorKind::Unverified => self.report_error(&error, FAILED),
+            _ => refuse(error),
+        })?;
+        self.output.print(&json!({"event": "done", "done": report}), &localize_times(&format!("\n{report}")));
+        Ok(DONE)
     }
 
     async fn prepare(&self, config: &Config, archive: &Archive) -> Result<PreparedUndo> {

@@ -12,9 +12,8 @@ use eyrie_restore::live::{self, UsageReport};
 use eyrie_text::{byte_size, printable};
 
 use super::settings::Settings;
-use super::{DONE, FAILED, Output, ended};
-use crate::output::out;
-use crate::progress::{self, Progress};
+use super::{DONE, FAILED, Output};
+use crate::progress::Progress;
 
 /// Lines of a list in the text without `--all`.
 const LINES_SHOWN: usize = 20;
@@ -27,28 +26,19 @@ pub(super) struct Usage {
     #[arg(long)]
     all: bool,
     #[command(flatten)]
-    output: Output,
+    pub(super) output: Output,
 }
 
 impl Usage {
-    pub(super) async fn run(self) -> i32 {
-        let report = match self.measure().await {
-            Ok(report) => report,
-            Err(error) => return ended(self.output, &error),
-        };
-        match self.output {
-            Output::Json => progress::json(&report),
-            Output::Text => out(&self.text(&report)),
-        }
-        if report.warnings.is_empty() { DONE } else { FAILED }
-    }
-
-    async fn measure(&self) -> Result<UsageReport> {
+    pub(super) async fn run(self) -> Result<i32> {
         let config = self.settings.with_optional_archive()?;
         let progress = Progress::status(self.output);
         let report = live::usage(&config, &progress.reporter()).await;
         progress.finish();
-        report
+
+        let report = report?;
+        self.output.print(&report, &self.text(&report));
+        Ok(if report.warnings.is_empty() { DONE } else { FAILED })
     }
 
     fn text(&self, report: &UsageReport) -> String {

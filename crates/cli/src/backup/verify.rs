@@ -21,7 +21,7 @@ use serde_json::json;
 
 use super::protection::Advisor;
 use super::settings::{Settings, identities, open_archive, other_bucket};
-use super::{DONE, FAILED, Output, REFUSED, failed, invalid, refused};
+use super::{DONE, Exit, FAILED, OrExit, Output, REFUSED, failed, invalid, refused};
 use crate::output::out;
 use crate::progress::{self, Progress};
 
@@ -76,11 +76,8 @@ fn percent(text: &str) -> Result<f64, String> {
 }
 
 impl Verify {
-    pub(super) async fn run(self) -> i32 {
-        let (config, archive) = match self.settings.archive() {
-            Ok(opened) => opened,
-            Err(why) => return refused(&why),
-        };
+    pub(super) async fn run(self) -> Exit {
+        let (config, archive) = self.settings.archive().or_refuse(Output::Text)?;
         let seed = || self.seed.unwrap_or_else(|| eyrie_basics::UnixMillis::now().unsigned());
         let check_depth = match (self.read_data, self.sample) {
             (true, _) => CheckDepth::Data,
@@ -94,7 +91,8 @@ impl Verify {
         if let Some(shard) = self.shard {
             let verified = shards::verify_shard(&archive, shard, &job.reporter).await;
             progress.finish();
-            return self.print_shard(&archive, shard, verified);
+            let (report, is_complete) = verified.map_err(end_with)?;
+            return Ok(self.print_shard(&archive, shard, &report, is_complete));
         }
 
         let mut repairs = Repairs::default();
@@ -104,10 +102,8 @@ impl Verify {
             None => job.verify().await,
         };
         progress.finish();
-        match verified {
-            Ok(report) => self.record_and_print(&job, &report, &repairs).await,
-            Err(error) => end_with(&error),
-        }
+        let report = verified.map_err(end_with)?;
+        Ok(self.record_and_print(&job, &report, &repairs).await)
     }
 
     async fn record_and_print(&self, job: &Job<'_>, report: &Report, repairs: &Repairs) -> i32 {
@@ -153,11 +149,7 @@ impl Verify {
         exit_code(report)
     }
 
-    fn print_shard(&self, archive: &Archive, shard: Shard, verified: Result<(Report, bool)>) -> i32 {
-        let (report, is_complete) = match verified {
-            Ok(verified) => verified,
-            Err(error) => return end_with(&error),
-        };
+    fn print_shard(&self, archive: &Archive, shard: Shard, report: &Report, is_complete: bool) -> i32 {
         let code = match (report.is_damaged(), is_complete) {
             (true, _) => FAILED,
             (false, true) => DONE,
@@ -165,7 +157,7 @@ impl Verify {
         };
 
         if self.output == Output::Json {
-            let mut value = serde_json::to_value(&report).unwrap_or_default();
+            let mut value = serde_json::to_value(report).unwrap_or_default();
             value["event"] = "shard_verified".into();
             value["shard"] = shard.to_string().into();
             value["complete"] = is_complete.into();
@@ -186,7 +178,7 @@ impl Verify {
         } else {
             format!("Shard {shard} is not complete: some files could not be checked. Next: run this command again.")
         };
-        out(&format!("{}{conclusion}\n", text(archive, &report)));
+        out(&format!("{}{conclusion}\n", text(archive, report)));
         code
     }
 
@@ -311,13 +303,12 @@ impl Job<'_> {
     }
 }
 
-fn end_with(error: &Error) -> i32 {
-    if is_inconclusive(error) { refused(error) } else { failed(error) }
-}
-
-/// Whether the error says nothing about the archive: an unreachable one is not necessarily damaged.
-fn is_inconclusive(error: &Error) -> bool {
-    matches!(error.kind, ErrorKind::Storage(_) | ErrorKind::Config | ErrorKind::Request | ErrorKind::LocalFile)
+fn end_with(error: Error) -> i32 {
+    match error.kind {
+        // these say nothing about the archive: an unreachable one is not necessarily damaged
+        ErrorKind::Storage(_) | ErrorKind::Config | ErrorKind::Request | ErrorKind::LocalFile => refused(&error),
+        _ => failed(&error),
+    }
 }
 
 fn exit_code(report: &Report) -> i32 {

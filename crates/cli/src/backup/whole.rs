@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::init::KEY_FILE;
 use super::settings::Settings;
-use super::{DONE, FAILED, Output, REFUSED, print_error};
+use super::{DONE, Exit, OrExit, Output};
 use crate::output::{describe_error, is_verbose, out};
 use crate::progress::{self, Progress};
 
@@ -46,14 +46,14 @@ pub(super) fn describe(plan: &RestorePlan) -> String {
     if is_verbose() { plan.to_string() } else { plan.summary().to_string() }
 }
 
-/// Returns the exit code. Without `confirm`, it only prints the plan. `make_room` is the first step of a confirmed one.
+/// Without `confirm`, it only prints the plan. `make_room` is the first step of a confirmed one.
 pub(super) async fn run(
     archive: &Archive,
     request: Request,
     confirm: Option<Confirm<'_>>,
     make_room: impl Future<Output = Result<()>>,
     output: Output,
-) -> i32 {
+) -> Exit {
     let archive = archive.clone().deferring_holds(confirm.is_none());
     let code = plan_and_run(&archive, request, confirm, make_room, output).await;
     archive.release_holds().await;
@@ -66,15 +66,12 @@ async fn plan_and_run(
     confirm: Option<Confirm<'_>>,
     make_room: impl Future<Output = Result<()>>,
     output: Output,
-) -> i32 {
+) -> Exit {
     let progress = Progress::new("restore", output);
     let shows_plan = request.invocation.shows_plan;
     let prepared = prepare(archive, request, &progress.reporter()).await;
     progress.finish();
-    let prepared = match prepared.and_then(PreparedRestore::check_space) {
-        Ok(prepared) => prepared,
-        Err(error) => return print_error(output, &error, REFUSED),
-    };
+    let prepared = prepared.and_then(PreparedRestore::check_space).or_refuse(output)?;
 
     let plan = prepared.plan();
     let Some(confirm) = confirm else {
@@ -82,19 +79,15 @@ async fn plan_and_run(
             Output::Json => progress::json(&json!({"event": "plan", "plan": plan})),
             Output::Text => out(&format!("{}\nNothing was written.\n", describe(plan))),
         }
-        return DONE;
+        return Ok(DONE);
     };
     let last_checks = async {
         confirm(plan)?;
         prepared.check_point().await?;
         prepared.probe_before_deletion().await
     };
-    if let Err(error) = last_checks.await {
-        return print_error(output, &error, REFUSED);
-    }
-    if let Err(error) = make_room.await {
-        return print_error(output, &error, FAILED);
-    }
+    last_checks.await.or_refuse(output)?;
+    make_room.await.or_fail(output)?;
 
     let progress = Progress::new("restore", output);
     let shown_plan = shows_plan.then(|| describe(plan));
@@ -121,14 +114,10 @@ async fn plan_and_run(
             std::process::exit(DONE)
         }
         // the same command would fail again; the error names another
-        Err(error) if error.kind == ErrorKind::Damaged => print_error(output, &error, FAILED),
-        Err(error) => print_error(
-            output,
-            &format!(
-                "{}\nUnfinished data is marked as unfinished. Run the same command again to continue.",
-                describe_error(&error)
-            ),
-            FAILED,
-        ),
+        Err(error) if error.kind == ErrorKind::Damaged => Err(error).or_fail(output),
+        Err(error) => {
+            let next = "Unfinished data is marked as unfinished. Run the same command again to continue.";
+            Err(format!("{}\n{next}", describe_error(&error))).or_fail(output)
+        }
     }
 }

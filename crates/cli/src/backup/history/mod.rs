@@ -22,8 +22,8 @@ use serde_json::json;
 
 use self::drops::Drops;
 use self::highlights::Highlights;
-use super::settings::{Settings, identities};
-use super::{DONE, Output, ended, until_stopped};
+use super::settings::Settings;
+use super::{DONE, Output, until_stopped};
 use crate::output::out;
 
 #[derive(clap::Args)]
@@ -70,7 +70,7 @@ pub(super) struct History {
     #[arg(long, value_name = "FILE")]
     identity: Vec<PathBuf>,
     #[command(flatten)]
-    output: Output,
+    pub(super) output: Output,
 }
 
 /// Prints entries.
@@ -91,13 +91,12 @@ struct Printer {
 }
 
 impl History {
-    pub(super) async fn run(self) -> i32 {
-        let printed = if self.follow { until_stopped(self.print()).await } else { self.print().await };
-        printed.map_or_else(|error| ended(self.output, &error), |()| DONE)
+    pub(super) async fn run(self) -> Result<i32> {
+        if self.follow { until_stopped(self.print()).await } else { self.print().await }
     }
 
-    async fn print(&self) -> Result<()> {
-        let (config, archive) = self.settings.archive_with(&identities(&self.identity)?)?;
+    async fn print(&self) -> Result<i32> {
+        let (config, archive) = self.settings.archive_with(&self.identity)?;
         let mut reading = archive.read_catalog().await?;
         reading.damage.iter().for_each(|damage| eprintln!("Warning: the archive's catalog is damaged: {damage}"));
         let catalog = &reading.catalog;
@@ -141,7 +140,7 @@ impl History {
         }
         if !self.follow {
             self.conclude(&archive, &reading, &printer).await;
-            return Ok(());
+            return Ok(DONE);
         }
 
         // from here on it reads only the newest files, which retention keeps

@@ -16,7 +16,7 @@ use eyrie_restore::whole::{InstanceSelection, Invocation};
 
 use super::settings::{Moment, Settings, target_bucket};
 use super::whole::renderer;
-use super::{DONE, Output, ended, invalid};
+use super::{DONE, Output, invalid};
 use crate::progress::Progress;
 
 /// The variable with the secret access key.
@@ -85,12 +85,12 @@ pub(super) struct Open {
     #[arg(long, value_name = "DIR")]
     scratch: Option<PathBuf>,
     #[command(flatten)]
-    output: Output,
+    pub(super) output: Output,
 }
 
 impl Open {
-    pub(super) async fn run(self) -> i32 {
-        session::run(&self).await.map_or_else(|error| ended(self.output, &error), |()| DONE)
+    pub(super) async fn run(self) -> Result<i32> {
+        session::run(&self).await.map(|()| DONE)
     }
 
     /// Opens the point in time, or continues with the kept directory.

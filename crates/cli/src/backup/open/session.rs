@@ -26,7 +26,7 @@ const LEASE_WAIT: Duration = Duration::from_secs(2);
 
 pub(super) async fn run(flags: &Open) -> Result<()> {
     let mut stop = std::pin::pin!(stop_signal()?);
-    let (config, mut archive) = flags.settings.archive_with(&flags.moment.identities()?)?;
+    let (config, mut archive) = flags.settings.archive_with(&flags.moment.identity)?;
     archive.reconnect(Bucket::open(&BucketConfig { bypass_page_cache: true, ..config.archive.clone() })?);
     archive.scratch = flags.scratch.clone().unwrap_or(archive.scratch);
     // the lease is written while the store starts

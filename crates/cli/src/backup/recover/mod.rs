@@ -23,9 +23,7 @@ use serde_json::json;
 
 use super::init::{KEY_FILE, find_project};
 use super::settings::{Settings, identities};
-use super::{DONE, FAILED, Output, REFUSED, print_error};
-use crate::output::out;
-use crate::progress;
+use super::{DONE, Exit, FAILED, OrExit, Output, print_error};
 use crate::progress::workers::WorkerOutput;
 
 #[derive(clap::Args)]
@@ -111,19 +109,15 @@ pub(super) struct Recover {
 }
 
 impl Recover {
-    pub(super) async fn run(&self) -> i32 {
+    pub(super) async fn run(&self) -> Exit {
         if self.kubernetes.is_none() && self.compose.is_empty() && self.container.is_none() {
             if let Some(flag) = self.settings.config_file().and_then(|config| Compose::find_flag(config)) {
                 let error = Error::new(ErrorKind::Unsupported, "the Milvus of this configuration runs in containers");
-                return print_error(
-                    self.output,
-                    &error.safe("Nothing was changed").advise(format!("add {flag}")),
-                    REFUSED,
-                );
+                return Err(error.safe("Nothing was changed").advise(format!("add {flag}"))).or_refuse(self.output);
             }
-            return self.recover_plain().await.unwrap_or_else(|error| print_error(self.output, &error, REFUSED));
+            return self.recover_plain().await.or_refuse(self.output);
         }
-        self.recover().unwrap_or_else(|error| print_error(self.output, &error, REFUSED))
+        self.recover().or_refuse(self.output)
     }
 
     /// An error means that this command has changed nothing.
@@ -165,9 +159,9 @@ impl Recover {
         if !self.dry_run {
             recovery.hold_point(&journal)?;
         }
-        self.print(&json!({"event": "plan", "plan": journal}), &format!("{journal}\n"));
+        self.output.print(&json!({"event": "plan", "plan": journal}), &format!("{journal}\n"));
         if self.dry_run {
-            self.print_text("Nothing was changed.\n");
+            self.output.print_text("Nothing was changed.\n");
             return Ok(DONE);
         }
         if let Err(error) = self.confirm().and_then(|()| recovery.probe_bucket(&journal)) {
@@ -187,7 +181,7 @@ impl Recover {
              What a client has dropped or deleted does not count. To get it back, see docs/restore-collection.md, \
              or roll all of Milvus back with --at.\n"
         );
-        self.print(&json!({"event": "intact", "collections": count}), &text);
+        self.output.print(&json!({"event": "intact", "collections": count}), &text);
         DONE
     }
 
@@ -203,7 +197,7 @@ impl Recover {
             }
         };
         recovery.release_point(&journal);
-        self.print(&json!({"event": "done", "done": report}), &format!("\n{report}"));
+        self.output.print(&json!({"event": "done", "done": report}), &format!("\n{report}"));
         match recovery.site.delete_journal() {
             Ok(()) if report.ok => DONE,
             Ok(()) => FAILED,
@@ -274,19 +268,6 @@ impl Recover {
             flags: flags.flat_map(|(flag, value)| [flag.to_owned(), value]).collect(),
             now_secs: UnixMillis::now().0.unsigned_abs() / 1000,
         })
-    }
-
-    fn print(&self, event: &serde_json::Value, text: &str) {
-        self.print_text(text);
-        if self.output == Output::Json {
-            progress::json(event);
-        }
-    }
-
-    fn print_text(&self, text: &str) {
-        if self.output == Output::Text {
-            out(text);
-        }
     }
 }
 

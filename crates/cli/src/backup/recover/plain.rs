@@ -53,11 +53,11 @@ impl Recover {
             true => "Milvus must be stopped now. Stop that store before you start the restored one.",
             false => "If the store only needs to be started, or Milvus still runs on another machine, do not go on.",
         };
-        self.print_text(&format!("A restore is needed, because {}.\n{hint}\n\n", needed.reason));
+        self.output.print_text(&format!("A restore is needed, because {}.\n{hint}\n\n", needed.reason));
 
         let old_topics = needed.old_topics.clone();
         if let Some(topics) = &old_topics {
-            self.print(&json!({"event": "topics", "topics": topics.to_string()}), &format!("{topics}\n\n"));
+            self.output.print(&json!({"event": "topics", "topics": topics.to_string()}), &format!("{topics}\n\n"));
         }
 
         // The examination may have waited for the last records, and retention may delete the point during a question.
@@ -69,14 +69,16 @@ impl Recover {
             if self.yes {
                 return Ok(());
             }
-            self.print_text(&format!("{}\n", whole::describe(plan).trim_end()));
+            self.output.print_text(&format!("{}\n", whole::describe(plan).trim_end()));
             Ok(self.confirm()?)
         };
         let delete_topics = async {
             let Some(topics) = &old_topics else { return Ok(()) };
             topics.delete(config, &Progress::new("recover", self.output).reporter()).await
         };
-        Ok(whole::run(archive, request, (!self.dry_run).then_some(&confirm), delete_topics, self.output).await)
+        let (Ok(code) | Err(code)) =
+            whole::run(archive, request, (!self.dry_run).then_some(&confirm), delete_topics, self.output).await;
+        Ok(code)
     }
 
     async fn heal(&self, config: &Config, archive: &Archive, lines: &[String]) -> Result<i32> {
@@ -84,9 +86,9 @@ impl Recover {
             "Lost: objects. The metadata and the message queue stay as they are.\n  {}\n\n",
             lines.join("\n  ")
         );
-        self.print(&json!({"event": "plan", "plan": {"summary": lines, "steps": ["heal"]}}), &text);
+        self.output.print(&json!({"event": "plan", "plan": {"summary": lines, "steps": ["heal"]}}), &text);
         if self.dry_run {
-            self.print_text("Nothing was changed.\n");
+            self.output.print_text("Nothing was changed.\n");
             return Ok(DONE);
         }
         self.confirm()?;
@@ -108,7 +110,7 @@ impl Recover {
                 "1. To go back to the newest complete point in time, stop Milvus and run this with --at latest.".into()
             }
         };
-        self.print(
+        self.output.print(
             &json!({"event": "done", "done": report}),
             &format!("{}\n\nNext:\n{next}\n", report.lines().join("\n")),
         );
