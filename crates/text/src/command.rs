@@ -10,10 +10,11 @@ use std::sync::OnceLock;
 use crate::shell_word;
 
 /// The flags that all commands on an archive have. Each takes a value.
-const SHARED_FLAGS: [&str; 9] = [
+const SHARED_FLAGS: [&str; 10] = [
     "--config",
     "--archive",
     "--replica",
+    "--as-of",
     "--etcd",
     "--endpoints",
     "--bucket",
@@ -71,6 +72,8 @@ pub enum AdvicePart {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProposedCommand {
     words: Vec<String>,
+    /// The caller knows that the user's archive is meant.
+    is_on_named_archive: bool,
 }
 
 /// The flags with which the user has named the archive and the source.
@@ -84,6 +87,25 @@ pub struct ArchiveFlags {
 /// The text without the flags that this process has added to its commands, so that it can be stored.
 pub fn remove_typed_flags(text: &str) -> String {
     TYPED.get().map_or_else(|| text.to_owned(), |typed| typed.remove_from(text))
+}
+
+/// Gives the commands that stored text can propose the flags of this process.
+pub fn add_typed_flags(stored: &str) -> String {
+    let known = [
+        crate::command!("verify"),
+        crate::command!("verify --repair"),
+        crate::command!("verify --read-data --repair"),
+        crate::command!("verify --sample 5%"),
+        crate::command!("keys list"),
+        crate::command!("list"),
+    ];
+    known.iter().fold(stored.to_owned(), |text, command| {
+        let bare = command.on(&ArchiveFlags::default());
+        match text.strip_suffix(&bare) {
+            Some(start) => format!("{start}{command}"),
+            None => text.replace(&format!("`{bare}`"), &format!("`{command}`")),
+        }
+    })
 }
 
 impl Advice {
@@ -123,13 +145,13 @@ impl ProposedCommand {
     pub fn new(template: &'static str, values: Vec<String>) -> Self {
         let mut values = values.into_iter();
         let fill = |word: &str| if word == "{}" { values.next().unwrap_or_default() } else { word.to_owned() };
-        Self { words: template.split_whitespace().map(fill).collect() }
+        Self { words: template.split_whitespace().map(fill).collect(), is_on_named_archive: false }
     }
 
     /// The command for a shell, on the archive that these flags name.
     pub fn on(&self, archive: &ArchiveFlags) -> String {
         let mut words: Vec<&str> = self.words.iter().map(String::as_str).collect();
-        if self.is_on(archive) {
+        if self.is_on_named_archive || self.is_on(archive) {
             // A verification of a replica is recorded only on request.
             if archive.is_replica() && words.starts_with(&["verify", "--sample"]) && !self.has("--record") {
                 words.push("--record");
@@ -151,9 +173,10 @@ impl ProposedCommand {
         self
     }
 
-    /// The command with exactly these further flags, which are quoted for a shell already.
-    pub fn with_flags(&self, flags: &str) -> String {
-        format!("{} {}", self.on(&ArchiveFlags::default()), flags.trim_start()).trim_end().to_owned()
+    /// Gives the command the user's flags also where they could name the wrong archive: in a `copy`, and for a backup.
+    #[must_use]
+    pub fn on_named_archive(self) -> Self {
+        Self { is_on_named_archive: true, ..self }
     }
 
     fn has(&self, flag: &str) -> bool {
@@ -178,6 +201,13 @@ impl ProposedCommand {
 impl fmt::Display for ProposedCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.on(TYPED.get().unwrap_or(&ArchiveFlags::default())))
+    }
+}
+
+/// Flags that the program has chosen, for [`ProposedCommand::on`].
+impl FromIterator<(&'static str, String)> for ArchiveFlags {
+    fn from_iter<I: IntoIterator<Item = (&'static str, String)>>(flags: I) -> Self {
+        Self { verb: String::new(), flags: flags.into_iter().collect() }
     }
 }
 
@@ -243,6 +273,8 @@ mod tests {
     fn no_backup_is_proposed_into_a_replica() {
         let replica = typed(&["expire", "--config", "e.yaml", "--replica", "far"]);
         assert_eq!(command!("take").on(&replica), "eyrie backup take");
+        let take = "eyrie backup take --config e.yaml --replica far";
+        assert_eq!(command!("take").on_named_archive().on(&replica), take);
         let verify = "eyrie backup verify --sample 5% --record --config e.yaml --replica far";
         assert_eq!(command!("verify --sample 5%").on(&replica), verify);
     }

@@ -22,7 +22,7 @@ mod secret;
 mod value;
 pub mod yaml;
 
-pub use command::{Advice, AdvicePart, ArchiveFlags, ProposedCommand, remove_typed_flags};
+pub use command::{Advice, AdvicePart, ArchiveFlags, ProposedCommand, add_typed_flags, remove_typed_flags};
 pub use error::{Flaw, ReadError};
 pub use format::{byte_size, error_line, error_message, plural, plural_range, printable, shell_word};
 pub use output::{safe_json, safe_text};

@@ -7,9 +7,10 @@ use eyrie_repository::Archive;
 use eyrie_repository::config::Config;
 use eyrie_repository::receipt::{UnfollowedRestore, find_unfollowed_restore};
 use eyrie_restore::live::names::CollectionNames;
-use eyrie_text::{ProposedCommand, command};
+use eyrie_text::{add_typed_flags, command};
 use serde_json::json;
 
+use super::protection::quote;
 use super::settings::Settings;
 use super::{DONE, Exit, FAILED, OrExit, Output, protection};
 use crate::output::out;
@@ -44,6 +45,11 @@ impl Check {
         let limits = CheckLimits { max_age: self.max_age, max_row_age: self.max_row_age };
         let mut found = find_problems(&config, (&reading, &verdict), limits, now);
         found.extend(unusable.clone().map(Problem::FilesUnusable));
+        for problem in &mut found {
+            if let Problem::DrillFailed { detail, .. } = problem {
+                *detail = add_typed_flags(detail);
+            }
+        }
         // a recovery usually takes longer than the limit of the age
         let is_only_old =
             found.iter().all(|problem| matches!(problem, Problem::Behind { .. } | Problem::RowsBehind(_)));
@@ -54,12 +60,12 @@ impl Check {
         // the verdict is only that of the catalog
         let mut text = if unusable.is_some() { String::new() } else { protection::text(&verdict, now, &advisor) };
         text.extend(explain_delay(&config, &found, now));
-        let command = |command: ProposedCommand| advisor.command(command);
-        text.extend(found.iter().filter_map(|problem| advise(problem, command)).map(|next| format!("Next: {next}.\n")));
+
+        text.extend(found.iter().filter_map(advise).map(|next| format!("Next: {next}.\n")));
         let mut lost_writes = WrongRows::list(&verdict);
         lost_writes.retain(|wrong| matches!(wrong, WrongRows::Queue(_)));
         for lost in &lost_writes {
-            text += &format!("WARNING: {lost}.\n  Next: {}.\n", lost.advise(command));
+            text += &format!("WARNING: {lost}.\n  Next: {}.\n", lost.advise(quote));
         }
         let queue_loss = eyrie_agent::recovery::find_queue_loss(&reading.catalog);
         if let Some((until, cause)) = &queue_loss {
@@ -117,23 +123,23 @@ async fn look_for_restore(config: &Config, archive: &Archive, catalog: &Catalog,
     true
 }
 
-/// The next step, unless the verdict has it. `command` writes a command for the user.
-fn advise(problem: &Problem, command: impl Fn(ProposedCommand) -> String) -> Option<String> {
+/// The next step, unless the verdict has it.
+fn advise(problem: &Problem) -> Option<String> {
     Some(match problem {
-        Problem::Unnamed(_) => format!("{UNNAMED_ADVICE} {}", command(command!("acknowledge"))),
-        Problem::FilesUnusable(files) => files.advise(command),
+        Problem::Unnamed(_) => format!("{UNNAMED_ADVICE} {}", quote(command!("acknowledge"))),
+        Problem::FilesUnusable(files) => files.advise(quote),
         Problem::MilvusMoved(_) => MOVED_ADVICE.to_owned(),
-        Problem::WrongRows(wrong) => wrong.advise(command),
+        Problem::WrongRows(wrong) => wrong.advise(quote),
         Problem::RestoreNotFollowed => format!(
             "start the store and the agent, or run {} if you use no agent. If etcd runs inside Milvus, start Milvus",
-            command(command!("take"))
+            quote(command!("take"))
         ),
         Problem::StoreNotRestored => {
             "do not start Milvus yet. Stop this store, and start it on the data directory that the restore has written"
                 .to_owned()
         }
         Problem::DrillFailed { .. } => {
-            format!("resolve the cause of the failed test, and repeat it: {}", command(command!("drill")))
+            format!("resolve the cause of the failed test, and repeat it: {}", quote(command!("drill")))
         }
         _ => return None,
     })

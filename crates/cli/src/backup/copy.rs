@@ -12,6 +12,7 @@ use eyrie_repository::{Archive, ErrorKind, Result};
 use eyrie_text::{byte_size, command};
 use serde_json::json;
 
+use super::protection::quote;
 use super::settings::{Settings, other_bucket};
 use super::{DONE, Exit, FAILED, OrExit, Output, conclude, invalid, protection};
 use crate::output::out;
@@ -118,13 +119,12 @@ impl CopyArchive {
             verdict.newest.iter().map(|newest| format!("Its newest revision, {}, {newest}.\n", newest.revision)),
         );
         page += &protection::details(&verdict, UnixMillis::now());
-        let advisor = self.settings.advisor(None);
         if damaged > 0 || report.unusable.len() > report.lost_holds.len() {
             page += &format!(
                 "The archive lacks an intact copy of files that the replica needs. Next: run {}, then this command \
                  again. If the archive no longer has them either, this lasts until the replica's retention, or `forget` \
                  on the replica, has removed the points in time that need them.\n",
-                advisor.command(command!("verify --read-data --repair"))
+                quote(command!("verify --read-data --repair").on_named_archive())
             );
         } else {
             page.extend(report.lost_holds.iter().map(|label| {
@@ -132,7 +132,7 @@ impl CopyArchive {
                     "The point of the hold {label} expired before the hold reached this replica, and is not copied \
                      again. Next: for a second copy of it, copy to a new, empty replica. If it is no longer needed, \
                      run {}.\n",
-                    advisor.command(command!("release {}", label))
+                    quote(command!("release {}", label).on_named_archive())
                 )
             }));
         }

@@ -9,6 +9,7 @@ use eyrie_repository::wording::plural;
 use eyrie_text::command;
 use serde_json::json;
 
+use super::protection::quote;
 use super::settings::Settings;
 use super::{DONE, FAILED, Output, invalid};
 
@@ -71,7 +72,7 @@ impl Forget {
             return page + "Nothing was changed. This is a preview.\n";
         }
 
-        let expire = self.settings.advisor(None).command(command!("expire"));
+        let expire = quote(command!("expire"));
         page += &match (deleted, unfinished) {
             (_, Some(why)) => format!("Not all files are deleted: {why}\n"),
             (Some(done), None) => format!("{} deleted.\n", plural(done.files, "file")),

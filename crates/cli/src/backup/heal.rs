@@ -141,12 +141,9 @@ impl Heal {
     }
 
     fn command(&self) -> String {
-        let keys: String = self
-            .identity
-            .iter()
-            .map(|file| format!(" --identity {}", shell_word(file.as_os_str().as_encoded_bytes())))
-            .collect();
-        command!("heal").with_flags(&self.settings.advisor(None).flags) + &keys
+        let files = self.identity.iter().map(|file| shell_word(file.as_os_str().as_encoded_bytes()));
+        let keys: String = files.map(|file| format!(" --identity {file}")).collect();
+        format!("{}{keys}", command!("heal"))
     }
 
     fn print(&self, event: &str, value: &impl Serialize, lines: Vec<String>) {

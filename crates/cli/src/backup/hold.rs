@@ -8,6 +8,7 @@ use eyrie_repository::{Error, ErrorKind, Result};
 use eyrie_text::command;
 use serde_json::{Value, json};
 
+use super::protection::quote;
 use super::settings::{PointFlags, Settings};
 use super::{DONE, FAILED, Output, invalid};
 
@@ -78,7 +79,7 @@ impl Release {
 
         let label = self.label;
         let Some(hold) = catalog.holds().find(|hold| hold.held.label == label) else {
-            let list = self.settings.advisor(None).command(command!("list"));
+            let list = quote(command!("list"));
             return Err(
                 invalid(format!("no hold has the label {label}")).advise(format!("run {list} to see the holds"))
             );

@@ -10,6 +10,7 @@ use eyrie_repository::{Archive, Result};
 use eyrie_text::command;
 use serde_json::{Value, json};
 
+use super::protection::quote;
 use super::settings::{Settings, identities};
 use super::{DONE, Exit, FAILED, Output, conclude, invalid};
 
@@ -142,7 +143,7 @@ impl Common {
             text += &format!(
                 "Keep the earlier private keys until {} has passed with the new one, also on each replica after its next \
                  copy.\n",
-                self.settings.advisor(None).command(command!("drill --identity FILE"))
+                quote(command!("drill --identity FILE"))
             );
         }
         text

@@ -6,6 +6,7 @@ use eyrie_repository::Result;
 use eyrie_text::command;
 use serde_json::json;
 
+use super::protection::quote;
 use super::settings::Settings;
 use super::{DONE, Output};
 
@@ -66,7 +67,7 @@ impl Migrate {
              its older points in time. After going back to such a release, you would have to start a new archive.\n\
              Upgrade every host that backs up or restores first.\n{replicas}\
              Nothing was changed. To migrate, run {}\n",
-            self.settings.advisor(None).command(command!("migrate"))
+            quote(command!("migrate"))
         )
     }
 }

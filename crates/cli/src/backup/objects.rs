@@ -9,6 +9,7 @@ use eyrie_repository::wording::plural;
 use eyrie_text::{byte_size, command};
 use serde_json::json;
 
+use super::protection::quote;
 use super::settings::PointFlags;
 use super::{DONE, FAILED, Output, invalid};
 use crate::output::out;
@@ -75,8 +76,7 @@ impl Get {
         let Some(entry) = objects.get(&self.object) else {
             let cause =
                 format!("the archive has no object {} at revision {revision} of timeline {timeline}", self.object);
-            let ls =
-                self.point.settings.advisor(None).command(command!("ls --timeline {} --at {}", timeline, revision));
+            let ls = quote(command!("ls --timeline {} --at {}", timeline, revision));
             return Err(
                 invalid(cause).advise(format!("run {ls} to see its objects, or choose another point with --at"))
             );

@@ -41,7 +41,7 @@ fn each_command_in_the_source_is_accepted() {
                 };
                 let after = after.trim_start_matches(|c: char| c == ')' || c.is_whitespace());
                 let is_name = name != "command!(";
-                let is_part = is_name || after.starts_with(".and(") || after.starts_with(".with_flags(");
+                let is_part = is_name || after.starts_with(".and(") || after.starts_with(".on(");
 
                 let command = ProposedCommand::new(fill(words).leak(), Vec::new());
                 parse(&command.on(&ArchiveFlags::default()), is_part, &file.display().to_string());

@@ -11,11 +11,9 @@ use serde_json::{Value, json};
 /// Follows a list that has IDs in the place of names.
 pub(super) const ENCRYPTED_NAMES: &str = "; the names of these collections are encrypted, but `restore --dry-run --identity KEY --data-dir UNUSED` prints them";
 
-/// Words advice so that its commands work as they are printed.
+/// What the advice on a new backup depends on.
 pub(super) struct Advisor {
-    /// The flags that name the archive and the source.
-    pub(super) flags: String,
-    /// Whether they name the source.
+    /// The flags of this command name the source.
     pub(super) has_source: bool,
     /// An agent or a `tail` writes the archive, so `take` would be refused.
     pub(super) is_backup_running: bool,
@@ -24,11 +22,6 @@ pub(super) struct Advisor {
 }
 
 impl Advisor {
-    /// A command of `eyrie backup` on the same archive.
-    pub(super) fn command(&self, command: ProposedCommand) -> String {
-        format!("`{}`", command.with_flags(&self.flags))
-    }
-
     /// How the current state gets into the archive.
     pub(super) fn archive_again(&self) -> String {
         if self.is_replica {
@@ -36,14 +29,16 @@ impl Advisor {
                 .into();
         }
         if self.is_backup_running {
-            return format!(
-                "the running backup does that by itself; see the result with {}",
-                self.command(command!("check"))
-            );
+            return format!("the running backup does that by itself; see the result with {}", quote(command!("check")));
         }
         let source = if self.has_source { "" } else { ", with the --etcd and --bucket of your backup" };
-        format!("run {}{source}", self.command(command!("take")))
+        format!("run {}{source}", quote(command!("take").on_named_archive()))
     }
+}
+
+/// A command in a sentence.
+pub(super) fn quote(command: ProposedCommand) -> String {
+    format!("`{command}`")
 }
 
 /// The verdict on the present.
@@ -156,7 +151,7 @@ pub(super) fn advice(verdict: &Verdict, advisor: &Advisor) -> Option<String> {
             )
         }
         (None, Some(MissingData::DamagedObjects { .. } | MissingData::DamagedIndex { .. })) => {
-            format!("run {}", advisor.command(command!("verify --read-data --repair")))
+            format!("run {}", quote(command!("verify --read-data --repair")))
         }
     })
 }

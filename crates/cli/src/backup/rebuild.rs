@@ -10,6 +10,7 @@ use eyrie_repository::wording::plural;
 use eyrie_text::command;
 use serde_json::json;
 
+use super::protection::quote;
 use super::settings::Settings;
 use super::{DONE, FAILED, Output};
 
@@ -80,14 +81,13 @@ impl Rebuild {
             page += &format!("  how far {files} of the row log are complete: no restore uses them\n");
         }
 
-        let advisor = self.settings.advisor(None);
         if self.dry_run {
             return page + "Nothing was changed. To write the catalog, run the same command without --dry-run.\n";
         }
         page + &format!(
             "Retention deletes the files that the catalog does not name. Next: run {}, set the holds again, and start the \
              backup; it begins a new timeline.\n",
-            advisor.command(command!("verify --read-data"))
+            quote(command!("verify --read-data"))
         )
     }
 }

@@ -13,7 +13,7 @@ use eyrie_repository::archive::typed_time::parse_start;
 use eyrie_repository::config::{Config, MilvusSection, check_endpoints};
 use eyrie_repository::{Archive, Error, RequestedPoint, Result, When};
 use eyrie_restore::collection::RestorePoint;
-use eyrie_text::command_name;
+use eyrie_text::{ArchiveFlags, command_name};
 
 use super::protection::Advisor;
 use super::{Output, invalid};
@@ -237,10 +237,9 @@ impl Settings {
         Ok(archive)
     }
 
-    /// The flags with which another command reads the same archive, quoted for a shell.
-    pub(super) fn flags(&self, identities: &[PathBuf]) -> String {
-        let all = self.archive_flags().chain(identities.iter().map(|path| ("--identity", path.display().to_string())));
-        all.map(|(flag, value)| format!("{flag} {}", eyrie_text::shell_word(value))).collect::<Vec<_>>().join(" ")
+    /// The flags with which another command reads the same archive, without those for the source.
+    pub(super) fn flags(&self, identities: &[PathBuf]) -> ArchiveFlags {
+        self.archive_flags().chain(identities.iter().map(|path| ("--identity", path.display().to_string()))).collect()
     }
 
     /// The flags that name the archive, with their values.
@@ -251,18 +250,9 @@ impl Settings {
         config.chain(archive).chain(replica).chain(self.as_of.map(|at| ("--as-of", at.to_string())))
     }
 
-    /// Words advice with the flags that were typed. `catalog` tells whether a backup is running.
+    /// `catalog` tells whether a backup is running.
     pub(super) fn advisor(&self, catalog: Option<&Catalog>) -> Advisor {
-        let etcd = self.etcd.iter().map(|url| ("etcd", url));
-        let bucket = self.bucket.iter().map(|address| ("bucket", address));
-        let bucket = bucket.chain(self.bucket_root.iter().map(|root| ("bucket-root", root)));
-        let root = self.milvus_root.iter().map(|root| ("milvus-root", root));
-        let typed = etcd.chain(bucket).chain(root).chain(self.recipient.iter().map(|key| ("recipient", key)));
-        let source: String =
-            typed.map(|(flag, value)| format!(" --{flag} {}", eyrie_text::shell_word(value.clone()))).collect();
-
         Advisor {
-            flags: self.flags(&[]) + &source,
             has_source: self.config_file().is_some() || !self.etcd.is_empty(),
             is_backup_running: catalog.is_some_and(is_backup_running),
             is_replica: self.replica.is_some() || catalog.is_some_and(|catalog| catalog.replica().is_some()),

@@ -15,6 +15,7 @@ use eyrie_repository::wording::plural;
 use eyrie_repository::{Archive, ErrorKind};
 use eyrie_text::{byte_size, command};
 
+use super::protection::quote;
 use super::settings::Settings;
 use super::{DONE, Exit, FAILED, OrExit, Output, failed, protection, refused};
 use crate::progress::{self, Progress};
@@ -127,7 +128,7 @@ impl Writing {
             _ => failed(&error),
         })?;
         if mode != Mode::Tail {
-            self.check_files(&archive, &done).await.or_fail(Output::Text)?;
+            check_files(&archive, &done).await.or_fail(Output::Text)?;
         }
         self.print_result(&done, flush.as_ref(), kept, &archive).await;
 
@@ -136,18 +137,6 @@ impl Writing {
         let is_taken = is_taken && done.row_log_problem.is_none();
         let is_flushed = flush.is_none_or(|flush| flush.problem.is_none());
         Ok(if mode == Mode::Tail || (is_taken && is_flushed) { DONE } else { FAILED })
-    }
-
-    /// A run copies only what the catalog lacks, so it does not notice files that the bucket has lost.
-    async fn check_files(&self, archive: &Archive, done: &RunSummary) -> eyrie_repository::Result<()> {
-        if done.fulls.is_empty() {
-            return Ok(());
-        }
-        let catalog = archive.read_recent_catalog().await?.catalog;
-        let Some(files) = archive.probe(&catalog).await? else { return Ok(()) };
-        let advisor = self.settings.advisor(None);
-        let error = eyrie_repository::Error::new(ErrorKind::Damaged, format!("a snapshot was taken, but {files}"));
-        Err(error.advise(files.advise(|command| advisor.command(command))))
     }
 
     fn print_shard(&self, shard: Shard, done: eyrie_repository::Result<ShardSummary>) -> Exit {
@@ -163,7 +152,7 @@ impl Writing {
                 value["shard"] = shard.to_string().into();
                 progress::json(&value);
             }
-            Output::Text => eprintln!("{}", describe_shard(shard, &done, &self.settings.advisor(None))),
+            Output::Text => eprintln!("{}", describe_shard(shard, &done)),
         }
         Ok(if done.complete { DONE } else { FAILED })
     }
@@ -192,7 +181,18 @@ impl Writing {
     }
 }
 
-fn describe_shard(shard: Shard, done: &ShardSummary, advisor: &protection::Advisor) -> String {
+/// A run copies only what the catalog lacks, so it does not notice files that the bucket has lost.
+async fn check_files(archive: &Archive, done: &RunSummary) -> eyrie_repository::Result<()> {
+    if done.fulls.is_empty() {
+        return Ok(());
+    }
+    let catalog = archive.read_recent_catalog().await?.catalog;
+    let Some(files) = archive.probe(&catalog).await? else { return Ok(()) };
+    let error = eyrie_repository::Error::new(ErrorKind::Damaged, format!("a snapshot was taken, but {files}"));
+    Err(error.advise(files.advise(quote)))
+}
+
+fn describe_shard(shard: Shard, done: &ShardSummary) -> String {
     let mut work = format!("{} copied ({})", plural(done.objects, "object"), byte_size(done.bytes));
     if done.copied_before > 0 {
         work += &format!(", {} by earlier runs", done.copied_before);
@@ -205,7 +205,7 @@ fn describe_shard(shard: Shard, done: &ShardSummary, advisor: &protection::Advis
     }
     format!(
         "Shard {shard} is complete: {work}. Nothing can be restored yet.\n  Next: when all shards have ended, run {}.",
-        advisor.command(command!("take"))
+        quote(command!("take"))
     )
 }
 

@@ -19,7 +19,7 @@ use eyrie_repository::{Archive, Error, ErrorKind, Result};
 use eyrie_text::{byte_size, command, command_name};
 use serde_json::json;
 
-use super::protection::Advisor;
+use super::protection::{Advisor, quote};
 use super::settings::{Settings, identities, open_archive, other_bucket};
 use super::{DONE, Exit, FAILED, OrExit, Output, REFUSED, failed, invalid, refused};
 use crate::output::out;
@@ -165,15 +165,14 @@ impl Verify {
             out(&format!("{value}\n"));
             return code;
         }
-        let advisor = self.settings.advisor(None);
         let conclusion = if is_complete {
             let found = if report.is_damaged() { "has found damage" } else { "has found no damage in its files" };
-            let finish = advisor.command(command!("verify --read-data --finish-shards {}", shard.count));
+            let finish = quote(command!("verify --read-data --finish-shards {}", shard.count));
             format!("Shard {shard} is complete, and {found}. Next: when all shards are complete, run {finish}.")
         } else if report.is_index_damaged() {
             format!(
                 "Shard {shard} is not complete. Next: run {}, then all shards again.",
-                advisor.command(command!("verify --repair"))
+                quote(command!("verify --repair"))
             )
         } else {
             format!("Shard {shard} is not complete: some files could not be checked. Next: run this command again.")
@@ -425,33 +424,25 @@ fn conclusion(report: &Report, repair: Option<&str>, has_copies: bool, advisor: 
         || report.has_damaged_key_files
         || report.lacks_first_record
         || (has_copies && report.damaged_files > 0);
+    let list = quote(command!("list"));
     let next = if is_repairable && let Some(repair) = repair {
         repair.into()
     } else if report.has_lost_records {
         let command = if report.is_replica {
             concat!("`", command_name!("copy --accept-damage"), "` on its origin").into()
         } else {
-            advisor.command(command!("take --accept-damage"))
+            quote(command!("take --accept-damage").on_named_archive())
         };
         format!(
-            "a lost record cannot be repaired. Put it back from a copy of the bucket, or continue without it: {command}. {} \
-             shows what can be restored",
-            advisor.command(command!("list"))
+            "a lost record cannot be repaired. Put it back from a copy of the bucket, or continue without it: {command}. \
+             {list} shows what can be restored"
         )
     } else if report.is_newest_restorable() {
-        format!("run {} to see what can be restored", advisor.command(command!("list")))
+        format!("run {list} to see what can be restored")
     } else if report.is_replica {
-        format!(
-            "run `{copy}` on its origin. {} shows what can be restored",
-            advisor.command(command!("list")),
-            copy = command_name!("copy")
-        )
+        format!("run `{}` on its origin. {list} shows what can be restored", command_name!("copy"))
     } else {
-        format!(
-            "archive the current state: {}. {} shows what can be restored",
-            advisor.archive_again(),
-            advisor.command(command!("list"))
-        )
+        format!("archive the current state: {}. {list} shows what can be restored", advisor.archive_again())
     };
 
     if report.is_damaged() {

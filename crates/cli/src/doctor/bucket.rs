@@ -7,7 +7,7 @@ use eyrie_repository::milvus_bucket::MilvusBucket;
 use eyrie_repository::source::{Source, SourceConfig};
 use eyrie_repository::{Error, Result};
 use eyrie_restore::live::{self, BucketReport, BucketVerdict, DamagedCollection};
-use eyrie_text::command;
+use eyrie_text::{ArchiveFlags, command};
 
 use super::rules::{Finding, Severity};
 
@@ -28,11 +28,11 @@ pub(super) enum Metadata<'a> {
 pub(super) struct BucketCheck {
     pub(super) result: Result<BucketReport>,
     /// The flags with which `eyrie backup heal` finds the same store and bucket; `None` for a snapshot.
-    heal_flags: Option<String>,
+    heal_flags: Option<ArchiveFlags>,
 }
 
 impl BucketCheck {
-    pub(super) async fn run(section: &MilvusSection, metadata: Metadata<'_>, heal_flags: String) -> Self {
+    pub(super) async fn run(section: &MilvusSection, metadata: Metadata<'_>, heal_flags: ArchiveFlags) -> Self {
         let check = async {
             let milvus = MilvusBucket::open(section)?;
             match metadata {
@@ -74,7 +74,7 @@ impl BucketCheck {
             about: "bucket".into(),
             what,
             then: match &self.heal_flags {
-                Some(flags) => format!("These files are not lost. Move them: {}", command!("heal").with_flags(flags)),
+                Some(flags) => format!("These files are not lost. Move them: {}", command!("heal").on(flags)),
                 None => "These files are not lost. Use the release of Milvus that has written them.".into(),
             },
         });
@@ -112,9 +112,9 @@ impl BucketCheck {
                      files. Use a newer snapshot, or restore the objects of the same time."
                 .into(),
             Some(flags) if collection.files().all(|file| file.archived == Some(true)) => {
-                format!("{serves}Copy the files back, while Milvus runs: {}", command!("heal").with_flags(flags))
+                format!("{serves}Copy the files back, while Milvus runs: {}", command!("heal").on(flags))
             }
-            Some(flags) => format!("{serves}See the smallest loss: {} --dry-run", command!("heal").with_flags(flags)),
+            Some(flags) => format!("{serves}See the smallest loss: {} --dry-run", command!("heal").on(flags)),
         };
         Finding {
             severity: if collection.cannot_load { Severity::Critical } else { Severity::Warning },

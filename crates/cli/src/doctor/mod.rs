@@ -22,7 +22,7 @@ use eyrie_object_storage::bucket::{BucketConfig, BucketUrl};
 use eyrie_repository::ErrorKind;
 use eyrie_repository::config::{Config, MilvusSection};
 use eyrie_repository::source::SourceConfig;
-use eyrie_text::{byte_size, shell_word};
+use eyrie_text::{ArchiveFlags, byte_size};
 
 pub(crate) use self::alarms::source_check;
 use self::bucket::{BucketCheck, Metadata};
@@ -221,15 +221,15 @@ impl Args {
     }
 
     /// The same store and bucket, as flags of `eyrie backup`.
-    fn heal_flags(&self, subject: &Subject) -> String {
+    fn heal_flags(&self, subject: &Subject) -> ArchiveFlags {
         let store = match &self.config {
-            Some(file) => ("config", file.display().to_string()),
-            None => ("etcd", subject.source.endpoints.join(",")),
+            Some(file) => ("--config", file.display().to_string()),
+            None => ("--etcd", subject.source.endpoints.join(",")),
         };
-        let typed = [("bucket", &self.bucket), ("bucket-root", &self.bucket_root), ("milvus-root", &self.root_path)];
+        let typed =
+            [("--bucket", &self.bucket), ("--bucket-root", &self.bucket_root), ("--milvus-root", &self.root_path)];
         let typed = typed.into_iter().filter_map(|(flag, value)| Some((flag, value.clone()?)));
-        let flags = std::iter::once(store).chain(typed).map(|(flag, value)| format!("--{flag} {}", shell_word(value)));
-        flags.collect::<Vec<_>>().join(" ")
+        std::iter::once(store).chain(typed).collect()
     }
 }
 

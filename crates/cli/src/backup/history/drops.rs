@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use eyrie_archive::{Revision, TimelineId};
 use eyrie_milvus::history::{Action, MilvusEvent, Subject};
 use eyrie_restore::history::HistoryEntry;
-use eyrie_text::{command, shell_word};
+use eyrie_text::{ArchiveFlags, command, shell_word};
 
 /// The newest drops whose commands follow a history.
 const DROPS_SHOWN_MAX: usize = 10;
@@ -13,7 +13,7 @@ const DROPS_SHOWN_MAX: usize = 10;
 /// The newest drops and truncates, and what their commands need.
 pub(super) struct Drops {
     /// The user's flags for the archive and its key.
-    pub(super) flags: String,
+    pub(super) flags: ArchiveFlags,
     pub(super) current: TimelineId,
     /// Whether the source has several Milvus.
     pub(super) names_roots: bool,
@@ -68,7 +68,7 @@ impl Drops {
         eprintln!(
             "\nTo start a Milvus on the state before the last {change}:\n  {} --at {before}{} \
              --listen-etcd 127.0.0.1:0 --listen-s3 127.0.0.1:0",
-            command!("open").with_flags(&self.flags),
+            command!("open").on(&self.flags),
             self.write_timeline(last)
         );
     }
@@ -80,7 +80,7 @@ impl Drops {
             Some(database) => shell_word(format!("{database}.{collection}")),
         };
 
-        let mut command = format!("{} --collection {name}", command!("restore").with_flags(&self.flags));
+        let mut command = format!("{} --collection {name}", command!("restore").on(&self.flags));
         if event.kind == Subject::Partition {
             command += &format!(" --partition {}", shell_word(&event.name));
         }

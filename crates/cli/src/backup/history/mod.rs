@@ -185,7 +185,7 @@ impl History {
         let name = database.chain([&run.collection]).map(String::as_str).collect::<Vec<_>>().join(".");
         let write_time = |at_ms: UnixMillis| localize_times(&at_ms.to_rfc3339_millis());
         let [from, to] = [from_ms, to_ms].map(write_time);
-        let mut command = command!("undo").with_flags(&self.settings.flags(&self.identity));
+        let mut command = command!("undo").on(&self.settings.flags(&self.identity));
         command += &format!(" --collection {} --from {from} --to {to}", shell_word(&name));
         command.extend(min_rows.map(|rows| format!(" --min-rows {rows}")));
 
@@ -236,7 +236,7 @@ impl History {
                 "\nTo start a Milvus on the state before the largest run of deletes in `{}`:\n  {} --at {} \
                  --timeline {timeline} --listen-etcd 127.0.0.1:0 --listen-s3 127.0.0.1:0",
                 eyrie_text::printable(collection),
-                command!("open").with_flags(&self.settings.flags(&self.identity)),
+                command!("open").on(&self.settings.flags(&self.identity)),
                 localize_times(&before_ms.to_string()),
             );
             eprintln!("That state also lacks the other writes of the same second, even those just before the deletes.");
