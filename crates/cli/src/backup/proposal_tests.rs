@@ -15,7 +15,21 @@ use super::Arguments;
 const PROGRAM: &str = "eyrie backup ";
 const RECIPIENT: &str = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p";
 /// The crates whose messages must not spell a command.
-const BACKUP_CRATES: [&str; 6] = ["repository", "capture", "restore", "agent", "console", "cli"];
+const BACKUP_CRATES: [&str; 11] = [
+    "archive",
+    "object-storage",
+    "message-queue",
+    "platform",
+    "milvus-backup",
+    "repository",
+    "capture",
+    "restore",
+    "agent",
+    "console",
+    "cli",
+];
+/// The commands that a message proposes without their required arguments, which only the user knows.
+const WITHOUT_ARGUMENTS: [&str; 1] = ["keys rotate"];
 
 /// An operation, and the words that a user has typed after its verb.
 type Typed = (Operation, &'static str);
@@ -41,7 +55,8 @@ fn each_command_in_the_source_is_accepted() {
                 };
                 let after = after.trim_start_matches(|c: char| c == ')' || c.is_whitespace());
                 let is_name = name != "command!(";
-                let is_part = is_name || after.starts_with(".and(") || after.starts_with(".on(");
+                let is_continued = after.starts_with(".and(") || after.starts_with(".on(");
+                let is_part = is_name || is_continued || WITHOUT_ARGUMENTS.contains(&words);
 
                 let command = ProposedCommand::new(fill(words).leak(), Vec::new());
                 parse(&command.on(&ArchiveFlags::default()), is_part, &file.display().to_string());
@@ -102,18 +117,21 @@ fn no_message_spells_a_command() {
         }
         for (start, _) in code.match_indices(PROGRAM) {
             let before = code[..start].rsplit_once('"').map_or("", |(before, _)| before);
-            let is_help = ["help = ", "usage = ", "HELP: &str = "].iter().any(|name| before.ends_with(name));
+            let is_help =
+                ["help = ", "usage = ", "HELP: &str = ", "HEADER: &str = "].iter().any(|name| before.ends_with(name));
             assert!(is_help, "{} spells {}", file.display(), code[start..].lines().next().unwrap());
         }
     }
 }
 
-/// Panics if the parser rejects the line. A part of a command may lack required arguments.
+/// Panics if the parser rejects the line. A part of a command may lack required arguments, and the value of its last flag.
 fn parse(line: &str, is_part: bool, origin: &str) {
     let words = line.split(' ').skip(1).map(|word| word.trim_matches('\''));
     if let Err(error) = Arguments::try_parse_from(words) {
         let kinds = [DisplayHelp, DisplayHelpOnMissingArgumentOrSubcommand, MissingRequiredArgument];
-        assert!(is_part && kinds.contains(&error.kind()), "{origin}: {line}: {error}");
+        let ends_with_flag = line.rsplit(' ').next().is_some_and(|word| word.starts_with("--"));
+        let lacks_value = ends_with_flag && error.kind() == clap::error::ErrorKind::InvalidValue;
+        assert!(is_part && (lacks_value || kinds.contains(&error.kind())), "{origin}: {line}: {error}");
     }
 }
 
@@ -127,6 +145,7 @@ fn fill(template: &str) -> String {
             "--at" | "--timeline" | "--finish-shards" => "7",
             "--from" | "--to" => "10:42:07",
             "--shard" => "1/2",
+            "--kubernetes" => "milvus/my-release",
             "--sample" => "5%",
             "add" | "remove" | "--recipient" => RECIPIENT,
             _ => "name",
