@@ -10,6 +10,7 @@ use eyrie_repository::config::{Config, ConsoleSection};
 
 use crate::backup::take::stop;
 use crate::backup::{Exit, OrExit, Output, refused};
+use crate::progress::log::Level;
 use crate::progress::{self, Progress, log};
 use crate::{console, doctor, memory, notify, output};
 
@@ -78,10 +79,10 @@ fn serve(arguments: Arguments) -> Exit {
     let starting = Agent::start(config.clone(), &file, options, doctor::source_check(config.clone()));
     let agent = runtime.block_on(starting).or_refuse(Output::Text)?;
     match config.console.enabled.then(|| console::start(&config, &file, Some(agent.handle()))) {
-        Some(Ok(started)) => log::print(&console::announcement(&started)),
+        Some(Ok(started)) => log::print(Level::Info, &console::announcement(&started)),
         // a console that nobody has asked for must not stop the backup
         Some(Err(error)) if config.console == ConsoleSection::default() => {
-            log::print(&format!("Warning: no console: {error}"))
+            log::print(Level::Warning, &format!("no console: {error}"))
         }
         Some(Err(error)) => return Err(refused(&error)),
         None => {}
@@ -99,7 +100,7 @@ fn serve(arguments: Arguments) -> Exit {
             Ok(()) => Ok(DONE),
             Err(error) if error.kind == ErrorKind::WriterActive => Err(refused(&error)),
             Err(error) => {
-                log::print(&format!("Error: {error}"));
+                log::print(Level::Error, &error.to_string());
                 Err(ENDED)
             }
         }

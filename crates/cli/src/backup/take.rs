@@ -18,6 +18,7 @@ use eyrie_text::{byte_size, command};
 use super::protection::quote;
 use super::settings::Settings;
 use super::{DONE, Exit, FAILED, OrExit, Output, failed, protection, refused};
+use crate::progress::log::Level;
 use crate::progress::{self, Progress};
 use crate::run;
 
@@ -103,7 +104,8 @@ impl Writing {
             Mode::Take | Mode::TakeAndFlush | Mode::TakeShard(_) => Progress::status(self.output),
         };
         if mode == Mode::Tail && config.milvus.as_ref().is_some_and(|milvus| milvus.max_unflushed.is_some()) {
-            progress.line("Warning: `milvus.max-unflushed` has no effect on `backup tail`; run `eyrie agent` instead");
+            let warning = "`milvus.max-unflushed` has no effect on `backup tail`; run `eyrie agent` instead";
+            progress.print(Level::Warning, warning);
         }
 
         let backup = BackupJob::open(config, progress::backup::reporter(&progress)).await.or_refuse(Output::Text)?;

@@ -9,7 +9,7 @@ use eyrie_repository::config::Config;
 
 use super::collect::{Members, observe, source_flags};
 use super::model::Observations;
-use super::rules::{AUTHENTICATION_FAILED, Finding, Severity, findings};
+use super::rules::{Finding, Severity, findings};
 
 /// Checks the source. It reads neither Milvus's keys nor this machine: no finding about those is critical.
 pub(crate) fn source_check(config: Config) -> SourceCheck {
@@ -40,10 +40,12 @@ fn report(seen: &Observations, expected: &mut BTreeSet<String>) -> SourceReport 
     expected.extend(responding.map(|member| member.endpoint.clone()));
 
     let is_unreachable = seen.listed.is_empty() && seen.members.iter().all(|member| member.status.is_err());
-    let cause = seen.members.first().and_then(|member| member.status.clone().err());
+    let cause = seen.members.first().and_then(|member| member.status.as_ref().err()).map(ToString::to_string);
     let counts = |finding: &Finding| match finding.kind {
         _ if finding.severity != Severity::Critical => false,
-        "no-answer" if is_unreachable => finding.what.starts_with(AUTHENTICATION_FAILED),
+        "no-answer" if is_unreachable => {
+            seen.members.iter().any(|member| member.endpoint == finding.about && member.refuses_login())
+        }
         "no-answer" => expected.contains(&finding.about),
         _ => true,
     };

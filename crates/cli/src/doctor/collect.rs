@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::milvus;
-use super::model::{ClientFlags, Listed, Local, MemberStatus, Metrics, Observations, ObservedMember};
+use super::model::{ClientFlags, Listed, Local, MemberStatus, Metrics, Observations, ObservedMember, StatusError};
 
 /// Timeout of a request.
 const LIMIT: Duration = Duration::from_secs(5);
@@ -189,7 +189,7 @@ async fn member(config: Config) -> ObservedMember {
     }
 }
 
-async fn status(config: Config) -> Result<MemberStatus, String> {
+async fn status(config: Config) -> Result<MemberStatus, StatusError> {
     let client = Client::new(config).await.map_err(|error| plain(&error))?;
     // The first request includes the time to connect; the second measures the latency of the member.
     ask(&client).await?;
@@ -199,11 +199,11 @@ async fn status(config: Config) -> Result<MemberStatus, String> {
 }
 
 /// The error of a failed call without gRPC's prefix.
-fn plain(error: &CallError) -> String {
+fn plain(error: &CallError) -> StatusError {
     match error {
-        CallError::Deadline(None) => format!("no response within {} seconds", LIMIT.as_secs()),
-        CallError::Deadline(Some(problem)) | CallError::Broken(problem) => unwrapped(problem).to_owned(),
-        CallError::Status(_) | CallError::Local(_) => error.message().to_owned(),
+        CallError::Deadline(None) => StatusError::NoResponse(format!("no response within {} seconds", LIMIT.as_secs())),
+        CallError::Deadline(Some(problem)) | CallError::Broken(problem) => unwrapped(problem).into(),
+        CallError::Status(_) | CallError::Local(_) => error.message().into(),
     }
 }
 
@@ -212,7 +212,7 @@ fn unwrapped(problem: &str) -> &str {
     inner.trim_start_matches("Error while dialing ").trim_start_matches("dial tcp ").trim_end_matches('.')
 }
 
-async fn ask(client: &Client) -> Result<MemberStatus, String> {
+async fn ask(client: &Client) -> Result<MemberStatus, StatusError> {
     let reply = client.call(deadline(), Repeat::Read, StatusRequest {});
     let reply = reply.await.map_err(|error| plain(&error))?;
     let header = reply.header.unwrap_or_default();

@@ -50,7 +50,7 @@ pub(crate) struct ObservedMember {
     /// Whether the connection uses TLS.
     pub(crate) encrypted: bool,
     /// The member's status, or why there is none.
-    pub(crate) status: Result<MemberStatus, String>,
+    pub(crate) status: Result<MemberStatus, StatusError>,
     /// The member's metrics, or why there are none.
     pub(crate) metrics: Result<Metrics, String>,
     /// Why `/health` is false, if writes fail there without an alarm.
@@ -59,6 +59,35 @@ pub(crate) struct ObservedMember {
     pub(crate) clock_ahead_secs: Option<f64>,
     /// Expiry of its certificate in Unix seconds.
     pub(crate) certificate_ends: Option<i64>,
+}
+
+/// Why a member has given no status, with the message of the call.
+#[derive(Debug, Clone, PartialEq, thiserror::Error)]
+pub(crate) enum StatusError {
+    #[error("{0}")]
+    LoginRejected(String),
+    #[error("{0}")]
+    LoginRequired(String),
+    #[error("{0}")]
+    NoResponse(String),
+}
+
+/// Recognizes etcd's messages.
+impl From<&str> for StatusError {
+    fn from(message: &str) -> Self {
+        match message.to_owned() {
+            message if message.contains("authentication failed") => Self::LoginRejected(message),
+            message if message.contains("user name is empty") => Self::LoginRequired(message),
+            message => Self::NoResponse(message),
+        }
+    }
+}
+
+impl ObservedMember {
+    /// Whether it has responded, but not accepted the login.
+    pub(crate) fn refuses_login(&self) -> bool {
+        matches!(self.status, Err(StatusError::LoginRejected(_) | StatusError::LoginRequired(_)))
+    }
 }
 
 /// The status of a member.

@@ -15,7 +15,7 @@ use eyrie_text::byte_size;
 use serde::Serialize;
 
 use self::commands::{Commands, REVISIONS_KEPT};
-use super::model::{Listed, Local, MemberStatus, Metrics, Observations, ObservedMember};
+use super::model::{Listed, Local, MemberStatus, Metrics, Observations, ObservedMember, StatusError};
 use super::unflushed;
 
 /// Limit for the 99th percentile of WAL fsyncs (etcd's recommendation).
@@ -52,9 +52,6 @@ const BEHIND_MAX: u64 = 5_000;
 /// Certificates that expire sooner are reported.
 const CERTIFICATE_SOON_DAYS: i64 = 30;
 const DAY_SECS: i64 = 86_400;
-
-/// How the finding about a rejected login begins.
-pub(super) const AUTHENTICATION_FAILED: &str = "Authentication failed";
 
 /// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -107,11 +104,6 @@ pub(crate) fn findings(seen: &Observations) -> Vec<Finding> {
     found
 }
 
-/// Whether a member has responded, and rejected the login.
-fn is_login_failure(why: &str) -> bool {
-    why.contains("authentication failed") || why.contains("user name is empty")
-}
-
 struct Findings<'a> {
     all: Vec<Finding>,
     commands: Commands<'a>,
@@ -136,15 +128,15 @@ impl Findings<'_> {
         }
         let status = match &member.status {
             Ok(status) => status,
-            Err(why) if why.contains("authentication failed") => {
-                let what = format!("{AUTHENTICATION_FAILED}: {why}");
+            Err(StatusError::LoginRejected(why)) => {
+                let what = format!("Authentication failed: {why}");
                 return self.add(Severity::Critical, "no-answer", about, what, "Check --user and --password");
             }
-            Err(why) if why.contains("user name is empty") => {
-                let what = format!("{AUTHENTICATION_FAILED}: the cluster requires a login");
+            Err(StatusError::LoginRequired(_)) => {
+                let what = "Authentication failed: the cluster requires a login";
                 return self.add(Severity::Critical, "no-answer", about, what, "Add --user NAME:PASSWORD");
             }
-            Err(why) => {
+            Err(StatusError::NoResponse(why)) => {
                 let mut then =
                     "Check that the member is running (systemctl status etcd, docker ps), and read the end of \
                             its log. If it is running, check the address, the firewall and, for TLS, --cacert, --cert \

@@ -8,6 +8,7 @@ use eyrie_repository::wording::duration;
 use eyrie_text::byte_size;
 use serde_json::{Value, json};
 
+use super::log::Level;
 use super::{BYTES, Display, ITEMS, Progress};
 
 /// Returns a reporter whose events are shown in `progress`.
@@ -56,7 +57,7 @@ impl State {
                     "full snapshot taken at revision {revision}: {keys} keys, {size} stored, {compared}"
                 ));
             }
-            Event::Failed { message, .. } => progress.line(&format!("Warning: {message}")),
+            Event::Failed { message, .. } => progress.print(Level::Warning, message),
             Event::FullReading { bytes, of } => {
                 progress.partial_step(&transfer("reading the full snapshot", *bytes, *of), BYTES, *bytes, *of)
             }

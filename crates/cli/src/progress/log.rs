@@ -5,12 +5,31 @@ use std::io::IsTerminal;
 use eyrie_basics::UnixMillis;
 use serde_json::Value;
 
+/// How severe a message is.
+#[derive(Clone, Copy)]
+pub(crate) enum Level {
+    Info,
+    Warning,
+    Error,
+}
+
+impl Level {
+    /// A message as it is shown outside of a log.
+    pub(super) fn label(self, message: &str) -> String {
+        match self {
+            Self::Info => message.to_owned(),
+            Self::Warning => format!("Warning: {message}"),
+            Self::Error => format!("Error: {message}"),
+        }
+    }
+}
+
 /// Prints a message of a daemon to standard error; with time and level, unless that is a terminal.
-pub(crate) fn print(message: &str) {
+pub(crate) fn print(level: Level, message: &str) {
     if std::io::stderr().is_terminal() {
-        eprintln!("{message}");
+        eprintln!("{}", level.label(message));
     } else {
-        eprintln!("{}", line(message, UnixMillis::now()));
+        eprintln!("{}", line(level, message, UnixMillis::now()));
     }
 }
 
@@ -23,12 +42,12 @@ pub(super) fn stamp(event: &mut Value, now: UnixMillis) {
     }
 }
 
-/// A message on one line. Its level is that of its prefix.
-fn line(message: &str, now: UnixMillis) -> String {
-    let (level, text) = match message.split_once(": ") {
-        Some(("Error", text)) => ("error", text),
-        Some(("Warning", text)) => ("warn", text),
-        _ => ("info", message),
+/// A message on one line.
+fn line(level: Level, text: &str, now: UnixMillis) -> String {
+    let level = match level {
+        Level::Info => "info",
+        Level::Warning => "warn",
+        Level::Error => "error",
     };
     format!("{}\t{level}\t{}", now.to_rfc3339_millis(), text.lines().map(str::trim).collect::<Vec<_>>().join(" "))
 }
@@ -39,7 +58,7 @@ mod tests {
 
     #[test]
     fn a_message_is_one_line_with_time_and_level() {
-        let line = line("Warning: it failed.\n  Next: wait.", UnixMillis(1_795_305_600_007));
+        let line = line(Level::Warning, "it failed.\n  Next: wait.", UnixMillis(1_795_305_600_007));
         assert_eq!(line, "2026-11-22T00:00:00.007Z\twarn\tit failed. Next: wait.");
     }
 }

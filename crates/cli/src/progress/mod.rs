@@ -23,6 +23,7 @@ use serde::Serialize;
 use serde_json::json;
 
 pub(crate) use self::format::Output;
+use self::log::Level;
 
 /// Interval between lines in a pipe.
 const LINE_EVERY: Duration = Duration::from_secs(5);
@@ -135,8 +136,8 @@ impl Progress {
     pub(crate) fn show(&self, event: Event) {
         match event {
             Event::Step(message) => self.step(&message),
-            Event::Info(message) => self.message("said", &message, &message),
-            Event::Warning(message) => self.message("warned", &message, &format!("Warning: {message}")),
+            Event::Info(message) => self.message("said", Level::Info, &message),
+            Event::Warning(message) => self.message("warned", Level::Warning, &message),
             Event::Found { objects, bytes } => {
                 self.start_rate_if_idle();
                 self.objects.total.fetch_add(objects, Ordering::Relaxed);
@@ -212,17 +213,22 @@ impl Progress {
     }
 
     /// Prints a message as a JSON event or as text.
-    fn message(&self, event: &str, message: &str, text: &str) {
+    fn message(&self, event: &str, level: Level, message: &str) {
         self.event(&json!({ "event": event, "words": message }));
-        self.line(text);
+        self.print(level, message);
     }
 
     /// Prints a line above the bar. Ignored with JSON output.
     pub(crate) fn line(&self, line: &str) {
+        self.print(Level::Info, line);
+    }
+
+    /// The same with a level.
+    pub(crate) fn print(&self, level: Level, message: &str) {
         match &self.display {
-            Display::Terminal(bar) => bar.suspend(|| eprintln!("{line}")),
-            Display::Lines if self.is_log => log::print(line),
-            Display::Lines => eprintln!("{line}"),
+            Display::Terminal(bar) => bar.suspend(|| eprintln!("{}", level.label(message))),
+            Display::Lines if self.is_log => log::print(level, message),
+            Display::Lines => eprintln!("{}", level.label(message)),
             Display::Json => {}
         }
     }

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use yaml_serde::Value;
 
 use super::{Options, bucket, choose_address};
-use crate::progress::log::print as print_log;
+use crate::progress::log::{Level, print as print_log};
 
 /// Time for the backup to store what it has received. Its next start continues in any case.
 const STOP_LIMIT: Duration = Duration::from_secs(10);
@@ -154,7 +154,7 @@ fn report(event: Event) {
     match event {
         Event::Progress(progress::Event::Info(message)) => log::info!("backup", "message" = message),
         Event::Progress(progress::Event::Warning(message)) | Event::Failed { message, .. } => {
-            print_log(&format!("Warning: backup: {message}"));
+            print_log(Level::Warning, &format!("backup: {message}"));
             log::warn!("backup", "message" = message);
         }
         _ => {}

@@ -3,7 +3,7 @@
 use eyrie_api::client::Address;
 
 use super::commands::Commands;
-use super::{Finding, Severity, is_login_failure};
+use super::{Finding, Severity};
 use crate::doctor::model::{Listed, Observations, ObservedMember};
 
 /// The finding, if exactly a majority of the voting members works. With fewer, `no-leader` reports the outage.
@@ -71,7 +71,7 @@ fn has_failed(seen: &Observations, voter: &Listed) -> bool {
     let mut checked = seen.members.iter().filter(is_voter).peekable();
     let fails = |member: &ObservedMember| match &member.status {
         Ok(status) => status.leader == 0 || member.write_trouble.is_some(),
-        Err(why) => !is_login_failure(why),
+        Err(_) => !member.refuses_login(),
     };
     let is_corrupt = seen.alarms.iter().any(|(member, kind)| *member == voter.member && kind == "CORRUPT");
     !voter.has_started || is_corrupt || (checked.peek().is_some() && checked.all(fails))
