@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
-use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -106,30 +105,22 @@ pub(super) struct Arguments {
 }
 
 /// Why a bucket is not opened, or the mirror does not start.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum Refusal {
+    #[error(transparent)]
     Storage(StorageError),
-    SettingsFile(PathBuf, BoxedError),
+    #[error("invalid settings in {}: {source}", .path.display())]
+    SettingsFile { path: PathBuf, source: BoxedError },
+    #[error(
+        "{0} and {1} overlap: the mirror would copy its own copies.\n  Next: give two locations of which neither is \
+         inside the other."
+    )]
     Overlap(BucketUrl, BucketUrl),
-    Runtime(std::io::Error),
+    #[error("cannot start: {0}")]
+    Runtime(#[source] std::io::Error),
 }
 
 type BoxedError = Box<dyn std::error::Error + Send + Sync>;
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Storage(error) => write!(f, "{error}"),
-            Self::SettingsFile(path, error) => write!(f, "invalid settings in {}: {error}", path.display()),
-            Self::Overlap(source, target) => write!(
-                f,
-                "{source} and {target} overlap: the mirror would copy its own copies.\n  Next: give two locations of \
-                 which neither is inside the other."
-            ),
-            Self::Runtime(error) => write!(f, "cannot start: {error}"),
-        }
-    }
-}
 
 /// Runs the command and returns the exit code.
 pub(crate) fn run(program: &str, args: Vec<OsString>) -> i32 {
@@ -181,7 +172,7 @@ pub(crate) fn config(url: &str, file: Option<&Path>, endpoint: Option<&String>) 
     let mut config = match file {
         None => BucketConfig::new(url),
         Some(path) => {
-            let wrong = |error: BoxedError| Refusal::SettingsFile(path.to_owned(), error);
+            let wrong = |source: BoxedError| Refusal::SettingsFile { path: path.to_owned(), source };
             let text = eyrie_text::read(path).or_else(|error| match path.metadata() {
                 Ok(meta) if meta.is_file() && meta.len() == 0 => Ok(String::new()),
                 _ => Err(wrong(error.into())),

@@ -9,7 +9,6 @@ mod throttling;
 pub(crate) mod workers;
 
 use std::io::IsTerminal;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -42,8 +41,7 @@ pub(crate) struct Progress {
     display: Display,
     verb: &'static str,
     began: Instant,
-    objects: Counter,
-    bytes: Counter,
+    work: Mutex<Counts>,
     /// When the present work began, and what was done by then. The time of a plan before it is not part of the rate.
     rate_start: Mutex<(Instant, Counts)>,
     /// Lines have exact [`Counts`], which the command that runs this worker adds up.
@@ -54,12 +52,6 @@ pub(crate) struct Progress {
     is_log: bool,
     /// The last step in a log, which does not repeat it.
     last_step: Mutex<String>,
-}
-
-#[derive(Default)]
-struct Counter {
-    done: AtomicU64,
-    total: AtomicU64,
 }
 
 enum Display {
@@ -110,13 +102,12 @@ impl Progress {
             Output::Text if std::io::stderr().is_terminal() => Display::Terminal(bar(verb, template, total)),
             Output::Text => Display::Lines,
         };
-        let (began, objects, bytes) = (Instant::now(), Counter::default(), Counter::default());
+        let began = Instant::now();
         Self {
             display,
             verb,
             began,
-            objects,
-            bytes,
+            work: Mutex::default(),
             rate_start: Mutex::new((began, Counts::default())),
             is_worker: false,
             line_due: Mutex::new(began + first_line),
@@ -140,15 +131,18 @@ impl Progress {
             Event::Warning(message) => self.message("warned", Level::Warning, &message),
             Event::Found { objects, bytes } => {
                 self.start_rate_if_idle();
-                self.objects.total.fetch_add(objects, Ordering::Relaxed);
-                let before = self.bytes.total.fetch_add(bytes, Ordering::Relaxed);
+                let mut work = self.lock_work();
+                work.objects_total = work.objects_total.saturating_add(objects);
+                work.bytes_total = work.bytes_total.saturating_add(bytes);
                 if let Display::Terminal(bar) = &self.display {
-                    bar.set_length(before + bytes);
+                    bar.set_length(work.bytes_total);
                 }
             }
             Event::Done { objects, bytes } => {
-                self.objects.done.fetch_add(objects, Ordering::Relaxed);
-                self.bytes.done.fetch_add(bytes, Ordering::Relaxed);
+                let mut work = self.lock_work();
+                work.objects = work.objects.saturating_add(objects);
+                work.bytes = work.bytes.saturating_add(bytes);
+                drop(work);
                 self.update();
             }
         }
@@ -156,11 +150,7 @@ impl Progress {
 
     /// Shows work that other processes have counted.
     fn set(&self, counts: Counts) {
-        let before = self.read_counts();
-        self.objects.done.store(counts.objects, Ordering::Relaxed);
-        self.objects.total.store(counts.objects_total, Ordering::Relaxed);
-        self.bytes.done.store(counts.bytes, Ordering::Relaxed);
-        self.bytes.total.store(counts.bytes_total, Ordering::Relaxed);
+        let before = std::mem::replace(&mut *self.lock_work(), counts);
 
         // a worker has joined, or has gone on from its plan to its copies
         let is_other_work = (before.objects_total, before.bytes_total) != (counts.objects_total, counts.bytes_total);
@@ -257,10 +247,9 @@ impl Progress {
     fn update(&self) {
         match &self.display {
             Display::Terminal(bar) => {
-                bar.set_position(self.bytes.done.load(Ordering::Relaxed));
-                let (done, total) =
-                    (self.objects.done.load(Ordering::Relaxed), self.objects.total.load(Ordering::Relaxed));
-                bar.set_message(format!("{done} of {total} objects"));
+                let counts = self.read_counts();
+                bar.set_position(counts.bytes);
+                bar.set_message(format!("{} of {} objects", counts.objects, counts.objects_total));
             }
             Display::Lines if self.is_due(LINE_EVERY) => {
                 eprintln!("{}", if self.is_worker { self.read_counts().to_string() } else { self.sentence() });
@@ -291,12 +280,11 @@ impl Progress {
     }
 
     fn read_counts(&self) -> Counts {
-        Counts {
-            objects: self.objects.done.load(Ordering::Relaxed),
-            objects_total: self.objects.total.load(Ordering::Relaxed),
-            bytes: self.bytes.done.load(Ordering::Relaxed),
-            bytes_total: self.bytes.total.load(Ordering::Relaxed),
-        }
+        *self.lock_work()
+    }
+
+    fn lock_work(&self) -> MutexGuard<'_, Counts> {
+        self.work.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn counts(&self) -> Line<'_> {

@@ -32,6 +32,8 @@ struct Draft<'a> {
     site: &'a dyn Site,
     archive: &'a Archive,
     installed: &'a AgentFiles,
+    /// The record among the installed files.
+    recorded: Record,
     milvus: Milvus,
     access: Access,
     /// Whether the installed configuration stays as it is.
@@ -42,10 +44,25 @@ struct Draft<'a> {
     follows_stored_queue: bool,
 }
 
-impl Draft<'_> {
+impl<'a> Draft<'a> {
+    /// For new files, and an archive of which nothing is known.
+    fn new(site: &'a dyn Site, archive: &'a Archive, installed: &'a AgentFiles) -> Self {
+        Self {
+            site,
+            archive,
+            installed,
+            recorded: Record::of(&installed.secrets),
+            milvus: site.milvus().clone(),
+            access: Access::of(installed),
+            keeps_files: false,
+            has_backups: false,
+            follows_stored_queue: false,
+        }
+    }
+
     /// New files with the user's changes, and with their record.
     fn write(&self, keys: &Keys) -> (AgentFiles, Edits) {
-        let has_written_policy = !parse_config(&Record::of(&self.installed.secrets).written)["retention"].is_null();
+        let has_written_policy = !parse_config(&self.recorded.written)["retention"].is_null();
         let archive = Archive { keeps_policy: self.has_backups && !has_written_policy, ..self.archive.clone() };
         let mut files = agent_files(&self.milvus, self.site.layout(), &archive, keys, &self.access);
         let written = files.config.clone();
@@ -95,16 +112,7 @@ impl Init {
         let installed = site.read_files()?;
         let (keys, advice) = self.keys.choose(self.keys.read()?, &installed, &[])?;
         let access = self.access.choose(site.milvus(), &installed, self.access.read_login(site.milvus())?)?;
-        let mut draft = Draft {
-            site,
-            archive,
-            installed: &installed,
-            milvus: site.milvus().clone(),
-            access,
-            keeps_files: false,
-            has_backups: false,
-            follows_stored_queue: false,
-        };
+        let mut draft = Draft { access, ..Draft::new(site, archive, &installed) };
         draft.guess_login();
         Ok((draft.write(&keys).0, advice))
     }
@@ -120,8 +128,9 @@ impl Init {
 
         let (installed, state) = (site.read_files()?, site.state()?);
         let is_same_archive = archive::is_in(&archive, &installed.config);
-        let mut warnings = self.compare_installed(site.milvus(), &installed, is_same_archive)?;
-        let (mut draft, findings) = self.draft_and_check(site.as_ref(), &archive, &installed, &state, overrides)?;
+        let mut draft = Draft::new(site.as_ref(), &archive, &installed);
+        let mut warnings = self.compare_installed(&draft, is_same_archive)?;
+        let findings = self.complete_and_check(&mut draft, &state, overrides)?;
         if findings.has_other_queue
             && let Some(kind) = &findings.stored_queue
         {
@@ -149,7 +158,7 @@ impl Init {
             if !has_same_content(&fresh, &installed) || self.image.is_some() {
                 line("Kept      the installed configuration and image. To write them again, add --replace");
             }
-            let Record { written, written_service, skips_queue, .. } = Record::of(&installed.secrets);
+            let Record { written, written_service, skips_queue, .. } = std::mem::take(&mut draft.recorded);
             (installed.clone(), Record { written_service, skips_queue, ..draft.record(written, &installed.config) })
         } else {
             if !edits.added.is_empty() {
@@ -168,7 +177,8 @@ impl Init {
     }
 
     /// Refuses what only `--replace` may change, and returns the warnings about Milvus's settings.
-    fn compare_installed(&self, milvus: &Milvus, installed: &AgentFiles, is_same_archive: bool) -> Result<Vec<String>> {
+    fn compare_installed(&self, draft: &Draft<'_>, is_same_archive: bool) -> Result<Vec<String>> {
+        let Draft { milvus, installed, recorded, .. } = draft;
         let mut warnings = Vec::new();
         if !milvus.settings.not_understood.is_empty() {
             let names = printable(milvus.settings.not_understood.join(", "));
@@ -181,9 +191,8 @@ impl Init {
             return Err(archive::another_is_installed(&installed.config));
         }
 
-        let record = Record::of(&installed.secrets);
-        if milvus.overrides == record.overrides {
-            let edits = Locations::of(&milvus.settings).find_edits(&installed.config, &record)?;
+        if milvus.overrides == recorded.overrides {
+            let edits = Locations::of(&milvus.settings).find_edits(&installed.config, recorded)?;
             warnings.extend(edits.iter().map(|edit| {
                 format!("you have set `{}` to {}, where Milvus's settings say {}", edit.key, edit.other, edit.own)
             }));
@@ -192,25 +201,16 @@ impl Init {
     }
 
     /// A flag with a new value changes an installed agent, also without `--replace`.
-    fn draft_and_check<'a>(
-        &self,
-        site: &'a dyn Site,
-        archive: &'a Archive,
-        installed: &'a AgentFiles,
-        state: &AgentState,
-        overrides: &Overrides,
-    ) -> Result<(Draft<'a>, Findings)> {
-        let milvus = site.milvus().clone();
-        let login = self.access.read_login(&milvus)?;
+    fn complete_and_check(&self, draft: &mut Draft<'_>, state: &AgentState, overrides: &Overrides) -> Result<Findings> {
+        let login = self.access.read_login(&draft.milvus)?;
         let mut is_login_given = login.is_some();
-        let (access, before) = (self.access.choose(&milvus, installed, login)?, Access::of(installed));
-        let is_unchanged = (&access.login, &access.webhooks) == (&before.login, &before.webhooks)
-            && milvus.overrides == Record::of(&installed.secrets).overrides;
-        let keeps_files = !installed.config.is_empty() && !self.replace && is_unchanged;
-        let follows_stored_queue = !states_queue(overrides);
+        let access = self.access.choose(&draft.milvus, draft.installed, login)?;
+        let is_unchanged = (&access.login, &access.webhooks) == (&draft.access.login, &draft.access.webhooks)
+            && draft.milvus.overrides == draft.recorded.overrides;
+        draft.access = access;
+        draft.keeps_files = !draft.installed.config.is_empty() && !self.replace && is_unchanged;
+        draft.follows_stored_queue = !states_queue(overrides);
 
-        let mut draft =
-            Draft { site, archive, installed, milvus, access, keeps_files, has_backups: false, follows_stored_queue };
         let is_guessed = draft.guess_login();
         let mut findings = draft.check(state, self.access.has_receivers())?;
         if matches!(findings.api, Some(ApiState::Denied(_))) && !is_login_given {
@@ -228,7 +228,7 @@ impl Init {
         }
 
         compare_running(&draft.milvus, &findings)?;
-        Ok((draft, findings))
+        Ok(findings)
     }
 }
 
