@@ -132,7 +132,7 @@ fn advise(problem: &Problem) -> Option<String> {
         Problem::WrongRows(wrong) => wrong.advise(quote),
         Problem::RestoreNotFollowed => format!(
             "start the store and the agent, or run {} if you use no agent. If etcd runs inside Milvus, start Milvus",
-            quote(command!("take"))
+            quote(command!("take").on_named_archive())
         ),
         Problem::StoreNotRestored => {
             "do not start Milvus yet. Stop this store, and start it on the data directory that the restore has written"

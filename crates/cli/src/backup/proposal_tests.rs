@@ -124,7 +124,8 @@ fn no_message_spells_a_command() {
     }
 }
 
-/// Panics if the parser rejects the line. A part of a command may lack required arguments, and the value of its last flag.
+/// Panics if the parser rejects the line. A part of a command may lack required arguments, and the
+/// value of its last flag.
 fn parse(line: &str, is_part: bool, origin: &str) {
     let words = line.split(' ').skip(1).map(|word| word.trim_matches('\''));
     if let Err(error) = Arguments::try_parse_from(words) {

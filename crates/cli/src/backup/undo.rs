@@ -111,7 +111,10 @@ impl Undo {
             ErrorKind::Unverified => self.report_error(&error, FAILED),
             _ => refuse(error),
         })?;
-        self.output.print(&json!({"event": "done", "done": report}), &localize_times(&format!("\n{report}")));
+        match self.output {
+            Output::Json => progress::json(&json!({"event": "done", "done": report})),
+            Output::Text => out(&localize_times(&format!("\n{report}"))),
+        }
         Ok(DONE)
     }
 
