@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::{Body, LogMessage, Transaction};
 use crate::ids::HybridTs;
-use crate::limits::HELD_TICKS_MAX;
+use crate::limits::{HELD_TICKS_MAX, RESENT_MESSAGES_MAX};
 
 /// Messages that take effect together: a single one, or a transaction from its beginning to its commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,6 +27,8 @@ pub struct Transactions<M> {
     /// Ticks that are later than the beginning of an open transaction, oldest first. Milvus discards a message that
     /// follows a later tick, so these wait for the commit.
     held_ticks: VecDeque<(HybridTs, M)>,
+    /// What each of the newest messages does, and its length, by its time.
+    recent: BTreeMap<HybridTs, (Body, usize)>,
 }
 
 #[derive(Debug)]
@@ -39,11 +41,29 @@ struct OpenTransaction<M> {
 
 impl<M> Default for Transactions<M> {
     fn default() -> Self {
-        Self { open: BTreeMap::new(), held_ticks: VecDeque::new() }
+        Self { open: BTreeMap::new(), held_ticks: VecDeque::new(), recent: BTreeMap::new() }
     }
 }
 
 impl<M> Transactions<M> {
+    /// Whether the queue has its next message twice, because Milvus has sent it again after a lost response. A reader
+    /// that wants each write once asks this before [`Transactions::push`].
+    ///
+    /// Pulsar stores both by default. The running Milvus serves such rows once, from its memory. Only a Milvus that reads
+    /// the queue again takes both, since it tells messages apart by their IDs.
+    pub fn is_resent(&mut self, message: &LogMessage<'_>) -> bool {
+        // only the streaming service gives each message a time of its own
+        if !message.is_streaming || matches!(message.body, Body::Tick | Body::Unreadable) {
+            return false;
+        }
+        if self.recent.len() >= RESENT_MESSAGES_MAX {
+            self.recent.pop_first();
+        }
+
+        let content = (message.body, message.payload.len());
+        self.recent.insert(message.time, content) == Some(content)
+    }
+
     /// Takes the next message of the channel, and returns the request that it completes. Requests in this order are a
     /// valid channel themselves.
     pub fn push(&mut self, message: &LogMessage<'_>, kept: M) -> Option<Request<M>> {

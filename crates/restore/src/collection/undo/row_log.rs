@@ -18,7 +18,7 @@ use eyrie_repository::{Archive, Error, ErrorKind, Result};
 use eyrie_text::command;
 
 use crate::limits::{UNDO_MARK_AGE_MAX_MS, UNDO_POLL, UNDO_SILENCE_MAX, UNDO_WAIT_MAX};
-use crate::whole::{Resends, decode_all};
+use crate::whole::decode_all;
 
 /// The end of the row log, wherever that is.
 const END: UnixMillis = UnixMillis(i64::MAX);
@@ -50,7 +50,7 @@ pub(in crate::collection) struct RowLogReader {
 #[derive(Debug, Default)]
 struct Cursor {
     next_part: u64,
-    channels: BTreeMap<String, (Resends, Transactions<Message>)>,
+    channels: BTreeMap<String, Transactions<Message>>,
 }
 
 impl RowLogReader {
@@ -254,8 +254,8 @@ impl RowLogReader {
             return Err(gap(&format!("the collection was truncated at {}", millis_of(decoded.time))));
         }
 
-        let (resends, transactions) = cursor.channels.entry(physical.to_owned()).or_default();
-        if resends.is_resent(&decoded) {
+        let transactions = cursor.channels.entry(physical.to_owned()).or_default();
+        if transactions.is_resent(&decoded) {
             return Ok(());
         }
         let Some(request) = transactions.push(&decoded, message.clone()) else { return Ok(()) };

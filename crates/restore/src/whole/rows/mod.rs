@@ -21,7 +21,6 @@ mod rebuild;
 mod replay_keys;
 mod requests;
 mod rescue;
-mod resends;
 mod step_back;
 mod woodpecker;
 
@@ -45,7 +44,6 @@ pub(super) use self::old_queue::{QueueSurvey, Surveyor};
 pub(super) use self::plan::{PreparedRows, RowPlanner, warn_of_hidden_deletes};
 pub use self::replay_keys::ReplayKeys;
 pub(crate) use self::requests::{Requests, decode_all};
-pub(crate) use self::resends::Resends;
 pub(crate) use self::step_back::step_back;
 use crate::limits::NAMES_SHOWN_MAX;
 

@@ -12,8 +12,8 @@ use eyrie_milvus::wal::{Body, LogMessage, Request, Transactions};
 use eyrie_repository::archive::rows::millis_of;
 use eyrie_repository::findings::RowWarning;
 
+use super::ArchivedRows;
 use super::files::Origin;
-use super::{ArchivedRows, Resends};
 
 /// Reads the messages of one [`ArchivedRows`] once, in their order.
 #[derive(Default)]
@@ -29,7 +29,6 @@ pub(crate) struct Requests {
 struct ChannelState {
     last_id: Option<Bytes>,
     newest: HybridTs,
-    resends: Resends,
     transactions: Transactions<Message>,
 }
 
@@ -65,7 +64,7 @@ impl Requests {
             return None;
         }
         let decoded = decode(&message);
-        if state.resends.is_resent(&decoded) {
+        if state.transactions.is_resent(&decoded) {
             if let Body::Insert(insert) = decoded.body
                 && rows.replay.accepts(channel, &decoded)
             {
