@@ -181,7 +181,7 @@ impl Follower {
         let before_restore = self.earlier.before_restore.iter().filter(|_| channel.id == kind.start());
         for mark in before_restore.filter(is_same).cloned().collect::<Vec<_>>() {
             let found = self.probe(&channel.name, kind)?.find_last_read(&mark).await?;
-            if found.is_some_and(|old| !LogMessage::decode(&old.properties, &old.payload).is_closing_tick()) {
+            if found.is_some_and(|old| !old.decode().is_closing_tick()) {
                 return Err(self.not_the_queue(kind, "is the one from before the restore"));
             }
         }
@@ -208,7 +208,7 @@ impl Follower {
         }
 
         // Retention drops older messages first. So this is a new queue with the same IDs, or one that has lost its end.
-        if batch.messages.first().is_none_or(|first| time_of(first) > end_time) {
+        if batch.messages.first().is_none_or(|first| first.decode().time > end_time) {
             return Ok(false);
         }
         if self.find_continuation(&channel.name, kind, &channel.id, end_time).await?.is_none() {
@@ -239,7 +239,7 @@ impl Follower {
             tokio::time::sleep(began.elapsed() * ROWS_SEARCH_PAUSE_FACTOR).await;
             return Ok(None);
         };
-        self.earlier.continued_at.insert(name.to_owned(), time_of(&first));
+        self.earlier.continued_at.insert(name.to_owned(), first.decode().time);
         Ok(Some(first))
     }
 
@@ -252,7 +252,7 @@ impl Follower {
         let oldest = reader.read(&named, kind.start(), 1).await?.messages.into_iter().next();
 
         let first = match (oldest, self.earlier.find_end(channel)) {
-            (Some(oldest), _) if millis_of(time_of(&oldest)) >= *since_ms => Some(oldest),
+            (Some(oldest), _) if millis_of(oldest.decode().time) >= *since_ms => Some(oldest),
             // The checkpoint was in the lost end. Only rocksmq never gives the IDs of lost messages to new ones.
             (Some(_), Some((_, end_time))) => {
                 let from = if kind == QueueKind::RocksMq { &channel.id[..] } else { kind.start() };
@@ -264,10 +264,10 @@ impl Follower {
             // the first millisecond may have one half of an upsert
             Some(first) if follows_log => Ok(ChannelMark {
                 name: name.clone(),
-                since_ms: UnixMillis(millis_of(time_of(&first)).0 + 1),
+                since_ms: UnixMillis(millis_of(first.decode().time).0 + 1),
                 id: first.id.to_vec(),
                 time: None,
-                complete_ms: UnixMillis(millis_of(time_of(&first)).0 - 1),
+                complete_ms: UnixMillis(millis_of(first.decode().time).0 - 1),
                 queue: queue.clone(),
             }),
             _ => Err(self.lacks_checkpoint(channel, kind)),
@@ -295,10 +295,6 @@ pub(super) fn find_read_id(mark: &ChannelMark) -> Option<(String, Vec<u8>)> {
 pub(super) fn list_ends(start: &RowLogStart, mark: &RowMark) -> Vec<ChannelMark> {
     let name_queue = |channel: &ChannelMark| channel.queue.clone().or_else(|| Some(start.queue.clone()));
     mark.channels.iter().map(|channel| ChannelMark { queue: name_queue(channel), ..channel.clone() }).collect()
-}
-
-pub(super) fn time_of(message: &Message) -> HybridTs {
-    LogMessage::decode(&message.properties, &message.payload).time
 }
 
 /// The queue in which the first collection of a new channel was created: the present one, or one that the log has read

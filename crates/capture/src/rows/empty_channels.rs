@@ -12,7 +12,6 @@ use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::wal::{Body, LogMessage};
 use eyrie_repository::archive::rows::{last_of, millis_of};
 
-use super::channels::time_of;
 use super::{Failure, Follower};
 use crate::limits::ROWS_SEARCH_PAUSE_FACTOR;
 
@@ -21,7 +20,7 @@ impl Follower {
     pub(super) async fn read_oldest_time(&mut self, name: &str, kind: QueueKind) -> Result<Option<HybridTs>, Failure> {
         let probe = self.probe(name, kind)?;
         let batch = probe.reader.read(&probe.channel, kind.start(), 1).await?;
-        Ok(batch.messages.first().map(time_of))
+        Ok(batch.messages.first().map(|oldest| oldest.decode().time))
     }
 
     /// Begins the `empty` channels at the start of the queue, if one of the `others` shows that the queue is Milvus's.
@@ -100,7 +99,7 @@ impl Follower {
             for (mark, kind) in channels {
                 let from = if is_from_start { kind.start() } else { &mark.id[..] };
                 if let Some(write) = self.probe(&mark.name, *kind)?.search(from, is_wanted).await? {
-                    return Ok(Some(time_of(&write)));
+                    return Ok(Some(write.decode().time));
                 }
             }
         }

@@ -7,7 +7,7 @@ use eyrie_archive::record::{ChannelMark, SwitchedQueue};
 use eyrie_message_queue::Message;
 use eyrie_milvus::QueueKind;
 use eyrie_milvus::ids::HybridTs;
-use eyrie_milvus::wal::{LogMessage, NamedQueue, is_opening_tick};
+use eyrie_milvus::wal::{NamedQueue, is_opening_tick};
 use eyrie_repository::archive::rows::millis_of;
 use eyrie_repository::limits::ROWS_BATCH_LEN;
 use eyrie_repository::queue::{Probe, check_first};
@@ -40,7 +40,7 @@ impl Follower {
                 continue;
             };
 
-            let mut messages = self.read_rest(&mark, old_kind, time_of(&first)).await?;
+            let mut messages = self.read_rest(&mark, old_kind, first.decode().time).await?;
             messages.push(first);
             if let Some(log) = &mut self.log {
                 log.switch_channel(index, config.type_name(), messages);
@@ -94,7 +94,7 @@ impl Follower {
             let Probe { reader, channel, .. } = self.probe(&mark.name, kind)?;
             let mut batch = reader.read(&channel, &from, ROWS_BATCH_LEN).await?;
 
-            if let Some(index) = batch.messages.iter().position(|message| time_of(message) > announced) {
+            if let Some(index) = batch.messages.iter().position(|message| message.decode().time > announced) {
                 let first = batch.messages.swap_remove(index);
                 // otherwise retention may have dropped writes before it
                 let is_first = index > 0 || kind.is_start(&first.id) || is_opening_tick(kind, &first.properties);
@@ -118,11 +118,11 @@ impl Follower {
             check_first(kind, &cursor, batch.messages.first()).map_err(|_| Failure::lost_after(mark))?;
 
             for message in batch.messages.into_iter().skip(1) {
-                if time_of(&message) >= end {
+                if message.decode().time >= end {
                     return Ok(rest);
                 }
                 cursor.id = message.id.to_vec();
-                cursor.time = Some(time_of(&message).0);
+                cursor.time = Some(message.decode().time.0);
                 rest.push(message);
             }
             if batch.is_at_end {
@@ -135,8 +135,4 @@ impl Follower {
 pub(super) fn describe_unknown_queue() -> Error {
     Error::new(ErrorKind::SourceConfig, "Milvus uses a kind of message queue that this release of Eyrie does not know")
         .advise("upgrade Eyrie; until then, limit the loss of rows with `milvus.max-unflushed`")
-}
-
-fn time_of(message: &Message) -> HybridTs {
-    LogMessage::decode(&message.properties, &message.payload).time
 }

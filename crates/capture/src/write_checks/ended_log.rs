@@ -114,7 +114,7 @@ async fn has_continued(
         let mut probe = Probe { reader: &mut *reader, kind, channel };
         if mark.time > end
             && let Some(last) = probe.find_last_read(mark).await?
-            && !LogMessage::decode(&last.properties, &last.payload).is_closing_tick()
+            && !last.decode().is_closing_tick()
         {
             return Ok(true);
         }

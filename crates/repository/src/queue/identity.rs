@@ -86,7 +86,7 @@ fn list_distinct(physical: &PhysicalChannel) -> Vec<(HybridTs, Vec<u8>)> {
 
 /// Whether a message fits those of the checkpoints that have its ID.
 fn fits_all(kind: QueueKind, message: &Message, checkpoints: &[(HybridTs, Vec<u8>)]) -> bool {
-    let found = MessageTime::of(&LogMessage::decode(&message.properties, &message.payload));
+    let found = MessageTime::of(&message.decode());
     checkpoints
         .iter()
         .all(|(time, id)| compare_ids(kind, id, &message.id) != Some(Ordering::Equal) || found.fits(*time))
@@ -132,7 +132,7 @@ impl Probe<'_> {
             return Ok(!self.kind.chooses_ids() || !self.reader.read(&self.channel, id, 1).await?.lacks_beginning);
         }
         let Some(message) = self.find(id).await? else { return Ok(false) };
-        Ok(MessageTime::of(&LogMessage::decode(&message.properties, &message.payload)).fits(*time))
+        Ok(MessageTime::of(&message.decode()).fits(*time))
     }
 
     /// The last message that an earlier log has read, if the queue has it.
@@ -140,8 +140,7 @@ impl Probe<'_> {
     /// # Errors
     /// The queue can't be read.
     pub async fn find_last_read(&mut self, mark: &ChannelMark) -> Result<Option<Message>> {
-        let time_of = |message: &Message| LogMessage::decode(&message.properties, &message.payload).time.0;
-        Ok(self.find(&mark.id).await?.filter(|message| Some(time_of(message)) == mark.time))
+        Ok(self.find(&mark.id).await?.filter(|message| Some(message.decode().time.0) == mark.time))
     }
 
     /// The oldest message of the channel, if retention may have dropped the one with this ID, because that is older.
@@ -168,8 +167,7 @@ impl Probe<'_> {
             batch.messages.retain(|message| last_id.as_deref() != Some(&message.id[..]));
             last_id = batch.messages.last().map(|message| message.id.to_vec());
 
-            let found =
-                batch.messages.into_iter().find(|one| is_wanted(&LogMessage::decode(&one.properties, &one.payload)));
+            let found = batch.messages.into_iter().find(|one| is_wanted(&one.decode()));
             if found.is_some() || batch.is_at_end || last_id.is_none() {
                 return Ok(found);
             }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use eyrie_archive::UnixMillis;
 use eyrie_message_queue::Message;
 use eyrie_milvus::ids::{CollectionId, HybridTs};
-use eyrie_milvus::wal::{Body, LogMessage, Request};
+use eyrie_milvus::wal::{Body, Request};
 
 use crate::archive::rows::{Part, RowCount, encode_message, millis_of};
 
@@ -41,8 +41,7 @@ impl PartBuilder {
 
     /// Adds a message that only precedes those, such as a time tick.
     pub(super) fn add_context(&mut self, channel: &str, message: &Message) {
-        let time = LogMessage::decode(&message.properties, &message.payload).time;
-        encode_message(&mut self.content, channel, time, message);
+        encode_message(&mut self.content, channel, message.decode().time, message);
     }
 
     /// The part; `None` without messages.

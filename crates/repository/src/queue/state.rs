@@ -149,7 +149,7 @@ impl LogState {
     pub fn switch_channel(&mut self, index: usize, queue: &str, messages: Vec<Message>) {
         let name = self.mark.channels[index].name.clone();
         for message in messages {
-            let decoded = LogMessage::decode(&message.properties, &message.payload);
+            let decoded = message.decode();
             self.add(&name, &message, &decoded);
             self.advance(index, &message, &decoded);
         }
@@ -191,7 +191,7 @@ impl LogState {
 
         let mut is_known = channel.time.is_some();
         for message in messages {
-            let decoded = LogMessage::decode(&message.properties, &message.payload);
+            let decoded = message.decode();
             if !std::mem::take(&mut is_known) {
                 self.add(&channel.name, &message, &decoded);
             }
@@ -376,9 +376,8 @@ pub fn check_first(kind: QueueKind, channel: &ChannelMark, first: Option<&Messag
     // a restore sets positions to the start
     let is_start = channel.time.is_none() && channel.id == kind.start();
     let is_expected = |first: &Message| {
-        let time = LogMessage::decode(&first.properties, &first.payload).time;
         compare_ids(kind, &first.id, &channel.id) == Some(Ordering::Equal)
-            && channel.time.is_none_or(|had| had == time.0)
+            && channel.time.is_none_or(|had| had == first.decode().time.0)
     };
     let is_continued = first.map_or(is_start, |first| is_expected(first) || is_start && !kind.has_message_at_start());
     if is_continued { Ok(()) } else { Err(Dropped) }

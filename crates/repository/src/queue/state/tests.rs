@@ -75,10 +75,14 @@ fn a_queue_without_the_last_read_message_is_not_continued() {
 fn a_checkpoint_of_woodpecker_is_compared_with_the_message_that_was_read() {
     let at = |entry: u8, kind, at_ms| Message { id: vec![0x10, entry].into(), ..message(0, kind, at_ms) };
     let mut log = begin(&[]);
-    log.add_channel(begin_channel(QueueKind::Woodpecker, "a", &[(HybridTs(1000 << 18), vec![0x10, 1])]), "woodpecker");
+    log.add_channel(
+        begin_channel(QueueKind::Woodpecker, "a", &[(HybridTs::from_unix_ms(1000), vec![0x10, 1])]),
+        "woodpecker",
+    );
     log.take(0, vec![at(1, TICK, 1000), at(2, INSERT, 1100), at(3, TICK, 1200)]).unwrap();
 
-    let fits = |entry: u8, at_ms: u64| log.recall("a", &[0x10, entry]).map(|found| found.fits(HybridTs(at_ms << 18)));
+    let fits =
+        |entry: u8, at_ms: u64| log.recall("a", &[0x10, entry]).map(|found| found.fits(HybridTs::from_unix_ms(at_ms)));
     assert_eq!(
         [fits(3, 1200), fits(3, 1199), fits(2, 1000), fits(4, 1300)],
         [Some(true), Some(false), Some(true), None]
@@ -86,7 +90,7 @@ fn a_checkpoint_of_woodpecker_is_compared_with_the_message_that_was_read() {
 }
 
 fn begin(channels: &[&str]) -> LogState {
-    let checkpoint = [(HybridTs(1000 << 18), 1u64.to_le_bytes().to_vec())];
+    let checkpoint = [(HybridTs::from_unix_ms(1000), 1u64.to_le_bytes().to_vec())];
     let channels = channels.iter().map(|name| begin_channel(QueueKind::Kafka, name, &checkpoint)).collect();
     let start = RowLogStart {
         began_ms: UnixMillis(1),

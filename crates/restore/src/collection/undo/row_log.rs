@@ -246,7 +246,7 @@ impl RowLogReader {
     ) -> Result<()> {
         let Some(number) = self.shards.iter().position(|shard| shard.physical == physical) else { return Ok(()) };
         let shard = &self.shards[number];
-        let decoded = LogMessage::decode(&message.properties, &message.payload);
+        let decoded = message.decode();
         if decoded.body == Body::Unreadable {
             return Err(gap(&format!("a message in the channel {physical} cannot be read")));
         }

@@ -134,7 +134,7 @@ mod tests {
         {
             let properties = BTreeMap::from([("msg_type".into(), "Insert".into())]);
             let mut channel = NewChannel::new(kind, is_streaming);
-            channel.add(Message { id: Bytes::new(), properties, payload: "rows".into() }, HybridTs(1 << 18));
+            channel.add(Message { id: Bytes::new(), properties, payload: "rows".into() }, HybridTs::from_unix_ms(1));
             assert_eq!(channel.pending[0].properties.contains_key("msg_type"), is_kept, "{kind:?}");
         }
     }

@@ -63,7 +63,7 @@ impl Requests {
         if rows.is_streaming && state.is_repeated(&rows.read_kinds, &message) {
             return None;
         }
-        let decoded = decode(&message);
+        let decoded = message.decode();
         if state.transactions.is_resent(&decoded) {
             if let Body::Insert(insert) = decoded.body
                 && rows.replay.accepts(channel, &decoded)
@@ -103,7 +103,7 @@ impl Requests {
 impl ChannelState {
     /// The release 0.2.0 has repeated the last message of each channel in every part.
     fn is_repeated(&mut self, kinds: &BTreeSet<QueueKind>, message: &Message) -> bool {
-        let time = decode(message).time;
+        let time = message.decode().time;
         let is_new =
             |last: &Bytes| kinds.iter().any(|kind| compare_ids(*kind, &message.id, last) == Some(Ordering::Greater));
         // after a switch of the queue, IDs begin again
@@ -134,9 +134,5 @@ impl LeftOut {
 
 /// The messages of a request, each with the time at which it takes effect.
 pub(crate) fn decode_all(request: &Request<Message>) -> impl Iterator<Item = LogMessage<'_>> {
-    request.messages.iter().map(|message| LogMessage { time: request.time, ..decode(message) })
-}
-
-fn decode(message: &Message) -> LogMessage<'_> {
-    LogMessage::decode(&message.properties, &message.payload)
+    request.messages.iter().map(|message| LogMessage { time: request.time, ..message.decode() })
 }

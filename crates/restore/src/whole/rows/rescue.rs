@@ -160,7 +160,7 @@ impl Rescue<'_> {
                     let batch = batch?;
                     // a batch begins with the last message of the one before
                     let new = batch.messages.iter().filter(|message| last_id.as_deref() != Some(&message.id[..]));
-                    new.for_each(|message| visit(&LogMessage::decode(&message.properties, &message.payload)));
+                    new.for_each(|message| visit(&message.decode()));
                     if !batch.is_at_end {
                         unread.extend(batch.messages.last().map(|last| (place, Some(last.id.to_vec()))));
                     }

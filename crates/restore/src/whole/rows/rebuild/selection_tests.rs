@@ -88,7 +88,7 @@ fn rebuild(messages: &[Message]) -> (Vec<u64>, LeftOut) {
     for message in messages {
         if let Some(request) = requests.push(&rows, Origin::Archive, CHANNEL, message.clone()) {
             let selected = select(&rows.replay, CHANNEL, &request);
-            times.extend(selected.map(|one| LogMessage::decode(&one.properties, &one.payload).time.unix_ms()));
+            times.extend(selected.map(|one| one.decode().time.unix_ms()));
         }
     }
     (times, requests.left_out)
