@@ -5,16 +5,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use eyrie_archive::record::RowFile;
 use eyrie_archive::rows::RowGap;
-use eyrie_archive::{Catalog, PointInTime, Revision, UnixMillis};
+use eyrie_archive::{Catalog, PointInTime, Revision, StoredPath, UnixMillis};
 use eyrie_milvus::broadcast::BroadcastKind;
 use eyrie_milvus::ids::{CollectionId, HybridTs};
 use eyrie_milvus::logical::meta::{CollectionBackup, SegmentBackup};
-use eyrie_milvus::wal::{Body, LogMessage, LogPositions, NewLog, SegmentBuilder};
+use eyrie_milvus::wal::{Body, LogMessage, LogPositions, NewLog, Replay, SegmentBuilder};
 use eyrie_milvus::{Key, Roots};
 use eyrie_repository::archive::archive_reader::KeySpace;
-use eyrie_repository::archive::download::is_damage;
 use eyrie_repository::archive::rows::millis_of;
 use eyrie_repository::findings::{ChangeOutcome, ChangeWarning, CollectionWarning, Remedy, RowWarning, Warning};
 use eyrie_repository::limits::MILVUS_CLOCK_LEAD_MAX_MS;
@@ -28,7 +26,7 @@ use super::metadata::{CollectionAtPoint, Instance};
 use super::point::Reader;
 use super::temporary_log::{TemporaryFile, TemporaryLog};
 use crate::limits::NAMES_SHOWN_MAX;
-use crate::whole::{ArchivedRows, LogFile, Requests, RowSource, decode_all, list_left_out};
+use crate::whole::{ArchivedRows, RowSource, decode_all, list_left_out};
 
 /// The end of the writes that are wanted.
 #[derive(Clone, Copy)]
@@ -74,14 +72,12 @@ struct Selected {
 /// One reading of the row log.
 struct Conversion<'a> {
     archive: &'a HeldFiles,
-    rows: ArchivedRows,
     cut: Cut,
     /// The virtual channels, by physical channel and collection.
     channels: BTreeMap<(String, CollectionId), String>,
     builder: SegmentBuilder,
     file: Option<Arc<TemporaryFile>>,
     binlogs: BTreeMap<CollectionId, BTreeMap<String, Binlog>>,
-    requests: Requests,
     /// Messages of a type that cannot be converted.
     unknown: u64,
     /// Deletes that may have followed the drop of the partition.
@@ -106,7 +102,7 @@ impl Reader<'_> {
 
         let mut catalog = if self.partial { self.catalog.clone().skipping_row_gaps() } else { self.catalog.clone() };
         let files = self.archive.hold((instance.timeline, instance.keys.revision)).await;
-        let conversion = loop {
+        let (rows, conversion) = loop {
             let Selected { rows, gap, is_damaged } = self.select(&catalog, instance, cut, &wanted).await?;
             if is_damaged && !self.partial {
                 return Err(refuse_damage(&format!("see `{list}`", list = command!("list"))));
@@ -115,26 +111,26 @@ impl Reader<'_> {
                 collection.is_row_log_damaged = is_damaged;
                 collection.omits_writes |= rows.is_none() && gap.is_some();
             }
-            let Some(rows) = rows else {
+            let Some(mut rows) = rows else {
                 let names = names_of(collections.iter());
                 self.warnings.extend(gap.map(|gap| Warning::RowsOf(names, RowWarning::NoLog(gap))));
                 return Ok(());
             };
 
             let builder = SegmentBuilder::new(collections.iter().map(|one| &one.archived.backup), self.used_ids);
-            let mut conversion = Conversion::new(&files, rows, cut, builder);
-            match conversion.read().await? {
-                None => break conversion,
-                Some((file, error)) if self.partial => catalog = catalog.with_damage(file.stored.path, error.cause),
+            let mut conversion = Conversion::new(&files, &rows, cut, builder);
+            match conversion.read(&mut rows).await? {
+                None => break (rows, conversion),
+                Some((path, error)) if self.partial => catalog = catalog.with_damage(path, error.cause),
                 Some((_, error)) => return Err(refuse_damage(&error.what())),
             }
         };
         self.archive.row_cache.clear();
         self.used_ids = conversion.builder.used_ids();
         if let Until::Point(at) = until {
-            self.warn_of_later_changes(instance, at, &conversion.requests, collections)?;
+            self.warn_of_later_changes(instance, at, &rows, collections)?;
         }
-        self.distribute(conversion, collections);
+        self.distribute(conversion, &rows, collections);
         Ok(())
     }
 
@@ -143,11 +139,11 @@ impl Reader<'_> {
         &mut self,
         instance: &Instance<'_>,
         at: PointInTime,
-        requests: &Requests,
+        rows: &ArchivedRows,
         collections: &mut [CollectionAtPoint],
     ) -> Result<()> {
         let point = Point::new(&self.catalog, at, instance.timeline, instance.keys.revision)?;
-        let mut changes = list_left_out(&requests.left_out.changes, point.writes);
+        let mut changes = list_left_out(&rows.left_out.changes, point.writes);
         changes.retain(|(change, _)| match change.broadcast.collection {
             Some(id) => collections.iter().any(|collection| id_of(collection) == id),
             None => matches!(change.broadcast.kind, BroadcastKind::Unknown(_)),
@@ -172,16 +168,13 @@ impl Reader<'_> {
 
     /// The wanted collections with a drop or a truncate that only the row log has.
     pub(super) async fn list_logged_drops(&self, instance: &Instance<'_>) -> Result<Vec<CollectionId>> {
-        let Some((rows, cut)) = self.select_newest(instance).await?.filter(|(rows, _)| rows.positions.is_streaming())
-        else {
+        let Some(mut rows) = self.select_newest(instance).await?.filter(|rows| rows.positions.is_streaming()) else {
             return Ok(Vec::new());
         };
         let files = self.archive.hold((instance.timeline, instance.keys.revision)).await;
-        let mut reading = Conversion::new(&files, rows, cut, SegmentBuilder::new(std::iter::empty(), 0));
-        reading.channels.clear();
-        reading.read().await?;
+        rows.read(&files, &files.scratch, |_, _, _| Ok(())).await?;
 
-        let changes = reading.requests.left_out.changes.list();
+        let changes = rows.left_out.changes.list();
         let wanted = changes.into_iter().filter_map(|change| {
             let id = change.broadcast.collection?;
             let partition = match &self.wanted.partition {
@@ -199,17 +192,16 @@ impl Reader<'_> {
     /// A revision of a few seconds earlier to use for the latest point in time, if binlogs of the wanted collections have
     /// later writes than the row log. Those could be one half of an upsert.
     pub(super) async fn consistent_revision(&self, instance: &Instance<'_>) -> Result<Option<Revision>> {
-        Ok(self.select_newest(instance).await?.and_then(|(rows, _)| rows.consistent_revision))
+        Ok(self.select_newest(instance).await?.and_then(|rows| rows.consistent_revision))
     }
 
-    async fn select_newest(&self, instance: &Instance<'_>) -> Result<Option<(ArchivedRows, Cut)>> {
+    async fn select_newest(&self, instance: &Instance<'_>) -> Result<Option<ArchivedRows>> {
         if !self.has_row_log(instance)? {
             return Ok(None);
         }
         let cut = self.cut_of(instance, Until::Point(PointInTime::Latest)).await?;
         let wanted = instance.stored.collections().filter(|(_, name)| self.wanted.has(name)).map(|(id, _)| id);
-        let rows = self.select(&self.catalog, instance, cut, &wanted.collect()).await?.rows;
-        Ok(rows.map(|rows| (rows, cut)))
+        Ok(self.select(&self.catalog, instance, cut, &wanted.collect()).await?.rows)
     }
 
     fn has_row_log(&self, instance: &Instance<'_>) -> Result<bool> {
@@ -274,30 +266,35 @@ impl Reader<'_> {
             at_ms: keys.at_ms,
             clock_ms: clock_of(keys, roots),
         };
-        let Some(required) = source.find(roots, pairs.iter().copied()).await? else {
+        let Some(mut rows) = source.find(roots, pairs.iter().copied()).await? else {
             let gap = source.gap();
             let is_damaged = matches!(gap, Some(RowGap::Damaged { .. }));
             return Ok(Selected { rows: None, gap, is_damaged });
         };
-        let is_damaged = required.is_damaged;
-        if cut.end == cut.required {
-            return Ok(Selected { rows: Some(required), gap: None, is_damaged });
-        }
+        let is_damaged = rows.is_damaged;
 
-        let longer = RowSource { point: point_at(cut.end)?, ..source };
-        let rows = match longer.find(roots, pairs.iter().copied()).await? {
-            Some(mut rows) if rows.cut > required.cut => {
-                (rows.until_ms, rows.warnings) = (required.until_ms, required.warnings);
-                rows
+        if cut.end != cut.required {
+            let longer = RowSource { point: point_at(cut.end)?, ..source };
+            if let Some(mut more) = longer.find(roots, pairs.iter().copied()).await?
+                && more.cut > rows.cut
+            {
+                (more.until_ms, more.warnings) = (rows.until_ms, rows.warnings);
+                rows = more;
             }
-            _ => required,
-        };
+        }
+        // only a replay repeats deletes
+        rows.earlier_files.clear();
         Ok(Selected { rows: Some(rows), gap: None, is_damaged })
     }
 
     /// Gives each collection its segments, and warns of what it lacks.
-    fn distribute(&mut self, mut conversion: Conversion<'_>, collections: &mut [CollectionAtPoint]) {
-        let (rows, is_partition) = (&conversion.rows, self.wanted.partition.is_some());
+    fn distribute(
+        &mut self,
+        mut conversion: Conversion<'_>,
+        rows: &ArchivedRows,
+        collections: &mut [CollectionAtPoint],
+    ) {
+        let is_partition = self.wanted.partition.is_some();
         for collection in collections.iter_mut() {
             let (id, name) = (id_of(collection), collection.archived.name());
             let segments = match conversion.builder.segments(id) {
@@ -313,7 +310,7 @@ impl Reader<'_> {
                 }
                 Ok(segments) => segments,
             };
-            if let Some(later) = conversion.requests.left_out.later_rows.get(&id).filter(|_| !is_partition) {
+            if let Some(later) = rows.left_out.later_rows.get(&id).filter(|_| !is_partition) {
                 collection.omits_writes = true;
                 self.warn(&name, CollectionWarning::LaterSchema { rows: *later, revision: collection.revision });
             }
@@ -329,7 +326,7 @@ impl Reader<'_> {
         }
 
         let names = names_of(collections.iter().filter(|collection| collection.unflushed.is_some()));
-        let mut unusable = conversion.requests.left_out.list_unusable();
+        let mut unusable = rows.left_out.list_unusable();
         if conversion.unknown > 0 {
             unusable.push(RowWarning::UnknownLeftOut(conversion.unknown));
         }
@@ -337,13 +334,8 @@ impl Reader<'_> {
         collections.iter_mut().for_each(|collection| collection.omits_writes |= has_gap || !unusable.is_empty());
         let doubtful = (conversion.doubtful > 0).then_some(RowWarning::DeletesNearDrop(conversion.doubtful));
         if !names.is_empty() {
-            self.warnings.extend(
-                rows.warnings
-                    .iter()
-                    .chain(&unusable)
-                    .chain(&doubtful)
-                    .map(|warning| Warning::RowsOf(names.clone(), warning.clone())),
-            );
+            let all = rows.warnings.iter().chain(&unusable).chain(&doubtful);
+            self.warnings.extend(all.map(|warning| Warning::RowsOf(names.clone(), warning.clone())));
         }
     }
 }
@@ -354,48 +346,35 @@ fn refuse_damage(what: &str) -> Error {
 }
 
 impl<'a> Conversion<'a> {
-    fn new(archive: &'a HeldFiles, mut rows: ArchivedRows, cut: Cut, builder: SegmentBuilder) -> Self {
-        // only a replay repeats deletes
-        rows.earlier_files.clear();
+    fn new(archive: &'a HeldFiles, rows: &ArchivedRows, cut: Cut, builder: SegmentBuilder) -> Self {
         let shards = rows.positions.shards.iter();
         let channels =
             shards.map(|shard| ((shard.physical.clone(), shard.collection), shard.channel.clone())).collect();
-        let (binlogs, requests) = Default::default();
-        Self { archive, rows, cut, channels, builder, file: None, binlogs, requests, unknown: 0, doubtful: 0 }
+        Self { archive, cut, channels, builder, file: None, binlogs: BTreeMap::new(), unknown: 0, doubtful: 0 }
     }
 
     /// Converts all messages. Returns the first damaged file, if there is one; the result is useless then.
-    async fn read(&mut self) -> Result<Option<(RowFile, Error)>> {
+    async fn read(&mut self, rows: &mut ArchivedRows) -> Result<Option<(StoredPath, Error)>> {
         let archive = self.archive;
-        self.rows.fetch(archive, &archive.scratch).await;
-        for file in self.rows.files.clone() {
-            match self.read_file(&file).await {
-                Err(error) if is_damage(&error) => return Ok(Some((file.file, error))),
-                read => read?,
+        let read = rows.read(archive, &archive.scratch, |rows, physical, request| {
+            for message in decode_all(request) {
+                let logs = self.convert(&rows.replay, physical, &message);
+                self.store(logs)?;
             }
+            Ok(())
+        });
+        if let Some(damage) = read.await? {
+            return Ok(Some(damage));
         }
+
         while let Some(logs) = self.builder.flush_largest() {
             self.store(logs)?;
         }
         Ok(None)
     }
 
-    async fn read_file(&mut self, file: &LogFile) -> Result<()> {
-        let mut parts = self.rows.open(file, self.archive).await?;
-        while let Some(messages) = parts.next().await? {
-            for (physical, message) in messages {
-                let Some(request) = self.requests.push(&self.rows, file.origin, &physical, message) else { continue };
-                for message in decode_all(&request) {
-                    let logs = self.convert(&physical, &message);
-                    self.store(logs)?;
-                }
-            }
-        }
-        Ok(())
-    }
-
-    fn convert(&mut self, physical: &str, message: &LogMessage<'_>) -> Vec<NewLog> {
-        if !self.rows.replay.accepts(physical, message) {
+    fn convert(&mut self, replay: &Replay, physical: &str, message: &LogMessage<'_>) -> Vec<NewLog> {
+        if !replay.accepts(physical, message) {
             return Vec::new();
         }
         let (Body::Insert(written) | Body::Delete(written)) = message.body else {

@@ -9,8 +9,7 @@ use eyrie_message_queue::Message;
 use eyrie_milvus::broadcast::{Broadcast, BroadcastKind};
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::wal::{Body, LogMessage, Shard, Transactions, truncates_shard};
-use eyrie_repository::archive::download::is_damage;
-use eyrie_repository::archive::rows::{FetchedRows, RowCache, last_of, millis_of};
+use eyrie_repository::archive::rows::{RowCache, last_of, millis_of};
 use eyrie_repository::archive::running_backup::request_renewal;
 use eyrie_repository::findings::Remedy;
 use eyrie_repository::limits::MILVUS_CLOCK_LEAD_MAX_MS;
@@ -18,7 +17,7 @@ use eyrie_repository::{Archive, Error, ErrorKind, Result};
 use eyrie_text::command;
 
 use crate::limits::{UNDO_MARK_AGE_MAX_MS, UNDO_POLL, UNDO_SILENCE_MAX, UNDO_WAIT_MAX};
-use crate::whole::decode_all;
+use crate::whole::{LogFile, LogReader, decode_all};
 
 /// The end of the row log, wherever that is.
 const END: UnixMillis = UnixMillis(i64::MAX);
@@ -189,49 +188,35 @@ impl RowLogReader {
         visit: &mut Visitor<'_>,
     ) -> Result<()> {
         let mut missing = BTreeSet::new();
-        'files: loop {
-            let mut files = self.select(from_ms, to_ms)?.0;
-            files.retain(|file| file.last >= cursor.next_part);
-            let stored = files.iter().map(|file| file.stored.clone()).collect();
-            let fetched = self.archive.hold(self.point).await.fetch_rows(&self.archive.scratch, stored).await;
+        loop {
+            let unread = self.select(from_ms, to_ms)?.0.into_iter().filter(|file| file.last >= cursor.next_part);
+            let files: Vec<LogFile> = unread.map(LogFile::archived).collect();
+            let held = self.archive.hold(self.point).await;
+            let mut reader = LogReader::fetch(&files, &held).await;
+            let Err(error) = self.read_parts(&mut reader, cursor, from_ms, visit).await else { return Ok(()) };
 
-            for file in &files {
-                match self.read_file(&fetched, file, (cursor, from_ms), visit).await {
-                    Ok(()) => {}
-                    // the backup may have merged it with others
-                    Err(error)
-                        if is_damage(&error)
-                            && cursor.next_part <= file.first
-                            && missing.insert(file.stored.path.clone()) =>
-                    {
-                        self.refresh().await?;
-                        continue 'files;
-                    }
-                    Err(error) if is_damage(&error) => return Err(gap(&error.what())),
-                    Err(error) => return Err(error),
-                }
+            // the backup may have merged a missing file with others
+            let Some(file) = reader.find_damaged(&error) else { return Err(error) };
+            if cursor.next_part > file.first || !missing.insert(file.stored.path.clone()) {
+                return Err(gap(&error.what()));
             }
-            return Ok(());
+            self.refresh().await?;
         }
     }
 
-    async fn read_file(
+    async fn read_parts(
         &self,
-        fetched: &FetchedRows,
-        file: &RowFile,
-        (cursor, from_ms): (&mut Cursor, UnixMillis),
+        reader: &mut LogReader<'_>,
+        cursor: &mut Cursor,
+        from_ms: UnixMillis,
         visit: &mut Visitor<'_>,
     ) -> Result<()> {
-        let mut parts = fetched.open(&self.archive.identities, file).await?;
-        let mut number = file.first;
-        while let Some(messages) = parts.next().await? {
-            number += 1;
-            if number <= cursor.next_part {
-                continue;
-            }
-            cursor.next_part = number;
-            for (physical, message) in messages {
-                self.visit_message(cursor, (&physical, &message), from_ms, visit)?;
+        while let Some(part) = reader.next().await? {
+            if part.number >= cursor.next_part {
+                cursor.next_part = part.number + 1;
+                for (physical, message) in part.messages {
+                    self.visit_message(cursor, (&physical, &message), from_ms, visit)?;
+                }
             }
         }
         Ok(())

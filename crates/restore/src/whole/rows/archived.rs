@@ -8,11 +8,10 @@ use eyrie_archive::limits::ROWS_CURRENT_MS;
 use eyrie_archive::record::{RowFile, RowMark};
 use eyrie_archive::rows::{RowGap, RowLog, RowReach, RowVerdict};
 use eyrie_archive::{Catalog, Revision, StoredPath, Timeline, UnixMillis};
-use eyrie_message_queue::{LOCAL_WOODPECKER, kind_of_type};
+use eyrie_message_queue::{LOCAL_WOODPECKER, Message, kind_of_type};
 use eyrie_milvus::broadcast::BroadcastKind;
 use eyrie_milvus::ids::{CollectionId, HybridTs};
-use eyrie_milvus::wal::{Body, LogPositions, Replay, Shard};
-use eyrie_milvus::wal::{LaterChange, LaterChanges};
+use eyrie_milvus::wal::{Body, LaterChange, LaterChanges, LogPositions, Replay, Request, Shard};
 use eyrie_milvus::{QueueKind, Roots};
 use eyrie_repository::archive::download::is_damage;
 use eyrie_repository::archive::rows::{FetchedRows, last_of, millis_of};
@@ -21,7 +20,7 @@ use eyrie_repository::limits::MILVUS_CLOCK_LEAD_MAX_MS;
 use eyrie_repository::{Error, ErrorKind, HeldFiles, Point, Result, WritesEnd};
 
 use super::files::{LogFile, Origin, Seam, choose_queue_type};
-use super::{Requests, decode_all};
+use super::requests::{LeftOut, decode_all};
 use crate::whole::rows::rescue::RescuedRows;
 
 /// The end of the row log, wherever that is.
@@ -52,7 +51,7 @@ pub(crate) struct ArchivedRows {
     /// Those before them that may have deletes to repeat. Nothing is lost without them.
     pub(crate) earlier_files: Vec<LogFile>,
     /// The downloads of all these files.
-    pub(super) prefetched: Option<FetchedRows>,
+    pub(super) prefetched: Option<Arc<FetchedRows>>,
     /// What the old queue has beyond the archive.
     pub(super) rescued: Option<Arc<RescuedRows>>,
     /// Where the log ends in each channel, if these files reach that end and have all messages before it.
@@ -88,8 +87,8 @@ pub(crate) struct ArchivedRows {
     pub(super) largest_message_bytes: usize,
     /// The changes after the revision of which the user must know, once the messages are counted.
     pub(super) later_changes: Vec<(LaterChange, ChangeOutcome)>,
-    /// The collections with inserts that the queue has twice, once the messages are counted. They are replayed once.
-    pub(super) resent: BTreeSet<CollectionId>,
+    /// What the last reading has passed over.
+    pub(crate) left_out: LeftOut,
     /// What the user must know before using the result.
     pub(crate) warnings: Vec<RowWarning>,
 }
@@ -126,8 +125,8 @@ impl RowSource<'_> {
     pub(super) async fn verify_earlier_files(&self, rows: &mut ArchivedRows) -> Result<()> {
         for file in std::mem::take(&mut rows.earlier_files) {
             let read = async {
-                let mut parts = rows.open(&file, self.archive).await?;
-                while parts.next().await?.is_some() {}
+                let mut reader = rows.open(std::slice::from_ref(&file), self.archive);
+                while reader.next().await?.is_some() {}
                 Ok(())
             };
             match read.await {
@@ -189,15 +188,10 @@ impl RowSource<'_> {
         let queue = choose_queue_type(reach.log, &positions);
         Ok(Some(ArchivedRows {
             earlier_files: list_earlier_files(&reach, &replay, checkpoint_ms),
-            prefetched: None,
-            rescued: None,
             marks: is_to_end.then(|| reach.log.mark.clone()),
             seam,
             skipped: reach.skipped.clone(),
-            positions,
-            replay,
             files,
-            kind: kind_of(queue)?,
             read_kinds: self.line.rows.logs.iter().flat_map(RowLog::queues).filter_map(kind_of_type).collect(),
             is_local_woodpecker: queue == LOCAL_WOODPECKER,
             is_streaming: reach.log.start.is_streaming,
@@ -210,10 +204,8 @@ impl RowSource<'_> {
                 .filter(|_| is_overtaken && is_recent(&reach) && !self.promises_more()),
             is_damaged: !reach.skipped.is_empty() || !is_complete && matches!(reach.gap, Some(RowGap::Damaged { .. })),
             is_overtaken,
-            largest_message_bytes: 0,
-            later_changes: Vec::new(),
-            resent: BTreeSet::new(),
             warnings,
+            ..ArchivedRows::new(positions, replay, kind_of(queue)?)
         }))
     }
 
@@ -278,28 +270,26 @@ impl RowSource<'_> {
 
     /// Returns the first damaged file, if there is one.
     pub(super) async fn count(&self, rows: &mut ArchivedRows) -> Result<Option<(StoredPath, Error)>> {
-        rows.fetch(self.archive, self.scratch).await;
-
-        let (requests, unknown) = loop {
+        let unknown = loop {
             let mut uncounted = rows.replay.clone();
-            let mut requests = Requests::default();
             let mut unknown = 0;
-            for file in rows.files.clone() {
-                match self.count_file(&file, rows, &mut requests).await {
-                    Err(error) if is_damage(&error) => return Ok(Some((file.file.stored.path, error))),
-                    counted => unknown += counted?,
-                }
+            let read = rows.read(self.archive, self.scratch, |rows, channel, request| {
+                unknown += count_request(rows, channel, request);
+                Ok(())
+            });
+            if let Some(damage) = read.await? {
+                return Ok(Some(damage));
             }
 
             // An earlier point is chosen to precede a change, although its writes may end a moment after that.
-            let mut applicable = requests.left_out.changes.list_applicable(&rows.replay);
+            let mut applicable = rows.left_out.changes.list_applicable(&rows.replay);
             applicable.retain(|change| match self.point.writes {
                 WritesEnd::Newest => true,
                 WritesEnd::At(_) => matches!(change.broadcast.kind, BroadcastKind::CommitImport(_)),
                 WritesEnd::NextRevision => false,
             });
             if applicable.is_empty() {
-                break (requests, unknown);
+                break unknown;
             }
             for change in applicable {
                 uncounted.apply(&change);
@@ -307,9 +297,9 @@ impl RowSource<'_> {
             }
             rows.replay = uncounted;
         };
-        rows.later_changes.extend(list_left_out(&requests.left_out.changes, self.point.writes));
+        rows.later_changes.extend(list_left_out(&rows.left_out.changes, self.point.writes));
 
-        let later_rows: u64 = requests.left_out.later_rows.values().sum();
+        let later_rows: u64 = rows.left_out.later_rows.values().sum();
         if later_rows > 0 {
             let (revision, at_ms) = (self.point.revision, self.at_ms);
             rows.warnings.push(RowWarning::LaterSchema { rows: later_rows, revision, at_ms });
@@ -317,36 +307,29 @@ impl RowSource<'_> {
         if unknown > 0 {
             rows.warnings.push(RowWarning::UnknownReplayed(unknown));
         }
-        rows.warnings.extend(requests.left_out.list_unusable());
-        rows.resent = requests.left_out.resent;
+        rows.warnings.extend(rows.left_out.list_unusable());
         Ok(None)
     }
+}
 
-    /// Returns the number of replayed messages whose type is unknown.
-    async fn count_file(&self, file: &LogFile, rows: &mut ArchivedRows, requests: &mut Requests) -> Result<u64> {
-        let mut unknown = 0;
-        let mut parts = rows.open(file, self.archive).await?;
-        while let Some(messages) = parts.next().await? {
-            for (channel, message) in messages {
-                let Some(request) = requests.push(rows, file.origin, &channel, message) else { continue };
-                for (message, stored) in decode_all(&request).zip(&request.messages) {
-                    rows.replay.learn_segment(&message);
-                    if !rows.is_overtaken && rows.skipped.is_empty() {
-                        rows.replay.sample(&channel, &message);
-                    }
-                    if rows.replay.accepts(&channel, &message) {
-                        rows.replay.count(&channel, &message);
-                        unknown += u64::from(message.body == Body::Unknown);
-                        // compression is only tried where it can matter
-                        if stored.payload.len() > rows.largest_message_bytes {
-                            rows.largest_message_bytes = rows.largest_message_bytes.max(stored.estimate_stored_size());
-                        }
-                    }
-                }
+/// Returns the number of replayed messages whose type is unknown.
+fn count_request(rows: &mut ArchivedRows, channel: &str, request: &Request<Message>) -> u64 {
+    let mut unknown = 0;
+    for (message, stored) in decode_all(request).zip(&request.messages) {
+        rows.replay.learn_segment(&message);
+        if !rows.is_overtaken && rows.skipped.is_empty() {
+            rows.replay.sample(channel, &message);
+        }
+        if rows.replay.accepts(channel, &message) {
+            rows.replay.count(channel, &message);
+            unknown += u64::from(message.body == Body::Unknown);
+            // compression is only tried where it can matter
+            if stored.payload.len() > rows.largest_message_bytes {
+                rows.largest_message_bytes = rows.largest_message_bytes.max(stored.estimate_stored_size());
             }
         }
-        Ok(unknown)
     }
+    unknown
 }
 
 /// Whether these files have every write that was acknowledged before the wanted time.
@@ -388,14 +371,7 @@ fn list_earlier_files(reach: &RowReach<'_>, replay: &Replay, checkpoint_ms: Unix
     let Some(oldest_ms) = replay.oldest_repeated().map(millis_of) else { return Vec::new() };
     let first_part = reach.files.first().map_or(u64::MAX, |one| one.file.first);
     let is_earlier = |file: &&RowFile| file.last < first_part && (oldest_ms..checkpoint_ms).contains(&file.newest_ms);
-    reach
-        .log
-        .files
-        .iter()
-        .map(|one| &one.file)
-        .filter(is_earlier)
-        .map(|file| LogFile { file: file.clone(), origin: Origin::Archive })
-        .collect()
+    reach.log.files.iter().map(|one| &one.file).filter(is_earlier).cloned().map(LogFile::archived).collect()
 }
 
 fn kind_of(queue: &str) -> Result<QueueKind> {

@@ -5,21 +5,20 @@
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::sync::Arc;
 
 use eyrie_archive::UnixMillis;
 use eyrie_archive::record::RowFile;
 use eyrie_archive::rows::{RowLog, RowReach};
 use eyrie_message_queue::{QueueConfig, kind_of_type};
-use eyrie_milvus::Roots;
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::wal::{LogPositions, Replay};
-use eyrie_repository::archive::rows::{PartReader, millis_of};
+use eyrie_milvus::{QueueKind, Roots};
+use eyrie_repository::archive::rows::millis_of;
 use eyrie_repository::findings::RowWarning;
-use eyrie_repository::{HeldFiles, Result};
 
 use super::archived::warn_of_skipped;
+use super::requests::LeftOut;
 use super::{ArchivedRows, RowSource};
 use crate::limits::RESCUE_UNNOTICED_MS;
 use crate::whole::rows::rescue::RescuedRows;
@@ -57,6 +56,11 @@ pub(super) struct Seam {
 }
 
 impl LogFile {
+    /// A file of the row log.
+    pub(crate) fn archived(file: RowFile) -> Self {
+        Self { file, origin: Origin::Archive }
+    }
+
     pub(super) fn all_of(reach: &RowReach<'_>, origin: Origin) -> Vec<Self> {
         reach.files.iter().map(|one| Self { file: one.file.clone(), origin }).collect()
     }
@@ -100,16 +104,12 @@ impl Seam {
 }
 
 impl ArchivedRows {
-    /// Selects the messages of an old queue that begin at the checkpoints in these keys.
-    pub(super) fn of_old_queue<B: AsRef<[u8]>>(
-        source: &RowSource<'_>,
-        roots: &Roots,
-        pairs: impl Iterator<Item = (B, B)> + Clone,
-        rescued: Arc<RescuedRows>,
-    ) -> Self {
-        let positions = LogPositions::read(roots, pairs.clone());
-        let mut rows = Self {
-            replay: Replay::new(roots, pairs, positions.shards.clone()),
+    /// No messages yet, for these keys of a Milvus with this kind of queue.
+    pub(super) fn new(positions: LogPositions, replay: Replay, kind: QueueKind) -> Self {
+        Self {
+            is_streaming: positions.is_streaming(),
+            positions,
+            replay,
             files: Vec::new(),
             earlier_files: Vec::new(),
             prefetched: None,
@@ -117,13 +117,11 @@ impl ArchivedRows {
             marks: None,
             seam: None,
             skipped: Vec::new(),
-            kind: rescued.from.kind(),
-            read_kinds: [rescued.from.kind()].into(),
-            is_local_woodpecker: matches!(rescued.from, QueueConfig::LocalWoodpecker { .. }),
-            is_streaming: positions.is_streaming(),
-            positions,
-            revision_ms: source.at_ms,
-            keys_until_ms: source.line.current_until(source.point.revision).unwrap_or(source.at_ms),
+            kind,
+            read_kinds: [kind].into(),
+            is_local_woodpecker: false,
+            revision_ms: UnixMillis::default(),
+            keys_until_ms: UnixMillis::default(),
             cut: HybridTs::default(),
             until_ms: UnixMillis::default(),
             unread: BTreeSet::new(),
@@ -132,8 +130,25 @@ impl ArchivedRows {
             is_overtaken: false,
             largest_message_bytes: 0,
             later_changes: Vec::new(),
-            resent: BTreeSet::new(),
+            left_out: LeftOut::default(),
             warnings: Vec::new(),
+        }
+    }
+
+    /// Selects the messages of an old queue that begin at the checkpoints in these keys.
+    pub(super) fn of_old_queue<B: AsRef<[u8]>>(
+        source: &RowSource<'_>,
+        roots: &Roots,
+        pairs: impl Iterator<Item = (B, B)> + Clone,
+        rescued: Arc<RescuedRows>,
+    ) -> Self {
+        let positions = LogPositions::read(roots, pairs.clone());
+        let replay = Replay::new(roots, pairs, positions.shards.clone());
+        let mut rows = Self {
+            is_local_woodpecker: matches!(rescued.from, QueueConfig::LocalWoodpecker { .. }),
+            revision_ms: source.at_ms,
+            keys_until_ms: source.line.current_until(source.point.revision).unwrap_or(source.at_ms),
+            ..Self::new(positions, replay, rescued.from.kind())
         };
         rows.append(rescued);
         rows
@@ -158,22 +173,6 @@ impl ArchivedRows {
             self.warnings.push(RowWarning::RescuedWithoutKeys(self.keys_until_ms));
         }
         self.rescued = Some(rescued);
-    }
-
-    /// Downloads its files into the folder `scratch`, so that no reading waits for the archive.
-    pub(crate) async fn fetch(&mut self, archive: &HeldFiles, scratch: &Path) {
-        let all = self.files.iter().chain(&self.earlier_files);
-        let files = all.filter(|file| file.origin != Origin::Rescued).map(|file| file.file.stored.clone()).collect();
-        self.prefetched = Some(archive.fetch_rows(scratch, files).await);
-    }
-
-    /// Opens one of its files.
-    pub(crate) async fn open<'f>(&self, file: &'f LogFile, archive: &'f HeldFiles) -> Result<PartReader<'f>> {
-        match (file.origin, &self.rescued, &self.prefetched) {
-            (Origin::Rescued, Some(rescued), _) => rescued.folder.open(&file.file).await,
-            (_, _, Some(fetched)) => fetched.open(&archive.identities, &file.file).await,
-            _ => archive.open_rows(&file.file).await,
-        }
     }
 }
 

@@ -49,8 +49,8 @@ impl RowPlanner<'_> {
             if let Some(truncate) = changes.find(|change| change.kind == BroadcastKind::Truncate) {
                 return Err(self.refuse_truncate(truncate));
             }
-            if !rows.resent.is_empty() {
-                let collections = rows.resent.iter().map(|id| self.milvus.name_of(*id)).collect();
+            if !rows.left_out.resent.is_empty() {
+                let collections = rows.left_out.resent.iter().map(|id| self.milvus.name_of(*id)).collect();
                 warnings.push(Warning::Queue(QueueWarning::KeptWithResends { collections }));
             }
             return Ok(self.complete_later_changes(rows, warnings));

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! archived   keys + point in time ─▶ the files of the row log, and the messages that the keys lack
+//! reader     files ─▶ messages
 //! requests   messages ─▶ the requests that took effect
 //! old_queue  what the queue that Milvus had has now, and the writes that only it has
 //! choice     whether that queue is kept or replaced; `kept` repairs the keys for a kept one
@@ -17,6 +18,7 @@ mod files;
 mod kept;
 mod old_queue;
 mod plan;
+mod reader;
 mod rebuild;
 mod replay_keys;
 mod requests;
@@ -42,8 +44,10 @@ pub(crate) use self::files::LogFile;
 pub use self::old_queue::OldQueue;
 pub(super) use self::old_queue::{QueueSurvey, Surveyor};
 pub(super) use self::plan::{PreparedRows, RowPlanner, warn_of_hidden_deletes};
+pub(crate) use self::reader::LogReader;
 pub use self::replay_keys::ReplayKeys;
-pub(crate) use self::requests::{Requests, decode_all};
+use self::requests::Requests;
+pub(crate) use self::requests::decode_all;
 pub(crate) use self::step_back::step_back;
 use crate::limits::NAMES_SHOWN_MAX;
 

@@ -52,20 +52,19 @@ impl PreparedRows {
         // Messages that are left out count too, since a pending one keeps its whole part in memory.
         let mut batch_len = 0;
 
-        for file in rows.earlier_files.iter().chain(&rows.files) {
-            let mut parts = rows.open(file, archive).await?;
-            while let Some(messages) = parts.next().await? {
-                for (name, message) in messages {
-                    batch_len += message.payload.len() + ROWS_MESSAGE_OVERHEAD_LEN;
-                    let Some(channel) = new.get_mut(name.as_str()) else { continue };
-                    let Some(request) = requests.push(rows, file.origin, &name, message) else { continue };
-                    select(&rows.replay, &name, &request)
-                        .for_each(|message| channel.add(message.clone(), request.time));
-                }
-                if batch_len >= ROWS_REBUILD_BATCH_LEN {
-                    writer.append_all(self.take_pending(&mut new)).await?;
-                    batch_len = 0;
-                }
+        let files = [rows.earlier_files.as_slice(), rows.files.as_slice()].concat();
+        let mut reader = rows.open(&files, archive);
+        while let Some(mut part) = reader.next().await? {
+            batch_len +=
+                part.messages.iter().map(|(_, one)| one.payload.len() + ROWS_MESSAGE_OVERHEAD_LEN).sum::<usize>();
+            part.messages.retain(|(name, _)| new.contains_key(name.as_str()));
+            for (name, request) in requests.push_part(rows, part) {
+                let Some(channel) = new.get_mut(name.as_str()) else { continue };
+                select(&rows.replay, &name, &request).for_each(|message| channel.add(message.clone(), request.time));
+            }
+            if batch_len >= ROWS_REBUILD_BATCH_LEN {
+                writer.append_all(self.take_pending(&mut new)).await?;
+                batch_len = 0;
             }
         }
         writer.append_all(self.take_pending(&mut new)).await?;

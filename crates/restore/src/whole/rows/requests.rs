@@ -14,15 +14,16 @@ use eyrie_repository::findings::RowWarning;
 
 use super::ArchivedRows;
 use super::files::Origin;
+use super::reader::LogPart;
 
 /// Reads the messages of one [`ArchivedRows`] once, in their order.
 #[derive(Default)]
-pub(crate) struct Requests {
+pub(super) struct Requests {
     channels: BTreeMap<String, ChannelState>,
     /// That of the last message.
     origin: Origin,
     /// What it has passed over so far.
-    pub(crate) left_out: LeftOut,
+    pub(super) left_out: LeftOut,
 }
 
 #[derive(Default)]
@@ -33,13 +34,13 @@ struct ChannelState {
 }
 
 /// Messages that are not replayed, although the user may expect it.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(crate) struct LeftOut {
     /// Rows for a collection, partition or field that was created after the revision.
     pub(crate) later_rows: BTreeMap<CollectionId, u64>,
     /// Changes after the revision, and the writes that depend on them.
     pub(crate) changes: LaterChanges,
-    /// The collections with inserts that the queue has twice.
+    /// The collections with inserts that the queue has twice. They are replayed once.
     pub(super) resent: BTreeSet<CollectionId>,
     unreadable: u64,
     /// Commits whose transaction began in a file that is not there.
@@ -47,8 +48,17 @@ pub(crate) struct LeftOut {
 }
 
 impl Requests {
+    /// Takes the next part, and returns the requests that it completes, each with its physical channel.
+    pub(super) fn push_part(&mut self, rows: &ArchivedRows, part: LogPart) -> Vec<(String, Request<Message>)> {
+        let LogPart { origin, messages, .. } = part;
+        let requests = messages.into_iter().filter_map(|(channel, message)| {
+            self.push(rows, origin, &channel, message).map(|request| (channel, request))
+        });
+        requests.collect()
+    }
+
     /// Takes the next message of a physical channel, and returns the request that it completes, unless that is left out.
-    pub(crate) fn push(
+    pub(super) fn push(
         &mut self,
         rows: &ArchivedRows,
         origin: Origin,

@@ -1,7 +1,5 @@
 //! Which messages of the streaming service reach the new queue. Numbers are those of `messages.proto` in Milvus 2.6.3.
 
-use std::collections::BTreeSet;
-
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use eyrie_archive::UnixMillis;
@@ -107,33 +105,8 @@ fn archived_rows() -> ArchivedRows {
     let mut replay = Replay::new(&roots, pairs, positions.shards.clone());
     replay.end_at(cut);
 
-    ArchivedRows {
-        positions,
-        replay,
-        files: Vec::new(),
-        earlier_files: Vec::new(),
-        prefetched: None,
-        rescued: None,
-        marks: None,
-        seam: None,
-        skipped: Vec::new(),
-        kind: QueueKind::Kafka,
-        read_kinds: BTreeSet::from([QueueKind::Kafka]),
-        is_local_woodpecker: false,
-        is_streaming: true,
-        revision_ms: UnixMillis(155),
-        keys_until_ms: UnixMillis(155),
-        cut,
-        until_ms: UnixMillis(200),
-        unread: BTreeSet::new(),
-        consistent_revision: None,
-        is_damaged: false,
-        is_overtaken: false,
-        largest_message_bytes: 0,
-        later_changes: Vec::new(),
-        resent: BTreeSet::new(),
-        warnings: Vec::new(),
-    }
+    let rows = ArchivedRows::new(positions, replay, QueueKind::Kafka);
+    ArchivedRows { is_streaming: true, revision_ms: UnixMillis(155), cut, ..rows }
 }
 
 /// A beginning, a delete, an insert of one row into segment 30, and a commit, in four successive milliseconds.
