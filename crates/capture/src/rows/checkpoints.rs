@@ -9,6 +9,7 @@ use eyrie_milvus::QueueKind;
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::wal::PhysicalChannel;
 use eyrie_repository::archive::rows::millis_of;
+use eyrie_repository::queue::last_read_ms;
 
 use super::switch::describe_unknown_queue;
 use super::{Failure, Follower};
@@ -30,7 +31,8 @@ impl Follower {
                 return Err(Failure::switching(channel));
             }
             if let Some(other) = channel.queue.filter(|named| named.kind != Some(kind)) {
-                return Err(self.withdraw_claims(&mark.clone(), describe_other_queue(kind, other.kind)));
+                self.withdraw_claims(last_read_ms(mark));
+                return Err(describe_other_queue(kind, other.kind));
             }
 
             let Some(newest) = find_newest_position(kind, channel) else {
@@ -49,8 +51,8 @@ impl Follower {
             if let Some(fault) = self.find_fault(&mark, kind, &checkpoint).await?
                 && !self.is_before_emptying(&mark.name, kind, &checkpoint).await?
             {
-                let failure = self.not_the_queue(kind, &format!("{fault} Milvus's checkpoint of {}", mark.name));
-                return Err(self.withdraw_claims(&mark, failure));
+                self.withdraw_claims(last_read_ms(&mark));
+                return Err(self.not_the_queue(kind, &format!("{fault} Milvus's checkpoint of {}", mark.name)));
             }
             self.checked.insert(mark.name, checkpoint.1);
         }
@@ -84,24 +86,19 @@ impl Follower {
         Ok((!is_known).then_some("lacks the message at"))
     }
 
-    /// The rounds that found this channel silent have proved nothing. Before 2.6, ticks prove each round.
-    pub(super) fn withdraw_claims(&mut self, mark: &ChannelMark, failure: Failure) -> Failure {
+    /// The rounds that found a channel silent since this time have proved nothing. Before 2.6, ticks prove each round.
+    pub(super) fn withdraw_claims(&mut self, silent_ms: UnixMillis) {
         if self.reported.is_none()
             && let Some(log) = self.log.as_mut().filter(|log| log.start.is_streaming)
         {
-            log.withdraw_after(find_start_of_silence(mark).max(UnixMillis(log.mark.until_ms.0 - UNNOTICED_MAX_MS)));
+            log.withdraw_after(silent_ms.max(UnixMillis(log.mark.until_ms.0 - UNNOTICED_MAX_MS)));
         }
-        failure
     }
 }
 
-/// The channel whose last message is the oldest.
-pub(super) fn find_longest_silent(marks: &[ChannelMark]) -> Option<&ChannelMark> {
-    marks.iter().min_by_key(|mark| find_start_of_silence(mark))
-}
-
-fn find_start_of_silence(mark: &ChannelMark) -> UnixMillis {
-    mark.time.map_or(mark.since_ms, |time| millis_of(HybridTs(time)))
+/// Since when the channel with the oldest last message is silent.
+pub(super) fn find_longest_silence(marks: &[ChannelMark]) -> Option<UnixMillis> {
+    marks.iter().map(last_read_ms).min()
 }
 
 /// `None` if any position is not one of this kind of queue.
@@ -139,7 +136,7 @@ mod tests {
             queue: None,
         };
         let marks = [mark("busy", 10, Some(900)), mark("quiet", 20, Some(500)), mark("empty", 400, None)];
-        assert_eq!(find_longest_silent(&marks[..2]), Some(&marks[1]));
-        assert_eq!(find_longest_silent(&marks), Some(&marks[2]));
+        assert_eq!(find_longest_silence(&marks[..2]), Some(UnixMillis(500)));
+        assert_eq!(find_longest_silence(&marks), Some(UnixMillis(400)));
     }
 }

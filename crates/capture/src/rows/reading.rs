@@ -7,7 +7,7 @@ use eyrie_repository::limits::ROWS_PART_LEN;
 use eyrie_repository::queue::read_on;
 use eyrie_repository::source::Source;
 
-use super::checkpoints::find_longest_silent;
+use super::checkpoints::find_longest_silence;
 use super::idle::Activity;
 use super::keys::is_next_segment;
 use super::{Failure, Follower};
@@ -82,20 +82,19 @@ impl Follower {
         let results = futures::future::join_all(reads).await;
         for ((index, (mark, kind)), (polled, reader)) in indexes.iter().zip(&marks).zip(results) {
             self.keep_reader(&mark.name, *kind, reader);
-            let Polled { batch: Some(batch), is_idle } = polled? else { continue };
+            let Polled { batch: Some(mut batch), is_idle } = polled? else { continue };
             self.activity.idle.extend(is_idle.then_some(*index));
             self.activity.has_messages |= batch.messages.len() > usize::from(mark.time.is_some());
 
             let Some(log) = &mut self.log else { break };
-            if batch.lacks_beginning || log.take(*index, batch.messages).is_err() {
-                return Err(self.note_gap(mark, *kind));
-            }
+            let warning = batch.warning.take();
+            let Ok(is_at_end) = log.take_batch(*index, batch) else { return Err(self.note_gap(mark, *kind)) };
 
-            unread.extend((!batch.is_at_end && !log.announced.contains_key(&mark.name)).then_some(*index));
+            unread.extend((!is_at_end).then_some(*index));
             if log.pending_len() >= ROWS_PART_LEN {
                 self.cut().await.map_err(Failure::Fatal)?;
             }
-            if let Some(warning) = batch.warning {
+            if let Some(warning) = warning {
                 self.warn_once(&warning);
             }
         }
@@ -104,12 +103,12 @@ impl Follower {
 
     /// Woodpecker's files are deleted one by one, so any of its logs may have lost unread messages before this gap showed.
     fn note_gap(&mut self, mark: &ChannelMark, kind: QueueKind) -> Failure {
-        let failure = Failure::lost_after(mark);
-        let longest_silent = self.log.as_ref().and_then(|log| find_longest_silent(&log.mark.channels)).cloned();
-        match longest_silent {
-            Some(silent) if kind == QueueKind::Woodpecker => self.withdraw_claims(&silent, failure),
-            _ => failure,
+        if kind == QueueKind::Woodpecker
+            && let Some(silent_ms) = self.log.as_ref().and_then(|log| find_longest_silence(&log.mark.channels))
+        {
+            self.withdraw_claims(silent_ms);
         }
+        Failure::lost_after(mark)
     }
 }
 

@@ -100,7 +100,8 @@ pub struct MessageTime {
 }
 
 impl MessageTime {
-    pub(super) fn of(message: &LogMessage<'_>) -> Self {
+    /// That of a message.
+    pub fn of(message: &LogMessage<'_>) -> Self {
         Self { time: message.time, is_tick: message.body == Body::Tick }
     }
 

@@ -12,9 +12,9 @@ use eyrie_archive::record::{ChannelMark, QueueWindow};
 use eyrie_message_queue::{Batch, Channel, QueueReader};
 use eyrie_milvus::census::Census;
 
-pub use self::identity::{Probe, has_checkpoints, list_used_channels};
+pub use self::identity::{MessageTime, Probe, has_checkpoints, list_used_channels};
 pub use self::locate::{apply_queue_switch, locate_queue};
-pub use self::state::{Followed, LogState, Round, begin_channel, check_first, earliest_id};
+pub use self::state::{Followed, LogState, Round, begin_channel, check_first, earliest_id, last_read_ms};
 use crate::limits::ROWS_BATCH_LEN;
 
 /// Reads from a mark on. `None` if the queue withholds the last message that was read, but shows that none follows.

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use eyrie_archive::record::{ChannelMark, RowLogStart, RowMark};
 use eyrie_archive::rows::RowLog;
 use eyrie_archive::{Revision, UnixMillis};
-use eyrie_message_queue::{Message, compare_ids, kind_of_type};
+use eyrie_message_queue::{Batch, Message, compare_ids, kind_of_type};
 use eyrie_milvus::QueueKind;
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::wal::{Body, LogMessage, NamedQueue, PendingInserts, Transactions};
@@ -180,11 +180,21 @@ impl LogState {
         self.part.len()
     }
 
-    /// Takes messages that were read from the mark of the channel with this index, up to the announcement of a switch.
+    /// Takes a batch that was read from the mark of the channel with this index. Returns whether the channel is at its
+    /// end, or at the announcement of a switch.
     ///
     /// # Errors
-    /// The messages do not continue the mark.
-    pub fn take(&mut self, index: usize, messages: Vec<Message>) -> Result<(), Dropped> {
+    /// The batch does not continue the mark.
+    pub fn take_batch(&mut self, index: usize, batch: Batch) -> Result<bool, Dropped> {
+        if batch.lacks_beginning {
+            return Err(Dropped);
+        }
+        self.take(index, batch.messages)?;
+        Ok(batch.is_at_end || self.announced.contains_key(&self.mark.channels[index].name))
+    }
+
+    /// Takes messages up to the announcement of a switch.
+    fn take(&mut self, index: usize, messages: Vec<Message>) -> Result<(), Dropped> {
         let channel = self.mark.channels[index].clone();
         let kind = self.kind_of(&channel);
         check_first(kind, &channel, messages.first())?;
@@ -357,6 +367,11 @@ pub fn begin_channel(kind: QueueKind, name: &str, positions: &[(HybridTs, Vec<u8
         complete_ms: UnixMillis(since_ms.0 - 1),
         queue: None,
     }
+}
+
+/// The time of the last message that was read in a channel; without one, that at which it begins.
+pub fn last_read_ms(mark: &ChannelMark) -> UnixMillis {
+    mark.time.map_or(mark.since_ms, |time| millis_of(HybridTs(time)))
 }
 
 /// The earliest ID of these positions; the start of the queue if they cannot be compared.

@@ -4,13 +4,15 @@ use std::path::Path;
 
 use eyrie_archive::record::{ChannelMark, RowFile, RowLogStart, RowMark};
 use eyrie_archive::{Revision, UnixMillis};
-use eyrie_message_queue::{Batch, Channel, Numbering, Queue, QueueConfig};
+use eyrie_message_queue::{Channel, Numbering, Queue, QueueConfig};
 use eyrie_milvus::QueueKind;
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::wal::{Body, LogMessage, LogPositions};
-use eyrie_repository::archive::rows::{TemporaryRows, last_of, millis_of};
-use eyrie_repository::limits::{ROWS_BATCH_LEN, ROWS_PART_LEN};
-use eyrie_repository::queue::{LogState, begin_channel, has_checkpoints, list_used_channels, read_on};
+use eyrie_repository::archive::rows::{TemporaryRows, last_of};
+use eyrie_repository::limits::ROWS_PART_LEN;
+use eyrie_repository::queue::{
+    LogState, Probe, begin_channel, has_checkpoints, last_read_ms, list_used_channels, read_on,
+};
 use eyrie_repository::{Error, ErrorKind, Result};
 use futures::future::join_all;
 
@@ -89,27 +91,13 @@ impl Rescue<'_> {
 
     /// The time of the newest write that the queue has in any channel of this Milvus, whoever has written it.
     pub(crate) async fn find_newest_write(&self, since_ms: UnixMillis) -> Result<Option<HybridTs>> {
-        let used = list_used_channels(self.positions, self.config.kind()).into_iter();
-        let mut newest = None;
-        self.scan(used.chain(self.list_unused_channels()), since_ms, |message| {
-            if message.body != Body::Tick {
-                newest = newest.max(Some(message.time));
-            }
-        })
-        .await?;
-        Ok(newest)
+        let channels = [list_used_channels(self.positions, self.config.kind()), self.list_unused_channels()].concat();
+        Ok(self.scan(&channels, since_ms).await?.0)
     }
 
     /// The rows that were inserted after this time in channels that the keys do not use, and so into later collections.
     pub(crate) async fn count_rows_of_later_collections(&self, since_ms: UnixMillis) -> Result<u64> {
-        let mut count = 0u64;
-        self.scan(self.list_unused_channels().into_iter(), since_ms, |message| {
-            if let (Body::Insert(rows), true) = (message.body, message.time > last_of(since_ms)) {
-                count = count.saturating_add(rows.count);
-            }
-        })
-        .await?;
-        Ok(count)
+        Ok(self.scan(&self.list_unused_channels(), since_ms).await?.1)
     }
 
     fn list_unused_channels(&self) -> Vec<Channel> {
@@ -124,50 +112,23 @@ impl Rescue<'_> {
         channels.filter(|channel| channel.log_id.is_some() || !kind.has_keys()).collect()
     }
 
-    /// Visits at least the messages from this time on.
-    async fn scan(
-        &self,
-        channels: impl Iterator<Item = Channel>,
-        since_ms: UnixMillis,
-        mut visit: impl FnMut(&LogMessage<'_>),
-    ) -> Result<()> {
-        let start = match self.config.kind() {
-            // its IDs are times
-            kind @ QueueKind::RocksMq => {
-                let earlier =
-                    HybridTs::from_unix_ms(since_ms.since(UnixMillis(0)).saturating_sub(CLOCK_DIFFERENCE_MAX_MS));
-                Numbering::new(kind).next_id(earlier, 0).to_vec()
-            }
-            kind @ (QueueKind::Kafka | QueueKind::Pulsar | QueueKind::Woodpecker) => kind.start().to_vec(),
-        };
-
-        let channels: Vec<Channel> = channels.collect();
+    /// As [`scan_channel`], for all of these channels.
+    async fn scan(&self, channels: &[Channel], since_ms: UnixMillis) -> Result<(Option<HybridTs>, u64)> {
+        let (mut newest, mut rows) = (None::<HybridTs>, 0u64);
         let mut readers = self.queue.readers();
         for group in channels.chunks(readers.len()) {
-            // each with the ID of the last message that was visited
-            let mut unread: Vec<(usize, Option<Vec<u8>>)> = (0..group.len()).map(|place| (place, None)).collect();
-            while !unread.is_empty() {
-                let mut reads = Vec::new();
-                for (place, reader) in readers.iter_mut().enumerate() {
-                    if let Some((_, last_id)) = unread.iter().find(|(unread, _)| *unread == place) {
-                        let from = last_id.as_deref().unwrap_or(&start[..]);
-                        reads.push(reader.read(&group[place], from, ROWS_BATCH_LEN));
-                    }
-                }
-                let batches = join_all(reads).await;
-
-                for ((place, last_id), batch) in std::mem::take(&mut unread).into_iter().zip(batches) {
-                    let batch = batch?;
-                    // a batch begins with the last message of the one before
-                    let new = batch.messages.iter().filter(|message| last_id.as_deref() != Some(&message.id[..]));
-                    new.for_each(|message| visit(&message.decode()));
-                    if !batch.is_at_end {
-                        unread.extend(batch.messages.last().map(|last| (place, Some(last.id.to_vec()))));
-                    }
-                }
+            let mut scans = Vec::new();
+            for (channel, reader) in group.iter().zip(&mut readers) {
+                let probe = Probe { reader: &mut **reader, kind: self.config.kind(), channel: channel.clone() };
+                scans.push(scan_channel(probe, since_ms));
+            }
+            for scanned in join_all(scans).await {
+                let (time, count) = scanned?;
+                newest = newest.max(time);
+                rows = rows.saturating_add(count);
             }
         }
-        Ok(())
+        Ok((newest, rows))
     }
 
     async fn read(&self, from: RowMark, follows_log: bool) -> Result<Option<RescuedRows>> {
@@ -225,7 +186,12 @@ impl Rescue<'_> {
                 for (index, batch) in std::mem::take(&mut unread).into_iter().zip(batches) {
                     // each log of a service has its own servers, and a transaction is within one log
                     let is_served = *self.config == QueueConfig::Woodpecker && channels[index].later_servers.is_some();
-                    match take_batch(log, index, batch) {
+                    let is_at_end = match batch {
+                        Ok(Some(batch)) => log.take_batch(index, batch).map_err(|_| Interruption::Gap),
+                        Ok(None) => Ok(true),
+                        Err(error) => Err(Interruption::Failure(error.into())),
+                    };
+                    match is_at_end {
                         Ok(true) => {}
                         Ok(false) => unread.push(index),
                         Err(cause) if is_served => interrupted.push((log.mark.channels[index].clone(), cause)),
@@ -248,8 +214,7 @@ impl Rescue<'_> {
 impl Shortfall {
     /// Each channel comes with the mark of its last message that was read. `None` if there is no channel.
     fn of(interrupted: Vec<(ChannelMark, Interruption)>) -> Option<Self> {
-        let read_until = |mark: &ChannelMark| mark.time.map_or(mark.since_ms, |time| millis_of(HybridTs(time)));
-        let until_ms = interrupted.iter().map(|(mark, _)| read_until(mark)).min()?;
+        let until_ms = interrupted.iter().map(|(mark, _)| last_read_ms(mark)).min()?;
         let channels = interrupted.iter().map(|(mark, _)| mark.name.clone()).collect();
 
         let errors = interrupted.into_iter().map(|(mark, cause)| match cause {
@@ -265,24 +230,36 @@ impl Shortfall {
     }
 }
 
+/// Reads at least the messages from this time on. Returns the time of the newest write, and the rows of later inserts.
+async fn scan_channel(mut probe: Probe<'_>, since_ms: UnixMillis) -> Result<(Option<HybridTs>, u64)> {
+    let start = match probe.kind {
+        // its IDs are times
+        kind @ QueueKind::RocksMq => {
+            let earlier = HybridTs::from_unix_ms(since_ms.since(UnixMillis(0)).saturating_sub(CLOCK_DIFFERENCE_MAX_MS));
+            Numbering::new(kind).next_id(earlier, 0).to_vec()
+        }
+        kind @ (QueueKind::Kafka | QueueKind::Pulsar | QueueKind::Woodpecker) => kind.start().to_vec(),
+    };
+
+    let (mut newest, mut count) = (None::<HybridTs>, 0u64);
+    let visit = |message: &LogMessage<'_>| {
+        if message.body != Body::Tick {
+            newest = newest.max(Some(message.time));
+        }
+        if let (Body::Insert(rows), true) = (message.body, message.time > last_of(since_ms)) {
+            count = count.saturating_add(rows.count);
+        }
+        false
+    };
+    probe.search(&start, visit).await?;
+    Ok((newest, count))
+}
+
 async fn store_part(log: &mut LogState, folder: &TemporaryRows, files: &mut Vec<RowFile>) -> Result<()> {
     if let Some(part) = log.cut() {
         files.push(folder.write(part).await?);
     }
     Ok(())
-}
-
-/// Adds what was read of the channel with this index to the log. Returns whether those were its last messages.
-fn take_batch(
-    log: &mut LogState,
-    index: usize,
-    read: eyrie_message_queue::Result<Option<Batch>>,
-) -> Result<bool, Interruption> {
-    let Some(batch) = read.map_err(|error| Interruption::Failure(error.into()))? else { return Ok(true) };
-    if batch.lacks_beginning || log.take(index, batch.messages).is_err() {
-        return Err(Interruption::Gap);
-    }
-    Ok(batch.is_at_end || log.announced.contains_key(&log.mark.channels[index].name))
 }
 
 #[cfg(test)]
