@@ -11,7 +11,7 @@ use eyrie_milvus::QueueKind;
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::wal::{LogMessage, LogPositions, PhysicalChannel};
 use eyrie_repository::archive::rows::{last_of, millis_of};
-use eyrie_repository::queue::{LogState, Probe, begin_channel, check_first};
+use eyrie_repository::queue::{LogState, MessageTime, Probe, begin_channel, check_first};
 
 use super::switch::describe_unknown_queue;
 use super::{Failure, Follower};
@@ -199,8 +199,11 @@ impl Follower {
         }
 
         // An emptied Kafka or Pulsar gives the checkpoint's ID to a newer message.
-        let checkpoint = (last_of(channel.since_ms), channel.id.clone());
-        if !self.probe(&channel.name, kind)?.has_checkpoint(&checkpoint).await? {
+        let fits = batch
+            .messages
+            .first()
+            .is_some_and(|first| MessageTime::of(&first.decode()).fits(last_of(channel.since_ms)));
+        if !fits && channel.id != kind.start() {
             return Ok(false);
         }
         if is_end_flushed {
