@@ -1,6 +1,5 @@
 //! Compares Milvus's flushes with the inserts that the follower has read.
 
-use eyrie_api::mvccpb::KeyValue;
 use eyrie_archive::record::{Collection, SegmentFault, SegmentFaultKind, UnseenRows};
 use eyrie_archive::{RecordBody, Revision, UnixMillis};
 use eyrie_milvus::census::Census;
@@ -8,6 +7,7 @@ use eyrie_milvus::ids::{FieldId, HybridTs, SegmentPath};
 use eyrie_milvus::{Key, LogKind};
 use eyrie_repository::wording::plural;
 
+use super::keys::read_pair;
 use super::{Failure, Follower};
 
 impl Follower {
@@ -53,7 +53,8 @@ impl Follower {
         }
 
         for (path, checkpoint) in log.inserts.list_passed(&positions.keys) {
-            let Ok(pair) = self.read_pair(&Key::Segment(path)).await else { return Ok(()) };
+            let key = Key::Segment(path).print(&self.roots);
+            let Ok(pair) = read_pair(&self.backup.source, key).await else { return Ok(()) };
             let value = pair.map(|pair| pair.value);
 
             if let Some(time) = self.log.as_mut().and_then(|log| log.inserts.settle(path, checkpoint, value.as_deref()))
@@ -77,19 +78,9 @@ impl Follower {
     /// A revision from which the skipped insert is replayed. A flush of later rows hides it, even before the checkpoint moves.
     async fn find_revision_before_skip(&mut self, path: SegmentPath, skipped: HybridTs) -> Option<Revision> {
         let checked = self.flushes_checked_at?;
-        let binlogs = self.read_pair(&Key::Logs(LogKind::Insert, path, FieldId(0))).await.ok()?;
+        let key = Key::Logs(LogKind::Insert, path, FieldId(0)).print(&self.roots);
+        let binlogs = read_pair(&self.backup.source, key).await.ok()?;
         let hiding = binlogs.filter(|pair| Census::begins_after(&pair.value, skipped));
         Some(hiding.map_or(checked, |pair| checked.min(Revision(pair.create_revision).before())))
-    }
-
-    async fn read_pair(&mut self, key: &Key) -> eyrie_repository::Result<Option<KeyValue>> {
-        let (key, mut found) = (key.print(&self.roots), None);
-        let keep = |pair: KeyValue| {
-            if pair.key == key.as_bytes() {
-                found = Some(pair);
-            }
-        };
-        self.backup.source.pairs_now(key.as_bytes(), keep).await?;
-        Ok(found)
     }
 }

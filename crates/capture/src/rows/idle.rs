@@ -49,8 +49,8 @@ impl Follower {
 
     fn is_mark_due(&self) -> bool {
         let Some(log) = &self.log else { return false };
-        let is_awaited = *self.awaited_ms.borrow() > log.mark.until_ms;
-        let has_new_needs = self.followed.borrow().needs != log.mark.needs;
+        let is_awaited = *self.links.awaited_ms.borrow() > log.mark.until_ms;
+        let has_new_needs = self.links.followed.borrow().needs != log.mark.needs;
         let is_old = self.confirmed_at.elapsed() + self.interval / 2 >= self.idle_mark_every;
         self.activity.has_messages || is_awaited || has_new_needs || is_old
     }

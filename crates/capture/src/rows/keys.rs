@@ -1,6 +1,6 @@
 //! Reads from the source where Milvus is in its queue.
 
-use bytes::Bytes;
+use eyrie_api::mvccpb::KeyValue;
 use eyrie_archive::Revision;
 use eyrie_milvus::wal::{LogPositions, WoodpeckerSegment};
 use eyrie_milvus::{QueueKind, RootFinder, Roots};
@@ -46,25 +46,26 @@ pub(super) async fn has_new_segment(source: &Source, positions: &LogPositions) -
 /// the keys of its segments. Woodpecker writes the key of a segment before its first entry.
 pub(super) async fn is_next_segment(source: &Source, prefix: &str, segment: i64) -> Result<bool> {
     let name_key = |offset: i64| format!("{prefix}{}", segment.saturating_add(offset));
-    match read_value(source, name_key(0)).await? {
-        Some(value) if WoodpeckerSegment::is_active_and_embedded(&value) => {
-            Ok(read_value(source, name_key(1)).await?.is_none())
+    match read_pair(source, name_key(0)).await? {
+        Some(pair) if WoodpeckerSegment::is_active_and_embedded(&pair.value) => {
+            Ok(read_pair(source, name_key(1)).await?.is_none())
         }
         Some(_) => Ok(false),
         // Milvus has completed the segment before, and not begun this one. Keys that have neither prove nothing.
-        None => Ok(read_value(source, name_key(-1)).await?.is_some()),
+        None => Ok(read_pair(source, name_key(-1)).await?.is_some()),
     }
 }
 
-async fn read_value(source: &Source, key: String) -> Result<Option<Bytes>> {
-    let mut value = None;
-    let read = source.pairs_now(key.as_bytes(), |pair| {
+/// Reads exactly this key.
+pub(super) async fn read_pair(source: &Source, key: String) -> Result<Option<KeyValue>> {
+    let mut found = None;
+    let keep = |pair: KeyValue| {
         if pair.key == key.as_bytes() {
-            value = Some(pair.value);
+            found = Some(pair);
         }
-    });
-    read.await?;
-    Ok(value)
+    };
+    source.pairs_now(key.as_bytes(), keep).await?;
+    Ok(found)
 }
 
 async fn has_key(source: &Source, key: String) -> Result<bool> {

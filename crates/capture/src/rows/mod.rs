@@ -59,6 +59,7 @@ pub(crate) struct Links {
     pub(crate) followed: watch::Receiver<Followed>,
     pub(crate) changes: RecentChanges,
     pub(crate) records: mpsc::Sender<RecordBody>,
+    /// The first mark from this time on is recorded at once.
     pub(crate) awaited_ms: watch::Receiver<UnixMillis>,
 }
 
@@ -69,11 +70,7 @@ pub(crate) struct Follower {
     config: QueueConfig,
     roots: Roots,
     timeline: TimelineId,
-    followed: watch::Receiver<Followed>,
-    changes: RecentChanges,
-    records: mpsc::Sender<RecordBody>,
-    /// The first mark from this time on is recorded at once.
-    awaited_ms: watch::Receiver<UnixMillis>,
+    links: Links,
     /// The pause between two marks without messages.
     idle_mark_every: Duration,
     /// The time between two rounds.
@@ -192,7 +189,7 @@ impl Follower {
         backup: &BackupJob,
         (config, roots): (QueueConfig, Roots),
         catalog: &Catalog,
-        Links { followed, changes, records, awaited_ms }: Links,
+        links: Links,
         is_brief: bool,
     ) -> Self {
         let line = catalog.current();
@@ -202,10 +199,7 @@ impl Follower {
             config,
             roots,
             timeline: line.id,
-            followed,
-            changes,
-            records,
-            awaited_ms,
+            links,
             idle_mark_every: if is_brief { ROWS_READ_EVERY } else { ROWS_IDLE_MARK_EVERY },
             interval: ROWS_READ_EVERY,
             activity: Activity::default(),
@@ -243,11 +237,12 @@ impl Follower {
 
     async fn read_round(&mut self) -> Result<(), Failure> {
         let round = self.read_source().await;
-        if self.positions.as_ref().is_none_or(|positions| self.followed.borrow().revision < positions.revisions.1) {
+        if self.positions.as_ref().is_none_or(|positions| self.links.followed.borrow().revision < positions.revisions.1)
+        {
             // the source may have been replaced, which the tail finds out
             return Ok(());
         }
-        self.flushed.append(&mut self.changes.lock().flushed);
+        self.flushed.append(&mut self.links.changes.lock().flushed);
         if self.log.is_none() {
             self.flushed.clear();
         }
@@ -266,7 +261,7 @@ impl Follower {
         if let Some(round) = round
             && self.interval > ROWS_READ_EVERY
         {
-            let caught_up = self.followed.wait_for(|followed| followed.revision >= round.revision);
+            let caught_up = self.links.followed.wait_for(|followed| followed.revision >= round.revision);
             let _ = tokio::time::timeout(ROWS_CHANGES_WAIT, caught_up).await;
         }
         if let (Some(log), Some(positions)) = (&mut self.log, &self.positions) {
@@ -297,7 +292,7 @@ impl Follower {
     /// the tail reports.
     async fn read_source(&mut self) -> Option<Round> {
         let began_ms = UnixMillis::now();
-        let needs = self.followed.borrow().needs;
+        let needs = self.links.followed.borrow().needs;
         let is_outdated =
             |known: &Positions| needs > known.revisions.0 || known.read_at.elapsed() > ROWS_CHECKPOINTS_EVERY;
         let mut is_due =
@@ -320,7 +315,7 @@ impl Follower {
         let revision = Revision(tokio::time::timeout(ROWS_CLOCK_LIMIT, read).await.ok()?.ok()?.0);
 
         let Positions { checkpoint_ms, revisions, .. } = *self.positions.as_ref()?;
-        let caught_up = self.followed.wait_for(|followed| followed.revision >= revisions.1);
+        let caught_up = self.links.followed.wait_for(|followed| followed.revision >= revisions.1);
         let _ = tokio::time::timeout(ROWS_CLOCK_LIMIT, caught_up).await;
         let clock_ms = UnixMillis(clock_ms.cast_signed());
         Some(Round { began_ms, revision, clock_ms, channels_at: revisions.0, checkpoint_ms })
@@ -334,7 +329,7 @@ impl Follower {
 
     /// Stores what is due after a round, and says why the log does not grow.
     async fn record_outcome(&mut self, outcome: Result<(), Failure>) -> Result<()> {
-        let followed = *self.followed.borrow();
+        let followed = *self.links.followed.borrow();
         if self.log.as_mut().is_some_and(|log| log.prove(followed)) {
             self.proven_at = Instant::now();
         }
@@ -380,7 +375,7 @@ impl Follower {
     fn is_cut_due(&self) -> bool {
         let Some(log) = &self.log else { return false };
         let Some((recorded, at)) = &self.recorded else { return self.failing_since.is_none() };
-        let awaited_ms = *self.awaited_ms.borrow();
+        let awaited_ms = *self.links.awaited_ms.borrow();
         if recorded.until_ms < awaited_ms && awaited_ms <= log.mark.until_ms {
             return true;
         }
@@ -449,7 +444,7 @@ impl Follower {
     }
 
     async fn send(&mut self, record: RecordBody) -> Result<()> {
-        self.records.send(record).await.map_err(|_| Error::new(ErrorKind::Internal, "the backup has ended"))
+        self.links.records.send(record).await.map_err(|_| Error::new(ErrorKind::Internal, "the backup has ended"))
     }
 }
 

@@ -7,16 +7,16 @@ use std::collections::BTreeMap;
 use eyrie_archive::UnixMillis;
 use eyrie_archive::record::{ChannelMark, CheckState, Collection, MissingWrites};
 use eyrie_archive::rows::RowLog;
-use eyrie_message_queue::{Channel, QueueReader, kind_of_type};
+use eyrie_message_queue::kind_of_type;
+use eyrie_milvus::Roots;
 use eyrie_milvus::ids::{CollectionId, HybridTs};
 use eyrie_milvus::wal::{Body, LogMessage, LogPositions, StoredSegments, Transactions};
-use eyrie_milvus::{QueueKind, Roots};
 use eyrie_repository::Result;
 use eyrie_repository::archive::rows::{RowCount, millis_of, read_counts};
-use eyrie_repository::queue::{Probe, earliest_id};
+use eyrie_repository::queue::earliest_id;
 
 use super::stored_deletes::StoredDeletes;
-use super::{CheckResult, WriteChecker};
+use super::{CheckResult, CurrentQueue, WriteChecker};
 
 /// Milvus keeps the key of a dropped segment for three hours by default. Later, rows without a segment may have been deleted.
 const SEGMENTS_KEPT_MS: u64 = 3 * 3_600_000;
@@ -31,16 +31,16 @@ impl WriteChecker {
             return Ok((CheckState::Waiting, Vec::new()));
         };
         let positions = self.read_positions(roots).await?;
-        let Some((mut reader, kind)) = self.open_queue(&positions)? else {
+        let Some(mut queue) = self.open_queue(&positions)? else {
             return Ok((CheckState::Waiting, Vec::new()));
         };
-        if !lacks_last_read(&mut *reader, kind, &positions, log).await? {
+        if !lacks_last_read(&mut queue, log).await? {
             return Ok((CheckState::Closed, Vec::new()));
         }
-        if !has_continued(&mut *reader, kind, &positions, log, open).await? {
+        if !has_continued(&mut queue, log, open).await? {
             return Ok((CheckState::Waiting, Vec::new()));
         }
-        let mut queued = count_queued(&mut *reader, kind, &positions, log.mark.newest_ms).await?;
+        let mut queued = count_queued(&mut queue, log.mark.newest_ms).await?;
 
         let mut missing = Vec::new();
         for (collection, counts) in self.read_unflushed_counts(log).await? {
@@ -83,17 +83,10 @@ impl WriteChecker {
 }
 
 /// Whether this queue has lost a message that the log has read from it. Before a switch, Milvus flushes everything.
-async fn lacks_last_read(
-    reader: &mut dyn QueueReader,
-    kind: QueueKind,
-    positions: &LogPositions,
-    log: &RowLog,
-) -> Result<bool> {
+async fn lacks_last_read(queue: &mut CurrentQueue<'_>, log: &RowLog) -> Result<bool> {
     for mark in &log.mark.channels {
-        let is_same_queue = kind_of_type(mark.queue.as_ref().unwrap_or(&log.start.queue)) == Some(kind);
-        let channel = Channel::of(positions, &mark.name);
-        let mut probe = Probe { reader: &mut *reader, kind, channel };
-        if is_same_queue && mark.time.is_some() && probe.find_last_read(mark).await?.is_none() {
+        let is_same_queue = kind_of_type(mark.queue.as_ref().unwrap_or(&log.start.queue)) == Some(queue.kind);
+        if is_same_queue && mark.time.is_some() && queue.probe(&mark.name).find_last_read(mark).await?.is_none() {
             return Ok(true);
         }
     }
@@ -101,19 +94,11 @@ async fn lacks_last_read(
 }
 
 /// Whether Milvus has written to the queue after the log's end. A restore also replaces the queue, and that is no loss.
-async fn has_continued(
-    reader: &mut dyn QueueReader,
-    kind: QueueKind,
-    positions: &LogPositions,
-    log: &RowLog,
-    open: &[ChannelMark],
-) -> Result<bool> {
+async fn has_continued(queue: &mut CurrentQueue<'_>, log: &RowLog, open: &[ChannelMark]) -> Result<bool> {
     let end = log.mark.channels.iter().filter_map(|mark| mark.time).max();
     for mark in open {
-        let channel = Channel::of(positions, &mark.name);
-        let mut probe = Probe { reader: &mut *reader, kind, channel };
         if mark.time > end
-            && let Some(last) = probe.find_last_read(mark).await?
+            && let Some(last) = queue.probe(&mark.name).find_last_read(mark).await?
             && !last.decode().is_closing_tick()
         {
             return Ok(true);
@@ -123,16 +108,9 @@ async fn has_continued(
 }
 
 /// Counts the writes from Milvus's checkpoints up to a time.
-async fn count_queued(
-    reader: &mut dyn QueueReader,
-    kind: QueueKind,
-    positions: &LogPositions,
-    until_ms: UnixMillis,
-) -> Result<QueuedRows> {
+async fn count_queued(queue: &mut CurrentQueue<'_>, until_ms: UnixMillis) -> Result<QueuedRows> {
     let mut queued = QueuedRows::new();
-    for physical in positions.channels(kind) {
-        let channel = Channel::of(positions, &physical.name);
-        let mut probe = Probe { reader: &mut *reader, kind, channel };
+    for physical in queue.positions.channels(queue.kind) {
         let mut transactions = Transactions::default();
 
         let count = |message: &LogMessage<'_>| {
@@ -149,7 +127,8 @@ async fn count_queued(
             }
             false
         };
-        probe.search(earliest_id(kind, &physical.checkpoints), count).await?;
+        let from = earliest_id(queue.kind, &physical.checkpoints);
+        queue.probe(&physical.name).search(from, count).await?;
     }
     Ok(queued)
 }

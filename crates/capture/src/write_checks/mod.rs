@@ -7,12 +7,12 @@ mod replay;
 mod stored_deletes;
 
 use eyrie_archive::record::{CheckState, MissingWrites};
-use eyrie_message_queue::{Queue, QueueReader};
+use eyrie_message_queue::{Channel, Queue, QueueReader};
 use eyrie_milvus::wal::{LogPositions, StoredSegments};
 use eyrie_milvus::{QueueKind, Roots};
 use eyrie_repository::Result;
 use eyrie_repository::milvus_bucket::MilvusBucket;
-use eyrie_repository::queue::locate_queue;
+use eyrie_repository::queue::{Probe, locate_queue};
 
 use crate::rows::read_positions;
 use crate::snapshot::BackupJob;
@@ -24,6 +24,13 @@ pub(crate) struct WriteChecker {
     pub(crate) instances: Vec<Roots>,
     /// Whether the row log grows. Otherwise, the configured queue may not be Milvus's, and proves nothing.
     pub(crate) is_queue_followed: bool,
+}
+
+/// The queue that Milvus uses now.
+struct CurrentQueue<'p> {
+    reader: Box<dyn QueueReader>,
+    kind: QueueKind,
+    positions: &'p LogPositions,
 }
 
 /// The new state of a check, with the missing writes.
@@ -45,12 +52,19 @@ impl WriteChecker {
     }
 
     /// Opens the queue that Milvus uses now, if it is known.
-    fn open_queue(&self, positions: &LogPositions) -> Result<Option<(Box<dyn QueueReader>, QueueKind)>> {
+    fn open_queue<'p>(&self, positions: &'p LogPositions) -> Result<Option<CurrentQueue<'p>>> {
         let Some(section) = &self.backup.config.milvus else { return Ok(None) };
         let (Some(configured), true) = (&section.queue, self.is_queue_followed) else { return Ok(None) };
 
         let kind = positions.newest_kind().unwrap_or(configured.kind());
         let bucket = self.backup.milvus.as_ref().map(MilvusBucket::with_root);
-        Ok(Some((Queue::new(&locate_queue(section, kind)?, bucket)?.reader(), kind)))
+        let reader = Queue::new(&locate_queue(section, kind)?, bucket)?.reader();
+        Ok(Some(CurrentQueue { reader, kind, positions }))
+    }
+}
+
+impl CurrentQueue<'_> {
+    fn probe(&mut self, channel: &str) -> Probe<'_> {
+        Probe { reader: &mut *self.reader, kind: self.kind, channel: Channel::of(self.positions, channel) }
     }
 }

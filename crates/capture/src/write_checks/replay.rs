@@ -4,11 +4,9 @@ use std::collections::BTreeMap;
 
 use eyrie_archive::Revision;
 use eyrie_archive::record::{CheckState, Collection, MissingWrites};
-use eyrie_message_queue::Channel;
 use eyrie_milvus::Roots;
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::wal::{LogPositions, Presence, ReplayScan, ReplayedShard, StoredSegments};
-use eyrie_repository::queue::Probe;
 use eyrie_repository::receipt::{ReplaySummary, RestoreReceipt};
 use eyrie_repository::{ErrorKind, Result};
 
@@ -91,15 +89,15 @@ impl WriteChecker {
     /// One scan for each channel of the replay; none without a queue.
     async fn scan_queue(&self, roots: &Roots, replay: &ReplaySummary) -> Result<Vec<ReplayScan>> {
         let positions = self.read_positions(roots).await?;
-        let Some((mut reader, kind)) = self.open_queue(&positions)? else { return Ok(Vec::new()) };
+        let Some(mut queue) = self.open_queue(&positions)? else { return Ok(Vec::new()) };
 
+        let kind = queue.kind;
         let mut scans = Vec::new();
         for name in replay.channels.keys() {
-            let channel = Channel::of(&positions, name);
+            let mut probe = queue.probe(name);
             let mut scan = ReplayScan::new(replay.end_ms);
             // Pulsar may drop what Milvus has read, before any flush.
-            if !reader.read(&channel, kind.start(), 1).await?.lacks_beginning {
-                let mut probe = Probe { reader: &mut *reader, kind, channel };
+            if !probe.reader.read(&probe.channel, kind.start(), 1).await?.lacks_beginning {
                 probe.search(kind.start(), |message| scan.push(message)).await?;
             }
             scans.push(scan);
