@@ -5,7 +5,7 @@
 
 use prost::Message;
 
-use super::LogMessage;
+use super::message::{FIELD_OF_COLUMN, LogMessage, TIMES};
 use crate::data::binlog::{self, Descriptor, EventKind, Physical, Values};
 use crate::data::logical::bm25::{self, TermField};
 use crate::data::logical::meta::{CollectionSchema, FieldSchema};
@@ -15,17 +15,15 @@ use crate::data::salvage::{PrimaryKey, format_delete};
 use crate::metadata::wire::{Content, fields, read_bytes, read_number, read_packed};
 use crate::{Error, ErrorKind};
 
-const TIMES: u32 = 10;
 const ROW_IDS_OF_INSERT: u32 = 11;
 pub(crate) const COLUMNS_OF_INSERT: u32 = 13;
-const KEYS_OF_DELETE: u32 = 12;
+pub(super) const KEYS_OF_DELETE: u32 = 12;
 const NUMBERS_OF_KEYS: u32 = 1;
 const TEXTS_OF_KEYS: u32 = 2;
-const SCALARS: u32 = 3;
+pub(super) const SCALARS: u32 = 3;
 const VECTORS: u32 = 4;
-const FIELD_OF_COLUMN: u32 = 5;
 const VALID_OF_COLUMN: u32 = 7;
-const VALUES: u32 = 1;
+pub(super) const VALUES: u32 = 1;
 
 /// Milvus's numbers of data types.
 const STRING: i32 = 20;

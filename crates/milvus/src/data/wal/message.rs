@@ -4,6 +4,7 @@
 
 use prost::encoding::{bytes, uint64};
 
+use super::columns::COLUMNS_OF_INSERT;
 use super::streaming::{self, Properties};
 use crate::ids::{CollectionId, FieldId, HybridTs, PartitionId, SegmentId, SegmentPath};
 use crate::metadata::wire::{fields, read_bytes, read_number, read_packed};
@@ -15,11 +16,10 @@ const TIME_OF_BASE: u32 = 3;
 const COLLECTION: u32 = 7;
 pub(super) const PARTITION: u32 = 8;
 const SEGMENT_OF_INSERT: u32 = 9;
-const TIMES: u32 = 10;
+pub(super) const TIMES: u32 = 10;
 const COUNT_OF_DELETE: u32 = 11;
-const COLUMNS_OF_INSERT: u32 = 13;
 const COUNT_OF_INSERT: u32 = 14;
-const FIELD_OF_COLUMN: u32 = 5;
+pub(super) const FIELD_OF_COLUMN: u32 = 5;
 
 const INSERT: u64 = 400;
 const DELETE: u64 = 401;

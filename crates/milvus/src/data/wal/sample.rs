@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
+use super::columns::{COLUMNS_OF_INSERT, KEYS_OF_DELETE, SCALARS, VALUES};
+use super::message::FIELD_OF_COLUMN;
 use super::{Body, LogMessage};
 use crate::ids::HybridTs;
 use crate::limits::SAMPLED_KEYS_MAX;
@@ -10,13 +12,8 @@ use crate::metadata::wire::{read_bytes, read_number, read_packed};
 use crate::proto;
 
 /// Field numbers of `msg.proto` and `schema.proto`.
-const COLUMNS_OF_INSERT: u32 = 13;
-const KEYS_OF_DELETE: u32 = 12;
-const SCALARS_OF_COLUMN: u32 = 3;
-const FIELD_OF_COLUMN: u32 = 5;
 const NUMBERS_AND_TEXTS_OF_SCALARS: [u32; 2] = [3, 6];
 const NUMBERS_AND_TEXTS_OF_KEYS: [u32; 2] = [1, 2];
-const VALUES: u32 = 1;
 
 /// The keys with the lowest hashes. A key that is in the sample at the end was in it since its first message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -52,7 +49,7 @@ impl KeySample {
             Body::Insert(_) => {
                 let is_key = |column: &&[u8]| read_number(column, FIELD_OF_COLUMN).cast_signed() == field.field_id;
                 let column = read_bytes(message.payload, COLUMNS_OF_INSERT).filter(is_key);
-                for scalars in column.flat_map(|column| read_bytes(column, SCALARS_OF_COLUMN)) {
+                for scalars in column.flat_map(|column| read_bytes(column, SCALARS)) {
                     self.add_all(scalars, NUMBERS_AND_TEXTS_OF_SCALARS, (message.time, Presence::Present));
                 }
             }

@@ -113,13 +113,16 @@ pub async fn merge(archive: Bucket, timeline: TimelineId, files: Vec<RowFile>) -
 /// # Errors
 /// The file is missing or damaged, or the bucket failed.
 pub async fn read_counts(archive: &Bucket, file: &RowFile) -> Result<Vec<RowCount>> {
+    let reading = archive.read_stream(file.stored.path.as_str(), 0..file.head.len).await?;
+    verify_head(&download::joined(reading.bytes).await?, file)
+}
+
+fn verify_head(head: &[u8], file: &RowFile) -> Result<Vec<RowCount>> {
     let path = &file.stored.path;
-    let reading = archive.read_stream(path.as_str(), 0..file.head.len).await?;
-    let head = download::joined(reading.bytes).await?;
-    if Sha256::of(&head) != file.head.sha256 {
+    if Sha256::of(head) != file.head.sha256 {
         return Err(Error::damaged(path, "checksum mismatch"));
     }
-    format::decode_head(&head).map_err(|error| error.context(path))
+    format::decode_head(head).map_err(|error| error.context(path))
 }
 
 impl<'a> PartReader<'a> {
@@ -137,14 +140,9 @@ impl<'a> PartReader<'a> {
         identities: &'a Identities,
         file: &'a RowFile,
     ) -> Result<Self> {
-        let path = &file.stored.path;
         let stored = verify(bytes, &file.stored);
         let mut reader = Self { file, identities, stored, buffer: BytesMut::new() };
-        let head = reader.take(file.head.len).await?;
-        if Sha256::of(&head) != file.head.sha256 {
-            return Err(Error::damaged(path, "checksum mismatch"));
-        }
-        format::decode_head(&head).map_err(|error| error.context(path))?;
+        verify_head(&reader.take(file.head.len).await?, file)?;
         Ok(reader)
     }
 

@@ -34,7 +34,9 @@ impl RowPlanner<'_> {
         if !self.check_kept(&positions, warnings).await? {
             return Ok(None);
         }
-        let Some(rescued) = self.surveyor(keys).rescue(None, warnings).await else { return Ok(None) };
+        let Some(rescued) = self.surveyor(keys).rescue(positions.clone(), None, warnings).await else {
+            return Ok(None);
+        };
 
         let mut rows = ArchivedRows::of_old_queue(&self.source, self.roots, keys.pairs(), rescued);
         // Milvus reads its queue to the end, whatever the point in time is.

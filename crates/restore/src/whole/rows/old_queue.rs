@@ -121,7 +121,7 @@ impl Surveyor<'_> {
         let mut survey = QueueSurvey { is_intact: content == QueueContent::Intact, ..QueueSurvey::default() };
         if facts.decide().rescues && self.changes.queue != QueueTarget::Empty {
             let found = self.source.find(self.roots, self.keys.pairs()).await?;
-            survey.rescued = self.rescue(found.as_ref(), warnings).await;
+            survey.rescued = self.rescue(positions.clone(), found.as_ref(), warnings).await;
 
             let ends = [found.map(|found| found.cut), survey.rescued.as_ref().map(|rescued| rescued.end)];
             let end = ends.into_iter().flatten().max().unwrap_or(last_of(self.source.at_ms));
@@ -228,11 +228,12 @@ impl Surveyor<'_> {
     /// have moved aside of it.
     pub(super) async fn rescue(
         &self,
+        positions: LogPositions,
         log: Option<&ArchivedRows>,
         warnings: &mut Vec<Warning>,
     ) -> Option<Arc<RescuedRows>> {
         let old = self.old_queue()?;
-        let positions = self.expect_later_segments(LogPositions::read(self.roots, self.keys.pairs()));
+        let positions = self.expect_later_segments(positions);
         let kind = old.config.kind();
         let marks = log.and_then(|log| log.marks.as_ref());
         // after a restore, the checkpoints are at the start, which every queue has

@@ -197,7 +197,7 @@ impl RowPlanner<'_> {
                 return Ok(Some(found));
             }
             found.marks = None;
-            if let Some(rescued) = self.surveyor(keys).rescue(Some(&found), warnings).await {
+            if let Some(rescued) = self.surveyor(keys).rescue(found.positions.clone(), Some(&found), warnings).await {
                 let mut rows = ArchivedRows::of_old_queue(&self.source, self.roots, keys.pairs(), rescued);
                 return self.source.count(&mut rows).await?.map_or(Ok(Some(rows)), |(_, error)| Err(error));
             }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::whole::live_keys::Edit;
 
 /// The changes for one Milvus. They have no rows, so a restore of further members can be given them instead of the queue.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplayKeys {
     /// Its `etcd.rootPath`.
     pub(in crate::whole) root: String,
@@ -46,12 +46,7 @@ impl ReplayKeys {
             woodpecker: roots.woodpecker.clone(),
             rebuilt,
             added: added.iter().map(|(key, value)| (key.print(roots), value.clone())).collect(),
-            replayed: BTreeSet::new(),
-            superseded: BTreeSet::new(),
-            removed: BTreeSet::new(),
-            committed: Vec::new(),
-            last_log_id: 0,
-            summary: None,
+            ..Self::default()
         }
     }
 
