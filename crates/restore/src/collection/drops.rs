@@ -209,6 +209,7 @@ mod tests {
             detail: String::new(),
             first_revision: None,
             is_task: false,
+            renamed_from: None,
         };
         HistoryEntry {
             at: Position { timeline: TimelineId(1), revision: Revision(minute), at_ms: UnixMillis(minute * 60_000) },

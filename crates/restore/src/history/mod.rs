@@ -347,7 +347,7 @@ impl History {
             return false;
         }
         let Some(name) = &self.query.collection else { return true };
-        if event.is_of(name) || event.detail.starts_with(&format!("renamed from `{name}`")) {
+        if event.is_of(name) || event.renamed_from.as_ref() == Some(name) {
             self.selected.extend(event.collection_id);
         }
         event.collection_id.is_some_and(|id| self.selected.contains(&id))
