@@ -4,6 +4,7 @@ use eyrie_milvus::wal::{LogPositions, describe_tick};
 use eyrie_milvus::{Roots, proto};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
+use eyrie_test_support::assert_says;
 use eyrie_unguarded::Unguarded;
 use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 use eyrie_unguarded::archive::rows::{self, Part};
@@ -87,7 +88,8 @@ async fn whatever_may_hide_a_later_write_is_an_error() {
         }
 
         let error = log.refresh().await.and(follow(&mut log).await).expect_err(case);
-        assert!(error.kind == ErrorKind::NotRestorable && error.what().contains("every write"), "{case}: {error}");
+        assert_eq!(error.kind, ErrorKind::NotRestorable, "{case}: {error}");
+        assert_says!(error.what(), "log_lacks_writes");
     }
 }
 
