@@ -138,7 +138,7 @@ impl Follower {
             let mut mark =
                 ChannelMark { queue: Some(queue.into()), ..begin_channel(kind, &channel.name, &channel.checkpoints) };
             if !self.has_beginning(&mark, kind).await? {
-                if is_streaming && self.follows_log(&mark) && self.read_oldest_time(&mark.name, kind).await?.is_none() {
+                if is_streaming && self.follows_log(&mark) && self.read_oldest(&mark.name, kind).await?.is_none() {
                     empty.push((mark, kind));
                     continue;
                 }
@@ -251,8 +251,7 @@ impl Follower {
     async fn begin_after_gap(&mut self, channel: &ChannelMark, kind: QueueKind) -> Result<ChannelMark, Failure> {
         let ChannelMark { name, since_ms, queue, .. } = channel;
         let follows_log = self.follows_log(channel);
-        let Probe { reader, channel: named, .. } = self.probe(name, kind)?;
-        let oldest = reader.read(&named, kind.start(), 1).await?.messages.into_iter().next();
+        let oldest = self.read_oldest(name, kind).await?;
 
         let first = match (oldest, self.earlier.find_end(channel)) {
             (Some(oldest), _) if millis_of(oldest.decode().time) >= *since_ms => Some(oldest),

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use eyrie_archive::UnixMillis;
 use eyrie_archive::record::ChannelMark;
-use eyrie_message_queue::compare_ids;
+use eyrie_message_queue::{Message, compare_ids};
 use eyrie_milvus::QueueKind;
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::wal::{Body, LogMessage};
@@ -16,11 +16,10 @@ use super::{Failure, Follower};
 use crate::limits::ROWS_SEARCH_PAUSE_FACTOR;
 
 impl Follower {
-    /// The time of a channel's oldest message; `None` if the channel is empty.
-    pub(super) async fn read_oldest_time(&mut self, name: &str, kind: QueueKind) -> Result<Option<HybridTs>, Failure> {
+    /// A channel's oldest message; `None` if the channel is empty.
+    pub(super) async fn read_oldest(&mut self, name: &str, kind: QueueKind) -> Result<Option<Message>, Failure> {
         let probe = self.probe(name, kind)?;
-        let batch = probe.reader.read(&probe.channel, kind.start(), 1).await?;
-        Ok(batch.messages.first().map(|oldest| oldest.decode().time))
+        Ok(probe.reader.read(&probe.channel, kind.start(), 1).await?.messages.into_iter().next())
     }
 
     /// Begins the `empty` channels at the start of the queue, if one of the `others` shows that the queue is Milvus's.
@@ -66,7 +65,7 @@ impl Follower {
             });
         Ok(follows_gap
             && is_lost
-            && self.read_oldest_time(name, kind).await?.is_none_or(|oldest| checkpoint.0 < oldest))
+            && self.read_oldest(name, kind).await?.is_none_or(|oldest| checkpoint.0 < oldest.decode().time))
     }
 
     /// A time at which a channel had messages; zero if the last log has found it empty already.

@@ -50,16 +50,12 @@ impl PartBuilder {
         for ((collection, time), (inserted, deleted)) in self.requests {
             let upserted = inserted.min(deleted);
             let (inserted, deleted, at_ms) = (inserted - upserted, deleted - upserted, millis_of(time));
-            match counts
-                .last_mut()
-                .filter(|last| last.collection == collection && last.at_ms.0 / 1000 == at_ms.0 / 1000)
-            {
-                Some(last) => {
-                    last.inserted = last.inserted.saturating_add(inserted);
-                    last.deleted = last.deleted.saturating_add(deleted);
-                    last.upserted = last.upserted.saturating_add(upserted);
+            let count = RowCount { part: number, at_ms, collection, inserted, deleted, upserted };
+            match counts.last_mut() {
+                Some(last) if last.collection == collection && last.at_ms.0 / 1000 == at_ms.0 / 1000 => {
+                    last.add_rows(count)
                 }
-                None => counts.push(RowCount { part: number, at_ms, collection, inserted, deleted, upserted }),
+                _ => counts.push(count),
             }
         }
         Some(Part { number, oldest_ms: self.oldest_ms?, before_ms, newest_ms, counts, content: self.content })

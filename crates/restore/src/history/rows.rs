@@ -131,12 +131,10 @@ impl RowHistory {
     }
 
     fn add(&mut self, count: RowCount) {
-        let empty = RowCount { inserted: 0, deleted: 0, upserted: 0, ..count };
-        let sum = self.counts.entry((count.at_ms.0 / 1000, count.collection)).or_insert(empty);
-        sum.at_ms = sum.at_ms.min(count.at_ms);
-        sum.inserted = sum.inserted.saturating_add(count.inserted);
-        sum.deleted = sum.deleted.saturating_add(count.deleted);
-        sum.upserted = sum.upserted.saturating_add(count.upserted);
+        self.counts
+            .entry((count.at_ms.0 / 1000, count.collection))
+            .and_modify(|sum| sum.add_rows(count))
+            .or_insert(count);
     }
 }
 

@@ -36,6 +36,16 @@ pub struct RowCount {
     pub upserted: u64,
 }
 
+impl RowCount {
+    /// Adds the rows of another count of the same second.
+    pub fn add_rows(&mut self, other: Self) {
+        self.at_ms = self.at_ms.min(other.at_ms);
+        self.inserted = self.inserted.saturating_add(other.inserted);
+        self.deleted = self.deleted.saturating_add(other.deleted);
+        self.upserted = self.upserted.saturating_add(other.upserted);
+    }
+}
+
 /// Encodes the head of a file.
 pub(super) fn encode_head(counts: &[RowCount]) -> Vec<u8> {
     let mut out = Vec::with_capacity(HEAD_START_LEN + counts.len() * COUNT_LEN);
