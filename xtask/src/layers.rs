@@ -101,7 +101,7 @@ const AGENT_ORDER: &[&[&str]] = &[
         "supervisor",
     ],
     &["drill"],
-    &["limits", "time_left"],
+    &["error", "limits", "time_left"],
 ];
 const SERVER_ORDER: &[&[&str]] = &[
     &["lib", "server"],

@@ -244,7 +244,7 @@ impl JobHistory {
     }
 
     fn write(&mut self) {
-        self.write_error = state_file::write(&self.path, &self.written).err();
+        self.write_error = state_file::write(&self.path, &self.written).err().map(|error| error.to_string());
     }
 }
 

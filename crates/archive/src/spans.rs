@@ -10,7 +10,7 @@
 
 use std::collections::BTreeSet;
 
-use eyrie_text::command_name;
+use eyrie_text::command;
 use serde::Serialize;
 
 use crate::{
@@ -293,8 +293,7 @@ impl Catalog {
         // a later timeline goes on using objects that it does not know to be damaged
         let may_need = |one: &ReferencedRange| one.meets(line.id, revision, revision) || one.timeline < line.id;
         if self.damaged_unnamed.values().flatten().any(may_need) {
-            // without the user's flags: the text becomes part of the agent's alarms
-            let repair = command_name!("verify --read-data --repair");
+            let repair = command!("verify --read-data --repair");
             let what = format!("more objects are damaged than the catalog can list; run: {repair}");
             return Some(MissingData::DamagedObjects { path: None, what, count: 0 });
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use eyrie_milvus::QueueKind;
-use eyrie_milvus::wal::{LogPositions, WoodpeckerSegments};
+use eyrie_milvus::wal::{LogMessage, LogPositions, WoodpeckerSegments};
 
 use crate::{Error, Result, limits, pulsar, woodpecker};
 
@@ -78,6 +78,11 @@ impl Channel {
 }
 
 impl Message {
+    /// Reads its time, and what it does.
+    pub fn decode(&self) -> LogMessage<'_> {
+        LogMessage::decode(&self.properties, &self.payload)
+    }
+
     /// The size that a broker must accept for it, or a little more. Only a large one is compressed to find that out.
     pub fn estimate_stored_size(&self) -> usize {
         let plain = self.payload.len();

@@ -70,6 +70,8 @@ pub(crate) const SEGMENTS_PER_PAGE: usize = 128;
 /// Ticks of one channel that wait for an open transaction. Milvus writes five a second, and gives a transaction up after
 /// ten seconds without a message. Older ones are left out, which only delays the consumers.
 pub(crate) const HELD_TICKS_MAX: usize = 1000;
+/// The messages of a channel among which a resent one is recognized. Pulsar's client has at most 1,000 without a response.
+pub(crate) const RESENT_MESSAGES_MAX: usize = 4_096;
 
 /// Milvus remembers an import that a restore has failed for this long: as long as a broker keeps its commit by default.
 pub(crate) const FAILED_IMPORT_KEPT_MS: u64 = 7 * 24 * 60 * 60 * 1000;

@@ -126,8 +126,7 @@ pub(crate) const NAMES_SHOWN_MAX: usize = 12;
 pub(crate) const ROWS_REBUILD_BATCH_LEN: usize = 8 << 20;
 /// What a message counts there beside its payload, so that a batch of time ticks is bounded too.
 pub(crate) const ROWS_MESSAGE_OVERHEAD_LEN: usize = 1024;
-/// The messages of a channel among which a resent one is recognized. Pulsar's client has at most 1,000 without a response.
-pub(crate) const RESENT_MESSAGES_MAX: usize = 4_096;
+
 /// Deletes with at most this pause between them count as one accident in the advice of `history`.
 pub(crate) const DELETES_PAUSE_MAX_MS: u64 = 30_000;
 

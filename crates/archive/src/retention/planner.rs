@@ -147,12 +147,15 @@ impl RetentionPlanner<'_> {
     ) -> BTreeSet<Revision> {
         let Some(start) = kept.first_key_value().map(|(start, _)| *start) else { return BTreeSet::new() };
         let mut unusable: BTreeSet<Revision> = kept.keys().copied().collect();
-        let now = find_bases(line, start, |file| !self.catalog.is_damaged(&file.path));
-        let with_repaired_snapshots = find_bases(line, start, |file| {
-            file.path.as_str().starts_with(FULL) || !self.catalog.is_damaged(&file.path)
-        });
-        let with_all_repaired = find_bases(line, start, |_| true);
-        for (full, chain) in [now, with_repaired_snapshots, with_all_repaired].concat() {
+        let mut bases = find_bases(line, start, |file| !self.catalog.is_damaged(&file.path));
+        if self.catalog.damaged().next().is_some() {
+            // with repaired snapshots, and with all files repaired
+            bases.extend(find_bases(line, start, |file| {
+                file.path.as_str().starts_with(FULL) || !self.catalog.is_damaged(&file.path)
+            }));
+            bases.extend(find_bases(line, start, |_| true));
+        }
+        for (full, chain) in bases {
             fulls.entry(full.seq).or_insert(KeepReason::TailBase);
             for piece in chain {
                 kept.entry(piece.segment.first).or_insert(KeepReason::LeadsToTail);

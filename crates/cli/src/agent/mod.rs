@@ -119,7 +119,7 @@ async fn test_notice(config: &Config, format: Output) -> i32 {
     for (receiver, result) in &results {
         match (format, result) {
             (Output::Json, _) => progress::json(
-                &serde_json::json!({"event": "test_notice", "receiver": receiver, "error": result.as_ref().err()}),
+                &serde_json::json!({"event": "test_notice", "receiver": receiver, "error": result.as_ref().err().map(ToString::to_string)}),
             ),
             (Output::Text, Ok(())) => output::line(&format!("The test notice was delivered to {receiver}.")),
             (Output::Text, Err(why)) => eprintln!(

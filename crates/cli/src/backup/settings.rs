@@ -108,7 +108,7 @@ impl AtFlag for PointInTime {
     const LATEST: Self = Self::Latest;
 
     fn parse(text: &str) -> Result<Self, String> {
-        parse_at_or_label(text)
+        parse_at_or_label(text).map_err(|error| error.to_string())
     }
 }
 
@@ -295,7 +295,7 @@ impl Settings {
     fn override_with_flags(&self, mut config: Config) -> Result<Config> {
         let endpoints: Vec<String> = self.etcd.iter().flat_map(|text| eyrie_text::list(text)).collect();
         if !endpoints.is_empty() {
-            check_endpoints(&endpoints).map_err(|why| invalid(why).context("--etcd"))?;
+            check_endpoints(&endpoints).map_err(|error| invalid(error.cause).context("--etcd"))?;
             config.source.endpoints = endpoints;
         }
         if let (Some(archive), Some(_)) = (&self.archive, &self.config) {

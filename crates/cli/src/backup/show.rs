@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use eyrie_archive::rows::RowVerdict;
 use eyrie_archive::{Archived, Catalog, Installation, PointInTime, Revision, Timeline, Verdict};
 use eyrie_basics::UnixMillis;
-use eyrie_milvus::Layout;
-use eyrie_repository::archive::archive_reader::{Description, KeySpace};
+use eyrie_milvus::{Description, Layout, UnsupportedLayout};
+use eyrie_repository::archive::archive_reader::KeySpace;
 use eyrie_text::{byte_size, plural};
 use serde_json::json;
 
@@ -51,7 +51,7 @@ impl Show {
                 let value = json!({
                     "revision": space.revision, "keys": space.pairs.len(), "objects": reading.catalog.totals(),
                     "milvus": known.into_iter().filter_map(Result::ok).collect::<Vec<_>>(),
-                    "not_understood": not.into_iter().filter_map(Result::err).collect::<Vec<_>>(),
+                    "not_understood": not.into_iter().filter_map(Result::err).map(|why| why.to_string()).collect::<Vec<_>>(),
                     "installations": installed.all, "other_keys": installed.other_keys,
                     "notes": point.notes, "verdict": verdict, "cost": cost.machine(),
                     "object_lock": locks,
@@ -74,7 +74,7 @@ fn contents_text(
     line: &Timeline,
     space: &KeySpace,
     verdict: &Verdict,
-    described: &[Result<Description, String>],
+    described: &[Result<Description, UnsupportedLayout>],
     installed: &Installed,
 ) -> String {
     let totals = catalog.totals();

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use eyrie_platform::recover::Counts;
+use eyrie_platform::recover::ProgressLine;
 use serde_json::json;
 
 use super::{Output, Progress};
@@ -20,15 +20,19 @@ impl WorkerOutput {
         Self { verb, output, progress: Mutex::default() }
     }
 
-    /// The lines of workers are indented. Any other begins a step.
-    pub(crate) fn show(&self, line: &str) {
-        if !line.starts_with(' ') {
+    /// Details are indented below their step.
+    pub(crate) fn show(&self, line: ProgressLine) {
+        if matches!(line, ProgressLine::Step(_)) {
             self.finish();
         }
         let mut progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(counts) = Counts::parse(line) {
-            return progress.get_or_insert_with(|| Progress::new(self.verb, self.output)).set(counts);
-        }
+        let line = &match line {
+            ProgressLine::Step(text) => text,
+            ProgressLine::Detail(text) => format!("  {text}"),
+            ProgressLine::Counts(counts) => {
+                return progress.get_or_insert_with(|| Progress::new(self.verb, self.output)).set(counts);
+            }
+        };
         match (self.output, progress.as_ref()) {
             (Output::Json, _) => super::json(&json!({"event": "said", "words": line.trim()})),
             (Output::Text, Some(progress)) => progress.line(line),
@@ -47,21 +51,23 @@ impl WorkerOutput {
 
 #[cfg(test)]
 mod tests {
+    use eyrie_platform::recover::Counts;
+
     use super::*;
 
     #[test]
     fn the_counts_of_workers_are_the_progress_of_their_step() {
         let output = WorkerOutput::new("recover", Output::Text);
         let counts = Counts { objects: 3, objects_total: 10, bytes: 1 << 20, bytes_total: 4 << 20 };
-        output.show(&format!("  {}", Counts { objects: 1, bytes: 0, ..counts }));
-        output.show(&format!("  {counts}"));
+        output.show(ProgressLine::Counts(Counts { objects: 1, bytes: 0, ..counts }));
+        output.show(ProgressLine::Counts(counts));
 
         let line = output.progress.lock().unwrap().as_ref().unwrap().sentence();
         assert!(
             line.starts_with("recover: 3 of 10 objects, 1.00 MiB of 4.00 MiB, ") && line.ends_with(" left"),
             "{line}"
         );
-        output.show("step 2 of 9");
+        output.show(ProgressLine::Step("step 2 of 9".into()));
         assert!(output.progress.lock().unwrap().is_none());
     }
 }

@@ -43,7 +43,8 @@ impl Trends {
         let file = self.file.clone();
         let history = self.history.lock().clone();
         let written = tokio::task::spawn_blocking(move || state_file::write_durably(&file, &history)).await;
-        *self.failure.lock() = written.unwrap_or_else(|error| Err(error.to_string())).err();
+        *self.failure.lock() = written
+            .map_or_else(|error| Some(error.to_string()), |written| written.err().map(|error| error.to_string()));
     }
 }
 

@@ -337,7 +337,7 @@ pub(crate) fn check_row(bucket: Bucket, key: &[u8], value: &[u8]) -> Result<(), 
 }
 
 /// Whether this is an empty record, which etcd's `--bump-revision` writes to raise the revision. It has no key.
-pub(crate) fn is_bump(record: &[u8]) -> bool {
+pub fn is_bump(record: &[u8]) -> bool {
     record.is_empty()
 }
 

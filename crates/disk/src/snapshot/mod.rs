@@ -14,7 +14,7 @@ mod restore;
 mod source;
 
 pub use export::Export;
-pub use file::{SnapshotFile, Status, UnverifiedSnapshot};
+pub use file::{SnapshotFile, Status, UnverifiedSnapshot, is_bump};
 pub(crate) use file::{check_row, not_etcds};
 pub use hash::hash_all;
 pub use hashkv::HashKv;

@@ -354,7 +354,7 @@ fn check_version(version: u16) -> Result<Option<String>> {
         format!(
             "Woodpecker's files have version {version}, which this release does not know. Their messages are archived, \
              but a restore writes an older version; test one with `{}`",
-            command!("drill --milvus")
+            command!("drill --milvus COMMAND")
         )
     }))
 }

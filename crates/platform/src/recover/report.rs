@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use eyrie_text::{byte_size, plural, printable};
+use eyrie_text::{byte_size, command_name, plural, printable};
 use serde::Serialize;
 
 use super::diagnosis::Case;
@@ -233,9 +233,10 @@ pub(super) fn list_warnings(case: &Case<'_>, preview: &Preview) -> Vec<String> {
 
     let (Some(old), name) = (&case.options.choice.beside, &case.layout.name) else { return warnings };
     warnings.push(format!(
-        "{name} has NO BACKUP: the archive stays that of {old}, so its own agent stays stopped. To protect it, run `eyrie \
-         backup init` for it with another --archive and --replace; or stop the agent of {old} for good, and run `init` \
-         with this archive and --continue-archive"
+        "{name} has NO BACKUP: the archive stays that of {old}, so its own agent stays stopped. To protect it, run \
+         `{}` for it with another --archive and --replace; or stop the agent of {old} for good, and run `init` \
+         with this archive and --continue-archive",
+        command_name!("init")
     ));
     if matches!(case.layout.queue, QueueLayout::External(_)) {
         warnings.push(format!(

@@ -200,18 +200,27 @@ impl<'a> Reader<'a> {
             tokio::time::sleep(DROP_POLL).await;
             self.catalog = self.archive.read_catalog().await?.catalog;
         }
-        loop {
-            let collections = self.read_before_drop(timeline, milvus).await?;
-            let may_come = is_backup_running(&self.catalog) && began.elapsed() < DROP_ARCHIVED_WITHIN;
-            if !(may_come && self.warnings.iter().any(is_unarchived)) {
-                return Ok(collections);
-            }
+        let mut collections = self.read_before_drop(timeline, milvus).await?;
+        let mut known = None;
+        while is_backup_running(&self.catalog)
+            && began.elapsed() < DROP_ARCHIVED_WITHIN
+            && self.warnings.iter().any(is_unarchived)
+        {
+            tokio::time::sleep(DROP_POLL).await;
+            let newer = match &known {
+                Some(known) => self.archive.read_newer_catalog(known).await?,
+                None => Some(self.archive.read_catalog().await?),
+            };
+            // only a new record can change the result
+            let Some(reading) = newer else { continue };
 
+            self.catalog = reading.catalog.clone();
+            known = Some(reading);
             self.warnings.truncate(warning_count);
             self.notes.truncate(note_count);
-            tokio::time::sleep(DROP_POLL).await;
-            self.catalog = self.archive.read_catalog().await?.catalog;
+            collections = self.read_before_drop(timeline, milvus).await?;
         }
+        Ok(collections)
     }
 
     async fn read_before_drop(

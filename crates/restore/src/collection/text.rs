@@ -25,7 +25,7 @@ impl FromStr for RestorePoint {
         if text.trim().eq_ignore_ascii_case(BEFORE_DROP) {
             Ok(Self::BeforeDrop)
         } else {
-            parse_at_or_label(text).map(Self::At)
+            parse_at_or_label(text).map(Self::At).map_err(|error| error.to_string())
         }
     }
 }

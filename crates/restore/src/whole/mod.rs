@@ -43,9 +43,7 @@ pub(crate) use self::plan::prepare_unchecked;
 pub use self::plan::{LeftOut, Notes, ObjectsPlan, PreparedRestore, RestorePlan, Rpo, UnflushedCollection, prepare};
 pub use self::report::RestoreReport;
 pub use self::request::{Changes, InstanceSelection, ObjectMode, ObjectsTarget, Request};
-pub(crate) use self::rows::{
-    ArchivedRows, LogFile, Requests, Resends, RowSource, decode_all, list_left_out, step_back,
-};
+pub(crate) use self::rows::{ArchivedRows, LogFile, LogReader, RowSource, decode_all, list_left_out, step_back};
 pub use self::rows::{OldQueue, OldQueueUse, QueueTarget, ReplayKeys, ReplayedCollection, RowsPlan};
 pub use self::settings::{RestoredSettings, can_create_in};
 pub use self::shards::Shard;

@@ -137,7 +137,7 @@ async fn download_snapshot(archive: &Archive, path: &StoredPath) -> Result<(Snap
         file.write_all(&chunk).map_err(failed)?;
     }
 
-    let (len, sha256) = check.finish().map_err(|cause| Error::new(ErrorKind::Damaged, cause))?;
+    let (len, sha256) = check.finish()?;
     let database =
         SnapshotFile::open_for_restore(&nameless(&file), true).map_err(|fault| invalid_database(path, &fault))?;
     Ok((database, Plain { len, sha256: sha(sha256) }))

@@ -30,7 +30,7 @@ impl Init {
         let kubectl = Kubectl::new(&release.namespace, self.context.as_deref());
         let mut site = KubernetesSite::open(kubectl, &release.name, WAIT_LIMIT)?;
         let output = WorkerOutput::new("init", Output::Text);
-        let show = |text: &str| output.show(text);
+        let show = |line| output.show(line);
         let taken = Recovery { site: &mut site, options: &latest(), progress: &show }.take_shares(count);
         output.finish();
 

@@ -142,7 +142,7 @@ impl Recover {
             }
         };
         let output = WorkerOutput::new("recover", self.output);
-        let show = |line: &str| output.show(line);
+        let show = |line| output.show(line);
         let mut recovery = Recovery { site: site.as_mut(), options: &options, progress: &show };
 
         let prepared = recovery.prepare();
@@ -226,10 +226,11 @@ impl Recover {
 
     fn options(&self) -> Result<Options> {
         let invalid = |cause: String| Error::new(ErrorKind::Unsupported, cause);
-        let absolute_at = match self.at.as_deref().map(parse_at_or_label).transpose().map_err(invalid)? {
-            Some(PointInTime::Time(at_ms)) => Some(at_ms.to_string()),
-            _ => self.at.clone(),
-        };
+        let absolute_at =
+            match self.at.as_deref().map(parse_at_or_label).transpose().map_err(|error| invalid(error.to_string()))? {
+                Some(PointInTime::Time(at_ms)) => Some(at_ms.to_string()),
+                _ => self.at.clone(),
+            };
         identities(&self.identity).map_err(|error| invalid(error.what()).advise(error.next_step()))?;
         let mut keys = String::new();
         for file in &self.identity {

@@ -175,7 +175,8 @@ impl Inventory {
                     details.push(format!("was an alias of `{name}`"));
                 }
                 let detail = Some(details.join("; ")).filter(|detail| !detail.is_empty())?;
-                Some(MilvusEvent { detail, rows: None, ..new.item_event(id, item, Action::Altered) })
+                let renamed_from = (old.name != item.name).then(|| old.name.clone());
+                Some(MilvusEvent { detail, renamed_from, rows: None, ..new.item_event(id, item, Action::Altered) })
             }
         }
     }
@@ -270,6 +271,7 @@ impl Inventory {
             detail: String::new(),
             first_revision: None,
             is_task: false,
+            renamed_from: None,
         }
     }
 
