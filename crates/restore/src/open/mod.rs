@@ -132,10 +132,7 @@ impl OpenRequest {
             disable_auth: self.disable_auth,
             invocation: self.invocation,
         };
-        let restore = match self.checks_later {
-            true => whole::prepare_unchecked(archive, request, reporter).await?,
-            false => whole::prepare(archive, request, reporter).await?,
-        };
+        let restore = whole::prepare_with(archive, request, self.checks_later, reporter).await?;
         Ok(PreparedOpen { restore, changes, rewritten })
     }
 }

@@ -21,8 +21,6 @@ pub(super) struct ObjectFindings {
     pub(super) unchecked_roots: Vec<String>,
     /// Whether objects may be missing or wrong, although none is known to be.
     pub(super) is_uncertain: bool,
-    /// The warnings about Milvus's own snapshots, until the plan takes them.
-    pub(super) of_snapshots: Vec<Warning>,
     /// The required objects that are missing or wrong, by the name of their collection.
     lost: BTreeMap<String, IncompleteCollection>,
     /// The segments of those objects.

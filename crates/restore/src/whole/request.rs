@@ -54,6 +54,20 @@ impl Request {
     pub(super) fn operation(&self) -> Operation {
         self.invocation.renderer.operation()
     }
+
+    /// Whether the restored store is meant to replace the source.
+    pub(super) fn replaces_source(&self) -> bool {
+        matches!(self.operation(), Operation::Restore | Operation::Recover)
+    }
+
+    pub(super) fn restores_objects(&self) -> bool {
+        matches!(self.objects, ObjectMode::Restore(_))
+    }
+
+    /// The changes, if keys are written. Otherwise they only select the objects.
+    pub(super) fn key_changes(&self) -> Option<&Changes> {
+        self.metadata.as_ref().and(self.changes.as_ref())
+    }
 }
 
 impl ObjectMode {

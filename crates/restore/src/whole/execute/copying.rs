@@ -27,10 +27,10 @@ use crate::limits::RESTORED_AT_ONCE_LEN_MAX;
 use crate::render::Operation;
 use crate::whole::object_findings::ObjectFindings;
 use crate::whole::plan::{Listing, ObjectAction, ObjectTarget, PlannedObject, PreparedRestore, list_existing};
-use crate::whole::request::ObjectMode;
 use crate::whole::shards::Receipt;
 
 /// What was copied.
+#[derive(Default)]
 pub(super) struct Copied {
     pub(super) objects: u64,
     pub(super) bytes: u64,
@@ -53,32 +53,23 @@ struct Copying<'a> {
 impl PreparedRestore {
     /// Copies the missing objects.
     pub(super) async fn copy_objects(&self, reporter: &Reporter) -> Result<Copied> {
-        let mut copied = Copied {
-            objects: 0,
-            bytes: 0,
-            damaged: PagedSet::new(),
-            taken_elsewhere: 0,
-            findings: self.findings.clone(),
-        };
-        let (ObjectMode::Restore(_), Some(to), Some(plan)) = (&self.request.objects, &self.target, &self.plan.objects)
-        else {
-            return Ok(copied);
-        };
+        let mut copied = Copied { findings: self.objects.findings.clone(), ..Copied::default() };
+        let (Some(to), Some(plan)) = (&self.objects.target, &self.plan.objects) else { return Ok(copied) };
         if plan.creates_bucket {
             reporter.step("creating the bucket");
             to.bucket.create_bucket().await?;
         }
 
-        let is_many = plan.copy >= CHECKED_BY_LISTING_MIN && plan.copy * LISTED_PER_REQUEST > self.existing;
+        let is_many = plan.copy >= CHECKED_BY_LISTING_MIN && plan.copy * LISTED_PER_REQUEST > self.objects.existing;
         let copying = Copying {
             restore: self,
-            target: ObjectTarget::of_resolved(to).expecting(self.objects.keys()),
+            target: ObjectTarget::of_resolved(to).expecting(self.objects.planned.keys()),
             index: CurrentIndex::new(&self.archive),
             is_confirmed_by_listing: is_many || self.request.shard.is_some(),
         };
         let recorder = Recorder::new(self, &copying.target, copying.is_confirmed_by_listing, reporter);
         recorder.add_compared().await;
-        if plan.copy > 0 && !self.objects.is_empty() {
+        if plan.copy > 0 && !self.objects.planned.is_empty() {
             reporter.step("copying objects");
             reporter.found(plan.copy, plan.copy_bytes);
             copying.copy_all(&mut copied, &recorder, reporter).await?;
@@ -99,7 +90,7 @@ impl PreparedRestore {
 impl Copying<'_> {
     async fn copy_all(&self, copied: &mut Copied, recorder: &Recorder<'_>, reporter: &Reporter) -> Result<()> {
         let restore = self.restore;
-        let planned = restore.objects.values().filter(|object| object.action != ObjectAction::Keep);
+        let planned = restore.objects.planned.values().filter(|object| object.action != ObjectAction::Keep);
         let ordered = in_reading_order(planned.map(|object| (object.entry, (object.action, object.owner))));
         let copies = ordered.map(|(object, (action, owner))| async move {
             let outcome = self.copy_from_any_place(&object, action).await;
@@ -123,7 +114,7 @@ impl Copying<'_> {
                 Err(error) if !is_damage(&error) => return Err(error),
                 Err(error) if !restore.request.partial => return Err(self.advise_on_damage(error, &entry)),
                 Err(_) => {
-                    let collection = restore.owners.name(owner);
+                    let collection = restore.objects.owners.name(owner);
                     copied.findings.add_lost(collection, entry.source.as_str(), "damaged in the archive");
                     copied.damaged.insert(entry.source);
                 }
@@ -144,7 +135,7 @@ impl Copying<'_> {
     async fn copy(&self, archive: &HeldFiles, object: &StoredObject, action: ObjectAction) -> Result<Option<Stat>> {
         let (entry, to) = (&object.entry, self.target.bucket);
         let name = self.target.name(&entry.source);
-        if let Some(file) = self.restore.moved.get(&entry.source) {
+        if let Some(file) = self.restore.objects.moved.get(&entry.source) {
             return objects::write_moved(archive, (file, &entry.stored), to, &name).await.map(|()| None);
         }
         if entry.len > RESTORED_AT_ONCE_LEN_MAX && names::packed_at(&entry.stored.path).is_none() {
@@ -186,7 +177,7 @@ impl Copying<'_> {
 
     /// The objects that have their archived content now.
     fn restored(&self, damaged: &PagedSet<SourcePath>) -> impl Iterator<Item = Entry> {
-        let entries = self.restore.objects.values().map(|object: PlannedObject| object.entry);
+        let entries = self.restore.objects.planned.values().map(|object: PlannedObject| object.entry);
         entries.filter(move |entry| !damaged.contains(&entry.source))
     }
 

@@ -90,7 +90,7 @@ impl PreparedRestore {
         self.request.metadata.iter().try_for_each(MetadataTarget::check_unused)?;
         self.move_queue_aside(reporter).await?;
 
-        let Self { archive, request, mut plan, keys, buckets, rows, target, receipts, began, .. } = self;
+        let Self { archive, request, mut plan, keys, buckets, rows, objects, began, .. } = self;
         let replaces_milvus = request.changes.as_ref().is_some_and(|changes| {
             let has_queue = rows.is_some() || changes.old_queue.is_some() && !plan.milvus.is_empty();
             has_queue && changes.queue_use != OldQueueUse::Untouched && !changes.queue.is_private()
@@ -112,8 +112,8 @@ impl PreparedRestore {
             plan.warnings.extend(owners.finish());
             marker = Some(guard);
         }
-        if let Some(target) = target.filter(|_| request.shard.is_none()) {
-            plan.notes.important.extend(shards::remove_receipts(&target.bucket, &receipts).await);
+        if let Some(target) = objects.target.filter(|_| request.shard.is_none()) {
+            plan.notes.important.extend(shards::remove_receipts(&target.bucket, &objects.receipts).await);
         }
 
         Ok(RestoreReport {
@@ -170,15 +170,16 @@ impl PreparedRestore {
 
     /// Changes the plan to what was done, if objects have turned out to be damaged.
     fn replace_findings(&mut self, findings: ObjectFindings) {
-        self.findings = findings;
+        self.objects.findings = findings;
         self.plan.not_restored.retain(|loss| !matches!(loss, Loss::Objects(_)));
-        self.plan.not_restored.extend(self.findings.losses());
+        self.plan.not_restored.extend(self.objects.findings.losses());
         self.plan.warnings.retain(|warning| !matches!(warning, Warning::Incomplete(_)));
-        self.plan.warnings.extend(self.findings.warning());
+        self.plan.warnings.extend(self.objects.findings.warning());
     }
 
     async fn next_steps(&self, reporter: &Reporter) -> Vec<NextStep> {
-        let Self { request, plan, findings, step_context, .. } = self;
+        let Self { request, plan, objects, step_context, .. } = self;
+        let findings = &objects.findings;
         let outcome = Outcome { request, plan, findings, context: step_context };
         if request.shard.is_some() {
             return outcome.after_shard();
@@ -188,8 +189,8 @@ impl PreparedRestore {
         }
 
         let roots: Vec<String> = plan.milvus.iter().map(|milvus| milvus.root.clone()).collect();
-        let store = match (&request.invocation.source, &self.target) {
-            (Some(store), Some(target)) if !roots.is_empty() && !findings.is_uncertain && !findings.has_lost() => {
+        let store = match (&request.invocation.source, &self.objects.target) {
+            (Some(store), Some(target)) if !roots.is_empty() && !self.lacks_objects() => {
                 reporter.step("comparing the bucket with the running store");
                 check_store(store, target, &roots, request).await
             }

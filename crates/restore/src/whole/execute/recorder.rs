@@ -14,7 +14,6 @@ use eyrie_object_storage::progress::Reporter;
 use eyrie_repository::milvus_bucket::proofs::{prove, prove_current, write_record};
 
 use crate::limits::{RESTORE_RECORD_BYTES, RESTORE_RECORD_OBJECTS_MAX, RESTORE_RECORDED_BYTES_MIN};
-use crate::render::Operation;
 use crate::whole::plan::{Listing, ObjectAction, ObjectTarget, PlannedObjects, PreparedRestore};
 
 /// Collects proofs, and writes them to the target. No failure of it fails the restore.
@@ -44,16 +43,15 @@ impl<'a> Recorder<'a> {
         will_list: bool,
         reporter: &'a Reporter,
     ) -> Self {
-        let objects = &restore.objects;
+        let objects = &restore.objects.planned;
         let new = objects.values().filter(|object| object.action != ObjectAction::Keep || object.new_proof.is_some());
         let (count, bytes) = new.fold((0_u64, 0_u64), |(count, bytes), object| (count + 1, bytes + object.entry.len));
-        let is_for_milvus = matches!(restore.request.operation(), Operation::Restore | Operation::Recover);
 
         Self {
             target,
             objects,
             reporter,
-            is_on: AtomicBool::new(is_for_milvus && bytes >= RESTORE_RECORDED_BYTES_MIN),
+            is_on: AtomicBool::new(restore.request.replaces_source() && bytes >= RESTORE_RECORDED_BYTES_MIN),
             due_bytes: (bytes / 100).clamp(*RESTORE_RECORD_BYTES.start(), *RESTORE_RECORD_BYTES.end()),
             requested_len_min: if will_list { bytes / count.max(1) / 50 } else { 0 },
             waiting: Mutex::default(),

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use eyrie_archive::{Entry, SourcePath, UnixMillis};
 use eyrie_message_queue::{Queue, QueueConfig};
-use eyrie_milvus::consistency::KeysToRemove;
 use eyrie_milvus::rebuild::is_packed_index;
 use eyrie_milvus::wal::LogPositions;
 use eyrie_milvus::{Layout, LossImpact, ObjectRef, QueueKind, References};
@@ -17,9 +16,9 @@ use eyrie_repository::{Error, ErrorKind, Result};
 use futures::{StreamExt, TryStreamExt};
 use prost::Message;
 
-use super::copies::ArchivedObjects;
+use super::copies::Comparison;
 use super::documents::{self, DocumentSource};
-use super::milvus::{self, MilvusInstance};
+use super::milvus;
 use super::objects::{self, ExistingObject, Listing, ObjectTarget};
 use super::sameness::{ContentCheck, Sameness};
 use crate::whole::live_keys::Pairs;
@@ -30,17 +29,6 @@ use crate::whole::request::{ObjectsTarget, Request};
 const STORE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time in which all its keys must be read.
 const STORE_READ_TIMEOUT: Duration = Duration::from_secs(300);
-
-/// A check of the bucket against an archived revision.
-pub(super) struct BucketCheck<'a> {
-    pub(super) archived: &'a ArchivedObjects<'a>,
-    /// The time of the revision.
-    pub(super) at_ms: UnixMillis,
-    /// Names that have had several contents.
-    pub(super) rewritten: &'a PagedSet<SourcePath>,
-    pub(super) instances: &'a [MilvusInstance],
-    pub(super) target: &'a ObjectTarget<'a>,
-}
 
 /// Whether the bucket has what the running store needs.
 #[derive(Debug)]
@@ -57,12 +45,12 @@ pub(in crate::whole) enum StoreCheck {
     Unknown,
 }
 
-impl BucketCheck<'_> {
-    /// Returns the keys to remove from each instance, and adds the required objects that are not usable to `findings`.
+impl Comparison<'_> {
+    /// Returns the usable objects of the bucket, and adds the required ones that are not to `findings`.
     ///
     /// # Errors
     /// Required objects are not usable, and the request is not partial.
-    pub(super) async fn run(&self, request: &Request, findings: &mut ObjectFindings) -> Result<Vec<KeysToRemove>> {
+    pub(super) async fn check_bucket(&self, findings: &mut ObjectFindings) -> Result<Listing> {
         let mut usable = objects::list_existing(self.target).await?;
         let changed = self.find_changed(&usable).await?;
         for path in changed.iter() {
@@ -78,14 +66,11 @@ impl BucketCheck<'_> {
                 findings.add_lost(&instance.owner_of(&object), &object.path, why);
             }
             findings.count_lost_rows(&instance.catalog);
-            findings.of_snapshots.extend(instance.snapshots.list_incomplete(|path| usable.objects.contains_key(path)));
         }
-        if findings.has_lost() && !request.partial {
+        if findings.has_lost() && !self.request.partial {
             return Err(self.refuse(&usable, findings).await);
         }
-        Ok(milvus::keys_to_remove(self.instances, &self.target.at, request.changes.as_ref(), |object| {
-            usable.objects.contains_key(object.path.as_str())
-        }))
+        Ok(usable)
     }
 
     /// Whether the size of an object in the bucket is a reason to examine its end.
@@ -133,13 +118,13 @@ impl BucketCheck<'_> {
             return None;
         }
 
-        let then_ns = self.at_ms.since(UnixMillis(0)).saturating_mul(1_000_000);
+        let then_ns = archived.at_ms.since(UnixMillis(0)).saturating_mul(1_000_000);
         let existing = listing.objects.get(&entry.source)?;
         // an older version that was brought back has an old time
         let is_other_write = entry.proof.is_some() && !check.is_proven(&entry, &existing);
         let may_differ = is_other_write
             || entry.len != existing.len
-            || self.rewritten.contains(&entry.source)
+            || archived.rewritten.contains(&entry.source)
             || existing.modified_ns > Some(then_ns);
         may_differ.then_some((entry, existing))
     }

@@ -13,10 +13,10 @@ use std::collections::BTreeSet;
 
 use eyrie_archive::index::Proof;
 use eyrie_archive::restore::RestoreSteps;
-use eyrie_archive::{Catalog, Entry, Index, SourcePath, Timeline};
+use eyrie_archive::{Catalog, Entry, Index, KeysNeeded, SourcePath, Timeline, UnixMillis};
 use eyrie_milvus::rebuild::is_derived;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_paged::PagedMap;
+use eyrie_paged::{PagedMap, PagedSet};
 use eyrie_repository::archive::cut_files::SuspectFiles;
 use eyrie_repository::archive::zeroed_logs::is_zeroed_log;
 use eyrie_repository::findings::{ObjectDoubt, Remedy, Warning};
@@ -26,9 +26,10 @@ use futures::{StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
 
 use super::milvus::{self, MilvusInstance, WantedObject, WantedObjects};
+use super::object_choice::ChosenObjects;
 use super::objects::{self, Listing, ObjectTarget};
 use super::sameness::{ContentCheck, Sameness, describe_unread};
-use crate::whole::object_findings::{ObjectFindings, Owner, Owners};
+use crate::whole::object_findings::Owner;
 use crate::whole::request::Request;
 use crate::whole::shards::{Receipt, VerifiedRanges};
 
@@ -39,17 +40,23 @@ pub(super) struct ArchivedObjects<'a> {
     pub(super) catalog: &'a Catalog,
     pub(super) line: &'a Timeline,
     pub(super) point: Point,
+    /// The time of its revision.
+    pub(super) at_ms: UnixMillis,
+    pub(super) needed_keys: KeysNeeded,
     /// The index, with one version of each object.
-    pub(super) index: &'a Index,
+    pub(super) index: Index,
+    /// The names that have had several contents, if the bucket is only checked.
+    pub(super) rewritten: PagedSet<SourcePath>,
     /// The objects whose hashes were lost with an index file.
-    pub(super) unconfirmed: &'a BTreeSet<SourcePath>,
+    pub(super) unconfirmed: BTreeSet<SourcePath>,
     /// The subfolder that some objects get in the target.
-    pub(super) nesting: Option<&'a Nesting>,
+    pub(super) nesting: Option<Nesting>,
 }
 
 /// Compares the objects that a request needs with the archive and the target.
 pub(super) struct Comparison<'a> {
     pub(super) archived: &'a ArchivedObjects<'a>,
+    pub(super) instances: &'a [MilvusInstance],
     pub(super) target: &'a ObjectTarget<'a>,
     pub(super) request: &'a Request,
 }
@@ -78,18 +85,12 @@ pub(in crate::whole) enum ObjectAction {
     Replace,
 }
 
-/// The decisions.
+/// What the decisions amount to.
 #[derive(Default)]
 pub(super) struct CopyPlan {
-    pub(super) objects: PlannedObjects,
-    pub(super) owners: Owners,
     pub(super) is_bucket_missing: bool,
-    /// Number of objects that the bucket has already.
-    pub(super) existing: u64,
     /// Number of objects whose content the listing has shown.
     pub(super) unread: u64,
-    /// The receipts of shards in the bucket.
-    pub(super) receipts: Vec<String>,
     pub(super) warnings: Vec<Warning>,
     pub(super) notes: Vec<String>,
     /// The objects that would be copied although their hashes are lost.
@@ -99,7 +100,7 @@ pub(super) struct CopyPlan {
     of_other_revision: Tally,
     replaced: Tally,
     /// The objects that stay in the bucket without verification, with their sizes.
-    kept: PagedMap<SourcePath, u64>,
+    pub(super) kept: PagedMap<SourcePath, u64>,
 }
 
 /// What a message says about any number of objects.
@@ -127,26 +128,26 @@ struct Candidate {
 }
 
 impl Comparison<'_> {
-    /// Adds the copies to `steps`, and what is lost to `findings`.
+    /// Adds the copies to `steps`, and the decisions with what is lost to `chosen`.
     pub(super) async fn plan(
         &self,
-        instances: &[MilvusInstance],
         steps: &mut RestoreSteps,
-        findings: &mut ObjectFindings,
+        chosen: &mut ChosenObjects,
         reporter: &Reporter,
     ) -> Result<CopyPlan> {
-        let (wanted, owners) = milvus::wanted(instances, self.archived)?;
+        let (wanted, owners) = milvus::wanted(self.instances, self.archived)?;
         reporter.step("checking the bucket");
         let listing = objects::list_existing(self.target).await?;
         self.refuse_foreign(&listing, &wanted)?;
 
-        let (is_bucket_missing, existing) = (listing.is_bucket_missing, listing.objects.len() as u64);
-        let receipts = listing.receipts.clone();
-        let mut plan = CopyPlan { owners, is_bucket_missing, existing, receipts, ..CopyPlan::default() };
+        chosen.owners = owners;
+        chosen.existing = listing.objects.len() as u64;
+        chosen.receipts.clone_from(&listing.receipts);
+        let mut plan = CopyPlan { is_bucket_missing: listing.is_bucket_missing, ..CopyPlan::default() };
         let wanted = self.own_share(wanted);
         let verified = self.read_receipts(&listing, &wanted, &mut plan.notes).await?;
 
-        if existing > 0 {
+        if chosen.existing > 0 {
             reporter.step("comparing the existing objects");
         }
         let is_complete = self.archived.catalog.lack(self.archived.line, self.archived.point.revision).is_none();
@@ -163,10 +164,10 @@ impl Comparison<'_> {
                 let name = self.target.name(&candidate.path);
                 return Err(self.not_empty(&format!("{name} has different content, or is not in the archive")));
             }
-            plan.decide(self.archived, is_complete, candidate, steps, findings);
+            plan.decide(self.archived, is_complete, candidate, steps, chosen);
         }
 
-        plan.describe(self.target, findings);
+        plan.describe(self.target, chosen);
         Ok(plan)
     }
 
@@ -214,11 +215,8 @@ impl Comparison<'_> {
 
         // exactly the objects that would be read otherwise
         let comparable = |(path, object): (SourcePath, WantedObject)| {
-            let entry = self
-                .archived
-                .index
-                .get(path.as_str())
-                .filter(|entry| self.archived.suspects.is_trusted(entry, object.len))?;
+            let is_trusted = |entry: &Entry| self.archived.suspects.is_trusted(entry, object.len);
+            let entry = self.archived.index.get(path.as_str()).filter(is_trusted)?;
             let existing = listing.objects.get(&path).filter(|existing| existing.len == entry.len)?;
             Some((entry, existing))
         };
@@ -280,6 +278,11 @@ impl ArchivedObjects<'_> {
     pub(super) fn is_of_revision(&self, entry: &Entry) -> bool {
         entry.is_used_at(self.line.id, self.point.revision)
     }
+
+    /// The contents that were archived for this revision.
+    pub(super) fn used(&self) -> impl Iterator<Item = Entry> {
+        self.index.entries().filter(|entry| self.is_of_revision(entry))
+    }
 }
 
 impl Candidate {
@@ -295,18 +298,13 @@ impl Candidate {
 }
 
 impl CopyPlan {
-    /// Whether an object will be in the target.
-    pub(super) fn will_have(&self, path: &str) -> bool {
-        self.objects.contains_key(path) || self.kept.contains_key(path)
-    }
-
     fn decide(
         &mut self,
         archived: &ArchivedObjects<'_>,
         is_complete: bool,
         candidate: Candidate,
         steps: &mut RestoreSteps,
-        findings: &mut ObjectFindings,
+        chosen: &mut ChosenObjects,
     ) {
         let fault = candidate.describe_fault();
         let Candidate { path, wanted, archived: entry, existing_len, sameness, is_archived_usable, is_existing_usable } =
@@ -331,7 +329,7 @@ impl CopyPlan {
         }
         let Some(entry) = entry.filter(|entry| is_equal || !archived.catalog.is_damaged(&entry.stored.path)) else {
             if wanted.is_required {
-                findings.add_lost(self.owners.name(owner), path.as_str(), &fault);
+                chosen.findings.add_lost(chosen.owners.name(owner), path.as_str(), &fault);
             }
             return;
         };
@@ -355,16 +353,16 @@ impl CopyPlan {
 
         self.unread += u64::from(sameness == Sameness::Unchanged);
         let new_proof = if let Sameness::Equal(proof) = sameness { proof } else { None };
-        self.objects.insert(path, PlannedObject { entry, action, owner, new_proof });
+        chosen.planned.insert(path, PlannedObject { entry, action, owner, new_proof });
     }
 
-    fn describe(&mut self, target: &ObjectTarget<'_>, findings: &mut ObjectFindings) {
+    fn describe(&mut self, target: &ObjectTarget<'_>, chosen: &mut ChosenObjects) {
         let doubts =
             [(&self.of_other_revision, ObjectDoubt::OfOtherRevision), (&self.unconfirmed, ObjectDoubt::HashLost)];
         for (tally, doubt) in doubts {
             let Some(first) = &tally.first else { continue };
-            findings.is_uncertain = true;
-            let collections: BTreeSet<&str> = tally.owners.iter().map(|owner| self.owners.name(*owner)).collect();
+            chosen.findings.is_uncertain = true;
+            let collections: BTreeSet<&str> = tally.owners.iter().map(|owner| chosen.owners.name(*owner)).collect();
             let collections = collections.into_iter().map(str::to_owned).collect();
             self.warnings.push(Warning::DoubtfulObjects {
                 doubt,

@@ -4,42 +4,42 @@ use eyrie_milvus::downgrade;
 use eyrie_repository::{Error, ErrorKind, Result};
 
 use super::milvus::MilvusInstance;
+use super::planner::Planner;
 use crate::whole::live_keys::LiveKeys;
-use crate::whole::request::Changes;
 use crate::whole::rows::OldQueueUse;
 
-/// Verifies that the target release can read all `wanted` instances, and adds notes on what is affected if it is older.
-pub(super) fn check(
-    keys: &LiveKeys,
-    found: &[MilvusInstance],
-    wanted: usize,
-    changes: &Changes,
-) -> Result<Vec<String>> {
-    let Some(to) = changes.release else { return Ok(Vec::new()) };
-    if found.len() < wanted {
-        let cause = format!(
-            "these keys contain a Milvus with an unknown layout, so it is unknown whether Milvus {to} can read it"
-        );
-        return Err(Error::new(ErrorKind::Request, cause).advise("select the Milvus to restore: --milvus-root PATH"));
-    }
-    let mut notes = Vec::new();
-    for layout in found.iter().map(|one| &one.layout).filter(|layout| changes.is_downgrade(layout)) {
-        let from = layout.release();
-        downgrade::check(layout, keys.pairs(), to).map_err(|why| {
-            Error::new(ErrorKind::Request, why.to_string()).advise(format!(
-                "restore it for Milvus {from} (--for-milvus {from}), and copy its collections to the older Milvus \
-                 with a client"
-            ))
-        })?;
-        if changes.queue_use == OldQueueUse::Keep {
-            let cause = format!("Milvus {to} cannot read the message queue of Milvus {from}");
-            return Err(Error::new(ErrorKind::Request, cause).advise("leave out --keep-queue"));
+impl Planner<'_> {
+    /// Verifies that the target release can read all `wanted` instances, and adds notes on what is affected if it is older.
+    pub(super) fn check_downgrade(&mut self, keys: &LiveKeys, found: &[MilvusInstance], wanted: usize) -> Result<()> {
+        let Some(changes) = &self.request.changes else { return Ok(()) };
+        let Some(to) = changes.release else { return Ok(()) };
+        if found.len() < wanted {
+            let cause = format!(
+                "these keys contain a Milvus with an unknown layout, so it is unknown whether Milvus {to} can read it"
+            );
+            return Err(
+                Error::new(ErrorKind::Request, cause).advise("select the Milvus to restore: --milvus-root PATH")
+            );
         }
-        notes.push(format!(
-            "Milvus {to} will use data written by Milvus {from}. It can read all of this metadata, but the Milvus \
-             project does not support downgrades. Start Milvus on an empty message queue, and use its newest patch \
-             release. If a collection does not load, build its indexes again"
-        ));
+
+        for layout in found.iter().map(|one| &one.layout).filter(|layout| changes.is_downgrade(layout)) {
+            let from = layout.release();
+            downgrade::check(layout, keys.pairs(), to).map_err(|why| {
+                Error::new(ErrorKind::Request, why.to_string()).advise(format!(
+                    "restore it for Milvus {from} (--for-milvus {from}), and copy its collections to the older Milvus \
+                     with a client"
+                ))
+            })?;
+            if changes.queue_use == OldQueueUse::Keep {
+                let cause = format!("Milvus {to} cannot read the message queue of Milvus {from}");
+                return Err(Error::new(ErrorKind::Request, cause).advise("leave out --keep-queue"));
+            }
+            self.notes.push(format!(
+                "Milvus {to} will use data written by Milvus {from}. It can read all of this metadata, but the Milvus \
+                 project does not support downgrades. Start Milvus on an empty message queue, and use its newest patch \
+                 release. If a collection does not load, build its indexes again"
+            ));
+        }
+        Ok(())
     }
-    Ok(notes)
 }

@@ -13,7 +13,6 @@ use eyrie_repository::{Error, ErrorKind, Result, When};
 
 use super::fallback::Attempt;
 use super::prepare::{PreparedRestore, plan_once};
-use crate::render::Operation;
 use crate::whole::Request;
 
 /// Milvus forgets an import after three hours. Over a longer period, equal keys do not show that there was none.
@@ -31,7 +30,9 @@ impl Attempt<'_> {
         let request = Request { partial: true, ..self.request.clone() };
         let Ok(partial) = plan_once(&Attempt { request: &request, ..*self }, detour, &[]).await else { return Ok(()) };
         let databases = partial.plan.milvus.iter().flat_map(|milvus| &milvus.databases);
-        if databases.map(|database| database.collections.len()).sum::<usize>() <= partial.findings.count_incomplete() {
+        if databases.map(|database| database.collections.len()).sum::<usize>()
+            <= partial.objects.findings.count_incomplete()
+        {
             return Ok(());
         }
 
@@ -48,9 +49,7 @@ impl Attempt<'_> {
     /// The newer point that a plan has passed over because it lacks objects, unless the user has chosen.
     fn find_incomplete_point(&self, prepared: &PreparedRestore) -> Option<PartialRestore> {
         let request = self.request;
-        let replaces_milvus = matches!(request.operation(), Operation::Restore | Operation::Recover)
-            && request.metadata.is_some()
-            && request.changes.is_some();
+        let replaces_milvus = request.replaces_source() && request.key_changes().is_some();
         if !replaces_milvus || request.partial || request.point.when != When::Default {
             return None;
         }
@@ -71,7 +70,7 @@ fn describe_lack(partial: &PreparedRestore) -> String {
         )),
         _ => None,
     });
-    let of_collections = partial.findings.has_lost().then(|| partial.findings.describe_lost());
+    let of_collections = partial.objects.findings.has_lost().then(|| partial.objects.findings.describe_lost());
     let lacks: Vec<String> = of_collections.into_iter().chain(of_snapshots).collect();
     if lacks.is_empty() {
         return "the backup has recorded missing objects, but no collection is known to need them".into();
@@ -89,13 +88,8 @@ async fn has_all_later_data(detour: &Detour, prepared: &PreparedRestore, newest:
 
     let Detour { archive, catalog, .. } = detour;
     let read = async |revision| {
-        archive
-            .choose_metadata(catalog, PointInTime::Revision(revision), Some(prepared.plan.timeline))
-            .await?
-            .hold()
-            .await
-            .keys()
-            .await
+        let point = archive.choose_metadata(catalog, PointInTime::Revision(revision), Some(prepared.plan.timeline));
+        point.await?.hold().await.keys().await
     };
     let planned = read(prepared.plan.revision).await?;
     let newest = read(newest).await?;

@@ -41,6 +41,11 @@ pub(super) fn is_without_objects(timeline: &Timeline, root: &str) -> bool {
     timeline.source.objects && timeline.archived(root) == Archived::KeysOnly
 }
 
+/// Whether the messages of a timeline are those of this Milvus: only a backup of a single one has a row log.
+pub(crate) fn is_only_instance(timeline: &Timeline, layout: &Layout) -> bool {
+    timeline.source.milvus_roots == [layout.roots.root.as_str()]
+}
+
 impl InstanceSplit {
     /// Finds and divides all instances.
     pub(super) fn of(keys: &LiveKeys, timeline: &Timeline, which: &InstanceSelection) -> Result<Self> {

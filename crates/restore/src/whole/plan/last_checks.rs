@@ -35,7 +35,7 @@ impl PreparedRestore {
             && let Some(space) = FreeSpace::find_shortage(&folder, objects.copy_bytes)
         {
             // a replaced object frees its space
-            let missing = self.objects.values().filter(|object| object.action == ObjectAction::Copy);
+            let missing = self.objects.planned.values().filter(|object| object.action == ObjectAction::Copy);
             let warning = space.check(missing.map(|object| object.entry.len).sum())?;
             self.plan.warnings.extend(warning.map(Warning::Reported));
         }
@@ -50,7 +50,7 @@ impl PreparedRestore {
     pub async fn probe_before_deletion(&self) -> Result<()> {
         let deletes_topics =
             self.request.changes.as_ref().is_some_and(|changes| changes.queue_use == OldQueueUse::Delete);
-        match (&self.target, &self.plan.objects) {
+        match (&self.objects.target, &self.plan.objects) {
             (Some(target), Some(objects)) if deletes_topics && objects.copy > 0 && !objects.server.is_empty() => {
                 probe_bucket(&target.bucket, &objects.prefix).await
             }
@@ -72,7 +72,7 @@ impl PreparedRestore {
         let mut folders: Vec<PathBuf> = self.request.metadata.iter().flat_map(MetadataTarget::list_folders).collect();
         folders.extend(self.rows.as_ref().and_then(|rows| rows.config.folder()).map(Path::to_owned));
         if self.plan.objects.as_ref().is_some_and(|objects| objects.copy > 0)
-            && let Some(target) = &self.target
+            && let Some(target) = &self.objects.target
             && let Ok(BucketUrl::File(folder)) = BucketUrl::parse(&target.bucket.to_string())
         {
             folders.push(folder);

@@ -5,14 +5,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use eyrie_archive::RecoveryPoint;
 use eyrie_archive::record::FullTaken;
 use eyrie_archive::resolve::EndBound;
+use eyrie_archive::{RecoveryPoint, UnixMillis};
 use eyrie_disk::snapshot::{HashKv, SnapshotFile};
 use eyrie_object_storage::limits::MIRROR_PROGRESS_EVERY;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_repository::archive::archive_reader::{invalid_database, temporary_fault};
-use eyrie_repository::findings::ChangeWarning;
+use eyrie_repository::archive::download::is_damage;
+use eyrie_repository::findings::{ChangeWarning, Remedy};
 use eyrie_repository::{Error, ErrorKind, HeldPoint, Result};
 use eyrie_text::{advice, command};
 
@@ -30,13 +31,12 @@ pub(super) struct Metadata {
     pub(super) buckets: SystemBuckets,
     pub(super) revision: i64,
     /// Its time by the backup's clock.
-    pub(super) at_ms: i64,
-    /// Bytes read from the archive.
-    pub(super) stored_bytes: u64,
+    pub(super) at_ms: UnixMillis,
 }
 
 /// Downloads the full snapshot, applies the change log, and reports progress.
 pub(super) async fn read(point: &HeldPoint, scratch: &Path, reporter: &Reporter) -> Result<Metadata> {
+    reporter.step("reading the metadata");
     let meter = Arc::<AtomicU64>::default();
     let metered = point.with_meter(meter.clone());
     reporter.found(0, stored_bytes(point));
@@ -46,19 +46,18 @@ pub(super) async fn read(point: &HeldPoint, scratch: &Path, reporter: &Reporter)
     };
     let mut reading = std::pin::pin!(read_all(&metered, scratch));
     let mut tick = tokio::time::interval(MIRROR_PROGRESS_EVERY);
-    loop {
+    let read = loop {
         tokio::select! {
-            read = &mut reading => {
-                report();
-                return read;
-            }
+            read = &mut reading => break read,
             _ = tick.tick() => report(),
         }
-    }
+    };
+    report();
+    read.map_err(|error| if is_damage(&error) { error.advise(Remedy::RecordMetadataDamage) } else { error })
 }
 
 /// Size of the files that a recovery point needs.
-fn stored_bytes(point: &RecoveryPoint) -> u64 {
+pub(super) fn stored_bytes(point: &RecoveryPoint) -> u64 {
     point.full.taken.stored.len + point.tail.iter().map(|segment| segment.stored.len).sum::<u64>()
 }
 
@@ -73,10 +72,10 @@ async fn read_all(point: &HeldPoint, scratch: &Path) -> Result<Metadata> {
         loaded
     })
     .await??;
-    let mut at_ms = taken.taken_at_ms.0;
+    let mut at_ms = taken.taken_at_ms;
     point
         .visit_tail(|revised| {
-            at_ms = revised.received_at.0;
+            at_ms = revised.received_at;
             history.apply(&revised)
         })
         .await?;
@@ -87,15 +86,8 @@ async fn read_all(point: &HeldPoint, scratch: &Path) -> Result<Metadata> {
         return Err(Error::damaged(name, what));
     }
     let keys = tokio::task::spawn_blocking(|| history.live_keys()).await??;
-    Ok(Metadata {
-        revision: keys.revision,
-        source_digest: keys.digest().clone(),
-        open_tasks: Vec::new(),
-        keys,
-        buckets,
-        at_ms,
-        stored_bytes: stored_bytes(point),
-    })
+    let source_digest = keys.digest().clone();
+    Ok(Metadata { revision: keys.revision, source_digest, open_tasks: Vec::new(), keys, buckets, at_ms })
 }
 
 /// Loads a full snapshot, and compares it with what the catalog recorded: revision, number of keys, and the digest that

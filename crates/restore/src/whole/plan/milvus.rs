@@ -23,6 +23,9 @@ use serde::{Deserialize, Serialize};
 use super::copies::ArchivedObjects;
 use super::instances::is_without_objects;
 use super::milvus_snapshots::MilvusSnapshots;
+use super::planner::{Planner, Selection};
+use super::revisions;
+use super::rows::PlannedReplay;
 use crate::whole::live_keys::{Edit, LiveKeys, collisions};
 use crate::whole::object_findings::{Owner, Owners};
 use crate::whole::request::Changes;
@@ -157,7 +160,7 @@ pub(super) fn other_root(found: &[MilvusInstance], index: &Index) -> Option<Obje
 /// The objects to restore, and their collections. Includes required ones that are missing, so that the plan lists them.
 /// If metadata is not understood or objects lay elsewhere, these are all that the archive has for the revision.
 pub(super) fn wanted(found: &[MilvusInstance], archived: &ArchivedObjects<'_>) -> Result<(WantedObjects, Owners)> {
-    let index = archived.index;
+    let index = &archived.index;
     let (mut wanted, mut owners) = (WantedObjects::new(), Owners::default());
     let mut add = |path: SourcePath, object: WantedObject| match wanted.get_mut(&path) {
         Some(known) if known.is_required && !object.is_required => {}
@@ -182,15 +185,14 @@ pub(super) fn wanted(found: &[MilvusInstance], archived: &ArchivedObjects<'_>) -
     let references = || found.iter().filter_map(|one| one.references.as_ref());
     let Some(prefix) = references().next().map(|all| all.objects_at().prefix()) else { return Ok((wanted, owners)) };
     let has_doubt = references().any(|all| all.doubt().is_some());
-    let used = || index.entries().filter(|entry| archived.is_of_revision(entry));
     let is_elsewhere = |entry: Entry| {
         expected_path(&prefix, entry.source.as_str()).is_some_and(|path| wanted.contains_key(path.as_str()))
     };
-    if has_doubt || references().any(References::may_use_other_folders) && used().any(is_elsewhere) {
+    if has_doubt || references().any(References::may_use_other_folders) && archived.used().any(is_elsewhere) {
         let object = WantedObject { len: None, is_required: true, owner: owners.add("Milvus".into()) };
-        for entry in used() {
+        for entry in archived.used() {
             // the object of that name is written to this very place
-            let nested = archived.nesting.and_then(|nesting| nesting.name_of(entry.source.as_str()));
+            let nested = archived.nesting.as_ref().and_then(|nesting| nesting.name_of(entry.source.as_str()));
             if nested.is_none_or(|name| has_doubt && !wanted.contains_key(name)) {
                 wanted.get_or_insert_with(entry.source, || object);
             }
@@ -215,89 +217,91 @@ pub(super) fn keys_to_remove(
     found.iter().map(of_instance).map(Option::unwrap_or_default).collect()
 }
 
-/// The changes that all instances share.
-pub(super) struct SharedChanges<'a> {
-    pub(super) changes: &'a Changes,
-    /// The old and the new location of the objects.
-    pub(super) objects: Option<(ObjectRoot, ObjectRoot)>,
-    /// The highest ID that a log of Woodpecker may have had in any timeline.
-    pub(super) used_log_id: u64,
-    /// Whether they keep their queues.
-    pub(super) keeps_queue: bool,
-    /// What one of them needs for the messages that it replays.
-    pub(super) replay: Option<&'a ReplayKeys>,
+impl Planner<'_> {
+    /// Changes the keys, if requested, so that each instance starts at its new root with its new message queue.
+    pub(super) fn change_keys(
+        &self,
+        keys: LiveKeys,
+        selection: &mut Selection,
+        planned: &PlannedReplay,
+    ) -> Result<(LiveKeys, Vec<TransformReport>)> {
+        let Some(changes) = self.request.key_changes() else { return keys.check_pairs().map(|()| (keys, Vec::new())) };
+        let Selection { found, removals, objects, .. } = selection;
+        let moves = if changes.to_root.is_some() { Some(to_move(found)?) } else { None };
+        let object_roots = objects.target.as_ref().and_then(|target| target.from.clone().zip(target.at.clone()));
+        let mut keys_to_remove = std::mem::take(&mut objects.keys_to_remove).into_iter();
+
+        let mut edits: BTreeMap<Bytes, Edit> = removals.drain(..).map(|edit| (edit.key.clone(), edit)).collect();
+        let mut reports = Vec::new();
+        for (at, one) in found.iter().enumerate() {
+            let roots = &one.layout.roots;
+            let replay = planned.keys.as_ref().filter(|replay| replay.root == roots.root);
+            let to_root =
+                changes.to_root.as_deref().map(clean_root).filter(|to| moves == Some(at) && *to != roots.root);
+            let new_roots = to_root.as_ref().map_or_else(|| roots.clone(), |to| roots.moved_to(to));
+            let options = Options {
+                to_root,
+                objects: object_roots.clone().filter(|(from, to)| one.references.is_some() && from != to),
+                queue: match replay {
+                    Some(replay) => replay.rebuilt.map_or(Queue::Kept, Queue::Lost),
+                    None if self.keeps_queue() => Queue::Kept,
+                    None => Queue::Lost(changes.empty_queue(one.catalog.queue())),
+                },
+                strip: keys_to_remove.next().unwrap_or_default(),
+                snapshots: one.snapshots.left_out.clone(),
+                downgrade: changes.is_downgrade(&one.layout),
+                beside_source: changes.beside_source,
+                one_node: changes.one_node,
+                used_log_id: revisions::used_log_id(self.catalog).max(replay.map_or(0, |replay| replay.last_log_id)),
+                replayed: replay.map(|replay| replay.replayed.clone()).unwrap_or_default(),
+                superseded: replay.map(|replay| replay.superseded.clone()).unwrap_or_default(),
+                removed: replay.map(|replay| replay.removed.clone()).unwrap_or_default(),
+                committed: replay.map(|replay| replay.committed.clone()).unwrap_or_default(),
+            };
+            let mut report = transform_keys(&keys, one, options, &mut edits)?;
+            if let (Some(rows), Some(_)) = (&planned.rows, replay) {
+                report.lost.retain(|window| !rows.has(window.collection_id));
+            }
+            reports.push(report);
+            let of_replay = replay.into_iter().flat_map(|replay| replay.edits(roots, &new_roots));
+            edits.extend(of_replay.map(|edit| (edit.key.clone(), edit)));
+        }
+
+        let mut edits: Vec<Edit> = edits.into_values().collect();
+        if let Some(taken) = collisions(&keys, &edits)?.first() {
+            let cause = format!("the new root is in use: key {} already exists", taken.escape_ascii());
+            return Err(Error::new(ErrorKind::Request, cause).advise("choose another --to-root-path"));
+        }
+        // a store without a Milvus gets exactly the archived keys
+        if !found.is_empty() {
+            edits.extend(self.plan_receipt(&keys, planned.keys.as_ref())?);
+        }
+        keys.check_pairs()?;
+        Ok((keys.edit(edits)?, reports))
+    }
 }
 
-/// The edits that make each instance start at its new root with a new message queue, and their reports; `removals`
-/// delete the instances that are left out.
-pub(super) fn edits(
+/// Adds the edits of one instance, by the keys that they change.
+fn transform_keys(
     keys: &LiveKeys,
-    removals: Vec<Edit>,
-    found: &[MilvusInstance],
-    keys_to_remove: Vec<KeysToRemove>,
-    shared: SharedChanges<'_>,
-) -> Result<(Vec<Edit>, Vec<TransformReport>)> {
-    let SharedChanges { changes, objects, used_log_id, keeps_queue, replay } = shared;
-    let to_root = changes.to_root.as_deref().map(clean_root);
-    let moves = if to_root.is_some() { Some(to_move(found)?) } else { None };
-    let mut edits: BTreeMap<Bytes, Edit> = removals.into_iter().map(|edit| (edit.key.clone(), edit)).collect();
-    let mut reports = Vec::new();
-    for (at, (one, strip)) in found.iter().zip(keys_to_remove).enumerate() {
-        let replay = replay.filter(|replay| replay.root == one.layout.roots.root);
-        let queue = match replay {
-            Some(replay) => replay.rebuilt.map_or(Queue::Kept, Queue::Lost),
-            None if keeps_queue => Queue::Kept,
-            None => Queue::Lost(changes.empty_queue(one.catalog.queue())),
+    instance: &MilvusInstance,
+    options: Options,
+    edits: &mut BTreeMap<Bytes, Edit>,
+) -> Result<TransformReport> {
+    let mut transform = Transform::new(&instance.layout, &instance.catalog, options);
+    for (key, value) in keys.pairs() {
+        let outcome = transform
+            .apply(&key, &value)
+            .map_err(|bad| Error::new(ErrorKind::Request, bad.to_string()).advise(Remedy::RestoreVerbatim))?;
+        let to = match outcome {
+            Outcome::Keep => continue,
+            Outcome::Change { key, value } => Some((Bytes::from(key), Bytes::from(value))),
+            Outcome::Drop(_) => None,
         };
-        let replayed = replay.map(|replay| replay.replayed.clone()).unwrap_or_default();
-        let superseded = replay.map(|replay| replay.superseded.clone()).unwrap_or_default();
-        let used_log_id = replay.map_or(used_log_id, |replay| replay.last_log_id.max(used_log_id));
-        let to_root = to_root.clone().filter(|to| moves == Some(at) && *to != one.layout.roots.root);
-        let objects = objects.clone().filter(|(from, to)| one.references.is_some() && from != to);
-        let (snapshots, downgrade) = (one.snapshots.left_out.clone(), changes.is_downgrade(&one.layout));
-        let beside_source = changes.beside_source;
-        let new_roots = to_root.as_ref().map_or_else(|| one.layout.roots.clone(), |to| one.layout.roots.moved_to(to));
-        let options = Options {
-            to_root,
-            objects,
-            queue,
-            strip,
-            snapshots,
-            downgrade,
-            beside_source,
-            one_node: changes.one_node,
-            used_log_id,
-            replayed,
-            superseded,
-            removed: replay.map(|replay| replay.removed.clone()).unwrap_or_default(),
-            committed: replay.map(|replay| replay.committed.clone()).unwrap_or_default(),
-        };
-        let mut transform = Transform::new(&one.layout, &one.catalog, options);
-        for (key, value) in keys.pairs() {
-            let outcome = transform
-                .apply(&key, &value)
-                .map_err(|bad| Error::new(ErrorKind::Request, bad.to_string()).advise(Remedy::RestoreVerbatim))?;
-            let to = match outcome {
-                Outcome::Keep => continue,
-                Outcome::Change { key, value } => Some((Bytes::from(key), Bytes::from(value))),
-                Outcome::Drop(_) => None,
-            };
-            let key = Bytes::copy_from_slice(&key);
-            edits.insert(key.clone(), Edit { key, to });
-        }
-        reports.push(transform.report().clone());
-        for edit in replay.into_iter().flat_map(|replay| replay.edits(&one.layout.roots, &new_roots)) {
-            edits.insert(edit.key.clone(), edit);
-        }
+        let key = Bytes::copy_from_slice(&key);
+        edits.insert(key.clone(), Edit { key, to });
     }
-    let edits: Vec<Edit> = edits.into_values().collect();
-    match collisions(keys, &edits)?.first() {
-        Some(taken) => {
-            let cause = format!("the new root is in use: key {} already exists", taken.escape_ascii());
-            Err(Error::new(ErrorKind::Request, cause).advise("choose another --to-root-path"))
-        }
-        None => Ok((edits, reports)),
-    }
+    Ok(transform.report().clone())
 }
 
 /// The instance to which `--to-root-path` applies: the only one, or the only one with objects.

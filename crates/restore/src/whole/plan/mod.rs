@@ -52,10 +52,11 @@ use serde::Serialize;
 pub(super) use self::bucket_check::{StoreCheck, check_store};
 pub(super) use self::copies::{ObjectAction, PlannedObject, PlannedObjects};
 pub use self::instances::LeftOut;
+pub(crate) use self::instances::is_only_instance;
 pub(super) use self::milvus_snapshots::{MovedFile, MovedFiles};
 pub use self::notes::Notes;
 pub(super) use self::objects::{ExistingObject, Listing, ObjectTarget, list_existing};
-pub(crate) use self::prepare::prepare_unchecked;
+pub(crate) use self::prepare::prepare_with;
 pub use self::prepare::{PreparedRestore, prepare};
 pub use self::rpo::{Rpo, UnflushedCollection};
 use super::live_keys::Digest;
@@ -129,7 +130,7 @@ pub struct RestorePlan {
 }
 
 /// How objects are handled.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Default, Serialize)]
 pub struct ObjectsPlan {
     /// The bucket.
     pub to: String,

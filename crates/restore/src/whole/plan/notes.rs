@@ -9,7 +9,6 @@ use super::objects::ObjectTarget;
 use super::planner::Planner;
 use crate::render::{KEEP_QUEUE_CONDITION, Operation};
 use crate::whole::next_steps::StepContext;
-use crate::whole::request::ObjectMode;
 use crate::whole::rows::QueueTarget;
 use crate::whole::system_buckets::Adjustment;
 
@@ -43,7 +42,7 @@ impl serde::Serialize for Notes {
 
 impl Planner<'_> {
     pub(super) fn note_new_root(&mut self, target: &ObjectTarget<'_>) {
-        if matches!(self.request.objects, ObjectMode::Restore(_)) && target.from.prefix() != target.at.prefix() {
+        if self.request.restores_objects() && target.from.prefix() != target.at.prefix() {
             self.notes.push(format!(
                 "the objects move from `{}` to `{}`: Milvus's minio.rootPath must be the new path",
                 target.from.prefix(),
@@ -108,7 +107,7 @@ impl Planner<'_> {
 
     /// Explains `--keep-queue` before the restore, and warns where it loses rows.
     pub(super) fn note_queue(&mut self, context: &StepContext) {
-        let Some(changes) = self.request.changes.as_ref().filter(|_| self.request.metadata.is_some()) else { return };
+        let Some(changes) = self.request.key_changes() else { return };
         if context.queue_steps.is_empty() || self.request.operation() != Operation::Restore {
             return;
         }

@@ -15,6 +15,7 @@ use eyrie_repository::milvus_bucket::proofs::{is_record, prove_listed};
 use futures::TryStreamExt;
 use serde::{Deserialize, Serialize};
 
+use super::ObjectsPlan;
 use crate::whole::request::ObjectsTarget;
 use crate::whole::shards;
 
@@ -73,6 +74,12 @@ impl<'a> ObjectTarget<'a> {
         let at = Some(self.at.clone());
         let from = Some(self.from.clone());
         ObjectsTarget { bucket: self.bucket.clone(), at, from, into_existing: self.into_existing }
+    }
+
+    /// The plan for this target without any object.
+    pub(super) fn describe(&self) -> ObjectsPlan {
+        let (to, server) = (self.bucket.to_string(), self.bucket.server());
+        ObjectsPlan { to, server, prefix: self.at.prefix(), ..ObjectsPlan::default() }
     }
 
     /// Whether an object below this root belongs to another Milvus instance with its own root there.

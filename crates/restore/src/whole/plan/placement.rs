@@ -1,6 +1,6 @@
 //! Makes sure that the restored Milvus looks for its objects where they are put.
 
-use eyrie_archive::{Entry, Index, UnixMillis};
+use eyrie_archive::Entry;
 use eyrie_milvus::local_storage::{NestedFiles, subfolder_of};
 use eyrie_milvus::{Catalog, Layout, ObjectRoot};
 use eyrie_object_storage::bucket::BucketUrl;
@@ -8,38 +8,36 @@ use eyrie_repository::milvus_bucket::elsewhere::INSERT_LOGS;
 use eyrie_repository::milvus_bucket::local_storage::{Nesting, subfolder_by_settings, with_nested_files};
 use eyrie_text::printable;
 
+use super::copies::ArchivedObjects;
 use super::milvus::{has_manifests, root_of, runs_release_3};
-use super::object_choice::IndexAtPoint;
 use super::planner::Planner;
-use super::point::revision_of;
 use crate::render::Operation;
 use crate::whole::live_keys::LiveKeys;
-use crate::whole::request::{ObjectMode, ObjectsTarget};
+use crate::whole::request::ObjectsTarget;
 
 impl Planner<'_> {
     /// The target as the restored Milvus sees it. Where it has the files of a local folder depends on its release.
-    pub(super) async fn place_objects(
+    pub(super) fn place_objects(
         &mut self,
+        to: &ObjectsTarget,
         keys: &LiveKeys,
         layouts: &[Layout],
-        at_point: &mut IndexAtPoint,
-        at_ms: UnixMillis,
-    ) -> Option<ObjectsTarget> {
+        archived: &mut ArchivedObjects<'_>,
+    ) -> ObjectsTarget {
         let request = self.request;
-        let to = request.objects.to()?;
         let layout = layouts.iter().find(|layout| runs_release_3(layout, request.changes.as_ref()));
         let (Some(layout), Some(folder)) = (layout, to.bucket.local_folder()) else {
-            return Some(ObjectsTarget { bucket: to.bucket.without_subfolders(), ..to.clone() });
+            return ObjectsTarget { bucket: to.bucket.without_subfolders(), ..to.clone() };
         };
 
         let catalog = Catalog::read(&layout.roots, keys.pairs());
         let folder = folder.to_string_lossy().into_owned();
-        let known = self.find_subfolder(&folder, &catalog, &at_point.index, at_ms).await;
+        let known = self.find_subfolder(&folder, &catalog, archived);
         let Some(nesting) = Nesting::find(&to.bucket, layout, &catalog, known.clone()) else {
-            return Some(ObjectsTarget { bucket: with_nested_files(&to.bucket, known), ..to.clone() });
+            return ObjectsTarget { bucket: with_nested_files(&to.bucket, known), ..to.clone() };
         };
         let mut at = to.at.clone();
-        if matches!(request.objects, ObjectMode::Restore(_)) {
+        if request.restores_objects() {
             self.notes.extend(nesting.describe_doubt());
             if let Some(path) = nesting.other_path() {
                 self.notes.push(format!(
@@ -59,40 +57,19 @@ impl Planner<'_> {
             );
         }
         let bucket = nesting.apply(&to.bucket);
-        at_point.nesting = Some(nesting);
-        Some(ObjectsTarget { bucket, at, ..to.clone() })
-    }
-
-    /// The source's object root. The archive may also have files in its subfolders under the names of objects.
-    pub(super) fn guess_root(&self, index: &Index) -> ObjectRoot {
-        let first = root_of(index);
-        let prefix = first.prefix();
-        let ends = std::iter::once(0).chain(prefix.match_indices('/').map(|(slash, _)| slash + 1));
-        let mut above = ends.filter(|end| *end < prefix.len()).filter_map(|end| prefix.get(..end));
-        let has_rows = |root: &&str| {
-            let folder = format!("{root}{INSERT_LOGS}/");
-            let mut logs = index.below(&folder);
-            logs.any(|entry| self.is_in_use(&entry))
-        };
-        above.find(has_rows).map_or(first, ObjectRoot::bucket)
+        archived.nesting = Some(nesting);
+        ObjectsTarget { bucket, at, ..to.clone() }
     }
 
     /// The subfolder in which the Milvus that is restored to `folder` may look for its rows, if the archive shows it.
-    async fn find_subfolder(
-        &self,
-        folder: &str,
-        catalog: &Catalog,
-        index: &Index,
-        at_ms: UnixMillis,
-    ) -> Option<String> {
+    fn find_subfolder(&self, folder: &str, catalog: &Catalog, archived: &ArchivedObjects<'_>) -> Option<String> {
         // Other operations start a Milvus of their own.
         if self.request.operation() != Operation::Restore {
             return None;
         }
-        let setup = self.archive.read_setup(self.catalog, self.point.timeline, at_ms).await;
-        let setup = setup.ok().flatten().unwrap_or_default();
+        let setup = self.setup().cloned().unwrap_or_default();
         let Some(of_milvus) = subfolder_by_settings(&setup.milvus) else {
-            return self.find_archived_subfolder(&NestedFiles::of(catalog), index);
+            return archived.find_subfolder(&NestedFiles::of(catalog));
         };
 
         let url = setup.config().ok().and_then(|config| Some(config.milvus?.bucket.url));
@@ -101,23 +78,36 @@ impl Planner<'_> {
         let is_same = subfolder_of(&path.to_string_lossy()).as_ref() == Some(&of_milvus);
         if is_same && self.request.metadata.is_some() { subfolder_of(folder) } else { Some(of_milvus) }
     }
+}
+
+impl ArchivedObjects<'_> {
+    /// The source's object root. The archive may also have files in its subfolders under the names of objects.
+    pub(super) fn guess_root(&self) -> ObjectRoot {
+        let first = root_of(&self.index);
+        let prefix = first.prefix();
+        let ends = std::iter::once(0).chain(prefix.match_indices('/').map(|(slash, _)| slash + 1));
+        let mut above = ends.filter(|end| *end < prefix.len()).filter_map(|end| prefix.get(..end));
+        let has_rows = |root: &&str| {
+            let folder = format!("{root}{INSERT_LOGS}/");
+            let mut logs = self.index.below(&folder);
+            logs.any(|entry| self.is_of_revision(&entry))
+        };
+        above.find(has_rows).map_or(first, ObjectRoot::bucket)
+    }
 
     /// The subfolder in which the backup has found all nested insert logs.
-    fn find_archived_subfolder(&self, nested: &NestedFiles, index: &Index) -> Option<String> {
+    fn find_subfolder(&self, nested: &NestedFiles) -> Option<String> {
+        let index = &self.index;
         let folder = format!("{INSERT_LOGS}/");
-        let is_nested = |entry: &Entry| self.is_in_use(entry) && nested.contains(entry.source.as_str());
+        let is_nested = |entry: &Entry| self.is_of_revision(entry) && nested.contains(entry.source.as_str());
         let first = index.below(&folder).find(is_nested)?.source;
 
-        let used = index.entries().filter(|entry| self.is_in_use(entry));
+        let used = self.used();
         let subfolders = used.filter_map(|entry| entry.source.as_str().strip_suffix(first.as_str()).map(str::to_owned));
         let mut subfolders = subfolders.filter(|subfolder| subfolder.ends_with('/'));
         subfolders.find(|subfolder| {
             let is_there = |entry: Entry| index.get(&format!("{subfolder}{}", entry.source.as_str())).is_some();
             index.below(&folder).filter(is_nested).all(is_there)
         })
-    }
-
-    fn is_in_use(&self, entry: &Entry) -> bool {
-        entry.is_used_at(self.point.timeline, revision_of(self.point))
     }
 }

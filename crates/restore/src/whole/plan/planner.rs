@@ -4,33 +4,35 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use eyrie_archive::restore::RestoreSteps;
 use eyrie_archive::{Catalog, Index, Revision, Timeline, UnixMillis};
-use eyrie_milvus::{Layout, TransformReport};
-use eyrie_object_storage::progress::Reporter;
+use eyrie_milvus::{Layout, Roots, TransformReport};
+use eyrie_repository::archive::setup::Setup;
 use eyrie_repository::findings::{ChangeOutcome, ChangeWarning, Loss, RowWarning, Warning};
 use eyrie_repository::{Error, ErrorKind, HeldFiles, HeldPoint, Point, Result};
 
+use super::copies::Comparison;
 use super::documents::{self, DocumentSource};
+use super::fallback::Attempt;
 use super::instances::{InstanceSplit, LeftOut};
-use super::metadata::Metadata;
-use super::milvus::{self, MilvusInstance, SharedChanges};
+use super::metadata::{self, Metadata};
+use super::milvus::{self, MilvusInstance};
 use super::milvus_snapshots::{MilvusSnapshots, MovedFiles};
 use super::object_choice::ChosenObjects;
 use super::objects::ObjectTarget;
-use super::point::revision_of;
-use super::rows::PlannedReplay;
 use super::rpo::{self, Rpo};
-use super::{Notes, PreparedRestore, RestorePlan, downgrade, revisions, rows};
+use super::{Notes, PreparedRestore, RestorePlan, revisions, rows};
 use crate::limits::RATE_BYTES_MIN;
 use crate::whole::live_keys::{Edit, LiveKeys};
 use crate::whole::next_steps::StepContext;
-use crate::whole::request::{InstanceSelection, ObjectMode, Request};
-use crate::whole::rows::{QueueSurvey, ReplayKeys};
+use crate::whole::request::{InstanceSelection, ObjectMode, ObjectsTarget, Request};
+use crate::whole::rows::{QueueSurvey, RowSource};
 use crate::whole::system_buckets::SystemBuckets;
 use crate::whole::targets::MetadataTarget;
 
 /// State for planning.
 pub(super) struct Planner<'a> {
+    pub(super) attempt: &'a Attempt<'a>,
     pub(super) archive: &'a HeldFiles,
     pub(super) request: &'a Request,
     pub(super) catalog: &'a Catalog,
@@ -38,8 +40,13 @@ pub(super) struct Planner<'a> {
     pub(super) chosen: Point,
     /// The files of its metadata.
     pub(super) point: &'a HeldPoint,
-    /// Whether the caller compares the objects with the index later, so that a large one need not be read.
-    pub(super) may_skip_index: bool,
+    /// Its time by the backup's clock.
+    pub(super) at_ms: UnixMillis,
+    /// The settings that were in force then.
+    pub(super) setup: Result<Option<Setup>>,
+    pub(super) steps: RestoreSteps,
+    /// The Milvus whose queue was surveyed, and where its messages are.
+    pub(super) surveyed: Option<(Roots, RowSource<'a>)>,
     /// What happens to the queue that Milvus had.
     pub(super) queue: QueueSurvey,
     /// Notes for the user.
@@ -51,95 +58,119 @@ pub(super) struct Planner<'a> {
 }
 
 /// What is restored of Milvus and its objects.
-struct Selection {
-    found: Vec<MilvusInstance>,
+pub(super) struct Selection {
+    pub(super) found: Vec<MilvusInstance>,
     left_out: Vec<LeftOut>,
     /// Removes the keys of instances that are left out.
-    removals: Vec<Edit>,
-    moved: MovedFiles,
-    objects: ChosenObjects,
-    is_unchecked: bool,
-    is_in_archive: bool,
+    pub(super) removals: Vec<Edit>,
+    pub(super) objects: ChosenObjects,
 }
 
 impl<'p> Planner<'p> {
-    /// Makes the plan.
-    pub(super) async fn plan(mut self, read: Metadata, reporter: &Reporter, began: Instant) -> Result<PreparedRestore> {
-        let Self { archive, request, point, .. } = self;
-        let at_ms = UnixMillis(read.at_ms);
-        self.warnings.extend(read.open_tasks.into_iter().map(Warning::Change));
-        let mut rpo = self.measure_rpo(&read.keys, at_ms);
-        let Selection { found, left_out, removals, moved, mut objects, is_unchecked, is_in_archive } =
-            self.select(&read.keys, at_ms, reporter).await?;
-        let mut step_context = self.step_context(&found);
-        let replay = self.plan_replay((&read.keys, at_ms), &found, objects.target.as_ref(), &mut step_context);
-        let PlannedReplay { rows, keys: replay_keys } = replay.await?;
-        self.warn_of_hidden_deletes(&read.keys, &found, rows.as_ref());
-        self.warn_of_smaller_replay(replay_keys.as_ref());
-        let (keys, mut changes) = self.change_keys(read.keys, removals, &found, &mut objects, replay_keys.as_ref())?;
-        rows::deduct_replayed(rows.as_ref(), &mut changes, &mut rpo);
-        let queue_to_move = self.choose_queue_to_move(rows.as_ref(), &found, &mut step_context).await?;
+    pub(super) async fn new(
+        attempt: &'p Attempt<'p>,
+        catalog: &'p Catalog,
+        chosen: Point,
+        point: &'p HeldPoint,
+        at_ms: UnixMillis,
+    ) -> Self {
+        let (archive, request) = (point.files(), attempt.request);
+        let setup = archive.read_setup(catalog, chosen.timeline, at_ms).await;
+        let steps = RestoreSteps::new(point, &list_targets(request));
+        let (surveyed, queue, notes, details, warnings) = Default::default();
+        Self {
+            attempt,
+            archive,
+            request,
+            catalog,
+            chosen,
+            point,
+            at_ms,
+            setup,
+            steps,
+            surveyed,
+            queue,
+            notes,
+            details,
+            warnings,
+        }
+    }
 
+    /// Makes the plan.
+    pub(super) async fn plan(mut self, mut read: Metadata) -> Result<PreparedRestore> {
+        let Self { attempt, archive, request, point, .. } = self;
+        self.restrict_users(&mut read.buckets).await;
+        self.warnings.extend(read.open_tasks.into_iter().map(Warning::Change));
+        let mut rpo = self.measure_rpo(&read.keys);
+        let mut selection = self.select(&read.keys).await?;
+
+        let mut step_context = self.step_context(&selection.found);
+        let target = selection.objects.target.as_ref();
+        let replay = self.plan_replay(&read.keys, &selection.found, target, &mut step_context).await?;
+        self.warn_of_hidden_deletes(&read.keys, &selection.found, replay.rows.as_ref());
+        self.warn_of_smaller_replay(replay.keys.as_ref());
+        let (keys, changes) = self.change_keys(read.keys, &mut selection, &replay)?;
+        replay.rows.iter().for_each(|rows| rpo.adopt_replay(rows.archived.until_ms, &changes));
+
+        let Selection { found, left_out, mut objects, .. } = selection;
+        let queue_to_move = self.choose_queue_to_move(replay.rows.as_ref(), &found, &mut step_context).await?;
         let not_restored = self.list_losses(&objects, &left_out, &changes, &mut rpo, &step_context);
         let final_revision = revisions::final_revision(self.catalog, request, keys.revision)?;
         let buckets = self.adjust_buckets(read.buckets, &keys, final_revision);
         self.add_last_notes(&step_context, &changes, &objects);
 
+        let read_bytes = metadata::stored_bytes(point);
         let plan = RestorePlan {
             archive: self.catalog.archive().to_string(),
             from: archive.to_string(),
             point: self.chosen,
             timeline: point.timeline,
             revision: Revision(read.revision),
-            at_ms,
+            at_ms: self.at_ms,
             full: point.full.taken.revision,
             segments: point.tail.len(),
             source_digest: read.source_digest,
             restored_digest: keys.digest().clone(),
             final_revision: Revision(final_revision),
-            metadata: request.metadata.as_ref().map(MetadataTarget::names).unwrap_or_default(),
-            objects: objects.plan,
-            rows: rows.as_ref().and_then(|rows| rows::describe(rows, &found)),
-            milvus: found.into_iter().map(|found| found.describe(replay_keys.as_ref())).collect(),
+            metadata: list_targets(request),
+            objects: objects.plan.take(),
+            rows: replay.rows.as_ref().and_then(|rows| rows::describe(rows, &found)),
+            milvus: found.into_iter().map(|found| found.describe(replay.keys.as_ref())).collect(),
             left_out,
             changes,
             rpo,
             warnings: request.invocation.renderer.bind(self.warnings),
             not_restored: request.invocation.renderer.bind(not_restored),
-            notes: Notes::new(&objects.steps.notes, self.notes, self.details),
+            notes: Notes::new(&self.steps.notes, self.notes, self.details),
             settings: None,
-            read_bytes: read.stored_bytes,
-            objects_secs: estimated_secs(objects.steps.object_bytes, read.stored_bytes, began),
-            steps: objects.steps,
+            read_bytes,
+            objects_secs: estimated_secs(self.steps.object_bytes, read_bytes, attempt.began),
+            steps: self.steps,
         };
-        Ok(PreparedRestore {
+        let mut prepared = PreparedRestore {
             archive: archive.clone(),
             request: request.clone(),
             plan,
             keys,
             buckets,
-            objects: objects.objects,
-            moved,
-            is_unchecked,
-            is_in_archive,
-            existing: objects.existing,
-            receipts: objects.receipts,
-            findings: objects.findings,
-            owners: objects.owners,
-            target: objects.target,
-            rows,
-            replay_keys,
+            objects,
+            rows: replay.rows,
+            replay_keys: replay.keys,
             queue_to_move,
             step_context,
             full: point.full.seq,
-            began,
-        })
+            began: attempt.began,
+        };
+        if request.invocation.archive.is_some() {
+            prepared.plan_settings(self.setup, self.catalog);
+        }
+        Ok(prepared)
     }
 
-    fn measure_rpo(&self, keys: &LiveKeys, at_ms: UnixMillis) -> Rpo {
-        let (line, revision) = (self.timeline(), revision_of(self.point));
-        let mut rpo =
-            Rpo::of(keys.pairs(), rpo::metadata_age_ms(self.catalog, line, revision, at_ms, UnixMillis::now()));
+    fn measure_rpo(&self, keys: &LiveKeys) -> Rpo {
+        let (line, revision) = (self.timeline(), self.chosen.revision);
+        let metadata_ms = rpo::metadata_age_ms(self.catalog, line, revision, self.at_ms, UnixMillis::now());
+        let mut rpo = Rpo::of(keys.pairs(), metadata_ms);
         rpo.adopt_verdict(self.catalog, line, revision);
         rpo
     }
@@ -153,7 +184,7 @@ impl<'p> Planner<'p> {
         rpo: &mut Rpo,
         context: &StepContext,
     ) -> Vec<Loss> {
-        let mut losses: Vec<Loss> = objects.steps.lost.iter().cloned().map(Loss::OfCatalog).collect();
+        let mut losses: Vec<Loss> = self.steps.lost.iter().cloned().map(Loss::OfCatalog).collect();
         losses.extend(self.warnings.iter().filter_map(|warning| match warning {
             Warning::Change(change @ ChangeWarning { outcome: ChangeOutcome::LeftOut(_, count @ 1..), .. }) => {
                 Some(Loss::AfterChange(change.clone(), *count))
@@ -186,7 +217,7 @@ impl<'p> Planner<'p> {
     }
 
     /// Selects the Milvus instances and the objects to restore.
-    async fn select(&mut self, keys: &LiveKeys, at_ms: UnixMillis, reporter: &Reporter) -> Result<Selection> {
+    async fn select(&mut self, keys: &LiveKeys) -> Result<Selection> {
         let (request, timeline) = (self.request, self.timeline());
         if matches!(request.objects, ObjectMode::Unspecified) && timeline.source.objects {
             let cause = "this archive contains objects, but no target bucket was given";
@@ -194,85 +225,73 @@ impl<'p> Planner<'p> {
                 .advise("add --to-bucket ADDRESS; or, if the bucket of Milvus is intact, --metadata-only"));
         }
         let division = InstanceSplit::of(keys, timeline, &self.which())?;
-        let (left_out, removals) = (division.report(timeline), division.removals(keys));
+        let removals = division.removals(keys);
+        let mut left_out = Vec::new();
         if request.metadata.is_some() {
+            left_out = division.report(timeline);
             self.notes.extend(division.notes(timeline));
         }
-        if let Some((found, mut objects)) = self.select_unchecked(keys, &division.wanted).await? {
-            self.omit_unloadable_statistics(&found, &mut objects);
-            let moved = MovedFiles::default();
-            return Ok(Selection {
-                found,
-                left_out,
-                removals,
-                moved,
-                objects,
-                is_unchecked: true,
-                is_in_archive: false,
-            });
-        }
 
-        let mut at_point = self.read_index().await?;
-        let placed = self.place_objects(keys, &division.wanted, &mut at_point, at_ms).await;
-        let mut target = placed.as_ref().map(|to| ObjectTarget::new(to, || self.guess_root(&at_point.index)));
-        let wanted = division.wanted.len();
-        let found = match (&request.changes, &mut target) {
-            (None, None) => Vec::new(),
-            (_, target) => self.read_milvus(keys, division.wanted, target.as_mut(), &at_point.index).await?,
+        let (found, mut objects) = match (self.select_unchecked(keys, &division.wanted).await?, request.objects.to()) {
+            (Some(unchecked), _) => unchecked,
+            (None, Some(to)) => self.select_with_objects(keys, division.wanted, to).await?,
+            (None, None) => self.select_without_objects(keys, division.wanted).await?,
         };
-        if let Some(changes) = &request.changes {
-            self.notes.extend(downgrade::check(keys, &found, wanted, changes)?);
-        }
-        self.refuse_prefix(&found)?;
-        target.iter().try_for_each(|target| self.refuse_unadapted_root(&found, target))?;
-
-        let moved = MovedFiles::of(found.iter().map(|one| &one.snapshots), &mut at_point.index);
-        let revision = revision_of(self.point);
-        let used = at_point.index.entries().filter(|entry| entry.is_used_at(timeline.id, revision));
-        let target = target.map(|target| target.expecting(used.map(|entry| entry.source)));
-        let mut objects = self.choose_objects(&found, &at_point, at_ms, target, reporter).await?;
         self.omit_unloadable_statistics(&found, &mut objects);
-        let left_out = if request.metadata.is_some() { left_out } else { Vec::new() };
-        let is_in_archive = at_point.unconfirmed.is_empty() && self.is_archive_complete();
-        Ok(Selection { found, left_out, removals, moved, objects, is_unchecked: false, is_in_archive })
+        Ok(Selection { found, left_out, removals, objects })
+    }
+
+    async fn select_with_objects(
+        &mut self,
+        keys: &LiveKeys,
+        wanted: Vec<Layout>,
+        to: &ObjectsTarget,
+    ) -> Result<(Vec<MilvusInstance>, ChosenObjects)> {
+        let mut archived = self.read_index().await?;
+        let placed = self.place_objects(to, keys, &wanted, &mut archived);
+        let mut target = ObjectTarget::new(&placed, || archived.guess_root());
+        let wanted_count = wanted.len();
+        let found = self.read_milvus(keys, wanted, &mut target, &archived.index).await?;
+        self.check_downgrade(keys, &found, wanted_count)?;
+        self.refuse_prefix(&found)?;
+        self.refuse_unadapted_root(&found, &target)?;
+
+        let moved = MovedFiles::of(found.iter().map(|one| &one.snapshots), &mut archived.index);
+        let target = target.expecting(archived.used().map(|entry| entry.source));
+        let comparison = Comparison { archived: &archived, instances: &found, target: &target, request: self.request };
+        let objects = self.choose_objects(&comparison).await?;
+        let is_in_archive = archived.unconfirmed.is_empty() && self.is_archive_complete();
+        Ok((found, ChosenObjects { moved, is_in_archive, ..objects }))
+    }
+
+    async fn select_without_objects(
+        &mut self,
+        keys: &LiveKeys,
+        mut wanted: Vec<Layout>,
+    ) -> Result<(Vec<MilvusInstance>, ChosenObjects)> {
+        // keys that are restored unmodified need not be understood
+        if self.request.changes.is_none() {
+            wanted.clear();
+        }
+        let wanted_count = wanted.len();
+        let found = milvus::read(keys, self.timeline(), wanted, None, &mut self.notes);
+        self.check_downgrade(keys, &found, wanted_count)?;
+
+        let mut objects = ChosenObjects { is_in_archive: self.is_archive_complete(), ..ChosenObjects::default() };
+        objects.findings.is_uncertain = self.check_unknown_metadata(&found).await?;
+        if self.timeline().source.objects {
+            let note = "objects were not checked: the bucket must contain every object that this metadata references";
+            self.notes.push(note.into());
+        }
+        Ok((found, objects))
     }
 
     /// What the catalog says to [`PreparedRestore::is_in_archive`].
     fn is_archive_complete(&self) -> bool {
         let (catalog, line) = (self.catalog, self.timeline());
-        let mut revisions = line.newest_revision().into_iter().chain([revision_of(self.point)]);
+        let mut revisions = line.newest_revision().into_iter().chain([self.chosen.revision]);
         let is_intact = catalog.damaged().next().is_none() && catalog.lost_records().next().is_none();
         is_intact && revisions.all(|revision| catalog.lack(line, revision).is_none())
-    }
-
-    /// Changes the keys so that Milvus can start with them, if requested.
-    fn change_keys(
-        &self,
-        keys: LiveKeys,
-        removals: Vec<Edit>,
-        found: &[MilvusInstance],
-        objects: &mut ChosenObjects,
-        replay: Option<&ReplayKeys>,
-    ) -> Result<(LiveKeys, Vec<TransformReport>)> {
-        let Some(changes) = self.request.changes.as_ref().filter(|_| self.request.metadata.is_some()) else {
-            return keys.check_pairs().map(|()| (keys, Vec::new()));
-        };
-        let keys_to_remove = std::mem::take(&mut objects.keys_to_remove);
-        let roots = objects.target.as_ref().and_then(|target| target.from.clone().zip(target.at.clone()));
-        let shared = SharedChanges {
-            changes,
-            objects: roots,
-            used_log_id: revisions::used_log_id(self.catalog),
-            keeps_queue: self.keeps_queue(),
-            replay,
-        };
-        let (mut edits, reports) = milvus::edits(&keys, removals, found, keys_to_remove, shared)?;
-        // a store without a Milvus gets exactly the archived keys
-        if !found.is_empty() {
-            edits.extend(self.plan_receipt(&keys, replay)?);
-        }
-        keys.check_pairs()?;
-        Ok((keys.edit(edits)?, reports))
     }
 
     /// The writes that each collection loses with the message queue. A kept queue loses none.
@@ -315,9 +334,9 @@ impl<'p> Planner<'p> {
             queue_steps: milvus::queue_steps(found.iter()),
             keeps_queue: self.keeps_queue(),
             may_be_moved_aside: false,
-            may_keep_queue: line.newest_revision() == Some(revision_of(self.point)) && !was_continued && !is_downgrade,
+            may_keep_queue: line.newest_revision() == Some(self.chosen.revision) && !was_continued && !is_downgrade,
             has_archived_objects: line.source.objects,
-            is_complete: self.catalog.lack(line, revision_of(self.point)).is_none(),
+            is_complete: self.catalog.lack(line, self.chosen.revision).is_none(),
         }
     }
 
@@ -326,16 +345,20 @@ impl<'p> Planner<'p> {
         self.catalog.timeline(self.point.timeline).unwrap_or_else(|| self.catalog.current())
     }
 
+    /// The archived settings. A later step warns of those that cannot be read.
+    pub(super) fn setup(&self) -> Option<&Setup> {
+        self.setup.as_ref().ok()?.as_ref()
+    }
+
     /// Which Milvus instances are included, given the other options.
     pub(super) fn which(&self) -> InstanceSelection {
         let request = self.request;
-        let restores_objects = matches!(request.objects, ObjectMode::Restore(_));
         match (&request.changes, &request.metadata) {
             // keys are restored unmodified
             (None, Some(_)) => InstanceSelection::All,
             (None, None) => InstanceSelection::Archived,
             // objects stay in place, for all instances
-            (Some(changes), Some(_)) if changes.which == InstanceSelection::Archived && !restores_objects => {
+            (Some(changes), Some(_)) if changes.which == InstanceSelection::Archived && !request.restores_objects() => {
                 InstanceSelection::All
             }
             (Some(changes), _) => changes.which.clone(),
@@ -348,18 +371,20 @@ impl<'p> Planner<'p> {
         &mut self,
         keys: &LiveKeys,
         wanted: Vec<Layout>,
-        target: Option<&mut ObjectTarget<'_>>,
+        target: &mut ObjectTarget<'_>,
         index: &Index,
     ) -> Result<Vec<MilvusInstance>> {
-        let timeline = self.timeline();
-        let Some(target) = target else { return Ok(milvus::read(keys, timeline, wanted, None, &mut self.notes)) };
-        let mut found = milvus::read(keys, timeline, wanted.clone(), Some(&target.from), &mut self.notes);
+        let mut found = milvus::read(keys, self.timeline(), wanted, Some(&target.from), &mut self.notes);
         if let Some(root) = milvus::other_root(&found, index) {
             target.set_source_root(root);
             self.note_new_root(target);
-            drop(found);
-            found = milvus::read(keys, timeline, wanted, Some(&target.from), &mut Vec::new());
+            for one in &mut found {
+                if one.references.take().is_some() {
+                    one.references = Some(milvus::references_of(&one.layout.roots, &target.from, keys.pairs()));
+                }
+            }
         }
+
         let source = match self.request.objects {
             ObjectMode::Restore(_) => {
                 DocumentSource::Archive { files: self.archive, index, is_partial: self.request.partial }
@@ -389,6 +414,11 @@ impl<'p> Planner<'p> {
         }
         Ok(found)
     }
+}
+
+/// The directories or files that get the metadata.
+fn list_targets(request: &Request) -> Vec<String> {
+    request.metadata.as_ref().map(MetadataTarget::names).unwrap_or_default()
 }
 
 /// Estimates how long copying takes, from the rate at which the metadata was read; `None` if too little was read.

@@ -2,8 +2,7 @@
 
 use eyrie_archive::names;
 use eyrie_archive::{
-    Catalog, Completeness, EndBound, LostData, MissingData, PointInTime, RecoveryPoint, RestoreRequest, Revision,
-    Scope, SourceLoss, Timeline,
+    Catalog, Completeness, LostData, MissingData, PointInTime, RestoreRequest, Revision, Scope, SourceLoss, Timeline,
 };
 use eyrie_milvus::rebuild::is_derived;
 
@@ -40,7 +39,7 @@ pub(super) async fn decide(archive: &Archive, catalog: &Catalog, request: &Reque
     let asked = request.point.with_scope(Scope::MetadataOnly);
     let of_metadata = archive.choose(catalog, asked).await?;
     let line = catalog.required_timeline(of_metadata.timeline)?;
-    let asked = Point::new(catalog, asked.at, line.id, revision_of(&of_metadata))?;
+    let asked = Point::new(catalog, asked.at, line.id, of_metadata.revision())?;
     let choice = Choice { archive, catalog, request, line, asked };
 
     let mut warnings = Vec::from_iter(choice.check_loss()?);
@@ -52,9 +51,9 @@ pub(super) async fn decide(archive: &Archive, catalog: &Catalog, request: &Reque
         Err(error) => return Err(error),
     };
 
-    warnings.extend(choice.check_fallback(revision_of(&point)).await?);
+    warnings.extend(choice.check_fallback(point.revision()).await?);
     let mut chosen = asked;
-    chosen.revision = revision_of(&point);
+    chosen.revision = point.revision();
     let faults = choice.line.all_segment_faults().chain(&choice.line.mended_faults);
     warnings
         .extend(faults.filter(|fault| fault.may_affect(chosen.revision)).cloned().map(Warning::FollowsSegmentFault));
@@ -67,13 +66,6 @@ fn forgive_damaged_indexes(catalog: &Catalog, request: &Request) -> Option<Catal
     let derived: Vec<_> =
         paths.filter(|path| names::object_source(path).is_some_and(|source| is_derived(source.as_str()))).collect();
     (!derived.is_empty() && request.operation() != Operation::Drill).then(|| catalog.clone().without_damage(derived))
-}
-
-/// The revision at which a resolved point ends.
-pub(super) fn revision_of(point: &RecoveryPoint) -> Revision {
-    match point.stop {
-        EndBound::Revision(revision) | EndBound::Time { first: revision, .. } => revision,
-    }
 }
 
 /// The restore of what exists of a point in time.
@@ -107,7 +99,7 @@ impl Choice<'_> {
             return Ok(Some(Warning::FollowsCleanUp(loss)));
         }
         let verdict = self.catalog.verdict(self.catalog.required_timeline(loss.timeline)?, loss.revision);
-        let is_partial = !verdict.is_restorable() && self.restores_objects();
+        let is_partial = !verdict.is_restorable() && self.request.restores_objects();
         if !self.is_default() {
             return Ok(Some(Warning::FollowsLoss { loss, is_partial }));
         }
@@ -144,7 +136,7 @@ impl Choice<'_> {
         };
         let choose =
             |scope| self.archive.choose(self.catalog, RestoreRequest { at, timeline: Some(self.line.id), scope });
-        let scope = match (self.restores_objects(), self.request.partial) {
+        let scope = match (self.request.restores_objects(), self.request.partial) {
             (true, false) => Scope::Everything,
             (true, true) => Scope::Partial,
             (false, _) => Scope::MetadataOnly,
@@ -173,7 +165,7 @@ impl Choice<'_> {
         let copied = self.line.mirrored_to.filter(|copied| *copied < self.asked.revision)?;
         let is_around_gap = self.request.partial
             && self.is_default()
-            && self.restores_objects()
+            && self.request.restores_objects()
             && self.catalog.verdict(self.line, copied).state == Completeness::ObjectsMissing;
         (is_around_gap && !self.line.rows.is_empty()).then_some(copied)
     }
@@ -233,9 +225,5 @@ impl Choice<'_> {
     /// Whether the user has named no point in time.
     fn is_default(&self) -> bool {
         self.request.point.when == When::Default
-    }
-
-    fn restores_objects(&self) -> bool {
-        matches!(self.request.objects, ObjectMode::Restore(_))
     }
 }

@@ -3,29 +3,27 @@
 use std::time::Instant;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{
-    Catalog, Damage, Entry, KeysNeeded, PointInTime, RestoreRequest, Revision, Scope, Seq, UnixMillis,
-};
+use eyrie_archive::{Catalog, Damage, Entry, KeysNeeded, PointInTime, RestoreRequest, Revision, Scope, Seq};
 use eyrie_message_queue::Queue;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_repository::archive::detour::Detour;
-use eyrie_repository::archive::download::is_damage;
+use eyrie_repository::archive::setup::Setup;
 use eyrie_repository::findings::{Loss, Remedy, Warning};
 use eyrie_repository::{Archive, Error, ErrorKind, HeldFiles, HeldPoint, Result, When};
 
 use super::fallback::Attempt;
 use super::metadata::Metadata;
+use super::object_choice::ChosenObjects;
 use super::objects::ObjectTarget;
 use super::planner::Planner;
 use super::point::{self, Decision};
-use super::{MovedFiles, ObjectAction, PlannedObjects, RestorePlan, login, metadata, private_keys};
+use super::{ObjectAction, RestorePlan, metadata, private_keys};
 use crate::render::{Findings, Operation};
 use crate::whole::live_keys::LiveKeys;
 use crate::whole::next_steps::StepContext;
-use crate::whole::object_findings::{ObjectFindings, Owners};
-use crate::whole::request::{ObjectMode, ObjectsTarget, Request};
-use crate::whole::rows::{OldQueueUse, PreparedRows, QueueSurvey, QueueTarget, ReplayKeys, step_back};
+use crate::whole::request::Request;
+use crate::whole::rows::{OldQueueUse, PreparedRows, QueueTarget, ReplayKeys, step_back};
 use crate::whole::settings::{Places, RestoredSettings};
 use crate::whole::system_buckets::SystemBuckets;
 
@@ -37,19 +35,7 @@ pub struct PreparedRestore {
     pub(in crate::whole) plan: RestorePlan,
     pub(in crate::whole) keys: LiveKeys,
     pub(in crate::whole) buckets: SystemBuckets,
-    pub(in crate::whole) objects: PlannedObjects,
-    pub(in crate::whole) moved: MovedFiles,
-    /// Whether the object index was not read, so that `objects` is empty.
-    pub(in crate::whole) is_unchecked: bool,
-    pub(super) is_in_archive: bool,
-    /// Number of objects that the bucket has already.
-    pub(in crate::whole) existing: u64,
-    /// The receipts of shards in the bucket.
-    pub(in crate::whole) receipts: Vec<String>,
-    pub(in crate::whole) findings: ObjectFindings,
-    pub(in crate::whole) owners: Owners,
-    /// The bucket, with the roots that the plan uses.
-    pub(in crate::whole) target: Option<ObjectsTarget>,
+    pub(in crate::whole) objects: ChosenObjects,
     pub(in crate::whole) rows: Option<PreparedRows>,
     pub(in crate::whole) replay_keys: Option<ReplayKeys>,
     /// The message queue whose present content is renamed.
@@ -72,14 +58,15 @@ impl PreparedRestore {
 
     /// The archive's entries of the objects that must exist afterwards, sorted by name.
     pub fn wanted(&self) -> impl Iterator<Item = Entry> + use<> {
-        let moved = self.moved.clone();
-        self.objects.clone().into_iter().map(move |(_, object)| moved.archived(object.entry))
+        let moved = self.objects.moved.clone();
+        self.objects.planned.clone().into_iter().map(move |(_, object)| moved.archived(object.entry))
     }
 
     /// The names in the target bucket whose present content is replaced.
     pub fn replaced_names(&self) -> impl Iterator<Item = String> {
-        let replaced = self.objects.values().filter(|object| object.action == ObjectAction::Replace);
-        replaced.filter_map(|object| Some(ObjectTarget::of_resolved(self.target.as_ref()?).name(&object.entry.source)))
+        let target = self.objects.target.as_ref().map(ObjectTarget::of_resolved);
+        let replaced = self.objects.planned.values().filter(|object| object.action == ObjectAction::Replace);
+        replaced.filter_map(move |object| Some(target.as_ref()?.name(&object.entry.source)))
     }
 
     /// What the keys need for the queue that Milvus replays.
@@ -88,12 +75,11 @@ impl PreparedRestore {
     }
 
     /// Adds the settings to write. Those that cannot be read do not stop a restore.
-    async fn plan_settings(&mut self, catalog: &Catalog) {
-        let setup =
-            self.archive.read_setup(catalog, self.plan.timeline, self.plan.at_ms).await.unwrap_or_else(|error| {
-                self.plan.warnings.push(Warning::SettingsUnreadable(error));
-                None
-            });
+    pub(super) fn plan_settings(&mut self, setup: Result<Option<Setup>>, catalog: &Catalog) {
+        let setup = setup.unwrap_or_else(|error| {
+            self.plan.warnings.push(Warning::SettingsUnreadable(error));
+            None
+        });
         let named = self.request.changes.as_ref().and_then(|changes| match &changes.queue {
             QueueTarget::Named(config) | QueueTarget::Configured(config) => Some(config),
             _ => None,
@@ -111,30 +97,31 @@ impl PreparedRestore {
 
     /// The prefix of the objects' names in the archive, if the plan was made without the object index.
     pub(crate) fn unchecked_prefix(&self) -> Option<String> {
-        Some(self.target.as_ref().filter(|_| self.is_unchecked)?.from.as_ref()?.prefix())
+        Some(self.objects.target.as_ref().filter(|_| self.objects.is_unchecked)?.from.as_ref()?.prefix())
     }
 
     /// Whether the archive has no known damage, and all objects of this revision and of the newest one of its timeline.
     pub fn is_in_archive(&self) -> bool {
-        self.is_in_archive
+        self.objects.is_in_archive
     }
 
     /// Whether objects are known or suspected to be missing or wrong.
     pub(crate) fn lacks_objects(&self) -> bool {
-        self.findings.has_lost() || self.findings.is_uncertain
+        self.objects.findings.has_lost() || self.objects.findings.is_uncertain
     }
 
     /// The loss of each collection that lacks objects.
     pub(crate) fn lost_objects(&self) -> Findings<Loss> {
-        self.request.invocation.renderer.bind(self.findings.losses().collect())
+        self.request.invocation.renderer.bind(self.objects.findings.losses().collect())
     }
 
     /// Takes the objects that would be copied unchanged out of the plan, with their names in the target bucket.
     pub(crate) fn take_unchanged(&mut self) -> impl Iterator<Item = (Entry, String)> + use<> {
-        let mut unchanged = std::mem::take(&mut self.objects);
-        self.objects = self.moved.names().filter_map(|name| Some((name.clone(), unchanged.remove(name)?))).collect();
+        let ChosenObjects { planned, moved, target, .. } = &mut self.objects;
+        let mut unchanged = std::mem::take(planned);
+        *planned = moved.names().filter_map(|name| Some((name.clone(), unchanged.remove(name)?))).collect();
 
-        let target = self.target.clone();
+        let target = target.clone();
         unchanged.into_iter().filter_map(move |(source, object)| {
             Some((object.entry, ObjectTarget::of_resolved(target.as_ref()?).name(&source)))
         })
@@ -148,7 +135,7 @@ impl PreparedRestore {
     /// Removes all object copies from the plan.
     #[must_use]
     pub fn without_copies(mut self) -> Self {
-        self.objects.clear();
+        self.objects.planned.clear();
         self
     }
 }
@@ -159,23 +146,23 @@ impl PreparedRestore {
 /// # Errors
 /// What is missing, conflicting or wrong, and how to correct the request.
 pub async fn prepare(archive: &Archive, request: Request, reporter: &Reporter) -> Result<PreparedRestore> {
-    let renderer = request.invocation.renderer.clone();
-    prepare_with(archive, request, false, reporter).await.map_err(|error| renderer.complete(error))
+    prepare_with(archive, request, false, reporter).await
 }
 
-/// Like [`prepare`], but a large object index is not read if the catalog calls the point in time complete. See
-/// [`PreparedRestore::unchecked_prefix`].
-pub(crate) async fn prepare_unchecked(
+/// Like [`prepare`]. With `may_skip_index`, a large object index is not read if the catalog calls the point in time
+/// complete. See [`PreparedRestore::unchecked_prefix`].
+#[boxed(?Send)]
+pub(crate) async fn prepare_with(
     archive: &Archive,
     request: Request,
+    may_skip_index: bool,
     reporter: &Reporter,
 ) -> Result<PreparedRestore> {
     let renderer = request.invocation.renderer.clone();
-    prepare_with(archive, request, true, reporter).await.map_err(|error| renderer.complete(error))
+    plan_request(archive, request, may_skip_index, reporter).await.map_err(|error| renderer.complete(error))
 }
 
-#[boxed(?Send)]
-async fn prepare_with(
+async fn plan_request(
     archive: &Archive,
     mut request: Request,
     may_skip_index: bool,
@@ -213,7 +200,7 @@ async fn prepare_with(
 /// Plans with the files that a detour has chosen so far. `damage` is that of the catalog's records.
 #[boxed(?Send)]
 pub(super) async fn plan_once(attempt: &Attempt<'_>, detour: &Detour, damage: &[Damage]) -> Result<PreparedRestore> {
-    let Attempt { request, may_skip_index, reporter, began } = *attempt;
+    let request = attempt.request;
     let Detour { archive, catalog, .. } = detour;
     let identities = &archive.identities;
     let Decision { chosen, point, mut warnings } = point::decide(archive, catalog, request)
@@ -233,31 +220,19 @@ pub(super) async fn plan_once(attempt: &Attempt<'_>, detour: &Detour, damage: &[
         warnings.push(Warning::CopyUnfinished);
     }
 
-    let needed = catalog.keys_needed(catalog.required_timeline(point.timeline)?, point::revision_of(&point), None);
-    let may_skip_index = may_skip_index && notes.is_empty();
-    let planner = Planner {
-        archive: point.files(),
-        request,
-        catalog,
-        chosen,
-        point: &point,
-        may_skip_index,
-        queue: QueueSurvey::default(),
-        notes,
-        details: Vec::new(),
-        warnings,
+    let needed = catalog.keys_needed(catalog.required_timeline(chosen.timeline)?, chosen.revision, None);
+    let attempt = Attempt { may_skip_index: attempt.may_skip_index && notes.is_empty(), ..*attempt };
+    let planned = async {
+        let metadata = metadata::read(&point, &request.scratch, attempt.reporter).await?;
+        let planner = Planner::new(&attempt, catalog, chosen, &point, metadata.at_ms).await;
+        Planner { notes, warnings, ..planner }.plan_consistent_point(metadata).await
     };
-    let planned = read_and_plan(planner, reporter, began).await;
-    let mut prepared = planned.map_err(|error| private_keys::name_missing(error, &needed, identities))?;
-    if request.invocation.archive.is_some() {
-        prepared.plan_settings(catalog).await;
-    }
-    Ok(prepared)
+    planned.await.map_err(|error| private_keys::name_missing(error, &needed, identities))
 }
 
 /// Leaves the metadata to the last step. A request whose point in time is not fixed is refused later, when that is known.
 fn restrict_to_shard(request: &mut Request) -> Result<()> {
-    if !matches!(request.objects, ObjectMode::Restore(_)) {
+    if !request.restores_objects() {
         let cause = "--shard restores a share of the objects, but no bucket for them was given";
         return Err(Error::new(ErrorKind::Request, cause).advise("add --to-bucket ADDRESS"));
     }
@@ -267,60 +242,47 @@ fn restrict_to_shard(request: &mut Request) -> Result<()> {
     Ok(())
 }
 
-async fn read_and_plan(mut planner: Planner<'_>, reporter: &Reporter, began: Instant) -> Result<PreparedRestore> {
-    let newest = planner.read_metadata(planner.point, reporter).await?;
-    let newest = planner.settle(newest).await?;
-    let earlier = planner.find_consistent_point(&newest, reporter).await?;
-
-    let mut chosen = planner.chosen;
-    chosen.revision = point::revision_of(earlier.as_ref().map_or(planner.point, |(point, ..)| point));
-
-    let request = planner.request;
-    if request.shard.is_some() && !request.point.is_fixed() {
-        let cause = "--shard needs a fixed point in time, because this one would differ between the shards";
-        return Err(Error::new(ErrorKind::Request, cause).advise(Remedy::FixPoint(chosen.into())));
-    }
-
-    if let Some((point, metadata, note)) = earlier {
-        let notes = [planner.notes.clone(), vec![note]].concat();
-        let stepped_back = Planner {
-            archive: point.files(),
-            chosen,
-            point: &point,
-            notes,
-            warnings: planner.warnings.clone(),
-            queue: planner.queue.clone(),
-            details: Vec::new(),
-            ..planner
-        };
-        let prepared = stepped_back.plan_with_login(metadata, reporter, began).await?;
-        // a damaged row log can't replace the newer binlogs
-        if prepared.rows.as_ref().is_some_and(|rows| !rows.archived.is_damaged) {
-            return Ok(prepared);
-        }
-    }
-    planner.plan_with_login(newest, reporter, began).await
-}
-
 impl Planner<'_> {
-    async fn read_metadata(&self, point: &HeldPoint, reporter: &Reporter) -> Result<Metadata> {
-        reporter.step("reading the metadata");
-        let read = metadata::read(point, &self.request.scratch, reporter).await;
-        read.map_err(|error| if is_damage(&error) { error.advise(Remedy::RecordMetadataDamage) } else { error })
+    /// Plans this point, or a slightly earlier one that the row log has reached. Only the survey of the old queue shows
+    /// whether that is needed, and only its plan whether the log is intact.
+    async fn plan_consistent_point(mut self, newest: Metadata) -> Result<PreparedRestore> {
+        let newest = self.settle(newest).await?;
+        let earlier = self.find_consistent_point(&newest).await?;
+        let mut chosen = self.chosen;
+        if let Some((_, metadata, _)) = &earlier {
+            chosen.revision = Revision(metadata.revision);
+        }
+
+        if self.request.shard.is_some() && !self.request.point.is_fixed() {
+            let cause = "--shard needs a fixed point in time, because this one would differ between the shards";
+            return Err(Error::new(ErrorKind::Request, cause).advise(Remedy::FixPoint(chosen.into())));
+        }
+
+        if let Some((point, metadata, note)) = earlier {
+            let mut planner = Planner::new(self.attempt, self.catalog, chosen, &point, metadata.at_ms).await;
+            planner.queue = self.queue.clone();
+            planner.warnings.clone_from(&self.warnings);
+            planner.notes = [self.notes.clone(), vec![note]].concat();
+            let prepared = planner.plan(metadata).await?;
+            // a damaged row log can't replace the newer binlogs
+            if prepared.rows.as_ref().is_some_and(|rows| !rows.archived.is_damaged) {
+                return Ok(prepared);
+            }
+        }
+        self.plan(newest).await
     }
 
     /// Decides about the old queue, and takes back unfinished changes.
     async fn settle(&mut self, metadata: Metadata) -> Result<Metadata> {
-        let at_ms = UnixMillis(metadata.at_ms);
         let warning_count = self.warnings.len();
-        self.survey_queue(&metadata.keys, at_ms).await?;
+        self.survey_queue(&metadata.keys).await?;
 
         let metadata = self.take_back_open_tasks(metadata).await?;
         if metadata.keys.revision != metadata.revision {
             // The old queue is read again, from the earlier checkpoints. It cannot be kept for these keys.
             let choice = self.queue.choice;
             self.warnings.truncate(warning_count);
-            self.survey_queue(&metadata.keys, at_ms).await?;
+            self.survey_queue(&metadata.keys).await?;
             if self.keeps_queue() {
                 self.queue.choice = choice;
             }
@@ -329,14 +291,8 @@ impl Planner<'_> {
     }
 
     /// The point to use instead of `newest` if that is ahead of the row log, with its metadata and a note.
-    async fn find_consistent_point(
-        &self,
-        newest: &Metadata,
-        reporter: &Reporter,
-    ) -> Result<Option<(HeldPoint, Metadata, String)>> {
-        let Some(revision) = self.consistent_revision(&newest.keys, UnixMillis(newest.at_ms)).await? else {
-            return Ok(None);
-        };
+    async fn find_consistent_point(&self, newest: &Metadata) -> Result<Option<(HeldPoint, Metadata, String)>> {
+        let Some(revision) = self.consistent_revision(&newest.keys).await? else { return Ok(None) };
         let (at, timeline) = (PointInTime::Revision(revision), Some(self.point.timeline));
         let scope = if self.point.lacks.is_some() && self.request.partial { Scope::Partial } else { Scope::Everything };
         let Ok(point) = self.archive.choose(self.catalog, RestoreRequest { at, timeline, scope }).await else {
@@ -344,23 +300,11 @@ impl Planner<'_> {
         };
         let point = point.hold().await;
 
-        let earlier = self.take_back_open_tasks(self.read_metadata(&point, reporter).await?).await?;
+        let earlier = metadata::read(&point, &self.request.scratch, self.attempt.reporter).await?;
+        let earlier = self.take_back_open_tasks(earlier).await?;
         let note = step_back((Revision(newest.revision), newest.keys.pairs()), (revision, earlier.keys.pairs()));
         newest.keys.check_pairs().and(earlier.keys.check_pairs())?;
         Ok(note.map(|note| (point, earlier, note)))
-    }
-
-    async fn plan_with_login(
-        mut self,
-        mut metadata: Metadata,
-        reporter: &Reporter,
-        began: Instant,
-    ) -> Result<PreparedRestore> {
-        let Self { archive, request, catalog, point, .. } = self;
-        let login = login::restrict(archive, catalog, request, point, &mut metadata).await?;
-        self.warnings.extend(login.warnings);
-        self.notes.extend(login.notes);
-        self.plan(metadata, reporter, began).await
     }
 }
 

@@ -10,7 +10,6 @@ use eyrie_repository::{Result, WritesEnd};
 
 use super::planner::Planner;
 use super::revisions;
-use crate::render::Operation;
 use crate::whole::live_keys::{Edit, LiveKeys};
 use crate::whole::rows::{PreparedRows, ReplayKeys};
 
@@ -18,7 +17,7 @@ impl Planner<'_> {
     /// The edit that writes the receipt, together with all other edits of these keys. `None` for a store that is not meant
     /// to replace the source.
     pub(super) fn plan_receipt(&self, keys: &LiveKeys, replay: Option<&ReplayKeys>) -> Result<Option<Edit>> {
-        if !self.replaces_source() {
+        if !self.request.replaces_source() {
             return Ok(None);
         }
         let receipt = RestoreReceipt {
@@ -33,11 +32,6 @@ impl Planner<'_> {
         Ok(Some(Edit { key: key.clone(), to: Some((key, receipt.encode().into())) }))
     }
 
-    /// Whether the restored store is meant to replace the source.
-    fn replaces_source(&self) -> bool {
-        matches!(self.request.operation(), Operation::Restore | Operation::Recover)
-    }
-
     /// `None` if no write is replayed.
     pub(super) fn summarize_replay(&self, rows: &PreparedRows) -> Option<ReplaySummary> {
         let until_ms = match self.chosen.writes {
@@ -50,7 +44,7 @@ impl Planner<'_> {
 
     /// Warns if this restore repeats one whose writes Milvus is missing, and does not have them all.
     pub(super) fn warn_of_smaller_replay(&mut self, replay: Option<&ReplayKeys>) {
-        if !self.replaces_source() || self.request.metadata.is_none() || self.keeps_queue() {
+        if !self.request.replaces_source() || self.request.metadata.is_none() || self.keeps_queue() {
             return;
         }
 

@@ -5,6 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 use eyrie_archive::record::QueueWindow;
 use eyrie_archive::{Catalog, Revision, Timeline, UnixMillis};
+use eyrie_milvus::TransformReport;
 use eyrie_milvus::census::Census;
 use eyrie_milvus::ids::CollectionId;
 use eyrie_repository::queue::queue_window;
@@ -67,6 +68,15 @@ impl Rpo {
             && let (Some(_), Some(behind_ms)) = (protection.queue_window, protection.rows_behind_ms)
         {
             self.rows_ms = self.rows_ms.map(|_| self.metadata_ms.saturating_add(behind_ms));
+        }
+    }
+
+    /// Counts from the end of a replay, if that leaves no unflushed write behind.
+    pub(super) fn adopt_replay(&mut self, until_ms: UnixMillis, changes: &[TransformReport]) {
+        let is_later = self.queue_window.is_none_or(|window| window.after_ms <= until_ms);
+        if changes.iter().all(|report| report.lost.is_empty()) && is_later {
+            self.rows_ms = self.rows_ms.map(|_| UnixMillis::now().0.abs_diff(until_ms.0));
+            (self.unflushed, self.queue_window) = (Vec::new(), None);
         }
     }
 }

@@ -14,7 +14,7 @@ impl Planner<'_> {
     /// The lost Milvus may have served such a collection, if it had loaded the segments before it built these files.
     pub(super) fn omit_unloadable_statistics(&mut self, found: &[MilvusInstance], objects: &mut ChosenObjects) {
         let is_local = objects.target.as_ref().and_then(|target| target.at.as_ref()).is_some_and(ObjectRoot::is_folder);
-        if !is_local || self.request.changes.is_none() || self.request.metadata.is_none() {
+        if !is_local || self.request.key_changes().is_none() {
             return;
         }
 

@@ -4,9 +4,8 @@
 //! more, there is no such plan.
 
 use eyrie_archive::{Entry, SourcePath};
-use eyrie_milvus::LossImpact;
 use eyrie_milvus::rebuild::is_packed_index;
-use eyrie_milvus::{Layout, ObjectRoot, References};
+use eyrie_milvus::{Layout, LossImpact, ObjectRef, ObjectRoot, References};
 use eyrie_repository::Result;
 use eyrie_repository::archive::index::{Lookup, is_damage};
 
@@ -14,7 +13,6 @@ use super::milvus::{self, MilvusInstance};
 use super::object_choice::ChosenObjects;
 use super::objects::{ObjectTarget, ROOT_DEFAULT};
 use super::planner::Planner;
-use super::point::revision_of;
 use super::{ObjectsPlan, private_keys};
 use crate::limits::{OPEN_READS_INDEX_MAX, OPEN_SAMPLED_OBJECTS};
 use crate::whole::live_keys::LiveKeys;
@@ -29,7 +27,7 @@ impl Planner<'_> {
     ) -> Result<Option<(Vec<MilvusInstance>, ChosenObjects)>> {
         let request = self.request;
         let ObjectMode::Restore(to) = &request.objects else { return Ok(None) };
-        if !self.may_skip_index || !self.is_large_and_complete() {
+        if !self.attempt.may_skip_index || !self.is_large_and_complete() {
             return Ok(None);
         }
 
@@ -42,28 +40,19 @@ impl Planner<'_> {
                 return Ok(None);
             }
             let Some((required, sample)) = self.look_up_sample(&lookup, &found).await? else { continue };
-            let needed = self.catalog.keys_needed(line, revision_of(self.point), None);
+            let needed = self.catalog.keys_needed(line, self.chosen.revision, None);
             private_keys::check(self.archive, &needed, (sample.len() as u64, sample.into_iter())).await?;
 
             self.notes.extend(notes);
-            let mut chosen = self.without_objects(&found, Some(&target));
             // it is not known which objects of dropped segments and deleted indexes exist
-            chosen.keys_to_remove = milvus::keys_to_remove(&found, &target.at, request.changes.as_ref(), |object| {
-                object.need == LossImpact::Required
-            });
-            chosen.plan = Some(ObjectsPlan {
-                to: target.bucket.to_string(),
-                server: target.bucket.server(),
-                prefix: target.at.prefix(),
-                local_path: None,
-                shard: None,
-                wanted: required,
-                copy: 0,
-                copy_bytes: 0,
-                present: 0,
-                unread: 0,
-                creates_bucket: false,
-            });
+            let exists = |object: &ObjectRef| object.need == LossImpact::Required;
+            let chosen = ChosenObjects {
+                plan: Some(ObjectsPlan { wanted: required, ..target.describe() }),
+                keys_to_remove: milvus::keys_to_remove(&found, &target.at, request.changes.as_ref(), exists),
+                is_unchecked: true,
+                target: Some(target.resolved()),
+                ..ChosenObjects::default()
+            };
             return Ok(Some((found, chosen)));
         }
         Ok(None)
@@ -76,7 +65,7 @@ impl Planner<'_> {
             && catalog.pieces().all(|(_, piece)| !catalog.is_damaged(&piece.stored.path));
         catalog.is_format_2()
             && catalog.totals().objects > OPEN_READS_INDEX_MAX
-            && catalog.lack(self.timeline(), revision_of(self.point)).is_none()
+            && catalog.lack(self.timeline(), self.chosen.revision).is_none()
             && is_intact
             // only the index tells which of several private keys are needed
             && !catalog.has_earlier_keys()
@@ -84,7 +73,7 @@ impl Planner<'_> {
 
     /// The number of required objects, and the entries of a few. `None` unless the index has these as they are needed.
     async fn look_up_sample(&self, lookup: &Lookup, found: &[MilvusInstance]) -> Result<Option<(u64, Vec<Entry>)>> {
-        let (timeline, revision) = (self.point.timeline, revision_of(self.point));
+        let (timeline, revision) = (self.point.timeline, self.chosen.revision);
         let (mut required, mut entries) = (0, Vec::new());
         for references in found.iter().filter_map(|instance| instance.references.as_ref()) {
             let (count, sample) = references.sample(OPEN_SAMPLED_OBJECTS);
