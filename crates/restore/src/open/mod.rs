@@ -146,10 +146,9 @@ impl PreparedOpen {
     pub async fn write(self, into: &OpenedDirectory, reporter: &Reporter) -> Result<RestoreReport> {
         let mut restore = self.restore;
         let archive = &restore.archive.clone();
-        let (plan, served) = (restore.plan().clone(), EntryTable::of(restore.take_unchanged())?);
-        let objects = plan.objects.as_ref().map_or(0, |objects| objects.wanted);
+        let served = EntryTable::of(restore.take_unchanged())?;
+        let objects = restore.plan().objects.as_ref().map_or(0, |objects| objects.wanted);
         let unchecked = restore.unchecked_prefix().map(|prefix| Unchecked { prefix, objects });
-        let rebuilt = plan.rows.as_ref().map(|rows| rows.kind);
         into.begin()?;
         let new_logs = into.create_new_logs()?;
         restore.redirect_logs(&new_logs)?;
@@ -170,22 +169,23 @@ impl PreparedOpen {
         }
         into.remove_new_logs()?;
 
+        let rebuilt = report.rows.as_ref().map(|rows| rows.kind);
         into.write_state(&OpenedState {
             version: directory::FORMAT,
-            archive: plan.archive,
-            timeline: plan.timeline,
-            revision: plan.revision,
-            at_ms: plan.at_ms,
-            rows_until_ms: plan.rows.map(|rows| rows.until_ms),
-            requested_ms: if let PointInTime::Time(at_ms) = plan.point.at() { Some(at_ms) } else { None },
+            archive: report.archive.clone(),
+            timeline: report.timeline,
+            revision: report.revision,
+            at_ms: report.at_ms,
+            rows_until_ms: report.rows.as_ref().map(|rows| rows.until_ms),
+            requested_ms: if let PointInTime::Time(at_ms) = report.point.at() { Some(at_ms) } else { None },
             objects_sha256: match unchecked {
                 Some(_) => Sha256::of(b""),
                 None => directory::write_objects(into.path(), &served)?,
             },
             unchecked,
-            root_path: plan.objects.map(|objects| objects.prefix.trim_end_matches('/').to_owned()),
+            root_path: report.objects.as_ref().map(|objects| objects.prefix.trim_end_matches('/').to_owned()),
             lacks_objects: report.lacks_objects,
-            milvus: plan.milvus.iter().map(|milvus| OpenedMilvus::of(milvus, &self.changes, rebuilt)).collect(),
+            milvus: report.milvus.iter().map(|milvus| OpenedMilvus::of(milvus, &self.changes, rebuilt)).collect(),
             secret_key: ids::random_hex(16),
             promoted_to: None,
         })?;

@@ -1,44 +1,32 @@
 //! What a restore did, for people and as JSON, and the next steps for the user.
 
 use std::fmt;
+use std::ops::Deref;
 
-use eyrie_archive::{Revision, TimelineId, UnixMillis};
-use eyrie_repository::findings::{Loss, Warning};
 use eyrie_text::byte_size;
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
-use super::live_keys::Digest;
 use super::next_steps::NextStep;
-use super::plan::{Notes, Rpo};
-use super::rows::RowsPlan;
-use super::settings::RestoredSettings;
+use super::plan::RestorePlan;
 use super::shards::Shard;
 use super::summary::CollectionRows;
 use super::targets::RestoreMarkerGuard;
-use crate::render::{Findings, write_list};
+use crate::render::write_list;
+
+/// The fields of a plan that its report has in JSON.
+const REPORTED_FIELDS: [&str; 13] = [
+    "revision", "at_ms", "timeline", "was", "becomes", "serves", "metadata", "rows", "rpo", "warnings", "lost",
+    "notes", "settings",
+];
 
 /// The result of a verified restore. Formats with all details; see [`RestoreReport::summary`].
 ///
 /// Drop it after reporting the result: until then, the same request counts as unfinished and can be repeated.
 #[derive(Debug, Serialize)]
 pub struct RestoreReport {
-    /// The restored revision.
-    pub revision: Revision,
-    /// Its time.
-    pub at_ms: UnixMillis,
-    /// The timeline.
-    pub timeline: TimelineId,
-    /// Digest of the source's keys.
-    #[serde(rename = "was")]
-    pub source_digest: Digest,
-    /// Digest of the restored keys.
-    #[serde(rename = "becomes")]
-    pub restored_digest: Digest,
-    /// The latest revision of the restored store.
-    #[serde(rename = "serves")]
-    pub final_revision: Revision,
-    /// Directories or files that were written.
-    pub metadata: Vec<String>,
+    /// The plan, with what its execution has found.
+    #[serde(flatten, serialize_with = "serialize_plan")]
+    pub(super) plan: RestorePlan,
     /// The share of the objects that was restored, if it was only one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shard: Option<Shard>,
@@ -53,35 +41,23 @@ pub struct RestoreReport {
     pub objects_unread: u64,
     /// Whether objects are known or suspected to be missing or wrong.
     pub lacks_objects: bool,
-    /// The writes that Milvus replays from the rebuilt queue.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub rows: Option<RowsPlan>,
-    /// The age of the restored rows and metadata.
-    pub rpo: Rpo,
-    /// What the user must know before using the result.
-    pub warnings: Findings<Warning>,
-    /// What was not restored, and why.
-    #[serde(rename = "lost")]
-    pub not_restored: Findings<Loss>,
-    /// Further notes.
-    pub notes: Notes,
     /// The next steps, in order.
     pub next: Vec<NextStep>,
-    /// The settings that were written for Milvus and its backup.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub settings: Option<RestoredSettings>,
     /// The restored collections.
     pub collections: Vec<CollectionRows>,
-    #[serde(skip)]
-    pub(super) milvus_version: Option<String>,
-    /// What was interrupted, or is needed beside the restore.
-    #[serde(skip)]
-    pub(super) tasks: Vec<String>,
     /// Duration in milliseconds.
     pub took_ms: u64,
     /// Keeps the restore marker until this is dropped.
     #[serde(skip)]
     pub(super) marker: Option<RestoreMarkerGuard>,
+}
+
+impl Deref for RestoreReport {
+    type Target = RestorePlan;
+
+    fn deref(&self) -> &RestorePlan {
+        &self.plan
+    }
 }
 
 impl Drop for RestoreReport {
@@ -119,4 +95,9 @@ impl fmt::Display for RestoreReport {
         write_list(f, "Notes:", &self.notes.to_vec())?;
         write_list(f, "Next:", &self.next.iter().map(ToString::to_string).collect::<Vec<_>>())
     }
+}
+
+fn serialize_plan<S: Serializer>(plan: &RestorePlan, serializer: S) -> Result<S::Ok, S::Error> {
+    let fields = serde_json::to_value(plan).map_err(<S::Error as serde::ser::Error>::custom)?;
+    serializer.collect_map(REPORTED_FIELDS.into_iter().filter_map(|name| Some((name, fields.get(name)?))))
 }

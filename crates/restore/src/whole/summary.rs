@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 
-use eyrie_archive::{Revision, TimelineId, UnixMillis};
 use eyrie_milvus::TransformReport;
 use eyrie_milvus::catalog::CollectionState;
 use eyrie_milvus::description::CollectionDescription;
@@ -13,7 +12,6 @@ use serde::Serialize;
 
 use super::plan::{ObjectsPlan, RestorePlan};
 use super::report::RestoreReport;
-use super::rows::RowsPlan;
 use crate::limits::SUMMARY_COLLECTIONS_MAX;
 use crate::render::write_list;
 
@@ -32,15 +30,6 @@ pub struct CollectionRows {
     pub has_uncounted_writes: bool,
 }
 
-/// The line that says what is restored.
-struct Headline<'a> {
-    version: Option<&'a str>,
-    timeline: TimelineId,
-    revision: Revision,
-    at_ms: UnixMillis,
-    rows: Option<&'a RowsPlan>,
-}
-
 impl RestorePlan {
     /// The plan without its details.
     pub fn summary(&self) -> impl Display {
@@ -57,15 +46,36 @@ impl RestorePlan {
             actions.iter().try_for_each(|action| writeln!(f, "  {action}"))?;
 
             write!(f, "{}", self.not_restored)?;
-            write_list(f, "Notes:", &[list_tasks(self), self.notes.important.clone()].concat())
+            write_list(f, "Notes:", &self.list_notes())
         })
     }
 
     /// One line that says what is restored.
     pub fn headline(&self) -> String {
-        let (Self { timeline, revision, at_ms, .. }, version) = (self, version_of(self));
-        let (version, rows) = (version.as_deref(), self.rows.as_ref());
-        format!("Restore of {}", Headline { version, timeline: *timeline, revision: *revision, at_ms: *at_ms, rows })
+        format!("Restore of {}", self.describe_point())
+    }
+
+    fn describe_point(&self) -> String {
+        let stated = self.settings.as_ref().map(|settings| settings.version.clone());
+        let version = stated.or_else(|| Some(self.milvus.first()?.version()));
+        let what = version.map_or_else(|| "the store".to_owned(), |version| format!("Milvus {}", printable(version)));
+        let point = format!("revision {} of timeline {}", self.revision, self.timeline);
+
+        let rows = self.rows.as_ref();
+        let until_ms = rows.map_or(self.at_ms, |rows| rows.until_ms);
+        match rows.and_then(|rows| rows.keys_until_ms).filter(|keys_until_ms| *keys_until_ms < until_ms) {
+            Some(keys_ms) => {
+                format!("{what} as of {keys_ms} ({point}), with its inserts and deletes up to {until_ms}.")
+            }
+            None => format!("{what} as of {until_ms} ({point})."),
+        }
+    }
+
+    /// What was interrupted or is needed beside the restore, and the other important notes.
+    fn list_notes(&self) -> Vec<String> {
+        let needs = self.milvus.iter().flat_map(|milvus| &milvus.needs).map(|need| format!("also required: {need}"));
+        let tasks = self.changes.iter().flat_map(TransformReport::list_tasks).chain(needs);
+        tasks.chain(self.notes.important.iter().cloned()).collect()
     }
 
     fn describe_queue(&self) -> Option<String> {
@@ -87,15 +97,8 @@ impl RestoreReport {
     /// The report without its details.
     pub fn summary(&self) -> impl Display {
         fmt::from_fn(|f| {
-            let Self { timeline, revision, at_ms, .. } = *self;
+            let RestorePlan { revision, at_ms, .. } = self.plan;
             write!(f, "{}", self.warnings)?;
-            let headline = Headline {
-                version: self.milvus_version.as_deref(),
-                timeline,
-                revision,
-                at_ms,
-                rows: self.rows.as_ref(),
-            };
             match self.shard {
                 Some(shard) => writeln!(f, "Shard {shard} of the objects of revision {revision} ({at_ms}) is done.")?,
                 None if self.metadata.is_empty() => {
@@ -106,13 +109,13 @@ impl RestoreReport {
                     )?;
                 }
                 None => {
-                    writeln!(f, "Restored and verified: {headline}")?;
+                    writeln!(f, "Restored and verified: {}", self.describe_point())?;
                     write_collections(f, &self.collections)?;
                 }
             }
 
             write!(f, "{}", self.not_restored)?;
-            write_list(f, "Notes:", &[&self.tasks[..], &self.notes.important].concat())?;
+            write_list(f, "Notes:", &self.list_notes())?;
             self.write_steps(f)
         })
     }
@@ -127,7 +130,7 @@ impl RestoreReport {
             keep_new(self.warnings.lines()).iter().try_for_each(|warning| writeln!(f, "WARNING: {warning}.\n"))?;
             writeln!(f, "Restored and verified: revision {} of timeline {}.", self.revision, self.timeline)?;
             write_list(f, "Also not restored:", &keep_new(self.not_restored.lines()))?;
-            write_list(f, "Notes:", &keep_new([&self.tasks[..], &self.notes.important].concat()))?;
+            write_list(f, "Notes:", &keep_new(self.list_notes()))?;
             self.write_steps(f)
         })
     }
@@ -136,29 +139,6 @@ impl RestoreReport {
         writeln!(f, "\nNext:")?;
         self.next.iter().zip(1..).try_for_each(|(step, number)| step.write_numbered(f, number))
     }
-}
-
-impl Display for Headline<'_> {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let Self { timeline, revision, .. } = self;
-        let until_ms = self.rows.map_or(self.at_ms, |rows| rows.until_ms);
-        match self.version {
-            Some(version) => write!(f, "Milvus {}", printable(version))?,
-            None => f.write_str("the store")?,
-        }
-        match self.rows.and_then(|rows| rows.keys_until_ms).filter(|keys_until_ms| *keys_until_ms < until_ms) {
-            Some(keys_until_ms) => write!(
-                f,
-                " as of {keys_until_ms} (revision {revision} of timeline {timeline}), with its inserts and deletes up to {until_ms}."
-            ),
-            None => write!(f, " as of {until_ms} (revision {revision} of timeline {timeline})."),
-        }
-    }
-}
-
-pub(super) fn version_of(plan: &RestorePlan) -> Option<String> {
-    let stated = plan.settings.as_ref().map(|settings| settings.version.clone());
-    stated.or_else(|| Some(plan.milvus.first()?.version()))
 }
 
 /// The collections that exist, the largest first.
@@ -187,12 +167,6 @@ pub(super) fn list_collections(plan: &RestorePlan) -> Vec<CollectionRows> {
     }
     all.sort_by_key(|collection| std::cmp::Reverse(collection.rows));
     all
-}
-
-/// What was interrupted, or is needed beside the restore.
-pub(super) fn list_tasks(plan: &RestorePlan) -> Vec<String> {
-    let needs = plan.milvus.iter().flat_map(|milvus| &milvus.needs).map(|need| format!("also required: {need}"));
-    plan.changes.iter().flat_map(TransformReport::list_tasks).chain(needs).collect()
 }
 
 fn write_collections(f: &mut Formatter<'_>, all: &[CollectionRows]) -> fmt::Result {
