@@ -21,12 +21,8 @@ impl Reader<'_> {
             let is_own = |drop: &&FoundDrop| drop.id.0 == collection.archived.backup.collection_id && !drop.is_truncate;
             let Some(drop) = found.last.iter().chain(&found.earlier).find(is_own) else { continue };
 
-            let point = self
-                .archive
-                .choose_metadata(&self.catalog, PointInTime::Revision(drop.before), Some(drop.timeline))
-                .await?;
-            let keys = point.hold().await.keys().await?;
-            if let Some(instance) = Instance::find(&keys, point.timeline, Some(&drop.root), &self.wanted)? {
+            let keys = self.read_keys_before(drop).await?;
+            if let Some(instance) = Instance::find(&keys, drop.timeline, Some(&drop.root), &self.wanted)? {
                 collection.archived.grants = instance.describe(drop.id, &self.wanted)?.archived.grants;
             }
         }

@@ -277,13 +277,15 @@ impl<'a> Reader<'a> {
     /// Whether this is the drop of a collection without the wanted partition.
     async fn lacks_partition(&self, drop: &FoundDrop) -> Result<bool> {
         let (Some(partition), false) = (&self.wanted.partition, drop.is_partition) else { return Ok(false) };
-        let point = self
-            .archive
-            .choose_metadata(&self.catalog, PointInTime::Revision(drop.before), Some(drop.timeline))
-            .await?;
-        let keys = point.hold().await.keys().await?;
-        let instance = metadata::Instance::find(&keys, point.timeline, Some(&drop.root), &self.wanted)?;
+        let keys = self.read_keys_before(drop).await?;
+        let instance = metadata::Instance::find(&keys, drop.timeline, Some(&drop.root), &self.wanted)?;
         Ok(instance.is_some_and(|instance| instance.stored.partition_id(drop.id, partition).is_none()))
+    }
+
+    /// The keys of the last revision before a drop, as they were.
+    pub(super) async fn read_keys_before(&self, drop: &FoundDrop) -> Result<KeySpace> {
+        let at = PointInTime::Revision(drop.before);
+        self.archive.choose_metadata(&self.catalog, at, Some(drop.timeline)).await?.hold().await.keys().await
     }
 
     async fn read_before(&mut self, drop: &FoundDrop) -> Result<CollectionAtPoint> {
@@ -468,11 +470,8 @@ impl<'a> Reader<'a> {
         timeline: Option<TimelineId>,
         matters: impl Fn(&ChangeWarning) -> bool,
     ) -> Result<(TimelineId, KeySpace)> {
-        let mut detour = Detour::new(
-            self.archive,
-            self.catalog.clone(),
-            RestoreRequest { at, timeline, scope: Scope::MetadataOnly },
-        );
+        let request = RestoreRequest { at, timeline, scope: Scope::MetadataOnly };
+        let mut detour = Detour::new(self.archive, self.catalog.clone(), request);
         detour.review_known_damage().await?;
         let point = detour.archive.choose_metadata(&detour.catalog, at, timeline).await?;
         self.catalog = detour.catalog;

@@ -16,7 +16,7 @@ use super::moves::PlannedMove;
 use crate::live::{Checked, DamagedCollection, DamagedFile, DamagedSegment, Fault};
 
 /// What a repair does, and what it can't do without a loss.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct HealPlan {
     /// Milvus's bucket with its root path.
     pub bucket: String,
@@ -91,13 +91,10 @@ impl HealPlan {
     ) -> Self {
         let mut plan = Self {
             bucket: checked.report.bucket.clone(),
-            moves: Vec::new(),
-            copies: Vec::new(),
-            losses: Vec::new(),
-            keys: Vec::new(),
             milvus_running: checked.instances.iter().any(Instance::is_running),
             doubt_about_settings: checked.report.doubt_about_settings(),
             unchecked: checked.report.unchecked.clone(),
+            ..Self::default()
         };
         for collection in damaged {
             for segment in &collection.segments {

@@ -78,7 +78,11 @@ pub(super) async fn examine_source(
 }
 
 /// Checks the bucket against keys that do not change.
-pub(super) async fn examine_keys(keys: &KeySpace, milvus: &MilvusBucket) -> Result<BucketReport> {
+///
+/// # Errors
+/// The bucket can't be read.
+#[boxed]
+pub async fn check_keys(keys: &KeySpace, milvus: &MilvusBucket) -> Result<BucketReport> {
     let instances = MetadataReader::new(milvus).read(keys.iter()).await?;
     let view = LocalView::of(milvus, &instances);
     let milvus = &view.milvus;

@@ -23,7 +23,6 @@ use async_recursion::async_recursion as boxed;
 pub use eyrie_milvus::damage::DamagedCollection;
 pub(crate) use eyrie_milvus::damage::{DamagedFile, DamagedSegment, Fault};
 use eyrie_object_storage::crypto::Identities;
-use eyrie_repository::archive::archive_reader::KeySpace;
 use eyrie_repository::config::Config;
 use eyrie_repository::milvus_bucket::MilvusBucket;
 use eyrie_repository::source::Source;
@@ -31,6 +30,7 @@ use eyrie_repository::{Error, ErrorKind, Result};
 
 pub use self::api::{ApiState, RunningMilvus};
 pub(crate) use self::archived::ArchivedFiles;
+pub use self::check::check_keys;
 pub(crate) use self::check::{Checked, examine};
 pub use self::local_view::MisplacedFile;
 pub(crate) use self::metadata::layouts_of;
@@ -62,15 +62,6 @@ pub async fn check_configured(config: &Config) -> Result<BucketReport> {
             Ok(report)
         }
     }
-}
-
-/// Checks the bucket against keys that do not change.
-///
-/// # Errors
-/// The bucket can't be read.
-#[boxed]
-pub async fn check_keys(keys: &KeySpace, milvus: &MilvusBucket) -> Result<BucketReport> {
-    check::examine_keys(keys, milvus).await
 }
 
 /// Checks the bucket against a snapshot file of etcd, or the `member/snap/db` of a stopped etcd.

@@ -136,7 +136,7 @@ impl OpenedDirectory {
         })?;
         let directory = Self { path: std::path::absolute(path).map_err(failed)?, _lock: lock, _temporary: None };
         if path.join(STATE).try_exists().map_err(failed)? {
-            absent(atomic::remove(&path.join(INCOMPLETE))).map_err(failed)?;
+            atomic::remove(&path.join(INCOMPLETE)).map_err(failed)?;
         } else if path.join(INCOMPLETE).exists() {
             directory.clear().map_err(failed)?;
         } else if path.read_dir().map_err(failed)?.flatten().any(|entry| entry.file_name() != "lost+found") {
@@ -185,7 +185,7 @@ impl OpenedDirectory {
 
     pub(super) fn write_state(&self, state: &OpenedState) -> Result<()> {
         self.write(STATE, &serde_json::to_vec_pretty(state).expect("the state can always be serialized"))?;
-        absent(atomic::remove(&self.path.join(INCOMPLETE))).map_err(|cause| Error::local("write", &self.path, cause))
+        atomic::remove(&self.path.join(INCOMPLETE)).map_err(|cause| Error::local("write", &self.path, cause))
     }
 
     /// Fails if the data directory is gone.

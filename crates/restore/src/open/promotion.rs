@@ -130,5 +130,5 @@ impl Promotion {
 }
 
 fn local(cause: std::io::Error) -> Error {
-    Error::new(ErrorKind::LocalFile, cause.to_string())
+    Error::new(ErrorKind::LocalFile, cause.to_string()).caused_by(cause)
 }

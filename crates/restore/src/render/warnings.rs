@@ -4,7 +4,7 @@ use eyrie_archive::catalog::Outage;
 use eyrie_archive::{Revision, SourceLoss, TimelineId, Verdict};
 use eyrie_milvus::local_storage;
 use eyrie_repository::RequestedPoint;
-use eyrie_repository::findings::{ObjectDoubt, PartialRestore, UnknownObjects, Warning};
+use eyrie_repository::findings::{ObjectDoubt, UnknownObjects, Warning};
 use eyrie_repository::write_checks::warn_of_missing_writes;
 use eyrie_text::{command, printable};
 
@@ -28,7 +28,8 @@ impl Finding for Warning {
             }
             Self::InOutage { timeline, outage } => describe_outage(*timeline, *outage),
             Self::NotNewest { chosen, newest, verdict, partial } => {
-                renderer.describe_fallback(*chosen, &describe_newest(*newest, verdict), *partial)
+                let why = describe_newest(*newest, verdict);
+                format!("revision {chosen} is not the newest point in time; {why}{}", renderer.offer_newer(*partial))
             }
             Self::CatalogDamaged { example: None } => {
                 "the archive's catalog is damaged (see the notes), so newer data may be missing".into()
@@ -110,10 +111,6 @@ impl Renderer {
              the objects of the lost collections from its bucket. For the point before the loss, run {}",
             self.repeat_at(RequestedPoint::before(loss), is_partial)
         )
-    }
-
-    fn describe_fallback(&self, chosen: Revision, why: &str, partial: Option<PartialRestore>) -> String {
-        format!("revision {chosen} is not the newest point in time; {why}{}", self.offer_newer(partial))
     }
 }
 

@@ -57,28 +57,14 @@ pub struct Invocation {
 impl Invocation {
     /// The defaults for a command with this configuration.
     pub fn new(config: &Config, renderer: Renderer) -> Self {
-        let accepts_loss = !config.keeps_before_loss();
-        let has_bucket = config.milvus.is_some();
-        let queue = config.milvus.as_ref().and_then(|milvus| milvus.queue.clone());
         Self {
             renderer,
-            config_file: None,
-            key_file: None,
-            agent: None,
-            last_data_dir: None,
-            shows_plan: false,
-            is_replica: false,
-            accepts_loss,
-            has_bucket,
-            borrows_server: false,
+            accepts_loss: !config.keeps_before_loss(),
+            has_bucket: config.milvus.is_some(),
             has_source: !config.source.endpoints.is_empty(),
-            warnings: Vec::new(),
-            source: None,
-            archive: None,
-            queue,
-            needs_proof_of_loss: false,
+            queue: config.milvus.as_ref().and_then(|milvus| milvus.queue.clone()),
             raises_above_archive: true,
-            only_repairs_objects: false,
+            ..Self::default()
         }
     }
 }

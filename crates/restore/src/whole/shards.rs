@@ -8,14 +8,13 @@
 //! matches only the same contents, and only while none of them was written again.
 
 pub use eyrie_archive::Shard;
+use eyrie_archive::receipts::ListedFile;
 use eyrie_archive::{Entry, SourcePath};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_repository::milvus_bucket::own_names::RECEIPT;
 use eyrie_repository::{Error, Result};
 use futures::{StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
-
-use super::plan::ExistingObject;
 
 /// What a shard has verified.
 #[derive(Debug, Serialize, Deserialize)]
@@ -32,9 +31,9 @@ pub(super) struct VerifiedRanges(Vec<(SourcePath, SourcePath)>);
 
 impl Receipt {
     /// The receipt for these objects, sorted by name. `None` if the bucket would not show that one is written again.
-    pub(super) fn of(shard: Shard, objects: impl Iterator<Item = (Entry, ExistingObject)>) -> Option<Self> {
+    pub(super) fn of(shard: Shard, objects: impl Iterator<Item = (Entry, ListedFile)>) -> Option<Self> {
         let (mut hash, mut range) = (blake3::Hasher::new(), None);
-        for (entry, ExistingObject { len, etag, modified_ns }) in objects {
+        for (entry, ListedFile { len, etag, modified_ns }) in objects {
             if etag.is_none() && modified_ns.is_none() {
                 return None;
             }
@@ -45,7 +44,7 @@ impl Receipt {
     }
 
     /// Whether these objects, which the bucket has in its range now, are those that it was written for.
-    pub(super) fn matches(&self, objects: impl Iterator<Item = (Entry, ExistingObject)>) -> bool {
+    pub(super) fn matches(&self, objects: impl Iterator<Item = (Entry, ListedFile)>) -> bool {
         Self::of(self.shard, objects).is_some_and(|now| now.blake3 == self.blake3)
     }
 

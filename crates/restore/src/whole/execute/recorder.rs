@@ -101,7 +101,7 @@ impl<'a> Recorder<'a> {
             if self.waits_for_listing(entry, object.action)
                 && is_written(entry)
                 && let Some(existing) = listing.objects.get(&entry.source)
-                && let Some(proof) = existing.prove(self.target.bucket, entry)
+                && let Some(proof) = self.target.prove(&existing, entry)
                 && self.push(entry, proof).0 >= RESTORE_RECORD_OBJECTS_MAX
             {
                 self.write().await;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use eyrie_archive::receipts::ListedFile;
 use eyrie_archive::{Entry, SourcePath, UnixMillis};
 use eyrie_message_queue::{Queue, QueueConfig};
 use eyrie_milvus::rebuild::is_packed_index;
@@ -19,7 +20,7 @@ use prost::Message;
 use super::copies::Comparison;
 use super::documents::{self, DocumentSource};
 use super::milvus;
-use super::objects::{self, ExistingObject, Listing, ObjectTarget};
+use super::objects::{self, Listing, ObjectTarget};
 use super::sameness::{ContentCheck, Sameness};
 use crate::whole::live_keys::Pairs;
 use crate::whole::object_findings::ObjectFindings;
@@ -93,7 +94,7 @@ impl Comparison<'_> {
         let references = self.instances.iter().filter_map(|instance| instance.references.as_ref());
         let suspects = references.flat_map(References::iter).filter_map(|object| self.suspect(&object, listing, check));
         // all are known before the first request, which would otherwise wait for the search
-        let suspects: PagedList<(Entry, ExistingObject)> = suspects.collect();
+        let suspects: PagedList<(Entry, ListedFile)> = suspects.collect();
         let comparisons = suspects.into_iter().map(|(entry, existing)| async move {
             let sameness = check.compare(&entry, &existing).await?;
             Ok::<_, Error>((sameness == Sameness::Different).then_some(entry.source))
@@ -103,12 +104,7 @@ impl Comparison<'_> {
     }
 
     /// The archived content of an object that the bucket may have with another one.
-    fn suspect(
-        &self,
-        object: &ObjectRef,
-        listing: &Listing,
-        check: &ContentCheck<'_>,
-    ) -> Option<(Entry, ExistingObject)> {
+    fn suspect(&self, object: &ObjectRef, listing: &Listing, check: &ContentCheck<'_>) -> Option<(Entry, ListedFile)> {
         let archived = self.archived;
         let is_known = |entry: &Entry| archived.is_of_revision(entry) && !archived.unconfirmed.contains(&entry.source);
         let entry = archived.index.get(&object.path).filter(is_known)?;

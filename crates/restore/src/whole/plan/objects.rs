@@ -13,7 +13,6 @@ use eyrie_repository::Result;
 use eyrie_repository::archive::cut_files::examine_in_bucket;
 use eyrie_repository::milvus_bucket::proofs::{is_record, prove_listed};
 use futures::TryStreamExt;
-use serde::{Deserialize, Serialize};
 
 use super::ObjectsPlan;
 use crate::whole::request::ObjectsTarget;
@@ -102,6 +101,11 @@ impl<'a> ObjectTarget<'a> {
         }
     }
 
+    /// The proof that a listed write has the content of `entry`. `None` if it can't have it, or the bucket allows no proof.
+    pub(in crate::whole) fn prove(&self, listed: &ListedFile, entry: &Entry) -> Option<Proof> {
+        if listed.len == entry.len { prove_listed(self.bucket, listed.clone(), entry.hash) } else { None }
+    }
+
     /// The name in the archive for a name at the target.
     fn source(&self, name: &str) -> Option<SourcePath> {
         let below = name.strip_prefix(&*self.at.prefix())?;
@@ -116,7 +120,7 @@ pub(super) const ROOT_DEFAULT: &str = "files";
 #[derive(Debug, Default)]
 pub(in crate::whole) struct Listing {
     /// By their names in the archive.
-    pub(in crate::whole) objects: PagedMap<SourcePath, ExistingObject>,
+    pub(in crate::whole) objects: PagedMap<SourcePath, ListedFile>,
     /// The names of the receipts that shards have left.
     pub(in crate::whole) receipts: Vec<String>,
     /// The names of the records in which restores have left proofs.
@@ -124,40 +128,14 @@ pub(in crate::whole) struct Listing {
     pub(super) is_bucket_missing: bool,
 }
 
-/// What a listing says of an object.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::whole) struct ExistingObject {
-    pub(in crate::whole) len: u64,
-    pub(in crate::whole) etag: Option<String>,
-    /// Time of its last write, in nanoseconds since the Unix epoch.
-    pub(in crate::whole) modified_ns: Option<u64>,
-}
-
-impl From<Stat> for ExistingObject {
-    fn from(stat: Stat) -> Self {
+impl Listing {
+    fn add(&mut self, path: SourcePath, stat: Stat) {
         let since_epoch = stat.modified.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
         let modified_ns = since_epoch.map(|time| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX));
-        // Milvus can't read an object in an archive tier, so no proof may pass it
-        let etag = if stat.is_frozen { None } else { stat.etag };
-        Self { len: stat.len, etag, modified_ns }
-    }
-}
-
-impl ExistingObject {
-    /// The proof that this write has the content of `entry`. `None` if it can't have it, or `bucket` allows no proof.
-    pub(in crate::whole) fn prove(&self, bucket: &Bucket, entry: &Entry) -> Option<Proof> {
-        let listed = ListedFile { len: self.len, etag: self.etag.clone(), modified_ns: self.modified_ns };
-        if self.len == entry.len { prove_listed(bucket, listed, entry.hash) } else { None }
-    }
-}
-
-impl Listing {
-    fn add(&mut self, path: SourcePath, mut existing: ExistingObject) {
-        // several subfolders have the name, and the listing does not say which of them counts
-        if self.objects.contains_key(&path) {
-            existing.etag = None;
-        }
-        self.objects.insert(path, existing);
+        // Milvus can't read an object in an archive tier. If several subfolders have the name, the listing does not say
+        // which of them counts. No proof may pass either.
+        let etag = if stat.is_frozen || self.objects.contains_key(&path) { None } else { stat.etag };
+        self.objects.insert(path, ListedFile { len: stat.len, etag, modified_ns });
     }
 }
 
@@ -172,7 +150,7 @@ pub(in crate::whole) async fn list_existing(to: &ObjectTarget<'_>) -> Result<Lis
             Ok(Some(entry)) if is_record(&entry.key) => listing.records.push(entry.key),
             Ok(Some(entry)) => {
                 if let Some(path) = to.source(&entry.key) {
-                    listing.add(path, entry.stat.into());
+                    listing.add(path, entry.stat);
                 }
             }
             Ok(None) => return Ok(listing),

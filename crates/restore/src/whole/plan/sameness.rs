@@ -6,6 +6,7 @@ use std::path::Path;
 
 use eyrie_archive::Entry;
 use eyrie_archive::index::Proof;
+use eyrie_archive::receipts::ListedFile;
 use eyrie_object_storage::bucket::ByteRange;
 use eyrie_repository::Result;
 use eyrie_repository::archive::download;
@@ -13,7 +14,7 @@ use eyrie_repository::milvus_bucket::proofs::{RestoredProofs, prove_current};
 use eyrie_text::command;
 use rustix::fs::{SeekFrom, seek};
 
-use super::objects::{self, ExistingObject, Listing, ObjectTarget};
+use super::objects::{self, Listing, ObjectTarget};
 use crate::limits::{PROVEN_BY_REQUEST_LEN_MIN, ZEROED_END_LEN};
 
 /// How an object in the target relates to its archived content.
@@ -47,15 +48,15 @@ impl<'a> ContentCheck<'a> {
     }
 
     /// Whether the listing shows a write that is known to have had the archived content.
-    pub(super) fn is_proven(&self, entry: &Entry, existing: &ExistingObject) -> bool {
+    pub(super) fn is_proven(&self, entry: &Entry, existing: &ListedFile) -> bool {
         let is_known = |proof| {
             self.archived_proof(entry) == Some(proof) || self.restored.has(&self.target.name(&entry.source), proof)
         };
-        existing.prove(self.target.bucket, entry).is_some_and(is_known)
+        self.target.prove(existing, entry).is_some_and(is_known)
     }
 
     /// Reads the object unless a proof makes that needless.
-    pub(super) async fn compare(&self, entry: &Entry, existing: &ExistingObject) -> Result<Sameness> {
+    pub(super) async fn compare(&self, entry: &Entry, existing: &ListedFile) -> Result<Sameness> {
         let (bucket, name) = (self.target.bucket, self.target.name(&entry.source));
         let is_large = entry.len >= PROVEN_BY_REQUEST_LEN_MIN;
         let current = || prove_current(bucket, &name, entry.len, entry.hash);
@@ -71,7 +72,7 @@ impl<'a> ContentCheck<'a> {
             return Ok(Sameness::Different);
         }
 
-        let listed = existing.prove(bucket, entry);
+        let listed = self.target.prove(existing, entry);
         let is_new_proof = !is_proven && is_large && listed.is_some() && current().await == listed;
         Ok(Sameness::Equal(if is_new_proof { listed } else { None }))
     }
