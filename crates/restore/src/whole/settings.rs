@@ -129,7 +129,8 @@ impl RestoredSettings {
 
         let stated = config.as_ref().and_then(|config| config.milvus.as_ref()?.version.clone());
         let version = stated.filter(|_| milvus.versions.is_empty()).unwrap_or_else(|| milvus.version());
-        let mut known = version.split(", ").filter(|one| one.parse::<Release>().is_ok());
+        let versions = if milvus.versions.is_empty() { std::slice::from_ref(&version) } else { &milvus.versions[..] };
+        let mut known = versions.iter().filter(|one| one.parse::<Release>().is_ok());
         if known.any(|one| ReleaseFault::MergesNewReaders.may_affect_version(one)) {
             settings.set(PURSUIT_MODE, "false");
         }
