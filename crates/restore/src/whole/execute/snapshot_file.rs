@@ -108,6 +108,7 @@ mod tests {
     use eyrie_basics::UnixMillis;
     use eyrie_repository::change::{Event, RevisionChanges};
     use eyrie_state::{LeaseId, Revision};
+    use eyrie_test_support::assert_says;
 
     use super::*;
     use crate::whole::live_keys::LiveKeys;
@@ -138,9 +139,10 @@ mod tests {
         verify(&written, &path).unwrap();
         for other in [&["one"][..], &["one", "twO"], &["one", "two", "three"]] {
             let error = verify(&restored(other, 3), &path).unwrap_err();
-            assert!(error.kind == ErrorKind::Unverified && error.cause.contains("found 2 keys"), "{other:?}: {error}");
+            assert_eq!(error.kind, ErrorKind::Unverified, "{other:?}: {error}");
+            assert_says!(error.cause, "keys_are_counted", 2);
         }
         let error = verify(&restored(&["one", "two"], 2), &path).unwrap_err();
-        assert!(error.cause.contains("leases"), "{error}");
+        assert_says!(error.cause, "small_buckets_differ");
     }
 }

@@ -98,6 +98,8 @@ fn check_writable(folder: &Path) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use eyrie_test_support::assert_says;
+
     use super::*;
 
     #[test]
@@ -108,6 +110,6 @@ mod tests {
 
         std::fs::write(dir.path().join("new"), "").unwrap();
         let error = check_writable(&dir.path().join("new/bucket")).unwrap_err();
-        assert!(error.what().contains("not a directory"), "{error}");
+        assert_says!(error.what(), "file_is_in_the_way");
     }
 }
