@@ -91,6 +91,7 @@ impl Reader<'_> {
             let archived =
                 names.filter_map(|(name, path)| Some((path, Binlog::Archived((*intact.get(&name)?).clone()))));
             let mut binlogs: BTreeMap<String, Binlog> = archived.collect();
+            let l0_segments = at_point.archived.backup.segments().filter(|segment| segment.is_l0);
             let verdict = CollectionVerdict {
                 missing_objects: removed.missing.len() as u64,
                 missing_rows: removed.rows,
@@ -99,7 +100,7 @@ impl Reader<'_> {
                 is_row_log_damaged: at_point.is_row_log_damaged,
                 omits_writes: at_point.omits_writes,
                 replayed: at_point.unflushed.as_ref().map(|unflushed| unflushed.writes),
-                l0_deletes: deletes(at_point.archived.backup.segments().filter(|segment| segment.is_l0)),
+                l0_deletes: l0_segments.map(SegmentBackup::count_deletes).sum(),
                 compacted_segments: at_point.archived.compacted.len() as u64,
             };
             if let Some(unflushed) = &mut at_point.unflushed {
@@ -215,7 +216,7 @@ impl Contents {
     /// Counts its live rows. Returns how many of them were seen to repeat a key.
     pub(super) async fn count_live_rows(&mut self, archive: &Archive) -> u64 {
         let backup = &self.at_point.archived.backup;
-        let has_generated_keys = backup.schema.iter().flat_map(|schema| &schema.fields).any(|field| field.auto_id);
+        let has_generated_keys = backup.fields().any(|field| field.auto_id);
         if has_generated_keys && backup.segments().all(|segment| segment.deltalogs.is_empty()) {
             self.live_rows = Some(backup.rows().unsigned_abs());
             return 0;
@@ -236,8 +237,9 @@ impl Contents {
     /// Whether the restore has to compute a BM25 field of some of its rows.
     pub(super) fn lacks_term_vectors(&self) -> bool {
         let backup = &self.at_point.archived.backup;
-        let mut fields = backup.schema.iter().flat_map(|schema| TermField::all_of(schema).unwrap_or_default());
-        fields.any(|field| backup.segments().any(|segment| field.is_missing_in(segment)))
+        TermField::list_readable(backup)
+            .iter()
+            .any(|field| backup.segments().any(|segment| field.is_missing_in(segment)))
     }
 
     /// The binlogs that are objects of the archive.
@@ -261,12 +263,12 @@ impl Contents {
             revision: *revision,
             at_ms: *at_ms,
             rows: backup.rows().unsigned_abs(),
-            deletes: deletes(backup.segments()),
+            deletes: backup.segments().map(SegmentBackup::count_deletes).sum(),
             live_rows: self.live_rows,
             segments: backup.segments().filter(|segment| !segment.is_l0).count() as u64,
             objects: self.entries().count() as u64,
             bytes: self.entries().map(|entry| entry.len).sum(),
-            fields: backup.schema.iter().flat_map(|schema| &schema.fields).map(|field| field.name.clone()).collect(),
+            fields: backup.fields().map(|field| field.name.clone()).collect(),
             partitions: backup.partition_backups.iter().map(|partition| partition.partition_name.clone()).collect(),
             indexes: indexes.collect(),
             aliases: backup.aliases.clone(),
@@ -297,9 +299,4 @@ pub(super) fn archived_logs(reading: &Reading, collections: &BTreeSet<i64>) -> A
         }
     }
     logs
-}
-
-fn deletes<'s>(segments: impl Iterator<Item = &'s SegmentBackup>) -> u64 {
-    let logs = segments.flat_map(|segment| &segment.deltalogs).flat_map(|field| &field.binlogs);
-    logs.map(|log| log.entries_num.unsigned_abs()).sum()
 }

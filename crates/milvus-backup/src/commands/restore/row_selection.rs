@@ -151,8 +151,7 @@ impl Run<'_> {
         deletes: &[&Deletes],
         expired_before: u64,
     ) -> Result<Readable<LiveRows>> {
-        let key = item.collection.schema.iter().flat_map(|schema| &schema.fields).find(|field| field.is_primary_key);
-        let Some(key) = key.map(|field| field.field_id) else {
+        let Some(key) = item.collection.key_field_id() else {
             return Ok(Err("the backup does not say which field is the primary key".to_owned()));
         };
         let key_logs = self.find_logs(item, segment, key).await?;

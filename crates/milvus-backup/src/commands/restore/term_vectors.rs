@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use eyrie_api::milvus as pb;
-use eyrie_milvus::binlog::{self, Descriptor, EventKind, Log, Physical, Values};
+use eyrie_milvus::binlog::{self, Column, Descriptor, EventKind, Log, Physical, Values};
 use eyrie_milvus::ids::FieldId;
 use eyrie_milvus::logical::bm25::{self, TermField};
 use eyrie_milvus::logical::layout;
@@ -18,9 +18,7 @@ const SPARSE_VECTOR: i32 = 104;
 
 /// The fields with term vectors that a segment lacks.
 pub(super) fn missing_term_fields(item: &Item, segment: &SegmentBackup) -> Vec<TermField> {
-    // A function that cannot be read is Milvus's to refuse.
-    let fields = item.collection.schema.iter().flat_map(|schema| TermField::all_of(schema).unwrap_or_default());
-    fields.filter(|field| field.is_missing_in(segment)).collect()
+    TermField::list_readable(&item.collection).into_iter().filter(|field| field.is_missing_in(segment)).collect()
 }
 
 impl Run<'_> {
@@ -57,24 +55,20 @@ impl Run<'_> {
             None => Vec::new(),
         };
 
-        let analyzed = self.analyze(field, &texts, &selectors).await;
-        let vectors = analyzed.map_err(|failure| failure.context(format!("computing the field {}", field.name)))?;
+        let vectors = self.analyze(field, &texts, &selectors).await?;
         let descriptor = Descriptor { field: field.id, data_type: SPARSE_VECTOR, ..descriptor };
         Ok(binlog::log(&descriptor, EventKind::Insert, Physical::Text, &Values::Texts(vectors))?)
     }
 
-    /// The text of each row of a binlog; an empty one for a null.
+    /// The text of each row of a binlog.
     async fn read_texts(&self, key: &str) -> Result<(Descriptor, Vec<Vec<u8>>)> {
         let bytes = self.read_log(key).await?;
         let read = Log::read(&bytes).and_then(|log| Ok((log.descriptor, log.column()?)));
         let (descriptor, column) = read.map_err(|cause| self.damaged(key, &cause))?;
-        let Values::Texts(texts) = column.values else {
+        if !matches!(column.values, Values::Texts(_)) {
             return Err(Error::new(ErrorKind::Damaged, format!("{key} in {} has no texts", self.source)));
-        };
-
-        let mut texts = texts.into_iter();
-        let rows = column.valid.iter().map(|is_valid| if *is_valid { texts.next() } else { None });
-        Ok((descriptor, rows.map(Option::unwrap_or_default).collect()))
+        }
+        Ok((descriptor, list_texts(column)))
     }
 
     /// The term vector of each text.
@@ -89,6 +83,7 @@ impl Run<'_> {
             rows_by_selector.entry(selectors.get(row).map_or(&[], Vec::as_slice)).or_default().push(row);
         }
 
+        let add_context = |error: Error| error.context(format!("computing the field {}", field.name));
         let mut vectors = vec![Vec::new(); texts.len()];
         for (selector, rows) in rows_by_selector {
             let longest = rows.iter().map(|row| texts[*row].len()).max().unwrap_or(1);
@@ -98,10 +93,10 @@ impl Run<'_> {
                     placeholder: rows.iter().map(|row| texts[*row].clone()).collect(),
                     with_hash: true,
                 };
-                let results = self.milvus.run_analyzer(request).await?.results;
+                let results = self.milvus.run_analyzer(request).await.map_err(add_context)?.results;
                 if results.len() != rows.len() {
                     let what = format!("Milvus analyzed {} of {} texts", results.len(), rows.len());
-                    return Err(Error::new(ErrorKind::Refused, what));
+                    return Err(add_context(Error::new(ErrorKind::Refused, what)));
                 }
                 for (row, result) in rows.iter().zip(results) {
                     vectors[*row] = bm25::encode_vector(result.tokens.iter().map(|token| token.hash));
@@ -110,4 +105,13 @@ impl Run<'_> {
         }
         Ok(vectors)
     }
+}
+
+/// The text of each row; an empty one for a null.
+pub(super) fn list_texts(column: Column) -> Vec<Vec<u8>> {
+    let mut texts = match column.values {
+        Values::Texts(texts) => texts.into_iter(),
+        Values::Numbers(_) | Values::Fixed(..) => Vec::new().into_iter(),
+    };
+    column.valid.iter().map(|is_valid| if *is_valid { texts.next().unwrap_or_default() } else { Vec::new() }).collect()
 }

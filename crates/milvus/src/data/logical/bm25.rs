@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::meta::{CollectionSchema, FieldSchema, SegmentBackup};
+use super::meta::{CollectionBackup, CollectionSchema, FieldSchema, SegmentBackup};
 use crate::{Error, ErrorKind};
 
 /// Milvus's number of this type of function.
-pub(crate) const BM25: i32 = 1;
+pub const BM25: i32 = 1;
 /// Milvus hashes only this many bytes of a token.
 const HASHED_LEN_MAX: usize = 100;
 /// The analyzer of texts that name no other.
@@ -70,6 +70,11 @@ impl TermField {
             read().ok_or_else(|| Error::new(ErrorKind::Unconvertible, cause()))
         });
         fields.collect()
+    }
+
+    /// The same for a backup; none if a function cannot be read, which is Milvus's to refuse.
+    pub fn list_readable(collection: &CollectionBackup) -> Vec<Self> {
+        collection.schema.iter().flat_map(|schema| Self::all_of(schema).unwrap_or_default()).collect()
     }
 
     /// Whether a segment has the binlogs of the texts, but not those of this field.

@@ -6,18 +6,16 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use super::layout::COLUMN_GROUPS;
 use super::meta::{CollectionBackup, CollectionSchema, FieldSchema, SegmentBackup};
+use crate::data::salvage::schema::FIELD_FIRST;
 
 /// Milvus's own fields: the row ID and the timestamp. In storage version 2 they are in the first column group.
 const SYSTEM_FIELDS: [(i64, &str); 2] = [(0, "RowID"), (1, "Timestamp")];
-/// The lowest ID of a user's field.
-const USER_FIELD_MIN: i64 = 100;
 /// The lowest number of a vector's data type.
 const VECTOR_TYPE_MIN: i32 = 100;
 /// Numbers of data types from this one on are structs.
 const STRUCT_TYPE_MIN: i32 = 200;
-/// First storage version with column groups.
-const COLUMN_GROUPS: i64 = 2;
 /// First release of Milvus that can add a field to a collection.
 const ADDS_FIELDS: (u32, u32) = (2, 6);
 
@@ -87,7 +85,7 @@ pub(super) fn list_unused_ids(schema: &CollectionSchema) -> impl Iterator<Item =
     let arrays = schema.struct_array_fields.iter();
     let of_arrays = arrays.flat_map(|array| array.fields.iter().map(|field| field.field_id).chain([array.field_id]));
     let used: Vec<i64> = schema.fields.iter().map(|field| field.field_id).chain(of_arrays).collect();
-    (USER_FIELD_MIN..).filter(move |id| !used.contains(id))
+    (FIELD_FIRST..).filter(move |id| !used.contains(id))
 }
 
 /// With one folder per field, all fields of a segment have the same number of binlogs.
@@ -107,8 +105,7 @@ fn missing_fields(schema: &CollectionSchema, counts: &BTreeMap<i64, usize>, rele
 
     // Milvus leaves the dynamic field out of the schema that it returns. It follows the user's fields.
     let last = user_fields(schema).map(|field| field.field_id).max();
-    let is_hidden = schema.enable_dynamic_field && !schema.fields.iter().any(|field| field.is_dynamic);
-    if is_hidden && is_schema_fixed && last.is_some_and(|last| newest <= last) {
+    if hidden_dynamic_field(schema).is_some() && is_schema_fixed && last.is_some_and(|last| newest <= last) {
         missing.push("$meta".into());
     }
     missing
@@ -125,7 +122,7 @@ fn missing_groups(schema: &CollectionSchema, counts: &BTreeMap<i64, usize>) -> V
 /// Old releases of milvus-backup did not record the IDs of fields; such fields can't be checked.
 fn user_fields(schema: &CollectionSchema) -> impl Iterator<Item = &FieldSchema> {
     let of_structs = schema.struct_array_fields.iter().filter(|array| !array.nullable).flat_map(|array| &array.fields);
-    schema.fields.iter().chain(of_structs).filter(|field| field.field_id >= USER_FIELD_MIN)
+    schema.fields.iter().chain(of_structs).filter(|field| field.field_id >= FIELD_FIRST)
 }
 
 fn can_be_added(field: &FieldSchema) -> bool {

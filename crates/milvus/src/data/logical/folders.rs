@@ -37,8 +37,7 @@ pub fn collection_of_file(path: &str) -> Option<CollectionId> {
 ///
 /// Removes the segments whose manifest is not among them, and those that cannot be read, for which it returns faults.
 pub fn apply_manifests(collection: &mut CollectionBackup, manifests: &BTreeMap<i64, Bytes>) -> Removed {
-    let mut fields = collection.schema.iter().flat_map(|schema| &schema.fields);
-    let key = fields.find(|field| field.is_primary_key).map_or(TIME_FIELD, |field| field.field_id);
+    let key = collection.key_field_id().unwrap_or(TIME_FIELD);
 
     let mut removed = Removed::default();
     let mut keep = |segment: &mut SegmentBackup| {
@@ -51,8 +50,7 @@ pub fn apply_manifests(collection: &mut CollectionBackup, manifests: &BTreeMap<i
         }
 
         if segment.is_l0 {
-            let logs = segment.deltalogs.iter().flat_map(|field| &field.binlogs);
-            removed.deletes += logs.map(|log| log.entries_num.unsigned_abs()).sum::<u64>().max(1);
+            removed.deletes += segment.count_deletes().max(1);
         } else {
             removed.rows += segment.num_of_rows.unsigned_abs().max(1);
         }

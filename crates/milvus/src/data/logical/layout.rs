@@ -146,7 +146,7 @@ pub fn field_logs(segment: &SegmentBackup, grouping: Grouping, field: FieldId) -
 pub const COLUMN_GROUPS: i64 = 2;
 
 /// The groups of logs that may have the values of a scalar field, the likeliest first. Only their files tell for sure.
-pub fn groups_for(collection: &super::meta::CollectionBackup, segment: &SegmentBackup, field: i64) -> Vec<i64> {
+pub fn groups_for(collection: &CollectionBackup, segment: &SegmentBackup, field: i64) -> Vec<i64> {
     if segment.storage_version < COLUMN_GROUPS {
         return vec![field];
     }
@@ -155,8 +155,8 @@ pub fn groups_for(collection: &super::meta::CollectionBackup, segment: &SegmentB
     }
 
     // A vector is alone in a group with its own ID.
-    let fields = || collection.schema.iter().flat_map(|schema| &schema.fields);
-    let is_vector = |group: i64| fields().any(|one| one.field_id == group && super::is_vector_type(one.data_type));
+    let is_vector =
+        |group: i64| collection.fields().any(|one| one.field_id == group && super::is_vector_type(one.data_type));
     let mut groups: Vec<i64> = segment.binlogs.iter().map(|group| group.field_id).collect();
     groups.retain(|group| !is_vector(*group));
     groups.sort_by_key(|group| (*group != 0, *group != field, *group));

@@ -495,6 +495,16 @@ impl CollectionBackup {
         if self.db_name.is_empty() { "default" } else { &self.db_name }
     }
 
+    /// The fields of its schema.
+    pub fn fields(&self) -> impl Iterator<Item = &FieldSchema> {
+        self.schema.iter().flat_map(|schema| &schema.fields)
+    }
+
+    /// The ID of its primary key.
+    pub fn key_field_id(&self) -> Option<i64> {
+        self.fields().find(|field| field.is_primary_key).map(|field| field.field_id)
+    }
+
     /// All segments: those of partitions, and the L0 segments for all partitions.
     pub fn segments(&self) -> impl Iterator<Item = &SegmentBackup> {
         self.partition_backups.iter().flat_map(|partition| &partition.segment_backups).chain(&self.l0_segments)
@@ -507,6 +517,11 @@ impl CollectionBackup {
 }
 
 impl SegmentBackup {
+    /// The number of entries in its delta logs, as far as they are recorded.
+    pub fn count_deletes(&self) -> u64 {
+        self.deltalogs.iter().flat_map(|field| &field.binlogs).map(|log| log.entries_num.unsigned_abs()).sum()
+    }
+
     /// Size of all logs in bytes.
     pub fn logs_len(&self) -> i64 {
         self.binlogs.iter().chain(&self.deltalogs).flat_map(|logs| &logs.binlogs).map(|log| log.log_size).sum()

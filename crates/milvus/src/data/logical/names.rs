@@ -188,21 +188,13 @@ impl Renames {
 
     /// All new names of a collection; several rules may apply to it.
     pub fn all(&self, from: &CollectionName) -> Vec<CollectionName> {
-        let named = self.rules.iter().filter_map(|rule| match rule {
-            Rename::Collection(old, new) if old == from => Some(new.clone()),
-            _ => None,
-        });
-        let named: Vec<CollectionName> = named.collect();
+        let named: Vec<CollectionName> = self.list_named(from).collect();
         if named.is_empty() { vec![self.apply(from)] } else { named }
     }
 
     /// The new name of a collection.
     pub fn apply(&self, from: &CollectionName) -> CollectionName {
-        let single = self.rules.iter().find_map(|rule| match rule {
-            Rename::Collection(old, new) if old == from => Some(new.clone()),
-            _ => None,
-        });
-        if let Some(new) = single {
+        if let Some(new) = self.list_named(from).next() {
             return new;
         }
         let database = self.rules.iter().find_map(|rule| match rule {
@@ -211,6 +203,14 @@ impl Renames {
         });
         let database = database.unwrap_or_else(|| from.database.clone());
         CollectionName { database, name: format!("{}{}", from.name, self.suffix) }
+    }
+
+    /// The names that the rules for this very collection give it.
+    fn list_named(&self, from: &CollectionName) -> impl Iterator<Item = CollectionName> {
+        self.rules.iter().filter_map(move |rule| match rule {
+            Rename::Collection(old, new) if old == from => Some(new.clone()),
+            _ => None,
+        })
     }
 }
 

@@ -22,9 +22,7 @@ impl CollectionSchema {
         };
         let mut fields = vec![hidden(ROW_ID_FIELD, "RowID", INT64), hidden(TIME_FIELD, "Timestamp", INT64)];
         fields.extend(self.fields.iter().cloned());
-        fields.extend(
-            hidden_dynamic_field(self).map(|id| FieldSchema { is_dynamic: true, ..hidden(id, DYNAMIC_NAME, JSON) }),
-        );
+        fields.extend(hidden_dynamic_field(self).map(FieldSchema::dynamic));
 
         for array in &self.struct_array_fields {
             for member in &array.fields {
@@ -45,14 +43,17 @@ impl CollectionSchema {
         if hidden_dynamic_field(self).is_none() {
             return;
         }
-        let name = DYNAMIC_NAME.into();
-        let field = FieldSchema { field_id, name, data_type: JSON, is_dynamic: true, ..FieldSchema::default() };
         let later = self.fields.iter().position(|other| other.field_id > field_id);
-        self.fields.insert(later.unwrap_or(self.fields.len()), field);
+        self.fields.insert(later.unwrap_or(self.fields.len()), FieldSchema::dynamic(field_id));
     }
 }
 
 impl FieldSchema {
+    /// The dynamic field with this ID.
+    pub(crate) fn dynamic(field_id: i64) -> Self {
+        Self { field_id, name: DYNAMIC_NAME.into(), data_type: JSON, is_dynamic: true, ..Self::default() }
+    }
+
     /// Encodes rows of this field as a binlog. `at` needs no field and no type.
     ///
     /// # Errors

@@ -2,8 +2,8 @@
 
 use serde::Deserialize;
 
-use super::PrimaryKey;
 use super::schema::{INT64, VARCHAR};
+use super::{JsonKey, PrimaryKey};
 use crate::Error;
 use crate::data::binlog::{Log, Parquet, Values};
 
@@ -67,25 +67,13 @@ pub fn delete(line: &[u8]) -> Option<(PrimaryKey, u64)> {
     #[derive(Deserialize)]
     #[serde(untagged)]
     enum Pk {
-        Number(i64),
-        Text(String),
-        Boxed { value: Value },
+        Plain(JsonKey),
+        Boxed { value: JsonKey },
     }
-    #[derive(Deserialize)]
-    #[serde(untagged)]
-    enum Value {
-        Number(i64),
-        Text(String),
-    }
-    let number = PrimaryKey::Number;
-    let text = |text: String| PrimaryKey::Text(text.into_bytes().into());
-    if let Ok(line) = serde_json::from_slice::<Line>(line) {
-        let key = match line.pk {
-            Pk::Number(value) | Pk::Boxed { value: Value::Number(value) } => number(value),
-            Pk::Text(value) | Pk::Boxed { value: Value::Text(value) } => text(value),
-        };
-        return Some((key, line.ts));
+
+    if let Ok(Line { pk: Pk::Plain(key) | Pk::Boxed { value: key }, ts }) = serde_json::from_slice(line) {
+        return Some((key.into(), ts));
     }
     let (key, at) = std::str::from_utf8(line).ok()?.split_once(',')?;
-    Some((number(key.parse().ok()?), at.parse().ok()?))
+    Some((PrimaryKey::Number(key.parse().ok()?), at.parse().ok()?))
 }

@@ -66,6 +66,23 @@ impl serde::Serialize for PrimaryKey {
     }
 }
 
+/// A primary key in Milvus's JSON.
+#[derive(Clone, serde::Deserialize)]
+#[serde(untagged)]
+pub(crate) enum JsonKey {
+    Number(i64),
+    Text(String),
+}
+
+impl From<JsonKey> for PrimaryKey {
+    fn from(key: JsonKey) -> Self {
+        match key {
+            JsonKey::Number(number) => Self::Number(number),
+            JsonKey::Text(text) => Self::Text(text.into_bytes().into()),
+        }
+    }
+}
+
 /// An order-independent checksum over a multiset of keys. Equal multisets have equal checksums; collisions are
 /// unlikely.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

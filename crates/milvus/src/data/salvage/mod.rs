@@ -19,6 +19,7 @@ mod segment_order;
 
 pub(crate) use deletes::format_delete;
 pub use deletes::{delete, read_deletes};
+pub(crate) use key::JsonKey;
 pub use key::{KeyChecksum, PrimaryKey};
 pub use key_scan::{KeyPartition, KeyScan, SegmentCounts};
 pub use rows::Rows;

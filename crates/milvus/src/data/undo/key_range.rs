@@ -4,20 +4,13 @@ use std::ops::RangeInclusive;
 
 use serde::Deserialize;
 
-use crate::data::salvage::PrimaryKey;
+use crate::data::salvage::{JsonKey, PrimaryKey};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Statistics {
-    min_pk: Bound,
-    max_pk: Bound,
-}
-
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum Bound {
-    Number(i64),
-    Text(String),
+    min_pk: JsonKey,
+    max_pk: JsonKey,
 }
 
 /// The range of the keys that a log describes; `None` if its format is unknown. A merged log is a list of such logs.
@@ -26,17 +19,8 @@ pub fn read_key_range(log: &[u8]) -> Option<RangeInclusive<PrimaryKey>> {
         b'[' => serde_json::from_slice(log).ok()?,
         _ => vec![serde_json::from_slice(log).ok()?],
     };
-    let bounds = || all.iter().flat_map(|one| [&one.min_pk, &one.max_pk]).map(Bound::to_key);
+    let bounds = || all.iter().flat_map(|one| [&one.min_pk, &one.max_pk]).cloned().map(PrimaryKey::from);
     Some(bounds().min()?..=bounds().max()?)
-}
-
-impl Bound {
-    fn to_key(&self) -> PrimaryKey {
-        match self {
-            Self::Number(number) => PrimaryKey::Number(*number),
-            Self::Text(text) => PrimaryKey::Text(text.as_bytes().into()),
-        }
-    }
 }
 
 #[cfg(test)]

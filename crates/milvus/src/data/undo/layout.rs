@@ -11,7 +11,7 @@ use crate::data::logical::meta::{CollectionSchema, FieldSchema};
 use crate::data::long_texts::TEXT;
 use crate::data::salvage::PrimaryKey;
 use crate::data::salvage::schema::type_name;
-use crate::data::wal::columns::{Column, GEOMETRY, JSON, decode_deleted_keys};
+use crate::data::wal::columns::{Column, GEOMETRY, decode_deleted_keys};
 use crate::data::wal::{Body, LogMessage};
 use crate::{Error, ErrorKind};
 
@@ -55,13 +55,7 @@ impl RowLayout {
     /// # Errors
     /// The type of a field is unknown.
     pub fn of(schema: &CollectionSchema) -> Result<Self, Error> {
-        let dynamic = hidden_dynamic_field(schema).map(|field_id| FieldSchema {
-            field_id,
-            name: "$meta".into(),
-            data_type: JSON,
-            is_dynamic: true,
-            ..FieldSchema::default()
-        });
+        let dynamic = hidden_dynamic_field(schema).map(FieldSchema::dynamic);
         let plain = schema.fields.iter().chain(&dynamic).filter(|field| !field.is_function_output);
         let members =
             schema.struct_array_fields.iter().flat_map(|array| array.fields.iter().map(|one| (one, Some(&array.name))));

@@ -87,7 +87,8 @@ impl<'a> BinlogReader<'a> {
     pub(super) fn estimate_cost(&self, message_bytes: u64) -> CountCost {
         let key_bytes: u64 = self.batches.iter().map(|batch| self.estimate_key_bytes(batch)).sum();
         let delete_bytes: u64 = self.delete_logs.iter().map(|(_, entry)| entry.len).sum();
-        let writes = self.backup.rows().unsigned_abs() + self.backup.segments().map(count_deletes).sum::<u64>();
+        let writes =
+            self.backup.rows().unsigned_abs() + self.backup.segments().map(SegmentBackup::count_deletes).sum::<u64>();
         CountCost { message_bytes, binlog_bytes: key_bytes + delete_bytes, writes }
     }
 
@@ -142,8 +143,12 @@ impl<'a> BinlogReader<'a> {
         let kept = std::mem::take(&mut self.batches).into_iter().rfind(|batch| {
             let logs = self.delete_logs.iter().filter(|(segment, _)| applies(segment, batch));
             let bytes = self.estimate_key_bytes(batch) + logs.map(|(_, entry)| entry.len).sum::<u64>();
-            let deletes: u64 =
-                self.backup.segments().filter(|segment| applies(segment, batch)).map(count_deletes).sum();
+            let deletes: u64 = self
+                .backup
+                .segments()
+                .filter(|segment| applies(segment, batch))
+                .map(SegmentBackup::count_deletes)
+                .sum();
             bytes <= budget.sample_share() && deletes <= budget.writes_max()
         });
 
@@ -225,8 +230,4 @@ fn spend(budget: &mut Budget, entry: &Entry) -> Result<()> {
         true => Ok(()),
         false => Err(obstacle("its binlogs exceed `agent.drill-compare-bytes`")),
     }
-}
-
-fn count_deletes(segment: &SegmentBackup) -> u64 {
-    segment.deltalogs.iter().flat_map(|field| &field.binlogs).map(|log| log.entries_num.unsigned_abs()).sum()
 }

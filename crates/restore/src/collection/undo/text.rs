@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use eyrie_milvus::logical::bm25::BM25;
 use eyrie_milvus::undo::{Effect, Fate};
 use eyrie_repository::wording::{duration, plural};
 use eyrie_text::printable;
@@ -10,9 +11,6 @@ use eyrie_text::printable;
 use super::prepare::{KeySource, Session, find_ttl_ms};
 use super::{UndoPlan, UndoReport};
 use crate::render::write_list;
-
-/// Milvus's number of the function that computes term vectors. All others call a model.
-const BM25: i32 = 1;
 
 /// What a plan says of the rows with this fate, after their number.
 pub fn describe_fate(fate: Fate, rows: u64) -> &'static str {

@@ -18,6 +18,7 @@ use eyrie_milvus::long_texts::{TEXT, TextColumn};
 use super::SegmentWriter;
 use super::long_texts::LongTextReader;
 use crate::Result;
+use crate::commands::restore::term_vectors::list_texts;
 use crate::limits::{COLUMN_PART_LEN, CONVERTED_FILE_LEN_MAX};
 
 /// The conversion of one such segment.
@@ -66,8 +67,7 @@ impl<'f> FolderWriter<'f> {
             }
         }
 
-        let schemas = writer.item.collection.schema.iter();
-        let term_fields: Vec<_> = schemas.flat_map(|schema| TermField::all_of(schema).unwrap_or_default()).collect();
+        let term_fields = TermField::list_readable(&writer.item.collection);
         for (field, source_id) in absent {
             if let Some(terms) = term_fields.iter().find(|terms| Some(terms.id) == source_id) {
                 self.compute_terms(field, terms, &parts).await?;
@@ -152,8 +152,7 @@ impl<'f> FolderWriter<'f> {
                 Some((id, reader)) => list_texts(self.read_values(reader, *id, part).await?),
                 None => Vec::new(),
             };
-            let analyzed = writer.run.analyze(terms, &texts, &selectors).await;
-            let vectors = analyzed.map_err(|failure| failure.context(format!("computing the field {}", field.name)))?;
+            let vectors = writer.run.analyze(terms, &texts, &selectors).await?;
             let column = Column { valid: vec![true; vectors.len()], values: Values::Texts(vectors) };
             self.write_part(field, part, column).await?;
         }
@@ -172,8 +171,7 @@ impl<'f> FolderWriter<'f> {
     }
 
     fn is_text(&self, id: i64) -> bool {
-        let mut fields = self.writer.item.collection.schema.iter().flat_map(|schema| &schema.fields);
-        fields.any(|field| field.field_id == id && field.data_type == TEXT)
+        self.writer.item.collection.fields().any(|field| field.field_id == id && field.data_type == TEXT)
     }
 }
 
@@ -223,13 +221,4 @@ fn cut_at(ends: &BTreeSet<u64>, rows_max: u64) -> Vec<Range<u64>> {
         }
     }
     parts
-}
-
-/// The text of each row; an empty one for a null.
-fn list_texts(column: Column) -> Vec<Vec<u8>> {
-    let mut texts = match column.values {
-        Values::Texts(texts) => texts.into_iter(),
-        Values::Numbers(_) | Values::Fixed(..) => Vec::new().into_iter(),
-    };
-    column.valid.iter().map(|is_valid| if *is_valid { texts.next().unwrap_or_default() } else { Vec::new() }).collect()
 }
