@@ -17,8 +17,8 @@ use futures::{StreamExt, TryStreamExt};
 
 use super::contents::{ArchivedLogs, Contents};
 use super::copy::{Binlog, advise_on_archive};
+use super::log_files::download_log;
 use super::metadata::CollectionAtPoint;
-use super::undo::log_files::download_log;
 use crate::limits::SEGMENTS_COUNTED_AT_ONCE;
 
 /// Gives such segments the files that their manifests list. Returns what is left out for want of a usable manifest.

@@ -33,6 +33,7 @@ mod execute;
 mod export;
 mod later_settings;
 mod live_rows;
+mod log_files;
 mod manifests;
 mod metadata;
 mod point;

@@ -16,8 +16,8 @@ use eyrie_repository::{HeldFiles, Result};
 use super::obstacle;
 use super::turn::{Budget, CountCost, Extent};
 use crate::collection::contents::{ArchivedLogs, find_log};
+use crate::collection::log_files::{LogFile, assemble, download_log};
 use crate::collection::metadata::CollectionAtPoint;
-use crate::collection::undo::log_files::{LogFile, assemble, download_log};
 use crate::limits::COMPARED_ROWS;
 
 /// The archived binlogs of one collection.

@@ -67,13 +67,13 @@ pub(super) fn hash(bytes: &[u8]) -> NonZeroU64 {
 }
 
 /// A file that only this process can read, and that is gone when it ends. Rows are not encrypted in it.
-pub(super) fn create_unnamed(folder: &Path) -> Result<File> {
+pub(crate) fn create_unnamed(folder: &Path) -> Result<File> {
     let path = folder.join(eyrie_object_storage::ids::random_hex(8));
     let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(&path);
     file.and_then(|file| std::fs::remove_file(&path).map(|()| file)).map_err(|cause| lack_room(folder, cause))
 }
 
-pub(super) fn lack_room(folder: &Path, cause: std::io::Error) -> Error {
+pub(crate) fn lack_room(folder: &Path, cause: std::io::Error) -> Error {
     Error::local("write a temporary file in", folder, cause)
         .advise("make room for the rows there, or choose another directory with --scratch")
 }

@@ -22,11 +22,11 @@ use futures::{StreamExt, TryStreamExt};
 
 use super::super::contents::{ArchivedLogs, Contents, archived_logs, find_log};
 use super::super::copy::Binlog;
+use super::super::log_files::{LogFile, assemble, count_rows_at_once, download_log, invalid};
 use super::super::metadata::{CollectionAtPoint, Instance};
 use super::super::point::Reader;
 use super::super::temporary_log::TemporaryFile;
 use super::ledger::{KeyIndex, Ledger};
-use super::log_files::{LogFile, assemble, count_rows_at_once, download_log, invalid};
 use crate::limits::SEGMENTS_COUNTED_AT_ONCE;
 
 /// Reads the binlogs of one collection.

@@ -17,8 +17,8 @@ use eyrie_repository::archive::relocation::CurrentIndex;
 use eyrie_repository::{Error, ErrorKind, HeldFiles, Result};
 use futures::TryStreamExt;
 
-use super::row_store::{create_unnamed, lack_room};
-use crate::collection::temporary_log::{TemporaryFile, TemporaryLog};
+use super::temporary_log::{TemporaryFile, TemporaryLog};
+use super::undo::row_store::{create_unnamed, lack_room};
 use crate::limits::{UNDO_DECODED_ROWS, UNDO_WINDOW_LEN};
 
 /// The bytes at the end of a Parquet file that give the length of its footer.
@@ -28,7 +28,7 @@ const END_LEN: u64 = 8;
 type TakeRows<'t> = dyn FnMut(Column, u64) -> Result<()> + 't;
 
 /// A verified log in a temporary file. A group of columns can have a gigabyte, so it is decoded chunk by chunk.
-pub(in crate::collection) struct LogFile {
+pub(super) struct LogFile {
     file: File,
     folder: PathBuf,
     len: u64,
@@ -43,12 +43,7 @@ pub(in crate::collection) struct LogFile {
 }
 
 impl LogFile {
-    pub(in crate::collection) async fn fetch(
-        archive: &HeldFiles,
-        entry: &Entry,
-        group: i64,
-        folder: &Path,
-    ) -> Result<Self> {
+    pub(super) async fn fetch(archive: &HeldFiles, entry: &Entry, group: i64, folder: &Path) -> Result<Self> {
         let copy = |from: HeldFiles, entry: Entry| async move {
             let mut content = from.stream_object(&entry).await?;
             let mut file = create_unnamed(folder)?;
@@ -70,11 +65,11 @@ impl LogFile {
     }
 
     /// Applies what the manifest of its segment says about it, if that has one.
-    pub(in crate::collection) fn of_segment(self, segment: &SegmentBackup) -> Self {
+    pub(super) fn of_segment(self, segment: &SegmentBackup) -> Self {
         Self { listed_fields: segment.folder.as_ref().map(|folder| folder.fields_of(self.group).to_vec()), ..self }
     }
 
-    pub(in crate::collection) fn has(&self, field: i64) -> bool {
+    pub(super) fn has(&self, field: i64) -> bool {
         self.listed_fields.as_ref().is_none_or(|fields| fields.contains(&field))
             && self.footer.as_ref().map_or(self.group == field, |footer| footer.position_of(field).is_some())
     }
@@ -125,7 +120,7 @@ impl LogFile {
     }
 
     /// All values of a field without nulls.
-    pub(in crate::collection) fn read_values(&self, field: i64) -> Result<Values> {
+    pub(super) fn read_values(&self, field: i64) -> Result<Values> {
         let mut all: Option<Column> = None;
         self.read_field(field, &|_| true, &mut |column, _| {
             all = Some(match all.take() {
@@ -184,7 +179,7 @@ impl LogFile {
 }
 
 /// A verified log in memory.
-pub(in crate::collection) async fn download_log(archive: &HeldFiles, entry: &Entry) -> Result<Bytes> {
+pub(super) async fn download_log(archive: &HeldFiles, entry: &Entry) -> Result<Bytes> {
     let read = |from: HeldFiles, entry| async move { from.read_object(&entry).await };
     CurrentIndex::new(archive).read_anywhere(entry, read).await
 }
@@ -197,12 +192,7 @@ pub(super) fn count_rows_at_once(logs: &[LogFile], rows: u64) -> usize {
 }
 
 /// The rows at these ascending positions, of logs with `count` rows.
-pub(in crate::collection) fn assemble(
-    layout: &RowLayout,
-    logs: &[LogFile],
-    count: u64,
-    positions: &[u64],
-) -> Result<Vec<Vec<u8>>> {
+pub(super) fn assemble(layout: &RowLayout, logs: &[LogFile], count: u64, positions: &[u64]) -> Result<Vec<Vec<u8>>> {
     let newest_field = logs.iter().filter_map(LogFile::find_newest_field).max().unwrap_or(0);
     let mut rows = vec![Vec::new(); positions.len()];
     for (index, field) in layout.field_ids().enumerate() {
