@@ -1,10 +1,7 @@
 //! Assembles rows from the logs of a segment that have the same rows: one for each field, or for each group of columns.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
-use std::io::Write;
-use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -17,8 +14,7 @@ use eyrie_repository::archive::relocation::CurrentIndex;
 use eyrie_repository::{Error, ErrorKind, HeldFiles, Result};
 use futures::TryStreamExt;
 
-use super::temporary_log::{TemporaryFile, TemporaryLog};
-use super::undo::row_store::{create_unnamed, lack_room};
+use super::temporary_log::{TemporaryFile, TemporaryLog, advise_on_scratch};
 use crate::limits::{UNDO_DECODED_ROWS, UNDO_WINDOW_LEN};
 
 /// The bytes at the end of a Parquet file that give the length of its footer.
@@ -29,8 +25,7 @@ type TakeRows<'t> = dyn FnMut(Column, u64) -> Result<()> + 't;
 
 /// A verified log in a temporary file. A group of columns can have a gigabyte, so it is decoded chunk by chunk.
 pub(super) struct LogFile {
-    file: File,
-    folder: PathBuf,
+    file: TemporaryFile,
     len: u64,
     /// The ID of its folder, which is that of its field unless it is a group.
     group: i64,
@@ -46,17 +41,16 @@ impl LogFile {
     pub(super) async fn fetch(archive: &HeldFiles, entry: &Entry, group: i64, folder: &Path) -> Result<Self> {
         let copy = |from: HeldFiles, entry: Entry| async move {
             let mut content = from.stream_object(&entry).await?;
-            let mut file = create_unnamed(folder)?;
+            let file = TemporaryFile::in_scratch(folder)?;
             while let Some(bytes) = content.try_next().await? {
-                file.write_all(&bytes).map_err(|cause| lack_room(folder, cause))?;
+                file.append(&bytes).map_err(advise_on_scratch)?;
             }
             Ok(file)
         };
         let file = CurrentIndex::new(archive).read_anywhere(entry, copy).await?;
 
         let (footer, listed_fields, long_texts) = Default::default();
-        let mut log =
-            Self { file, folder: folder.to_owned(), len: entry.len, group, footer, listed_fields, long_texts };
+        let mut log = Self { file, len: entry.len, group, footer, listed_fields, long_texts };
         if Parquet::is_start(&log.read(0..END_LEN.min(log.len))?) {
             let footer_len = Parquet::footer_len(&log.read_end(END_LEN)?, log.len).map_err(invalid)?;
             log.footer = Parquet::of_tail(&log.read_end(footer_len)?, log.len).map_err(invalid)?;
@@ -172,9 +166,7 @@ impl LogFile {
     }
 
     fn read(&self, range: std::ops::Range<u64>) -> Result<Bytes> {
-        let mut bytes = vec![0; (range.end - range.start) as usize];
-        let read = self.file.read_exact_at(&mut bytes, range.start);
-        read.map(|()| bytes.into()).map_err(|cause| Error::local("read a temporary file in", &self.folder, cause))
+        Ok(self.file.read(range.start, range.end - range.start)?.into())
     }
 }
 

@@ -1,6 +1,7 @@
-//! A binlog that was made of messages, while it waits for its copy to Milvus's bucket.
+//! Temporary files for rows and logs that need not fit in memory.
 
 use std::fs::File;
+use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use eyrie_archive::Sha256;
 use eyrie_repository::archive::archive_reader::create_temporary;
 use eyrie_repository::{Error, Result};
 
-/// A file with many binlogs. It has no name, so that a killed process leaves no rows behind.
+/// A file that only grows. It has no name, so that a killed process leaves no rows behind; they are not encrypted in it.
 #[derive(Debug)]
 pub(super) struct TemporaryFile {
     file: File,
@@ -33,27 +34,59 @@ impl TemporaryFile {
         let file = created.map_err(|cause| Error::local("create a temporary file in", folder, cause))?;
         Ok(Arc::new(Self { file, len: AtomicU64::new(0), folder: folder.to_owned() }))
     }
+
+    /// The same in the folder of `--scratch`, which exists.
+    pub(super) fn in_scratch(folder: &Path) -> Result<Self> {
+        let file = create_temporary(folder).map_err(|cause| advise_on_scratch(describe_failed_write(folder, cause)))?;
+        Ok(Self { file, len: AtomicU64::new(0), folder: folder.to_owned() })
+    }
+
+    pub(super) fn len(&self) -> u64 {
+        self.len.load(Ordering::Relaxed)
+    }
+
+    /// Returns the offset of the bytes.
+    pub(super) fn append(&self, bytes: &[u8]) -> Result<u64> {
+        let offset = self.len.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+        self.file.write_all_at(bytes, offset).map_err(|cause| describe_failed_write(&self.folder, cause))?;
+        Ok(offset)
+    }
+
+    pub(super) fn read(&self, offset: u64, len: u64) -> Result<Vec<u8>> {
+        let mut bytes = vec![0; len as usize];
+        self.file.read_exact_at(&mut bytes, offset).map_err(|cause| self.describe_failed_read(cause))?;
+        Ok(bytes)
+    }
+
+    pub(super) fn describe_failed_read(&self, cause: io::Error) -> Error {
+        Error::local("read a temporary file in", &self.folder, cause)
+    }
 }
 
 impl TemporaryLog {
     pub(super) fn write(shared: &Arc<TemporaryFile>, bytes: &[u8]) -> Result<Self> {
-        let len = bytes.len() as u64;
-        let offset = shared.len.fetch_add(len, Ordering::Relaxed);
-        let written = shared.file.write_all_at(bytes, offset);
-        written.map_err(|cause| Error::local("write a temporary file in", &shared.folder, cause))?;
-        Ok(Self { len, sha256: Sha256::of(bytes), offset, shared: shared.clone() })
+        let offset = shared.append(bytes)?;
+        Ok(Self { len: bytes.len() as u64, sha256: Sha256::of(bytes), offset, shared: shared.clone() })
     }
 
     /// Its verified content.
     pub(super) fn read(&self) -> Result<Vec<u8>> {
-        let failed = |cause: std::io::Error| Error::local("read a temporary file in", &self.shared.folder, cause);
-        let mut bytes = vec![0; self.len as usize];
-        self.shared.file.read_exact_at(&mut bytes, self.offset).map_err(failed)?;
+        let bytes = self.shared.read(self.offset, self.len)?;
         if Sha256::of(&bytes) != self.sha256 {
-            return Err(failed(std::io::Error::other("the file has changed since it was written")));
+            return Err(self
+                .shared
+                .describe_failed_read(io::Error::other("the file has changed since it was written")));
         }
         Ok(bytes)
     }
+}
+
+pub(super) fn advise_on_scratch(error: Error) -> Error {
+    error.advise("make room for the rows there, or choose another directory with --scratch")
+}
+
+fn describe_failed_write(folder: &Path, cause: io::Error) -> Error {
+    Error::local("write a temporary file in", folder, cause)
 }
 
 #[cfg(test)]

@@ -227,7 +227,7 @@ impl Writer<'_> {
     }
 
     /// Decides about each key again, with the newest writes.
-    fn take_batch(&mut self, group: Group, keys: &mut VecDeque<KeyIndex>) -> Result<Batch> {
+    fn take_batch(&self, group: Group, keys: &mut VecDeque<KeyIndex>) -> Result<Batch> {
         let has_model = text::list_models(&self.session).next().is_some();
         let rows_max =
             if has_model && group.verb != Verb::Delete { UNDO_BATCH_ROWS_WITH_MODEL } else { UNDO_BATCH_ROWS };

@@ -42,7 +42,7 @@ impl Session {
     }
 
     /// Fails if rows are back without their earlier vectors.
-    pub(super) fn check_embeddings(&mut self, report: &UndoReport) -> Result<()> {
+    pub(super) fn check_embeddings(&self, report: &UndoReport) -> Result<()> {
         let changed = self.ledger.count_changed_embeddings()?;
         if changed == 0 {
             return Ok(());

@@ -161,7 +161,7 @@ impl Ledger {
     }
 
     /// The number of restored rows to which the model has given other vectors than they had.
-    pub(super) fn count_changed_embeddings(&mut self) -> Result<u64> {
+    pub(super) fn count_changed_embeddings(&self) -> Result<u64> {
         let mut count = 0;
         for index in (0..self.keys.len()).filter(|_| self.layout.has_computed_fields()) {
             if self.fate_of(index) == Some(Fate::Restore)

@@ -25,7 +25,7 @@ mod other_undos;
 mod prepare;
 mod requests;
 pub(super) mod row_log;
-pub(super) mod row_store;
+mod row_store;
 mod segments;
 mod shared_journals;
 mod text;

@@ -380,8 +380,8 @@ impl Session {
     }
 
     /// Milvus would reject a whole request because of one such row.
-    fn refuse_hidden_names(&mut self) -> Result<()> {
-        let ledger = &mut self.ledger;
+    fn refuse_hidden_names(&self) -> Result<()> {
+        let ledger = &self.ledger;
         let count = if ledger.layout.may_hide_names() { ledger.keys.len() } else { 0 };
         for index in 0..count {
             for row in ledger.list_steps(index).into_iter().filter_map(|step| step.row) {

@@ -217,7 +217,7 @@ impl SegmentReader<'_> {
     }
 
     async fn fetch(&self, segment: &SegmentBackup, group: i64, path: &str) -> Result<LogFile> {
-        Ok(LogFile::fetch(self.archive, self.find(path)?, group, &self.ledger.rows.folder()).await?.of_segment(segment))
+        Ok(LogFile::fetch(self.archive, self.find(path)?, group, self.ledger.rows.folder()).await?.of_segment(segment))
     }
 
     /// Gives the logs the long texts of the rows at these ascending positions.
@@ -225,7 +225,7 @@ impl SegmentReader<'_> {
         let Some(folder) = &segment.folder else { return Ok(()) };
         for field in self.ledger.layout.text_field_ids() {
             let Some(log) = logs.iter_mut().find(|log| log.has(field)) else { continue };
-            let store = TemporaryFile::create(&self.ledger.rows.folder())?;
+            let store = TemporaryFile::create(self.ledger.rows.folder())?;
             for (name, rows) in log.list_long_texts(field, positions)? {
                 let unlisted = || invalid(format!("a row has its text in {name}, which the manifest omits"));
                 let listed = folder.find_long_texts(field, &name).ok_or_else(unlisted)?;
