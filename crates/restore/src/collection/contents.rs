@@ -22,6 +22,7 @@ use eyrie_repository::{Archive, Error, ErrorKind, Result};
 use futures::{StreamExt, TryStreamExt};
 
 use super::copy::Binlog;
+use super::log_files::invalid;
 use super::manifests::{read_manifests, refuse_rows};
 use super::metadata::CollectionAtPoint;
 use super::point::Reader;
@@ -240,6 +241,11 @@ impl Contents {
         TermField::list_readable(backup)
             .iter()
             .any(|field| backup.segments().any(|segment| field.is_missing_in(segment)))
+    }
+
+    /// The binlog with this path below the folder of a backup.
+    pub(super) fn find_binlog(&self, path: &str) -> Result<Binlog> {
+        self.binlogs.get(path).cloned().ok_or_else(|| invalid("a log is missing"))
     }
 
     /// The binlogs that are objects of the archive.

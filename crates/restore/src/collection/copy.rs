@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use eyrie_archive::{Entry, FileHash};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
@@ -31,6 +32,20 @@ impl Binlog {
             Self::Replayed(log) => (log.len, log.sha256.into()),
         }
     }
+
+    /// Its verified bytes.
+    pub(super) async fn read(&self, archive: &HeldFiles) -> Result<Bytes> {
+        match self {
+            Self::Archived(entry) => download_log(archive, entry).await,
+            Self::Replayed(log) => Ok(log.read()?.into()),
+        }
+    }
+}
+
+/// A verified log in memory.
+pub(super) async fn download_log(archive: &HeldFiles, entry: &Entry) -> Result<Bytes> {
+    let read = |from: HeldFiles, entry| async move { from.read_object(&entry).await };
+    CurrentIndex::new(archive).read_anywhere(entry, read).await
 }
 
 /// Makes `binlogs/` in the folder contain exactly these files, since Milvus imports all that it finds. Intact copies of

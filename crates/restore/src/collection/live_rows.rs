@@ -3,31 +3,31 @@
 use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
-use bytes::Bytes;
 use eyrie_archive::PointInTime;
-use eyrie_milvus::binlog::{Values, read_values};
-use eyrie_milvus::ids::{CollectionId, FieldId, HybridTs};
+use eyrie_milvus::binlog::Values;
+use eyrie_milvus::ids::{CollectionId, HybridTs};
 use eyrie_milvus::logical::meta::SegmentBackup;
 use eyrie_milvus::logical::{Deletes, Grouping, RowCount, layout};
 use eyrie_milvus::salvage::schema::TIME_FIELD;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::archive::relocation::CurrentIndex;
 use eyrie_repository::archive::rows::millis_of;
 use eyrie_repository::findings::{ChangeOutcome, ChangeWarning, Warning};
-use eyrie_repository::{Archive, Error, ErrorKind, HeldFiles, Result};
+use eyrie_repository::{Archive, Result};
 use futures::{StreamExt, TryStreamExt};
 
 use super::contents::Contents;
 use super::copy::Binlog;
+use super::log_files::{invalid, undecodable};
 use super::metadata::Instance;
 use super::point::{Reader, Wanted};
+use super::segment_reader::{SegmentReader, list_batches};
 use super::unflushed::Until;
 use crate::limits::SEGMENTS_COUNTED_AT_ONCE;
 use crate::whole::RestorePlan;
 
 /// Reads the logs of one collection.
 struct Counter<'a> {
-    archive: &'a HeldFiles,
+    reader: SegmentReader<'a>,
     contents: &'a Contents,
     /// Writes of the row log after this time do not count.
     until: Option<HybridTs>,
@@ -87,10 +87,9 @@ impl Contents {
     /// Fails if a log is damaged, or if Milvus has encrypted it.
     pub(super) async fn count_rows(&self, archive: &Archive, until: Option<HybridTs>) -> Result<RowCount> {
         let archive = &self.at_point.hold(archive).await;
-        let (counter, backup) = (Counter { archive, contents: self, until }, &self.at_point.archived.backup);
-        let mut fields = backup.schema.iter().flat_map(|schema| &schema.fields);
-        let key =
-            fields.find(|field| field.is_primary_key).ok_or_else(|| unreadable("it has no primary key"))?.field_id;
+        let backup = &self.at_point.archived.backup;
+        let key = backup.key_field_id().ok_or_else(|| invalid("the collection has no primary key"))?;
+        let counter = Counter { reader: SegmentReader::new(archive, backup, key), contents: self, until };
 
         let mut count = RowCount::default();
         let of_collection = counter.read_deletes(backup.l0_segments.iter()).await?;
@@ -98,13 +97,13 @@ impl Contents {
             let segments = || partition.segment_backups.iter();
             let of_partition = counter.read_deletes(segments().filter(|segment| segment.is_l0)).await?;
 
-            let reads = segments().filter(|segment| !segment.is_l0).map(|segment| counter.read_segment(segment, key));
+            let reads = segments().filter(|segment| !segment.is_l0).map(|segment| counter.read_segment(segment));
             let mut reads = futures::stream::iter(reads).buffered(SEGMENTS_COUNTED_AT_ONCE);
             while let Some(SegmentRows { logs, deletes, until }) = reads.try_next().await? {
                 for (keys, times) in logs {
                     count
                         .add_log(&[&of_collection, &of_partition, &deletes], until, keys, &times)
-                        .map_err(unreadable)?;
+                        .map_err(undecodable)?;
                 }
             }
         }
@@ -113,60 +112,31 @@ impl Contents {
 }
 
 impl Counter<'_> {
-    async fn read_segment(&self, segment: &SegmentBackup, key: i64) -> Result<SegmentRows> {
-        let (keys, times) = (self.read_field(segment, key).await?, self.read_field(segment, TIME_FIELD).await?);
-        if keys.len() != times.len() {
-            return Err(unreadable("the logs of its keys and times do not match"));
-        }
-        let times = times.into_iter().map(|times| segment.apply_commit_time(times));
-        let first = layout::field_logs(segment, Grouping::Groups, FieldId(TIME_FIELD)).into_iter().next();
-        Ok(SegmentRows {
-            logs: keys.into_iter().zip(times).collect(),
-            deletes: self.read_deletes([segment].into_iter()).await?,
-            until: first.and_then(|path| self.limit_of(&path)),
-        })
-    }
+    async fn read_segment(&self, segment: &SegmentBackup) -> Result<SegmentRows> {
+        let batches = list_batches(segment, |path| self.contents.find_binlog(path))?;
+        let first = batches.first().and_then(|batch| batch.unread.values().next());
+        let until = self.limit_of(first.ok_or_else(|| invalid("a segment has no logs"))?);
 
-    async fn read_field(&self, segment: &SegmentBackup, field: i64) -> Result<Vec<Values>> {
-        'groups: for group in layout::groups_for(&self.contents.at_point.archived.backup, segment, field) {
-            let mut logs = Vec::new();
-            for path in layout::field_logs(segment, Grouping::Groups, FieldId(group)) {
-                let Ok(values) = read_values(&self.read(&path).await?, field) else { continue 'groups };
-                logs.push(values);
-            }
-            if !logs.is_empty() {
-                return Ok(logs);
-            }
+        let mut logs = Vec::new();
+        for mut batch in batches {
+            let keys = self.reader.read_field(&mut batch, self.reader.key_field).await?;
+            let times = self.reader.read_field(&mut batch, TIME_FIELD).await?;
+            logs.push((keys, segment.apply_commit_time(times)));
         }
-        Err(unreadable("the values of a field cannot be read"))
+        Ok(SegmentRows { logs, deletes: self.read_deletes([segment].into_iter()).await?, until })
     }
 
     async fn read_deletes(&self, segments: impl Iterator<Item = &SegmentBackup>) -> Result<Deletes> {
         let mut deletes = Deletes::default();
         for path in segments.flat_map(|segment| layout::delta_logs(segment, Grouping::Groups)) {
-            deletes.add_log(&self.read(&path).await?, self.limit_of(&path)).map_err(unreadable)?;
+            let log = self.contents.find_binlog(&path)?;
+            deletes.add_log(&log.read(self.reader.archive).await?, self.limit_of(&log)).map_err(undecodable)?;
         }
         Ok(deletes)
     }
 
     /// What Milvus has flushed counts whatever its time is.
-    fn limit_of(&self, path: &str) -> Option<u64> {
-        let is_replayed = matches!(self.contents.binlogs.get(path), Some(Binlog::Replayed(_)));
-        if is_replayed { self.until.map(|until| until.0) } else { None }
+    fn limit_of(&self, log: &Binlog) -> Option<u64> {
+        self.until.filter(|_| matches!(log, Binlog::Replayed(_))).map(|until| until.0)
     }
-
-    async fn read(&self, path: &str) -> Result<Bytes> {
-        match self.contents.binlogs.get(path) {
-            Some(Binlog::Archived(entry)) => {
-                let read = |from: HeldFiles, entry| async move { from.read_object(&entry).await };
-                CurrentIndex::new(self.archive).read_anywhere(entry, read).await
-            }
-            Some(Binlog::Replayed(log)) => Ok(log.read()?.into()),
-            None => Err(unreadable("a log is missing")),
-        }
-    }
-}
-
-fn unreadable(cause: impl ToString) -> Error {
-    Error::new(ErrorKind::Damaged, cause.to_string()).context("cannot count the rows of a collection")
 }

@@ -14,6 +14,7 @@ use eyrie_repository::archive::relocation::CurrentIndex;
 use eyrie_repository::{Error, ErrorKind, HeldFiles, Result};
 use futures::TryStreamExt;
 
+use super::copy::Binlog;
 use super::temporary_log::{TemporaryFile, TemporaryLog, advise_on_scratch};
 use crate::limits::{UNDO_DECODED_ROWS, UNDO_WINDOW_LEN};
 
@@ -23,9 +24,15 @@ const END_LEN: u64 = 8;
 /// Gets some rows of a field, and the position of the first.
 type TakeRows<'t> = dyn FnMut(Column, u64) -> Result<()> + 't;
 
-/// A verified log in a temporary file. A group of columns can have a gigabyte, so it is decoded chunk by chunk.
+/// Where the bytes of a log are.
+enum Content {
+    Memory(Bytes),
+    File(TemporaryFile),
+}
+
+/// A verified log. A group of columns can have a gigabyte, so it is decoded chunk by chunk.
 pub(super) struct LogFile {
-    file: TemporaryFile,
+    content: Content,
     len: u64,
     /// The ID of its folder, which is that of its field unless it is a group.
     group: i64,
@@ -38,29 +45,29 @@ pub(super) struct LogFile {
 }
 
 impl LogFile {
-    pub(super) async fn fetch(archive: &HeldFiles, entry: &Entry, group: i64, folder: &Path) -> Result<Self> {
-        let copy = |from: HeldFiles, entry: Entry| async move {
-            let mut content = from.stream_object(&entry).await?;
-            let file = TemporaryFile::in_scratch(folder)?;
-            while let Some(bytes) = content.try_next().await? {
-                file.append(&bytes).map_err(advise_on_scratch)?;
-            }
-            Ok(file)
+    /// Fetches a log of a segment's field or group into a temporary file in `scratch`, or else into memory.
+    pub(super) async fn fetch(
+        archive: &HeldFiles,
+        (segment, group): (&SegmentBackup, i64),
+        binlog: &Binlog,
+        scratch: Option<&Path>,
+    ) -> Result<Self> {
+        let content = match (binlog, scratch) {
+            (Binlog::Archived(entry), Some(folder)) => Content::File(download_to_file(archive, entry, folder).await?),
+            _ => Content::Memory(binlog.read(archive).await?),
         };
-        let file = CurrentIndex::new(archive).read_anywhere(entry, copy).await?;
 
-        let (footer, listed_fields, long_texts) = Default::default();
-        let mut log = Self { file, len: entry.len, group, footer, listed_fields, long_texts };
-        if Parquet::is_start(&log.read(0..END_LEN.min(log.len))?) {
-            let footer_len = Parquet::footer_len(&log.read_end(END_LEN)?, log.len).map_err(invalid)?;
-            log.footer = Parquet::of_tail(&log.read_end(footer_len)?, log.len).map_err(invalid)?;
+        let len = match &content {
+            Content::Memory(bytes) => bytes.len() as u64,
+            Content::File(file) => file.len(),
+        };
+        let listed_fields = segment.folder.as_ref().map(|folder| folder.fields_of(group).to_vec());
+        let mut log = Self { content, len, group, footer: None, listed_fields, long_texts: BTreeMap::new() };
+        if Parquet::is_start(&log.read(0..END_LEN.min(len))?) {
+            let footer_len = Parquet::footer_len(&log.read_end(END_LEN)?, len).map_err(undecodable)?;
+            log.footer = Parquet::of_tail(&log.read_end(footer_len)?, len).map_err(undecodable)?;
         }
         Ok(log)
-    }
-
-    /// Applies what the manifest of its segment says about it, if that has one.
-    pub(super) fn of_segment(self, segment: &SegmentBackup) -> Self {
-        Self { listed_fields: segment.folder.as_ref().map(|folder| folder.fields_of(self.group).to_vec()), ..self }
     }
 
     pub(super) fn has(&self, field: i64) -> bool {
@@ -75,7 +82,7 @@ impl LogFile {
             return Ok(wanted);
         }
         self.read_field(field, &|chunk| has_position(chunk, positions), &mut |column, first| {
-            for (position, text) in TextColumn::parse(column).map_err(invalid)?.long_texts() {
+            for (position, text) in TextColumn::parse(column).map_err(undecodable)?.long_texts() {
                 if positions.binary_search(&(first + position)).is_ok() {
                     wanted.entry(text.file.clone()).or_default().insert(text.row);
                 }
@@ -92,7 +99,8 @@ impl LogFile {
         rows: &BTreeSet<u64>,
         store: &Arc<TemporaryFile>,
     ) -> Result<()> {
-        let unreadable = |cause: eyrie_milvus::Error| invalid(format!("{name} cannot be read: {cause}"));
+        let unreadable =
+            |cause: eyrie_milvus::Error| invalid(format!("{name} cannot be read: {cause}")).caused_by(cause);
         let footer = LongTextFile::read(file).map_err(unreadable)?;
         for chunk in footer.chunks_with(rows).map_err(unreadable)? {
             let texts = footer.decode_in(chunk, file).map_err(unreadable)?;
@@ -105,7 +113,7 @@ impl LogFile {
 
     /// Gives the rows of a TEXT field, which begin at `first`, their texts. Long ones at other positions stay empty.
     fn fill_texts(&self, column: Column, first: u64, positions: &[u64]) -> Result<Column> {
-        TextColumn::parse(column).map_err(invalid)?.fill(|position, text| {
+        TextColumn::parse(column).map_err(undecodable)?.fill(|position, text| {
             if positions.binary_search(&(first + position)).is_err() {
                 return Ok(Vec::new());
             }
@@ -118,12 +126,12 @@ impl LogFile {
         let mut all: Option<Column> = None;
         self.read_field(field, &|_| true, &mut |column, _| {
             all = Some(match all.take() {
-                Some(all) => all.and(column).map_err(invalid)?,
+                Some(all) => all.and(column).map_err(undecodable)?,
                 None => column,
             });
             Ok(())
         })?;
-        all.map_or(Ok(Values::Numbers(Vec::new())), |all| all.without_nulls().map_err(invalid))
+        all.map_or(Ok(Values::Numbers(Vec::new())), |all| all.without_nulls().map_err(undecodable))
     }
 
     /// Decodes the chunks of a field that `is_wanted` accepts by their rows. Returns the number of rows of the log.
@@ -140,8 +148,8 @@ impl LogFile {
     fn read_events(&self, take: &mut TakeRows<'_>) -> Result<u64> {
         let bytes = self.read(0..self.len)?;
         let mut rows = 0;
-        for event in Log::read(&bytes).map_err(invalid)?.events {
-            let footer = Parquet::read(event.payload).map_err(invalid)?;
+        for event in Log::read(&bytes).map_err(undecodable)?.events {
+            let footer = Parquet::read(event.payload).map_err(undecodable)?;
             footer.physical().ok_or_else(|| invalid("a log has an unknown type"))?;
             for chunk in footer.chunks(0) {
                 let encoded = bytes.slice_ref(&event.payload[chunk.bytes.start as usize..chunk.bytes.end as usize]);
@@ -166,14 +174,11 @@ impl LogFile {
     }
 
     fn read(&self, range: std::ops::Range<u64>) -> Result<Bytes> {
-        Ok(self.file.read(range.start, range.end - range.start)?.into())
+        match &self.content {
+            Content::Memory(bytes) => Ok(bytes.slice(range.start as usize..range.end as usize)),
+            Content::File(file) => Ok(file.read(range.start, range.end - range.start)?.into()),
+        }
     }
-}
-
-/// A verified log in memory.
-pub(super) async fn download_log(archive: &HeldFiles, entry: &Entry) -> Result<Bytes> {
-    let read = |from: HeldFiles, entry| async move { from.read_object(&entry).await };
-    CurrentIndex::new(archive).read_anywhere(entry, read).await
 }
 
 /// How many rows of these logs are assembled at once. A log of one field is decoded again each time.
@@ -189,13 +194,13 @@ pub(super) fn assemble(layout: &RowLayout, logs: &[LogFile], count: u64, positio
     let mut rows = vec![Vec::new(); positions.len()];
     for (index, field) in layout.field_ids().enumerate() {
         let Some(log) = logs.iter().find(|log| log.has(field)) else {
-            layout.append_default(index, newest_field, &mut rows).map_err(invalid)?;
+            layout.append_default(index, newest_field, &mut rows).map_err(undecodable)?;
             continue;
         };
         let has_references = log.listed_fields.is_some() && layout.text_field_ids().any(|id| id == field);
         let mut append = |column: Column, first: u64| -> Result<()> {
             let column = if has_references { log.fill_texts(column, first, positions)? } else { column };
-            layout.append_field(index, (&column, first), positions, &mut rows).map_err(invalid)
+            layout.append_field(index, (&column, first), positions, &mut rows).map_err(undecodable)
         };
         if log.read_field(field, &|chunk| has_position(chunk, positions), &mut append)? != count {
             return Err(invalid("the logs of its fields differ in their number of rows"));
@@ -204,19 +209,35 @@ pub(super) fn assemble(layout: &RowLayout, logs: &[LogFile], count: u64, positio
     Ok(rows)
 }
 
+async fn download_to_file(archive: &HeldFiles, entry: &Entry, folder: &Path) -> Result<TemporaryFile> {
+    let copy = |from: HeldFiles, entry: Entry| async move {
+        let mut content = from.stream_object(&entry).await?;
+        let file = TemporaryFile::in_scratch(folder)?;
+        while let Some(bytes) = content.try_next().await? {
+            file.append(&bytes).map_err(advise_on_scratch)?;
+        }
+        Ok(file)
+    };
+    CurrentIndex::new(archive).read_anywhere(entry, copy).await
+}
+
 fn has_position(chunk: &Chunk, positions: &[u64]) -> bool {
     let next = positions.partition_point(|position| *position < chunk.rows.start);
     positions.get(next).is_some_and(|position| chunk.rows.contains(position))
 }
 
 fn decode_chunk(footer: &Parquet, chunk: &Chunk, encoded: Bytes, take: &mut TakeRows<'_>) -> Result<()> {
-    let mut reader = footer.open_chunk(chunk, encoded).map_err(invalid)?;
+    let mut reader = footer.open_chunk(chunk, encoded).map_err(undecodable)?;
     for first in chunk.rows.clone().step_by(UNDO_DECODED_ROWS) {
-        take(reader.read(UNDO_DECODED_ROWS).map_err(invalid)?, first)?;
+        take(reader.read(UNDO_DECODED_ROWS).map_err(undecodable)?, first)?;
     }
     Ok(())
 }
 
-pub(super) fn invalid(cause: impl ToString) -> Error {
-    Error::new(ErrorKind::NotRestorable, cause.to_string())
+pub(super) fn invalid(cause: impl Into<String>) -> Error {
+    Error::new(ErrorKind::NotRestorable, cause)
+}
+
+pub(super) fn undecodable(error: eyrie_milvus::Error) -> Error {
+    invalid(error.to_string()).caused_by(error)
 }

@@ -16,8 +16,7 @@ use eyrie_text::command_name;
 use futures::{StreamExt, TryStreamExt};
 
 use super::contents::{ArchivedLogs, Contents};
-use super::copy::{Binlog, advise_on_archive};
-use super::log_files::download_log;
+use super::copy::{Binlog, advise_on_archive, download_log};
 use super::metadata::CollectionAtPoint;
 use crate::limits::SEGMENTS_COUNTED_AT_ONCE;
 

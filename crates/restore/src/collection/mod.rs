@@ -15,6 +15,8 @@
 //! compare    the count and the newest rows, with those that the running Milvus serves
 //! ```
 //!
+//! `live_rows`, `undo` and `compare` read segments through `segment_reader`.
+//!
 //! [`prepare`] changes nothing. [`PreparedCollections::run`] can be interrupted at any point; the same request
 //! completes the rest. Like those of a full restore, both futures are not `Send`.
 //!
@@ -38,6 +40,7 @@ mod manifests;
 mod metadata;
 mod point;
 mod prepare;
+mod segment_reader;
 mod temporary_log;
 mod text;
 pub mod undo;

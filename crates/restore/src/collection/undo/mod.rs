@@ -3,7 +3,7 @@
 //! ```text
 //! row_log   the messages from the checkpoints before the period until now, without a gap
 //! ledger    the keys of the period, with all their writes; the rows wait in a temporary file (`row_store`)
-//! segments  the earlier rows of these keys, from the binlogs that can have them (`log_files`)
+//! segments  the earlier rows of these keys, from the binlogs that can have them
 //! prepare   ─▶ plan, unless `imports` or `other_undos` refuse
 //! execute   write ─▶ read the row log ─▶ compare ─▶ write what differs, until nothing does
 //! journal   which requests are the undo's own; `copies` and `key_map` have the keys that Milvus has generated

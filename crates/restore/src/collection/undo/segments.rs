@@ -3,15 +3,13 @@
 //! A segment is left out if its shard, or the range in its statistics, has none of the keys. Of the others, the keys are
 //! read first, and the remaining fields only of the logs that have a wanted row.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
-use eyrie_archive::Entry;
-use eyrie_milvus::binlog::Values;
-use eyrie_milvus::ids::{FieldId, HybridTs, PartitionId};
+use eyrie_milvus::ids::{FieldId, PartitionId};
 use eyrie_milvus::logical::meta::SegmentBackup;
 use eyrie_milvus::logical::{Grouping, layout};
-use eyrie_milvus::salvage::schema::{ROW_ID_FIELD, TIME_FIELD};
-use eyrie_milvus::salvage::{PrimaryKey, read_deletes};
+use eyrie_milvus::salvage::schema::ROW_ID_FIELD;
 use eyrie_milvus::undo::{Change, read_key_range};
 use eyrie_milvus::wal::Shard;
 use eyrie_milvus::{LogKind, ObjectName, ObjectRoot, References};
@@ -21,17 +19,19 @@ use eyrie_text::{Advice, advice, command};
 use futures::{StreamExt, TryStreamExt};
 
 use super::super::contents::{ArchivedLogs, Contents, archived_logs, find_log};
-use super::super::copy::Binlog;
-use super::super::log_files::{LogFile, assemble, count_rows_at_once, download_log, invalid};
+use super::super::copy::download_log;
+use super::super::log_files::{LogFile, assemble, count_rows_at_once, invalid};
 use super::super::metadata::{CollectionAtPoint, Instance};
 use super::super::point::Reader;
+use super::super::segment_reader::{Batch, SegmentReader, list_batches};
 use super::super::temporary_log::TemporaryFile;
 use super::ledger::{KeyIndex, Ledger};
 use crate::limits::SEGMENTS_COUNTED_AT_ONCE;
 
-/// Reads the binlogs of one collection.
-struct SegmentReader<'a> {
-    archive: &'a HeldFiles,
+/// Searches the binlogs of one collection for the keys of a ledger.
+struct Search<'a> {
+    reader: SegmentReader<'a>,
+    scratch: &'a Path,
     contents: &'a Contents,
     ledger: &'a mut Ledger,
 }
@@ -59,17 +59,21 @@ pub(super) async fn read_earlier_rows(
         segments.retain(|segment| !needless.contains(&segment.segment_id));
     }
 
+    let scratch = &ledger.rows.folder().to_owned();
+    let key_field = ledger.layout.key_field().field_id;
     let mut count = 0;
     for contents in &reader.find_binlogs_in(&index, &logs, vec![collection]).await? {
-        let segments = || contents.at_point.archived.backup.segments();
-        let mut reader = SegmentReader { archive, contents, ledger };
-        for segment in segments() {
-            reader.read_deletes(segment).await.map_err(|error| error.context(describe(segment)))?;
+        let backup = &contents.at_point.archived.backup;
+        let reader =
+            SegmentReader { scratch: Some(scratch.as_path()), ..SegmentReader::new(archive, backup, key_field) };
+        let mut search = Search { reader, scratch, contents, ledger };
+        for segment in backup.segments() {
+            search.read_deletes(segment).await.map_err(|error| error.context(describe(segment)))?;
         }
-        for segment in segments().filter(|segment| !segment.is_l0) {
+        for segment in backup.segments().filter(|segment| !segment.is_l0) {
             count += 1;
             reporter.step(format!("reading the earlier rows in segment {}", segment.segment_id));
-            reader.read_rows(segment).await.map_err(|error| error.context(describe(segment)))?;
+            search.read_rows(segment).await.map_err(|error| error.context(describe(segment)))?;
         }
     }
     Ok(count)
@@ -109,17 +113,19 @@ async fn list_needless(
     checked.filter_map(std::future::ready).collect().await
 }
 
-impl SegmentReader<'_> {
+impl Search<'_> {
     async fn read_deletes(&mut self, segment: &SegmentBackup) -> Result<()> {
+        let Self { reader, contents, ledger, .. } = self;
+        let partition = PartitionId(segment.partition_id);
         for path in layout::delta_logs(segment, Grouping::Groups) {
-            for entry in read_deletes(&download_log(self.archive, self.find(&path)?).await?).map_err(invalid)? {
-                let (key, time) = entry.ok_or_else(|| invalid("a delete has an unknown format"))?;
+            let log = contents.find_binlog(&path)?;
+            let read = reader.read_deletes(&log, |key, time| {
                 // the row log has the later ones
-                if let Some(index) = self.ledger.find(&key).filter(|_| time < self.ledger.rules.period.start().0) {
-                    let partition = PartitionId(segment.partition_id);
-                    self.ledger.histories[index].add(Change { time: HybridTs(time), partition, row: None });
+                if let Some(index) = ledger.find(&key).filter(|_| time < *ledger.rules.period.start()) {
+                    ledger.histories[index].add(Change { time, partition, row: None });
                 }
-            }
+            });
+            read.await?;
         }
         Ok(())
     }
@@ -135,27 +141,22 @@ impl SegmentReader<'_> {
             return Err(invalid("the files of its fields end at different rows").advise(offer_restore_beside()));
         }
 
-        let list_logs = |group| (group, layout::field_logs(segment, Grouping::Groups, FieldId(group)));
-        let aligned = segment.binlogs.iter().filter(|one| !unaligned.contains(&one.field_id));
-        let groups: BTreeMap<i64, Vec<String>> = aligned.map(|one| list_logs(one.field_id)).collect();
-        let count = groups.values().map(Vec::len).max().unwrap_or(0);
-        if groups.values().any(|logs| !logs.is_empty() && logs.len() != count) {
+        let aligned = segment.binlogs.iter().filter(|group| !unaligned.contains(&group.field_id));
+        let counts: BTreeSet<usize> = aligned.map(|group| group.binlogs.len()).filter(|count| *count > 0).collect();
+        if counts.len() > 1 {
             return Err(invalid("its fields differ in their number of logs"));
         }
 
-        for number in 0..count {
-            let paths = groups.iter().filter_map(|(group, logs)| Some((*group, logs.get(number)?.as_str())));
-            self.read_logs(segment, paths.collect()).await?;
+        let contents = self.contents;
+        for batch in list_batches(segment, |path| contents.find_binlog(path))? {
+            self.read_batch(batch).await?;
         }
         Ok(())
     }
 
-    /// `paths` has one log of each group.
-    async fn read_logs(&mut self, segment: &SegmentBackup, mut paths: BTreeMap<i64, &str>) -> Result<()> {
-        let partition = PartitionId(segment.partition_id);
-        let mut logs = Vec::new();
-        let keys = self.read_field(segment, self.ledger.layout.key_field().field_id, (&mut paths, &mut logs)).await?;
-        let keys = PrimaryKey::from_values(keys).ok_or_else(|| invalid("its keys have an unknown type"))?;
+    async fn read_batch(&mut self, mut batch: Batch<'_>) -> Result<()> {
+        let partition = PartitionId(batch.segment.partition_id);
+        let keys = self.reader.read_keys(&mut batch).await?;
         let count = keys.len() as u64;
         let ledger = &*self.ledger;
         let found: Vec<(u64, KeyIndex)> =
@@ -164,12 +165,8 @@ impl SegmentReader<'_> {
             return Ok(());
         }
 
-        let times = self.read_field(segment, TIME_FIELD, (&mut paths, &mut logs)).await?;
-        let times = match segment.apply_commit_time(times) {
-            Values::Numbers(times) if times.len() as u64 == count => times,
-            _ => return Err(invalid("the logs of its keys and times do not match")),
-        };
-        let time_at = |position: u64| HybridTs(times[position as usize].cast_unsigned());
+        let times = self.reader.read_times(&mut batch, count as usize).await?;
+        let time_at = |position: u64| times[position as usize];
         // the row log or another segment may have had the row
         let Ledger { histories, rules, .. } = &*self.ledger;
         let is_wanted =
@@ -179,10 +176,11 @@ impl SegmentReader<'_> {
             return Ok(());
         }
 
+        let Batch { segment, mut unread, mut logs } = batch;
         if segment.storage_version < layout::COLUMN_GROUPS {
-            paths.remove(&ROW_ID_FIELD);
+            unread.remove(&ROW_ID_FIELD);
         }
-        let fetches = futures::stream::iter(paths).map(|(group, path)| self.fetch(segment, group, path));
+        let fetches = futures::stream::iter(&unread).map(|(group, log)| self.reader.fetch(segment, *group, log));
         logs.extend(fetches.buffered(SEGMENTS_COUNTED_AT_ONCE).try_collect::<Vec<_>>().await?);
         let positions: Vec<u64> = wanted.iter().map(|(position, _)| *position).collect();
         self.fetch_long_texts(segment, &mut logs, &positions).await?;
@@ -197,51 +195,21 @@ impl SegmentReader<'_> {
         Ok(())
     }
 
-    /// The values of a field without nulls. Moves the logs that it needs from `paths` to `logs`.
-    async fn read_field(
-        &self,
-        segment: &SegmentBackup,
-        field: i64,
-        (paths, logs): (&mut BTreeMap<i64, &str>, &mut Vec<LogFile>),
-    ) -> Result<Values> {
-        for group in layout::groups_for(&self.contents.at_point.archived.backup, segment, field) {
-            if !logs.iter().any(|log| log.has(field))
-                && let Some(path) = paths.remove(&group)
-            {
-                logs.push(self.fetch(segment, group, path).await?);
-            }
-        }
-
-        let lacking = || invalid(format!("it lacks the field {field}"));
-        logs.iter().find(|log| log.has(field)).ok_or_else(lacking)?.read_values(field)
-    }
-
-    async fn fetch(&self, segment: &SegmentBackup, group: i64, path: &str) -> Result<LogFile> {
-        Ok(LogFile::fetch(self.archive, self.find(path)?, group, self.ledger.rows.folder()).await?.of_segment(segment))
-    }
-
     /// Gives the logs the long texts of the rows at these ascending positions.
     async fn fetch_long_texts(&self, segment: &SegmentBackup, logs: &mut [LogFile], positions: &[u64]) -> Result<()> {
         let Some(folder) = &segment.folder else { return Ok(()) };
         for field in self.ledger.layout.text_field_ids() {
             let Some(log) = logs.iter_mut().find(|log| log.has(field)) else { continue };
-            let store = TemporaryFile::create(self.ledger.rows.folder())?;
+            let store = TemporaryFile::create(self.scratch)?;
             for (name, rows) in log.list_long_texts(field, positions)? {
                 let unlisted = || invalid(format!("a row has its text in {name}, which the manifest omits"));
                 let listed = folder.find_long_texts(field, &name).ok_or_else(unlisted)?;
-                let entry = self.find(&layout::long_text_file(segment, FieldId(field), listed))?;
-                let file = download_log(self.archive, entry).await?;
+                let binlog = self.contents.find_binlog(&layout::long_text_file(segment, FieldId(field), listed))?;
+                let file = binlog.read(self.reader.archive).await?;
                 log.add_long_texts((name.as_str(), &file[..]), &rows, &store)?;
             }
         }
         Ok(())
-    }
-
-    fn find(&self, path: &str) -> Result<&Entry> {
-        match self.contents.binlogs.get(path) {
-            Some(Binlog::Archived(entry)) => Ok(entry),
-            _ => Err(invalid("a log is missing")),
-        }
     }
 }
 
