@@ -129,7 +129,7 @@ fn failure(error: &logical::Error, left: &str) -> Error {
         }
         _ => "resolve this (Milvus's log has details), then run the same command again",
     };
-    Error::new(ErrorKind::Unverified, format!("{}. {left}", error.line())).advise(next)
+    Error::new(ErrorKind::Unverified, format!("{}. {left}", error.line())).advise(next).caused_by(error.clone())
 }
 
 /// The first failure, with the outcome of the other collections.

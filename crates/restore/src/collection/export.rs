@@ -92,7 +92,7 @@ async fn plan_export(
     reporter: &Reporter,
 ) -> Result<PreparedExport> {
     let invalid = |cause: String| Error::new(ErrorKind::Request, cause);
-    let name = BackupName::parse(&request.name).map_err(|error| invalid(error.to_string()))?;
+    let name = BackupName::parse(&request.name).map_err(|error| invalid(error.to_string()).caused_by(error))?;
     let wanted = request.selection.as_ref().map(Wanted::of).transpose()?.unwrap_or_default();
     let to = request.to.url.to_string();
     if request.at == RestorePoint::BeforeDrop && request.selection.is_none() {
@@ -148,7 +148,7 @@ impl PreparedExport {
     }
 
     async fn write_backup(&self, reporter: &Reporter) -> Result<()> {
-        let failed = |error: logical::Error| Error::new(ErrorKind::LocalFile, error.line());
+        let failed = |error: logical::Error| Error::new(ErrorKind::LocalFile, error.line()).caused_by(error);
         let writer = BackupWriter::begin(&self.request.to, &self.name).await.map_err(failed)?;
 
         reporter.step("copying binlogs");

@@ -128,7 +128,9 @@ impl Run<'_> {
 
     /// The error for a log that cannot be decoded.
     pub(super) fn damaged(&self, log: &str, cause: &eyrie_milvus::Error) -> Error {
-        Error::new(ErrorKind::Damaged, format!("{log} in {}: {cause}", self.source)).advise(VERIFY_BACKUP)
+        Error::new(ErrorKind::Damaged, format!("{log} in {}: {cause}", self.source))
+            .advise(VERIFY_BACKUP)
+            .caused_by(cause.clone())
     }
 
     /// Warns that the number of live rows is known only within a range, and returns that.

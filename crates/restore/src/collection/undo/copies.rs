@@ -69,7 +69,7 @@ impl Ledger {
         if message.time <= *self.rules.period.end() || self.copies.wanted.is_empty() && self.copies.taken.is_empty() {
             return Ok(());
         }
-        let keys = self.layout.read_keys(message).map_err(|error| unreadable(message, &error))?;
+        let keys = self.layout.read_keys(message).map_err(|error| unreadable(message, error))?;
         match message.body {
             Body::Insert(rows) => self.find_copies(message, keys, rows.path.partition)?,
             Body::Delete(rows) => keys.iter().for_each(|key| self.delete_copy(key, message.time, rows.path.partition)),
@@ -98,7 +98,7 @@ impl Ledger {
         let may_be_copy =
             |(_, key): &(u64, PrimaryKey)| !copies.wanted.is_empty() && self.keys.binary_search(key).is_err();
         let (positions, keys): (Vec<u64>, Vec<_>) = others.into_iter().filter(may_be_copy).unzip();
-        let rows = self.layout.read_rows(message, &positions).map_err(|error| unreadable(message, &error))?;
+        let rows = self.layout.read_rows(message, &positions).map_err(|error| unreadable(message, error))?;
         for (key, digest) in keys.into_iter().zip(rows.iter().map(|row| hash(self.layout.split_row(row).0))) {
             let mut equal = copies.wanted.range((digest, 0, PartitionId(i64::MIN))..).take_while(|one| one.0 == digest);
             let Some(&(_, index, target)) = equal.find(|one| one.2 == self.rules.target_in(partition)) else {

@@ -12,6 +12,7 @@ use eyrie_milvus::ids::{HybridTs, PartitionId};
 use eyrie_milvus::salvage::PrimaryKey;
 use eyrie_milvus::undo::{Fate, Step};
 use eyrie_milvus_backup as logical;
+use eyrie_milvus_backup::client::flush::collection_id;
 use eyrie_milvus_backup::client::rows::{self, RowWrite, Written};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_repository::findings::Remedy;
@@ -20,6 +21,7 @@ use eyrie_repository::wording::plural;
 use eyrie_repository::{Error, ErrorKind, Result};
 use eyrie_text::{advice, command};
 
+use super::super::log_files::undecodable;
 use super::journal::{Intent, Line};
 use super::ledger::{KeyIndex, hash_write};
 use super::other_undos::refuse_unfinished;
@@ -252,14 +254,14 @@ impl Writer<'_> {
     }
 
     async fn send(&mut self, group: Group, batch: &Batch) -> Result<Sent> {
-        let Session { ledger, keys: source, .. } = &self.session;
+        let ledger = &self.session.ledger;
         let keys: Vec<&PrimaryKey> = batch.steps.iter().map(|(index, _)| &ledger.keys[*index]).collect();
-        let has_new_keys = group.verb != Verb::Delete && *source == KeySource::Milvus;
+        let has_new_keys = self.has_new_keys(group);
         let write = if group.verb == Verb::Delete {
             RowWrite::Delete(ledger.layout.select_keys(&keys))
         } else {
             let columns = ledger.layout.encode_columns((!has_new_keys).then_some(&keys), &batch.rows);
-            let columns = columns.map_err(|error| Error::new(ErrorKind::NotRestorable, error.to_string()))?;
+            let columns = columns.map_err(undecodable)?;
             let rows = keys.len() as u32;
             if group.verb == Verb::Upsert {
                 RowWrite::Upsert { columns, rows }
@@ -293,10 +295,14 @@ impl Writer<'_> {
         Ok(Sent::Executed)
     }
 
+    fn has_new_keys(&self, group: Group) -> bool {
+        group.verb != Verb::Delete && self.session.keys == KeySource::Milvus
+    }
+
     /// A request has only the name of its collection, which another one may have got just then.
     async fn check_receiver(&self) -> Result<()> {
         let Session { milvus, collection, .. } = &self.session;
-        if rows::describe(milvus, &collection.name).await.map_err(fail)?.id == collection.id {
+        if collection_id(milvus, &collection.name).await.map_err(fail)? == collection.id {
             return Ok(());
         }
         let name = &collection.name;
@@ -324,7 +330,8 @@ impl Writer<'_> {
 
     /// Sends a request, with a line of the journal before and after it. `None` after a rate limit.
     async fn call(&mut self, group: Group, intent: Intent, write: RowWrite) -> Result<Option<Written>> {
-        let Session { milvus, collection, journal, ledger, keys, .. } = &mut self.session;
+        let has_new_keys = self.has_new_keys(group);
+        let Session { milvus, collection, journal, ledger, .. } = &mut self.session;
         journal.append(&[Line::Sending(intent)])?;
         if !self.is_journal_local
             && let Err(error) = journal.share_running(self.shared).await
@@ -348,8 +355,7 @@ impl Writer<'_> {
         if let Some(time) = written.time {
             // Generated keys spread a request over all shards, each with its own time. After an interruption, the others
             // must still be searched.
-            let is_spread = *keys == KeySource::Milvus && group.verb != Verb::Delete;
-            journal.append(&[if is_spread { Line::Found(time.0) } else { Line::Acknowledged(time.0) }])?;
+            journal.append(&[if has_new_keys { Line::Found(time.0) } else { Line::Acknowledged(time.0) }])?;
             ledger.rules.own.insert(time);
         }
         Ok(Some(written))

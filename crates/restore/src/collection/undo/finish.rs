@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use eyrie_archive::UnixMillis;
 use eyrie_milvus::ids::HybridTs;
-use eyrie_repository::archive::rows::{last_of, millis_of};
+use eyrie_repository::archive::rows::last_of;
 use eyrie_repository::findings::Remedy;
 use eyrie_repository::{Error, ErrorKind, Result};
 use eyrie_text::plural;
 
+use super::other_undos::find_ends;
 use super::prepare::{ACCEPTS_EMBEDDINGS, KeySource, Session};
 use super::{Fate, UndoReport};
 
@@ -16,7 +17,7 @@ impl Session {
     pub(super) fn finish(&mut self, repaired: u64, took_ms: u64) -> Result<UndoReport> {
         let Self { ledger, journal, request, collection, keys, key_map, .. } = self;
         let mut own: BTreeSet<HybridTs> = ledger.rules.own.union(&ledger.copies.times).copied().collect();
-        let written_ms = own.first().zip(own.last()).map(|(first, last)| (millis_of(*first), millis_of(*last)));
+        let written_ms = find_ends(&own);
         // An undo without a write gets a time that no request has, by which it is ordered and can be taken back.
         let period = written_ms.unwrap_or_else(|| {
             let now_ms = UnixMillis::now().max(UnixMillis(request.to_ms.0 + 1));

@@ -96,10 +96,10 @@ impl Ledger {
         let (Body::Insert(written) | Body::Delete(written)) = message.body else { return Ok(()) };
         let time = message.time;
         let partition = written.path.partition;
-        let keys = self.layout.read_keys(message).map_err(|error| unreadable(message, &error))?;
+        let keys = self.layout.read_keys(message).map_err(|error| unreadable(message, error))?;
         let known = (0..).zip(&keys).filter_map(|(position, key)| Some((position, self.find(key)?)));
         let (positions, indexes): (Vec<u64>, Vec<KeyIndex>) = known.unzip();
-        let rows = self.layout.read_rows(message, &positions).map_err(|error| unreadable(message, &error))?;
+        let rows = self.layout.read_rows(message, &positions).map_err(|error| unreadable(message, error))?;
 
         let mut digest = 0u64;
         let known_len = self.rows.len();
@@ -182,8 +182,9 @@ pub(super) fn hash_write(key: &PrimaryKey, partition: PartitionId, row: Option<S
     hash(&[&key.to_bytes()[..], &partition.0.to_le_bytes(), &digest.to_le_bytes()].concat()).get()
 }
 
-pub(super) fn unreadable(message: &LogMessage<'_>, error: &eyrie_milvus::Error) -> Error {
+pub(super) fn unreadable(message: &LogMessage<'_>, error: eyrie_milvus::Error) -> Error {
     Error::new(ErrorKind::NotRestorable, format!("the write at {} cannot be read: {error}", millis_of(message.time)))
+        .caused_by(error)
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! What follows for an undo from the other undos of its collection.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -16,6 +16,11 @@ use super::journal::{Journal, Recorded};
 /// The times from the start of the first millisecond to the end of the last.
 pub(super) fn span((from_ms, to_ms): (UnixMillis, UnixMillis)) -> RangeInclusive<HybridTs> {
     HybridTs::from_unix_ms(from_ms.unsigned())..=last_of(to_ms)
+}
+
+/// The milliseconds of the first and the last time.
+pub(super) fn find_ends(times: &BTreeSet<HybridTs>) -> Option<(UnixMillis, UnixMillis)> {
+    Some((millis_of(*times.first()?), millis_of(*times.last()?)))
 }
 
 /// For each request of these undos, the requests that its undo has taken back.
@@ -103,14 +108,14 @@ pub(super) fn refuse_moved_rows(finished: &[Recorded], request: &UndoRequest) ->
             );
         }
 
+        if undo.period != period || !request.removes_inserts {
+            continue;
+        }
+
         // each reversal takes back the one before
         let chain: Vec<&Recorded> =
             std::iter::successors(Some(undo), |undo| find_reversal(undo)).take(finished.len()).collect();
-        if undo.period == period
-            && request.removes_inserts
-            && chain.len().is_multiple_of(2)
-            && let Some(last) = chain.last()
-        {
+        if let Some(last) = chain.last().filter(|_| chain.len().is_multiple_of(2)) {
             let command = request.renderer.write_reversal(find_written(last), true);
             return refuse(last, format!("take that one back instead, with `{command}`"));
         }
@@ -120,8 +125,7 @@ pub(super) fn refuse_moved_rows(finished: &[Recorded], request: &UndoRequest) ->
 
 /// The times of its first and last write.
 fn find_written(undo: &Recorded) -> (UnixMillis, UnixMillis) {
-    let ends = undo.times.first().zip(undo.times.last());
-    ends.map(|(first, last)| (millis_of(*first), millis_of(*last))).unwrap_or_default()
+    find_ends(&undo.times).unwrap_or_default()
 }
 
 fn write_flags((from_ms, to_ms): (UnixMillis, UnixMillis)) -> String {

@@ -26,6 +26,7 @@ use eyrie_repository::{Archive, Error, ErrorKind, Result};
 use eyrie_text::{Advice, advice, command};
 
 use super::super::copy::advise_on_archive;
+use super::super::log_files::undecodable;
 use super::super::metadata::Instance;
 use super::super::point::{Reader, Wanted, parse_name};
 use super::super::prepare::{refuse_connection, require_address};
@@ -307,7 +308,7 @@ impl<'a> Start<'a> {
         let requests = select_requests(request, log, journal, &recorded).await?;
         let schema = &self.schema;
         let layout = RowLayout::with_embeddings(schema, has_property(&self.collection, ACCEPTS_EMBEDDINGS))
-            .map_err(|error| Error::new(ErrorKind::NotRestorable, error.to_string()))?;
+            .map_err(undecodable)?;
         let finished = journal.list_finished()?;
         refuse_unfinished(journal, request)?;
         if find_key_source(&self.collection, &layout) == KeySource::Milvus {
@@ -334,7 +335,7 @@ impl<'a> Start<'a> {
         let mut keys_left_out = 0;
         log.scan(request.from_ms, request.to_ms, &mut |shard, message| {
             if rules.selects(message.time) {
-                let keys = layout.read_keys(message).map_err(|error| unreadable(message, &error))?;
+                let keys = layout.read_keys(message).map_err(|error| unreadable(message, error))?;
                 touched.extend(keys.into_iter().map(|key| (key, shard as u16)));
             } else if let (Body::Delete(rows), true) = (&message.body, rules.period.contains(&message.time))
                 && !rules.earlier_undos.contains_key(&message.time)
