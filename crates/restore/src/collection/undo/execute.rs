@@ -384,6 +384,9 @@ impl Writer<'_> {
     }
 
     /// Deletes the copies whose old key the application has deleted before it could know of them.
+    ///
+    /// The journal does not get these requests: the digest of one covers only keys of the period, so after a lost
+    /// response any delete of other keys would be taken for it.
     async fn remove_unwanted_copies(&mut self) -> Result<()> {
         let ledger = &self.session.ledger;
         let is_unwanted = |index: &&KeyIndex| ledger.fate_of(**index) == Some(Fate::DeletedLater);
@@ -393,6 +396,7 @@ impl Writer<'_> {
             let keys: Vec<&PrimaryKey> = indexes.iter().map(|index| &ledger.copies.new_keys[index]).collect();
             let delete = RowWrite::Delete(ledger.layout.select_keys(&keys));
             rows::write(milvus, &collection.name, None, delete).await.map_err(fail)?;
+            self.check_receiver().await?;
         }
         self.repaired.extend(unwanted);
         Ok(())
