@@ -492,9 +492,18 @@ fn describe_local_journal(error: &Error) -> String {
     )
 }
 
+/// The advice does not say to run the command again, which [`describe_interruption`] adds.
 fn fail(error: logical::Error) -> Error {
-    let next = error.next_step().split(", then run").next().unwrap_or_default().to_owned();
-    Error::new(ErrorKind::Unverified, &error.what).advise(next).caused_by(error)
+    let next = match error.kind {
+        logical::ErrorKind::Unavailable => "check that Milvus is running and healthy",
+        logical::ErrorKind::RateLimited => "raise Milvus's rate limits (quotaAndLimits)",
+        logical::ErrorKind::Refused if error.denies_writes() => {
+            "Milvus denies writes (quota exceeded, or denied manually): allow writes"
+        }
+        logical::ErrorKind::Refused => "fix the reported cause (Milvus's log has details)",
+        _ => error.next_step(),
+    };
+    Error::new(ErrorKind::Unverified, &error.what).advise(next.to_owned()).caused_by(error)
 }
 
 /// No error may claim that nothing was changed once rows may have been written.
