@@ -1,10 +1,11 @@
 //! Reads a file of storage version 2: a plain Parquet file with the columns of several fields. It can be as large as a
 //! segment, so only its footer and the needed rows are fetched.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
-use eyrie_milvus::binlog::{Chunk, Column, Parquet, Physical};
+use eyrie_milvus::binlog::{Chunk, Column, Parquet, Physical, Values};
 use eyrie_object_storage::bucket::Bucket;
 
 use super::unread::{Read, Unread, read_range};
@@ -15,6 +16,21 @@ pub(super) struct GroupFile<'b> {
     bucket: &'b Bucket,
     key: String,
     pub(super) parquet: Parquet,
+}
+
+/// The files of a bucket whose footers were read, by their keys.
+#[derive(Default)]
+pub(super) struct GroupFiles<'b>(BTreeMap<String, GroupFile<'b>>);
+
+impl<'b> GroupFiles<'b> {
+    /// Like [`GroupFile::open`], unless the file is known.
+    pub(super) async fn open(&mut self, bucket: &'b Bucket, key: &str, len: u64) -> Read<&GroupFile<'b>> {
+        if !self.0.contains_key(key) {
+            let file = GroupFile::open(bucket, key, len).await?;
+            self.0.insert(key.to_owned(), file);
+        }
+        Ok(&self.0[key])
+    }
 }
 
 impl<'b> GroupFile<'b> {
@@ -56,6 +72,11 @@ impl<'b> GroupFile<'b> {
     pub(super) fn rows_per_part(&self, field: i64) -> Read<u64> {
         let row_len = self.plain_len(field)?.div_ceil(self.parquet.rows.max(1)).max(1);
         Ok((COLUMN_PART_LEN / row_len).clamp(1, COLUMN_PART_ROWS))
+    }
+
+    /// Reads all values of a field without nulls.
+    pub(super) async fn read_values(&self, field: i64) -> Read<Values> {
+        self.read(field, 0..self.parquet.rows).await?.without_nulls().map_err(|bad| Unread::damage(&self.key, bad))
     }
 
     /// Reads some rows of a field.

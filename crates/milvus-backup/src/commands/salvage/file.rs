@@ -12,7 +12,6 @@ use crate::commands::restore::TTL;
 /// Reads a schema for the collection with this id. Accepts the edited output of `salvage schema`, the output of
 /// `milvus-backup get` for an old backup, and the collection or schema object within that.
 ///
-///
 /// # Errors
 /// The text is in none of these formats.
 pub fn read_schema(text: &str, collection: i64) -> Result<Schema> {

@@ -1,7 +1,7 @@
 //! Scans keys, timestamps and deletes to find the live rows: one partition at a time, in several passes if memory is
 //! limited.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use eyrie_milvus::binlog::{self, Parquet, Values};
 use eyrie_milvus::ids::SegmentPath;
@@ -13,9 +13,9 @@ use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
 use futures::{StreamExt, TryStreamExt};
 
-use super::column_group::GroupFile;
+use super::column_group::{GroupFile, GroupFiles};
 use super::source::{Source, delta_key, insert_folder};
-use super::unread::{Read, Unread, read_log, read_range};
+use super::unread::{Read, Unread, ignore_damage, read_log, read_range};
 use super::{ALL_PARTITIONS, Counted, FoundCollection, FoundSegment, Verdict};
 use crate::limits::{LOG_HEAD_LEN, SALVAGE_SEGMENTS_READ};
 use crate::{Error, ErrorKind, Result};
@@ -33,19 +33,25 @@ struct Columns {
     ids: Vec<i64>,
 }
 
-impl Columns {
-    fn each(&self, mut row: impl FnMut(u32, PrimaryKey, u64)) {
-        let mut place = 0u32;
-        let mut insert = |key: PrimaryKey| {
-            row(place, key, self.times[place as usize] as u64);
-            place += 1;
-        };
-        for keys in &self.keys {
-            match keys {
-                Values::Numbers(numbers) => numbers.iter().for_each(|number| insert(PrimaryKey::Number(*number))),
-                Values::Texts(texts) => texts.iter().for_each(|text| insert(PrimaryKey::Text(text.as_slice().into()))),
-                Values::Fixed(..) => {}
-            }
+/// Reads fields from the nth binlogs of a segment.
+struct BatchReader<'b> {
+    bucket: &'b Bucket,
+    segment: &'b FoundSegment,
+    batch: usize,
+    groups: GroupFiles<'b>,
+}
+
+impl<'b> BatchReader<'b> {
+    fn new(bucket: &'b Bucket, segment: &'b FoundSegment, batch: usize) -> Self {
+        Self { bucket, segment, batch, groups: GroupFiles::default() }
+    }
+
+    async fn read(&mut self, field: i64) -> Read<Values> {
+        let missing = || Unread::Damage(format!("a binlog of field {field} is missing"));
+        let (key, len) = self.segment.find_file(field, self.batch).ok_or_else(missing)?;
+        match self.segment.logs.is_grouped() {
+            true => self.groups.open(self.bucket, &key, len).await?.read_values(field).await,
+            false => read_values(self.bucket, &key).await,
         }
     }
 }
@@ -60,13 +66,9 @@ pub(super) async fn detect_generated_keys(
     let sound = |segment: &&FoundSegment| segment.is_counted() && segment.logs.of_field(key).is_some();
     let with_rows = |segment| Some((segment, FoundSegment::first_batch_with_rows(segment)?));
     let Some((segment, batch)) = segments.iter().filter(sound).find_map(with_rows) else { return Ok(()) };
-    let first = async |field: i64| read_field(source.bucket(), segment, field, batch).await;
-    let both = async { Ok((first(key).await?, first(ROW_ID_FIELD).await?)) };
-    match both.await {
-        Ok((keys, ids)) => seen.keys_are_row_ids = Some(keys == ids),
-        Err(Unread::Damage(_)) => {}
-        Err(Unread::Store(failure)) => return Err(failure),
-    }
+    let mut reader = BatchReader::new(source.bucket(), segment, batch);
+    let are_equal = async { Ok(reader.read(key).await? == reader.read(ROW_ID_FIELD).await?) };
+    seen.keys_are_row_ids = ignore_damage(are_equal.await)?;
     Ok(())
 }
 
@@ -125,7 +127,7 @@ async fn count_partition(
     }
 }
 
-/// Determines the selected rows of segments from which only a part is taken.
+/// The selected rows of segments from which only a part is taken, and the checksum of all selected keys.
 pub(super) async fn taken(
     source: &Source,
     key: i64,
@@ -253,15 +255,16 @@ async fn fill(
         let mut read = read.buffer_unordered(SALVAGE_SEGMENTS_READ);
         while let Some((n, segment, columns)) = read.next().await {
             match columns {
-                Ok(columns) => {
+                Ok(Columns { keys, times, ids }) => {
                     let mut span = Span::default();
-                    columns.each(|place, key, at| {
-                        let id = columns.ids.get(place as usize).copied().unwrap_or(0);
-                        key_scan.row_with_id(n, place, &key, at, id);
+                    let keys = keys.into_iter().filter_map(PrimaryKey::from_values).flatten();
+                    for (place, (key, at)) in (0u32..).zip(keys.zip(times)) {
+                        let id = ids.get(place as usize).copied().unwrap_or(0);
+                        key_scan.row_with_id(n, place, &key, at.cast_unsigned(), id);
                         if first {
-                            span.add(key, at);
+                            span.add(key, at.cast_unsigned());
                         }
-                    });
+                    }
                     spans.push((segment.path, span));
                 }
                 Err(Unread::Damage(why)) => damaged.push((segment.path, why)),
@@ -309,9 +312,8 @@ impl Span {
 
 /// Sets the verdicts from the result of the scan.
 fn assign_verdicts(found: &mut FoundCollection, counted: &Counted) {
-    let ids = |elsewhere: &std::collections::BTreeSet<u32>| {
-        elsewhere.iter().map(|n| counted.segments[*n as usize].segment).collect::<Vec<_>>()
-    };
+    let ids =
+        |elsewhere: &BTreeSet<u32>| elsewhere.iter().map(|n| counted.segments[*n as usize].segment).collect::<Vec<_>>();
     for (path, share) in counted.segments.iter().zip(counted.choice.shares()) {
         let Some(segment) = found.segment_mut(path) else { continue };
         segment.verdict = match (share.alive, share.own) {
@@ -333,14 +335,20 @@ async fn columns(bucket: &Bucket, segment: &FoundSegment, key: i64) -> Read<Colu
 
     let mut columns = Columns { keys: Vec::new(), times: Vec::new(), ids: Vec::new() };
     for batch in 0..segment.logs.batches.len() {
-        let keys = read_field(bucket, segment, key, batch).await?;
-        let times = read_field(bucket, segment, TIME_FIELD, batch).await?;
+        let mut reader = BatchReader::new(bucket, segment, batch);
+        let keys = reader.read(key).await?;
+        let times = reader.read(TIME_FIELD).await?;
         match (&keys, times) {
             (Values::Numbers(_) | Values::Texts(_), Values::Numbers(times)) if keys.len() == times.len() => {
                 columns.times.extend(times);
                 columns.keys.push(keys);
                 if segment.logs.is_grouped() {
-                    columns.ids.extend(read_row_ids(bucket, segment, batch).await?);
+                    // Keys and timestamps tell most rows apart, even if the IDs cannot be read.
+                    if let Some(Values::Numbers(ids)) =
+                        ignore_damage(reader.read(ROW_ID_FIELD).await).map_err(Unread::Store)?
+                    {
+                        columns.ids.extend(ids);
+                    }
                     columns.ids.resize(columns.times.len(), 0);
                 }
             }
@@ -358,32 +366,9 @@ async fn columns(bucket: &Bucket, segment: &FoundSegment, key: i64) -> Read<Colu
     }
 }
 
-/// The row IDs in the nth binlog; none if they cannot be read, since keys and timestamps tell most rows apart.
-async fn read_row_ids(bucket: &Bucket, segment: &FoundSegment, batch: usize) -> Read<Vec<i64>> {
-    match read_field(bucket, segment, ROW_ID_FIELD, batch).await {
-        Ok(Values::Numbers(ids)) => Ok(ids),
-        Ok(_) | Err(Unread::Damage(_)) => Ok(Vec::new()),
-        Err(failure) => Err(failure),
-    }
-}
-
-/// Reads the values of a field in the nth binlog that has it.
-async fn read_field(bucket: &Bucket, segment: &FoundSegment, field: i64, batch: usize) -> Read<Values> {
-    let missing = || Unread::Damage(format!("a binlog of field {field} is missing"));
-    let (key, len) = segment.find_file(field, batch).ok_or_else(missing)?;
-    match segment.logs.is_grouped() {
-        true => read_group_values(&GroupFile::open(bucket, &key, len).await?, &key, field).await,
-        false => read_values(bucket, &key).await,
-    }
-}
-
 async fn read_values(bucket: &Bucket, key: &str) -> Read<Values> {
     let bytes = read_log(bucket, key).await?;
     binlog::Log::read(&bytes).and_then(|log| log.values()).map_err(|bad| Unread::damage(key, bad))
-}
-
-async fn read_group_values(file: &GroupFile<'_>, key: &str, field: i64) -> Read<Values> {
-    file.read(field, 0..file.parquet.rows).await?.without_nulls().map_err(|bad| Unread::damage(key, bad))
 }
 
 /// The checksum of all keys that a segment has in one field; `None` if a binlog cannot be read.
@@ -406,7 +391,7 @@ pub(super) async fn keys_in(bucket: &Bucket, path: &SegmentPath, field: i64) -> 
                 if file.find(field).is_err() {
                     continue;
                 }
-                read_group_values(&file, &entry.key, field).await?
+                file.read_values(field).await?
             } else {
                 read_values(bucket, &entry.key).await?
             };
@@ -415,9 +400,5 @@ pub(super) async fn keys_in(bucket: &Bucket, path: &SegmentPath, field: i64) -> 
         }
         Ok(sum)
     };
-    match add_keys.await {
-        Ok(sum) => Ok(Some(sum)),
-        Err(Unread::Damage(_)) => Ok(None),
-        Err(Unread::Store(failure)) => Err(failure),
-    }
+    ignore_damage(add_keys.await)
 }

@@ -24,8 +24,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use async_recursion::async_recursion as boxed;
 use eyrie_milvus::LogKind;
 use eyrie_milvus::ids::{SegmentId, SegmentPath};
+use eyrie_milvus::logical::meta::ALL_PARTITIONS;
 use eyrie_milvus::salvage::schema::{ObservedField, ObservedSchema};
-use eyrie_milvus::salvage::{KeyChecksum, PrimaryKey, Rows, SegmentOrder};
+use eyrie_milvus::salvage::{PrimaryKey, SegmentOrder};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_text::command;
 
@@ -35,9 +36,6 @@ use self::source::Listing;
 pub use self::source::Source;
 use crate::limits::KEY_SCAN_LEN_MAX;
 use crate::{Error, ErrorKind, Result};
-
-/// Partition id of deletes that apply to all partitions.
-const ALL_PARTITIONS: i64 = -1;
 
 /// Selects what to scan.
 #[derive(Debug, Clone, Default)]
@@ -247,7 +245,6 @@ impl FoundCollection {
 
 /// Scans a bucket: the selected collection, or all that have binlogs.
 ///
-///
 /// # Errors
 /// The storage failed, or rows are distributed in a way that compaction can't produce. Unreadable data is reported in
 /// [`FoundCollection`].
@@ -325,13 +322,6 @@ impl FoundSegment {
     /// Whether its rows are scanned.
     fn is_counted(&self) -> bool {
         !self.logs.inserts.is_empty() && !matches!(self.verdict, Verdict::Damaged(_) | Verdict::NotChosen)
-    }
-}
-
-impl FoundCollection {
-    /// Selected rows of segments from which only a part is taken, and the checksum of all selected keys.
-    async fn taken(&mut self, source: &Source, key: i64) -> Result<(BTreeMap<SegmentPath, Rows>, KeyChecksum)> {
-        key_scan::taken(source, key, self).await
     }
 }
 

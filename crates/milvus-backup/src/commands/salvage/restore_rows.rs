@@ -104,7 +104,6 @@ impl SalvagePlan {
 
 /// Plans [`restore_collection`]: reads the bucket without accessing Milvus.
 ///
-///
 /// # Errors
 /// The collection does not exist, the schema does not match its binlogs, or there is damage that was not accepted.
 #[boxed(?Send)]
@@ -193,7 +192,6 @@ fn damage(found: &FoundCollection, wanted: &Wanted) -> Result<Vec<String>> {
 
 /// Creates the collection and imports the rows of a plan.
 ///
-///
 /// # Errors
 /// The name is taken (nothing was changed), Milvus rejected a request, or the imported rows differ from the selected
 /// ones.
@@ -212,7 +210,7 @@ pub async fn restore_collection(
     filling.free().await?;
     let key = wanted.schema.key().unwrap_or_default();
     reporter.step("selecting rows");
-    let (some, sum) = plan.found.taken(source, key).await?;
+    let (some, sum) = key_scan::taken(source, key, &mut plan.found).await?;
     if sum.keys != plan.rows() {
         let what = format!("{} rows were selected at first, but {} later; nothing was changed", plan.rows(), sum.keys);
         return Err(Error::new(ErrorKind::Damaged, what)
@@ -349,17 +347,13 @@ impl ImportContext<'_> {
         self.settings.storage.for_milvus(&format!("{}/{}", self.task, insert_folder(path)))
     }
 
-    fn staged_key(&self, path: &SegmentPath, field: i64, log: i64) -> String {
-        format!("{}/{}", self.task, insert_key(path, field, log))
-    }
-
     /// Copies the binlogs of a segment to Milvus's storage.
     async fn copy_logs(&self, segment: &FoundSegment) -> Result<Vec<String>> {
         let mut staged = Vec::new();
         for (field, logs) in &segment.logs.inserts {
             for log in logs.keys() {
-                let (from, to) =
-                    (insert_key(&segment.path, *field, *log), self.staged_key(&segment.path, *field, *log));
+                let from = insert_key(&segment.path, *field, *log);
+                let to = format!("{}/{from}", self.task);
                 self.clients.storage.copy_from(self.source.bucket(), &from, &to, CopyCheck::Length).await?;
                 staged.push(to);
             }

@@ -12,7 +12,7 @@ use eyrie_milvus::salvage::schema::{Schema, TIME_FIELD};
 use eyrie_object_storage::bucket::Bucket;
 
 use super::FoundSegment;
-use super::column_group::GroupFile;
+use super::column_group::{GroupFile, GroupFiles};
 use super::source::insert_key;
 use super::unread::{Read, Unread, read_log};
 use crate::{Error, ErrorKind, Result};
@@ -141,10 +141,11 @@ impl Rewrite<'_> {
 pub(super) async fn check_first_rows(source: &Bucket, segment: &FoundSegment, schema: &Schema) -> Result<()> {
     let Some(batch) = segment.first_batch_with_rows() else { return Ok(()) };
     let rows = 0..segment.logs.batches[batch].min(SAMPLE_ROWS);
+    let mut files = GroupFiles::default();
     for field in schema.fields.iter().map(|field| field.id) {
         let Some((key, len)) = segment.find_file(field, batch) else { continue };
-        let read = async { GroupFile::open(source, &key, len).await?.read(field, rows.clone()).await };
-        let column = read.await.map_err(into_error)?;
+        let file = files.open(source, &key, len).await.map_err(into_error)?;
+        let column = file.read(field, rows.clone()).await.map_err(into_error)?;
         schema.check_rows(field, &column).map_err(|problem| wrong_schema(segment, &problem.cause))?;
     }
     Ok(())

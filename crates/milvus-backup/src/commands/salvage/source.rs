@@ -71,7 +71,6 @@ impl Source {
     /// Opens Milvus's own storage, or another location: `s3://bucket` with the endpoint and credentials of
     /// `milvus.storage`, or `file:///folder`. Detects the root path if `root` is not given.
     ///
-    ///
     /// # Errors
     /// The URL is invalid, or the bucket can't be accessed.
     #[boxed]
@@ -109,7 +108,6 @@ impl Source {
     }
 
     /// Opens a storage whose root path is known.
-    ///
     ///
     /// # Errors
     /// As [`Bucket::open`].

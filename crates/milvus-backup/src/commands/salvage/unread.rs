@@ -32,6 +32,15 @@ impl Unread {
     }
 }
 
+/// `None` if an object is damaged.
+pub(super) fn ignore_damage<T>(read: Read<T>) -> Result<Option<T>, Error> {
+    match read {
+        Ok(value) => Ok(Some(value)),
+        Err(Unread::Damage(_)) => Ok(None),
+        Err(Unread::Store(failure)) => Err(failure),
+    }
+}
+
 /// Reads a complete binlog.
 pub(super) async fn read_log(bucket: &Bucket, key: &str) -> Read<Bytes> {
     bucket.read_max(key, crate::limits::LOG_LEN_MAX).await.map_err(|error| Unread::of_storage(key, error))
