@@ -1,6 +1,7 @@
 //! The turn, the budget, and what is reported.
 
 use eyrie_milvus::comparison::Judgement;
+use eyrie_test_support::{assert_says, phrase};
 
 use super::session::{Circumstances, conclude};
 use super::turn::{CountCost, Extent, advance, order};
@@ -31,13 +32,14 @@ fn collections_take_turns_even_if_they_cannot_be_compared() {
 #[test]
 fn a_difference_comes_first_and_fails_every_drill_until_the_collection_agrees() {
     let different = report_one(ComparisonTurn::default(), 2, conclude_count(11, Circumstances::default()));
-    assert!(different.list_problems()[0].contains("default.birds: 11 rows in Milvus, 10 in the archive"));
+    assert_says!(different.list_problems()[0], "counts_differ", "default.birds", 11, 10);
     assert!(!different.list_recorded_problems()[0].contains("birds"));
     assert_eq!(order(&different.turn, 1..=3), [2, 3, 1]);
 
     let skipped = report_one(different.turn, 2, ComparisonOutcome::NotCompared { reason: String::new() });
-    assert!(skipped.list_problems()[0].contains("an earlier drill"));
-    assert!(skipped.summarize().starts_with("0 of 3 collections"));
+    assert_says!(skipped.list_problems()[0], "difference_is_unresolved");
+    assert_says!(skipped.summarize(), "compared_collections", 0, 3);
+    assert!(skipped.summarize().starts_with(&phrase!("compared_collections", 0, 3)));
 
     let equal = report_one(skipped.turn, 2, conclude_count(10, Circumstances::default()));
     assert!(equal.list_problems().is_empty());

@@ -310,6 +310,8 @@ fn fail(doing: &str, path: &Path, cause: io::Error) -> Error {
 
 #[cfg(test)]
 mod tests {
+    use eyrie_test_support::assert_says;
+
     use super::*;
 
     const PERIOD: (UnixMillis, UnixMillis) = (UnixMillis(1000), UnixMillis(1999));
@@ -382,6 +384,6 @@ mod tests {
         let mut first = read(state.path(), PERIOD).0;
         let mut second = read(state.path(), (UnixMillis(1), UnixMillis(2))).0;
         first.begin(None).unwrap();
-        assert!(second.begin(None).unwrap_err().what().contains("another undo"));
+        assert_says!(second.begin(None).unwrap_err().what(), "another_undo_runs");
     }
 }
