@@ -25,7 +25,6 @@ pub mod meta_files;
 pub mod names;
 mod stored_fields;
 pub mod stored_segments;
-mod validate;
 
 pub use bundle::Bundle;
 pub(crate) use completeness::hidden_dynamic_field;
@@ -36,7 +35,6 @@ pub use live_rows::{Deletes, LiveRows, RowCount, bound_live_rows};
 pub use manifest::Manifest;
 pub use meta_files::{MetaFiles, assemble, read_full};
 pub use names::{CollectionName, Filter, Rename, Renames};
-pub use validate::{Violation, breaches};
 
 /// The property in which Milvus 3.0 keeps the highest ID that a field of the collection has had.
 pub const MAX_FIELD_ID: &str = "max_field_id";

@@ -3,17 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::meta::{ALL_PARTITIONS, BackupInfo, CollectionBackup, STATE_SUCCESS, SegmentBackup};
-use super::meta_files::{MetaFiles, assemble, read_full};
-use crate::limits::BREACHES_NAMED_MAX;
+use eyrie_milvus::logical::meta::{ALL_PARTITIONS, BackupInfo, CollectionBackup, STATE_SUCCESS, SegmentBackup};
+use eyrie_milvus::logical::meta_files::{MetaFiles, assemble, read_full};
+
+/// Maximum number of format violations listed.
+const BREACHES_NAMED_MAX: usize = 100;
 
 /// A violation of the format.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Violation {
+pub(crate) struct Violation {
     /// The position in the files.
-    pub place: String,
+    pub(crate) place: String,
     /// The violation.
-    pub what: String,
+    pub(crate) what: String,
 }
 
 impl fmt::Display for Violation {
@@ -23,7 +25,7 @@ impl fmt::Display for Violation {
 }
 
 /// Checks the five meta files of a complete backup for violations of the format and mutual consistency.
-pub fn breaches(meta_files: &MetaFiles) -> Vec<Violation> {
+pub(crate) fn breaches(meta_files: &MetaFiles) -> Vec<Violation> {
     let mut found = Violations::default();
     let full = match read_full(&meta_files.full) {
         Ok(full) => full,
