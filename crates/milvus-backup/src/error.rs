@@ -142,6 +142,11 @@ impl Error {
         self.next.as_deref().unwrap_or_else(|| self.kind.next_step())
     }
 
+    /// Whether Milvus has rejected a call because it denies all writes.
+    pub fn denies_writes(&self) -> bool {
+        matches!(self.milvus_codes, Some((48, _) | (_, 9)))
+    }
+
     /// The description on a single line.
     pub fn line(&self) -> String {
         self.what.replace('\n', " ")

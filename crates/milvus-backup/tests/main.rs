@@ -4,6 +4,8 @@ mod cases;
 mod environment;
 mod fake_milvus;
 mod for_standby;
+#[path = "../../milvus/tests/common/format_rules.rs"]
+mod format_rules;
 mod logical;
 mod salvage;
 mod salvage_groups;

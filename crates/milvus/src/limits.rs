@@ -18,9 +18,6 @@ pub(crate) const SEGMENTS_NAMED_MAX: usize = 3;
 /// Maximum length of a logical backup's name: the limit of milvus-backup.
 pub(crate) const BACKUP_NAME_LEN_MAX: usize = 128;
 
-/// Maximum number of format violations listed.
-pub(crate) const BREACHES_NAMED_MAX: usize = 100;
-
 /// Maximum number of rows of one log whose values are read into memory. Milvus seals a segment at 1 GB, which is a few
 /// million rows.
 pub(crate) const LOG_VALUES_MAX: u64 = 1 << 26;

@@ -9,9 +9,14 @@
 //! | `v0_4_*` | 0.4.15 | `log_id` of later releases; `Data`, as Go writes a default value |
 //! | `v0_6_*` | commit f81df44, after 0.5.16 | an invented one, which readers must ignore |
 
+#[path = "common/format_rules.rs"]
+mod format_rules;
+
 use eyrie_milvus::logical::meta::{BackupInfo, DefaultValue, STATE_SUCCESS};
-use eyrie_milvus::logical::{BackupName, Grouping, MetaFiles, assemble, breaches, layout, read_full};
+use eyrie_milvus::logical::{BackupName, Grouping, MetaFiles, assemble, layout, read_full};
 use serde_json::Value;
+
+use self::format_rules::breaches;
 
 const V0_4: &[u8] = include_bytes!("logical/v0_4_full_meta.json");
 const V0_6: &[u8] = include_bytes!("logical/v0_6_full_meta.json");

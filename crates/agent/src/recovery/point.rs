@@ -412,7 +412,7 @@ impl RecoveredPoint<'_> {
 
 /// The point in time of a choice, as a restore is asked for it.
 pub(super) fn parse_point(choice: &StoredPointChoice) -> Result<RequestedPoint> {
-    let at = choice.at.as_deref().map(parse_at_or_label).transpose().map_err(invalid)?;
+    let at = choice.at.as_deref().map(parse_at_or_label).transpose().map_err(|error| invalid(error.to_string()))?;
     Ok(RequestedPoint { when: at.map_or(When::Default, When::Named), timeline: choice.timeline.map(TimelineId) })
 }
 

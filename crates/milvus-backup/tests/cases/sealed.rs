@@ -1,7 +1,7 @@
 //! Encrypted backups: written with a public key, and readable only with the private key.
 
+use eyrie_milvus::logical::BackupName;
 use eyrie_milvus::logical::meta_files::{BACKUP, FULL, read_backup};
-use eyrie_milvus::logical::{BackupName, breaches};
 use eyrie_milvus::salvage::PrimaryKey;
 use eyrie_milvus_backup::create::{self, Created, Options};
 use eyrie_milvus_backup::store::{State, Store};
@@ -12,6 +12,7 @@ use futures::TryStreamExt;
 
 use crate::environment::{World, suffix, world};
 use crate::fake_milvus::Segment;
+use crate::format_rules::breaches;
 
 /// A new key pair.
 fn keys() -> (Recipients, Identities) {

@@ -1,7 +1,7 @@
 //! The environment of the tests: a fake Milvus, storage with fault injection, and the REST API.
 
 use eyrie_milvus::logical::meta_files::{BACKUP, COLLECTION, FULL, PARTITION, SEGMENT};
-use eyrie_milvus::logical::{BackupName, MetaFiles, Renames, breaches};
+use eyrie_milvus::logical::{BackupName, MetaFiles, Renames};
 use eyrie_milvus_backup::config::{ConfigSources, Settings, read};
 use eyrie_milvus_backup::create::{self, Options};
 use eyrie_milvus_backup::restore;
@@ -13,6 +13,7 @@ use eyrie_object_storage::testing::faults::FaultInjector;
 use futures::TryStreamExt;
 
 use crate::fake_milvus::FakeMilvus;
+use crate::format_rules::breaches;
 
 /// Milvus, its storage and the backups.
 pub(crate) struct World {

@@ -1,5 +1,7 @@
 //! Finds the queue that Milvus has switched to, in Milvus's own settings. `milvus.queue` still names the one before.
 
+use std::path::Path;
+
 use eyrie_archive::{TimelineId, UnixMillis};
 use eyrie_message_queue::{QueueConfig, kind_of_type};
 use eyrie_milvus::QueueKind;

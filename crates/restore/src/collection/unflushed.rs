@@ -206,7 +206,7 @@ impl Reader<'_> {
 
     fn has_row_log(&self, instance: &Instance<'_>) -> Result<bool> {
         let line = self.catalog.required_timeline(instance.timeline)?;
-        Ok(!line.rows.is_empty() && line.source.milvus_roots == [instance.layout.roots.root.as_str()])
+        Ok(!line.rows.is_empty() && crate::whole::is_only_instance(line, &instance.layout))
     }
 
     async fn cut_of(&self, instance: &Instance<'_>, until: Until<'_>) -> Result<Cut> {

@@ -8,7 +8,7 @@ use crate::data::logical::meta::{CollectionSchema, FieldSchema};
 use crate::data::salvage::PrimaryKey;
 use crate::data::salvage::schema::type_name;
 use crate::data::undo::RowLayout;
-use crate::data::wal::columns::{COLUMNS_OF_INSERT, Column, GEOMETRY, JSON, TIMESTAMPTZ};
+use crate::data::wal::columns::{COLUMNS_OF_INSERT, Column, GEOMETRY, TIMESTAMPTZ};
 use crate::data::wal::{Body, LogMessage, Rows};
 use crate::ids::{CollectionId, HybridTs, PartitionId, SegmentId, SegmentPath};
 use crate::metadata::wire::{Content, fields, put_bytes};
@@ -51,13 +51,7 @@ impl ComparedFields {
             let key = schema.fields.iter().filter(|field| field.is_primary_key).cloned();
             RowLayout::of(&CollectionSchema { fields: key.chain(field).collect(), ..CollectionSchema::default() })
         };
-        let dynamic = hidden_dynamic_field(schema).map(|field_id| FieldSchema {
-            field_id,
-            name: "$meta".into(),
-            data_type: JSON,
-            is_dynamic: true,
-            ..FieldSchema::default()
-        });
+        let dynamic = hidden_dynamic_field(schema).map(FieldSchema::dynamic);
 
         let mut values = Vec::new();
         let mut unsupported: Vec<String> = schema.struct_array_fields.iter().map(|array| array.name.clone()).collect();
