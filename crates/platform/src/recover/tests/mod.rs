@@ -1,5 +1,6 @@
 //! Recoveries of a simulated site, which checks the order of stops and writes.
 
+use crate::recover::task::Task;
 use std::collections::{BTreeMap, BTreeSet};
 
 use eyrie_test_support::assert_says;
