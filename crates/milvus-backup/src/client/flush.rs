@@ -5,7 +5,6 @@ use eyrie_api::milvus as pb;
 use eyrie_milvus::ids::{CollectionId, HybridTs};
 use eyrie_milvus::logical::CollectionName;
 
-use crate::commands::restore::{count, count_loaded};
 use crate::{Milvus, Result};
 
 /// The rows of a loaded collection.
@@ -32,8 +31,8 @@ pub async fn collection_id(milvus: &Milvus, name: &CollectionName) -> Result<Col
 /// Milvus failed.
 #[boxed]
 pub async fn count_rows(milvus: &Milvus, name: &CollectionName) -> Result<Option<RowCounts>> {
-    let Some(live) = count_loaded(milvus, name).await? else { return Ok(None) };
-    Ok(Some(RowCounts { live, stored: count(milvus, name).await? }))
+    let Some(live) = milvus.count_loaded(name, &[]).await? else { return Ok(None) };
+    Ok(Some(RowCounts { live, stored: milvus.count_stored(name).await? }))
 }
 
 /// Starts a flush, and retries while Milvus's rate limit rejects it. The flush has ended when all checkpoints of the

@@ -27,8 +27,6 @@ use crate::{Error, ErrorKind, Result};
 
 /// Error codes of rate limiting, old and new.
 const RATE_LIMIT: (i32, i32) = (49, 8);
-/// Error codes of a missing index, old and new.
-const NO_INDEX: (i32, i32) = (25, 700);
 /// `root:` in base64.
 const ROOT_WITHOUT_PASSWORD: &str = "cm9vdDo=";
 
@@ -274,18 +272,6 @@ impl Milvus {
         grpc.streaming(request, path, ProstCodec::default()).await.map(Response::into_inner).map_err(broken)
     }
 
-    /// Describes a collection.
-    pub(crate) async fn collection(&self, name: &CollectionName) -> Result<pb::DescribeCollectionResponse> {
-        let (db_name, collection_name) = (name.database.clone(), name.name.clone());
-        self.describe_collection(pb::DescribeCollectionRequest { db_name, collection_name, collection_id: 0 }).await
-    }
-
-    /// The names and IDs of a collection's partitions.
-    pub(crate) async fn list_partitions(&self, name: &CollectionName) -> Result<pb::ShowPartitionsResponse> {
-        let (db_name, collection_name) = (name.database.clone(), name.name.clone());
-        self.show_partitions(pb::ShowPartitionsRequest { db_name, collection_name, collection_id: 0 }).await
-    }
-
     /// A timestamp above those of all earlier writes.
     pub(crate) async fn read_clock(&self) -> Result<HybridTs> {
         Ok(HybridTs(self.alloc_timestamp(pb::AllocTimestampRequest {}).await?.timestamp))
@@ -297,21 +283,6 @@ impl Milvus {
         let new_db_name = db_name.clone();
         let request = pb::RenameCollectionRequest { db_name, old_name, new_name: new_name.to_owned(), new_db_name };
         self.call("rename_collection", Repeat::Write, request).await.map(drop)
-    }
-
-    /// The indexes of a collection; an empty list if there are none.
-    pub(crate) async fn indexes(&self, database: &str, collection: &str) -> Result<Vec<pb::IndexDescription>> {
-        let request = pb::DescribeIndexRequest {
-            db_name: database.into(),
-            collection_name: collection.into(),
-            ..Default::default()
-        };
-        match self.describe_index(request).await {
-            Ok(answer) => Ok(answer.index_descriptions),
-            Err(failure) if failure.milvus_codes == Some(NO_INDEX) => Ok(Vec::new()),
-            Err(failure) if failure.what.contains("index not found") => Ok(Vec::new()),
-            Err(failure) => Err(failure),
-        }
     }
 }
 
@@ -336,7 +307,6 @@ impl WithStatus for pb::GetReplicateInfoResponse {
 /// Declares the calls: retry policy, request and response type.
 macro_rules! calls {
     ($($repeat:ident $name:ident($request:ident) -> $answer:ident;)*) => {
-        #[allow(dead_code, reason = "the whole of what this program may ask, on one page")]
         impl Milvus {
             $(pub(crate) async fn $name(&self, request: pb::$request) -> Result<pb::$answer> {
                 self.call(stringify!($name), Repeat::$repeat, request).await
@@ -358,7 +328,7 @@ macro_rules! answers {
 answers! {
     GetVersionResponse ListDatabasesResponse DescribeDatabaseResponse ShowCollectionsResponse BoolResponse
     DescribeCollectionResponse GetLoadingProgressResponse GetLoadStateResponse GetCollectionStatisticsResponse QueryResults
-    ShowPartitionsResponse DescribeIndexResponse ListAliasesResponse FlushResponse GetFlushStateResponse
+    ShowPartitionsResponse DescribeIndexResponse FlushResponse GetFlushStateResponse
     GetPersistentSegmentInfoResponse ImportResponse GetImportStateResponse BackupRbacResponse
     ListCredUsersResponse SelectRoleResponse SelectGrantResponse FlushAllResponse GetFlushAllStateResponse
     DescribeSnapshotResponse ExportSnapshotResponse GetExportSnapshotStateResponse RestoreExternalSnapshotResponse
@@ -391,7 +361,6 @@ calls! {
     Never upsert(UpsertRequest) -> MutationResult;
     Never delete(DeleteRequest) -> MutationResult;
     Read show_partitions(ShowPartitionsRequest) -> ShowPartitionsResponse;
-    Read has_partition(HasPartitionRequest) -> BoolResponse;
     Write create_partition(CreatePartitionRequest) -> Status;
     Write load_partitions(LoadPartitionsRequest) -> Status;
     Write create_index(CreateIndexRequest) -> Status;
@@ -400,7 +369,6 @@ calls! {
     Write drop_index(DropIndexRequest) -> Status;
     Write create_alias(CreateAliasRequest) -> Status;
     Write alter_alias(AlterAliasRequest) -> Status;
-    Read list_aliases(ListAliasesRequest) -> ListAliasesResponse;
     Read run_analyzer(RunAnalyzerRequest) -> RunAnalyzerResponse;
     Read flush(FlushRequest) -> FlushResponse;
     Read get_flush_state(GetFlushStateRequest) -> GetFlushStateResponse;

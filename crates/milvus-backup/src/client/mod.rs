@@ -1,5 +1,6 @@
 //! Calls of Milvus's API.
 
+mod collections;
 pub(crate) mod dynamic_field;
 pub mod flush;
 pub(crate) mod gc;
@@ -13,3 +14,18 @@ pub(crate) mod rest;
 pub mod rows;
 pub(crate) mod schema;
 pub mod search;
+
+/// Builds a request that names a collection and its database. Fields that are not given have their defaults.
+macro_rules! request {
+    ($collection:expr, $kind:ident { $($field:ident $(: $value:expr)?),* $(,)? }) => {{
+        #[allow(clippy::needless_update, reason = "some requests have no further fields")]
+        let request = eyrie_api::milvus::$kind {
+            db_name: $collection.database.clone(),
+            collection_name: $collection.name.clone(),
+            $($field $(: $value)?,)*
+            ..Default::default()
+        };
+        request
+    }};
+}
+pub(crate) use request;

@@ -8,12 +8,11 @@ use eyrie_milvus::logical::CollectionName;
 use prost::Message;
 
 use super::milvus::{Repeat, WithStatus};
+use super::request;
 use crate::{Error, ErrorKind, Milvus, Result};
 
 /// The consistency level at which a query waits for the time that it names.
 const CUSTOMIZED: i32 = 4;
-/// The load state of partitions that can be queried.
-const LOADED: i32 = 3;
 /// A time before every row. The lowest numbers stand for consistency levels.
 const BEFORE_ALL_ROWS: HybridTs = HybridTs(1 << 32);
 
@@ -44,9 +43,7 @@ impl QueryTarget<'_> {
     /// Milvus failed.
     #[boxed]
     pub async fn is_loaded(&self) -> Result<bool> {
-        let CollectionName { database: db_name, name: collection_name } = self.name.clone();
-        let request = pb::GetLoadStateRequest { db_name, collection_name, partition_names: self.partitions.clone() };
-        Ok(self.milvus.get_load_state(request).await?.state == LOADED)
+        self.milvus.is_loaded(&self.name, &self.partitions).await
     }
 
     /// Counts all rows. The period is a single time if Milvus shows that it can count as of one.
@@ -72,11 +69,8 @@ impl QueryTarget<'_> {
         // Milvus hides later writes only from the pages of an iterator.
         let query_params = vec![pb::KeyValuePair { key: "iterator".into(), value: "true".into() }];
         let request = pb::QueryRequest { query_params, ..self.build_request(expr, "count(*)", time) };
-        let columns = self.milvus.query(request).await?.fields_data;
-        let count = columns.first().and_then(|column| column.scalars.as_ref()?.long_data.as_ref()?.data.first());
-        count
-            .map(|count| count.unsigned_abs())
-            .ok_or_else(|| Error::new(ErrorKind::Refused, "a query returned no count"))
+        let count = self.milvus.query_count(request).await?;
+        count.ok_or_else(|| Error::new(ErrorKind::Refused, "a query returned no count"))
     }
 
     /// The encoded `FieldData` of the rows that match an expression. `field` is a name, or `*` for all.
@@ -93,14 +87,11 @@ impl QueryTarget<'_> {
 
     fn build_request(&self, expr: &str, field: &str, time: HybridTs) -> pb::QueryRequest {
         pb::QueryRequest {
-            db_name: self.name.database.clone(),
-            collection_name: self.name.name.clone(),
             expr: expr.to_owned(),
             output_fields: vec![field.to_owned()],
-            partition_names: self.partitions.clone(),
             guarantee_timestamp: time.0,
-            query_params: Vec::new(),
             consistency_level: CUSTOMIZED,
+            ..request!(self.name, QueryRequest { partition_names: self.partitions.clone() })
         }
     }
 }

@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_api::milvus as pb;
 use eyrie_milvus::ids::{CollectionId, HybridTs, PartitionId};
 use eyrie_milvus::logical::CollectionName;
 use eyrie_milvus::logical::meta::CollectionSchema;
 use eyrie_milvus::salvage::PrimaryKey;
 use eyrie_milvus::undo::decode_keys;
 
-use super::schema;
+use super::{request, schema};
 use crate::{Milvus, Result};
 
 /// A collection as Milvus has it now.
@@ -81,19 +80,15 @@ pub async fn write(
     partition: Option<&str>,
     write: RowWrite,
 ) -> Result<Written> {
-    let db_name = name.database.clone();
-    let collection_name = name.name.clone();
     let partition_name = partition.unwrap_or_default().to_owned();
     let result = match write {
         RowWrite::Insert { columns: fields_data, rows: num_rows } => {
-            milvus.insert(pb::InsertRequest { db_name, collection_name, partition_name, fields_data, num_rows }).await?
+            milvus.insert(request!(name, InsertRequest { partition_name, fields_data, num_rows })).await?
         }
         RowWrite::Upsert { columns: fields_data, rows: num_rows } => {
-            milvus.upsert(pb::UpsertRequest { db_name, collection_name, partition_name, fields_data, num_rows }).await?
+            milvus.upsert(request!(name, UpsertRequest { partition_name, fields_data, num_rows })).await?
         }
-        RowWrite::Delete(expr) => {
-            milvus.delete(pb::DeleteRequest { db_name, collection_name, partition_name, expr }).await?
-        }
+        RowWrite::Delete(expr) => milvus.delete(request!(name, DeleteRequest { partition_name, expr })).await?,
     };
     Ok(Written { time: (result.timestamp > 0).then_some(HybridTs(result.timestamp)), keys: decode_keys(&result.ids) })
 }

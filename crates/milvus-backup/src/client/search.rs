@@ -10,8 +10,9 @@ use eyrie_milvus::undo::quote;
 use eyrie_object_storage::bucket::Secret;
 use serde::Serialize;
 
-use crate::client::milvus::Version;
-use crate::commands::restore::{TTL, count, count_loaded};
+use super::collections::COUNTS_BY_QUERY;
+use super::request;
+use crate::commands::restore::TTL;
 use crate::config::{MilvusSettings, Tls};
 use crate::{Error, ErrorKind, Milvus, Result};
 
@@ -62,30 +63,18 @@ pub async fn connect_ready(settings: &MilvusSettings) -> Result<Milvus> {
 /// It is not loaded yet, or Milvus failed.
 #[boxed]
 pub async fn load_and_search(milvus: &Milvus, name: &CollectionName) -> Result<Searched> {
-    let described = milvus.collection(name).await?;
-    let rows_expire = described.properties.iter().any(|one| one.key == TTL && one.value != "0");
-    let (collection, indexes) = (name.to_string(), milvus.indexes(&name.database, &name.name).await?);
-    let fields = described.schema.unwrap_or_default().fields;
+    let fields = milvus.collection(name).await?.schema.unwrap_or_default().fields;
+    let indexes = milvus.indexes(name).await?;
     let mut vectors = fields.iter().filter(|field| type_name(field.data_type).ends_with("Vector"));
-    if !vectors.all(|field| indexes.iter().any(|index| index.field_name == field.name)) {
-        return Ok(Searched {
-            collection,
-            rows: count(milvus, name).await?,
-            loaded: false,
-            results: None,
-            rows_expire,
-        });
-    }
-    let (db_name, collection_name) = (name.database.clone(), name.name.clone());
-    let load = pb::LoadCollectionRequest { db_name, collection_name, replica_number: 1, ..Default::default() };
-    if milvus.load_collection(load.clone()).await.is_err() {
+    let can_load = vectors.all(|field| indexes.iter().any(|index| index.field_name == field.name));
+
+    let load = request!(name, LoadCollectionRequest { replica_number: 1 });
+    if can_load && milvus.load_collection(load.clone()).await.is_err() {
         // it was loaded with more replicas, or only in part
         release(milvus, name).await?;
         milvus.load_collection(load).await?;
     }
-    let rows =
-        count_loaded(milvus, name).await?.ok_or_else(|| Error::new(ErrorKind::Unavailable, "it is not loaded"))?;
-    Ok(Searched { collection, rows, loaded: true, results: search_vectors(milvus, name).await?, rows_expire })
+    inspect(milvus, name, can_load).await
 }
 
 /// Counts the rows of a collection, and searches it if Milvus is meant to load it. Loads and releases nothing.
@@ -94,17 +83,24 @@ pub async fn load_and_search(milvus: &Milvus, name: &CollectionName) -> Result<S
 /// It is not loaded yet, or Milvus failed.
 #[boxed]
 pub async fn count_and_search(milvus: &Milvus, name: &CollectionName, is_loaded: bool) -> Result<Searched> {
-    let rows_expire = milvus.collection(name).await?.properties.iter().any(|one| one.key == TTL && one.value != "0");
-    let collection = name.to_string();
-    // Queries can count since 2.3.
-    if !is_loaded || milvus.version() < Version(2, 3, 0) {
-        let results = if is_loaded { search_vectors(milvus, name).await? } else { None };
-        return Ok(Searched { collection, rows: count(milvus, name).await?, loaded: false, results, rows_expire });
+    let mut searched = inspect(milvus, name, is_loaded && milvus.version() >= COUNTS_BY_QUERY).await?;
+    if is_loaded && !searched.loaded {
+        searched.results = search_vectors(milvus, name).await?;
     }
+    Ok(searched)
+}
 
-    let rows =
-        count_loaded(milvus, name).await?.ok_or_else(|| Error::new(ErrorKind::Unavailable, "it is not loaded"))?;
-    Ok(Searched { collection, rows, loaded: true, results: search_vectors(milvus, name).await?, rows_expire })
+/// Counts and searches a collection that must be `loaded`, or else reads its statistics.
+async fn inspect(milvus: &Milvus, name: &CollectionName, loaded: bool) -> Result<Searched> {
+    let rows_expire = milvus.collection(name).await?.properties.iter().any(|one| one.key == TTL && one.value != "0");
+    let (rows, results) = if loaded {
+        let rows = milvus.count_loaded(name, &[]).await?;
+        let rows = rows.ok_or_else(|| Error::new(ErrorKind::Unavailable, "it is not loaded"))?;
+        (rows, search_vectors(milvus, name).await?)
+    } else {
+        (milvus.count_stored(name).await?, None)
+    };
+    Ok(Searched { collection: name.to_string(), rows, loaded, results, rows_expire })
 }
 
 /// Counts the rows of a loaded collection that match an expression, with strong consistency.
@@ -113,11 +109,8 @@ pub async fn count_and_search(milvus: &Milvus, name: &CollectionName, is_loaded:
 /// Milvus failed.
 #[boxed]
 pub async fn count_matching(milvus: &Milvus, name: &CollectionName, expr: String) -> Result<u64> {
-    let (db_name, collection_name, output_fields) = (name.database.clone(), name.name.clone(), vec!["count(*)".into()]);
-    let request = pb::QueryRequest { db_name, collection_name, expr, output_fields, ..pb::QueryRequest::default() };
-    let fields = milvus.query(request).await?.fields_data;
-    let counted = fields.first().and_then(|field| field.scalars.as_ref()?.long_data.as_ref()?.data.first().copied());
-    counted.map(i64::unsigned_abs).ok_or_else(|| Error::new(ErrorKind::Unavailable, "a query returned no count"))
+    let counted = milvus.query_count(request!(name, QueryRequest { expr })).await?;
+    counted.ok_or_else(|| Error::new(ErrorKind::Unavailable, "a query returned no count"))
 }
 
 /// Searches each field with dense vectors of a loaded collection. Returns the lowest number of results, if there is
@@ -132,7 +125,7 @@ pub(crate) async fn search_vectors(milvus: &Milvus, name: &CollectionName) -> Re
     };
 
     let mut found = Vec::new();
-    for index in milvus.indexes(&name.database, &name.name).await? {
+    for index in milvus.indexes(name).await? {
         let Some(field) = fields.iter().find(|field| field.name == index.field_name) else { continue };
         let Some(request) = search_request(name, field, &index) else { continue };
         let results = match milvus.search(pb::SearchRequest { dsl: filter.clone(), ..request }).await {
@@ -149,13 +142,8 @@ pub(crate) async fn search_vectors(milvus: &Milvus, name: &CollectionName) -> Re
 
 /// A filter for one value of the partition key: one with rows, if there are any.
 async fn select_any_tenant(milvus: &Milvus, name: &CollectionName, key: &pb::FieldSchema) -> Result<String> {
-    let request = pb::QueryRequest {
-        db_name: name.database.clone(),
-        collection_name: name.name.clone(),
-        output_fields: vec![key.name.clone()],
-        query_params: vec![pb::KeyValuePair { key: "limit".into(), value: "1".into() }],
-        ..pb::QueryRequest::default()
-    };
+    let query_params = vec![pb::KeyValuePair { key: "limit".into(), value: "1".into() }];
+    let request = request!(name, QueryRequest { output_fields: vec![key.name.clone()], query_params });
     let mut columns = milvus.query(request).await?.fields_data.into_iter();
     let values =
         columns.find(|column| column.field_name == key.name).and_then(|column| column.scalars).unwrap_or_default();
@@ -173,8 +161,7 @@ async fn select_any_tenant(milvus: &Milvus, name: &CollectionName, key: &pb::Fie
 /// Milvus failed.
 #[boxed]
 pub async fn release(milvus: &Milvus, name: &CollectionName) -> Result<()> {
-    let (db_name, collection_name) = (name.database.clone(), name.name.clone());
-    milvus.release_collection(pb::ReleaseCollectionRequest { db_name, collection_name }).await.map(drop)
+    milvus.release_collection(request!(name, ReleaseCollectionRequest {})).await.map(drop)
 }
 
 /// A search for a constant vector; `None` for a field without a dimension.
@@ -195,13 +182,7 @@ fn search_request(
     let placeholders = vec![pb::PlaceholderValue { tag: "$0".into(), data_type: field.data_type, values }];
     let params = [("anns_field", field.name.as_str()), ("topk", "10"), ("params", "{}"), ("round_decimal", "-1")];
     let params = params.into_iter().map(|(key, value)| pb::KeyValuePair { key: key.into(), value: value.into() });
-    Some(pb::SearchRequest {
-        db_name: name.database.clone(),
-        collection_name: name.name.clone(),
-        placeholder_group: Some(pb::PlaceholderGroup { placeholders }),
-        dsl: String::new(),
-        dsl_type: 1,
-        search_params: params.chain(index.params.iter().filter(|one| one.key == "metric_type").cloned()).collect(),
-        nq: 1,
-    })
+    let search_params = params.chain(index.params.iter().filter(|one| one.key == "metric_type").cloned()).collect();
+    let placeholder_group = Some(pb::PlaceholderGroup { placeholders });
+    Some(request!(name, SearchRequest { placeholder_group, dsl_type: 1, search_params, nq: 1 }))
 }

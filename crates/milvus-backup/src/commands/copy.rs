@@ -14,7 +14,7 @@ use eyrie_object_storage::progress::Reporter;
 use sha2::Digest;
 
 use super::create::{self, Created, EXPORTS, Format};
-use super::restore::{self, Restored, count_loaded};
+use super::restore::{self, Restored};
 use crate::client::milvus::Milvus;
 use crate::clients::Clients;
 use crate::config::Settings;
@@ -134,7 +134,7 @@ pub async fn run(from: &Settings, to: &Settings, options: &Options, reporter: &R
     let MovePlan { name, state, collections } = plan(from, to, options).await?;
     let mut before = Vec::new();
     for (collection, ..) in &collections {
-        before.push(count_loaded(&source.milvus, collection).await?);
+        before.push(source.milvus.count_loaded(collection, &[]).await?);
     }
     let finished = matches!(state, Some(State::Whole | State::Partial(_)));
     let created = if finished {
@@ -160,8 +160,8 @@ pub async fn run(from: &Settings, to: &Settings, options: &Options, reporter: &R
         if !restored.done.iter().any(|(done, _)| *done == new) {
             continue;
         }
-        let after = count_loaded(&source.milvus, &collection).await?;
-        let target_rows = count_loaded(&target.milvus, &new).await?;
+        let after = source.milvus.count_loaded(&collection, &[]).await?;
+        let target_rows = target.milvus.count_loaded(&new, &[]).await?;
         compared.push(Compared { source: collection, target: new, source_rows: before.zip(after), target_rows });
     }
     let manifest = target.store.manifest(&name).await?;

@@ -9,7 +9,7 @@ use eyrie_milvus::logical::{CollectionName, find_max_field_id};
 
 use super::segments::Copied;
 use super::{Run, Strategy};
-use crate::client::{dynamic_field, schema};
+use crate::client::{dynamic_field, request, schema};
 use crate::limits::{MILVUS_POLL, SEGMENT_ATTEMPTS};
 use crate::{Error, ErrorKind, Result};
 
@@ -72,7 +72,6 @@ impl Run<'_> {
 
     /// Reads everything except the rows.
     async fn describe(&self, name: &CollectionName) -> Result<CollectionBackup> {
-        let (db_name, collection_name) = (name.database.clone(), name.name.clone());
         let described = self.milvus.collection(name).await?;
         let nothing = || {
             Error::new(ErrorKind::Refused, format!("Milvus returned no schema for {name}"))
@@ -89,7 +88,7 @@ impl Run<'_> {
             return Err(Error::new(ErrorKind::Unsupported, what).advise(next));
         }
 
-        let indexes = self.milvus.indexes(&db_name, &collection_name).await?;
+        let indexes = self.milvus.indexes(name).await?;
         let mut schema = schema::schema(schema);
         let properties = schema::pairs(described.properties);
         // A backup for a standby reads the field from etcd.
@@ -102,8 +101,8 @@ impl Run<'_> {
         let index_infos: Vec<IndexInfo> = indexes.into_iter().map(|index| self.index(index, &schema)).collect();
         Ok(CollectionBackup {
             collection_id: described.collection_id,
-            db_name,
-            collection_name,
+            db_name: name.database.clone(),
+            collection_name: name.name.clone(),
             schema: Some(schema),
             shards_num: described.shards_num,
             consistency_level: described.consistency_level,
@@ -140,11 +139,7 @@ impl Run<'_> {
     }
 
     async fn load_state(&self, name: &CollectionName, partitions: &[String]) -> Result<String> {
-        let request = pb::GetLoadStateRequest {
-            db_name: name.database.clone(),
-            collection_name: name.name.clone(),
-            partition_names: partitions.to_vec(),
-        };
+        let request = request!(name, GetLoadStateRequest { partition_names: partitions.to_vec() });
         Ok(match self.milvus.get_load_state(request).await?.state {
             3 => "Loaded",
             2 => "Loading",

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::Run;
 use super::collection::CopiedCollection;
+use crate::client::request;
 use crate::limits::{EXPORT_SILENCE_MAX, MILVUS_POLL, SNAPSHOT_DROP_ATTEMPTS, SNAPSHOT_DROP_PAUSE};
 use crate::repository::exported::Exported;
 use crate::repository::external::External;
@@ -43,13 +44,8 @@ impl Run<'_> {
     }
 
     async fn take(&self, snapshot: &Snapshot) -> Result<()> {
-        let request = pb::CreateSnapshotRequest {
-            name: snapshot.name.clone(),
-            description: "taken for a backup, which drops it".to_owned(),
-            db_name: snapshot.collection.database.clone(),
-            collection_name: snapshot.collection.name.clone(),
-            compaction_protection_seconds: 0,
-        };
+        let description = "taken for a backup, which drops it".to_owned();
+        let request = request!(snapshot.collection, CreateSnapshotRequest { name: snapshot.name.clone(), description });
         match self.milvus.create_snapshot(request.clone()).await {
             // Left by an interrupted run of the same backup.
             Err(failure) if failure.kind == ErrorKind::Refused && failure.what.contains("exist") => {
@@ -64,19 +60,13 @@ impl Run<'_> {
     /// Exports a snapshot; returns the exported objects.
     async fn exported(&self, snapshot: &Snapshot, backup: &mut CollectionBackup) -> Result<BTreeMap<String, Object>> {
         let name = &snapshot.collection;
-        let request = pb::DescribeSnapshotRequest {
-            name: snapshot.name.clone(),
-            db_name: name.database.clone(),
-            collection_name: name.name.clone(),
-        };
+        let request = request!(name, DescribeSnapshotRequest { name: snapshot.name.clone() });
         let described = self.milvus.describe_snapshot(request).await?;
         let target = External::of(&self.settings.storage, &self.settings.backup, self.name)?;
         let request = pb::ExportSnapshotRequest {
-            name: snapshot.name.clone(),
-            db_name: name.database.clone(),
-            collection_name: name.name.clone(),
             target_s3_path: target.at(bundle::BUNDLE),
             external_spec: target.spec.clone(),
+            ..request!(name, ExportSnapshotRequest { name: snapshot.name.clone() })
         };
         self.reporter.step(format!("{name}: waiting for the export by Milvus"));
         let job = self.milvus.export_snapshot(request).await?.job_id;
@@ -155,18 +145,12 @@ impl Run<'_> {
     async fn dropped(&self, snapshot: &Snapshot) -> Result<()> {
         let mut attempt = 1;
         loop {
-            match self.milvus.drop_snapshot(snapshot.to_drop()).await {
+            let request = request!(snapshot.collection, DropSnapshotRequest { name: snapshot.name.clone() });
+            match self.milvus.drop_snapshot(request).await {
                 Err(failure) if failure.kind == ErrorKind::Refused && attempt < SNAPSHOT_DROP_ATTEMPTS => attempt += 1,
                 dropped => return dropped.map(drop),
             }
             tokio::time::sleep(SNAPSHOT_DROP_PAUSE).await;
         }
-    }
-}
-
-impl Snapshot {
-    fn to_drop(&self) -> pb::DropSnapshotRequest {
-        let CollectionName { database, name } = &self.collection;
-        pb::DropSnapshotRequest { name: self.name.clone(), db_name: database.clone(), collection_name: name.clone() }
     }
 }

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::{Run, Strategy};
 use crate::client::milvus::{Version, poll_backoff};
+use crate::client::request;
 use crate::limits::FLUSH_LIMIT;
 use crate::{Error, ErrorKind, Result};
 
@@ -71,12 +72,7 @@ impl Run<'_> {
         let flushed = self.milvus.flush(request).await?;
         let segments = flushed.coll_seg_ids.get(&name.name).map(|ids| ids.data.clone()).unwrap_or_default();
         let flush_ts = flushed.coll_flush_ts.get(&name.name).copied().unwrap_or_default();
-        let request = pb::GetFlushStateRequest {
-            segment_ids: segments,
-            flush_ts,
-            db_name: name.database.clone(),
-            collection_name: name.name.clone(),
-        };
+        let request = request!(name, GetFlushStateRequest { segment_ids: segments, flush_ts });
         let state = || async { Ok(self.milvus.get_flush_state(request.clone()).await?.flushed) };
         self.until_flushed(&name.to_string(), state).await?;
         let sealed = flushed.coll_seal_times.get(&name.name).copied().unwrap_or_default();

@@ -26,7 +26,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_api::milvus as pb;
 use eyrie_milvus::logical::manifest::{FailedCollection, Object};
 use eyrie_milvus::logical::meta::{BackupInfo, Log};
 use eyrie_milvus::logical::{BackupName, CollectionName, Filter};
@@ -168,10 +167,7 @@ pub async fn plan(milvus: &Milvus, options: &Options) -> Result<BackupPlan> {
     let (_, wanted, _) = wanted(milvus, &options.filter).await?;
     let mut collections = Vec::new();
     for name in wanted {
-        let request =
-            pb::GetCollectionStatisticsRequest { db_name: name.database.clone(), collection_name: name.name.clone() };
-        let stats = milvus.get_collection_statistics(request).await?.stats;
-        let rows = stats.iter().find(|pair| pair.key == "row_count").and_then(|pair| pair.value.parse().ok());
+        let rows = milvus.read_row_count(&name).await?;
         collections.push((name, rows));
     }
     Ok(BackupPlan { name: options.name.clone().unwrap_or_else(name_of_now), collections })

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use eyrie_api::milvus::{GetPersistentSegmentInfoRequest, PersistentSegmentInfo};
+use eyrie_api::milvus::PersistentSegmentInfo;
 use eyrie_milvus::logical::CollectionName;
 use tokio::time::Instant;
 
@@ -24,9 +24,9 @@ impl Run<'_> {
     pub(super) async fn list_all_flushed(&self, name: &CollectionName) -> Result<Vec<PersistentSegmentInfo>> {
         let began = Instant::now();
         let mut backoff = poll_backoff();
-        let mut earlier = self.list_segments(name).await?;
+        let mut earlier = self.milvus.list_segments(name).await?;
         loop {
-            let later = self.list_segments(name).await?;
+            let later = self.milvus.list_segments(name).await?;
             if is_complete(&earlier, &later) {
                 return Ok(keep_flushed(later));
             }
@@ -44,13 +44,7 @@ impl Run<'_> {
 
     /// The flushed segments of one list, which may lack some.
     pub(super) async fn list_some_flushed(&self, name: &CollectionName) -> Result<Vec<PersistentSegmentInfo>> {
-        Ok(keep_flushed(self.list_segments(name).await?))
-    }
-
-    async fn list_segments(&self, name: &CollectionName) -> Result<Vec<PersistentSegmentInfo>> {
-        let request =
-            GetPersistentSegmentInfoRequest { db_name: name.database.clone(), collection_name: name.name.clone() };
-        Ok(self.milvus.get_persistent_segment_info(request).await?.infos)
+        Ok(keep_flushed(self.milvus.list_segments(name).await?))
     }
 }
 

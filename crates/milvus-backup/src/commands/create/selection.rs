@@ -1,6 +1,5 @@
 //! Selects the databases and collections to back up.
 
-use eyrie_api::milvus as pb;
 use eyrie_milvus::logical::{CollectionName, Filter};
 
 use crate::client::milvus::{Milvus, Version};
@@ -11,12 +10,7 @@ pub(super) async fn wanted(
     milvus: &Milvus,
     filter: &Filter,
 ) -> Result<(Vec<String>, Vec<CollectionName>, Vec<CollectionName>)> {
-    let databases = match milvus.list_databases(pb::ListDatabasesRequest {}).await {
-        Ok(answer) => answer.db_names,
-        // Before 2.2.9 there was a single database without a name.
-        Err(failure) if failure.kind == ErrorKind::Unsupported => vec!["default".to_owned()],
-        Err(failure) => return Err(failure),
-    };
+    let databases = milvus.databases().await?;
     let unknown: Vec<&str> = filter.databases().filter(|name| !databases.iter().any(|known| known == name)).collect();
     if !unknown.is_empty() {
         let what = format!("Milvus has no database {}; it has {}", unknown.join(", "), databases.join(", "));
@@ -27,7 +21,7 @@ pub(super) async fn wanted(
     let mut collections = Vec::new();
     let databases: Vec<String> = databases.into_iter().filter(|database| filter.has_database(database)).collect();
     for database in &databases {
-        let shown = milvus.show_collections(pb::ShowCollectionsRequest { db_name: database.clone() }).await?;
+        let shown = milvus.list_collections(database).await?;
         let names = shown.collection_names.iter().map(|name| CollectionName::new(database, name));
         collections.extend(names.filter(|name| filter.has(name)));
     }

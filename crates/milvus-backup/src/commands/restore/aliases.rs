@@ -5,11 +5,11 @@
 
 use std::collections::BTreeSet;
 
-use eyrie_api::milvus as pb;
 use eyrie_milvus::logical::CollectionName;
 
 use super::Run;
 use super::plan::Item;
+use crate::client::request;
 use crate::repository::journal::Journal;
 use crate::{ErrorKind, Result};
 
@@ -17,8 +17,7 @@ impl Run<'_> {
     /// Moves all aliases of a replaced collection to `target`.
     pub(super) async fn take_aliases(&self, replaced: &CollectionName, target: &CollectionName) -> Result<()> {
         for alias in self.milvus.collection(replaced).await?.aliases {
-            let CollectionName { database: db_name, name: collection_name } = target.clone();
-            self.milvus.alter_alias(pb::AlterAliasRequest { db_name, collection_name, alias }).await?;
+            self.milvus.alter_alias(request!(target, AlterAliasRequest { alias })).await?;
         }
         Ok(())
     }
@@ -44,23 +43,22 @@ impl Run<'_> {
 
     /// Creates an alias, or takes it from a dropped collection. One that leads to another collection stays there.
     pub(super) async fn assign_alias(&self, target: &CollectionName, alias: &str) -> Result<()> {
-        let (db_name, collection_name) = (target.database.clone(), target.name.clone());
-        let create = pb::CreateAliasRequest { db_name, collection_name, alias: alias.to_owned() };
-        let refusal = match self.milvus.create_alias(create.clone()).await {
+        let create = request!(target, CreateAliasRequest { alias: alias.to_owned() });
+        let refusal = match self.milvus.create_alias(create).await {
             Err(failure) if failure.kind == ErrorKind::Refused => failure,
             result => return result.map(drop),
         };
 
-        let pb::CreateAliasRequest { db_name, collection_name, alias } = create;
-        let owner = match self.milvus.collection(&CollectionName::new(&db_name, &alias)).await {
+        let by_alias = CollectionName::new(&target.database, alias);
+        let owner = match self.milvus.collection(&by_alias).await {
             Ok(described) => described.collection_id,
             // The error for a missing collection differs between releases.
             Err(failure) => {
-                let lookup = pb::HasCollectionRequest { db_name: db_name.clone(), collection_name: alias.clone() };
-                if self.milvus.has_collection(lookup).await?.value {
+                if self.milvus.has_collection(request!(by_alias, HasCollectionRequest {})).await?.value {
                     return Err(failure);
                 }
-                let altered = self.milvus.alter_alias(pb::AlterAliasRequest { db_name, collection_name, alias }).await;
+                let altered =
+                    self.milvus.alter_alias(request!(target, AlterAliasRequest { alias: by_alias.name })).await;
                 return altered.map(drop).map_err(|failure| failure.context(refusal.line()));
             }
         };

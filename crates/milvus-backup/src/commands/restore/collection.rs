@@ -1,16 +1,14 @@
 //! Restores one collection: creates, fills, counts and loads it.
 
-use eyrie_api::milvus as pb;
 use eyrie_milvus::logical::meta::CollectionSchema;
 use eyrie_milvus::logical::{CollectionName, is_load_wanted};
 use eyrie_object_storage::ids;
 
-use super::counts::count;
 use super::left_to_do::LeftToDo;
 use super::load::{LoadSettings, list_loaded_partitions};
 use super::plan::{Action, Item};
 use super::{Run, TEMPORARY};
-use crate::client::schema;
+use crate::client::{request, schema};
 use crate::repository::journal::{Head, Journal};
 use crate::{Error, ErrorKind, Result};
 
@@ -142,7 +140,7 @@ impl Run<'_> {
         }
         if item.action == Action::Fill {
             let collection_id = self.same_schema(target, schema).await?;
-            let before = count(self.milvus, target).await?;
+            let before = self.milvus.count_stored(target).await?;
             return journal.begin(self.choose_new_time(item, Head { collection_id, before, ..head() }).await?).await;
         }
         journal.begin(head()).await?;
@@ -177,12 +175,8 @@ impl Run<'_> {
         let there = self.milvus.list_partitions(target).await?.partition_names;
         for partition in &item.collection.partition_backups {
             if !there.contains(&partition.partition_name) {
-                let request = pb::CreatePartitionRequest {
-                    db_name: target.database.clone(),
-                    collection_name: target.name.clone(),
-                    partition_name: partition.partition_name.clone(),
-                };
-                self.milvus.create_partition(request).await?;
+                let partition_name = partition.partition_name.clone();
+                self.milvus.create_partition(request!(target, CreatePartitionRequest { partition_name })).await?;
             }
         }
         Ok(())

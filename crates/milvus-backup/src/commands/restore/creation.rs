@@ -2,8 +2,8 @@
 
 use eyrie_api::milvus as pb;
 use eyrie_milvus::broadcast::TRUNCATING;
+use eyrie_milvus::logical::MAX_FIELD_ID;
 use eyrie_milvus::logical::meta::CollectionSchema;
-use eyrie_milvus::logical::{CollectionName, MAX_FIELD_ID};
 use eyrie_milvus::snapshot_jobs::PRESERVE_FIELD_IDS;
 use prost::Message;
 
@@ -11,7 +11,7 @@ use super::import::REST_IMPORTS;
 use super::left_to_do::LeftToDo;
 use super::{Item, Run};
 use crate::client::milvus::Version;
-use crate::client::schema;
+use crate::client::{request, schema};
 use crate::{ErrorKind, Result};
 
 /// The property with which Milvus does not call the models of functions to test them, and its first release.
@@ -42,9 +42,7 @@ impl Run<'_> {
         }
 
         for field in later {
-            let CollectionName { database: db_name, name: collection_name } = target.clone();
-            let schema = field.encode_to_vec();
-            let request = pb::AddCollectionFieldRequest { db_name, collection_name, collection_id: 0, schema };
+            let request = request!(target, AddCollectionFieldRequest { schema: field.encode_to_vec() });
             self.milvus.add_collection_field(request).await?;
         }
         self.same_schema(target, schema).await
@@ -52,14 +50,12 @@ impl Run<'_> {
 
     /// Sets the properties that the new collection lacks, and removes the one that only its creation has needed.
     pub(super) async fn complete_properties(&self, item: &Item, left: &mut LeftToDo) -> Result<()> {
-        let CollectionName { database: db_name, name: collection_name } = item.target.clone();
-        let request = pb::AlterCollectionRequest { db_name, collection_name, ..Default::default() };
         let mut existing = self.milvus.collection(&item.target).await?.properties;
         let wanted = list_properties(item);
 
         let skips_test = |pairs: &[pb::KeyValuePair]| pairs.iter().any(|pair| pair.key == SKIP_MODEL_TEST);
         if skips_test(&existing) && !skips_test(&wanted) {
-            let removal = pb::AlterCollectionRequest { delete_keys: vec![SKIP_MODEL_TEST.into()], ..request.clone() };
+            let removal = request!(item.target, AlterCollectionRequest { delete_keys: vec![SKIP_MODEL_TEST.into()] });
             left.record(&format!("drop the property {SKIP_MODEL_TEST}"), self.milvus.alter_collection(removal).await)?;
         }
 
@@ -71,7 +67,7 @@ impl Run<'_> {
             let mut properties = if self.milvus.version() < REST_IMPORTS { existing.clone() } else { Vec::new() };
             properties.push(pair.clone());
             let altered =
-                self.milvus.alter_collection(pb::AlterCollectionRequest { properties, ..request.clone() }).await;
+                self.milvus.alter_collection(request!(item.target, AlterCollectionRequest { properties })).await;
             if left.record(&format!("set the property {} to {}", pair.key, pair.value), altered)?.is_some() {
                 existing.push(pair);
             }
@@ -93,13 +89,11 @@ impl Run<'_> {
 
         let by_key = schema.fields.iter().any(|field| field.is_partition_key);
         let request = pb::CreateCollectionRequest {
-            db_name: item.target.database.clone(),
-            collection_name: item.target.name.clone(),
             schema: schema.encode_to_vec(),
             shards_num: item.collection.shards_num,
             consistency_level: item.collection.consistency_level,
-            properties,
             num_partitions: if by_key { item.collection.partition_backups.len() as i64 } else { 0 },
+            ..request!(item.target, CreateCollectionRequest { properties })
         };
         self.milvus.create_collection(request).await.map(drop)
     }

@@ -10,10 +10,11 @@ use eyrie_object_storage::progress::Reporter;
 use tokio::time::Instant;
 
 use super::changes::unwanted;
-use super::counts::{count, rows_expire};
+use super::counts::rows_expire;
 use super::plan::{Action, Item, Options};
 use super::{Begun, Origin, Run};
 use crate::client::milvus::Milvus;
+use crate::client::request;
 use crate::commands::create::EXPORTS;
 use crate::config::Settings;
 use crate::limits::{EXPORT_SILENCE_MAX, MILVUS_POLL};
@@ -143,7 +144,7 @@ impl Run<'_> {
         self.reporter.step(format!("{target}: waiting for the restore by Milvus"));
         self.until_restored(item, journal, job).await?;
         self.without(item).await?;
-        let found = match count(self.milvus, target).await {
+        let found = match self.milvus.count_stored(target).await {
             Ok(found) => found,
             Err(failure) if matches!(failure.kind, ErrorKind::Unsupported | ErrorKind::Refused) => {
                 self.reporter.warn(format!("{target}: cannot count the rows: {}", failure.line()));
@@ -234,7 +235,7 @@ impl Run<'_> {
 
     /// Removes omitted settings that the export contains, and sets the collection's description.
     async fn without(&self, item: &Item) -> Result<()> {
-        let (db_name, collection_name) = (item.target.database.clone(), item.target.name.clone());
+        let target = &item.target;
         let without = &self.options.changes.without;
         let Some(as_it_was) = &item.as_exported else { return Ok(()) };
         let schema = as_it_was.schema.as_ref();
@@ -246,27 +247,16 @@ impl Run<'_> {
         // A call can either set or delete properties.
         for (properties, delete_keys) in [(properties.into_iter().collect(), Vec::new()), (Vec::new(), delete_keys)] {
             if !properties.is_empty() || !delete_keys.is_empty() {
-                let (db_name, collection_name) = (db_name.clone(), collection_name.clone());
-                let request = pb::AlterCollectionRequest {
-                    db_name,
-                    collection_name,
-                    properties,
-                    delete_keys,
-                    ..Default::default()
-                };
-                self.milvus.alter_collection(request).await?;
+                self.milvus
+                    .alter_collection(request!(target, AlterCollectionRequest { properties, delete_keys }))
+                    .await?;
             }
         }
         for field in schema.iter().flat_map(|schema| &schema.fields) {
             let delete_keys = unwanted(&field.type_params, &without.type_params);
             if !delete_keys.is_empty() {
-                let request = pb::AlterCollectionFieldRequest {
-                    db_name: db_name.clone(),
-                    collection_name: collection_name.clone(),
-                    field_name: field.name.clone(),
-                    delete_keys,
-                    ..Default::default()
-                };
+                let field_name = field.name.clone();
+                let request = request!(target, AlterCollectionFieldRequest { field_name, delete_keys });
                 self.milvus.alter_collection_field(request).await?;
             }
         }
@@ -274,13 +264,7 @@ impl Run<'_> {
             let named = without.index_params.iter().chain(&without.field_index_params);
             let delete_keys: Vec<String> = named.filter(|key| index.params.contains_key(*key)).cloned().collect();
             if !delete_keys.is_empty() {
-                let request = pb::AlterIndexRequest {
-                    db_name: db_name.clone(),
-                    collection_name: collection_name.clone(),
-                    index_name: index.index_name.clone(),
-                    delete_keys,
-                    ..Default::default()
-                };
+                let request = request!(target, AlterIndexRequest { index_name: index.index_name.clone(), delete_keys });
                 self.milvus.alter_index(request).await?;
             }
         }

@@ -6,6 +6,7 @@ use tokio::time::Instant;
 use super::plan::Item;
 use super::{Origin, Run};
 use crate::client::milvus::Version;
+use crate::client::request;
 use crate::limits::{IMPORT_SILENCE_MAX, MILVUS_POLL};
 use crate::repository::journal::Journal;
 use crate::{Error, ErrorKind, Result};
@@ -107,14 +108,9 @@ impl Run<'_> {
         let until = import.until.map(|until| pair("end_ts", ((until >> 18) + 1).to_string()));
         let mut files = import.files.first().cloned().unwrap_or_default();
         files.resize(2, String::new());
-        let request = pb::ImportRequest {
-            db_name: item.target.database.clone(),
-            collection_name: item.target.name.clone(),
-            partition_name: import.partition.to_owned(),
-            files,
-            options: [pair("backup", "true".to_owned())].into_iter().chain(until).collect(),
-            ..pb::ImportRequest::default()
-        };
+        let options = [pair("backup", "true".to_owned())].into_iter().chain(until).collect();
+        let partition_name = import.partition.to_owned();
+        let request = request!(item.target, ImportRequest { partition_name, files, options });
         let tasks = self.milvus.import(request).await?.tasks;
         let none = || Error::new(ErrorKind::Refused, "Milvus did not start the import and gave no reason");
         tasks.first().map(ToString::to_string).ok_or_else(none)

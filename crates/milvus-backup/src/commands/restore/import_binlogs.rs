@@ -4,7 +4,6 @@ use eyrie_api::milvus as pb;
 use eyrie_milvus::logical::meta::FieldSchema;
 use eyrie_object_storage::progress::Reporter;
 
-use super::counts::count;
 use super::import::{Import, segment_path};
 use super::left_to_do::LeftToDo;
 use super::{Item, Options, Origin, Run};
@@ -40,24 +39,12 @@ impl<'r> Filling<'r> {
     /// The name is taken, or Milvus is unreachable.
     pub(crate) async fn free(&self) -> Result<()> {
         let target = &self.item.target;
-        if !self.databases().await?.contains(&target.database) {
-            return Ok(());
-        }
-        let request = pb::ShowCollectionsRequest { db_name: target.database.clone() };
-        if self.run.milvus.show_collections(request).await?.collection_names.contains(&target.name) {
+        if !self.run.milvus.select_existing(std::slice::from_ref(target)).await?.is_empty() {
             let what = format!("Milvus already has a collection {target}; nothing was changed");
             return Err(Error::new(ErrorKind::Exists, what)
                 .advise("choose another name with --to, or drop that collection first"));
         }
         Ok(())
-    }
-
-    async fn databases(&self) -> Result<Vec<String>> {
-        match self.run.milvus.list_databases(pb::ListDatabasesRequest {}).await {
-            Ok(answer) => Ok(answer.db_names),
-            Err(failure) if failure.kind == ErrorKind::Unsupported => Ok(vec!["default".to_owned()]),
-            Err(failure) => Err(failure),
-        }
     }
 
     /// Creates the collection and, if missing, its database and partitions. Returns the fields of the collection.
@@ -67,7 +54,7 @@ impl<'r> Filling<'r> {
     /// Milvus rejected the request, or created a different schema.
     pub(crate) async fn create(&self) -> Result<Vec<FieldSchema>> {
         let database = &self.item.target.database;
-        if !self.databases().await?.contains(database) {
+        if !self.run.milvus.databases().await?.contains(database) {
             let request = pb::CreateDatabaseRequest { db_name: database.clone(), ..Default::default() };
             self.run.milvus.create_database(request).await?;
         }
@@ -100,7 +87,7 @@ impl<'r> Filling<'r> {
     /// # Errors
     /// Milvus is unreachable.
     pub(crate) async fn count(&self) -> Result<u64> {
-        count(self.run.milvus, &self.item.target).await
+        self.run.milvus.count_stored(&self.item.target).await
     }
 
     /// The id of the collection and its persisted segments.
@@ -110,8 +97,6 @@ impl<'r> Filling<'r> {
     /// Milvus is unreachable.
     pub(crate) async fn segments(&self) -> Result<(i64, Vec<pb::PersistentSegmentInfo>)> {
         let id = self.run.milvus.collection(&self.item.target).await?.collection_id;
-        let (db_name, collection_name) = (self.item.target.database.clone(), self.item.target.name.clone());
-        let request = pb::GetPersistentSegmentInfoRequest { db_name, collection_name };
-        Ok((id, self.run.milvus.get_persistent_segment_info(request).await?.infos))
+        Ok((id, self.run.milvus.list_segments(&self.item.target).await?))
     }
 }

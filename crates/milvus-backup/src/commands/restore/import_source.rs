@@ -9,7 +9,7 @@ use eyrie_object_storage::ids;
 use eyrie_object_storage::progress::Reporter;
 use serde_json::{Value, json};
 
-use super::counts::{count, rows_expire};
+use super::counts::rows_expire;
 use super::integrity::Folders;
 use super::{Item, L0Deletes, Options, Origin, Run, TEMPORARY, integrity, known};
 use crate::clients::Clients;
@@ -99,7 +99,7 @@ impl<'r> ImportSource<'r> {
     /// # Errors
     /// Milvus is unreachable.
     pub(crate) async fn counted(&self, item: &Item, imported: u64) -> Result<Option<u64>> {
-        let rows = count(self.run.milvus, &item.target).await?;
+        let rows = self.run.milvus.count_stored(&item.target).await?;
         Ok((rows == imported || rows_expire(item) && rows < imported).then_some(rows))
     }
 

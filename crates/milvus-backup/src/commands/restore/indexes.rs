@@ -8,6 +8,7 @@ use super::Run;
 use super::left_to_do::LeftToDo;
 use super::plan::{Action, Item};
 use crate::Result;
+use crate::client::request;
 
 /// The properties that an index can get later. With them, Milvus refuses to create an AUTOINDEX.
 const ALTERABLE: [&str; 3] = ["mmap.enabled", "indexoffsetcache.enabled", "warmup"];
@@ -15,15 +16,9 @@ const ALTERABLE: [&str; 3] = ["mmap.enabled", "indexoffsetcache.enabled", "warmu
 impl Run<'_> {
     /// Drops all indexes of a collection.
     pub(super) async fn drop_indexes(&self, target: &CollectionName) -> Result<()> {
-        for index in self.milvus.indexes(&target.database, &target.name).await? {
-            let request = pb::DropIndexRequest {
-                db_name: target.database.clone(),
-                collection_name: target.name.clone(),
-                // The name of the index is enough, and Milvus refuses some of its own field names, such as `$meta`.
-                field_name: String::new(),
-                index_name: index.index_name,
-            };
-            self.milvus.drop_index(request).await?;
+        for index in self.milvus.indexes(target).await? {
+            // The name of the index is enough, and Milvus refuses some of its own field names, such as `$meta`.
+            self.milvus.drop_index(request!(target, DropIndexRequest { index_name: index.index_name })).await?;
         }
         Ok(())
     }
@@ -33,7 +28,7 @@ impl Run<'_> {
         let target = &item.target;
         self.reporter.step(format!("{target}: creating indexes"));
         let existing = match item.action {
-            Action::GoOn | Action::Keep => self.milvus.indexes(&target.database, &target.name).await?,
+            Action::GoOn | Action::Keep => self.milvus.indexes(target).await?,
             _ => Vec::new(),
         };
 
@@ -51,16 +46,12 @@ impl Run<'_> {
         index: &IndexInfo,
         existing: Option<&pb::IndexDescription>,
     ) -> Result<()> {
-        let CollectionName { database: db_name, name: collection_name } = item.target.clone();
         let params = self.index_params(item, index);
         let (mut properties, others): (Vec<_>, Vec<_>) =
             params.iter().cloned().partition(|pair| ALTERABLE.contains(&&*pair.key));
-        let request = |extra_params| pb::CreateIndexRequest {
-            db_name: db_name.clone(),
-            collection_name: collection_name.clone(),
-            field_name: index.field_name.clone(),
-            index_name: name_to_request(&index.index_name).to_owned(),
-            extra_params,
+        let request = |extra_params| {
+            let index_name = name_to_request(&index.index_name).to_owned();
+            request!(item.target, CreateIndexRequest { field_name: index.field_name.clone(), index_name, extra_params })
         };
 
         match existing {
@@ -77,18 +68,9 @@ impl Run<'_> {
         }
 
         let index_name = index.index_name.clone();
-        let request = pb::AlterIndexRequest {
-            db_name,
-            collection_name,
-            index_name,
-            extra_params: properties,
-            delete_keys: Vec::new(),
-        };
-        self.milvus
-            .alter_index(request)
-            .await
-            .map(drop)
-            .map_err(|failure| failure.context("the index lacks its properties"))
+        let request = request!(item.target, AlterIndexRequest { index_name, extra_params: properties });
+        let altered = self.milvus.alter_index(request).await;
+        altered.map(drop).map_err(|failure| failure.context("the index lacks its properties"))
     }
 
     fn index_params(&self, item: &Item, index: &IndexInfo) -> Vec<pb::KeyValuePair> {

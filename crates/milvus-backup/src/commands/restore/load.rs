@@ -7,7 +7,7 @@ use eyrie_milvus::logical::meta::{CollectionBackup, CollectionSchema, FieldSchem
 use eyrie_milvus::logical::{CollectionName, is_load_wanted};
 
 use super::Run;
-use super::counts::is_loaded;
+use crate::client::request;
 use crate::limits::{LOAD_SILENCE_MAX, MILVUS_POLL};
 use crate::{Error, ErrorKind, Milvus, Result};
 
@@ -64,7 +64,7 @@ pub(super) async fn adopt_load(
     live: &CollectionName,
     replacement: &mut CollectionBackup,
 ) -> Result<bool> {
-    if !is_loaded(milvus, live, &[]).await? {
+    if !milvus.is_loaded(live, &[]).await? {
         return Ok(false);
     }
     let existing = milvus.list_partitions(live).await?.partition_names;
@@ -72,7 +72,7 @@ pub(super) async fn adopt_load(
     "Loaded".clone_into(&mut replacement.load_state);
     for partition in &mut replacement.partition_backups {
         let name = &partition.partition_name;
-        if !existing.contains(name) || is_loaded(milvus, live, std::slice::from_ref(name)).await? {
+        if !existing.contains(name) || milvus.is_loaded(live, std::slice::from_ref(name)).await? {
             "Loaded".clone_into(&mut partition.load_state);
         }
     }
@@ -105,12 +105,10 @@ impl Run<'_> {
 
     async fn request_load(&self, target: &CollectionName, partitions: &[String], settings: LoadSettings) -> Result<()> {
         let whole = pb::LoadCollectionRequest {
-            db_name: target.database.clone(),
-            collection_name: target.name.clone(),
-            replica_number: settings.replicas,
             resource_groups: settings.resource_groups,
             load_fields: settings.fields,
             skip_load_dynamic_field: settings.skips_dynamic_field,
+            ..request!(target, LoadCollectionRequest { replica_number: settings.replicas })
         };
         if partitions.is_empty() {
             return self.milvus.load_collection(whole).await.map(drop);
@@ -131,11 +129,7 @@ impl Run<'_> {
     async fn wait_until_loaded(&self, target: &CollectionName, partitions: &[String]) -> Result<()> {
         let (mut last, mut since) = (-1, Instant::now());
         loop {
-            let request = pb::GetLoadingProgressRequest {
-                collection_name: target.name.clone(),
-                partition_names: partitions.to_vec(),
-                db_name: target.database.clone(),
-            };
+            let request = request!(target, GetLoadingProgressRequest { partition_names: partitions.to_vec() });
             let progress = self.milvus.get_loading_progress(request).await?.progress;
             if progress >= 100 {
                 return Ok(());

@@ -52,7 +52,7 @@ use futures::StreamExt;
 use tokio::sync::Semaphore;
 
 pub use self::changes::{Changes, Single, Without};
-pub(crate) use self::counts::{TTL, count, count_loaded};
+pub(crate) use self::counts::TTL;
 pub(crate) use self::deletes::L0Deletes;
 pub(crate) use self::import::COMMITS_IMPORTS;
 pub(crate) use self::import_source::ImportSource;
@@ -274,17 +274,12 @@ async fn decided(
     mut items: Vec<Item>,
     options: &Options,
 ) -> Result<(Vec<Item>, BTreeMap<CollectionName, Journal>)> {
-    let databases = databases_of(milvus).await?;
+    let targets: Vec<CollectionName> = items.iter().map(|item| item.target.clone()).collect();
+    let existing = milvus.select_existing(&targets).await?;
     let (mut taken, mut missing, mut journals) = (Vec::new(), Vec::new(), BTreeMap::new());
-    let mut shown: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let known = journal::known(folder).await?;
     for item in &mut items {
-        let CollectionName { database, name } = &item.target;
-        if databases.contains(database) && !shown.contains_key(database) {
-            let request = pb::ShowCollectionsRequest { db_name: database.clone() };
-            shown.insert(database.clone(), milvus.show_collections(request).await?.collection_names);
-        }
-        let there = shown.get(database).is_some_and(|names| names.contains(name));
+        let there = existing.contains(&item.target);
         let journal = Journal::read(folder, &known, milvus.place(), &item.target).await?;
         if let Some(writer) = journal.worker().await? {
             let what = format!("{} is being restored by {writer}; nothing was changed", item.target);
@@ -337,18 +332,7 @@ pub(crate) async fn free(milvus: &Milvus, targets: &[CollectionName], options: &
     if options.drop_exist_collection || options.skip_create_collection {
         return Ok(());
     }
-    let mut shown: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    let databases = databases_of(milvus).await?;
-    let mut taken = Vec::new();
-    for CollectionName { database, name } in targets.iter().filter(|target| databases.contains(&target.database)) {
-        if !shown.contains_key(database.as_str()) {
-            let request = pb::ShowCollectionsRequest { db_name: database.clone() };
-            shown.insert(database, milvus.show_collections(request).await?.collection_names);
-        }
-        if shown[database.as_str()].contains(name) {
-            taken.push(format!("{database}.{name}"));
-        }
-    }
+    let taken: Vec<String> = milvus.select_existing(targets).await?.iter().map(ToString::to_string).collect();
     if taken.is_empty() { Ok(()) } else { Err(are_taken(&taken)) }
 }
 
@@ -357,24 +341,6 @@ fn are_taken(taken: &[String]) -> Error {
         "add a suffix with -s or choose other names with --rename, replace the collections with \
          --drop_exist_collection, or add the rows to them with --skip_create_collection",
     )
-}
-
-/// The IDs of the collections of a database, by name; none if it does not exist.
-async fn collection_ids(milvus: &Milvus, database: &str) -> Result<BTreeMap<String, i64>> {
-    if !databases_of(milvus).await?.iter().any(|name| name == database) {
-        return Ok(BTreeMap::new());
-    }
-    let shown = milvus.show_collections(pb::ShowCollectionsRequest { db_name: database.to_owned() }).await?;
-    Ok(shown.collection_names.into_iter().zip(shown.collection_ids).collect())
-}
-
-/// Before 2.2.9 there was a single database without a name.
-async fn databases_of(milvus: &Milvus) -> Result<Vec<String>> {
-    match milvus.list_databases(pb::ListDatabasesRequest {}).await {
-        Ok(answer) => Ok(answer.db_names),
-        Err(failure) if failure.kind == ErrorKind::Unsupported => Ok(vec!["default".to_owned()]),
-        Err(failure) => Err(failure),
-    }
 }
 
 /// Progress of an earlier run of this restore on an existing collection.
@@ -399,7 +365,7 @@ async fn find_progress(milvus: &Milvus, item: &Item, journal: &Journal, options:
     let id = milvus.collection(target).await?.collection_id;
     // Interrupted after creating the collection but before recording its id: an empty collection can be filled in any
     // case.
-    let unknown = head.collection_id == 0 && count(milvus, target).await? == 0;
+    let unknown = head.collection_id == 0 && milvus.count_stored(target).await? == 0;
     Ok(match head.rows {
         Some(_) if head.collection_id == id && head.wanted == options.wanted() => Begun::Whole,
         _ if head.collection_id == id || unknown => Begun::Part,

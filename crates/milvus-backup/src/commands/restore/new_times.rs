@@ -7,7 +7,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eyrie_api::milvus as pb;
 use eyrie_milvus::binlog::{Values, read_values};
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::logical::CollectionName;
@@ -17,10 +16,10 @@ use eyrie_milvus::salvage::{PrimaryKey, Rows};
 use eyrie_milvus::undo::select_keys;
 use eyrie_text::plural;
 
-use super::counts::{count_loaded, is_loaded};
 use super::import::{COMMITS_IMPORTS, REST_IMPORTS};
 use super::{Item, Run, TTL};
 use crate::Result;
+use crate::client::request;
 use crate::limits::KEYS_PER_QUERY;
 use crate::repository::journal::{Head, Journal};
 
@@ -115,7 +114,7 @@ impl Run<'_> {
     /// Asks the collection for the keys of the segments whose import has not begun.
     async fn find_present_rows(&self, item: &Item, journal: &Journal) -> Result<BTreeMap<i64, Rows>> {
         let target = &item.target;
-        let loaded_rows = count_loaded(self.milvus, target).await?;
+        let loaded_rows = self.milvus.count_loaded(target, &[]).await?;
         if loaded_rows.is_none() {
             self.reporter.warn(format!(
                 "{target} is not loaded, so its keys are not compared. If a restored row has the key of a newer row, a \
@@ -136,7 +135,7 @@ impl Run<'_> {
             let anywhere = rows.len();
             if anywhere > 0 && !has_partition_key {
                 let own = [partition.to_owned()];
-                let can_query = is_loaded(self.milvus, target, &own).await?;
+                let can_query = self.milvus.is_loaded(target, &own).await?;
                 rows = if can_query { self.list_present_rows(item, segment, &own).await? } else { Vec::new() };
             }
 
@@ -186,14 +185,9 @@ impl Run<'_> {
         field: &str,
         keys: &[PrimaryKey],
     ) -> Result<BTreeSet<PrimaryKey>> {
-        let request = pb::QueryRequest {
-            db_name: target.database.clone(),
-            collection_name: target.name.clone(),
-            partition_names: partitions.to_vec(),
-            expr: select_keys(field, keys),
-            output_fields: vec![field.to_owned()],
-            ..pb::QueryRequest::default()
-        };
+        let expr = select_keys(field, keys);
+        let output_fields = vec![field.to_owned()];
+        let request = request!(target, QueryRequest { partition_names: partitions.to_vec(), expr, output_fields });
         let column =
             self.milvus.query(request).await?.fields_data.into_iter().find(|column| column.field_name == field);
         let values = column.and_then(|column| column.scalars).unwrap_or_default();

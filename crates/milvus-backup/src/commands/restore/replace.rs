@@ -6,15 +6,14 @@
 //!
 //! The journal has the IDs of both collections, so the same command resumes after any step.
 
-use eyrie_api::milvus as pb;
 use eyrie_milvus::logical::CollectionName;
 use eyrie_milvus::restore_names::{HASH_LEN, REPLACED, RESTORING, TIME_FORMAT};
 
 use super::load::adopt_load;
 use super::staged::{hash, name_beside};
-use super::{Action, Begun, Item, Run, collection_ids, find_progress};
-use crate::client::grants;
+use super::{Action, Begun, Item, Run, find_progress};
 use crate::client::search::release;
+use crate::client::{grants, request};
 use crate::repository::journal::Journal;
 use crate::{Error, ErrorKind, Result};
 
@@ -24,17 +23,17 @@ impl Run<'_> {
         let target = &item.target;
         let earlier = journal.head();
         let mut replaced_id = earlier.as_ref().and_then(|head| head.replaced_id);
-        let target_id = self.find_id(target).await?;
+        let target_id = self.milvus.find_id(target).await?;
 
         let is_renamed = replaced_id.is_some() && earlier.is_some_and(|head| Some(head.collection_id) == target_id);
         if !is_renamed {
             let temporary = self.restore_beside(item, journal).await?;
-            replaced_id = self.find_id(target).await?.or(replaced_id);
+            replaced_id = self.milvus.find_id(target).await?.or(replaced_id);
             journal.change(|head| head.replaced_id = replaced_id).await?;
             self.swap_names(&temporary, target).await?;
         }
 
-        let ids = collection_ids(self.milvus, &target.database).await?;
+        let ids = self.milvus.collection_ids(&target.database).await?;
         if let Some((name, _)) = ids.iter().find(|(name, id)| Some(**id) == replaced_id && **name != target.name) {
             self.retire(&CollectionName::new(&target.database, name), target, journal).await?;
         }
@@ -46,9 +45,8 @@ impl Run<'_> {
 
     /// Drops a collection, unless it does not exist.
     pub(super) async fn drop_if_exists(&self, collection: &CollectionName) -> Result<()> {
-        if self.find_id(collection).await?.is_some() {
-            let CollectionName { database: db_name, name: collection_name } = collection.clone();
-            self.milvus.drop_collection(pb::DropCollectionRequest { db_name, collection_name }).await?;
+        if self.milvus.find_id(collection).await?.is_some() {
+            self.milvus.drop_collection(request!(collection, DropCollectionRequest {})).await?;
         }
         Ok(())
     }
@@ -60,12 +58,12 @@ impl Run<'_> {
         let temporary = name_beside(&item.target, RESTORING, &suffix[..HASH_LEN]);
         let mut beside = Item { target: temporary.clone(), replaces: Some(item.target.clone()), ..item.clone() };
         beside.collection.aliases.clear();
-        if self.find_id(&item.target).await?.is_some() {
+        if self.milvus.find_id(&item.target).await?.is_some() {
             adopt_load(self.milvus, &item.target, &mut beside.collection).await?;
         }
 
         let is_known = journal.segments().values().all(|import| import.task.is_some() || import.rows.is_some());
-        let progress = match self.find_id(&temporary).await? {
+        let progress = match self.milvus.find_id(&temporary).await? {
             Some(_) if is_known => find_progress(self.milvus, &beside, journal, self.options).await?,
             _ => Begun::Nothing,
         };
@@ -109,7 +107,7 @@ impl Run<'_> {
     async fn swap_names(&self, temporary: &CollectionName, target: &CollectionName) -> Result<()> {
         self.reporter.step(format!("{target}: replacing the existing collection by the verified one"));
         let explain = |failure: Error| failure.context(format!("nothing was dropped, and {temporary} has the rows"));
-        if self.find_id(target).await?.is_none() {
+        if self.milvus.find_id(target).await?.is_none() {
             return self.milvus.rename_collection(temporary, &target.name).await.map_err(explain);
         }
 
@@ -140,9 +138,5 @@ impl Run<'_> {
         self.reporter.step(format!("{target}: dropping the replaced collection"));
         let dropped = self.drop_if_exists(replaced).await;
         dropped.map_err(|failure| failure.context(format!("{target} is restored, but {replaced} was not dropped")))
-    }
-
-    async fn find_id(&self, collection: &CollectionName) -> Result<Option<i64>> {
-        Ok(collection_ids(self.milvus, &collection.database).await?.get(&collection.name).copied())
     }
 }

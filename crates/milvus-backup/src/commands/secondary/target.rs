@@ -108,7 +108,7 @@ async fn free(milvus: &Milvus, info: &BackupInfo) -> Result<()> {
     let databases = milvus.list_databases(pb::ListDatabasesRequest {}).await?.db_names;
     let mut taken = Vec::new();
     for database in &databases {
-        let shown = milvus.show_collections(pb::ShowCollectionsRequest { db_name: database.clone() }).await?;
+        let shown = milvus.list_collections(database).await?;
         for (name, id) in shown.collection_names.iter().zip(&shown.collection_ids) {
             let is_same = info.collection_backups.iter().any(|collection| {
                 collection.collection_id == *id

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_api::milvus as pb;
 use eyrie_milvus::logical::{BackupName, CollectionName};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
@@ -11,7 +10,7 @@ use futures::{StreamExt, TryStreamExt};
 
 use super::progress::{Found, PROGRESS, Progress, TargetState, Verified};
 use super::{RunningMilvus, StagedCollection};
-use crate::client::grants;
+use crate::client::{grants, request};
 use crate::commands::restore::left_to_do::LeftToDo;
 use crate::commands::restore::{Action, Item, Options, Origin, Run, TEMPORARY};
 use crate::repository::journal::{self, Journal};
@@ -272,11 +271,11 @@ impl<'r> StagedRestore<'r> {
     }
 
     async fn drop_temporary(&self) -> Result<()> {
-        let CollectionName { database: db_name, name: collection_name } = self.job.temporary();
-        if self.milvus.collection_ids(&db_name).await?.contains_key(&collection_name) {
+        let (milvus, temporary) = (&self.milvus.clients.milvus, self.job.temporary());
+        if milvus.find_id(&temporary).await?.is_some() {
             self.reporter
-                .info(format!("dropping {collection_name}, the temporary collection of an unfinished restore"));
-            self.milvus.clients.milvus.drop_collection(pb::DropCollectionRequest { db_name, collection_name }).await?;
+                .info(format!("dropping {}, the temporary collection of an unfinished restore", temporary.name));
+            milvus.drop_collection(request!(temporary, DropCollectionRequest {})).await?;
         }
         Ok(())
     }

@@ -32,9 +32,8 @@ use sha2::Digest;
 pub use self::import::{StagedOutcome, StagedRestore};
 pub use self::progress::TargetState;
 use self::progress::{Found, Progress};
-use super::counts::{count, is_loaded};
 use super::load::adopt_load;
-use super::{Action, Item, Options, collection_ids, databases, known, plan};
+use super::{Action, Item, Options, databases, known, plan};
 use crate::client::{grants, schema};
 use crate::commands::archived::ArchivedCollection;
 use crate::config::{MilvusSettings, Settings};
@@ -104,7 +103,7 @@ impl RunningMilvus {
     /// Milvus failed.
     #[boxed]
     pub async fn collection_ids(&self, database: &str) -> Result<BTreeMap<String, i64>> {
-        collection_ids(&self.clients.milvus, database).await
+        self.clients.milvus.collection_ids(database).await
     }
 
     /// The ID of a partition of an existing collection.
@@ -125,7 +124,7 @@ impl RunningMilvus {
     #[boxed]
     pub async fn rows_and_load(&self, collection: &CollectionName) -> Result<(u64, bool)> {
         let milvus = &self.clients.milvus;
-        Ok((count(milvus, collection).await?, is_loaded(milvus, collection, &[]).await?))
+        Ok((milvus.count_stored(collection).await?, milvus.is_loaded(collection, &[]).await?))
     }
 
     /// Whether a collection has the target name, and no unfinished restore has put it there. Unlike
@@ -202,7 +201,7 @@ impl RunningMilvus {
         }
 
         let fields = backup.schema.clone().unwrap_or_default().list_stored_fields();
-        for index in milvus.indexes(&target.database, &target.name).await? {
+        for index in milvus.indexes(&target).await? {
             let is_vector =
                 fields.iter().any(|field| field.name == index.field_name && is_vector_type(field.data_type));
             if is_vector && backup.index_infos.iter().all(|own| own.field_name != index.field_name) {

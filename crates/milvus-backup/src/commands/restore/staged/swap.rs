@@ -9,8 +9,8 @@ use eyrie_milvus::restore_names::{REPLACED, TIME_FORMAT};
 use super::import::{StagedRestore, taken_meanwhile};
 use super::name_beside;
 use super::progress::{Replaced, Verified};
-use crate::client::grants;
 use crate::client::search::release;
+use crate::client::{grants, request};
 use crate::commands::restore::left_to_do::LeftToDo;
 use crate::{ErrorKind, Result};
 
@@ -101,10 +101,7 @@ impl StagedRestore<'_> {
             pair.key != EARLIER_NAME && milvus.version() < crate::commands::restore::import::REST_IMPORTS
         });
         properties.push(pb::KeyValuePair { key: EARLIER_NAME.into(), value: self.job.target.name.clone() });
-        let CollectionName { database: db_name, name: collection_name } = replaced.clone();
-        let collection_id = described.collection_id;
-        let request =
-            pb::AlterCollectionRequest { db_name, collection_name, collection_id, properties, delete_keys: Vec::new() };
+        let request = request!(replaced, AlterCollectionRequest { collection_id: described.collection_id, properties });
         if let Err(failure) = milvus.alter_collection(request).await {
             self.reporter.warn(format!("cannot mark {replaced} as replaced: {}", failure.line()));
         }

@@ -7,7 +7,7 @@ use super::import::StagedRestore;
 use super::progress::Verified;
 use crate::client::search::search_vectors;
 use crate::commands::restore::Item;
-use crate::commands::restore::counts::{count_loaded_in, is_loaded, rows_expire, rows_in};
+use crate::commands::restore::counts::{rows_expire, rows_in};
 use crate::commands::restore::load::list_loaded_partitions;
 use crate::limits::{COUNT_SETTLES_WITHIN, LOAD_SILENCE_MAX, MILVUS_POLL};
 use crate::repository::journal::Journal;
@@ -24,7 +24,7 @@ impl StagedRestore<'_> {
         let partitions = list_loaded_partitions(&item.collection);
         self.run().load(&item.target, &partitions, &self.job.source.load).await?;
         let expected = if partitions.is_empty() { verified.rows } else { rows_in(item, journal, &partitions) };
-        if let Some(found) = count_loaded_in(&self.milvus.clients.milvus, &item.target, &partitions).await? {
+        if let Some(found) = self.milvus.clients.milvus.count_loaded(&item.target, &partitions).await? {
             self.run().compare_loaded_rows(item, expected, found)?;
             verified.rows = verified.rows - expected + found;
         }
@@ -36,12 +36,12 @@ impl StagedRestore<'_> {
         let milvus = &self.milvus.clients.milvus;
         let verified = imported(journal);
         let target = &item.target;
-        if !is_loaded(milvus, target, &[]).await? {
+        if !milvus.is_loaded(target, &[]).await? {
             return Ok(verified);
         }
 
         let partitions = [partition.to_owned()];
-        if !is_loaded(milvus, target, &partitions).await? {
+        if !milvus.is_loaded(target, &partitions).await? {
             self.run().load(target, &partitions, &self.job.source.load).await?;
         }
         self.reporter.step(format!("{target}: waiting until the rows of {partition} can be searched"));
@@ -49,7 +49,7 @@ impl StagedRestore<'_> {
 
         let (mut last, mut since) = (0, Instant::now());
         loop {
-            let rows = count_loaded_in(milvus, target, &partitions).await?.unwrap_or(verified.rows);
+            let rows = milvus.count_loaded(target, &partitions).await?.unwrap_or(verified.rows);
             if rows > verified.rows {
                 self.reporter.warn(format!(
                     "a query finds {rows} rows in {partition}, but {} were imported. That is right only if an \
