@@ -44,6 +44,11 @@ impl ErrorKind {
         matches!(self, Self::Refused | Self::Denied | Self::Unsupported)
     }
 
+    /// Whether the same command may succeed later, so that what it has done is worth keeping.
+    pub(crate) fn is_passing(self) -> bool {
+        matches!(self, Self::Unavailable | Self::Store)
+    }
+
     /// Stable identifier for machine-readable output.
     pub fn word(self) -> &'static str {
         match self {

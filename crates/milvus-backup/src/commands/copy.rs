@@ -8,16 +8,15 @@
 //! so the same command resumes after an interruption.
 
 use async_recursion::async_recursion as boxed;
-use eyrie_basics::hex;
 use eyrie_milvus::logical::{BackupName, CollectionName, Filter, Renames};
 use eyrie_object_storage::progress::Reporter;
-use sha2::Digest;
 
 use super::create::{self, Created, EXPORTS, Format};
 use super::restore::{self, Restored};
 use crate::client::milvus::Milvus;
 use crate::clients::Clients;
 use crate::config::Settings;
+use crate::repository::checksums::short_hash;
 use crate::repository::store::State;
 use crate::{Error, ErrorKind, Result};
 
@@ -206,7 +205,7 @@ async fn deleted_the_rest(target: &Clients, name: &BackupName, reporter: &Report
 fn name_of(source: &Milvus, target: &Milvus, options: &Options) -> BackupName {
     let all =
         format!("{} {} {:?} {:?}", source.place(), target.place(), options.create.filter, options.restore.renames);
-    let text = format!("move_{}", &hex(&sha2::Sha256::digest(all.as_bytes()))[..16]);
+    let text = format!("move_{}", short_hash(all));
     BackupName::parse(&text).expect("letters, digits and an underscore")
 }
 

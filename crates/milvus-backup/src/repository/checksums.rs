@@ -3,6 +3,7 @@
 use eyrie_basics::hex;
 use eyrie_milvus::logical::manifest::Object;
 use eyrie_object_storage::bucket::Hash;
+use sha2::Digest;
 
 /// The hash algorithm of new manifests.
 pub(crate) const HASH: Hash = Hash::Blake3;
@@ -16,4 +17,9 @@ pub(crate) fn listed(object: &Object) -> Option<(Hash, &str)> {
 /// Whether the bytes match the hash in the manifest.
 pub(crate) fn matches(object: &Object, bytes: &[u8]) -> bool {
     listed(object).is_some_and(|(hash, sum)| hex(&hash.of(bytes)) == sum)
+}
+
+/// 16 characters that stand for these bytes in stored names.
+pub(crate) fn short_hash(bytes: impl AsRef<[u8]>) -> String {
+    hex(&sha2::Sha256::digest(bytes)[..8])
 }

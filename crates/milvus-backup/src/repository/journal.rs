@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use eyrie_basics::{UnixMillis, hex};
+use eyrie_basics::UnixMillis;
 use eyrie_milvus::logical::CollectionName;
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
@@ -23,9 +23,9 @@ use eyrie_object_storage::progress::Reporter;
 use futures::{StreamExt, TryStreamExt};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use sha2::Digest;
 
 use crate::limits::META_LEN_MAX;
+use crate::repository::checksums::short_hash;
 use crate::repository::lock::{LockGuard, LockRecord, Unclaimed};
 use crate::{Error, ErrorKind, Result};
 
@@ -115,7 +115,7 @@ impl Journal {
         milvus: &str,
         target: &CollectionName,
     ) -> Result<Journal> {
-        let word = hex(&sha2::Sha256::digest(format!("{milvus} {target}").as_bytes())[..8]);
+        let word = short_hash(format!("{milvus} {target}"));
         let bucket = folder.below(&format!("{FOLDER}/{word}"))?;
         let head: Option<Head> = if known.contains(&word) { read(&bucket, HEAD).await? } else { None };
         let mut segments = BTreeMap::new();
@@ -191,6 +191,11 @@ impl Journal {
     /// All imports, by first segment id.
     pub(crate) fn segments(&self) -> BTreeMap<i64, SubmittedImport> {
         lock(&self.segments).clone()
+    }
+
+    /// Whether it is known of every import that Milvus has received it. Otherwise the collection cannot be resumed.
+    pub(crate) fn are_imports_known(&self) -> bool {
+        lock(&self.segments).values().all(|import| import.task.is_some() || import.rows.is_some())
     }
 
     /// The aliases of the collections that this restore has replaced, until the new one has them.

@@ -11,16 +11,16 @@
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use eyrie_basics::{UnixMillis, hex};
+use eyrie_basics::UnixMillis;
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::{Bucket, Created};
 use eyrie_object_storage::ids;
 use futures::TryStreamExt;
 use serde::{Deserialize, Serialize};
-use sha2::Digest;
 
 use crate::Error;
 use crate::limits::{META_LEN_MAX, WORKING_DEAD_MAX, WORKING_EVERY};
+use crate::repository::checksums::short_hash;
 
 /// Owner and heartbeat of a lock; times in milliseconds since the Unix epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -140,7 +140,7 @@ impl LockGuard {
 
 /// Key of the object that takes over the lock with this record.
 fn after(key: &str, word: &[u8]) -> String {
-    format!("{}{}.json", after_prefix(key), hex(&sha2::Sha256::digest(word)[..8]))
+    format!("{}{}.json", after_prefix(key), short_hash(word))
 }
 
 fn after_prefix(key: &str) -> String {

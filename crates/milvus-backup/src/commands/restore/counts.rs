@@ -40,28 +40,28 @@ impl Run<'_> {
         if self.options.meta_only || item.as_exported.is_some() {
             return Ok(());
         }
-        let partitions = list_loaded_partitions(&item.collection);
-        let imported = if partitions.is_empty() { imported } else { rows_in(item, journal, &partitions) };
-        let Some(found) = self.milvus.count_loaded(&item.target, &partitions).await? else { return Ok(()) };
-        self.compare_loaded_rows(item, imported, found)?;
         // Rows may have expired, but that is not proven: a collection that this one replaces must stay.
-        if found != imported {
+        if self.count_expired_rows(item, journal, imported).await? > 0 {
             journal.change(|head| head.is_bounded = true).await?;
         }
         Ok(())
     }
 
-    /// Fails unless expired rows explain a difference between the imported and the found rows.
-    pub(super) fn compare_loaded_rows(&self, item: &Item, imported: u64, found: u64) -> Result<()> {
+    /// Counts the loaded partitions with a query. Returns how many of their imported rows it misses, and fails unless
+    /// expired rows explain the difference.
+    pub(super) async fn count_expired_rows(&self, item: &Item, journal: &Journal, imported: u64) -> Result<u64> {
+        let partitions = list_loaded_partitions(&item.collection);
+        let imported = if partitions.is_empty() { imported } else { rows_in(item, journal, &partitions) };
+        let found = self.milvus.count_loaded(&item.target, &partitions).await?.unwrap_or(imported);
         if found == imported {
-            return Ok(());
+            return Ok(0);
         }
 
         let target = &item.target;
         let what = format!("{target} has {found} rows after loading, but {imported} were imported");
         if found < imported && rows_expire(item) {
             self.reporter.warn(format!("{what}; rows may have expired"));
-            return Ok(());
+            return Ok(imported - found);
         }
         let next = "do not use this collection: restore again with --drop_exist_collection";
         Err(Error::new(ErrorKind::Damaged, what).advise(next))
@@ -69,7 +69,7 @@ impl Run<'_> {
 }
 
 /// The imported rows of some partitions. The journal has those of each import under its first segment.
-pub(super) fn rows_in(item: &Item, journal: &Journal, partitions: &[String]) -> u64 {
+fn rows_in(item: &Item, journal: &Journal, partitions: &[String]) -> u64 {
     let imports = journal.segments();
     let segments = item.segments().filter(|(partition, _)| partitions.iter().any(|name| name == partition));
     segments.filter_map(|(_, segment)| imports.get(&segment.segment_id)?.rows).sum()

@@ -36,6 +36,7 @@ mod row_selection;
 mod rows;
 pub mod staged;
 mod staging;
+mod swap;
 mod term_vectors;
 
 use std::collections::BTreeMap;

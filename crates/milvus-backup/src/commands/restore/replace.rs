@@ -7,15 +7,15 @@
 //! The journal has the IDs of both collections, so the same command resumes after any step.
 
 use eyrie_milvus::logical::CollectionName;
-use eyrie_milvus::restore_names::{HASH_LEN, REPLACED, RESTORING, TIME_FORMAT};
 
 use super::load::adopt_load;
-use super::staged::{hash, name_beside};
+use super::swap::{Swap, find_replaced, temporary_name};
 use super::{Action, Begun, Item, Run, find_progress};
 use crate::client::search::release;
 use crate::client::{grants, request};
+use crate::repository::checksums::short_hash;
 use crate::repository::journal::Journal;
-use crate::{Error, ErrorKind, Result};
+use crate::{Error, Result};
 
 impl Run<'_> {
     /// Restores a collection in place of the existing one; returns its number of rows.
@@ -33,9 +33,8 @@ impl Run<'_> {
             self.swap_names(&temporary, target).await?;
         }
 
-        let ids = self.milvus.collection_ids(&target.database).await?;
-        if let Some((name, _)) = ids.iter().find(|(name, id)| Some(**id) == replaced_id && **name != target.name) {
-            self.retire(&CollectionName::new(&target.database, name), target, journal).await?;
+        if let Some(replaced) = find_replaced(self.milvus, target, replaced_id).await? {
+            self.retire(&replaced, target, journal).await?;
         }
         self.assign_aliases(item, journal).await?;
 
@@ -54,17 +53,17 @@ impl Run<'_> {
     /// Restores and verifies the collection under a temporary name, and returns that.
     async fn restore_beside(&self, item: &Item, journal: &Journal) -> Result<CollectionName> {
         // Restores of different backups do not share a lock, so they must not share the name.
-        let suffix = hash(format!("{} {}", self.source, item.target).as_bytes());
-        let temporary = name_beside(&item.target, RESTORING, &suffix[..HASH_LEN]);
+        let temporary = temporary_name(&item.target, &short_hash(format!("{} {}", self.source, item.target)));
         let mut beside = Item { target: temporary.clone(), replaces: Some(item.target.clone()), ..item.clone() };
         beside.collection.aliases.clear();
         if self.milvus.find_id(&item.target).await?.is_some() {
             adopt_load(self.milvus, &item.target, &mut beside.collection).await?;
         }
 
-        let is_known = journal.segments().values().all(|import| import.task.is_some() || import.rows.is_some());
         let progress = match self.milvus.find_id(&temporary).await? {
-            Some(_) if is_known => find_progress(self.milvus, &beside, journal, self.options).await?,
+            Some(_) if journal.are_imports_known() => {
+                find_progress(self.milvus, &beside, journal, self.options).await?
+            }
             _ => Begun::Nothing,
         };
         let has_same_steps = journal.head().is_some_and(|head| head.wanted == self.options.wanted());
@@ -90,14 +89,13 @@ impl Run<'_> {
     /// Removes the temporary collection unless the next run can use it, and adds to the error what is left.
     async fn abandon(&self, beside: &Item, journal: &Journal, failure: Error) -> Error {
         let unchanged = format!("the existing collection {} was not changed", beside.final_name());
-        let is_passing = matches!(failure.kind, ErrorKind::Unavailable | ErrorKind::Store);
         let remove = async {
             self.drop_if_exists(&beside.target).await?;
             self.unstage(beside).await?;
             journal.clear().await
         };
 
-        if !is_passing && remove.await.is_ok() {
+        if !failure.kind.is_passing() && remove.await.is_ok() {
             return failure.context(unchanged);
         }
         failure.context(format!("{unchanged}, and the same command uses or removes {}", beside.target))
@@ -111,16 +109,11 @@ impl Run<'_> {
             return self.milvus.rename_collection(temporary, &target.name).await.map_err(explain);
         }
 
-        grants::prepare_swap(self.milvus, target, temporary).await.map_err(explain)?;
-        let aside = name_beside(target, REPLACED, &chrono::Utc::now().format(TIME_FORMAT).to_string());
-        self.milvus.rename_collection(target, &aside.name).await.map_err(explain)?;
-        let Err(failure) = self.milvus.rename_collection(temporary, &target.name).await else { return Ok(()) };
-
-        // Applications need the name.
-        match self.milvus.rename_collection(&aside, &target.name).await {
-            Ok(()) => Err(explain(failure)),
-            Err(_) => Err(explain(failure.context(format!("the existing collection is now named {aside}")))),
-        }
+        let swap = Swap::prepare(self.milvus, temporary, target).await.map_err(explain)?;
+        swap.execute().await.map_err(|failure| match failure.is_left_aside {
+            true => explain(failure.cause.context(format!("the existing collection is now named {}", swap.aside))),
+            false => explain(failure.cause),
+        })
     }
 
     /// Moves aliases and grants of the replaced collection, and drops it if the number of new rows was computed exactly.

@@ -12,6 +12,7 @@ use super::progress::{Found, PROGRESS, Progress, TargetState, Verified};
 use super::{RunningMilvus, StagedCollection};
 use crate::client::{grants, request};
 use crate::commands::restore::left_to_do::LeftToDo;
+use crate::commands::restore::swap::find_replaced;
 use crate::commands::restore::{Action, Item, Options, Origin, Run, TEMPORARY};
 use crate::repository::journal::{self, Journal};
 use crate::repository::lock::LockGuard;
@@ -35,7 +36,7 @@ pub struct StagedRestore<'r> {
 }
 
 /// The verified result.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct StagedOutcome {
     /// The rows that Milvus has counted.
     pub rows: u64,
@@ -104,14 +105,7 @@ impl<'r> StagedRestore<'r> {
             _ => self.import_and_verify().await?,
         };
         let Verified { rows, is_loaded, search_results, .. } = verified;
-        let mut outcome = StagedOutcome {
-            rows,
-            is_loaded,
-            search_results,
-            aliases: Vec::new(),
-            replaced: None,
-            left_to_do: Vec::new(),
-        };
+        let mut outcome = StagedOutcome { rows, is_loaded, search_results, ..StagedOutcome::default() };
         if self.adds_partition() {
             return Ok(StagedOutcome { left_to_do: left.0, ..outcome });
         }
@@ -129,13 +123,12 @@ impl<'r> StagedRestore<'r> {
 
         let (milvus, target) = (&self.milvus.clients.milvus, &self.job.target);
         left.0.extend(grants::give(milvus, target, &self.progress.grants).await?);
-        outcome.replaced = self.find_replaced().await?;
+        let replaced_id = self.progress.replaced.as_ref().map(|replaced| replaced.collection_id);
+        outcome.replaced = find_replaced(milvus, target, replaced_id).await?;
         outcome.aliases = self.move_aliases(&verified, outcome.replaced.as_ref()).await?;
         if let Some(replaced) = &outcome.replaced {
-            left.record(
-                &format!("move the grants on {replaced} to it"),
-                grants::finish_swap(milvus, replaced, target).await,
-            )?;
+            let moved = grants::finish_swap(milvus, replaced, target).await;
+            left.record(&format!("move the grants on {replaced} to it"), moved)?;
             self.release_replaced(replaced).await?;
         }
         left.record("check that it can be searched", self.check_target_name(&verified).await)?;
@@ -147,7 +140,8 @@ impl<'r> StagedRestore<'r> {
     /// # Errors
     /// The storage failed.
     pub async fn clean(self) -> Result<()> {
-        self.delete_import_files().await?;
+        delete_all(&self.folder, "binlogs/").await?;
+        self.delete_journals().await?;
         self.folder.delete(PROGRESS).await?;
         Ok(self.lock.give_back().await?)
     }
@@ -157,11 +151,10 @@ impl<'r> StagedRestore<'r> {
     pub async fn abandon(self, kind: ErrorKind) -> String {
         let (target, folder) = (&self.job.target, self.folder.to_string());
         let temporary = self.job.temporary();
-        let is_passing = matches!(kind, ErrorKind::Unavailable | ErrorKind::Store);
         let is_imported = self.item.action == Action::Keep && kind != ErrorKind::Damaged;
 
         if let (Some(partition), Some(_)) = (&self.job.partition, self.progress.partition_id) {
-            if !is_passing {
+            if !kind.is_passing() {
                 let _ = delete_all(&self.folder, "binlogs/").await;
             }
             return format!(
@@ -176,7 +169,7 @@ impl<'r> StagedRestore<'r> {
             Some(replaced) => format!("The existing collection is intact, and named {target} or {}", replaced.name),
             None => "No existing collection was changed".to_owned(),
         };
-        if !is_passing && !is_imported && self.drop_temporary().await.is_ok() && self.clean().await.is_ok() {
+        if !kind.is_passing() && !is_imported && self.drop_temporary().await.is_ok() && self.clean().await.is_ok() {
             return format!("{existing}, and the temporary files were removed");
         }
         format!("{existing}. The same command uses or removes the collection {temporary} and the files in {folder}")
@@ -201,12 +194,11 @@ impl<'r> StagedRestore<'r> {
     async fn resume_or_reset(&mut self, found: &Found) -> Result<()> {
         let journal = self.read_journal().await?;
         let head = journal.head().filter(|_| self.progress.content == self.job.content_hash());
-        let is_known = journal.segments().values().all(|import| import.task.is_some() || import.rows.is_some());
         let resumed = head.filter(|head| match self.state {
             // its rows cannot be taken back, so the journal has to report what is wrong
             TargetState::PartitionBegun => true,
             TargetState::LacksPartition => false,
-            _ => head.wrong.is_none() && is_known && Some(head.collection_id) == found.temporary_id,
+            _ => head.wrong.is_none() && journal.are_imports_known() && Some(head.collection_id) == found.temporary_id,
         });
 
         self.item.action = match &resumed {
@@ -228,11 +220,9 @@ impl<'r> StagedRestore<'r> {
         self.progress = Progress {
             content: self.job.content_hash(),
             partition_id: found.partition_id,
-            verified: None,
-            left_to_do: Vec::new(),
-            grants: Default::default(),
             // an interrupted run may have moved it aside, with its aliases
             replaced: self.progress.replaced.take().filter(|_| self.state == TargetState::Free),
+            ..Progress::default()
         };
         self.progress.write(&self.folder).await
     }
@@ -278,11 +268,6 @@ impl<'r> StagedRestore<'r> {
             milvus.drop_collection(request!(temporary, DropCollectionRequest {})).await?;
         }
         Ok(())
-    }
-
-    async fn delete_import_files(&self) -> Result<()> {
-        delete_all(&self.folder, "binlogs/").await?;
-        self.delete_journals().await
     }
 
     /// Deletes the journals, after the rewritten binlogs that only they name.

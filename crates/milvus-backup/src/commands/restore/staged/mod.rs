@@ -13,31 +13,30 @@
 //! rename a partition, so a partition is imported into its collection directly. The folder depends only on the target:
 //! the next restore to it resumes or removes what an interrupted one has left.
 
+mod handover;
 mod import;
 mod progress;
-mod swap;
 mod verify;
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_basics::hex;
 use eyrie_milvus::logical::meta::{BackupInfo, IndexInfo};
 use eyrie_milvus::logical::{BackupName, CollectionName, is_vector_type};
-use eyrie_milvus::restore_names::{HASH_LEN, RESTORING, target_of_temporary};
+use eyrie_milvus::restore_names::target_of_temporary;
 use eyrie_object_storage::bucket::BucketConfig;
-use sha2::Digest;
 
 pub use self::import::{StagedOutcome, StagedRestore};
 pub use self::progress::TargetState;
 use self::progress::{Found, Progress};
 use super::load::adopt_load;
+use super::swap::temporary_name;
 use super::{Action, Item, Options, databases, known, plan};
 use crate::client::{grants, schema};
 use crate::commands::archived::ArchivedCollection;
 use crate::config::{MilvusSettings, Settings};
-use crate::limits::NAME_STEM_LEN_MAX;
+use crate::repository::checksums::short_hash;
 use crate::repository::store::Backup;
 use crate::{Clients, Error, ErrorKind, Result};
 
@@ -246,7 +245,7 @@ impl StagedCollection {
 
     /// The name of the collection until it is verified.
     pub fn temporary(&self) -> CollectionName {
-        name_beside(&self.target, RESTORING, &self.target_hash()[..HASH_LEN])
+        temporary_name(&self.target, &self.target_hash())
     }
 
     /// Whether a collection's name is one of [`StagedCollection::temporary`].
@@ -259,7 +258,7 @@ impl StagedCollection {
     }
 
     fn target_hash(&self) -> String {
-        hash(format!("{} {}", self.target, self.partition.as_deref().unwrap_or_default()).as_bytes())
+        short_hash(format!("{} {}", self.target, self.partition.as_deref().unwrap_or_default()))
     }
 
     /// Identifies what is imported. Several revisions have the same content.
@@ -269,7 +268,7 @@ impl StagedCollection {
         let segments: Vec<_> = backup.segments().collect();
         let content =
             (backup.collection_id, &backup.schema, &backup.properties, &backup.index_infos, partitions, segments);
-        hash(&serde_json::to_vec(&content).unwrap_or_default())
+        short_hash(serde_json::to_vec(&content).unwrap_or_default())
     }
 
     fn info(&self) -> BackupInfo {
@@ -284,14 +283,4 @@ impl StagedCollection {
         item.collection.index_infos.extend(self.further_indexes.iter().cloned());
         Ok(Item { target, ..item })
     }
-}
-
-/// A name in the database of `target` that begins with its name.
-pub(super) fn name_beside(target: &CollectionName, infix: &str, suffix: &str) -> CollectionName {
-    let stem: String = target.name.chars().take(NAME_STEM_LEN_MAX).collect();
-    CollectionName::new(&target.database, &format!("{stem}{infix}{suffix}"))
-}
-
-pub(super) fn hash(bytes: &[u8]) -> String {
-    hex(&sha2::Sha256::digest(bytes)[..8])
 }

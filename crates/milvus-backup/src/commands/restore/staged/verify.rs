@@ -7,7 +7,7 @@ use super::import::StagedRestore;
 use super::progress::Verified;
 use crate::client::search::search_vectors;
 use crate::commands::restore::Item;
-use crate::commands::restore::counts::{rows_expire, rows_in};
+use crate::commands::restore::counts::rows_expire;
 use crate::commands::restore::load::list_loaded_partitions;
 use crate::limits::{COUNT_SETTLES_WITHIN, LOAD_SILENCE_MAX, MILVUS_POLL};
 use crate::repository::journal::Journal;
@@ -23,11 +23,7 @@ impl StagedRestore<'_> {
 
         let partitions = list_loaded_partitions(&item.collection);
         self.run().load(&item.target, &partitions, &self.job.source.load).await?;
-        let expected = if partitions.is_empty() { verified.rows } else { rows_in(item, journal, &partitions) };
-        if let Some(found) = self.milvus.clients.milvus.count_loaded(&item.target, &partitions).await? {
-            self.run().compare_loaded_rows(item, expected, found)?;
-            verified.rows = verified.rows - expected + found;
-        }
+        verified.rows -= self.run().count_expired_rows(item, journal, verified.rows).await?;
         self.search(&item.target, verified).await
     }
 

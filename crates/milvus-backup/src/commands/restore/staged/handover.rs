@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use eyrie_api::milvus as pb;
 use eyrie_milvus::logical::CollectionName;
-use eyrie_milvus::restore_names::{REPLACED, TIME_FORMAT};
 
 use super::import::{StagedRestore, taken_meanwhile};
-use super::name_beside;
 use super::progress::{Replaced, Verified};
+use crate::client::request;
 use crate::client::search::release;
-use crate::client::{grants, request};
+use crate::commands::restore::import::REST_IMPORTS;
 use crate::commands::restore::left_to_do::LeftToDo;
+use crate::commands::restore::swap::Swap;
 use crate::{ErrorKind, Result};
 
 /// The property that marks a replaced collection with its earlier name.
@@ -23,7 +23,7 @@ impl StagedRestore<'_> {
         let (milvus, job) = (&self.milvus.clients.milvus, self.job);
         let (target, temporary) = (&job.target, job.temporary());
         self.reporter.step(format!("{target}: giving the verified collection its name"));
-        let Some(collection_id) = self.milvus.find(job).await?.target_id else {
+        let Some(collection_id) = milvus.find_id(target).await? else {
             return milvus.rename_collection(&temporary, &target.name).await;
         };
         if !job.replace {
@@ -33,28 +33,12 @@ impl StagedRestore<'_> {
         if !verified.is_loaded {
             left.check_replacement(&temporary)?;
         }
-        grants::prepare_swap(milvus, target, &temporary).await?;
 
-        let aside = name_beside(target, REPLACED, &chrono::Utc::now().format(TIME_FORMAT).to_string());
-        self.progress.replaced = Some(Replaced { collection_id, name: aside.name.clone() });
+        let swap = Swap::prepare(milvus, &temporary, target).await?;
+        self.progress.replaced = Some(Replaced { collection_id, name: swap.aside.name.clone() });
         self.progress.write(&self.folder).await?;
-        milvus.rename_collection(target, &aside.name).await?;
-
-        let renamed = milvus.rename_collection(&temporary, &target.name).await;
-        if renamed.is_err() {
-            // Applications need the name. If this fails too, the message names both.
-            let _ = milvus.rename_collection(&aside, &target.name).await;
-        }
-        renamed
-    }
-
-    /// The present name of the replaced collection, if it still exists.
-    pub(super) async fn find_replaced(&self) -> Result<Option<CollectionName>> {
-        let Some(replaced) = &self.progress.replaced else { return Ok(None) };
-        let database = &self.job.target.database;
-        let ids = self.milvus.collection_ids(database).await?;
-        let name = ids.into_iter().find_map(|(name, id)| (id == replaced.collection_id).then_some(name));
-        Ok(name.map(|name| CollectionName::new(database, &name)))
+        // `abandon` tells both names that the existing collection may have.
+        swap.execute().await.map_err(|failure| failure.cause)
     }
 
     /// Takes the aliases of the replaced collection, and its own unless they lead elsewhere. Returns all that it has.
@@ -97,9 +81,7 @@ impl StagedRestore<'_> {
         // A proxy that was searched during the renaming may have cached the old collection under the target name. A
         // change of that collection removes it from the cache. Old releases replace all properties.
         let mut properties = described.properties;
-        properties.retain(|pair| {
-            pair.key != EARLIER_NAME && milvus.version() < crate::commands::restore::import::REST_IMPORTS
-        });
+        properties.retain(|pair| pair.key != EARLIER_NAME && milvus.version() < REST_IMPORTS);
         properties.push(pb::KeyValuePair { key: EARLIER_NAME.into(), value: self.job.target.name.clone() });
         let request = request!(replaced, AlterCollectionRequest { collection_id: described.collection_id, properties });
         if let Err(failure) = milvus.alter_collection(request).await {
