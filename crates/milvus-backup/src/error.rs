@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use eyrie_object_storage as storage;
 
+use crate::client::reason::Reason;
+
 /// Result of this crate's operations.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -102,15 +104,17 @@ pub struct Error {
     pub what: String,
     /// Overrides the advice of `kind`.
     next: Option<Cow<'static, str>>,
-    /// The old and the new code of the status with which Milvus has rejected a call.
-    pub(crate) milvus_codes: Option<(i32, i32)>,
+    /// What Milvus has said beyond the kind.
+    pub(crate) reason: Option<Reason>,
+    /// Whether the advice replaces the target of a restore, so that no further advice has to.
+    pub(crate) advises_new_target: bool,
     source: Option<Arc<dyn std::error::Error + Send + Sync>>,
 }
 
 impl Error {
     /// Creates an error with the advice of its kind. The description has no final full stop.
     pub fn new(kind: ErrorKind, what: impl Into<String>) -> Self {
-        Self { kind, what: what.into(), next: None, milvus_codes: None, source: None }
+        Self { kind, what: what.into(), next: None, reason: None, advises_new_target: false, source: None }
     }
 
     /// Keeps the error that has caused this one. The description stays.

@@ -6,6 +6,7 @@ use eyrie_api::milvus as pb;
 use eyrie_milvus::logical::CollectionName;
 
 use super::milvus::{Milvus, Version};
+use super::reason::Reason;
 use super::request;
 use crate::{Error, ErrorKind, Result};
 
@@ -13,8 +14,6 @@ use crate::{Error, ErrorKind, Result};
 pub(super) const COUNTS_BY_QUERY: Version = Version(2, 3, 0);
 /// Load state of a collection that can be searched.
 const LOADED: i32 = 3;
-/// Error codes of a missing index, old and new.
-const NO_INDEX: (i32, i32) = (25, 700);
 
 impl Milvus {
     /// The names of the databases. Before 2.2.9 there was a single one without a name.
@@ -74,8 +73,7 @@ impl Milvus {
     /// The indexes of a collection; an empty list if there are none.
     pub(crate) async fn indexes(&self, name: &CollectionName) -> Result<Vec<pb::IndexDescription>> {
         match self.describe_index(request!(name, DescribeIndexRequest {})).await {
-            Err(failure) if failure.milvus_codes == Some(NO_INDEX) => Ok(Vec::new()),
-            Err(failure) if failure.what.contains("index not found") => Ok(Vec::new()),
+            Err(failure) if failure.reason == Some(Reason::NoIndex) => Ok(Vec::new()),
             described => Ok(described?.index_descriptions),
         }
     }

@@ -18,6 +18,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 use tonic_prost::ProstCodec;
 
+use crate::client::reason::Reason;
 use crate::config::{MilvusSettings, Tls};
 use crate::limits::{
     MILVUS_ANSWER_LEN_MAX, MILVUS_CALL_LIMIT, MILVUS_DIAL_LIMIT, MILVUS_PAUSE_FIRST, MILVUS_PAUSE_MAX, MILVUS_POLL,
@@ -27,6 +28,8 @@ use crate::{Error, ErrorKind, Result};
 
 /// Error codes of rate limiting, old and new.
 const RATE_LIMIT: (i32, i32) = (49, 8);
+/// Error codes of a missing index, old and new.
+const NO_INDEX: (i32, i32) = (25, 700);
 /// `root:` in base64.
 const ROOT_WITHOUT_PASSWORD: &str = "cm9vdDo=";
 
@@ -201,7 +204,9 @@ impl Milvus {
                     // A connection that has broken off has no code of its own, but a cause.
                     let passing = std::error::Error::source(&status).is_some()
                         || matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Aborted);
-                    (self.broken(name, &status), limited, passing)
+                    let mut failure = self.broken(name, &status);
+                    failure.reason = Reason::parse(name, status.message());
+                    (failure, limited, passing)
                 }
             };
             if limited && repeat == Repeat::Never {
@@ -230,7 +235,10 @@ impl Milvus {
         };
         let what = format!("Milvus rejected {call}: {} (code {}/{})", status.reason, status.error_code, status.code);
         let mut error = Error::new(kind, what).advise(next);
-        error.milvus_codes = Some((status.error_code, status.code));
+        error.reason = match (status.error_code, status.code) {
+            NO_INDEX if call == "describe_index" => Some(Reason::NoIndex),
+            _ => Reason::parse(call, &status.reason),
+        };
         error
     }
 

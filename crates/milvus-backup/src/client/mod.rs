@@ -10,6 +10,7 @@ pub(crate) mod management;
 pub(crate) mod milvus;
 pub mod queries;
 pub(crate) mod rbac;
+pub(crate) mod reason;
 pub(crate) mod rest;
 pub mod rows;
 pub(crate) mod schema;

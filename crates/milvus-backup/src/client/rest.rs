@@ -7,6 +7,7 @@ use eyrie_object_storage::bucket::{Secret, cause};
 use serde_json::Value;
 
 use super::http;
+use super::reason::Reason;
 use crate::config::MilvusSettings;
 use crate::limits::MILVUS_CALL_LIMIT;
 use crate::{Error, ErrorKind, Result};
@@ -64,9 +65,46 @@ impl Rest {
             code => {
                 let why = value["message"].as_str().unwrap_or("no reason given");
                 let what = format!("Milvus rejected the request: {why} (code {})", code.unwrap_or_default());
-                Err(Error::new(ErrorKind::Refused, what))
+                let mut error = Error::new(ErrorKind::Refused, what);
+                error.reason = Reason::parse(path, why);
+                Err(error)
             }
         }
+    }
+}
+
+/// State of an import in Milvus.
+pub(crate) enum ImportState {
+    /// Milvus tells none.
+    Unknown,
+    /// In progress.
+    Working,
+    /// Complete but invisible until the commit.
+    Uncommitted,
+    /// Committed, with this number of rows.
+    Completed(u64),
+    /// Failed, with Milvus's message and the reason in it.
+    Failed(String, Option<Reason>),
+}
+
+impl ImportState {
+    /// Reads the description of an import. Also returns a value that changes as the import progresses.
+    pub(crate) fn parse(data: &Value) -> (ImportState, String) {
+        let name = data["state"].as_str().unwrap_or_default();
+        let state = match name {
+            "" => ImportState::Unknown,
+            "Uncommitted" => ImportState::Uncommitted,
+            "Completed" => {
+                let rows = number(&data["importedRows"]).or_else(|| number(&data["totalRows"])).unwrap_or_default();
+                ImportState::Completed(u64::try_from(rows).unwrap_or_default())
+            }
+            "Failed" => {
+                let why = data["reason"].as_str().unwrap_or("no reason given");
+                ImportState::Failed(why.to_owned(), Reason::parse("jobs/import/describe", why))
+            }
+            _ => ImportState::Working,
+        };
+        (state, format!("{name} {} %", data["progress"]))
     }
 }
 

@@ -11,6 +11,7 @@ use eyrie_object_storage::bucket::Secret;
 use serde::Serialize;
 
 use super::collections::COUNTS_BY_QUERY;
+use super::reason::Reason;
 use super::request;
 use crate::commands::restore::TTL;
 use crate::config::{MilvusSettings, Tls};
@@ -130,7 +131,7 @@ pub(crate) async fn search_vectors(milvus: &Milvus, name: &CollectionName) -> Re
         let Some(request) = search_request(name, field, &index) else { continue };
         let results = match milvus.search(pb::SearchRequest { dsl: filter.clone(), ..request }).await {
             // A collection may be loaded without some of its fields.
-            Err(failure) if failure.what.contains(&format!("field \"{}\" not loaded", field.name)) => continue,
+            Err(failure) if failure.reason == Some(Reason::FieldNotLoaded(field.name.clone())) => continue,
             answer => answer?.results.map_or(0, |results| results.scores.len()),
         };
         // No row needs to have a nullable vector, and an index of hashes finds only similar vectors.

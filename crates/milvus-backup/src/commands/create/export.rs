@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::Run;
 use super::collection::CopiedCollection;
+use crate::client::reason::Reason;
 use crate::client::request;
 use crate::limits::{EXPORT_SILENCE_MAX, MILVUS_POLL, SNAPSHOT_DROP_ATTEMPTS, SNAPSHOT_DROP_PAUSE};
 use crate::repository::exported::Exported;
@@ -48,7 +49,7 @@ impl Run<'_> {
         let request = request!(snapshot.collection, CreateSnapshotRequest { name: snapshot.name.clone(), description });
         match self.milvus.create_snapshot(request.clone()).await {
             // Left by an interrupted run of the same backup.
-            Err(failure) if failure.kind == ErrorKind::Refused && failure.what.contains("exist") => {
+            Err(failure) if failure.kind == ErrorKind::Refused && failure.reason == Some(Reason::SnapshotExists) => {
                 self.dropped(snapshot).await?;
                 self.milvus.create_snapshot(request).await?;
             }

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::Run;
 use crate::client::milvus::Version;
+use crate::client::reason::Reason;
 use crate::client::rest::number;
 use crate::limits::{MILVUS_CALL_LIMIT, SEGMENTS_ASKED};
 use crate::{Error, ErrorKind, Result};
@@ -49,7 +50,7 @@ impl Run<'_> {
             let data = match self.rest.post("/v2/vectordb/segments/describe", &body, MILVUS_CALL_LIMIT).await {
                 Ok(data) => data,
                 // Compaction removed a segment: the caller lists the segments again.
-                Err(failure) if failure.kind == ErrorKind::Refused && failure.what.contains("not found") => {
+                Err(failure) if failure.reason == Some(Reason::NoSegment) => {
                     return Err(failure.with_kind(ErrorKind::NotFound));
                 }
                 Err(failure) => {

@@ -7,6 +7,7 @@ use super::plan::Item;
 use super::{Origin, Run};
 use crate::client::milvus::Version;
 use crate::client::request;
+use crate::client::rest::ImportState;
 use crate::limits::{IMPORT_SILENCE_MAX, MILVUS_POLL};
 use crate::repository::journal::Journal;
 use crate::{Error, ErrorKind, Result};
@@ -36,15 +37,6 @@ pub(super) struct Import<'i> {
     pub(super) rows: Option<u64>,
 }
 
-/// State of an import.
-pub(super) struct Imported {
-    pub(super) done: bool,
-    pub(super) failed: Option<String>,
-    pub(super) rows: u64,
-    /// A value that changes as the import progresses.
-    pub(super) progress: String,
-}
-
 impl Run<'_> {
     /// Starts an import and waits until it completes; returns the number of imported rows.
     pub(super) async fn run_import(&self, item: &Item, journal: &Journal, import: &Import<'_>) -> Result<u64> {
@@ -71,20 +63,24 @@ impl Run<'_> {
     pub(super) async fn wait_for(&self, item: &Item, journal: &Journal, task: &str, segments: &[i64]) -> Result<u64> {
         let (mut last, mut since) = (String::new(), Instant::now());
         loop {
-            let state = match self.milvus.version() >= REST_IMPORTS {
-                true => self.state_by_rest(item, task).await?,
+            let (state, progress) = match self.milvus.version() >= REST_IMPORTS {
+                true => ImportState::parse(&self.ask_about("describe", item, task).await?),
                 false => self.state(task).await?,
             };
-            if let Some(why) = state.failed {
-                journal.take_back(segments).await?;
-                let what = format!("Milvus failed to import {}: {why}", named(segments));
-                return Err(Error::new(ErrorKind::Refused, what).advise(self.then("fix the reported cause")));
+            match state {
+                ImportState::Completed(rows) => return Ok(rows),
+                ImportState::Failed(why, _) => {
+                    journal.take_back(segments).await?;
+                    let what = format!("Milvus failed to import {}: {why}", named(segments));
+                    return Err(Error::new(ErrorKind::Refused, what).advise(self.then("fix the reported cause")));
+                }
+                // Since 3.0, an import may wait for its commit: in a Milvus that replicates, or that was restored meanwhile.
+                ImportState::Uncommitted => drop(self.ask_about("commit", item, task).await?),
+                ImportState::Unknown | ImportState::Working => {}
             }
-            if state.done {
-                return Ok(state.rows);
-            }
-            if state.progress != last {
-                (last, since) = (state.progress, Instant::now());
+
+            if progress != last {
+                (last, since) = (progress, Instant::now());
             }
             if since.elapsed() > IMPORT_SILENCE_MAX {
                 let what = format!("the import of {} is not making progress ({last})", named(segments));
@@ -116,18 +112,19 @@ impl Run<'_> {
         tasks.first().map(ToString::to_string).ok_or_else(none)
     }
 
-    async fn state(&self, task: &str) -> Result<Imported> {
+    async fn state(&self, task: &str) -> Result<(ImportState, String)> {
         let state =
             self.milvus.get_import_state(pb::GetImportStateRequest { task: task.parse().unwrap_or_default() }).await?;
         let info = |key: &str| state.infos.iter().find(|pair| pair.key == key).map(|pair| pair.value.clone());
-        let failed =
-            FAILED.contains(&state.state).then(|| info("failed_reason").unwrap_or_else(|| "no reason given".into()));
-        Ok(Imported {
-            done: state.state == COMPLETED,
-            failed,
-            rows: u64::try_from(state.row_count).unwrap_or_default(),
-            progress: format!("state {} {}", state.state, info("progress_percent").unwrap_or_default()),
-        })
+        let progress = format!("state {} {}", state.state, info("progress_percent").unwrap_or_default());
+        let state = match state.state {
+            COMPLETED => ImportState::Completed(u64::try_from(state.row_count).unwrap_or_default()),
+            code if FAILED.contains(&code) => {
+                ImportState::Failed(info("failed_reason").unwrap_or_else(|| "no reason given".into()), None)
+            }
+            _ => ImportState::Working,
+        };
+        Ok((state, progress))
     }
 }
 

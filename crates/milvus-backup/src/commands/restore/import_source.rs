@@ -7,11 +7,11 @@ use eyrie_milvus::logical::BackupName;
 use eyrie_milvus::logical::meta::SegmentBackup;
 use eyrie_object_storage::ids;
 use eyrie_object_storage::progress::Reporter;
-use serde_json::{Value, json};
 
 use super::counts::rows_expire;
 use super::integrity::Folders;
 use super::{Item, L0Deletes, Options, Origin, Run, TEMPORARY, integrity, known};
+use crate::client::rest::ImportState;
 use crate::clients::Clients;
 use crate::config::Settings;
 use crate::repository::journal::{Head, Journal};
@@ -88,8 +88,8 @@ impl<'r> ImportSource<'r> {
     ///
     /// # Errors
     /// Milvus is unreachable or does not know the import.
-    pub(crate) async fn job(&self, item: &Item, job: i64) -> Result<Value> {
-        self.run.ask("describe", &json!({ "dbName": item.target.database, "jobId": job.to_string() })).await
+    pub(crate) async fn job(&self, item: &Item, job: i64) -> Result<(ImportState, String)> {
+        Ok(ImportState::parse(&self.run.ask_about("describe", item, &job.to_string()).await?))
     }
 
     /// Milvus's row count of a collection, or `None` if it does not match the imported rows. It may be lower if rows

@@ -61,7 +61,6 @@ use self::integrity::Folders;
 pub(crate) use self::known::check_unconverted;
 pub use self::load::LoadSettings;
 pub use self::plan::{Action, Item, Options};
-pub(crate) use self::rest::imported_rows;
 pub(crate) use self::rows::{in_words, sum};
 use crate::client::milvus::{Milvus, Version};
 use crate::client::rest::Rest;

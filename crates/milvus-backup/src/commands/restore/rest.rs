@@ -3,14 +3,12 @@
 use serde_json::{Map, Value, json};
 
 use super::Run;
-use super::import::{Import, Imported};
+use super::import::Import;
 use super::plan::Item;
+use crate::client::reason::Reason;
 use crate::client::rest::number;
 use crate::limits::MILVUS_CALL_LIMIT;
 use crate::{Error, ErrorKind, Result};
-
-/// Part of the refusal with which a Milvus that replicates asks for an import with a commit of its own.
-const NEEDS_OWN_COMMIT: &str = "auto_commit=true";
 
 impl Run<'_> {
     pub(super) async fn start_by_rest(&self, item: &Item, import: &Import<'_>) -> Result<String> {
@@ -32,7 +30,7 @@ impl Run<'_> {
         });
         let created = self.ask("create", &body).await;
         let data = match created {
-            Err(refusal) if refusal.kind == ErrorKind::Refused && refusal.what.contains(NEEDS_OWN_COMMIT) => {
+            Err(refusal) if refusal.reason == Some(Reason::NeedsOwnCommit) => {
                 body["options"]["auto_commit"] = json!("false");
                 self.ask("create", &body).await?
             }
@@ -43,37 +41,18 @@ impl Run<'_> {
         job.ok_or_else(|| Error::new(ErrorKind::Refused, "Milvus did not start the import and gave no reason"))
     }
 
-    pub(super) async fn state_by_rest(&self, item: &Item, job: &str) -> Result<Imported> {
-        let request = json!({ "dbName": item.target.database, "jobId": job });
-        let data = self.ask("describe", &request).await?;
-        let state = data["state"].as_str().unwrap_or_default();
-        // Since 3.0, an import may wait for its commit: in a Milvus that replicates, or that was restored meanwhile.
-        if state == "Uncommitted" {
-            self.ask("commit", &request).await?;
-        }
-
-        let reason = || data["reason"].as_str().unwrap_or("no reason given").to_owned();
-        Ok(Imported {
-            done: state == "Completed",
-            failed: (state == "Failed").then(reason),
-            rows: imported_rows(&data),
-            progress: format!("{state} {} %", data["progress"]),
-        })
+    /// Describes or commits an import; returns the `data` of the response.
+    pub(super) async fn ask_about(&self, call: &str, item: &Item, job: &str) -> Result<Value> {
+        self.ask(call, &json!({ "dbName": item.target.database, "jobId": job })).await
     }
 
     /// Calls the import API; returns the `data` of the response.
-    pub(super) async fn ask(&self, call: &str, body: &Value) -> Result<Value> {
+    async fn ask(&self, call: &str, body: &Value) -> Result<Value> {
         let limit = if call == "create" { MILVUS_CALL_LIMIT * 10 } else { MILVUS_CALL_LIMIT };
         let answer = self.rest.post(&format!("/v2/vectordb/jobs/import/{call}"), body, limit).await;
         answer.map_err(|failure| match failure.kind {
-            ErrorKind::Refused => Error::new(failure.kind, failure.what).advise(self.then("fix the reported cause")),
+            ErrorKind::Refused => failure.advise(self.then("fix the reported cause")),
             _ => failure,
         })
     }
-}
-
-/// The number of imported rows that Milvus reports.
-pub(crate) fn imported_rows(data: &Value) -> u64 {
-    let rows = number(&data["importedRows"]).or_else(|| number(&data["totalRows"])).unwrap_or_default();
-    u64::try_from(rows).unwrap_or_default()
 }

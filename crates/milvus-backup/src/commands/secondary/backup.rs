@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_milvus::logical::meta::{BackupInfo, CollectionBackup, FORMAT_SNAPSHOT, IndexInfo, SegmentBackup};
+use eyrie_milvus::logical::meta::{BackupInfo, CollectionBackup, FORMAT_SNAPSHOT, SegmentBackup};
 
 use super::message::{LogMessage, Wal, recorded};
 use crate::commands::create::physical;
@@ -84,8 +84,8 @@ pub(super) fn check(backup: &Backup) -> Result<Flushed> {
         let why = format!("it does not contain {}.{} ({})", failed.database, failed.name, failed.why);
         return Err(refuse(ErrorKind::Damaged, why));
     }
-    for collection in &info.collection_backups {
-        complete(collection).map_err(|why| refuse(ErrorKind::Unsupported, why))?;
+    if let Some(why) = info.collection_backups.iter().find_map(find_missing) {
+        return Err(refuse(ErrorKind::Unsupported, why));
     }
     let (wal, messages) = recorded(&info.flush_all_msgs_base64)?;
     let times = messages.iter().map(|message| (message.channel.clone(), message.tick)).collect();
@@ -104,19 +104,16 @@ pub(super) fn database_id(info: &BackupInfo, collection: &CollectionBackup) -> i
     of.map_or(collection.db_id, |database| database.db_id)
 }
 
-/// Checks that a collection can be created with the same ids; the error names what is missing.
-fn complete(collection: &CollectionBackup) -> std::result::Result<(), String> {
+/// Says what a collection lacks to be created with the same ids.
+fn find_missing(collection: &CollectionBackup) -> Option<String> {
     let name = format!("{}.{}", collection.database(), collection.collection_name);
-    let Some(schema) = &collection.schema else { return Err(format!("it has no schema for {name}")) };
+    let Some(schema) = &collection.schema else { return Some(format!("it has no schema for {name}")) };
     if schema.enable_dynamic_field && !schema.fields.iter().any(|field| field.is_dynamic) {
-        return Err(format!("it lacks the hidden field of {name} for dynamic fields"));
+        return Some(format!("it lacks the hidden field of {name} for dynamic fields"));
     }
     if collection.virtual_channel_names.is_empty() || collection.collection_id == 0 {
-        return Err(format!("it lacks the id or the channels of {name}"));
+        return Some(format!("it lacks the id or the channels of {name}"));
     }
-    let bare = |index: &&IndexInfo| index.field_id == 0 || index.index_params.is_empty();
-    match collection.index_infos.iter().find(bare) {
-        Some(index) => Err(format!("it lacks the attributes of index {} of {name}", index.index_name)),
-        None => Ok(()),
-    }
+    let bare = collection.index_infos.iter().find(|index| index.field_id == 0 || index.index_params.is_empty())?;
+    Some(format!("it lacks the attributes of index {} of {name}", bare.index_name))
 }

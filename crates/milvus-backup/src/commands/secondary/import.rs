@@ -7,14 +7,15 @@
 use std::collections::BTreeMap;
 
 use eyrie_milvus::logical::meta::{CollectionBackup, SegmentBackup};
-use serde_json::Value;
 use tokio::time::Instant;
 
 use super::Run;
 use super::backup::Flushed;
 use super::ddl::{Import, Source};
 use super::stream::{Sent, unique_id};
-use crate::commands::restore::{Item, L0Deletes, imported_rows, in_words, sum};
+use crate::client::reason::Reason;
+use crate::client::rest::ImportState;
+use crate::commands::restore::{Item, L0Deletes, in_words, sum};
 use crate::limits::{IMPORT_SILENCE_MAX, MILVUS_POLL, SECONDARY_SEGMENTS_PER_IMPORT};
 use crate::{Error, ErrorKind, Result};
 
@@ -66,18 +67,6 @@ impl Batch<'_> {
     }
 }
 
-/// State of an import in Milvus.
-enum State {
-    /// Milvus has no such import, not yet or no longer.
-    Unknown,
-    /// In progress, with a value that changes as it progresses.
-    Working(String),
-    /// Complete but invisible until the commit.
-    Uncommitted,
-    /// Committed, with this number of rows.
-    Completed(u64),
-}
-
 impl Run<'_> {
     /// Imports a batch; returns the number of imported rows.
     pub(super) async fn import(
@@ -122,24 +111,30 @@ impl Run<'_> {
         let (mut unknown_since, mut committed) = (None, None);
         loop {
             let confirmed = self.stream.has_confirmed(committed.as_ref().unwrap_or(sent))?;
-            let state = match self.state(item, job).await {
-                Ok(state) => state,
+            let (state, progress) = match self.segments.job(item, job).await {
+                Ok((ImportState::Failed(_, Some(Reason::NoImport)), progress)) => (ImportState::Unknown, progress),
+                Err(failure) if failure.reason == Some(Reason::NoImport) => (ImportState::Unknown, String::new()),
                 // Milvus may be restarting: the import continues afterwards.
-                Err(failure) if failure.kind == ErrorKind::Unavailable => State::Working(failure.line()),
-                Err(failure) => return Err(failure),
+                Err(failure) if failure.kind == ErrorKind::Unavailable => (ImportState::Working, failure.line()),
+                described => described?,
             };
-            if !matches!(state, State::Unknown) {
+            if !matches!(state, ImportState::Unknown) {
                 unknown_since = None;
             }
+
             let progress = match state {
-                State::Completed(rows) => return Ok(rows),
-                State::Uncommitted if committed.is_none() => {
+                ImportState::Completed(rows) => return Ok(rows),
+                ImportState::Failed(why, _) => {
+                    let what = format!("Milvus failed to import into {}: {why}", item.target);
+                    return Err(Error::new(ErrorKind::Refused, what));
+                }
+                ImportState::Uncommitted if committed.is_none() => {
                     committed = Some(self.stream.send(|_| Ok(source.commit_import(job)))?);
                     "committed".to_owned()
                 }
-                State::Uncommitted => "waiting for the commit".to_owned(),
-                State::Working(progress) => progress,
-                State::Unknown => {
+                ImportState::Uncommitted => "waiting for the commit".to_owned(),
+                ImportState::Working => progress,
+                ImportState::Unknown => {
                     // Milvus knows the import once it has applied the message, so time without a confirmation does not
                     // count.
                     let unknown = unknown_since.filter(|_| confirmed).unwrap_or_else(Instant::now);
@@ -159,30 +154,6 @@ impl Run<'_> {
             }
             tokio::time::sleep(MILVUS_POLL).await;
         }
-    }
-
-    async fn state(&self, item: &Item, job: i64) -> Result<State> {
-        let is_unknown = |why: &str| why.contains("import job does not exist");
-        let data: Value = match self.segments.job(item, job).await {
-            Ok(data) => data,
-            Err(failure) if is_unknown(&failure.what) => return Ok(State::Unknown),
-            Err(failure) => return Err(failure),
-        };
-        let state = data["state"].as_str().unwrap_or_default();
-        Ok(match state {
-            "" => State::Unknown,
-            "Uncommitted" => State::Uncommitted,
-            "Completed" => State::Completed(imported_rows(&data)),
-            "Failed" => {
-                let reason = data["reason"].as_str().unwrap_or("no reason given");
-                if is_unknown(reason) {
-                    return Ok(State::Unknown);
-                }
-                let what = format!("Milvus failed to import into {}: {reason}", item.target);
-                return Err(Error::new(ErrorKind::Refused, what));
-            }
-            _ => State::Working(format!("{state} {} %", data["progress"])),
-        })
     }
 
     fn lost(&self, item: &Item, job: i64) -> Error {

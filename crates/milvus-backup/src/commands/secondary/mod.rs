@@ -32,7 +32,7 @@ use tokio::sync::Semaphore;
 use self::backup::Flushed;
 use self::ddl::Source;
 use self::stream::ReplicateStream;
-use self::target::{NEW_TARGET, applied};
+use self::target::{NEW_TARGET, applied, used_target};
 use super::restore::{ImportSource, Item, check_unconverted, plan as restore_plan};
 use crate::client::milvus::Milvus;
 use crate::client::rbac;
@@ -183,17 +183,14 @@ async fn restore_until(
     };
     let filled = tokio::select! {
         filled = run.fill(&items) => filled,
-        () = stop => {
-            let what = "the restore was stopped before it was complete";
-            Err(Error::new(ErrorKind::Refused, what).advise(NEW_TARGET))
-        }
+        () = stop => Err(used_target(ErrorKind::Refused, "the restore was stopped before it was complete")),
     };
     // Nothing more is sent from here on.
     let Run { stream, segments, .. } = run;
     let begun = stream.has_begun();
     drop(stream);
     let cleaned = segments.clean(&items).await;
-    let filled = filled.map_err(|error| match !begun || error.next_step() == NEW_TARGET {
+    let filled = filled.map_err(|error| match !begun || error.advises_new_target {
         true => error,
         false => {
             let next = format!("{}; then {NEW_TARGET}", error.next_step());
@@ -295,8 +292,7 @@ impl Run<'_> {
             Ok(found) if found.collection_id == item.collection.collection_id => Ok(Some(())),
             Ok(found) => {
                 let (id, wanted) = (found.collection_id, item.collection.collection_id);
-                Err(Error::new(ErrorKind::Refused, format!("the collection has the id {id} instead of {wanted}"))
-                    .advise(NEW_TARGET))
+                Err(used_target(ErrorKind::Refused, format!("the collection has the id {id} instead of {wanted}")))
             }
             Err(failure) if failure.kind == ErrorKind::NotFound => Ok(None),
             Err(failure) => Err(failure),

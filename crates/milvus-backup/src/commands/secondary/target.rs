@@ -98,7 +98,7 @@ async fn unused(milvus: &Milvus, channel: &str, options: &Options) -> Result<()>
             "the target is not new: its channel {channel} has messages up to time tick {}; nothing was changed",
             checkpoint.time_tick
         );
-        return Err(Error::new(ErrorKind::Exists, what).advise(NEW_TARGET));
+        return Err(used_target(ErrorKind::Exists, what));
     }
     Ok(())
 }
@@ -122,7 +122,7 @@ async fn free(milvus: &Milvus, info: &BackupInfo) -> Result<()> {
     if !taken.is_empty() {
         let what =
             format!("the target already has collections of the backup: {}; nothing was changed", taken.join(", "));
-        return Err(Error::new(ErrorKind::Exists, what).advise(NEW_TARGET));
+        return Err(used_target(ErrorKind::Exists, what));
     }
     for database in info.database_backups.iter().filter(|database| databases.contains(&database.db_name)) {
         let request = pb::DescribeDatabaseRequest { db_name: database.db_name.clone() };
@@ -132,7 +132,7 @@ async fn free(milvus: &Milvus, info: &BackupInfo) -> Result<()> {
                 "the target has a database {} with the id {found} instead of {}; nothing was changed",
                 database.db_name, database.db_id
             );
-            return Err(Error::new(ErrorKind::Exists, what).advise(NEW_TARGET));
+            return Err(used_target(ErrorKind::Exists, what));
         }
     }
     Ok(())
@@ -151,8 +151,15 @@ pub(super) async fn applied<T>(limit: Duration, what: &str, look: impl AsyncFn()
         }
         if began.elapsed() >= limit {
             let what = format!("Milvus confirmed all messages, but {what} did not appear within {} s", limit.as_secs());
-            return Err(Error::new(ErrorKind::Refused, what).advise(NEW_TARGET));
+            return Err(used_target(ErrorKind::Refused, what));
         }
         tokio::time::sleep(backoff.next_pause()).await;
     }
+}
+
+/// An error that only a new target resolves.
+pub(super) fn used_target(kind: ErrorKind, what: impl Into<String>) -> Error {
+    let mut error = Error::new(kind, what).advise(NEW_TARGET);
+    error.advises_new_target = true;
+    error
 }
