@@ -51,7 +51,7 @@ async fn world_of((bucket, url): (&Bucket, &str), (backups, backups_url): (&Buck
     let clients = Clients {
         milvus: Milvus::connect(&settings.milvus).await.unwrap(),
         storage: bucket.below("files").unwrap(),
-        store: Store::over(backups.clone(), settings.backup.clone()),
+        store: Store::over(backups.clone()),
     };
     let options = Options { max_wait: Duration::from_millis(300), ..Options::new(SOURCE, TARGET).unwrap() };
     World { standby, settings, clients, options, backups }

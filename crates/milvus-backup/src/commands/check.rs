@@ -10,6 +10,7 @@ use super::restore::TEMPORARY;
 use crate::client::milvus::Milvus;
 use crate::config::Settings;
 use crate::limits::ROOTS_SEARCH_LIMIT;
+use crate::repository::list_folders;
 use crate::repository::object_roots::ObjectRoots;
 use crate::{Error, ErrorKind, Result};
 
@@ -53,11 +54,7 @@ pub async fn check(settings: &Settings) -> Result<CheckReport> {
         Some(Err(error)) if error.is_not_found() => true,
         Some(Err(error)) => return Err(Error::from(error).context("Milvus's storage")),
     };
-    let folders = match storage.folders().await {
-        Ok(folders) => folders,
-        Err(error) if error.is_not_found() => Vec::new(),
-        Err(error) => return Err(Error::from(error).context("Milvus's storage")),
-    };
+    let folders = list_folders(&storage).await.map_err(|error| Error::from(error).context("Milvus's storage"))?;
     let objects_below = match ObjectRoot::has_folders(folders.iter().map(String::as_str)) {
         true => Vec::new(),
         false => ObjectRoots::find(&Bucket::open(&settings.storage.config)?, ROOTS_SEARCH_LIMIT).await.roots,

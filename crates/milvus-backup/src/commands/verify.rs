@@ -12,11 +12,10 @@ use eyrie_object_storage::progress::Reporter;
 use futures::{StreamExt, TryStreamExt};
 use md5::{Digest, Md5};
 
-use crate::limits::META_LEN_MAX;
 use crate::repository::checksums::{self, HASH};
 use crate::repository::exported::Exported;
-use crate::repository::sealing;
 use crate::repository::store::Store;
+use crate::repository::{read_optional, sealing};
 use crate::{Error, ErrorKind, Result};
 
 /// Result of a verification.
@@ -169,13 +168,9 @@ async fn compare_meta_files(found: &mut Verified, folder: &Bucket, manifest: &Ma
     for (file, object) in &manifest.meta {
         let key = format!("meta/{file}");
         found.objects += 1;
-        let bytes = match folder.read_max(&key, META_LEN_MAX).await {
-            Ok(bytes) => bytes,
-            Err(error) if error.is_not_found() => {
-                found.faults.push(format!("{key} is missing"));
-                continue;
-            }
-            Err(error) => return Err(error.into()),
+        let Some(bytes) = read_optional(folder, &key).await? else {
+            found.faults.push(format!("{key} is missing"));
+            continue;
         };
         found.hashed += 1;
         if !checksums::matches(object, &bytes) {

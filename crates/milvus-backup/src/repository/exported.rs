@@ -8,7 +8,7 @@ use eyrie_milvus::logical::meta::SnapshotBackup;
 use eyrie_object_storage::bucket::{Bucket, Stat};
 use futures::{StreamExt, TryStreamExt};
 
-use crate::limits::META_LEN_MAX;
+use crate::repository::read_optional;
 use crate::{Error, ErrorKind, Result};
 
 /// An exported collection.
@@ -35,13 +35,9 @@ impl Exported {
     pub(crate) async fn read(folder: &Bucket, export: &SnapshotBackup) -> Result<Exported> {
         let mut found = Exported::default();
         let key = export.metadata_path.trim_start_matches('/');
-        let bytes = match folder.read_max(key, META_LEN_MAX).await {
-            Ok(bytes) => bytes,
-            Err(error) if error.is_not_found() => {
-                found.faults.push(format!("{key} is missing"));
-                return Ok(found);
-            }
-            Err(error) => return Err(error.into()),
+        let Some(bytes) = read_optional(folder, key).await? else {
+            found.faults.push(format!("{key} is missing"));
+            return Ok(found);
         };
         let bundle = match Bundle::read(key, &bytes) {
             Ok(bundle) => bundle,
@@ -69,16 +65,11 @@ impl Exported {
             }
         }
         let read = futures::stream::iter(segments).map(|segment| async move {
-            match folder.read_max(&segment, META_LEN_MAX).await {
-                Ok(bytes) => Ok(Some((segment, bytes))),
-                Err(error) if error.is_not_found() => Ok(None),
-                Err(error) => Err(Error::from(error)),
-            }
+            read_optional(folder, &segment).await.map(|bytes| bytes.map(|bytes| (segment, bytes)))
         });
-        let read: Vec<_> = read.buffered(folder.parallel()).try_collect().await?;
+        let read: Vec<Option<_>> = read.buffered(folder.parallel()).try_collect().await?;
         found.rows = Some(0);
-        for segment in read {
-            let Some((segment, bytes)) = segment else { continue };
+        for (segment, bytes) in read.into_iter().flatten() {
             match bundle.segment(&bytes) {
                 Ok(of_segment) => {
                     found.rows = found.rows.map(|rows| rows + of_segment.rows);

@@ -21,12 +21,11 @@ use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
 use futures::{StreamExt, TryStreamExt};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::limits::META_LEN_MAX;
 use crate::repository::checksums::short_hash;
 use crate::repository::lock::{LockGuard, LockRecord, Unclaimed};
+use crate::repository::{delete_in_order, list_folders, read_record};
 use crate::{Error, ErrorKind, Result};
 
 /// Folder of all journals, relative to the backup folder.
@@ -36,7 +35,7 @@ const ALIASES: &str = "aliases.json";
 const WORKING: &str = "working.json";
 
 /// Journal entry of a collection.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Head {
     /// Host and port of Milvus.
     pub(crate) milvus: String,
@@ -117,7 +116,8 @@ impl Journal {
     ) -> Result<Journal> {
         let word = short_hash(format!("{milvus} {target}"));
         let bucket = folder.below(&format!("{FOLDER}/{word}"))?;
-        let head: Option<Head> = if known.contains(&word) { read(&bucket, HEAD).await? } else { None };
+        // An unreadable entry counts as missing: the restore then reports the existing collection.
+        let head: Option<Head> = if known.contains(&word) { read_record(&bucket, HEAD).await? } else { None };
         let mut segments = BTreeMap::new();
         if head.is_some() {
             let keys: Vec<_> = bucket.list("").try_collect().await?;
@@ -125,13 +125,13 @@ impl Journal {
             let found = futures::stream::iter(ids).map(|id| {
                 let bucket = &bucket;
                 async move {
-                    let handed: SubmittedImport = read(bucket, &key(id)).await?.unwrap_or_default();
+                    let handed: SubmittedImport = read_record(bucket, &key(id)).await?.unwrap_or_default();
                     Ok::<_, storage::Error>((id, handed))
                 }
             });
             segments = found.buffer_unordered(bucket.parallel()).try_collect().await?;
         }
-        let aliases = if known.contains(&word) { read(&bucket, ALIASES).await? } else { None };
+        let aliases = if known.contains(&word) { read_record(&bucket, ALIASES).await? } else { None };
         let aliases = Mutex::new(aliases.unwrap_or_default());
         let (head, segments) = (Mutex::new(head), Mutex::new(segments));
         Ok(Journal { bucket, head, segments, aliases, silent: AtomicBool::new(false) })
@@ -149,10 +149,7 @@ impl Journal {
     /// # Errors
     /// Another restore holds the lock, or the storage failed.
     pub(crate) async fn claim(&self, target: &CollectionName, reporter: &Reporter) -> Result<Option<LockGuard>> {
-        let busy = |writer: &str| {
-            let what = format!("{target} is being restored by {writer}");
-            Error::new(ErrorKind::Exists, what)
-        };
+        let busy = |writer: &str| Error::new(ErrorKind::Exists, format!("{target} is being restored by {writer}"));
         match LockGuard::take(&self.bucket, WORKING, busy).await {
             Ok(claim) => Ok(Some(claim)),
             Err(Unclaimed::Store(error)) if error.kind == storage::ErrorKind::Denied => {
@@ -173,8 +170,7 @@ impl Journal {
         if self.head().is_none() {
             return Ok(None);
         }
-        let working = LockRecord::at(&self.bucket, WORKING).await?;
-        Ok(working.filter(LockRecord::is_alive).map(|working| working.writer))
+        Ok(LockRecord::find_owner(&self.bucket, WORKING).await?)
     }
 
     /// The collection's entry.
@@ -299,11 +295,7 @@ impl Journal {
 /// # Errors
 /// The storage failed.
 pub(crate) async fn known(folder: &Bucket) -> Result<BTreeSet<String>> {
-    match folder.below(FOLDER)?.folders().await {
-        Ok(words) => Ok(words.into_iter().collect()),
-        Err(error) if error.is_not_found() => Ok(BTreeSet::new()),
-        Err(error) => Err(error.into()),
-    }
+    Ok(list_folders(&folder.below(FOLDER)?).await?.into_iter().collect())
 }
 
 /// A collection of an unfinished restore.
@@ -328,9 +320,8 @@ pub(crate) async fn unfinished(folder: &Bucket) -> Result<Vec<Unfinished>> {
     let mut found = Vec::new();
     for word in known(folder).await? {
         let bucket = folder.below(&format!("{FOLDER}/{word}"))?;
-        let Some(head) = read::<Head>(&bucket, HEAD).await? else { continue };
-        let working = LockRecord::at(&bucket, WORKING).await?;
-        let worker = working.filter(LockRecord::is_alive).map(|working| working.writer);
+        let Some(head) = read_record::<Head>(&bucket, HEAD).await? else { continue };
+        let worker = LockRecord::find_owner(&bucket, WORKING).await?;
         found.push(Unfinished { target: head.target, milvus: head.milvus, worker, rows: head.rows });
     }
     Ok(found)
@@ -343,11 +334,7 @@ pub(crate) async fn unfinished(folder: &Bucket) -> Result<Vec<Unfinished>> {
 /// The storage failed.
 pub(crate) async fn forget_all(folder: &Bucket) -> Result<()> {
     for word in known(folder).await? {
-        let bucket = folder.below(&format!("{FOLDER}/{word}"))?;
-        let entries: Vec<_> = bucket.list("").try_collect().await?;
-        for entry in entries {
-            bucket.delete(&entry.key).await?;
-        }
+        delete_in_order(&folder.below(&format!("{FOLDER}/{word}"))?, "").await?;
     }
     Ok(())
 }
@@ -355,36 +342,13 @@ pub(crate) async fn forget_all(folder: &Bucket) -> Result<()> {
 impl Head {
     /// The first entry of a journal.
     pub(crate) fn new(milvus: &str, target: &CollectionName, temporary: String, wanted: String) -> Head {
-        Head {
-            milvus: milvus.to_owned(),
-            target: target.to_string(),
-            collection_id: 0,
-            before: 0,
-            temporary,
-            began_ms: UnixMillis::now().unsigned(),
-            wanted,
-            rows: None,
-            wrong: None,
-            is_bounded: false,
-            replaced_id: None,
-            rows_from: None,
-            ttl_secs: None,
-            has_rejected_steps: false,
-        }
+        let began_ms = UnixMillis::now().unsigned();
+        Head { milvus: milvus.to_owned(), target: target.to_string(), temporary, began_ms, wanted, ..Head::default() }
     }
 
     /// Whether this entry is about a collection of this name, and has no error.
     pub(crate) fn is_resumable_in(&self, collection: &CollectionName) -> bool {
         self.wrong.is_none() && self.target == collection.to_string()
-    }
-}
-
-/// Reads an entry. Unreadable ones count as missing: the restore then reports the existing collection.
-async fn read<T: DeserializeOwned>(bucket: &Bucket, key: &str) -> storage::Result<Option<T>> {
-    match bucket.read_max(key, META_LEN_MAX).await {
-        Ok(bytes) => Ok(serde_json::from_slice(&bytes).ok()),
-        Err(error) if error.is_not_found() => Ok(None),
-        Err(error) => Err(error),
     }
 }
 

@@ -15,17 +15,17 @@ use eyrie_basics::UnixMillis;
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::{Bucket, Created};
 use eyrie_object_storage::ids;
-use futures::TryStreamExt;
 use serde::{Deserialize, Serialize};
 
 use crate::Error;
-use crate::limits::{META_LEN_MAX, WORKING_DEAD_MAX, WORKING_EVERY};
+use crate::limits::{WORKING_DEAD_MAX, WORKING_EVERY};
 use crate::repository::checksums::short_hash;
+use crate::repository::{delete_in_order, read_optional, read_record};
 
 /// Owner and heartbeat of a lock; times in milliseconds since the Unix epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LockRecord {
-    pub(crate) writer: String,
+    writer: String,
     began_ms: u64,
     beat_ms: u64,
 }
@@ -75,14 +75,14 @@ impl LockGuard {
         let working = LockRecord { writer: ids::writer_id().as_str().to_owned(), began_ms: now, beat_ms: now };
         // Register before the record becomes visible: a run of this process that is not registered counts as ended.
         let writer = ActiveRun::begin(&working.writer);
-        if let Some(there) = LockRecord::at(bucket, key).await?.filter(LockRecord::is_alive) {
-            return Err(Unclaimed::Taken(taken(&there.writer)));
+        if let Some(owner) = LockRecord::find_owner(bucket, key).await? {
+            return Err(Unclaimed::Taken(taken(&owner)));
         }
         let took_over = LockGuard::fence(bucket, key, &working, &taken).await?;
         if took_over {
             bucket.put(key, working.bytes()).await?;
         }
-        match LockRecord::at(bucket, key).await? {
+        match read_record::<LockRecord>(bucket, key).await? {
             Some(found) if found.writer == working.writer => {}
             found => {
                 let other = found.as_ref().map_or("another run", |found| &found.writer);
@@ -106,15 +106,14 @@ impl LockGuard {
                 Created::New | Created::Same => return Ok(place != key),
                 Created::Conflict => {}
             }
-            place = match bucket.read_max(&place, META_LEN_MAX).await {
-                Ok(there) => match serde_json::from_slice::<LockRecord>(&there) {
+            place = match read_optional(bucket, &place).await? {
+                Some(there) => match serde_json::from_slice::<LockRecord>(&there) {
                     Ok(found) if found.is_alive() => return Err(Unclaimed::Taken(taken(&found.writer))),
                     // An unreadable record counts as stale.
                     _ => after(key, &there),
                 },
                 // Released in the meantime.
-                Err(error) if error.is_not_found() => key.to_owned(),
-                Err(error) => return Err(error.into()),
+                None => key.to_owned(),
             };
         }
         Err(Unclaimed::Taken(taken("one of many interrupted runs")))
@@ -128,10 +127,7 @@ impl LockGuard {
     pub async fn give_back(self) -> storage::Result<()> {
         self.task.abort();
         if self.took_over {
-            let all: Vec<_> = self.bucket.list(&after_prefix(&self.key)).try_collect().await?;
-            for entry in all {
-                self.bucket.delete(&entry.key).await?;
-            }
+            delete_in_order(&self.bucket, &after_prefix(&self.key)).await?;
         }
         // Delete the lock last: takeover objects refer to it.
         self.bucket.delete(&self.key).await
@@ -186,21 +182,14 @@ fn at_work() -> MutexGuard<'static, BTreeSet<String>> {
 }
 
 impl LockRecord {
-    /// Reads a lock record; `None` if there is none or it is unreadable.
-    ///
-    ///
-    /// # Errors
-    /// The storage failed.
-    pub(crate) async fn at(bucket: &Bucket, key: &str) -> storage::Result<Option<LockRecord>> {
-        match bucket.read_max(key, META_LEN_MAX).await {
-            Ok(bytes) => Ok(serde_json::from_slice(&bytes).ok()),
-            Err(error) if error.is_not_found() => Ok(None),
-            Err(error) => Err(error),
-        }
+    /// The owner of a lock, if it may still be active. An unreadable record has none.
+    pub(crate) async fn find_owner(bucket: &Bucket, key: &str) -> storage::Result<Option<String>> {
+        let record = read_record::<LockRecord>(bucket, key).await?;
+        Ok(record.filter(LockRecord::is_alive).map(|record| record.writer))
     }
 
     /// Whether the owner may still be active.
-    pub(crate) fn is_alive(&self) -> bool {
+    fn is_alive(&self) -> bool {
         if let Some((host, pid)) = host_and_pid(&self.writer)
             && host == ids::host()
         {
@@ -227,6 +216,7 @@ fn host_and_pid(writer: &str) -> Option<(&str, u32)> {
 #[cfg(test)]
 mod tests {
     use eyrie_object_storage::testing::faults::FaultInjector;
+    use futures::TryStreamExt;
 
     use super::*;
     use crate::ErrorKind;

@@ -12,10 +12,10 @@ use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 use futures::{StreamExt, TryStreamExt};
 
+use super::journal::{Unfinished, unfinished};
 use super::lock::{LockGuard, LockRecord};
-use super::{checksums, sealing};
-use crate::commands::restore::{Unfinished, unfinished};
-use crate::config::{Settings, StorageSettings};
+use super::{checksums, list_folders, read_optional, sealing};
+use crate::config::Settings;
 use crate::limits::META_LEN_MAX;
 use crate::{Error, ErrorKind, Result};
 
@@ -26,7 +26,6 @@ pub(crate) const ROWS: [&str; 2] = ["binlogs/", "bundle/"];
 #[derive(Debug, Clone)]
 pub struct Store {
     bucket: Bucket,
-    settings: StorageSettings,
     /// Private keys for encrypted backups.
     keys: Identities,
 }
@@ -96,12 +95,12 @@ impl Store {
     /// A setting is invalid, or a private key can't be read.
     pub fn open(settings: &Settings) -> Result<Store> {
         let keys = Identities::load(settings.identity.as_ref())?;
-        Ok(Store { bucket: settings.backup.open()?, settings: settings.backup.clone(), keys })
+        Ok(Store { bucket: settings.backup.open()?, keys })
     }
 
     /// Uses an open bucket, relative to the root path of the backups.
-    pub fn over(bucket: Bucket, settings: StorageSettings) -> Store {
-        Store { bucket, settings, keys: Identities::default() }
+    pub fn over(bucket: Bucket) -> Store {
+        Store { bucket, keys: Identities::default() }
     }
 
     /// Sets the private keys for encrypted backups.
@@ -137,11 +136,6 @@ impl Store {
         Ok(files.iter().map(|file| file.stat.len).sum())
     }
 
-    /// The storage settings.
-    pub fn settings(&self) -> &StorageSettings {
-        &self.settings
-    }
-
     /// The folder of a backup.
     pub(crate) fn folder(&self, name: &BackupName) -> Result<Bucket> {
         Ok(self.bucket.below(name.as_str())?)
@@ -154,11 +148,7 @@ impl Store {
     /// The storage failed.
     #[boxed]
     pub async fn list(&self) -> Result<Vec<Listed>> {
-        let folders = match self.bucket.folders().await {
-            Ok(folders) => folders,
-            Err(error) if error.is_not_found() => Vec::new(),
-            Err(error) => return Err(error.into()),
-        };
+        let folders = list_folders(&self.bucket).await?;
         let names: Vec<BackupName> = folders.iter().filter_map(|name| BackupName::parse(name).ok()).collect();
         let looked = futures::stream::iter(names).map(|name| self.look(name)).buffered(self.bucket.parallel());
         Ok(looked.try_collect::<Vec<_>>().await?.into_iter().flatten().collect())
@@ -174,10 +164,8 @@ impl Store {
                 if !folders.iter().any(|folder| matches!(folder.as_str(), "meta" | "binlogs" | "bundle" | "eyrie")) {
                     return Ok(None);
                 }
-                let state = match self.worker(&name).await? {
-                    Some(working) if working.is_alive() => State::Running(working.writer),
-                    _ => State::Incomplete,
-                };
+                let owner = LockRecord::find_owner(&self.bucket, &name.working()).await?;
+                let state = owner.map_or(State::Incomplete, State::Running);
                 return Ok(Some(Listed { name, state, info: None, restores }));
             }
         };
@@ -399,29 +387,15 @@ impl Store {
     }
 
     async fn read_meta(&self, name: &BackupName, file: &str) -> Result<Option<bytes::Bytes>> {
-        self.read_some(&name.meta(file)).await
+        Ok(read_optional(&self.bucket, &name.meta(file)).await?)
     }
 
     pub(crate) async fn manifest(&self, name: &BackupName) -> Result<Option<Manifest>> {
-        let Some(bytes) = self.read_some(&name.manifest()).await? else { return Ok(None) };
-        let wrong = |why: String| {
-            let what = format!("cannot read {}: {why}", name.manifest());
-            Error::new(ErrorKind::Damaged, what)
+        let Some(bytes) = read_optional(&self.bucket, &name.manifest()).await? else { return Ok(None) };
+        Manifest::read(&bytes).map(Some).map_err(|error| {
+            Error::new(ErrorKind::Damaged, format!("cannot read {}: {error}", name.manifest()))
                 .advise("take another backup; without this file, only lengths can be checked")
-        };
-        Manifest::read(&bytes).map(Some).map_err(|error| wrong(error.to_string()))
-    }
-
-    async fn read_some(&self, key: &str) -> Result<Option<bytes::Bytes>> {
-        match self.bucket.read_max(key, META_LEN_MAX).await {
-            Ok(bytes) => Ok(Some(bytes)),
-            Err(error) if error.is_not_found() => Ok(None),
-            Err(error) => Err(error.into()),
-        }
-    }
-
-    async fn worker(&self, name: &BackupName) -> Result<Option<LockRecord>> {
-        Ok(LockRecord::at(&self.bucket, &name.working()).await?)
+        })
     }
 
     /// Locks a backup name for this run.

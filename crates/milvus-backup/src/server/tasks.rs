@@ -23,6 +23,7 @@ use tokio::sync::{Mutex, oneshot, watch};
 
 use crate::limits::TASKS_KEPT;
 use crate::repository::lock::{LockGuard, LockRecord};
+use crate::repository::read_record;
 use crate::{Error, ErrorKind, Result};
 
 /// Folder in the backup storage; not a valid name of a backup.
@@ -208,13 +209,8 @@ impl Tasks {
         {
             return Ok(None);
         }
-        let read = match self.bucket.read(key).await {
-            Ok(read) => read,
-            Err(error) if error.is_not_found() => return Ok(None),
-            Err(error) => return Err(error.into()),
-        };
         // Ignore objects that are not task records.
-        let Ok(mut record) = serde_json::from_slice::<Record>(&read) else { return Ok(None) };
+        let Some(mut record) = read_record::<Record>(&self.bucket, key).await? else { return Ok(None) };
         if record.state_code == EXECUTING && record.server != self.server && !self.lives(&record.server).await? {
             record.state_code = FAILED;
             record.error = "the server stopped before the task was complete; start it again: existing data is not \
@@ -237,11 +233,7 @@ impl Tasks {
     }
 
     async fn lives(&self, server: &str) -> Result<bool> {
-        if server.is_empty() {
-            return Ok(false);
-        }
-        let working = LockRecord::at(&self.bucket, &server_key(server)).await?;
-        Ok(working.is_some_and(|working| working.is_alive()))
+        Ok(!server.is_empty() && LockRecord::find_owner(&self.bucket, &server_key(server)).await?.is_some())
     }
 
     /// The running task for a backup.

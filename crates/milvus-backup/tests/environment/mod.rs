@@ -54,7 +54,7 @@ pub(crate) async fn world_of((bucket, url): (&Bucket, &str), (backups, backups_u
     let clients = Clients {
         milvus: Milvus::connect(&settings.milvus).await.unwrap(),
         storage: bucket.below("files").unwrap(),
-        store: Store::over(faulty, settings.backup.clone()),
+        store: Store::over(faulty),
     };
     World { fake_milvus, settings, clients, faults }
 }

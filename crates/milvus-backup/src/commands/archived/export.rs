@@ -107,6 +107,5 @@ impl BackupWriter {
 }
 
 fn open(root: &BucketConfig) -> Result<Store> {
-    let settings = StorageSettings::of_bucket(root, "", None)?;
-    Ok(Store::over(settings.open()?, settings))
+    Ok(Store::over(StorageSettings::of_bucket(root, "", None)?.open()?))
 }

@@ -18,7 +18,7 @@ use super::term_vectors::missing_term_fields;
 use super::{Origin, Run};
 use crate::limits::LOG_LEN_MAX;
 use crate::repository::journal::Journal;
-use crate::repository::sealing;
+use crate::repository::{delete_in_order, sealing};
 use crate::{Error, ErrorKind, Result};
 
 impl Run<'_> {
@@ -50,11 +50,7 @@ impl Run<'_> {
             return Ok(());
         }
 
-        let copies: Vec<_> = self.storage.list(&format!("{temporary}/")).try_collect().await?;
-        for entry in copies {
-            self.storage.delete(&entry.key).await?;
-        }
-        Ok(())
+        Ok(delete_in_order(&self.storage, &format!("{temporary}/")).await?)
     }
 
     /// Reads a binlog, decrypted if necessary.

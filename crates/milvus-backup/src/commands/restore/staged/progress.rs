@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::StagedCollection;
 use crate::Result;
-use crate::limits::META_LEN_MAX;
+use crate::repository::read_record;
 
 pub(super) const PROGRESS: &str = "progress.json";
 
@@ -73,11 +73,7 @@ pub(super) struct Replaced {
 impl Progress {
     /// An unreadable file counts as absent: the restore then begins again, or reports the existing collection.
     pub(super) async fn read(folder: &Bucket) -> Result<Self> {
-        match folder.read_max(PROGRESS, META_LEN_MAX).await {
-            Ok(bytes) => Ok(serde_json::from_slice(&bytes).unwrap_or_default()),
-            Err(error) if error.is_not_found() => Ok(Self::default()),
-            Err(error) => Err(error.into()),
-        }
+        Ok(read_record::<Self>(folder, PROGRESS).await?.unwrap_or_default())
     }
 
     pub(super) async fn write(&self, folder: &Bucket) -> Result<()> {
