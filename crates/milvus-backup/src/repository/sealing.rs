@@ -27,32 +27,17 @@ pub(crate) fn plain_name(key: &str) -> Option<&str> {
     key.strip_suffix(ENCODING.ending())
 }
 
-/// An encrypted object that was written.
-pub(crate) struct Stored {
-    pub(crate) len: u64,
-    pub(crate) hash: [u8; 32],
-    pub(crate) plain_len: u64,
-}
-
-impl Stored {
-    /// The manifest entry.
-    pub(crate) fn object(&self) -> Object {
-        let (len, blake3) = (self.len, Some(hex(&self.hash)));
-        Object { len, plain_len: Some(self.plain_len), blake3, ..Object::default() }
-    }
-}
-
-/// Encrypts an object while copying it to another bucket.
-///
+/// Encrypts an object while copying it to another bucket; returns its entry for the manifest.
 ///
 /// # Errors
 /// The source object does not exist, or a storage failed.
-pub(crate) async fn copy_in(source: &Bucket, from: &str, to: &Bucket, key: &str, keys: &Recipients) -> Result<Stored> {
+pub(crate) async fn copy_in(source: &Bucket, from: &str, to: &Bucket, key: &str, keys: &Recipients) -> Result<Object> {
     again(async || {
         let reading = source.read_stream(from, ByteRange::ALL).await?;
         let stored = put_stream(to, key, reading.bytes.map_err(Error::from), reading.len, keys).await?;
-        if stored.plain_len != reading.len {
-            let what = format!("{from} in {source} has {} bytes, but {} were received", reading.len, stored.plain_len);
+        let received = stored.content_len();
+        if received != reading.len {
+            let what = format!("{from} in {source} has {} bytes, but {received} were received", reading.len);
             return Err(Error::new(ErrorKind::Store, what));
         }
         Ok(stored)
@@ -60,17 +45,17 @@ pub(crate) async fn copy_in(source: &Bucket, from: &str, to: &Bucket, key: &str,
     .await
 }
 
-/// Encrypts and writes bytes.
+/// Encrypts and writes bytes; returns their entry for the manifest.
 ///
 ///
 /// # Errors
 /// The storage failed.
-pub(crate) async fn put(to: &Bucket, key: &str, bytes: Bytes, keys: &Recipients) -> Result<Stored> {
+pub(crate) async fn put(to: &Bucket, key: &str, bytes: Bytes, keys: &Recipients) -> Result<Object> {
     let len = bytes.len() as u64;
     put_stream(to, key, futures::stream::iter([Ok(bytes)]), len, keys).await
 }
 
-async fn put_stream<S>(to: &Bucket, key: &str, plain: S, expected_len: u64, keys: &Recipients) -> Result<Stored>
+async fn put_stream<S>(to: &Bucket, key: &str, plain: S, expected_len: u64, keys: &Recipients) -> Result<Object>
 where
     S: Stream<Item = Result<Bytes>> + Send + 'static,
 {
@@ -79,10 +64,10 @@ where
     let written = to.write_sealed::<_, Error>(key, sealed.bytes, expected_len, HASH).await?;
     let unfinished = || Error::new(ErrorKind::Store, format!("the stream that is stored as {key} in {to} ended early"));
     let (plain_len, _) = digest().ok_or_else(unfinished)?;
-    match to.stat(key).await? {
-        Some(stat) if stat.len == written.len => Ok(Stored { len: written.len, hash: written.hash, plain_len }),
-        _ => Err(Error::new(ErrorKind::Store, format!("{key} in {to} has a different length than was written"))),
+    if to.stat(key).await?.is_none_or(|stat| stat.len != written.len) {
+        return Err(Error::new(ErrorKind::Store, format!("{key} in {to} has a different length than was written")));
     }
+    Ok(Object { len: written.len, plain_len: Some(plain_len), blake3: Some(hex(&written.hash)), ..Object::default() })
 }
 
 /// Decrypts an object while copying it to another bucket; the result must have `len` bytes.

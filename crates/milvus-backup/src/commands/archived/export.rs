@@ -3,20 +3,16 @@
 use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_basics::UnixMillis;
-use eyrie_basics::hex;
-use eyrie_milvus::logical::manifest::{FailedCollection, MANIFEST_VERSION, Object};
+use eyrie_milvus::logical::manifest::{FailedCollection, Object};
 use eyrie_milvus::logical::meta::{BackupInfo, STATE_SUCCESS};
-use eyrie_milvus::logical::meta_files::BACKUP;
-use eyrie_milvus::logical::{BackupName, Manifest, MetaFiles};
+use eyrie_milvus::logical::{BackupName, MetaFiles};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig};
 
 use futures::TryStreamExt;
 
 use crate::Result;
-use crate::commands::create::random_id;
+use crate::commands::create::{complete, put_meta_files, random_id};
 use crate::config::StorageSettings;
-use crate::repository::checksums::HASH;
 use crate::repository::lock::LockGuard;
 use crate::repository::store::Store;
 
@@ -82,25 +78,8 @@ impl BackupWriter {
         let name = self.name.to_string();
         let files = MetaFiles::of(&BackupInfo { id: random_id(), state_code: STATE_SUCCESS, name, size, ..info });
 
-        let mut meta = BTreeMap::new();
-        for (file, bytes) in files.files() {
-            let blake3 = Some(hex(&HASH.of(bytes)));
-            meta.insert(file.to_owned(), Object { len: bytes.len() as u64, blake3, ..Object::default() });
-            if file != BACKUP {
-                self.folder.put(&format!("meta/{file}"), bytes.to_vec()).await?;
-            }
-        }
-        let manifest = Manifest {
-            version: MANIFEST_VERSION,
-            tool: eyrie_text::build::name(),
-            finished_at_ms: UnixMillis::now().unsigned(),
-            sealed_to: Vec::new(),
-            failed,
-            meta,
-            objects,
-        };
-        self.folder.put("eyrie/manifest.json", manifest.to_bytes()).await?;
-        self.folder.put(&format!("meta/{BACKUP}"), files.backup.clone()).await?;
+        let meta = put_meta_files(&self.folder, &files, &[]).await?;
+        complete(&self.folder, files.backup, Vec::new(), failed, meta, objects).await?;
         self.folder.delete(MARKER).await?;
         Ok(self.lock.give_back().await?)
     }

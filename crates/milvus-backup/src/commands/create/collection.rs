@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use eyrie_api::milvus as pb;
-use eyrie_milvus::logical::manifest::Object;
 use eyrie_milvus::logical::meta::{ALL_PARTITIONS, CollectionBackup, IndexInfo, PartitionBackup};
 use eyrie_milvus::logical::{CollectionName, find_max_field_id};
 
@@ -16,14 +15,7 @@ use crate::{Error, ErrorKind, Result};
 /// A collection that was backed up.
 pub(super) struct CopiedCollection {
     pub(super) backup: CollectionBackup,
-    /// Its objects, by key relative to the backup folder.
-    pub(super) objects: BTreeMap<String, Object>,
-    /// Number and bytes of copied objects.
-    pub(super) copied: (u64, u64),
-    /// Objects that an earlier run had copied.
-    pub(super) kept: u64,
-    /// Objects referenced in another backup.
-    pub(super) held: u64,
+    pub(super) files: Copied,
 }
 
 /// Level of a segment that contains only deletes.
@@ -36,7 +28,7 @@ impl Run<'_> {
         let mut backup = self.describe(name).await?;
         if self.options.strategy == Strategy::MetaOnly {
             backup.partition_backups.iter_mut().for_each(|partition| partition.collection_id = backup.collection_id);
-            return Ok(CopiedCollection { backup, objects: BTreeMap::new(), copied: (0, 0), kept: 0, held: 0 });
+            return Ok(CopiedCollection { backup, files: Copied::default() });
         }
         if self.options.strategy != Strategy::SkipFlush {
             self.reporter.step(format!("{name}: flushing"));
@@ -61,10 +53,9 @@ impl Run<'_> {
                     attempt += 1;
                 }
                 Err(failure) => return Err(failure),
-                Ok(copied) => {
+                Ok(files) => {
                     self.report_unknown_commits(name, &backup).await;
-                    let Copied { objects, copied, kept, held } = copied;
-                    return Ok(CopiedCollection { backup, objects, copied, kept, held });
+                    return Ok(CopiedCollection { backup, files });
                 }
             }
         }

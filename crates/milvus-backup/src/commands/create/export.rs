@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::Run;
 use super::collection::CopiedCollection;
+use super::segments::Copied;
 use crate::client::reason::Reason;
 use crate::client::request;
 use crate::limits::{EXPORT_SILENCE_MAX, MILVUS_POLL, SNAPSHOT_DROP_ATTEMPTS, SNAPSHOT_DROP_PAUSE};
@@ -41,7 +42,7 @@ impl Run<'_> {
         self.drop_snapshot(&snapshot).await;
         let objects = done?;
         let copied = (objects.len() as u64, objects.values().map(|object| object.len).sum());
-        Ok(CopiedCollection { backup, objects, copied, kept: 0, held: 0 })
+        Ok(CopiedCollection { backup, files: Copied { objects, copied, ..Copied::default() } })
     }
 
     async fn take(&self, snapshot: &Snapshot) -> Result<()> {

@@ -82,42 +82,60 @@ impl Run<'_> {
         for key in extra {
             self.target.delete(&key).await?;
         }
-        let meta_files = match is_sealed {
-            true => MetaFiles::of(&shown(info)),
-            false => MetaFiles::of(info),
-        };
-        let plain =
-            |bytes: &[u8]| Object { len: bytes.len() as u64, blake3: Some(hex(&HASH.of(bytes))), ..Object::default() };
-        let mut meta = BTreeMap::new();
-        if is_sealed {
-            let (key, full) = (sealing::named(FULL), MetaFiles::of(&with_failed(info, &failed)).full);
-            let stored =
-                sealing::put(&self.target, &format!("meta/{key}"), full.into(), &self.options.recipients).await?;
-            meta.insert(key, stored.object());
-        } else {
-            let is_wanted = |file: &str| file != BACKUP && (!self.is_export || !matches!(file, PARTITION | SEGMENT));
-            let files: Vec<_> = meta_files.files().into_iter().filter(|(file, _)| is_wanted(file)).collect();
-            // Each write is synced; only the marker has to wait for the others.
-            let puts = files
-                .iter()
-                .map(|(file, bytes)| async move { self.target.put(&format!("meta/{file}"), bytes.to_vec()).await });
-            futures::future::try_join_all(puts).await?;
-            meta.extend(files.into_iter().map(|(file, bytes)| (file.to_owned(), plain(bytes))));
+
+        if !is_sealed {
+            let files = MetaFiles::of(info);
+            let omitted: &[&str] = if self.is_export { &[PARTITION, SEGMENT] } else { &[] };
+            let meta = put_meta_files(&self.target, &files, omitted).await?;
+            return complete(&self.target, files.backup, sealed_to, failed, meta, objects).await;
         }
-        meta.insert(BACKUP.to_owned(), plain(&meta_files.backup));
-        let manifest = Manifest {
-            version: if is_sealed { SEALED_VERSION } else { MANIFEST_VERSION },
-            tool: eyrie_text::build::name(),
-            finished_at_ms: UnixMillis::now().unsigned(),
-            failed: if is_sealed { nameless(&failed) } else { failed },
-            sealed_to,
-            meta,
-            objects,
-        };
-        self.target.put("eyrie/manifest.json", manifest.to_bytes()).await?;
-        self.target.put(&format!("meta/{BACKUP}"), meta_files.backup.clone()).await?;
-        Ok(())
+
+        let (key, full) = (sealing::named(FULL), MetaFiles::of(&with_failed(info, &failed)).full);
+        let stored = sealing::put(&self.target, &format!("meta/{key}"), full.into(), &self.options.recipients).await?;
+        let marker = MetaFiles::of(&shown(info)).backup;
+        complete(&self.target, marker, sealed_to, nameless(&failed), BTreeMap::from([(key, stored)]), objects).await
     }
+}
+
+/// Writes the unencrypted metadata files but the marker and those `omitted`; returns their entries for the manifest.
+pub(crate) async fn put_meta_files(
+    folder: &Bucket,
+    files: &MetaFiles,
+    omitted: &[&str],
+) -> Result<BTreeMap<String, Object>> {
+    let mut meta = BTreeMap::new();
+    let mut puts = Vec::new();
+    for (file, bytes) in files.files() {
+        if file != BACKUP && !omitted.contains(&file) {
+            meta.insert(file.to_owned(), describe_file(bytes));
+            puts.push(async move { folder.put(&format!("meta/{file}"), bytes.to_vec()).await });
+        }
+    }
+    // Each write is synced; only the marker has to wait for the others.
+    futures::future::try_join_all(puts).await?;
+    Ok(meta)
+}
+
+/// Writes the manifest, and last the marker that completes the backup. `meta` has the other metadata files.
+pub(crate) async fn complete(
+    folder: &Bucket,
+    marker: Vec<u8>,
+    sealed_to: Vec<String>,
+    failed: Vec<FailedCollection>,
+    mut meta: BTreeMap<String, Object>,
+    objects: BTreeMap<String, Object>,
+) -> Result<()> {
+    meta.insert(BACKUP.to_owned(), describe_file(&marker));
+    let version = if sealed_to.is_empty() { MANIFEST_VERSION } else { SEALED_VERSION };
+    let finished_at_ms = UnixMillis::now().unsigned();
+    let manifest =
+        Manifest { version, tool: eyrie_text::build::name(), finished_at_ms, sealed_to, failed, meta, objects };
+    folder.put("eyrie/manifest.json", manifest.to_bytes()).await?;
+    Ok(folder.put(&format!("meta/{BACKUP}"), marker).await?)
+}
+
+fn describe_file(bytes: &[u8]) -> Object {
+    Object { len: bytes.len() as u64, blake3: Some(hex(&HASH.of(bytes))), ..Object::default() }
 }
 
 /// The ID of a new backup, in the form of a UUID.

@@ -26,7 +26,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_milvus::logical::manifest::{FailedCollection, Object};
+use eyrie_milvus::logical::manifest::FailedCollection;
 use eyrie_milvus::logical::meta::{BackupInfo, Log};
 use eyrie_milvus::logical::{BackupName, CollectionName, Filter};
 use eyrie_object_storage::bucket::Bucket;
@@ -41,8 +41,9 @@ pub(crate) use self::flush::{physical, time_of};
 pub(crate) use self::format::EXPORTS;
 pub use self::format::Format;
 use self::index_extra::{IndexExtra, unless_needed};
-pub(crate) use self::metadata::random_id;
 use self::metadata::there;
+pub(crate) use self::metadata::{complete, put_meta_files, random_id};
+use self::segments::Copied;
 use self::selection::wanted;
 use crate::client::gc::Pause;
 use crate::client::milvus::Milvus;
@@ -154,7 +155,7 @@ struct Known {
     /// Row counts and time ranges of timestamp binlogs, by segment and log id.
     counted: BTreeMap<(i64, i64), Log>,
     /// Finished copies, by key.
-    copied: BTreeMap<String, segments::Copied>,
+    copied: BTreeMap<String, Copied>,
 }
 
 /// Plans [`create`] without changing anything.
@@ -230,9 +231,8 @@ pub async fn create(clients: &Clients, settings: &Settings, options: &Options, r
     let (done, failed) = run.collections(&wanted).await;
     if let (true, Some((_, why))) = (done.is_empty(), failed.first()) {
         // Remove useless objects, but keep those of an earlier run: the next one may resume from them.
-        let fresh = run.earlier.is_empty();
         drop(claim);
-        if fresh {
+        if run.earlier.is_empty() {
             discard(store, &name).await;
         }
         return Err(why.clone().context("no collection was backed up; the first error"));
@@ -244,12 +244,11 @@ pub async fn create(clients: &Clients, settings: &Settings, options: &Options, r
     }
     drop(pause);
     let failed: Vec<FailedCollection> = failed.into_iter().map(failed_collection).collect();
-    let objects: BTreeMap<String, Object> = done.iter().flat_map(|done| done.objects.clone()).collect();
-    run.finish(&info, failed.clone(), objects).await?;
+    let mut files = Copied::default();
+    done.into_iter().for_each(|done| files.add(done.files));
+    run.finish(&info, failed.clone(), files.objects).await?;
     claim.give_back().await?;
-    let copied = done.iter().fold((0, 0), |sum, done| (sum.0 + done.copied.0, sum.1 + done.copied.1));
-    let (kept, held) = done.iter().fold((0, 0), |sum, done| (sum.0 + done.kept, sum.1 + done.held));
-    Ok(Created { name, info, failed, copied, kept, held })
+    Ok(Created { name, info, failed, copied: files.copied, kept: files.kept, held: files.held })
 }
 
 async fn create_missing_bucket(bucket: &Bucket, name: &BackupName, reporter: &Reporter) -> Result<()> {

@@ -8,6 +8,7 @@ use eyrie_milvus::binlog;
 use eyrie_milvus::ids::{FieldId, LogId};
 use eyrie_milvus::logical::manifest::Object;
 use eyrie_milvus::logical::meta::{CollectionBackup, FieldLogs, Log, SegmentBackup};
+use eyrie_milvus::logical::stored_segments::STORAGE_WITH_MANIFEST;
 use eyrie_milvus::logical::{CollectionName, Grouping, check_segment, layout};
 use eyrie_milvus::salvage::schema::TIME_FIELD;
 use eyrie_milvus::{LogKind, ObjectName};
@@ -22,22 +23,21 @@ use crate::repository::checksums::HASH;
 use crate::repository::sealing;
 use crate::{Error, ErrorKind, Result};
 
-/// First storage version with column groups: one binlog has several columns and a different row count format.
-const COLUMN_GROUPS: i64 = 2;
-/// First storage version with a manifest that lists a segment's files.
-const WITH_MANIFEST: i64 = 3;
-
 /// Copied objects.
 #[derive(Clone, Default)]
 pub(super) struct Copied {
+    /// By key relative to the backup folder.
     pub(super) objects: BTreeMap<String, Object>,
+    /// Number and bytes of those that this run has copied.
     pub(super) copied: (u64, u64),
+    /// Those that an earlier run had copied.
     pub(super) kept: u64,
+    /// Those referenced in another backup.
     pub(super) held: u64,
 }
 
 impl Copied {
-    fn add(&mut self, other: Copied) {
+    pub(super) fn add(&mut self, other: Copied) {
         self.objects.extend(other.objects);
         self.copied = (self.copied.0 + other.copied.0, self.copied.1 + other.copied.1);
         self.kept += other.kept;
@@ -102,7 +102,7 @@ impl Run<'_> {
     ) -> Result<Option<(SegmentBackup, Vec<Job>)>> {
         let path = format!("{}/{}/{}/", info.collection_id, info.partition_id, info.segment_id);
         let place = format!("segment {} of {name}", info.segment_id);
-        if info.storage_version >= WITH_MANIFEST {
+        if info.storage_version >= STORAGE_WITH_MANIFEST {
             return Err(only_exported(&place));
         }
         let mut inserts = self.logs(LogKind::Insert, &path, &place).await?;
@@ -140,7 +140,7 @@ impl Run<'_> {
         };
         segment.size = segment.logs_len();
         // Where Milvus names the column groups, they have been compared with that list.
-        if named.is_none() || info.storage_version < COLUMN_GROUPS {
+        if named.is_none() || info.storage_version < layout::COLUMN_GROUPS {
             self.compare_with_schema(name, backup, &segment)?;
         }
         self.count_rows(&place, &mut segment).await?;
@@ -155,7 +155,7 @@ impl Run<'_> {
         segment: &SegmentBackup,
     ) -> Result<()> {
         let counts: BTreeSet<usize> = segment.binlogs.iter().map(|field| field.binlogs.len()).collect();
-        if counts.len() > 1 && segment.storage_version < COLUMN_GROUPS {
+        if counts.len() > 1 && segment.storage_version < layout::COLUMN_GROUPS {
             let id = segment.segment_id;
             let what = format!("the fields of segment {id} of {name} have different numbers of binlogs: {counts:?}");
             return Err(Error::new(ErrorKind::NotFound, what)
@@ -224,7 +224,7 @@ impl Run<'_> {
     /// Counts the rows in the binlogs and compares them with Milvus's count. A folder may contain binlogs that a data
     /// node uploaded but never reported before it died; a restore would duplicate their rows.
     async fn count_rows(&self, place: &str, segment: &mut SegmentBackup) -> Result<()> {
-        if segment.storage_version >= COLUMN_GROUPS || segment.is_l0 {
+        if segment.storage_version >= layout::COLUMN_GROUPS || segment.is_l0 {
             return Ok(());
         }
         let Some(times) = segment.binlogs.iter_mut().find(|field| field.field_id == TIME_FIELD) else {
@@ -311,7 +311,7 @@ impl Run<'_> {
         let object = if !keys.is_empty() {
             // An encrypted file of an earlier run can't be verified without the private key: write it again.
             let to = sealing::named(&job.to);
-            let object = sealing::copy_in(&self.source, &job.from, &self.target, &to, keys).await?.object();
+            let object = sealing::copy_in(&self.source, &job.from, &self.target, &to, keys).await?;
             done.copied = (1, object.content_len());
             object
         } else if self.earlier.get(&job.to) == Some(&job.len) {
