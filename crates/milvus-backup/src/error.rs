@@ -117,6 +117,11 @@ impl Error {
         Self { kind, what: what.into(), next: None, reason: None, advises_new_target: false, source: None }
     }
 
+    /// An invalid request, which `cause` describes.
+    pub fn invalid(cause: impl std::error::Error + Send + Sync + 'static) -> Self {
+        Self::new(ErrorKind::Request, cause.to_string()).caused_by(cause)
+    }
+
     /// Keeps the error that has caused this one. The description stays.
     #[must_use]
     pub(crate) fn caused_by(self, source: impl std::error::Error + Send + Sync + 'static) -> Self {

@@ -155,15 +155,14 @@ pub(super) fn filter(
     databases: &[String],
     json: Option<&str>,
 ) -> Result<Filter, Error> {
-    let wrong = |why: String| Error::new(ErrorKind::Request, why);
     let given = [filter.is_some(), !collections.is_empty() || !databases.is_empty(), json.is_some()];
     if given.into_iter().filter(|given| *given).count() > 1 {
-        return Err(wrong("--filter, -c/-d and -a cannot be combined; give only one of them".into()));
+        return Err(Error::new(ErrorKind::Request, "--filter, -c/-d and -a cannot be combined; give only one of them"));
     }
     if let Some(json) = json {
-        return Filter::parse_json(json).map_err(|error| wrong(error.to_string()));
+        return Filter::parse_json(json).map_err(Error::invalid);
     }
-    let mut meant = Filter::parse(filter.unwrap_or_default()).map_err(|error| wrong(error.to_string()))?;
+    let mut meant = Filter::parse(filter.unwrap_or_default()).map_err(Error::invalid)?;
     for name in collections.iter().map(|name| name.trim()).filter(|name| !name.is_empty()) {
         let (database, name) = name.split_once('.').unwrap_or(("", name));
         meant.add(&CollectionName::new(database, name));

@@ -1,8 +1,8 @@
 //! `list`, `get`, `delete`.
 
 use eyrie_milvus::logical::BackupName;
+use eyrie_milvus_backup::Error;
 use eyrie_milvus_backup::store::{Listed, State, Store};
-use eyrie_milvus_backup::{Error, ErrorKind};
 use eyrie_text::byte_size;
 use serde_json::json;
 
@@ -15,7 +15,7 @@ const SHOWN: usize = 20;
 
 /// Parses a backup name.
 pub(super) fn name(typed: &str) -> Result<BackupName, Error> {
-    BackupName::parse(typed).map_err(|why| Error::new(ErrorKind::Request, why.to_string()).advise("correct -n"))
+    BackupName::parse(typed).map_err(|why| Error::invalid(why).advise("correct -n"))
 }
 
 pub(super) async fn list(context: &Context) -> Result<i32, Error> {

@@ -11,13 +11,12 @@ mod scripts;
 mod secondary;
 mod server;
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::{Parser, Subcommand};
-use eyrie_milvus_backup::config::{ConfigSources, Read, Settings, file, read};
+use eyrie_milvus_backup::config::{ConfigSources, Read, Settings, read};
 use eyrie_milvus_backup::store::Store;
 use eyrie_milvus_backup::{Error, check, verify};
 use serde_json::json;
@@ -197,13 +196,7 @@ fn report_failure(output: Output, why: &str, kind: &str) -> i32 {
 }
 
 fn configuration(arguments: &Arguments) -> Result<Read, Error> {
-    let usual = USUAL.iter().map(Path::new).find(|path| path.is_file()).map(Path::to_path_buf);
-    let file = match arguments.config.clone().or(usual) {
-        None => None,
-        Some(path) => Some(file(&path)?),
-    };
-    let env: BTreeMap<String, String> =
-        std::env::vars_os().filter_map(|(k, v)| Some((k.into_string().ok()?, v.into_string().ok()?))).collect();
+    let usual = USUAL.iter().map(Path::new).find(|path| path.is_file());
     let mut set = arguments.set.clone();
     let identity = arguments.identity.as_ref().map(|path| path.display().to_string());
     let limit = |limit: Option<u64>| limit.map(|limit| limit.to_string());
@@ -213,7 +206,7 @@ fn configuration(arguments: &Arguments) -> Result<Read, Error> {
         ("eyrie.requestsPerSecond", limit(arguments.requests_per_second)),
     ];
     set.extend(own.into_iter().filter_map(|(key, value)| Some(format!("{key}={}", value?))));
-    read(&ConfigSources { file, env, set })
+    read(&ConfigSources::load(arguments.config.as_deref().or(usual), "", set)?)
 }
 
 impl Context {

@@ -1,10 +1,9 @@
 //! `move`.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use eyrie_milvus::logical::Renames;
-use eyrie_milvus_backup::config::{self, ConfigSources, Read, Settings, read};
+use eyrie_milvus_backup::config::{ConfigSources, Read, Settings, read};
 use eyrie_milvus_backup::copy::{self, Compared, MovePlan, Moved, Options};
 use eyrie_milvus_backup::create::{self, Strategy};
 use eyrie_milvus_backup::store::State;
@@ -66,9 +65,11 @@ pub(super) struct Move {
 
 impl Move {
     pub(super) async fn run(&self, context: &Context) -> Result<i32, Error> {
-        let wrong = |why: String| Error::new(ErrorKind::Request, why);
         if self.to_config.is_none() && self.to_set.is_empty() {
-            return Err(wrong("no target was given; add --to-config FILE or --to-set KEY=VALUE".into()));
+            return Err(Error::new(
+                ErrorKind::Request,
+                "no target was given; add --to-config FILE or --to-set KEY=VALUE",
+            ));
         }
         let read = self.target();
         let read = read.map_err(|error| error.context("the target's configuration").with_kind(ErrorKind::Request))?;
@@ -97,7 +98,6 @@ impl Move {
     }
 
     fn options(&self, from: &Settings) -> Result<Options, Error> {
-        let wrong = |why: String| Error::new(ErrorKind::Request, why);
         Ok(Options {
             name: self.name.as_deref().map(list::name).transpose()?,
             create: create::Options {
@@ -108,7 +108,7 @@ impl Move {
                 ..create::Options::default()
             },
             restore: restore::Options {
-                renames: Renames::parse(&self.rename, &self.suffix).map_err(|error| wrong(error.to_string()))?,
+                renames: Renames::parse(&self.rename, &self.suffix).map_err(Error::invalid)?,
                 rebuild_index: !self.no_index,
                 no_load: self.no_load,
                 drop_exist_collection: self.drop_exist_collection,
@@ -122,15 +122,7 @@ impl Move {
     /// The target's configuration. It has separate variables, since shared ones would make source and target the same
     /// Milvus.
     fn target(&self) -> Result<Read, Error> {
-        let file = match &self.to_config {
-            None => None,
-            Some(path) => Some(config::file(path)?),
-        };
-        let env: BTreeMap<String, String> = std::env::vars_os()
-            .filter_map(|(k, v)| Some((k.into_string().ok()?, v.into_string().ok()?)))
-            .filter_map(|(k, v)| Some((k.strip_prefix(OF_TARGET)?.to_owned(), v)))
-            .collect();
-        read(&ConfigSources { file, env, set: self.to_set.clone() })
+        read(&ConfigSources::load(self.to_config.as_deref(), OF_TARGET, self.to_set.clone())?)
     }
 }
 

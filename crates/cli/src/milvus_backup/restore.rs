@@ -69,12 +69,12 @@ pub(super) struct Restore {
 impl Restore {
     pub(super) async fn run(&self, context: &Context) -> Result<i32, Error> {
         let name = list::name(&self.name)?;
-        let wrong = |why: String| Error::new(ErrorKind::Request, why);
-        let renames = Renames::parse(&self.rename, &self.suffix).map_err(|error| wrong(error.to_string()))?;
+        let renames = Renames::parse(&self.rename, &self.suffix).map_err(Error::invalid)?;
         let old = filter(None, &self.collections, &self.databases, self.database_collections.as_deref())?;
         let new = filter(self.filter.as_deref(), &[], &[], None)?;
         if !old.is_empty() && !new.is_empty() {
-            return Err(wrong("--filter cannot be combined with -c, -d or -a; give only one of them".into()));
+            let what = "--filter cannot be combined with -c, -d or -a; give only one of them";
+            return Err(Error::new(ErrorKind::Request, what));
         }
         let options = Options {
             source_filter: old,

@@ -106,7 +106,7 @@ pub async fn plan(from: &Settings, to: &Settings, options: &Options) -> Result<M
     let targets = |name: &CollectionName| options.restore.renames.apply(name);
     let listed = target.store.list().await?.into_iter().find(|one| one.name == name);
     let state = listed.map(|one| one.state);
-    if !matches!(state, Some(State::Whole | State::Partial(_))) {
+    if !state.as_ref().is_some_and(State::is_finished) {
         let names: Vec<CollectionName> = planned.collections.iter().map(|(name, _)| targets(name)).collect();
         restore::free(&target.milvus, &names, &options.restore).await?;
     }
@@ -135,7 +135,7 @@ pub async fn run(from: &Settings, to: &Settings, options: &Options, reporter: &R
     for (collection, ..) in &collections {
         before.push(source.milvus.count_loaded(collection, &[]).await?);
     }
-    let finished = matches!(state, Some(State::Whole | State::Partial(_)));
+    let finished = state.as_ref().is_some_and(State::is_finished);
     let created = if finished {
         reporter.info(format!("resuming the move with the backup {name} from an earlier run"));
         None

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::create::{self, Format, Strategy};
 use crate::clients::Clients;
-use crate::config::{self, ConfigSources, Settings, read};
+use crate::config::{ConfigSources, Settings, read};
 use crate::repository::store::{State, Store};
 use crate::{Error, ErrorKind, Result};
 
@@ -86,11 +86,11 @@ impl LogicalSection {
     /// # Errors
     /// The file can't be read or is invalid.
     pub fn settings(&self) -> Result<(Settings, Vec<String>)> {
-        let wrong = |why: String| Error::new(ErrorKind::Request, why).advise("correct `logical.config`");
-        let env = std::env::vars_os().filter_map(|(k, v)| Some((k.into_string().ok()?, v.into_string().ok()?)));
-        let read = config::file(&self.config)
-            .and_then(|file| read(&ConfigSources { file: Some(file), env: env.collect(), set: Vec::new() }))
-            .map_err(|error| wrong(error.what))?;
+        let wrong = |error: Error| {
+            Error::new(ErrorKind::Request, &error.what).advise("correct `logical.config`").caused_by(error)
+        };
+        let sources = ConfigSources::load(Some(&self.config), "", Vec::new());
+        let read = sources.and_then(|sources| read(&sources)).map_err(wrong)?;
         Ok((read.settings, read.warnings))
     }
 
@@ -98,7 +98,7 @@ impl LogicalSection {
     fn name_at(&self, now: UnixMillis) -> Result<BackupName> {
         let at = now.date_time().unwrap_or_default();
         let name = BackupName::parse(&format!("{}_{}", self.prefix, at.format("%Y%m%d_%H%M%S")));
-        name.map_err(|why| Error::new(ErrorKind::Request, why.to_string()).advise("correct `logical.prefix`"))
+        name.map_err(|why| Error::invalid(why).advise("correct `logical.prefix`"))
     }
 
     /// Whether the schedule created this backup; others are never deleted.
@@ -135,7 +135,6 @@ pub async fn run(section: &LogicalSection, reporter: &Reporter) -> Result<Schedu
     warnings.into_iter().for_each(|warning| reporter.warn(warning));
     let clients = Clients::open(&settings).await?;
     let now = UnixMillis::now();
-    let wrong = |why: String| Error::new(ErrorKind::Request, why).advise("correct `logical.filter`");
     // If existing backups can't be read, take a full backup.
     let known = backups(&clients.store, section).await.unwrap_or_default();
     let whole = known.iter().filter(|one| one.counts && one.holders.is_empty()).map(|one| one.made_ms).max();
@@ -144,7 +143,8 @@ pub async fn run(section: &LogicalSection, reporter: &Reporter) -> Result<Schedu
         // Incremental backups require binlogs.
         format: if section.incremental { Format::Binlog } else { Format::Auto },
         name: Some(section.name_at(now)?),
-        filter: Filter::parse(&section.filter).map_err(|error| wrong(error.to_string()))?,
+        filter: Filter::parse(&section.filter)
+            .map_err(|error| Error::invalid(error).advise("correct `logical.filter`"))?,
         strategy: Strategy::Flush,
         rbac: section.rbac,
         index_extra: false,
@@ -200,7 +200,7 @@ async fn backups(store: &Store, section: &LogicalSection) -> Result<Vec<Known>> 
         let holders = manifest.iter().flat_map(|manifest| manifest.holders());
         known.push(Known {
             made_ms: manifest.as_ref().map_or(0, |manifest| manifest.finished_at_ms),
-            counts: matches!(one.state, State::Whole | State::Partial(_)),
+            counts: one.state.is_finished(),
             partial: matches!(one.state, State::Partial(_)),
             holders: holders.filter_map(|name| BackupName::parse(name).ok()).collect(),
             own: section.is_own(&one.name),

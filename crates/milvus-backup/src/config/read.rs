@@ -21,6 +21,19 @@ pub struct ConfigSources {
     pub set: Vec<String>,
 }
 
+impl ConfigSources {
+    /// Reads a file, if one is given, and the environment variables whose names begin with `prefix`, without that.
+    ///
+    /// # Errors
+    /// The file can't be read as text.
+    pub fn load(path: Option<&Path>, prefix: &str, set: Vec<String>) -> Result<ConfigSources> {
+        let env = std::env::vars_os().filter_map(|(name, value)| {
+            Some((name.to_str()?.strip_prefix(prefix)?.to_owned(), value.into_string().ok()?))
+        });
+        Ok(ConfigSources { file: path.map(file).transpose()?, env: env.collect(), set })
+    }
+}
+
 /// A parsed configuration.
 #[derive(Debug, Clone)]
 pub struct Read {

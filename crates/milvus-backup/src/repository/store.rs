@@ -66,6 +66,11 @@ pub enum State {
 }
 
 impl State {
+    /// Whether the backup can be restored, even if it lacks collections.
+    pub(crate) fn is_finished(&self) -> bool {
+        matches!(self, State::Whole | State::Partial(_))
+    }
+
     /// Machine-readable name.
     pub fn word(&self) -> &'static str {
         match self {
@@ -259,7 +264,7 @@ impl Store {
     /// The storage failed.
     #[boxed]
     pub async fn newest(&self) -> Result<Option<BackupName>> {
-        let listed = self.list().await?.into_iter().filter(|one| matches!(one.state, State::Whole | State::Partial(_)));
+        let listed = self.list().await?.into_iter().filter(|one| one.state.is_finished());
         let newest = listed.max_by_key(|one| one.info.as_ref().map(|info| info.backup_timestamp));
         Ok(newest.map(|one| one.name))
     }

@@ -35,7 +35,7 @@ use self::tasks::{TaskKind, Tasks};
 use super::Clients;
 use super::config::Settings;
 use crate::commands::{check, create, restore};
-use crate::repository::store::{State as BackupState, Store};
+use crate::repository::store::Store;
 use crate::{Error, ErrorKind, Result};
 
 /// The OpenAPI description of this API.
@@ -201,8 +201,7 @@ async fn begin_restore(app: Arc<App>, request: wire::Restore) -> Result<Value> {
 
 async fn list(State(app): Shared, headers: HeaderMap) -> Response {
     let listed = app.store.list().await.map(|listed| {
-        let counts = |state: &BackupState| matches!(state, BackupState::Whole | BackupState::Partial(_));
-        let infos = listed.iter().filter(|one| counts(&one.state)).filter_map(|one| one.info.as_ref());
+        let infos = listed.iter().filter(|one| one.state.is_finished()).filter_map(|one| one.info.as_ref());
         infos
             .map(|b| json!({ "id": b.id, "name": b.name, "size": b.size, "milvus_version": b.milvus_version }))
             .collect()

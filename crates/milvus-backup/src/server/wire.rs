@@ -79,21 +79,11 @@ pub(super) struct Restore {
     #[serde(rename = "maxShardNum")]
     max_shard_num: i32,
     #[serde(rename = "skipParams")]
-    skip_params: Option<SkipParams>,
+    skip_params: Option<Without>,
     #[serde(rename = "ezkMapping")]
     ezk_mapping: BTreeMap<String, String>,
     strategy: String,
     secondaries: Vec<Value>,
-}
-
-/// Settings to omit.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct SkipParams {
-    collection_properties: Vec<String>,
-    field_index_params: Vec<String>,
-    field_type_params: Vec<String>,
-    index_params: Vec<String>,
 }
 
 /// Mapping of source to target names.
@@ -136,11 +126,15 @@ pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
 
 /// Parses a backup name.
 pub(super) fn name(text: &str) -> Result<BackupName> {
-    BackupName::parse(text).map_err(|error| wrong(error.to_string()))
+    BackupName::parse(text).map_err(unparsable)
 }
 
 fn wrong(why: String) -> Error {
     Error::new(ErrorKind::Request, why).advise("correct the request; /api/v1/docs/openapi.json describes it")
+}
+
+fn unparsable(error: eyrie_milvus::Error) -> Error {
+    wrong(error.to_string()).caused_by(error)
 }
 
 impl Create {
@@ -195,11 +189,9 @@ impl Restore {
         if !["", "auto", "per_seg", "merged_seg", "restore_snap"].contains(&self.strategy.as_str()) {
             return Err(wrong(format!("unknown restore strategy `{}`", self.strategy)));
         }
-        let mut renames = Renames::parse("", &self.collection_suffix).map_err(|error| wrong(error.to_string()))?;
+        let mut renames = Renames::parse("", &self.collection_suffix).map_err(unparsable)?;
         for (old, new) in &self.collection_renames {
-            renames
-                .rules
-                .extend(Renames::parse(&format!("{old}:{new}"), "").map_err(|error| wrong(error.to_string()))?.rules);
+            renames.rules.extend(Renames::parse(&format!("{old}:{new}"), "").map_err(unparsable)?.rules);
         }
         let mut target_filter = filter(&[], &self.db_collections_after_rename)?;
         let mut single = BTreeMap::new();
@@ -210,16 +202,9 @@ impl Restore {
             add(&mut target_filter, &plan.filter);
             (renames.rules, single) = plan.rules()?;
         }
-        let skip = self.skip_params.as_ref();
-        let names = |of: fn(&SkipParams) -> &Vec<String>| skip.map(|skip| of(skip).clone()).unwrap_or_default();
         let changes = Changes {
             max_shards: (self.max_shard_num > 0).then_some(self.max_shard_num),
-            without: Without {
-                properties: names(|skip| &skip.collection_properties),
-                type_params: names(|skip| &skip.field_type_params),
-                field_index_params: names(|skip| &skip.field_index_params),
-                index_params: names(|skip| &skip.index_params),
-            },
+            without: self.skip_params.clone().unwrap_or_default(),
             single,
             cut: self.truncate_binlog_by_ts,
             keys: self.ezk_mapping.clone(),
@@ -292,8 +277,8 @@ fn filter(names: &[String], databases: &Value) -> Result<Filter> {
     let mut filter = match databases {
         Value::Null => Filter::default(),
         Value::String(text) if text.is_empty() => Filter::default(),
-        Value::String(text) => Filter::parse_json(text).map_err(|error| wrong(error.to_string()))?,
-        other => Filter::parse_json(&other.to_string()).map_err(|error| wrong(error.to_string()))?,
+        Value::String(text) => Filter::parse_json(text).map_err(unparsable)?,
+        other => Filter::parse_json(&other.to_string()).map_err(unparsable)?,
     };
     for name in names {
         let (database, name) = name.split_once('.').unwrap_or(("", name));

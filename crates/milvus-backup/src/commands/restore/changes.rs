@@ -8,6 +8,7 @@ use eyrie_api::milvus as pb;
 use eyrie_milvus::logical::CollectionName;
 use eyrie_milvus::logical::meta::{BackupInfo, CollectionBackup, KeyValue};
 use prost::Message;
+use serde::Deserialize;
 
 use crate::commands::create::{physical, time_of};
 use crate::{Error, ErrorKind, Result};
@@ -27,12 +28,15 @@ pub struct Changes {
     pub keys: BTreeMap<String, String>,
 }
 
-/// Settings to omit, by name.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+/// Settings to omit, by name. The REST API has them as `skipParams`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
 pub struct Without {
     /// Collection properties.
+    #[serde(rename = "collectionProperties")]
     pub properties: Vec<String>,
     /// Type parameters of fields.
+    #[serde(rename = "fieldTypeParams")]
     pub type_params: Vec<String>,
     /// Index parameters stored with fields, as in old Milvus versions.
     pub field_index_params: Vec<String>,
