@@ -22,7 +22,6 @@ pub struct Clients {
 impl Clients {
     /// Connects to Milvus and opens both storages.
     ///
-    ///
     /// # Errors
     /// Milvus is unreachable or a setting is invalid.
     #[boxed]

@@ -90,7 +90,6 @@ impl fmt::Debug for Milvus {
 impl Milvus {
     /// Connects, authenticates and reads the version.
     ///
-    ///
     /// # Errors
     /// Milvus is unreachable, rejects the credentials, or is older than 2.2.
     #[boxed]
@@ -255,7 +254,6 @@ impl Milvus {
     }
 
     /// Opens a replicate stream from the cluster with this id.
-    ///
     ///
     /// # Errors
     /// Milvus rejects the stream.

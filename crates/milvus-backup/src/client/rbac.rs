@@ -20,7 +20,6 @@ const ANY_PRIVILEGE: &str = "*";
 
 /// Reads all users, roles and grants; warns about what Milvus does not return.
 ///
-///
 /// # Errors
 /// Milvus is unreachable, or the user lacks permissions.
 pub(crate) async fn read(milvus: &Milvus, reporter: &Reporter) -> Result<RbacMeta> {
@@ -78,7 +77,6 @@ async fn one_by_one(milvus: &Milvus) -> Result<RbacMeta> {
 }
 
 /// Adds what is missing, and warns about users that can't be added. A refused grant does not stop the others.
-///
 ///
 /// # Errors
 /// Milvus is unreachable or rejects the request.

@@ -35,7 +35,6 @@ impl Rest {
 
     /// Sends a request; returns the `data` of the response.
     ///
-    ///
     /// # Errors
     /// [`ErrorKind::Unavailable`] if there was no response, [`ErrorKind::Refused`] if Milvus returned an error.
     pub(crate) async fn post(&self, path: &str, body: &Value, limit: Duration) -> Result<Value> {

@@ -83,7 +83,6 @@ fn struct_array(array: pb::StructArrayFieldSchema) -> meta::StructArrayField {
 
 /// A schema for Milvus, with another collection name.
 ///
-///
 /// # Errors
 /// A default value can't be decoded.
 pub(crate) fn schema_back(schema: &meta::CollectionSchema, name: &str) -> Result<pb::CollectionSchema> {
@@ -127,7 +126,6 @@ pub(crate) fn fields_added_later(schema: &mut pb::CollectionSchema) -> Vec<pb::F
 }
 
 /// A field for Milvus.
-///
 ///
 /// # Errors
 /// Its default value can't be decoded.

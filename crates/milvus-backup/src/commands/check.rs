@@ -40,7 +40,6 @@ pub struct CheckReport {
 
 /// Checks everything that a backup needs. Writes, copies and deletes one small object in the backup storage.
 ///
-///
 /// # Errors
 /// The first check that fails.
 #[boxed]

@@ -95,7 +95,6 @@ fn between(from: &Settings, to: &Settings) -> Settings {
 
 /// Plans [`run`] without changing anything.
 ///
-///
 /// # Errors
 /// The errors of [`run`] that can be detected in advance.
 #[boxed]
@@ -116,7 +115,6 @@ pub async fn plan(from: &Settings, to: &Settings, options: &Options) -> Result<M
 }
 
 /// Moves collections; resumes an interrupted move with the same options.
-///
 ///
 /// # Errors
 /// The target was not changed: one side is unreachable, names are taken, or no collection could be backed up. Later
@@ -210,7 +208,6 @@ fn name_of(source: &Milvus, target: &Milvus, options: &Options) -> BackupName {
 }
 
 /// Rejects a move within one Milvus that does not rename the collections.
-///
 ///
 /// # Errors
 /// Source and target are the same Milvus, and names would collide.

@@ -66,7 +66,6 @@ fn keep() -> Period {
 impl LogicalSection {
     /// Validates the section.
     ///
-    ///
     /// # Errors
     /// [`ErrorKind::Config`] with the invalid setting.
     pub fn check(&self) -> Result<()> {
@@ -81,7 +80,6 @@ impl LogicalSection {
     }
 
     /// Reads the referenced configuration file; returns the settings and warnings for the user.
-    ///
     ///
     /// # Errors
     /// The file can't be read or is invalid.
@@ -125,7 +123,6 @@ pub struct ScheduledRun {
 }
 
 /// Takes a backup, then deletes expired ones.
-///
 ///
 /// # Errors
 /// No backup was taken.

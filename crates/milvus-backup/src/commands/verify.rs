@@ -40,7 +40,6 @@ pub struct Verified {
 
 /// Checks the length of every object and, if `read` is set, the recorded content hashes.
 ///
-///
 /// # Errors
 /// The backup does not exist, or the storage failed. Faults of the backup are in [`Verified::faults`].
 #[boxed(?Send)]
@@ -50,7 +49,6 @@ pub async fn verify(store: &Store, name: &BackupName, read: bool, reporter: &Rep
 
 /// Like [`verify`] with `read`, and also adds missing hashes to the manifest. Server-side copies have none, since their
 /// content was never read; they are first compared with the copied object by length and ETag.
-///
 ///
 /// # Errors
 /// As [`verify`], or the manifest can't be written.

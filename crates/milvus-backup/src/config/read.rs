@@ -52,7 +52,6 @@ pub(super) type Values = BTreeMap<&'static str, (String, String)>;
 
 /// Reads a configuration file; returns its name and content for [`ConfigSources::file`].
 ///
-///
 /// # Errors
 /// The file can't be read as text.
 pub fn file(path: &Path) -> Result<(String, String)> {
@@ -71,7 +70,6 @@ pub fn file(path: &Path) -> Result<(String, String)> {
 }
 
 /// Parses and validates the configuration.
-///
 ///
 /// # Errors
 /// The file is not valid YAML, or a value is invalid.

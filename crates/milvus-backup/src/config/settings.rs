@@ -182,7 +182,6 @@ impl Settings {
 
     /// Loads the recipients of new backups.
     ///
-    ///
     /// # Errors
     /// A recipients file has become unreadable or invalid since the settings were read.
     pub fn recipients(&self) -> Result<Recipients> {

@@ -97,7 +97,6 @@ impl StorageSettings {
 
     /// Opens the bucket at its root path.
     ///
-    ///
     /// # Errors
     /// As [`Bucket::open`].
     pub fn open(&self) -> eyrie_object_storage::Result<Bucket> {
@@ -109,7 +108,6 @@ impl StorageSettings {
     }
 
     /// The same storage with another bucket or root path; an empty argument keeps the current value.
-    ///
     ///
     /// # Errors
     /// The bucket name is invalid.

@@ -29,7 +29,6 @@ pub(crate) struct Exported {
 impl Exported {
     /// Reads an export in a backup folder and checks that its files exist.
     ///
-    ///
     /// # Errors
     /// The storage failed. Faults of the export are in [`Exported::faults`].
     pub(crate) async fn read(folder: &Bucket, export: &SnapshotBackup) -> Result<Exported> {

@@ -29,7 +29,6 @@ pub(crate) fn is_reachable(milvus: &StorageSettings, backups: &StorageSettings) 
 impl External {
     /// The folder of a backup.
     ///
-    ///
     /// # Errors
     /// Milvus does not support this storage or these credentials.
     pub(crate) fn of(milvus: &StorageSettings, backups: &StorageSettings, name: &BackupName) -> Result<External> {

@@ -105,7 +105,6 @@ pub(crate) struct Journal {
 impl Journal {
     /// Reads the journal of a restore to `target` in the Milvus at `milvus`, if it is in `known`.
     ///
-    ///
     /// # Errors
     /// The storage failed.
     pub(crate) async fn read(
@@ -144,7 +143,6 @@ impl Journal {
     }
 
     /// Locks the collection for this run. Returns `None` if the backup storage is read-only.
-    ///
     ///
     /// # Errors
     /// Another restore holds the lock, or the storage failed.
@@ -291,7 +289,6 @@ impl Journal {
 
 /// Folder names of all journals of a backup.
 ///
-///
 /// # Errors
 /// The storage failed.
 pub(crate) async fn known(folder: &Bucket) -> Result<BTreeSet<String>> {
@@ -313,7 +310,6 @@ pub struct Unfinished {
 
 /// Lists the unfinished restores of a backup.
 ///
-///
 /// # Errors
 /// The storage failed.
 pub(crate) async fn unfinished(folder: &Bucket) -> Result<Vec<Unfinished>> {
@@ -328,7 +324,6 @@ pub(crate) async fn unfinished(folder: &Bucket) -> Result<Vec<Unfinished>> {
 }
 
 /// Deletes all journals of a backup.
-///
 ///
 /// # Errors
 /// The storage failed.

@@ -66,7 +66,6 @@ pub struct LockGuard {
 impl LockGuard {
     /// Acquires the lock `key`. If an active process holds it, the error is the result of `taken` for that owner.
     ///
-    ///
     /// # Errors
     /// The lock is held, or the storage failed.
     pub async fn take(bucket: &Bucket, key: &str, taken: impl Fn(&str) -> Error) -> Result<LockGuard, Unclaimed> {
@@ -120,7 +119,6 @@ impl LockGuard {
     }
 
     /// Releases the lock and deletes its objects.
-    ///
     ///
     /// # Errors
     /// The storage failed; a stale lock remains.

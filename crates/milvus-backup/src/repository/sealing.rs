@@ -47,7 +47,6 @@ pub(crate) async fn copy_in(source: &Bucket, from: &str, to: &Bucket, key: &str,
 
 /// Encrypts and writes bytes; returns their entry for the manifest.
 ///
-///
 /// # Errors
 /// The storage failed.
 pub(crate) async fn put(to: &Bucket, key: &str, bytes: Bytes, keys: &Recipients) -> Result<Object> {
@@ -72,7 +71,6 @@ where
 
 /// Decrypts an object while copying it to another bucket; the result must have `len` bytes.
 ///
-///
 /// # Errors
 /// The key is wrong, the encrypted file is corrupt, or a storage failed.
 pub(crate) async fn copy_out(
@@ -94,7 +92,6 @@ pub(crate) async fn copy_out(
 
 /// Reads and decrypts an object of at most `limit` bytes after decryption.
 ///
-///
 /// # Errors
 /// The key is wrong, the encrypted file is corrupt, or the storage failed.
 pub(crate) async fn read(source: &Bucket, key: &str, limit: u64, keys: &Identities) -> Result<Bytes> {
@@ -109,7 +106,6 @@ pub(crate) async fn read(source: &Bucket, key: &str, limit: u64, keys: &Identiti
 }
 
 /// The decrypted length of an object in bytes; reads it completely.
-///
 ///
 /// # Errors
 /// As [`read`].

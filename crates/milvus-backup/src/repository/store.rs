@@ -95,7 +95,6 @@ pub struct Backup {
 impl Store {
     /// Opens the backup storage without reading from it.
     ///
-    ///
     /// # Errors
     /// A setting is invalid, or a private key can't be read.
     pub fn open(settings: &Settings) -> Result<Store> {
@@ -148,7 +147,6 @@ impl Store {
 
     /// Lists all backups by name, including incomplete ones.
     ///
-    ///
     /// # Errors
     /// The storage failed.
     #[boxed]
@@ -191,7 +189,6 @@ impl Store {
 
     /// Whether a complete backup has this name.
     ///
-    ///
     /// # Errors
     /// The storage failed.
     #[boxed]
@@ -200,7 +197,6 @@ impl Store {
     }
 
     /// Reads a complete backup.
-    ///
     ///
     /// # Errors
     /// There is no complete backup with this name, or its metadata is corrupt.
@@ -259,7 +255,6 @@ impl Store {
 
     /// The newest complete backup, if any.
     ///
-    ///
     /// # Errors
     /// The storage failed.
     #[boxed]
@@ -272,7 +267,6 @@ impl Store {
     /// The lengths of all binlogs of a backup by key, including those in other backups' folders. For encrypted binlogs,
     /// the decrypted length if the encrypted file has the recorded length. Includes the files of file managers, which
     /// Milvus cannot import.
-    ///
     ///
     /// # Errors
     /// The storage failed.
@@ -332,7 +326,6 @@ impl Store {
 
     /// The objects to delete for a backup, in deletion order: the completion marker first.
     ///
-    ///
     /// # Errors
     /// The backup does not exist, is being written, or holds binlogs of another backup.
     #[boxed]
@@ -372,7 +365,6 @@ impl Store {
 
     /// Deletes the objects returned by [`Store::plan_delete`].
     ///
-    ///
     /// # Errors
     /// The storage failed; the rest is listed as an incomplete backup and can be deleted again.
     #[boxed]
@@ -404,7 +396,6 @@ impl Store {
     }
 
     /// Locks a backup name for this run.
-    ///
     ///
     /// # Errors
     /// Another run holds the lock, or a complete backup has the name.

@@ -55,7 +55,6 @@ type Parameters = Query<BTreeMap<String, String>>;
 /// Serves until `stop` is ready and all open requests are answered. Several servers may share the backup storage: each
 /// runs its own tasks, and tasks of a server that is no longer active are reported as failed.
 ///
-///
 /// # Errors
 /// The backup storage can't be read or written.
 pub async fn serve(

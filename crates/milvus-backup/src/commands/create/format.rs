@@ -26,7 +26,6 @@ pub(crate) const EXPORTS: Version = Version(3, 0, 1);
 impl Format {
     /// Whether to use snapshot export.
     ///
-    ///
     /// # Errors
     /// [`Format::Snapshot`] was requested but is not possible.
     pub(super) async fn is_export(self, milvus: &Milvus, settings: &Settings, options: &Options) -> Result<bool> {

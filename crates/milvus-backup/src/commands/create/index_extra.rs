@@ -37,7 +37,6 @@ pub(super) struct IndexExtra {
 impl IndexExtra {
     /// Connects and reads once, so that a backup does not start if etcd is unavailable.
     ///
-    ///
     /// # Errors
     /// No endpoint is configured, or etcd can't be read.
     pub(super) async fn open(settings: &EtcdSettings) -> Result<IndexExtra> {
@@ -84,7 +83,6 @@ impl IndexExtra {
     }
 
     /// Adds the metadata from etcd to each collection.
-    ///
     ///
     /// # Errors
     /// etcd can't be read, or lacks an index that Milvus's API returned.
@@ -167,7 +165,6 @@ impl IndexExtra {
 }
 
 /// Turns an etcd failure into a warning, unless the backup is for a new standby.
-///
 ///
 /// # Errors
 /// etcd failed and the backup is for a new standby.

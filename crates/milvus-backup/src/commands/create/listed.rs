@@ -89,7 +89,6 @@ impl Named {
 
     /// Removes binlogs that do not belong to the segment; returns how many.
     ///
-    ///
     /// # Errors
     /// A binlog of the segment is missing: it was garbage-collected and the segment has been replaced.
     pub(super) fn keep(&self, place: &str, inserts: &mut Logs, deltas: &mut Logs) -> Result<usize> {

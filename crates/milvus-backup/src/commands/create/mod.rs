@@ -160,7 +160,6 @@ struct Known {
 
 /// Plans [`create`] without changing anything.
 ///
-///
 /// # Errors
 /// Milvus is unreachable, or a requested name does not exist.
 #[boxed]
@@ -175,7 +174,6 @@ pub async fn plan(milvus: &Milvus, options: &Options) -> Result<BackupPlan> {
 }
 
 /// Takes a backup.
-///
 ///
 /// # Errors
 /// Nothing can be backed up, or the storage fails. Failures of single collections are in [`Created::failed`]; if all

@@ -90,7 +90,6 @@ impl Changes {
 
     /// The time limit for rows by virtual channel; empty for no limit.
     ///
-    ///
     /// # Errors
     /// A limit is requested, but the backup has no channel checkpoints.
     pub(super) fn ends(&self, info: &BackupInfo, collection: &CollectionBackup) -> Result<BTreeMap<String, u64>> {

@@ -40,7 +40,6 @@ pub(super) struct ExportedRows {
 
 /// Rejects options that a snapshot export does not support.
 ///
-///
 /// # Errors
 /// An option, or this Milvus, is not supported. Nothing was changed.
 pub(super) fn check(milvus: &Milvus, settings: &Settings, info: &BackupInfo, options: &Options) -> Result<()> {
@@ -73,7 +72,6 @@ pub(super) fn check(milvus: &Milvus, settings: &Settings, info: &BackupInfo, opt
 }
 
 /// Checks that all files of the exports exist; returns the row counts, as far as they are known.
-///
 ///
 /// # Errors
 /// Files are missing, or a different number of shards was requested.

@@ -34,7 +34,6 @@ impl<'r> Filling<'r> {
 
     /// Checks that the collection name is free.
     ///
-    ///
     /// # Errors
     /// The name is taken, or Milvus is unreachable.
     pub(crate) async fn free(&self) -> Result<()> {
@@ -48,7 +47,6 @@ impl<'r> Filling<'r> {
     }
 
     /// Creates the collection and, if missing, its database and partitions. Returns the fields of the collection.
-    ///
     ///
     /// # Errors
     /// Milvus rejected the request, or created a different schema.
@@ -71,7 +69,6 @@ impl<'r> Filling<'r> {
 
     /// Imports one folder of insert logs, given as Milvus addresses it; returns the number of imported rows.
     ///
-    ///
     /// # Errors
     /// Milvus can't read or import the folder.
     pub(crate) async fn import(&self, partition: &str, folder: &str, segment: i64) -> Result<u64> {
@@ -83,7 +80,6 @@ impl<'r> Filling<'r> {
 
     /// Milvus's row count of the collection.
     ///
-    ///
     /// # Errors
     /// Milvus is unreachable.
     pub(crate) async fn count(&self) -> Result<u64> {
@@ -91,7 +87,6 @@ impl<'r> Filling<'r> {
     }
 
     /// The id of the collection and its persisted segments.
-    ///
     ///
     /// # Errors
     /// Milvus is unreachable.

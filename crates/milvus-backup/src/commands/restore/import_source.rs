@@ -26,7 +26,6 @@ pub(crate) struct ImportSource<'r> {
 impl<'r> ImportSource<'r> {
     /// Checks that all binlogs exist.
     ///
-    ///
     /// # Errors
     /// Binlogs are missing or have the wrong length, or this Milvus can't import them.
     pub(crate) async fn new(
@@ -85,7 +84,6 @@ impl<'r> ImportSource<'r> {
 
     /// The state of an import, from Milvus's REST API.
     ///
-    ///
     /// # Errors
     /// Milvus is unreachable or does not know the import.
     pub(crate) async fn job(&self, item: &Item, job: i64) -> Result<(ImportState, String)> {
@@ -95,7 +93,6 @@ impl<'r> ImportSource<'r> {
     /// Milvus's row count of a collection, or `None` if it does not match the imported rows. It may be lower if rows
     /// expire.
     ///
-    ///
     /// # Errors
     /// Milvus is unreachable.
     pub(crate) async fn counted(&self, item: &Item, imported: u64) -> Result<Option<u64>> {
@@ -104,7 +101,6 @@ impl<'r> ImportSource<'r> {
     }
 
     /// Deletes the copies in Milvus's storage.
-    ///
     ///
     /// # Errors
     /// The storage failed.

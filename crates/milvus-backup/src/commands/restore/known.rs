@@ -18,7 +18,6 @@ const IMPORTS_BESIDE_COMPACTION: Version = Version(2, 6, 12);
 
 /// Checks whether this Milvus can import the segments; returns warnings about known problems.
 ///
-///
 /// # Errors
 /// It can't. Nothing was changed.
 pub(super) fn check(milvus: &Milvus, items: &[Item]) -> Result<Vec<String>> {

@@ -161,7 +161,6 @@ impl<'r> Run<'r> {
 
 /// Plans [`restore`]: reads from Milvus what exists, and changes nothing.
 ///
-///
 /// # Errors
 /// The errors of [`restore`] that can be detected in advance.
 #[boxed]
@@ -182,7 +181,6 @@ pub async fn plan(clients: &Clients, settings: &Settings, name: &BackupName, opt
 }
 
 /// Restores a backup.
-///
 ///
 /// # Errors
 /// Nothing was changed: the backup is missing or corrupt, Milvus is unreachable, or names are taken. Later failures of
@@ -324,7 +322,6 @@ async fn decided(
 }
 
 /// Checks that the target names can be used with these options, before anything is copied.
-///
 ///
 /// # Errors
 /// Names are taken, or missing although existing collections are to be filled.

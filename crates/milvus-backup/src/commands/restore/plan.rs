@@ -114,7 +114,6 @@ impl Item {
 
 /// Selects the collections to restore and their target names, without accessing Milvus.
 ///
-///
 /// # Errors
 /// Two collections would get the same name, a requested name is not in the backup, or nothing is selected.
 pub fn items(info: &BackupInfo, options: &Options) -> Result<Vec<Item>> {

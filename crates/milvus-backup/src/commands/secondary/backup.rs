@@ -34,7 +34,6 @@ impl Flushed {
 
     /// The time limit for a segment's rows.
     ///
-    ///
     /// # Errors
     /// The backup does not record the segment's channel, or that channel was not flushed.
     pub(super) fn time(&self, collection: &CollectionBackup, segment: &SegmentBackup) -> Result<u64> {
@@ -54,7 +53,6 @@ impl Flushed {
 }
 
 /// Checks everything that can be determined from the backup alone.
-///
 ///
 /// # Errors
 /// The backup lacks something that a secondary needs.

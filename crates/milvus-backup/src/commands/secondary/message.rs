@@ -147,7 +147,6 @@ impl Broadcast {
 
 /// Decodes the FlushAll messages in a backup, by physical channel; returns them with the type of the message queue.
 ///
-///
 /// # Errors
 /// A message is invalid, or the message queue is not supported.
 pub(super) fn recorded(messages: &BTreeMap<String, String>) -> Result<(Wal, Vec<LogMessage>)> {

@@ -56,7 +56,6 @@ pub struct Options {
 impl Options {
     /// Creates options with the default timeout.
     ///
-    ///
     /// # Errors
     /// An id is empty, or both are equal.
     pub fn new(source: &str, target: &str) -> Result<Options> {
@@ -116,7 +115,6 @@ pub struct Filled {
 
 /// Plans [`restore`]: checks backup and target without changing anything.
 ///
-///
 /// # Errors
 /// The errors of [`restore`] that can be detected in advance.
 #[boxed]
@@ -134,7 +132,6 @@ pub async fn plan(clients: &Clients, settings: &Settings, name: &BackupName, opt
 }
 
 /// Fills a new secondary. `stop` cancels the restore.
-///
 ///
 /// # Errors
 /// Backup or target are unsuitable and nothing was changed, or the restore failed later and the target is unusable.

@@ -67,7 +67,6 @@ impl ReplicateStream {
 
     /// Creates a message with the next time tick and queues it; returns before Milvus has received it.
     ///
-    ///
     /// # Errors
     /// The message can't be created, or a channel does not belong to the source.
     pub(super) fn send(&self, make: impl FnOnce(u64) -> Result<Broadcast>) -> Result<Sent> {
@@ -78,7 +77,6 @@ impl ReplicateStream {
     }
 
     /// Queues original messages of the source without changes.
-    ///
     ///
     /// # Errors
     /// A channel does not belong to the source.
@@ -106,7 +104,6 @@ impl ReplicateStream {
 
     /// Whether Milvus has confirmed these messages.
     ///
-    ///
     /// # Errors
     /// Milvus rejects the stream, or has not confirmed anything for too long.
     pub(super) fn has_confirmed(&self, sent: &Sent) -> Result<bool> {
@@ -117,7 +114,6 @@ impl ReplicateStream {
     }
 
     /// Waits until Milvus has confirmed these messages.
-    ///
     ///
     /// # Errors
     /// As [`ReplicateStream::has_confirmed`].
@@ -130,7 +126,6 @@ impl ReplicateStream {
     }
 
     /// Waits until Milvus has confirmed all messages.
-    ///
     ///
     /// # Errors
     /// As [`ReplicateStream::has_confirmed`].

@@ -17,7 +17,6 @@ pub(super) const NEW_TARGET: &str =
 
 /// Checks the target; returns the source's physical channels, each with the corresponding channel of the target.
 ///
-///
 /// # Errors
 /// The target is not a secondary of the source, or already contains data.
 pub(super) async fn check(milvus: &Milvus, info: &BackupInfo, options: &Options) -> Result<BTreeMap<String, String>> {
@@ -139,7 +138,6 @@ async fn free(milvus: &Milvus, info: &BackupInfo) -> Result<()> {
 }
 
 /// Polls `look` until it returns a value, which shows that Milvus has applied a message.
-///
 ///
 /// # Errors
 /// `limit` has elapsed, or Milvus is unreachable.
