@@ -24,8 +24,7 @@ const ANY_PRIVILEGE: &str = "*";
 /// Milvus is unreachable, or the user lacks permissions.
 pub(crate) async fn read(milvus: &Milvus, reporter: &Reporter) -> Result<RbacMeta> {
     if milvus.version() >= AT_ONCE {
-        let answer = milvus.backup_rbac(pb::BackupRbacRequest {}).await?;
-        return Ok(answer.rbac_meta.map(schema::rbac).unwrap_or_default());
+        return read_at_once(milvus).await;
     }
     let rbac = one_by_one(milvus).await?;
     let others = rbac.users.iter().filter(|user| user.user != "root").count();
@@ -36,6 +35,11 @@ pub(crate) async fn read(milvus: &Milvus, reporter: &Reporter) -> Result<RbacMet
         ));
     }
     Ok(rbac)
+}
+
+/// Reads all users, roles and grants of a Milvus that exports them at once.
+pub(crate) async fn read_at_once(milvus: &Milvus) -> Result<RbacMeta> {
+    Ok(milvus.backup_rbac(pb::BackupRbacRequest {}).await?.rbac_meta.map(schema::rbac).unwrap_or_default())
 }
 
 async fn one_by_one(milvus: &Milvus) -> Result<RbacMeta> {
@@ -81,13 +85,7 @@ async fn one_by_one(milvus: &Milvus) -> Result<RbacMeta> {
 /// # Errors
 /// Milvus is unreachable or rejects the request.
 pub(crate) async fn restore(milvus: &Milvus, wanted: &RbacMeta, reporter: &Reporter) -> Result<()> {
-    let there = match milvus.version() >= AT_ONCE {
-        true => {
-            let answer = milvus.backup_rbac(pb::BackupRbacRequest {}).await?;
-            answer.rbac_meta.map(schema::rbac).unwrap_or_default()
-        }
-        false => one_by_one(milvus).await?,
-    };
+    let there = if milvus.version() >= AT_ONCE { read_at_once(milvus).await? } else { one_by_one(milvus).await? };
     let mut missing = RbacMeta { users: wanted.users.clone(), ..missing(wanted, &there) };
     let known: BTreeSet<&str> = there.users.iter().map(|user| user.user.as_str()).collect();
     let (mut old, new): (Vec<UserInfo>, Vec<UserInfo>) =
@@ -127,8 +125,7 @@ pub(crate) async fn restore(milvus: &Milvus, wanted: &RbacMeta, reporter: &Repor
         user.roles.retain(|role| !has.is_some_and(|has| has.roles.contains(role)));
         for role in &user.roles {
             let (username, role_name) = (user.user.clone(), role.name.clone());
-            let given: std::result::Result<_, Error> =
-                milvus.operate_user_role(pb::OperateUserRoleRequest { username, role_name, r#type: 0 }).await;
+            let given = milvus.operate_user_role(pb::OperateUserRoleRequest { username, role_name, r#type: 0 }).await;
             given.map_err(|failure| failure.context(format!("role {} of {}", role.name, user.user)))?;
         }
     }

@@ -47,13 +47,9 @@ pub async fn check(settings: &Settings) -> Result<CheckReport> {
     let milvus = Milvus::connect(&settings.milvus).await?;
     let storage = settings.storage.open()?;
     let backup = settings.backup.open()?;
-    let storage_is_empty = match storage.list("").next().await {
-        None => true,
-        Some(Ok(_)) => false,
-        Some(Err(error)) if error.is_not_found() => true,
-        Some(Err(error)) => return Err(Error::from(error).context("Milvus's storage")),
-    };
-    let folders = list_folders(&storage).await.map_err(|error| Error::from(error).context("Milvus's storage"))?;
+    let explain = |error: eyrie_object_storage::Error| Error::from(error).context("Milvus's storage");
+    let storage_is_empty = storage.list_if_any("").next().await.transpose().map_err(explain)?.is_none();
+    let folders = list_folders(&storage).await.map_err(explain)?;
     let objects_below = match ObjectRoot::has_folders(folders.iter().map(String::as_str)) {
         true => Vec::new(),
         false => ObjectRoots::find(&Bucket::open(&settings.storage.config)?, ROOTS_SEARCH_LIMIT).await.roots,

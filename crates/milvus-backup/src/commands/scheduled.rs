@@ -12,7 +12,7 @@ use eyrie_milvus::logical::{BackupName, Filter};
 use eyrie_object_storage::progress::Reporter;
 use serde::{Deserialize, Serialize};
 
-use super::create::{self, Format, Strategy};
+use super::create::{self, Format};
 use crate::clients::Clients;
 use crate::config::{ConfigSources, Settings, read};
 use crate::repository::store::{State, Store};
@@ -142,12 +142,10 @@ pub async fn run(section: &LogicalSection, reporter: &Reporter) -> Result<Schedu
         name: Some(section.name_at(now)?),
         filter: Filter::parse(&section.filter)
             .map_err(|error| Error::invalid(error).advise("correct `logical.filter`"))?,
-        strategy: Strategy::Flush,
         rbac: section.rbac,
-        index_extra: false,
-        for_standby: false,
         incremental: section.incremental && fresh,
         recipients: settings.recipients()?,
+        ..create::Options::default()
     };
     let created = create::create(&clients, &settings, &options, reporter).await?;
     let failed = created.failed.iter().map(|one| format!("{}.{}: {}", one.database, one.name, one.why)).collect();

@@ -95,19 +95,12 @@ async fn compare(store: &Store, name: &BackupName, read: bool, record: bool, rep
         found.faults.push(format!("{}.{} is not in the backup: {}", failed.database, failed.name, failed.why));
     }
     compare_meta_files(&mut found, &folder, manifest).await?;
-    found.faults.extend(
-        manifest
-            .objects
-            .keys()
-            .filter(|key| !named.contains_key(*key))
-            .map(|key| format!("{key} is in the manifest, but not in the metadata files")),
-    );
-    found.faults.extend(
-        named
-            .keys()
-            .filter(|key| !manifest.objects.contains_key(*key))
-            .map(|key| format!("{key} is in the metadata files, but not in the manifest")),
-    );
+    for key in manifest.objects.keys().filter(|key| !named.contains_key(*key)) {
+        found.faults.push(format!("{key} is in the manifest, but not in the metadata files"));
+    }
+    for key in named.keys().filter(|key| !manifest.objects.contains_key(*key)) {
+        found.faults.push(format!("{key} is in the metadata files, but not in the manifest"));
+    }
     if read {
         compare_contents(&mut found, store, name, manifest, record, reporter).await?;
     }

@@ -143,9 +143,7 @@ impl Settings {
         }
         Ok(settings)
     }
-}
 
-impl Settings {
     /// Settings for backups that lie in `folder` of Milvus's own storage. See [`StorageSettings::of_bucket`].
     pub(crate) fn for_staging(
         mut milvus: MilvusSettings,
@@ -218,10 +216,7 @@ fn milvus(get: &Get<'_>) -> Result<MilvusSettings> {
             );
         }
     };
-    let identity = match (get.text("milvus.grpc.mtlsCertPath"), get.text("milvus.grpc.mtlsKeyPath")) {
-        (Some(cert), Some(key)) => Some((cert, key)),
-        _ => None,
-    };
+    let identity = get.text("milvus.grpc.mtlsCertPath").zip(get.text("milvus.grpc.mtlsKeyPath"));
     if tls == Tls::Mutual && identity.is_none() {
         let why = "`mutual` requires milvus.grpc.mtlsCertPath and milvus.grpc.mtlsKeyPath";
         return Err(get.wrong("milvus.grpc.tlsMode", why.into()));

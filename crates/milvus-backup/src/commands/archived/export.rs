@@ -39,10 +39,7 @@ impl BackupWriter {
             return Ok(true);
         }
 
-        let files = match store.folder(name)?.list("").map_ok(|file| file.key).try_collect::<Vec<_>>().await {
-            Err(error) if error.is_not_found() => return Ok(false),
-            listed => listed?,
-        };
+        let files = store.folder(name)?.list_if_any("").map_ok(|file| file.key).try_collect::<Vec<_>>().await?;
         Ok(files.iter().any(|file| !file.starts_with("eyrie/")) && files.iter().all(|file| file != MARKER))
     }
 

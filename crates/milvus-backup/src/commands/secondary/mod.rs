@@ -36,7 +36,6 @@ use self::target::{NEW_TARGET, applied, used_target};
 use super::restore::{ImportSource, Item, check_unconverted, plan as restore_plan};
 use crate::client::milvus::Milvus;
 use crate::client::rbac;
-use crate::client::schema;
 use crate::clients::Clients;
 use crate::config::Settings;
 use crate::limits::{IMPORTS_WAITING, SECONDARY_TIMEOUT};
@@ -300,8 +299,7 @@ impl Run<'_> {
     async fn users(&self) -> Result<()> {
         let Some(wanted) = &self.info.rbac_meta else { return Ok(()) };
         self.reporter.step("restoring users and roles");
-        let there = self.milvus.backup_rbac(pb::BackupRbacRequest {}).await?.rbac_meta;
-        let missing = rbac::missing(wanted, &there.map(schema::rbac).unwrap_or_default());
+        let missing = rbac::missing(wanted, &rbac::read_at_once(self.milvus).await?);
         self.stream.send(|_| Ok(ddl::restore_rbac(&self.info.control_channel_name, &missing)))?;
         Ok(())
     }

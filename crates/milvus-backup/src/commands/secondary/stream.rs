@@ -10,6 +10,7 @@
 //! for a while, the checkpoint is therefore queried: all messages up to it have arrived.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use eyrie_api::backoff::Backoff;
@@ -287,7 +288,7 @@ async fn replicate(channel: Arc<Channel>, milvus: Milvus, reporter: Reporter) {
     loop {
         channel.filled().await;
         let before = lock(&channel.queue).progress;
-        let broken = connection(&channel, &milvus).await;
+        let Err(broken) = connection(&channel, &milvus).await;
         let why = broken.line();
         let refused = matches!(broken.kind, ErrorKind::Denied | ErrorKind::Unsupported);
         let progress = channel.change(|queue| {
@@ -310,44 +311,32 @@ async fn replicate(channel: Arc<Channel>, milvus: Milvus, reporter: Reporter) {
 }
 
 /// Sends messages and processes confirmations until the connection breaks; returns the reason.
-async fn connection(channel: &Arc<Channel>, milvus: &Milvus) -> Error {
-    let checkpoint = match channel.checkpoint(milvus).await {
-        Ok(checkpoint) => checkpoint,
-        Err(failure) => return failure,
-    };
-    let number = channel.connect(checkpoint);
+async fn connection(channel: &Arc<Channel>, milvus: &Milvus) -> Result<Infallible> {
+    let number = channel.connect(channel.checkpoint(milvus).await?);
     let requests = futures::stream::unfold(channel.clone(), move |channel| async move {
         let message = Some(channel.next(number).await?);
         let content = pb::ReplicateMessage { source_cluster_id: channel.source.clone(), message };
         Some((pb::ReplicateRequest { request: Some(Content::ReplicateMessage(content)) }, channel))
     });
-    let mut responses = match milvus.replicate(&channel.source, requests).await {
-        Ok(responses) => responses,
-        Err(failure) => return failure,
-    };
+    let mut responses = milvus.replicate(&channel.source, requests).await?;
     loop {
-        let failed = match tokio::time::timeout(REPLICATE_CHECKPOINT_POLL, responses.message()).await {
+        match tokio::time::timeout(REPLICATE_CHECKPOINT_POLL, responses.message()).await {
             Ok(Ok(Some(response))) => {
                 if let Some(Confirmed::ReplicateConfirmedMessageInfo(info)) = response.response {
                     channel.change(|queue| queue.confirm(info.confirmed_time_tick));
                 }
-                continue;
             }
             Ok(Ok(None)) => {
                 let what = format!("Milvus closed the replicate stream of channel {}", channel.name);
-                Error::new(ErrorKind::Unavailable, what)
+                return Err(Error::new(ErrorKind::Unavailable, what));
             }
-            Ok(Err(status)) => milvus.broken("create_replicate_stream", &status),
-            Err(_silent) if lock(&channel.queue).first().is_none() => continue,
-            Err(_silent) => match channel.checkpoint(milvus).await {
-                Ok(checkpoint) => {
-                    channel.change(|queue| queue.confirm(checkpoint));
-                    continue;
-                }
-                Err(failure) => failure,
-            },
-        };
-        return failed;
+            Ok(Err(status)) => return Err(milvus.broken("create_replicate_stream", &status)),
+            Err(_silent) if lock(&channel.queue).first().is_none() => {}
+            Err(_silent) => {
+                let checkpoint = channel.checkpoint(milvus).await?;
+                channel.change(|queue| queue.confirm(checkpoint));
+            }
+        }
     }
 }
 
