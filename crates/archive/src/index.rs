@@ -18,6 +18,7 @@ mod parts;
 mod proof;
 mod table;
 
+use std::borrow::Borrow;
 use std::io::BufRead;
 
 use serde::{Deserialize, Serialize};
@@ -131,25 +132,19 @@ impl Line {
 
     /// The lowest format of an index file that may have it.
     fn format(&self) -> u32 {
-        let hash = match self {
-            Self::Mirrored(entry) => Some(entry.hash),
-            Self::Removed { stored, .. } => stored.as_ref().map(|stored| stored.hash),
-            Self::Used { .. } | Self::Released { .. } => None,
+        let (hash, stored) = match self {
+            Self::Mirrored(entry) => (entry.hash, &entry.stored),
+            Self::Removed { stored: Some(stored), .. } => (stored.hash, stored),
+            Self::Removed { stored: None, .. } | Self::Used { .. } | Self::Released { .. } => {
+                return FIRST_INDEX_FORMAT;
+            }
         };
-        if hash.is_some_and(|hash| hash.kind() == HashKind::Blake3) {
+        if hash.kind() == HashKind::Blake3 {
             INDEX_FORMAT
-        } else if self.version().is_some() {
+        } else if names::object_version(&stored.path).is_some() {
             VERSIONED_INDEX_FORMAT
         } else {
             FIRST_INDEX_FORMAT
-        }
-    }
-
-    fn version(&self) -> Option<Version> {
-        match self {
-            Self::Mirrored(entry) => entry.version(),
-            Self::Removed { stored, .. } => stored.as_ref().and_then(|stored| names::object_version(&stored.path)),
-            Self::Used { .. } | Self::Released { .. } => None,
         }
     }
 }
@@ -317,13 +312,13 @@ impl Entry {
     }
 
     /// Of the versions of a path, oldest first, the one that a revision references.
-    pub fn version_at(
-        versions: impl IntoIterator<Item = Self>,
+    pub fn version_at<E: Borrow<Self>>(
+        versions: impl IntoIterator<Item = E>,
         timeline: TimelineId,
         revision: Revision,
-    ) -> Option<Self> {
+    ) -> Option<E> {
         // `max_by_key` returns the last of equal elements, which is the newest version.
-        versions.into_iter().max_by_key(|entry| entry.used_since(timeline, revision))
+        versions.into_iter().max_by_key(|entry| Self::used_since(E::borrow(entry), timeline, revision))
     }
 
     /// The versions of a path, oldest first, with only the uses for which [`Entry::version_at`] gives them. One that has
@@ -332,14 +327,14 @@ impl Entry {
         if versions.len() < 2 {
             return versions;
         }
-        let chosen = |(at, entry): (usize, &Self)| {
-            let later = || versions[at + 1..].iter().flat_map(|later| &later.uses);
-            let is_own =
-                |one: &&ReferencedRange| later().all(|other| (other.timeline, other.from) != (one.timeline, one.from));
+        let chosen = |entry: &Self| {
+            let is_own = |one: &&ReferencedRange| {
+                Self::version_at(&versions, one.timeline, one.from).is_some_and(|chosen| std::ptr::eq(chosen, entry))
+            };
             let uses: Vec<ReferencedRange> = entry.uses.iter().filter(is_own).copied().collect();
             (entry.uses.is_empty() || !uses.is_empty()).then(|| Self { uses, ..entry.clone() })
         };
-        versions.iter().enumerate().filter_map(chosen).collect()
+        versions.iter().filter_map(chosen).collect()
     }
 
     /// First revision of the latest range that begins at or before `revision`.

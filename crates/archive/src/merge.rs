@@ -34,15 +34,12 @@ impl Catalog {
         let mut open: Option<Merge> = None;
         for piece in self.current().tail.values() {
             let segment = &piece.segment;
-            let fits = open.as_ref().is_some_and(|open| fits(open, segment));
             if self.is_damaged(&segment.stored.path) || segment.plain.len >= MERGE_BYTES_MAX {
                 merges.extend(open.take());
-            } else if fits {
-                if let Some(open) = &mut open {
-                    open.last = segment.last;
-                    open.bytes += segment.plain.len;
-                    open.pieces.push(segment.clone());
-                }
+            } else if let Some(open) = open.as_mut().filter(|open| fits(open, segment)) {
+                open.last = segment.last;
+                open.bytes += segment.plain.len;
+                open.pieces.push(segment.clone());
             } else {
                 let (first, last, bytes) = (segment.first, segment.last, segment.plain.len);
                 merges.extend(open.replace(Merge { first, last, pieces: vec![segment.clone()], bytes }));

@@ -14,6 +14,7 @@ use crate::{
     limits::{BLAKE3_FORMAT, FIRST_RECEIPT_FORMAT},
     names,
     shard::Shard,
+    verify::file_of,
 };
 
 /// How the names of receipts begin.
@@ -113,8 +114,7 @@ impl ReceiptName {
 impl ShardCopy {
     /// The file that has it: its own, or a pack.
     pub fn file(&self) -> StoredPath {
-        let path = &self.entry.stored.path;
-        names::packed_at(path).map_or_else(|| path.clone(), |at| names::pack(at.pack))
+        file_of(&self.entry.stored)
     }
 
     /// Whether Milvus's bucket, which now has `object` under its name, still has the content that was copied.

@@ -310,9 +310,8 @@ impl Catalog {
 
     /// First and last revisions of the ranges that can be restored completely.
     fn whole_spans(&self, line: &Timeline) -> Vec<(RevisionPoint, RevisionPoint)> {
-        let all = self.spans().into_iter().find(|spans| spans.timeline == line.id);
-        let stretches = all.into_iter().flat_map(|spans| spans.stretches);
-        stretches
+        self.stretches(line)
+            .into_iter()
             .filter_map(|stretch| match stretch {
                 RevisionRange::Span(span) if span.lacks.is_none() => Some((span.from, span.to)),
                 _ => None,

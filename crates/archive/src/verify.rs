@@ -18,7 +18,7 @@ use crate::{
     ids::{Revision, SourcePath, StoredPath, UnixMillis},
     index::ReferencedRange,
     record::Stored,
-    spans::Run,
+    spans::subtract,
 };
 
 /// A file to check.
@@ -79,8 +79,7 @@ pub fn lost_metadata<'a>(catalog: &Catalog, damaged: impl Iterator<Item = &'a St
 
     let mut lost = Vec::new();
     for line in catalog.timelines() {
-        let left = without.runs(line);
-        let runs = intact.runs(line).into_iter().flat_map(|run| minus(run, &left));
+        let runs = subtract(intact.runs(line), without.runs(line).into_iter()).into_iter();
         lost.extend(runs.map(|run| ReferencedRange { timeline: line.id, from: run.from, to: Some(run.to) }));
     }
     lost
@@ -104,19 +103,4 @@ pub fn loss(catalog: &Catalog, check: &Check, lost: &[ReferencedRange]) -> Loss 
     let caused = lost.iter().filter(|range| range.meets(line.id, first, last));
     let metadata = caused.map(|range| ReferencedRange { from: range.from.max(first), ..*range }).collect();
     Loss { metadata, objects: Vec::new() }
-}
-
-/// The parts of a range that none of the others covers; `others` is sorted.
-fn minus(run: Run, others: &[Run]) -> Vec<Run> {
-    let (mut rest, mut from) = (Vec::new(), run.from);
-    for other in others.iter().filter(|other| other.to >= run.from && other.from <= run.to) {
-        if from < other.from {
-            rest.push(Run { from, to: other.from.before() });
-        }
-        from = from.max(other.to.next());
-    }
-    if from <= run.to {
-        rest.push(Run { from, to: run.to });
-    }
-    rest
 }

@@ -176,12 +176,7 @@ impl Catalog {
 
     /// Rebuilds the set of used names after the state was read from a checkpoint.
     pub(super) fn collect_names(&mut self) {
-        let mut names: BTreeSet<StoredPath> = BTreeSet::new();
-        for line in self.timelines.values() {
-            names.extend(line.fulls.values().map(|full| full.taken.stored.path.clone()));
-            names.extend(line.tail.values().map(|piece| piece.segment.stored.path.clone()));
-            names.extend(line.rows.files().map(|one| one.file.stored.path.clone()));
-        }
+        let mut names: BTreeSet<StoredPath> = self.metadata_files().map(|stored| stored.path.clone()).collect();
         names.extend(self.pieces.values().map(|piece| piece.stored.path.clone()));
         names.extend(self.superseded.values().flat_map(|old| &old.files).map(|stored| stored.path.clone()));
         let unswept = self.unswept.values().flat_map(|rest| rest.files.iter().chain(&rest.objects));
@@ -246,8 +241,7 @@ impl Catalog {
         let Ok(pieces) = line.covered(segment.first, segment.last) else { return };
         // Use the age of the newest replaced segment, so that merging does not make it expire earlier.
         let lived = pieces.iter().map(|piece| piece.lived).max().unwrap_or_default();
-        let firsts: Vec<Revision> = pieces.iter().map(|piece| piece.segment.first).collect();
-        let replaced = firsts.iter().filter_map(|first| line.tail.remove(first)).collect();
+        let replaced = line.tail.extract_if(segment.first..=segment.last, |_, _| true).map(|(_, one)| one).collect();
         line.tail.insert(segment.first, TailPiece { seq, segment: segment.clone(), lived });
         self.names.insert(segment.stored.path.clone());
         let files = self.files_of_replaced(replaced);
@@ -422,10 +416,9 @@ impl Timeline {
         if first > last {
             return Vec::new();
         }
-        let inside = self.tail.range(first..=last).filter(|(_, piece)| piece.segment.last <= last);
-        let firsts: Vec<Revision> = inside.map(|(first, _)| *first).collect();
         self.expired_to = self.expired_to.max(Some(last));
-        firsts.iter().filter_map(|first| self.tail.remove(first)).map(|piece| piece.segment.stored).collect()
+        let inside = self.tail.extract_if(first..=last, |_, piece| piece.segment.last <= last);
+        inside.map(|(_, piece)| piece.segment.stored).collect()
     }
 
     /// Removes gaps and ranges of missing objects before the oldest remaining revision.

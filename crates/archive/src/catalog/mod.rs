@@ -129,6 +129,11 @@ pub struct Catalog {
     pub(crate) skips_row_gaps: bool,
 }
 
+/// A checkpoint or a history file, as its record names it.
+fn describe_file(path: StoredPath, bytes: &[u8]) -> Stored {
+    Stored { path, len: bytes.len() as u64, hash: Sha256::of(bytes).into(), locked_until_ms: None }
+}
+
 fn first_format() -> u32 {
     1
 }
@@ -284,10 +289,7 @@ impl Catalog {
     /// # Errors
     /// [`ErrorKind::RecordRejected`] if the draft does not come from [`Catalog::open`].
     pub fn begin(draft: Draft) -> Result<Self, Error> {
-        let link = draft.link();
-        let mut catalog = Self::opened(&draft.record, link).ok_or(Fault::NotTheFirst)?;
-        catalog.head = link;
-        Ok(catalog)
+        Ok(Self::opened(&draft.record, draft.link()).ok_or(Fault::NotTheFirst)?)
     }
 
     /// Drafts the next record.
@@ -328,15 +330,10 @@ impl Catalog {
     /// # Errors
     /// [`ErrorKind::RecordRejected`] if another record was committed since the draft was made.
     pub fn commit(&mut self, draft: Draft) -> Result<(), Error> {
-        if draft.record.prev != Some(self.head.sha256) || draft.record.seq != self.head.seq.next() {
-            return Err(Error::new(
-                ErrorKind::RecordRejected,
-                format!(
-                    "the draft is for record {}, but the next record is {}",
-                    draft.record.seq,
-                    self.head.seq.next()
-                ),
-            ));
+        let (seq, next) = (draft.record.seq, self.head.seq.next());
+        if draft.record.prev != Some(self.head.sha256) || seq != next {
+            let what = format!("the draft is for record {seq}, but the next record is {next}");
+            return Err(Error::new(ErrorKind::RecordRejected, what));
         }
         let link = draft.link();
         self.fold(&draft.record, link);
@@ -362,12 +359,7 @@ impl Catalog {
 
     /// The record for the checkpoint file with the content `bytes`.
     pub fn checkpoint_record(&self, bytes: &[u8]) -> RecordBody {
-        let stored = Stored {
-            path: names::checkpoint(self.head.seq.next()),
-            len: bytes.len() as u64,
-            hash: Sha256::of(bytes).into(),
-            locked_until_ms: None,
-        };
+        let stored = describe_file(names::checkpoint(self.head.seq.next()), bytes);
         let history = self.history.closed_files().map(|file| file.path.clone()).collect();
         RecordBody::Checkpoint(Checkpoint { stored, lived_ms: self.lived, history })
     }
@@ -482,11 +474,7 @@ impl Catalog {
     }
     /// Whether a file is a full snapshot, a change-log segment, a file of a row log or an index file in use.
     pub fn counts_on(&self, path: &StoredPath) -> bool {
-        let full = |line: &Timeline| line.fulls.values().any(|full| full.taken.stored.path == *path);
-        let tail = |line: &Timeline| line.tail.values().any(|piece| piece.segment.stored.path == *path);
-        let rows = |line: &Timeline| line.rows.files().any(|one| one.file.stored.path == *path);
-        self.timelines.values().any(|line| full(line) || tail(line) || rows(line))
-            || self.pieces.values().any(|piece| piece.stored.path == *path)
+        self.metadata_files().chain(self.pieces.values().map(|piece| &piece.stored)).any(|stored| stored.path == *path)
     }
     /// Whether a name is in use, or may be, if the history is not loaded.
     pub fn names(&self, path: &StoredPath) -> bool {

@@ -358,18 +358,14 @@ fn fold_all(
 fn missing_behind(from: Seq, first: Seq, files: &BTreeMap<Seq, &[u8]>, kept: Seq, damage: &mut Vec<Damage>) {
     let must = |seq: &Seq| *seq == Seq::FIRST || *seq >= kept;
     let absent = (from.0..first.0).map(Seq).filter(must).filter(|seq| !files.contains_key(seq));
-    let mut range: Option<(Seq, Seq)> = None;
+    let mut ranges: Vec<(Seq, Seq)> = Vec::new();
     for seq in absent {
-        range = match range {
-            Some((from, to)) if to.next() == seq => Some((from, seq)),
-            Some((from, to)) => {
-                damage.push(Damage::Missing { from, to });
-                Some((seq, seq))
-            }
-            None => Some((seq, seq)),
-        };
+        match ranges.last_mut() {
+            Some(range) if range.1.next() == seq => range.1 = seq,
+            _ => ranges.push((seq, seq)),
+        }
     }
-    damage.extend(range.map(|(from, to)| Damage::Missing { from, to }));
+    damage.extend(ranges.into_iter().map(|(from, to)| Damage::Missing { from, to }));
 }
 
 /// Reports the missing records in `from..to` for which no other damage was reported.

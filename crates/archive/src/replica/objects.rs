@@ -13,7 +13,7 @@ use crate::{
     Error,
     catalog::{Catalog, Timeline, Totals},
     ids::{Revision, SourcePath, StoredPath, TimelineId},
-    index::{Entry, Index, Line, ReferencedRange},
+    index::{Entry, Index, Line, ReferencedRange, apply_line},
     names::{self, Encoding, Version},
     record::{DamagedFile, Stored},
     retention::{ByUse, Kept, References},
@@ -72,23 +72,21 @@ pub fn plan_objects(
         copies: CopyCollector::default(),
         changes: ObjectChanges::default(),
     };
-    let mut plan_path =
-        |theirs: &[Entry], own: &[Entry]| planner.plan_path(&Vec::from_iter(theirs), &Vec::from_iter(own));
 
     if let Some(paths) = scope.paths {
         for path in paths.iter() {
-            plan_path(their_index.versions(&path).as_slice(), own_index.versions(&path).as_slice())?;
+            planner.plan_path(their_index.versions(&path).as_slice(), own_index.versions(&path).as_slice())?;
         }
     } else {
         let mut own_paths = own_index.paths().peekable();
         for (path, theirs) in their_index.paths() {
             while let Some((_, own)) = own_paths.next_if(|(other, _)| *other < path) {
-                plan_path(&[], &own)?;
+                planner.plan_path(&[], &own)?;
             }
             let own = own_paths.next_if(|(other, _)| *other == path).map(|(_, own)| own);
-            plan_path(&theirs, &own.unwrap_or_default())?;
+            planner.plan_path(&theirs, &own.unwrap_or_default())?;
         }
-        own_paths.try_for_each(|(_, own)| plan_path(&[], &own))?;
+        own_paths.try_for_each(|(_, own)| planner.plan_path(&[], &own))?;
     }
     Ok(ObjectChanges { copies: planner.copies.finish(), ..planner.changes })
 }
@@ -107,20 +105,20 @@ struct ObjectPlanner<'a> {
 
 impl ObjectPlanner<'_> {
     /// `theirs` and `own` are the versions of one path, oldest first.
-    fn plan_path(&mut self, theirs: &[&Entry], own: &[&Entry]) -> Result<(), Error> {
+    fn plan_path(&mut self, theirs: &[Entry], own: &[Entry]) -> Result<(), Error> {
         let partners = find_partners(theirs, own);
         let alone = own.iter().enumerate().filter(|(at, _)| !partners.contains(&Some(*at)));
         let mut versions: Vec<Entry> =
-            alone.map(|(_, entry)| Entry { uses: self.merge_uses(&entry.uses, &[]), ..(*entry).clone() }).collect();
+            alone.map(|(_, entry)| Entry { uses: self.merge_uses(&entry.uses, &[]), ..entry.clone() }).collect();
 
-        let chosen = Entry::keep_chosen(theirs.iter().copied().cloned().collect());
+        let chosen = Entry::keep_chosen(theirs.to_vec());
         for (at, (entry, partner)) in theirs.iter().zip(&partners).enumerate() {
             // damage to a version that no restore uses must not count against the replica
             let is_chosen = chosen.iter().any(|one| one.stored == entry.stored);
             // retention keeps the newest version as long as any other
             let completes_path = at + 1 == theirs.len() && !versions.is_empty();
             if let Some(partner) = partner {
-                versions.push(self.update(own[*partner], entry)?);
+                versions.push(self.update(&own[*partner], entry)?);
             } else if completes_path || is_chosen && self.is_needed(entry) {
                 let version = free_version(entry, &versions, own);
                 versions.push(self.add(entry, version)?);
@@ -131,10 +129,10 @@ impl ObjectPlanner<'_> {
         for entry in &versions {
             self.note_damage(entry);
         }
-        if !versions.iter().eq(own.iter().copied()) {
+        if versions != own {
             // no line can end a use of an older version, so all versions are replaced
             let removal =
-                |entry: &&Entry| Line::Removed { source: entry.source.clone(), stored: Some(entry.stored.clone()) };
+                |entry: &Entry| Line::Removed { source: entry.source.clone(), stored: Some(entry.stored.clone()) };
             self.changes.lines.extend(own.iter().map(removal).chain(versions.into_iter().map(Line::Mirrored)));
         }
         Ok(())
@@ -233,7 +231,7 @@ impl ObjectPlanner<'_> {
 }
 
 /// For each version of the origin, the position of the same one in `own`.
-fn find_partners(theirs: &[&Entry], own: &[&Entry]) -> Vec<Option<usize>> {
+fn find_partners(theirs: &[Entry], own: &[Entry]) -> Vec<Option<usize>> {
     let share_revision = |one: &Entry, other: &Entry| {
         let meets = |range: &ReferencedRange| {
             other.uses.iter().any(|used| used.meets(range.timeline, range.from, range.to.unwrap_or(Revision(i64::MAX))))
@@ -245,7 +243,7 @@ fn find_partners(theirs: &[&Entry], own: &[&Entry]) -> Vec<Option<usize>> {
     let mut partners = Vec::new();
     for entry in theirs {
         let is_free = |at: &usize| own[*at].has_same_content(entry) && !partners.contains(&Some(*at));
-        let partner = (0..own.len()).filter(is_free).find(|at| share_revision(entry, own[*at]));
+        let partner = (0..own.len()).filter(is_free).find(|at| share_revision(entry, &own[*at]));
         // the origin has expired the object and archived it again
         let again = || own.len().checked_sub(1).filter(|at| theirs.len() == 1 && is_free(at));
         let partner = partner.or_else(again);
@@ -255,13 +253,13 @@ fn find_partners(theirs: &[&Entry], own: &[&Entry]) -> Vec<Option<usize>> {
 }
 
 /// The origin's version of a new entry if that is free and follows the `earlier` ones; otherwise one after all others.
-fn free_version(entry: &Entry, earlier: &[Entry], own: &[&Entry]) -> Option<Version> {
+fn free_version(entry: &Entry, earlier: &[Entry], own: &[Entry]) -> Option<Version> {
     let version = entry.version();
     if earlier.iter().all(|other| other.version() < version) && own.iter().all(|other| other.version() != version) {
         return version;
     }
 
-    let highest = earlier.iter().chain(own.iter().copied()).filter_map(Entry::version).max();
+    let highest = earlier.iter().chain(own).filter_map(Entry::version).max();
     let next = highest.map(|highest| Version { revision: highest.revision.next(), ..highest });
     let first_use = entry.uses.first().map(|one| Version { timeline: one.timeline, revision: one.from });
     next.max(first_use).or(Some(Version { timeline: TimelineId(1), revision: Revision(1) }))
@@ -281,12 +279,9 @@ fn renamed(entry: &Entry, version: Option<Version>) -> Result<Stored, Error> {
 
 /// The versions as an index has them after it has read their lines.
 fn as_indexed(versions: Vec<Entry>) -> Vec<Entry> {
-    if versions.len() < 2 {
-        return versions;
-    }
-    let mut index = Index::new();
-    index.take(versions.into_iter().map(Line::Mirrored));
-    index.entries().collect()
+    let mut indexed = Vec::new();
+    versions.into_iter().for_each(|entry| apply_line(&mut indexed, Line::Mirrored(entry)));
+    indexed
 }
 
 fn sorted(mut uses: Vec<ReferencedRange>) -> Vec<ReferencedRange> {

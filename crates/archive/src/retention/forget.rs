@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use eyrie_text::{command, command_name};
 use serde::Serialize;
 
+use super::plan::joined;
 use super::points::kept_points;
 use super::{KeepReason, Kept, Policy};
 use crate::{
@@ -95,13 +96,8 @@ fn between(line: &Timeline, base: Revision, next: Option<Revision>) -> Expired {
     let is_inside = |revision: Revision| revision >= base && next.is_none_or(|next| revision < next);
     let fulls = line.fulls.values().filter(|full| is_inside(full.taken.revision)).map(|full| full.seq).collect();
 
-    let mut tails: Vec<TailRange> = Vec::new();
     let segments = line.tail.values().map(|piece| &piece.segment);
-    for segment in segments.filter(|segment| segment.first > base && next.is_none_or(|next| segment.last <= next)) {
-        match tails.last_mut() {
-            Some(range) if range.last.next() == segment.first => range.last = segment.last,
-            _ => tails.push(TailRange { timeline: line.id, first: segment.first, last: segment.last }),
-        }
-    }
+    let inside = segments.filter(|segment| segment.first > base && next.is_none_or(|next| segment.last <= next));
+    let tails = joined(inside.map(|one| TailRange { timeline: line.id, first: one.first, last: one.last }).collect());
     Expired { fulls, tails, policy: command_name!("forget").into(), ..Expired::default() }
 }

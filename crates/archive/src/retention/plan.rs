@@ -127,9 +127,7 @@ pub fn plan(catalog: &Catalog, policy: &Policy, now: UnixMillis) -> Result<Expir
         let decision = fulls.get(&full.seq).copied().map_or(Decision::Removed(DeleteReason::NoRule), Decision::Kept);
         items.push((full.seq, planner.item_of_full(line, full, decision)));
     }
-    for (seq, item) in tail {
-        items.push((seq, item));
-    }
+    items.extend(tail);
     items.extend(planner.superseded());
     items.extend(planner.records());
     items.sort_by_key(|(seq, _)| *seq);
@@ -221,7 +219,7 @@ impl ExpirePlan {
 }
 
 /// Merges adjacent ranges, so that the record stays small.
-fn joined(mut ranges: Vec<TailRange>) -> Vec<TailRange> {
+pub(super) fn joined(mut ranges: Vec<TailRange>) -> Vec<TailRange> {
     ranges.sort_by_key(|range| (range.timeline, range.first));
     let mut all: Vec<TailRange> = Vec::new();
     for range in ranges {

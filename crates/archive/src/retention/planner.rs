@@ -60,14 +60,19 @@ impl RetentionPlanner<'_> {
             }
         }
         for (_, full) in &all {
-            if self.ages.of(full.seq) < self.policy.min_age.millis() {
-                keep(full.seq, KeepReason::Young);
-            }
-            if let Some(until_ms) = full.taken.stored.locked_until_ms.filter(|until| *until > self.now) {
-                keep(full.seq, KeepReason::Locked { until_ms });
+            if let Some(why) = self.find_young_or_locked(self.ages.of(full.seq), &full.taken.stored) {
+                keep(full.seq, why);
             }
         }
         kept
+    }
+
+    /// Why a file of this age must stay although nothing needs it.
+    pub(super) fn find_young_or_locked(&self, age_ms: u64, file: &Stored) -> Option<KeepReason> {
+        if age_ms < self.policy.min_age.millis() {
+            return Some(KeepReason::Young);
+        }
+        file.locked_until_ms.filter(|until| *until > self.now).map(|until_ms| KeepReason::Locked { until_ms })
     }
 
     /// The newest verified full snapshot with at least ten times the keys of the newest full snapshot, if any.
@@ -179,11 +184,8 @@ impl RetentionPlanner<'_> {
         if let Some(why) = kept.get(&piece.segment.first) {
             return Decision::Kept(*why);
         }
-        if self.ages.of(piece.seq) < self.policy.min_age.millis() {
-            return Decision::Kept(KeepReason::Young);
-        }
-        match piece.segment.stored.locked_until_ms.filter(|until| *until > self.now) {
-            Some(until_ms) => Decision::Kept(KeepReason::Locked { until_ms }),
+        match self.find_young_or_locked(self.ages.of(piece.seq), &piece.segment.stored) {
+            Some(why) => Decision::Kept(why),
             None if unusable.contains(&piece.segment.first) => Decision::Removed(DeleteReason::NoBase),
             None => Decision::Removed(DeleteReason::BeforeTail),
         }
@@ -219,15 +221,8 @@ impl RetentionPlanner<'_> {
                     Decision::Removed(DeleteReason::Superseded)
                 };
             let bytes = old.files.iter().map(|file| file.len).fold(0, u64::saturating_add);
-            (
-                by,
-                PlannedItem {
-                    subject: RetainedItem::Superseded { by, files: old.files.len() },
-                    bytes,
-                    age_ms,
-                    decision,
-                },
-            )
+            let subject = RetainedItem::Superseded { by, files: old.files.len() };
+            (by, PlannedItem { subject, bytes, age_ms, decision })
         });
         planned.collect()
     }
@@ -243,15 +238,8 @@ impl RetentionPlanner<'_> {
         if before <= self.catalog.records_from() {
             return None;
         }
-        Some((
-            before,
-            PlannedItem {
-                subject: RetainedItem::Records { before },
-                bytes: 0,
-                age_ms,
-                decision: Decision::Removed(DeleteReason::Folded),
-            },
-        ))
+        let decision = Decision::Removed(DeleteReason::Folded);
+        Some((before, PlannedItem { subject: RetainedItem::Records { before }, bytes: 0, age_ms, decision }))
     }
 
     pub(super) fn item_of_full(&self, line: &Timeline, full: &Full, decision: Decision) -> PlannedItem {

@@ -50,11 +50,8 @@ impl RetentionPlanner<'_> {
         if is_needed {
             return Decision::Kept(KeepReason::RowsOfKeptPoint);
         }
-        if one.lived.age(self.ages.lived) < self.policy.min_age.millis() {
-            return Decision::Kept(KeepReason::Young);
-        }
-        match one.file.stored.locked_until_ms.filter(|until| *until > self.now) {
-            Some(until_ms) => Decision::Kept(KeepReason::Locked { until_ms }),
+        match self.find_young_or_locked(one.lived.age(self.ages.lived), &one.file.stored) {
+            Some(why) => Decision::Kept(why),
             None => Decision::Removed(DeleteReason::RowsFlushed),
         }
     }

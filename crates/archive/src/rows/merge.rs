@@ -38,7 +38,7 @@ impl Catalog {
     /// The number of files at the start that fit into one; at least 1.
     fn group_len(&self, files: &[RowLogFile]) -> usize {
         let is_short = |one: &RowLogFile| one.file.first == one.file.last && !self.is_damaged(&one.file.stored.path);
-        let recipients = |one: &RowLogFile| self.earlier_keys.partition_point(|period| period.until <= one.seq);
+        let recipients = |one: &RowLogFile| self.key_period_of(one.seq);
 
         let mut bytes = files.first().map_or(0, |first| first.file.stored.len);
         let fitting = files.windows(2).take_while(|two| {

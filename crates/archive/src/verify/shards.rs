@@ -4,12 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::file_of;
 use crate::{
     catalog::Catalog,
     ids::{ArchiveId, Revision, Seq, StoredPath, UnixMillis},
     limits::SHARD_AGE_MAX_MS,
-    names,
-    packs::pack_of,
     record::{Depth, Link, Stored, Verified},
     shard::Shard,
 };
@@ -99,10 +98,7 @@ impl ShardsDone {
 
     /// Whether a shard may have found the file or its pack damaged.
     pub(super) fn suspects(&self, stored: &Stored) -> bool {
-        let is_named = || {
-            self.damaged.contains(&stored.path)
-                || pack_of(stored).is_some_and(|pack| self.damaged.contains(&names::pack(pack)))
-        };
+        let is_named = || self.damaged.contains(&stored.path) || self.damaged.contains(&file_of(stored));
         (!self.damaged.is_empty() && is_named())
             || (!self.damaged_shards.is_empty() && self.damaged_shards.contains(&shard_of(stored, self.count).number))
     }
@@ -110,6 +106,5 @@ impl ShardsDone {
 
 /// All objects of a pack are in one shard.
 pub(super) fn shard_of(stored: &Stored, count: u32) -> Shard {
-    let pack = pack_of(stored).map(names::pack);
-    Shard::of_key(pack.as_ref().unwrap_or(&stored.path).as_str().as_bytes(), count)
+    Shard::of_key(file_of(stored).as_str().as_bytes(), count)
 }

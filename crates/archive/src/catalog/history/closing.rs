@@ -3,7 +3,7 @@
 use super::{ENDING, is_history_file};
 use crate::{
     Error,
-    catalog::{Catalog, TailPiece, Timeline},
+    catalog::{Catalog, TailPiece, Timeline, describe_file},
     codec,
     ids::{LivedMillis, Revision, Seq, Sha256, StoredPath, TimelineId},
     limits::{HISTORY_AGE_MS, HISTORY_ENTRIES_MAX, HISTORY_ENTRIES_MIN, HISTORY_OPEN_MAX},
@@ -37,7 +37,7 @@ impl Catalog {
         let runs_of_segments = self.timelines().flat_map(|line| self.runs_of_segments(line));
         if let Some((timeline, pieces)) = choose_run(runs_of_segments) {
             let bytes = codec::encode_state(self.format, &pieces);
-            let summary = summarize_segments(&pieces, describe(&path, &bytes));
+            let summary = summarize_segments(&pieces, describe_file(path.clone(), &bytes));
             let sizes = pieces.iter().map(|piece| piece.segment.stored.len);
             return Ok(Some(Closing { path, bytes, record: record(timeline, sizes, HistorySummary::Tail(summary)) }));
         }
@@ -49,7 +49,8 @@ impl Catalog {
         });
         Ok(choose_run(runs_of_rows).map(|((timeline, log), files)| {
             let bytes = codec::encode_state(self.format, &files);
-            let summary = HistorySummary::Rows { log, file: summarize_rows(&files, describe(&path, &bytes)) };
+            let summary =
+                HistorySummary::Rows { log, file: summarize_rows(&files, describe_file(path.clone(), &bytes)) };
             Closing { path, bytes, record: record(timeline, files.iter().map(|one| one.file.stored.len), summary) }
         }))
     }
@@ -112,7 +113,8 @@ impl Catalog {
         lived.age(self.lived) >= HISTORY_AGE_MS && !self.is_damaged(&stored.path) && !is_history_file(&stored.path)
     }
 
-    fn key_period_of(&self, seq: Seq) -> usize {
+    /// The position of the recipients of a record among those of all periods.
+    pub(crate) fn key_period_of(&self, seq: Seq) -> usize {
         self.earlier_keys.partition_point(|period| period.until <= seq)
     }
 }
@@ -123,10 +125,6 @@ fn choose_run<P, T>(runs: impl Iterator<Item = (P, Vec<T>)>) -> Option<(P, Vec<T
     let (place, mut run) = runs.inspect(|(_, run)| open += run.len()).max_by_key(|(_, run)| run.len())?;
     run.truncate(HISTORY_ENTRIES_MAX);
     (open > HISTORY_OPEN_MAX && run.len() >= HISTORY_ENTRIES_MIN).then_some((place, run))
-}
-
-fn describe(path: &StoredPath, bytes: &[u8]) -> Stored {
-    Stored { path: path.clone(), len: bytes.len() as u64, hash: Sha256::of(bytes).into(), locked_until_ms: None }
 }
 
 fn record(timeline: TimelineId, sizes: impl ExactSizeIterator<Item = u64>, summary: HistorySummary) -> RecordBody {
