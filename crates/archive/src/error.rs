@@ -38,7 +38,8 @@ pub enum ErrorKind {
 }
 
 /// A failed operation. This crate changes nothing, so its caller knows what is safe.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{}", eyrie_text::error_line(&self.what, "", self.next_step()))]
 pub struct Error {
     /// Kind of error.
     pub kind: ErrorKind,
@@ -95,14 +96,6 @@ impl Error {
         self.next.as_deref()
     }
 }
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&eyrie_text::error_line(&self.what, "", self.next_step()))
-    }
-}
-
-impl std::error::Error for Error {}
 
 impl From<Fault> for Error {
     fn from(fault: Fault) -> Self {

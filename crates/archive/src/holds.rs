@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     Error, ErrorKind,
     catalog::Catalog,
-    ids::{Revision, TimelineId, UnixMillis},
+    ids::{Revision, TimelineId, UnixMillis, stored_as_text},
 };
 
 /// Maximum length of a label in bytes.
@@ -148,19 +148,7 @@ impl FromStr for Label {
     }
 }
 
-impl TryFrom<String> for Label {
-    type Error = Error;
-
-    fn try_from(text: String) -> Result<Self, Error> {
-        text.parse()
-    }
-}
-
-impl From<Label> for String {
-    fn from(label: Label) -> Self {
-        label.as_str().to_owned()
-    }
-}
+stored_as_text!(Label);
 
 impl fmt::Display for Label {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

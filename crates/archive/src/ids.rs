@@ -32,6 +32,25 @@ macro_rules! plain {
 
 plain!(Seq, TimelineId);
 
+/// Implements the conversions with which serde stores a type as the text of its `Display` and `FromStr`.
+macro_rules! stored_as_text {
+    ($name:ident) => {
+        impl TryFrom<String> for $name {
+            type Error = <Self as std::str::FromStr>::Err;
+            fn try_from(text: String) -> Result<Self, Self::Error> {
+                text.parse()
+            }
+        }
+        impl From<$name> for String {
+            fn from(value: $name) -> Self {
+                value.to_string()
+            }
+        }
+    };
+}
+
+pub(crate) use stored_as_text;
+
 id!(
     /// Sequence number of a record in the catalog. The first is 1, and there are no gaps.
     Seq(u64)

@@ -228,18 +228,10 @@ pub struct Nonce(pub u32);
 /// # Errors
 /// The resulting name is too long.
 pub fn object(source: &SourcePath, wrap: Encoding) -> Result<StoredPath, Error> {
-    object_again(source, None, wrap)
+    object_file(source, None, None, wrap)
 }
 
-/// The name of a mirrored object with a version. The first version of a path has none.
-///
-/// # Errors
-/// The resulting name is too long.
-pub fn object_again(source: &SourcePath, version: Option<Version>, wrap: Encoding) -> Result<StoredPath, Error> {
-    object_file(source, None, version, wrap)
-}
-
-/// The name of a mirrored object with all its optional parts.
+/// The name of a mirrored object with all its optional parts. The first version of a path has no `version`.
 ///
 /// # Errors
 /// The resulting name is too long.

@@ -203,7 +203,7 @@ pub struct Plain {
 }
 
 /// The source of a backup.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Source {
     /// The etcd cluster id, 16 hexadecimal digits.
     pub cluster: String,

@@ -50,7 +50,7 @@ pub enum Step {
 }
 
 /// Describes what a restore does.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
 pub struct RestoreSteps {
     /// The steps in order. Objects are copied before the data directories are written.
     pub steps: Vec<Step>,
@@ -73,16 +73,7 @@ pub struct RestoreSteps {
 impl RestoreSteps {
     /// The steps for the metadata of a recovery point, and for the data directories of these members.
     pub fn new(target: &RecoveryPoint, members: &[String]) -> Self {
-        let mut plan = Self {
-            steps: Vec::new(),
-            read_bytes: 0,
-            objects: 0,
-            unlisted_objects: 0,
-            object_bytes: 0,
-            present: 0,
-            lost: lost_by_time(target),
-            notes: target.notes.clone(),
-        };
+        let mut plan = Self { lost: lost_by_time(target), notes: target.notes.clone(), ..Self::default() };
         plan.metadata(target);
         plan.steps.extend(members.iter().map(|name| Step::WriteMember { name: name.clone() }));
         plan.steps.push(Step::Verify);

@@ -203,7 +203,7 @@ fn rewritten() -> Vec<Entry> {
         entry.uses[0].timeline = TimelineId(timeline);
         let version = names::Version { timeline: TimelineId(timeline), revision: Revision(from) };
         let wrap = names::Encoding { zstd: true, age: true };
-        entry.stored.path = names::object_again(&entry.source, Some(version), wrap).unwrap();
+        entry.stored.path = names::object_file(&entry.source, None, Some(version), wrap).unwrap();
         entry
     };
     vec![entry("files/a", 1, &[(5, None)]), again(2, 1, 20), again(3, 2, 10)]

@@ -2,7 +2,6 @@
 
 pub(super) mod copied;
 mod damage;
-mod repacked;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,8 +15,7 @@ use crate::{
     merge::MergedRange,
     names::{self, CATALOG, CHECKPOINT, OBJECTS, PACKS},
     record::{DeletionDone, Expired, IndexMerged, Link, ObjectsMirrored, Record, RecordBody, Segment, Source, Stored},
-    record::{RowsCut, RowsMerged, TailCut},
-    rows::RowLogs,
+    record::{Repacked, RowsCut, RowsMerged, TailCut},
 };
 
 impl Catalog {
@@ -274,6 +272,14 @@ impl Catalog {
         covered.into_iter().for_each(|lost| self.found_well(&names::record(lost)));
     }
 
+    fn repack(&mut self, seq: Seq, repacked: &Repacked) {
+        self.names.extend(repacked.packs.iter().chain([&repacked.piece]).map(|file| file.path.clone()));
+        let stored = repacked.piece.clone();
+        self.pieces.insert(seq, Piece { stored, removes: false, objects: 0, bytes: 0, stored_bytes: 0, merged: None });
+        self.last_repack = Some(seq);
+        self.supersede(seq, repacked.packs.clone());
+    }
+
     fn supersede(&mut self, seq: Seq, files: Vec<Stored>) {
         for file in &files {
             self.found_well(&file.path);
@@ -350,31 +356,7 @@ impl Catalog {
 
 impl Timeline {
     pub(super) fn begun(id: TimelineId, at_ms: UnixMillis, source: Source) -> Self {
-        Self {
-            id,
-            began_at_ms: at_ms,
-            parent: None,
-            why: String::new(),
-            source,
-            fulls: BTreeMap::new(),
-            tail: BTreeMap::new(),
-            tail_head: None,
-            gaps: Vec::new(),
-            holes: BTreeMap::new(),
-            mirrored_to: None,
-            seen: None,
-            expired_to: None,
-            summaries: Vec::new(),
-            peaks: Vec::new(),
-            unnamed: Vec::new(),
-            segment_faults: Vec::new(),
-            accepted_faults: Vec::new(),
-            mended_faults: Vec::new(),
-            write_checks: Vec::new(),
-            outages: Vec::new(),
-            is_resumed: false,
-            rows: RowLogs::default(),
-        }
+        Self { id, began_at_ms: at_ms, source, ..Self::default() }
     }
 
     fn take(&mut self, full: Full) {

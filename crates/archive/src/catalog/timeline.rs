@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// A timeline: full snapshots and change log of one source between two restores.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Timeline {
     /// The timeline's id.
     pub id: TimelineId,
