@@ -5,7 +5,7 @@ use eyrie_archive::names::{self, Encoding};
 use eyrie_archive::record::{ObjectsMirrored, RowFile, RowLogStart, RowMark, RowsCut, WriterTookOver};
 use eyrie_archive::{Entry, Index, Line, RecordBody, ReferencedRange, Revision, Seq, SourcePath, TimelineId};
 
-use crate::common::{Archive, cut_record, full_record, hash, plain, stored};
+use crate::common::{Archive, cut_record, full_record, hash, plain, stored, unused_object};
 
 const TIMELINE: TimelineId = TimelineId(1);
 
@@ -119,18 +119,7 @@ fn write_one_file_per_period(periods: [&str; 4]) -> (Archive, Index) {
     let (source, lived_ms) = (SourcePath::new("object").unwrap(), archive.catalog.lived_at(archive.now));
     let (file, sha256) = (stored(names::object(&source, of_object).unwrap()), hash("object"));
     let uses = vec![ReferencedRange { timeline: TIMELINE, from: revision, to: Some(revision) }];
-    let entry = Entry {
-        source,
-        len: 1,
-        hash: sha256.into(),
-        content_sha256: None,
-        crc32c: None,
-        blocks: None,
-        stored: file,
-        lived_ms,
-        uses,
-        proof: None,
-    };
+    let entry = Entry { source, hash: sha256.into(), stored: file, lived_ms, uses, ..unused_object() };
     index.apply(&[Line::Mirrored(entry)]);
     let (piece, repaired) = (stored(names::index(Seq(1), "a", Encoding::default()).unwrap()), Vec::new());
     let mirrored = ObjectsMirrored { piece, objects: 1, bytes: 1, stored_bytes: 1, mirrored_to: None, repaired };

@@ -35,13 +35,10 @@ fn entry(source: &str, len: u64, uses: &[(i64, Option<i64>)]) -> Entry {
         hash: hash(source.as_str()).into(),
         source,
         len,
-        content_sha256: None,
-        crc32c: None,
-        blocks: None,
         stored,
         lived_ms: LivedMillis(5),
         uses,
-        proof: None,
+        ..common::unused_object()
     }
 }
 

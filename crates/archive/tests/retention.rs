@@ -9,11 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use eyrie_archive::{
     RecordBody, Revision, TimelineId, UnixMillis,
     record::DeletionDone,
-    retention::{Decision, KeepReason, Kept, Listed, LockPass, Period, Policy, RetainedItem, Rule, plan},
+    retention::{Decision, KeepReason, Kept, LockPass, Period, Policy, RetainedItem, Rule, plan},
 };
 use eyrie_test_support::{assert_says, phrase};
 
-use crate::common::{Archive, unused_object};
+use crate::common::{Archive, Listed, unused_object};
 use crate::random_history::RandomHistory;
 
 const HISTORIES: [u64; 2] = [1000, 100_000];

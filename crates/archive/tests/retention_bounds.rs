@@ -5,13 +5,13 @@ use eyrie_archive::record::{
     CheckedWrites, CollectionPeak, Decrease, HoleFound, IndexMerged, MilvusSummary, NamedPoint, Repacked, RowFile,
     RowLogStart, RowMark, RowsCut, Source, Stored, TailCut, TimelineBegan, WriteCheck,
 };
-use eyrie_archive::retention::{ByUse, Kept, Listed, ObjectPlan, Rule, plan, plan_forget};
+use eyrie_archive::retention::{ByUse, Kept, ObjectPlan, Rule, plan, plan_forget};
 use eyrie_archive::{
     Catalog, Entry, ExpirePlan, LivedMillis, Period, Policy, RecordBody, ReferencedRange, References, Revision, Seq,
     TimelineId, UnixMillis, names,
 };
 
-use crate::common::{Archive, full_record, plain, segment, source, stored, unused_object};
+use crate::common::{Archive, Listed, full_record, plain, segment, source, stored, unused_object};
 
 const HOUR: i64 = 3_600_000;
 const FIRST: TimelineId = TimelineId(1);

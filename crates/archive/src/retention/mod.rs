@@ -29,7 +29,7 @@ pub use self::{
     decision::{Decision, DeleteReason, KeepReason},
     forget::{ForgetPlan, check_forget, plan_forget},
     locks::LockPass,
-    objects::{ByUse, Kept, Listed, ObjectPlan, References, plan_objects},
+    objects::{ByUse, Kept, ObjectPlan, References, plan_objects},
     orphans::orphans,
     plan::{ExpirePlan, PlannedItem, RetainedItem, plan, plan_superseded},
     policy::{Period, Policy, Rule},

@@ -1,7 +1,5 @@
 //! Retention of objects: finds those that no kept revision references.
 
-use std::collections::BTreeSet;
-
 use eyrie_paged::{PagedList, PagedSet};
 use serde::{Deserialize, Serialize};
 
@@ -45,25 +43,6 @@ impl References for ByUse {
             let first = kept.partition_point(|kept| (kept.timeline, kept.to) < (one.timeline, one.from));
             open || kept.get(first).is_some_and(|kept| one.meets(kept.timeline, kept.from, kept.to))
         })
-    }
-}
-
-/// Uses the references computed from the metadata of specific revisions. Reports all objects as needed for any others.
-#[derive(Debug, Clone)]
-pub struct Listed<'a> {
-    /// The revisions that were read.
-    pub of: &'a [Kept],
-    /// All objects that any of them references.
-    pub objects: &'a BTreeSet<SourcePath>,
-}
-
-impl References for Listed<'_> {
-    fn need(&self, kept: &[Kept], object: &Entry) -> bool {
-        let looked = |kept: &Kept| {
-            let covers = |of: &&Kept| of.timeline == kept.timeline && of.from <= kept.from && of.to >= kept.to;
-            self.of.iter().any(|of| covers(&of))
-        };
-        !kept.iter().all(looked) || self.objects.contains(&object.source)
     }
 }
 

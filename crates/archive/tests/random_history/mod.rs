@@ -170,13 +170,10 @@ impl RandomHistory {
                 source,
                 len: 7,
                 hash: hash("7").into(),
-                content_sha256: None,
-                crc32c: None,
-                blocks: None,
                 stored,
                 lived_ms,
                 uses,
-                proof: None,
+                ..common::unused_object()
             }));
         }
         let open = |entry: &Entry| entry.uses.iter().any(|one| one.timeline == timeline && one.to.is_none());
