@@ -11,9 +11,8 @@ use super::format::{
     BLOCK_HEADER_LEN, Block, BlockIndex, FILE_END_LEN, FileEnd, HEADER_LEN, check_header, has_block_head,
     read_block_head, read_file_end,
 };
-use crate::files::{self, run_blocking};
 use crate::input::Input;
-use crate::{Error, Result, limits};
+use crate::{Error, Result, files, limits};
 
 const DATA: &str = "data.log";
 /// The writer of a segment holds a lock on this file.
@@ -152,30 +151,21 @@ impl SegmentFile {
     }
 }
 
-/// See [`crate::Queue::check_unlocked`].
-pub(crate) async fn check_unlocked(folder: &Path) -> Result<()> {
-    let folder = folder.to_owned();
-    run_blocking(move || refuse_writers(&folder)).await
-}
-
 /// See [`crate::Queue::move_aside`].
-pub(crate) async fn move_aside(folder: &Path, suffix: &str) -> Result<Vec<PathBuf>> {
-    let (folder, suffix) = (folder.to_owned(), suffix.to_owned());
-    run_blocking(move || {
-        if !files::exists(&folder)? {
-            return Ok(Vec::new());
-        }
-        refuse_writers(&folder)?;
+pub(super) fn move_aside(folder: &Path, suffix: &str) -> Result<Vec<PathBuf>> {
+    if !files::exists(folder)? {
+        return Ok(Vec::new());
+    }
+    check_unlocked(folder)?;
 
-        let target = files::name_aside(&folder, &suffix)?;
-        files::rename(&folder, &target)?;
-        files::sync(folder.parent().unwrap_or(&target))?;
-        Ok(vec![target])
-    })
-    .await
+    let target = files::name_aside(folder, suffix)?;
+    files::rename(folder, &target)?;
+    files::sync(folder.parent().unwrap_or(&target))?;
+    Ok(vec![target])
 }
 
-fn refuse_writers(folder: &Path) -> Result<()> {
+/// See [`crate::Queue::check_unlocked`].
+pub(super) fn check_unlocked(folder: &Path) -> Result<()> {
     for id in list_numbers(folder)? {
         let log = folder.join(id.to_string());
         for segment in list_numbers(&log)? {

@@ -5,15 +5,13 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use async_trait::async_trait;
-use prost::Message as _;
 
 use super::Position;
 use super::format::{Block, FileEnd};
 use super::local_log::{LocalLog, SegmentFile};
 use crate::batch::BatchBuilder;
 use crate::files::run_blocking;
-use crate::message::Envelope;
-use crate::{Batch, Channel, Error, Message, QueueReader, Result, limits};
+use crate::{Batch, Channel, Error, QueueReader, Result, limits};
 
 pub(crate) struct LocalReader {
     folder: PathBuf,
@@ -145,9 +143,8 @@ impl Scan {
 
         let Position { segment, entry: first } = self.next;
         for (entry, encoded) in (block.index.first_entry..).zip(block.entries).filter(|(entry, _)| *entry >= first) {
-            let Envelope { payload, properties } =
-                Envelope::decode(encoded).map_err(|_| file.damage("has an invalid message"))?;
-            self.batch.push(Message { id: Position { segment, entry }.id(), properties, payload });
+            let message = Position { segment, entry }.decode_entry(encoded);
+            self.batch.push(message.ok_or_else(|| file.damage("has an invalid message"))?);
             self.next.entry = entry + 1;
             if self.batch.is_full() {
                 return Ok(false);

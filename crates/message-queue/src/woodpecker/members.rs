@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use eyrie_api::unary::Unary;
 
-use super::servers::{LogStore, Status, describe_failure};
+use super::servers::{Servers, Status, describe_failure};
 use crate::{Error, Result};
 
 /// The request with which Milvus chooses the servers of a new segment. It changes nothing.
@@ -41,34 +41,36 @@ impl Unary for MembersRequest {
     type Response = MembersResponse;
 }
 
-/// The known servers and all their peers. Each known one is asked, because pools need not know each other.
-///
-/// # Errors
-/// None is known, or none responds.
-pub(super) async fn list_members(store: &mut dyn LogStore, known: &[String]) -> Result<Vec<String>> {
-    let mut members: BTreeSet<String> = known.iter().cloned().collect();
-    let mut outcome = Err(Error::unavailable(
-        "Woodpecker runs as a service, but neither the archived keys nor Milvus's archived settings name its servers",
-    ));
+impl Servers {
+    /// The known servers and all their peers. Each known one is asked, because pools need not know each other.
+    ///
+    /// # Errors
+    /// None is known, or none responds.
+    pub(super) async fn list_members(&mut self, known: &[String]) -> Result<Vec<String>> {
+        let mut members: BTreeSet<String> = known.iter().cloned().collect();
+        let mut outcome = Err(Error::unavailable(
+            "Woodpecker runs as a service, but neither the archived keys nor Milvus's archived settings name its servers",
+        ));
 
-    for server in known {
-        match ask(store, server).await {
-            Ok(peers) => {
-                members.extend(peers);
-                outcome = Ok(());
+        for server in known {
+            match self.list_peers(server).await {
+                Ok(peers) => {
+                    members.extend(peers);
+                    outcome = Ok(());
+                }
+                Err(error) if outcome.is_err() => outcome = Err(error),
+                Err(_) => {}
             }
-            Err(error) if outcome.is_err() => outcome = Err(error),
-            Err(_) => {}
         }
+        outcome.map(|()| members.into_iter().collect())
     }
-    outcome.map(|()| members.into_iter().collect())
-}
 
-async fn ask(store: &mut dyn LogStore, server: &str) -> Result<Vec<String>> {
-    let response = store.list_members(server, MembersRequest { filters: vec![Filter { limit: 0 }] }).await?;
-    let status = response.status.unwrap_or_default();
-    if status.code != 0 {
-        return Err(describe_failure(server, &status.reason));
+    async fn list_peers(&mut self, server: &str) -> Result<Vec<String>> {
+        let response = self.store.list_members(server, MembersRequest { filters: vec![Filter { limit: 0 }] }).await?;
+        let status = response.status.unwrap_or_default();
+        if status.code != 0 {
+            return Err(describe_failure(server, &status.reason));
+        }
+        Ok(response.members.into_iter().map(|member| member.address).collect())
     }
-    Ok(response.members.into_iter().map(|member| member.address).collect())
 }

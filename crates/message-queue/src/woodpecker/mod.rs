@@ -30,8 +30,9 @@ pub(crate) use self::store::Store;
 pub(crate) use self::writer::Writer;
 use crate::backend::Backend;
 use crate::files::run_blocking;
+use crate::message::Envelope;
 use crate::rebuild::Sink;
-use crate::{Channel, Error, Needs, Preparation, QueueReader, Result, Retention, limits};
+use crate::{Channel, Error, Message, Needs, Preparation, QueueReader, Result, Retention, limits};
 
 /// A decoded message ID. Entries count from 0 in each segment.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
@@ -55,6 +56,12 @@ impl Position {
 
     pub(crate) fn id(self) -> Bytes {
         self.encode_to_vec().into()
+    }
+
+    /// The message that the entry at this position has; `None` if it is invalid.
+    fn decode_entry(self, entry: Bytes) -> Option<Message> {
+        let Envelope { payload, properties } = Envelope::decode(entry).ok()?;
+        Some(Message { id: self.id(), properties, payload })
     }
 }
 
@@ -109,10 +116,8 @@ impl Backend for Store {
     }
 
     async fn check_unlocked(&self) -> Result<()> {
-        match self {
-            Self::Bucket(_) => Ok(()),
-            Self::Folder(path) => local_log::check_unlocked(path).await,
-        }
+        let Self::Folder(path) = self.clone() else { return Ok(()) };
+        run_blocking(move || local_log::check_unlocked(&path)).await
     }
 
     async fn check_needs(&self, _channels: &[Channel], _needs: &Needs) -> Result<Vec<Preparation>> {
@@ -120,8 +125,9 @@ impl Backend for Store {
     }
 
     async fn move_aside(&self, suffix: &str) -> Result<Vec<PathBuf>> {
-        match self {
-            Self::Folder(path) => local_log::move_aside(path, suffix).await,
+        let suffix = suffix.to_owned();
+        match self.clone() {
+            Self::Folder(path) => run_blocking(move || local_log::move_aside(&path, &suffix)).await,
             Self::Bucket(bucket) => Err(Error::not_empty(format!(
                 "Woodpecker's objects cannot be renamed; move everything below {bucket}/ elsewhere, for example with \
                  `aws s3 mv --recursive` or `mc mv --recursive`"

@@ -1,13 +1,10 @@
 //! One read of one log in the bucket.
 
-use prost::Message as _;
-
 use super::Position;
 use super::format::{Block, BlockHead, Footer};
 use super::log::{FOOTER_NAME, Log, Slot, block_name, find_lowest_block, find_missing_block};
 use super::read_ahead::ReadAhead;
 use crate::batch::BatchBuilder;
-use crate::message::Envelope;
 use crate::{Error, Message, Result, limits};
 
 /// One read of one log.
@@ -280,9 +277,8 @@ impl Scan {
             if entry < self.next.entry {
                 continue;
             }
-            let Envelope { payload, properties } =
-                Envelope::decode(encoded).map_err(|_| self.log.damage(segment, name, "has an invalid message"))?;
-            self.batch.push(Message { id: Position { segment, entry }.id(), properties, payload });
+            let message = Position { segment, entry }.decode_entry(encoded);
+            self.batch.push(message.ok_or_else(|| self.log.damage(segment, name, "has an invalid message"))?);
             self.next.entry = entry + 1;
             if self.is_lookup || self.batch.is_full() {
                 return Ok(false);

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint};
 
 use super::Position;
-use super::members::{MembersRequest, MembersResponse, list_members};
+use super::members::{MembersRequest, MembersResponse};
 use crate::{Error, ErrorKind, Result, limits};
 
 /// The segment is completed, and ends before the requested entry.
@@ -34,7 +34,7 @@ pub(super) trait LogStore: Send {
 
 /// The servers of the logs below one root path.
 pub(super) struct Servers {
-    store: Box<dyn LogStore>,
+    pub(super) store: Box<dyn LogStore>,
     logs: Bucket,
     /// Oldest first.
     bookmarks: Vec<Bookmark>,
@@ -275,11 +275,6 @@ impl Servers {
         failure.map_or(Ok(false), Err)
     }
 
-    /// See [`list_members`].
-    pub(super) async fn list_members(&mut self, known: &[String]) -> Result<Vec<String>> {
-        list_members(&mut *self.store, known).await
-    }
-
     pub(super) async fn has_any_log(&mut self, addresses: &[String], ids: &[u64]) -> bool {
         'servers: for server in addresses {
             for id in ids {
@@ -422,23 +417,20 @@ impl Servers {
 #[async_trait]
 impl LogStore for GrpcLogStore {
     async fn read(&mut self, server: &str, request: ReadRequest) -> Result<ReadResponse> {
-        let response = self.call(server, Call::new(request)).await?;
-        unary::decode(response).map_err(|status| describe_failure(server, status.message()))
+        self.call(server, request).await
     }
 
     async fn read_last_entry(&mut self, server: &str, request: LastEntryRequest) -> Result<LastEntryResponse> {
-        let response = self.call(server, Call::new(request)).await?;
-        unary::decode(response).map_err(|status| describe_failure(server, status.message()))
+        self.call(server, request).await
     }
 
     async fn list_members(&mut self, server: &str, request: MembersRequest) -> Result<MembersResponse> {
-        let response = self.call(server, Call::new(request)).await?;
-        unary::decode(response).map_err(|status| describe_failure(server, status.message()))
+        self.call(server, request).await
     }
 }
 
 impl GrpcLogStore {
-    async fn call(&mut self, server: &str, call: Call) -> Result<Bytes> {
+    async fn call<T: Unary>(&mut self, server: &str, request: T) -> Result<T::Response> {
         let channel = match self.channels.remove(server) {
             Some(channel) => channel,
             None => Endpoint::from_shared(format!("http://{server}"))
@@ -447,7 +439,7 @@ impl GrpcLogStore {
                 .connect_lazy(),
         };
 
-        let sent = unary::send(channel.clone(), tonic::Request::new(call), limits::RECORD_BYTES_MAX);
+        let sent = unary::send(channel.clone(), tonic::Request::new(Call::new(request)), limits::RECORD_BYTES_MAX);
         let response = tokio::time::timeout(limits::WOODPECKER_RESPONSE_TIMEOUT, sent)
             .await
             .map_err(|_| describe_failure(server, "it does not respond"))?
@@ -455,7 +447,7 @@ impl GrpcLogStore {
 
         // after a failure, the name is resolved again
         self.channels.insert(server.to_owned(), channel);
-        Ok(response)
+        unary::decode(response).map_err(|status| describe_failure(server, status.message()))
     }
 }
 

@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use eyrie_milvus::wal::{WoodpeckerSegment, WoodpeckerState};
 use eyrie_object_storage::bucket::Bucket;
-use prost::Message as _;
 use tokio::time::Instant;
 
 use super::Position;
@@ -17,8 +16,7 @@ use super::log::Log;
 use super::read_ahead::ReadAhead;
 use super::scan::{Scan, SegmentEnd};
 use super::servers::{Fetched, GrpcLogStore, LogStore, Servers, describe_withheld};
-use crate::message::Envelope;
-use crate::{Batch, Channel, Error, Message, Result, limits};
+use crate::{Batch, Channel, Error, Result, limits};
 
 type Segments = BTreeMap<i64, WoodpeckerSegment>;
 
@@ -385,11 +383,11 @@ async fn read_bucket(scan: &mut Scan) -> Result<Option<Stop>> {
 /// Adds all entries of a response, so that the next read begins at the server's bookmark.
 fn take(scan: &mut Scan, id: u64, entries: Vec<Bytes>) -> Result<()> {
     for encoded in entries {
-        let Ok(Envelope { payload, properties }) = Envelope::decode(encoded) else {
+        let Some(message) = scan.next.decode_entry(encoded) else {
             let segment = scan.next.segment;
             return Err(Error::damaged(format!("segment {segment} of Woodpecker's log {id} has an invalid message")));
         };
-        scan.batch.push(Message { id: scan.next.id(), properties, payload });
+        scan.batch.push(message);
         scan.next.entry += 1;
     }
     Ok(())

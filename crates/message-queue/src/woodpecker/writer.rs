@@ -44,6 +44,14 @@ struct NewLog {
     dry: DryLog,
 }
 
+/// Where and how the blocks of one channel are written.
+struct Output<'a> {
+    log: StoredLog,
+    format: WoodpeckerFormat,
+    channel: &'a Channel,
+    uploads: &'a mut Uploads,
+}
+
 /// The value of `logs/<channel>`.
 #[derive(prost::Message)]
 struct LogMetadata {
@@ -109,6 +117,7 @@ impl Sink for Writer {
         let id = channel.log_id.ok_or_else(|| Error::config(format!("Woodpecker has no log for {}", channel.name)))?;
         let new_log = self.logs.entry(channel.clone()).or_default();
         let log = new_log.open(self.store.as_ref(), id)?;
+        let mut output = Output { log, format: self.needs.woodpecker_format, channel, uploads: &mut self.uploads };
 
         for message in &messages[..present] {
             new_log.advance(channel, message)?;
@@ -117,7 +126,7 @@ impl Sink for Writer {
         let runs: Vec<_> = messages[present..].chunk_by(|a, b| segment_of(a) == segment_of(b)).collect();
         for run in runs {
             for group in write_groups(run, crate::limits::WRITE_BYTES) {
-                new_log.write_block(&log, self.needs.woodpecker_format, channel, group, &mut self.uploads).await?;
+                new_log.write_block(&mut output, group).await?;
             }
         }
 
@@ -138,19 +147,18 @@ impl Sink for Writer {
         for (channel, new_log) in &mut self.logs {
             let Some(id) = channel.log_id else { continue };
             let log = new_log.open(self.store.as_ref(), id)?;
+            let mut output = Output { log, format: self.needs.woodpecker_format, channel, uploads: &mut self.uploads };
 
             let next_segment = new_log.extent.map_or(0, |(_, last)| last.segment + 1);
             if self.needs.seals_woodpecker
                 && let Some((_, last)) = new_log.extent
             {
-                new_log
-                    .complete_segment(&log, self.needs.woodpecker_format, channel, last.segment, &mut self.uploads)
-                    .await?;
+                new_log.complete_segment(&mut output, last.segment).await?;
             }
 
             keys.push((format!("logs/{}", channel.name), Some(new_log.describe(id).encode_to_vec())));
             for segment in new_log.extent.map_or(0, |(first, _)| first.segment)..next_segment {
-                let footer = log.read_footer(segment).await?;
+                let footer = output.log.read_footer(segment).await?;
                 let metadata = describe_segment(&self.needs, segment, footer.as_ref(), new_log.newest_ms.cast_signed());
                 keys.push((format!("logs/{}/segments/{segment}", channel.name), Some(metadata.encode_to_vec())));
             }
@@ -185,14 +193,8 @@ impl NewLog {
     }
 
     /// Writes messages of one segment, after completing the segments before it.
-    async fn write_block(
-        &mut self,
-        log: &StoredLog,
-        format: WoodpeckerFormat,
-        channel: &Channel,
-        messages: &[Message],
-        uploads: &mut Uploads,
-    ) -> Result<()> {
+    async fn write_block(&mut self, output: &mut Output<'_>, messages: &[Message]) -> Result<()> {
+        let channel = output.channel;
         let previous_segment = self.extent.map(|(_, last)| last.segment);
         let first = self.advance(channel, &messages[0])?;
         for message in &messages[1..] {
@@ -200,19 +202,19 @@ impl NewLog {
         }
 
         for segment in previous_segment.unwrap_or(first.segment)..first.segment {
-            self.complete_segment(log, format, channel, segment, uploads).await?;
+            self.complete_segment(output, segment).await?;
         }
 
         let mut open = match self.segment.take() {
             Some(open) => open,
-            None => read_open_segment(log, channel, first.segment).await?,
+            None => read_open_segment(&output.log, channel, first.segment).await?,
         };
         let entries: Vec<_> = messages.iter().map(|message| message.envelope().encode_to_vec()).collect();
-        let (index, object) = encode_block(format, next_number(&open.blocks), first.entry, &entries)?;
+        let (index, object) = encode_block(output.format, next_number(&open.blocks), first.entry, &entries)?;
         if !open.strays.remove(&block_name(index.number)) {
             drop(entries);
-            log.append(first.segment, &open.blocks, object, uploads).await?;
-        } else if !log.has_block(first.segment, index, &entries).await? {
+            output.log.append(first.segment, &open.blocks, object, output.uploads).await?;
+        } else if !output.log.has_block(first.segment, index, &entries).await? {
             return Err(other_messages(channel));
         }
 
@@ -222,14 +224,8 @@ impl NewLog {
     }
 
     /// Writes the footer of a segment after all its blocks, unless an earlier writer has.
-    async fn complete_segment(
-        &mut self,
-        log: &StoredLog,
-        format: WoodpeckerFormat,
-        channel: &Channel,
-        segment: i64,
-        uploads: &mut Uploads,
-    ) -> Result<()> {
+    async fn complete_segment(&mut self, output: &mut Output<'_>, segment: i64) -> Result<()> {
+        let Output { log, format, channel, uploads } = output;
         let open = match self.segment.take() {
             Some(open) => open,
             None if log.read_footer(segment).await?.is_some() => return Ok(()),
@@ -239,7 +235,7 @@ impl NewLog {
             return Err(other_messages(channel));
         }
         uploads.flush().await?;
-        log.complete(segment, open.blocks, format).await
+        log.complete(segment, open.blocks, *format).await
     }
 
     /// The log is truncated just before its first message, where a reader from the start then begins.

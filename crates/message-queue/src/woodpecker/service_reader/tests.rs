@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use eyrie_object_storage::bucket::BucketUrl;
+use prost::Message as _;
 
 use super::super::format::{Footer, Placement, encode_block};
 use super::super::members::{Member, MembersRequest, MembersResponse};
@@ -12,6 +13,7 @@ use super::super::servers::{
 };
 use super::*;
 use crate::ErrorKind;
+use crate::message::Envelope;
 
 const LOG: u64 = 7;
 const ALL: [&str; 3] = ["a", "b", "c"];
