@@ -77,16 +77,12 @@ impl BatchBuilder {
 
     /// Ends the batch at the end of the channel.
     pub(crate) fn finish_at_end(self) -> Batch {
-        Batch { messages: self.messages, is_at_end: true, lacks_beginning: self.lacks_beginning, warning: self.warning }
+        Batch { is_at_end: true, ..self.finish_early() }
     }
 
     /// Ends the batch where more may follow.
     pub(crate) fn finish_early(self) -> Batch {
-        Batch {
-            messages: self.messages,
-            is_at_end: false,
-            lacks_beginning: self.lacks_beginning,
-            warning: self.warning,
-        }
+        let Self { messages, lacks_beginning, warning, .. } = self;
+        Batch { messages, is_at_end: false, lacks_beginning, warning }
     }
 }

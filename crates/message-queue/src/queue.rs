@@ -18,7 +18,7 @@ use crate::{Batch, Channel, Error, IdleChannel, Message, Needs, Preparation, Que
 #[derive(Clone, Debug)]
 pub struct Queue {
     backend: Arc<dyn Backend>,
-    kind: QueueKind,
+    pub(crate) kind: QueueKind,
     needs: Needs,
     /// The logs of a Woodpecker in Milvus's bucket.
     logs: Option<Bucket>,
@@ -286,10 +286,6 @@ impl Queue {
     /// The broker does not tell.
     pub async fn read_retention(&self, channels: &[Channel]) -> Result<Option<Retention>> {
         self.backend.read_retention(channels).await
-    }
-
-    pub(crate) fn kind(&self) -> QueueKind {
-        self.kind
     }
 
     fn open_dry_sink(&self, channels: &[Channel]) -> Box<dyn Sink> {

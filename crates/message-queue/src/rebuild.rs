@@ -75,7 +75,7 @@ impl Rebuilder {
 
     /// Compares the messages with those that the queue has, and gives them to the sink.
     async fn write(&mut self, channel: &Channel, mut messages: Vec<Message>) -> Result<()> {
-        let kind = self.queue.kind();
+        let kind = self.queue.kind;
         let unknown = || Error::config(format!("the writer was not opened for the channel {}", channel.name));
         let progress = self.channels.get_mut(channel).ok_or_else(unknown)?;
         let mut last_present = progress.last_id.clone();
@@ -126,7 +126,7 @@ impl QueueWriter for Rebuilder {
     async fn finish(self: Box<Self>) -> Result<Rebuilt> {
         self.check_complete()?;
         let Self { queue, mut sink, mut existing, channels, is_dry, .. } = *self;
-        let kind = queue.kind();
+        let kind = queue.kind;
 
         for (channel, progress) in &channels {
             if !progress.is_past_existing

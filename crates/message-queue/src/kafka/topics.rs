@@ -54,10 +54,8 @@ impl TopicPlan {
 
         let mut plan = Self {
             missing: channels.iter().map(|channel| channel.name.clone()).filter(is_missing).collect(),
-            others: Vec::new(),
-            raised_limit: None,
-            is_left_to_broker: false,
             batch_bytes_max: default_limit,
+            ..Self::default()
         };
         for Channel { name, .. } in channels {
             if let Some(topic) = find_topic(&metadata, name) {

@@ -70,7 +70,7 @@ impl Connection {
 
             connection = match found.proxy_through_service_url() {
                 true => Self::open_any(config, &credentials, Some(address)).await?,
-                false if connection.socket.name == name_broker(address) => connection,
+                false if connection.socket.name == format!("Pulsar at {address}") => connection,
                 false => Self::log_in(address, config, &credentials, None).await?,
             };
             if found.response() == LookupType::Connect {
@@ -233,10 +233,6 @@ pub(super) fn command(kind: Type) -> BaseCommand {
 
 pub(super) async fn read_credentials(config: &PulsarConfig) -> Result<Credentials> {
     Credentials::read(config.tls.as_ref(), config.token.as_ref()).await
-}
-
-fn name_broker(address: &str) -> String {
-    format!("Pulsar at {address}")
 }
 
 /// The library's decoder ends at 5 MiB, and Milvus's chart lets messages have 100.

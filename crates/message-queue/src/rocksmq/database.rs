@@ -15,6 +15,7 @@ use super::rocksdb::table::Table;
 use super::scan::Scan;
 use crate::{Batch, Error, Result, limits};
 
+#[derive(Default)]
 pub(super) struct Database {
     path: PathBuf,
     manifest: Option<Manifest>,
@@ -42,13 +43,7 @@ enum Stop {
 
 impl Database {
     pub(super) fn new(path: &Path) -> Self {
-        Self {
-            path: path.to_owned(),
-            manifest: None,
-            logs: BTreeMap::new(),
-            tables: BTreeMap::new(),
-            table_ends: HashMap::new(),
-        }
+        Self { path: path.to_owned(), ..Self::default() }
     }
 
     pub(super) fn read(&mut self, topic: &str, from: i64, max_bytes: usize) -> Result<Batch> {

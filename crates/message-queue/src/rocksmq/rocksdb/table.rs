@@ -22,6 +22,7 @@ const CRC32C: u8 = 1;
 const VALUE: u8 = 1;
 
 /// What is needed to search a table. It is small, and holds no file open.
+#[derive(Default)]
 pub(crate) struct Table {
     path: PathBuf,
     index: Handle,
@@ -33,13 +34,7 @@ pub(crate) struct Table {
 impl Table {
     pub(crate) fn open(path: PathBuf) -> Result<Self> {
         let file = TableFile::open(&path)?;
-        let mut table = Self {
-            path,
-            index: Handle::default(),
-            index_has_user_keys: false,
-            index_has_deltas: false,
-            deletions: Vec::new(),
-        };
+        let mut table = Self { path, ..Self::default() };
         table.read_metadata(&file).map_err(|error| error.within(table.path.display()))?;
         Ok(table)
     }
