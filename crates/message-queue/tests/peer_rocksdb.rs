@@ -161,7 +161,9 @@ async fn rocksdb_opens_and_continues_a_rebuilt_queue() {
     assert_same(&read_all(&mut *queue(&path).reader(), &channel(1), START, 1 << 20).await.unwrap(), &written);
 
     let refusals = [queue(&path).move_aside("old").await.err(), queue(&path).writer(&[channel(1)]).await.err()];
-    assert!(refusals.iter().all(|error| error.as_ref().is_some_and(|error| error.cause.contains("in use"))));
+    for error in refusals {
+        eyrie_test_support::assert_says!(error.unwrap().cause, "queue_is_in_use");
+    }
     drop(rocksdb);
     assert_eq!(queue(&path).move_aside("old").await.unwrap().len(), 2);
 }

@@ -71,7 +71,7 @@ async fn a_file_of_a_newer_version_is_read_with_a_warning() {
 
     let batch = queue.reader().read(&channel(1), KIND.start(), 1 << 30).await.unwrap();
     assert_same(&batch.messages, &all);
-    assert!(batch.warning.unwrap().contains("version 7"));
+    eyrie_test_support::assert_says!(batch.warning.unwrap(), "version_is_unknown", 7);
 }
 
 #[tokio::test]

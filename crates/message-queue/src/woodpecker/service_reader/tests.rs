@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use eyrie_object_storage::bucket::BucketUrl;
+use eyrie_test_support::assert_says;
 use prost::Message as _;
 
 use super::super::format::{Footer, Placement, encode_block};
@@ -328,7 +329,7 @@ async fn a_log_whose_archived_keys_name_no_server_is_found_through_a_seed() {
     assert!(batch.is_at_end);
 
     let failure = service.reader().read(LOG, archived(&none, &[]), at(0, 0), usize::MAX).await.unwrap_err();
-    assert!(failure.cause.contains("name its servers"), "{failure}");
+    assert_says!(failure.cause, "servers_are_unknown");
 }
 
 #[tokio::test]
