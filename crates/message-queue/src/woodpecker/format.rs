@@ -84,7 +84,7 @@ impl Block {
         let size = to_u32(object.len())?;
         let warning = check_header(object.clone())?;
         let mut input = Input::new(object);
-        let (index, checksum) = read_block_head(&mut input)?;
+        let BlockHead { index, checksum } = read_block_head(&mut input)?;
         if index.size != size || checksum != crc32fast::hash(input.rest()) {
             return Err(Error::damaged("the block has a wrong length or checksum"));
         }
@@ -112,13 +112,12 @@ impl BlockHead {
     pub(super) const LEN_MAX: usize = HEADER_LEN + BLOCK_HEADER_LEN;
 
     pub(super) fn decode(start: Bytes) -> Result<Self> {
-        let (index, checksum) = read_block_head(&mut Input::new(start))?;
-        Ok(Self { index, checksum })
+        read_block_head(&mut Input::new(start))
     }
 }
 
-/// Reads the records before a block's entries. Returns its index, and the checksum of the entries.
-pub(super) fn read_block_head(input: &mut Input) -> Result<(BlockIndex, u32)> {
+/// Reads the records before a block's entries.
+fn read_block_head(input: &mut Input) -> Result<BlockHead> {
     let len_before = input.rest().len();
     let (mut kind, mut body) = read_record(input)?;
     if kind == HEADER {
@@ -133,12 +132,12 @@ pub(super) fn read_block_head(input: &mut Input) -> Result<(BlockIndex, u32)> {
     let first_entry = read_entry(&mut body)?;
     let last_entry = read_entry(&mut body)?;
     let size = to_u32(len_before - input.rest().len() + body.u32()? as usize)?;
-    Ok((BlockIndex { number, size, first_entry, last_entry }, body.u32()?))
+    Ok(BlockHead { index: BlockIndex { number, size, first_entry, last_entry }, checksum: body.u32()? })
 }
 
 /// Whether the header of a block begins at any offset of these bytes.
 pub(super) fn has_block_head(bytes: &Bytes) -> bool {
-    let is_head = |start: usize| read_block_head(&mut Input::new(bytes.slice(start..start + BLOCK_HEADER_LEN))).is_ok();
+    let is_head = |start: usize| BlockHead::decode(bytes.slice(start..start + BLOCK_HEADER_LEN)).is_ok();
     bytes.windows(BLOCK_HEADER_LEN).enumerate().any(|(start, window)| window[4] == BLOCK_HEADER && is_head(start))
 }
 

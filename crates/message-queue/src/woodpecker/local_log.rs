@@ -8,10 +8,9 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use super::format::{
-    BLOCK_HEADER_LEN, Block, BlockIndex, FILE_END_LEN, FileEnd, HEADER_LEN, check_header, has_block_head,
-    read_block_head, read_file_end,
+    BLOCK_HEADER_LEN, Block, BlockHead, BlockIndex, FILE_END_LEN, FileEnd, HEADER_LEN, check_header, has_block_head,
+    read_file_end,
 };
-use crate::input::Input;
 use crate::{Error, Result, files, limits};
 
 const DATA: &str = "data.log";
@@ -97,14 +96,14 @@ impl LocalLog {
 impl SegmentFile {
     /// The block at an offset, if it is there in its whole length. Its entries are not read.
     pub(super) fn find_block(&self, offset: u64) -> Result<Option<BlockIndex>> {
-        let head_len = if offset == 0 { HEADER_LEN + BLOCK_HEADER_LEN } else { BLOCK_HEADER_LEN };
+        let head_len = if offset == 0 { BlockHead::LEN_MAX } else { BLOCK_HEADER_LEN };
         let head = self.read(offset, head_len)?;
         if head.len() < head_len {
             return Ok(None);
         }
 
-        match read_block_head(&mut Input::new(head)) {
-            Ok((index, _)) => Ok((offset + u64::from(index.size) <= self.len).then_some(index)),
+        match BlockHead::decode(head) {
+            Ok(BlockHead { index, .. }) => Ok((offset + u64::from(index.size) <= self.len).then_some(index)),
             // the index, or what a crash has left
             Err(_) => Ok(None),
         }
@@ -131,8 +130,8 @@ impl SegmentFile {
     /// Whether a block begins anywhere after an offset at which none can be read.
     pub(super) fn has_block_after(&self, offset: u64) -> Result<bool> {
         // A block that is being written has a header, and rows in it could look like another one.
-        let head = self.read(offset, HEADER_LEN + BLOCK_HEADER_LEN)?;
-        if let Ok((index, _)) = read_block_head(&mut Input::new(head)) {
+        let head = self.read(offset, BlockHead::LEN_MAX)?;
+        if let Ok(BlockHead { index, .. }) = BlockHead::decode(head) {
             return Ok(self.find_block(offset + u64::from(index.size))?.is_some());
         }
         Ok(has_block_head(&self.read(offset + 1, limits::RECORD_BYTES_MAX)?))

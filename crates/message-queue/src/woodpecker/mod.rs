@@ -25,7 +25,7 @@ use prost::Message as _;
 use self::local_reader::LocalReader;
 use self::reader::Reader;
 pub(crate) use self::servers::has_any_log;
-use self::service_reader::{Keys, ServiceReader};
+use self::service_reader::ServiceReader;
 pub(crate) use self::store::Store;
 pub(crate) use self::writer::Writer;
 use crate::backend::Backend;
@@ -74,7 +74,7 @@ impl Store {
         }
         match self {
             Self::Bucket(bucket) if channel.is_served() => {
-                Ok(!ServiceReader::new(bucket).has_recent_messages(id, Keys::of(channel)).await?)
+                Ok(!ServiceReader::new(bucket).has_recent_messages(id, channel).await?)
             }
             Self::Bucket(_) | Self::Folder(_) => Ok(true),
         }

@@ -14,7 +14,7 @@ use super::Position;
 use super::log::{Log, block_name, find_missing_block};
 use super::read_ahead::ReadAhead;
 use super::scan::{KnownBlock, LogEnd, Place, Scan, Search, look_up};
-use super::service_reader::{Keys, ServiceReader};
+use super::service_reader::ServiceReader;
 use crate::batch::BatchBuilder;
 use crate::{Batch, Channel, IdleChannel, Message, QueueReader, Result, limits};
 
@@ -75,7 +75,7 @@ impl QueueReader for Reader {
         let Some(id) = channel.log_id else { return Ok(BatchBuilder::new(from.id(), max_bytes).finish_at_end()) };
         let cursor = self.cursors.remove(&id).filter(|cursor| cursor.message.id == from.id());
         if channel.is_served() {
-            return self.service.read(id, Keys::of(channel), from, max_bytes).await;
+            return self.service.read(id, channel, from, max_bytes).await;
         }
 
         let log = Log::new(&self.bucket, id)?;

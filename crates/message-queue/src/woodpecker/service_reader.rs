@@ -20,13 +20,6 @@ use crate::{Batch, Channel, Error, Result, limits};
 
 type Segments = BTreeMap<i64, WoodpeckerSegment>;
 
-/// What the keys say about a log. See [`Channel`].
-#[derive(Clone, Copy)]
-pub(super) struct Keys<'a> {
-    segments: &'a Segments,
-    later_servers: Option<&'a [String]>,
-}
-
 pub(super) struct ServiceReader {
     bucket: Bucket,
     servers: Servers,
@@ -67,12 +60,6 @@ enum Stop {
     },
 }
 
-impl<'a> Keys<'a> {
-    pub(super) fn of(channel: &'a Channel) -> Self {
-        Self { segments: &channel.segments, later_servers: channel.later_servers.as_deref() }
-    }
-}
-
 impl ServiceReader {
     pub(super) fn new(bucket: &Bucket) -> Self {
         Self::with_store(bucket, Box::new(GrpcLogStore::default()))
@@ -92,15 +79,15 @@ impl ServiceReader {
     }
 
     /// See [`crate::QueueReader::read`].
-    pub(super) async fn read(&mut self, id: u64, keys: Keys<'_>, from: Position, max_bytes: usize) -> Result<Batch> {
+    pub(super) async fn read(&mut self, id: u64, channel: &Channel, from: Position, max_bytes: usize) -> Result<Batch> {
         self.withheld_end = None;
         let mut scan = Scan::new(Log::new(&self.bucket, id)?, from, max_bytes);
         if let Some((_, ahead)) = self.ahead.take().filter(|(last, _)| *last == (id, from)) {
             scan.ahead = ahead;
         }
-        let outcome = match keys.later_servers {
-            None => self.follow(&mut scan, id, keys.segments).await,
-            Some(known) => self.search(&mut scan, id, keys.segments, known).await,
+        let outcome = match &channel.later_servers {
+            None => self.follow(&mut scan, id, &channel.segments).await,
+            Some(known) => self.search(&mut scan, id, &channel.segments, known).await,
         };
 
         if matches!(outcome, Ok(false)) {
@@ -122,9 +109,9 @@ impl ServiceReader {
     }
 
     /// Whether the last two segments have a message. The last one may just have been begun.
-    pub(super) async fn has_recent_messages(&mut self, id: u64, keys: Keys<'_>) -> Result<bool> {
-        let segment = keys.segments.keys().rev().take(2).min().copied().unwrap_or_default();
-        Ok(!self.read(id, keys, Position { segment, entry: 0 }, 0).await?.messages.is_empty())
+    pub(super) async fn has_recent_messages(&mut self, id: u64, channel: &Channel) -> Result<bool> {
+        let segment = channel.segments.keys().rev().take(2).min().copied().unwrap_or_default();
+        Ok(!self.read(id, channel, Position { segment, entry: 0 }, 0).await?.messages.is_empty())
     }
 
     /// Reads with current keys. Returns whether it has reached the end of the log.

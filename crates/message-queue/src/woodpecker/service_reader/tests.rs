@@ -63,12 +63,12 @@ fn keys(all: &[(i64, WoodpeckerState, i64)]) -> Segments {
     all.iter().map(|(number, state, last_entry)| (*number, describe(*state, *last_entry))).collect()
 }
 
-fn current(segments: &Segments) -> Keys<'_> {
-    Keys { segments, later_servers: None }
+fn current(segments: &Segments) -> Channel {
+    Channel { segments: Arc::new(segments.clone()), ..Channel::new("dml_0".into(), Some(LOG)) }
 }
 
-fn archived<'a>(segments: &'a Segments, known: &'a [String]) -> Keys<'a> {
-    Keys { segments, later_servers: Some(known) }
+fn archived(segments: &Segments, known: &[String]) -> Channel {
+    Channel { later_servers: Some(known.to_vec()), ..current(segments) }
 }
 
 fn one_active() -> Segments {
@@ -168,7 +168,7 @@ async fn a_log_is_read_from_the_bucket_and_from_the_servers_up_to_the_last_ackno
     service.put(&ALL, 6, File { stored: 2, confirmed: 1, has_footer: false });
     let keys = keys(&[(3, Sealed, 1), (4, Sealed, -1), (5, Completed, 1), (6, Active, -1)]);
 
-    let batch = service.reader().read(LOG, current(&keys), at(0, 0), usize::MAX).await.unwrap();
+    let batch = service.reader().read(LOG, &current(&keys), at(0, 0), usize::MAX).await.unwrap();
     assert_eq!(contents(&batch), "3/0 3/1 5/0 5/1 6/0 6/1");
     assert!(batch.is_at_end);
     assert_eq!(batch.messages[3].id, at(5, 1).id());
@@ -182,12 +182,12 @@ async fn one_server_that_is_behind_or_stopped_hides_nothing_and_two_stopped_ones
     service.stop("b");
     let mut reader = service.reader();
 
-    let batch = reader.read(LOG, current(&one_active()), at(0, 1), usize::MAX).await.unwrap();
+    let batch = reader.read(LOG, &current(&one_active()), at(0, 1), usize::MAX).await.unwrap();
     assert_eq!(contents(&batch), "0/1 0/2 0/3");
     assert!(batch.is_at_end);
 
     service.stop("c");
-    let failure = reader.read(LOG, current(&one_active()), at(0, 1), usize::MAX).await.unwrap_err();
+    let failure = reader.read(LOG, &current(&one_active()), at(0, 1), usize::MAX).await.unwrap_err();
     assert_eq!(failure.kind, ErrorKind::Unavailable);
 }
 
@@ -197,7 +197,7 @@ async fn a_follower_makes_no_server_search_its_whole_segment() {
     let mut reader = service.reader();
     for last in (5..500).step_by(5) {
         service.write(&ALL, 0, last);
-        let batch = reader.read(LOG, current(&one_active()), at(0, last - 5), usize::MAX).await.unwrap();
+        let batch = reader.read(LOG, &current(&one_active()), at(0, last - 5), usize::MAX).await.unwrap();
         assert_eq!(batch.messages.len(), 6);
     }
     assert!(service.state.lock().unwrap().longest_search <= 5);
@@ -210,7 +210,7 @@ async fn old_keys_lead_to_the_entries_and_segments_that_followed_them() {
     service.seal(1, 0).await;
     service.write(&ALL, 2, 0);
 
-    let batch = service.reader().read(LOG, current(&one_active()), at(0, 1), usize::MAX).await.unwrap();
+    let batch = service.reader().read(LOG, &current(&one_active()), at(0, 1), usize::MAX).await.unwrap();
     assert_eq!(contents(&batch), "0/1 0/2 1/0 2/0");
 }
 
@@ -221,7 +221,7 @@ async fn restarted_servers_are_neither_a_loss_nor_the_end_unless_they_have_nothi
     let mut reader = service.reader();
 
     for (entry, is_last) in [(3, false), (4, true), (4, true)] {
-        let failure = reader.read(LOG, current(&one_active()), at(0, entry), 0).await.unwrap_err();
+        let failure = reader.read(LOG, &current(&one_active()), at(0, entry), 0).await.unwrap_err();
         assert_eq!(failure.kind, ErrorKind::Withheld);
         assert_eq!(reader.ends_with(LOG, at(0, entry)), is_last, "{entry}");
     }
@@ -230,11 +230,11 @@ async fn restarted_servers_are_neither_a_loss_nor_the_end_unless_they_have_nothi
 #[tokio::test]
 async fn only_all_servers_show_that_a_message_is_lost() {
     let service = Service::new("emptied");
-    let batch = service.reader().read(LOG, current(&one_active()), at(0, 4), 0).await.unwrap();
+    let batch = service.reader().read(LOG, &current(&one_active()), at(0, 4), 0).await.unwrap();
     assert!(batch.messages.is_empty() && batch.is_at_end);
 
     service.stop("c");
-    assert!(service.reader().read(LOG, current(&one_active()), at(0, 4), 0).await.is_err());
+    assert!(service.reader().read(LOG, &current(&one_active()), at(0, 4), 0).await.is_err());
 }
 
 #[tokio::test]
@@ -244,7 +244,7 @@ async fn a_sealed_segment_that_the_bucket_has_lost_is_a_gap() {
     service.write(&ALL, 1, 0);
     let keys = keys(&[(0, WoodpeckerState::Sealed, 1), (1, WoodpeckerState::Active, -1)]);
 
-    assert_eq!(contents(&service.reader().read(LOG, current(&keys), at(0, 1), usize::MAX).await.unwrap()), "1/0");
+    assert_eq!(contents(&service.reader().read(LOG, &current(&keys), at(0, 1), usize::MAX).await.unwrap()), "1/0");
 }
 
 #[tokio::test]
@@ -254,7 +254,7 @@ async fn a_rebuilt_log_is_read_without_any_server() {
     ALL.into_iter().for_each(|server| service.stop(server));
     let keys = keys(&[(1, WoodpeckerState::Sealed, 1)]);
 
-    let batch = service.reader().read(LOG, current(&keys), at(0, 0), usize::MAX).await.unwrap();
+    let batch = service.reader().read(LOG, &current(&keys), at(0, 0), usize::MAX).await.unwrap();
     assert_eq!(contents(&batch), "1/0 1/1");
     assert!(batch.is_at_end);
 }
@@ -280,13 +280,13 @@ async fn with_archived_keys_only_a_quorum_shows_that_no_segment_follows() {
     let known = ALL.map(str::to_owned);
 
     service.stop("b");
-    assert!(reader.read(LOG, archived(&keys, &known), at(1, 0), usize::MAX).await.unwrap().is_at_end);
+    assert!(reader.read(LOG, &archived(&keys, &known), at(1, 0), usize::MAX).await.unwrap().is_at_end);
 
     service.write(&["b", "c"], 2, 0);
     for server in ["c", "a"] {
         service.stop(server);
-        assert!(!reader.read(LOG, archived(&keys, &known), at(1, 0), usize::MAX).await.unwrap().is_at_end, "{server}");
-        let failure = reader.read(LOG, archived(&keys, &known), at(1, 1), usize::MAX).await.unwrap_err();
+        assert!(!reader.read(LOG, &archived(&keys, &known), at(1, 0), usize::MAX).await.unwrap().is_at_end, "{server}");
+        let failure = reader.read(LOG, &archived(&keys, &known), at(1, 1), usize::MAX).await.unwrap_err();
         assert_eq!(failure.kind, ErrorKind::Unavailable, "{server}");
     }
 }
@@ -298,7 +298,7 @@ async fn a_restarted_server_hides_no_entry_that_another_one_returns() {
     service.put(&["b"], 0, File { stored: 3, confirmed: -1, has_footer: false });
     service.write(&["c"], 0, 3);
 
-    let batch = service.reader().read(LOG, current(&one_active()), at(0, 1), usize::MAX).await.unwrap();
+    let batch = service.reader().read(LOG, &current(&one_active()), at(0, 1), usize::MAX).await.unwrap();
     assert_eq!(contents(&batch), "0/1 0/2 0/3");
     assert!(batch.is_at_end);
 }
@@ -309,10 +309,10 @@ async fn restarted_servers_show_the_end_only_if_they_have_stored_nothing_after_i
         let service = Service::new("two-restarted");
         service.write(&ALL, 0, 1);
         let mut reader = service.reader();
-        assert!(reader.read(LOG, current(&one_active()), at(0, 1), usize::MAX).await.unwrap().is_at_end);
+        assert!(reader.read(LOG, &current(&one_active()), at(0, 1), usize::MAX).await.unwrap().is_at_end);
 
         service.put(&["b", "c"], 0, File { stored, confirmed: -1, has_footer: false });
-        let read = reader.read(LOG, current(&one_active()), at(0, 1), usize::MAX).await;
+        let read = reader.read(LOG, &current(&one_active()), at(0, 1), usize::MAX).await;
         assert_eq!(read.map(|batch| batch.is_at_end).map_err(|error| error.kind), expected);
     }
 }
@@ -324,11 +324,11 @@ async fn a_log_whose_archived_keys_name_no_server_is_found_through_a_seed() {
     let none = Segments::new();
     let seeds = ["a".to_owned()];
 
-    let batch = service.reader().read(LOG, archived(&none, &seeds), at(0, 0), usize::MAX).await.unwrap();
+    let batch = service.reader().read(LOG, &archived(&none, &seeds), at(0, 0), usize::MAX).await.unwrap();
     assert_eq!(contents(&batch), "0/0 0/1");
     assert!(batch.is_at_end);
 
-    let failure = service.reader().read(LOG, archived(&none, &[]), at(0, 0), usize::MAX).await.unwrap_err();
+    let failure = service.reader().read(LOG, &archived(&none, &[]), at(0, 0), usize::MAX).await.unwrap_err();
     assert_says!(failure.cause, "servers_are_unknown");
 }
 
@@ -342,13 +342,13 @@ async fn a_later_segment_is_found_on_servers_that_no_key_names() {
     let keys = one_active();
     let known = ALL.map(str::to_owned);
 
-    let batch = service.reader().read(LOG, archived(&keys, &known), at(0, 1), usize::MAX).await.unwrap();
+    let batch = service.reader().read(LOG, &archived(&keys, &known), at(0, 1), usize::MAX).await.unwrap();
     assert_eq!(contents(&batch), "0/1 1/0 1/1");
     assert!(batch.is_at_end);
 
     // these two may have a further segment
     service.stop("b");
-    let failure = service.reader().read(LOG, archived(&keys, &known), at(1, 1), usize::MAX).await.unwrap_err();
+    let failure = service.reader().read(LOG, &archived(&keys, &known), at(1, 1), usize::MAX).await.unwrap_err();
     assert_eq!(failure.kind, ErrorKind::Unavailable);
 }
 
@@ -362,11 +362,11 @@ async fn neither_an_unfinished_nor_a_missing_segment_is_taken_for_the_end_of_an_
     let known = ALL.map(str::to_owned);
     let mut reader = service.reader();
 
-    let before_gap = reader.read(LOG, archived(&keys, &known), at(0, 1), usize::MAX).await.unwrap();
+    let before_gap = reader.read(LOG, &archived(&keys, &known), at(0, 1), usize::MAX).await.unwrap();
     assert_eq!(contents(&before_gap), "0/1 1/0 1/1");
     assert!(!before_gap.is_at_end);
 
-    let after_gap = reader.read(LOG, archived(&keys, &known), at(1, 1), usize::MAX).await.unwrap();
+    let after_gap = reader.read(LOG, &archived(&keys, &known), at(1, 1), usize::MAX).await.unwrap();
     assert_eq!(contents(&after_gap), "3/0 3/1");
     assert!(after_gap.is_at_end);
 }
@@ -379,6 +379,6 @@ async fn a_rescue_reads_a_sealed_segment_from_the_servers_if_the_bucket_has_lost
     let keys = keys(&[(0, WoodpeckerState::Sealed, 1)]);
     let known = ALL.map(str::to_owned);
 
-    let batch = service.reader().read(LOG, archived(&keys, &known), at(0, 1), usize::MAX).await.unwrap();
+    let batch = service.reader().read(LOG, &archived(&keys, &known), at(0, 1), usize::MAX).await.unwrap();
     assert_eq!(contents(&batch), "0/1 1/0");
 }
