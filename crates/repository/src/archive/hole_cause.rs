@@ -6,7 +6,7 @@ use eyrie_archive::replica::INDEX_FILE_LOST;
 pub const EXISTS_CAUSE: &str = "Milvus's bucket has ";
 
 /// How the stored sentences begin. Archives keep them for ever, so none may change.
-const SENTENCES: [(&str, HoleCause); 8] = [
+const SENTENCES: [(&str, HoleCause); 14] = [
     (INDEX_FILE_LOST, HoleCause::IndexLost),
     (EXISTS_CAUSE, HoleCause::NotAccepted),
     ("not found in Milvus's bucket", HoleCause::NotCopied),
@@ -15,6 +15,13 @@ const SENTENCES: [(&str, HoleCause); 8] = [
     ("objects may be missing: ", HoleCause::NotCopied),
     ("the backup was interrupted before their objects were copied", HoleCause::NotCopied),
     ("the origin of this replica expired or lost them", HoleCause::NotCopied),
+    ("it was written again before it could be copied", HoleCause::NotCopied),
+    ("the catalog was rebuilt, and cannot tell whether all were copied", HoleCause::NotCopied),
+    // only earlier releases write these
+    ("the metadata is not understood, so objects may be missing: ", HoleCause::NotCopied),
+    ("the object was gone before it could be copied", HoleCause::NotCopied),
+    ("the backup was away before their objects were copied", HoleCause::NotCopied),
+    ("a piece of the index of objects was lost", HoleCause::LostBeforePacks),
 ];
 
 /// Why an archive lacks objects.
@@ -24,8 +31,10 @@ pub enum HoleCause {
     IndexLost,
     /// Milvus's bucket had the files, but they were cut off or had another size.
     NotAccepted,
-    /// The objects have never reached the archive.
+    /// The objects have never reached the archive, or may not have.
     NotCopied,
+    /// A file of the object index was lost under the first release, which wrote no packs.
+    LostBeforePacks,
     /// Any other sentence, such as one of a later release.
     Unknown,
 }
@@ -36,7 +45,7 @@ impl HoleCause {
         SENTENCES.iter().find(|(start, _)| stored.starts_with(start)).map_or(Self::Unknown, |(_, cause)| *cause)
     }
 
-    /// Whether the archive may have the bytes of these objects although its index does not list them.
+    /// Whether a pack may have the bytes of these objects although its index does not list them.
     pub fn may_hide_objects(self) -> bool {
         matches!(self, Self::IndexLost | Self::Unknown)
     }
@@ -51,6 +60,14 @@ mod tests {
         let may_hide = |stored| HoleCause::parse(stored).may_hide_objects();
         assert!(may_hide("an object index file was lost, and at least 1 object that it listed is missing"));
         assert!(may_hide("a sentence of a later release"));
-        assert!(!may_hide("not found in Milvus's bucket"));
+        for stored in [
+            "not found in Milvus's bucket",
+            "it was written again before it could be copied",
+            "the catalog was rebuilt, and cannot tell whether all were copied; `restore --partial` checks each one",
+            "the metadata is not understood, so objects may be missing: unknown key `a`",
+            "the object was gone before it could be copied, and the metadata still needs it",
+        ] {
+            assert!(!may_hide(stored), "{stored}");
+        }
     }
 }
