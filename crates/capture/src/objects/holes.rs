@@ -3,6 +3,7 @@
 use eyrie_archive::record::{HoleFound, HoleHealed};
 use eyrie_archive::{Catalog, MissingData, RecordBody, Seq};
 use eyrie_repository::archive::catalog::Writer;
+use eyrie_repository::archive::hole_cause::HoleCause;
 use eyrie_repository::{Error, ErrorKind, Result};
 use eyrie_text::command;
 
@@ -19,7 +20,7 @@ impl Mirror {
         let changes = self.tracker.absences().changes(oldest);
 
         for mut hole in changes.found {
-            if !hole.objects.is_empty() && !hole.cause.contains(';') {
+            if !hole.objects.is_empty() && !HoleCause::is_explained(&hole.cause) {
                 hole.cause.extend(self.explain_absence().await.map(|why| format!("; {why}")));
             }
             if !self.tracker.absences().is_reported(&hole) {

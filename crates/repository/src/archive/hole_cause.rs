@@ -45,6 +45,11 @@ impl HoleCause {
         SENTENCES.iter().find(|(start, _)| stored.starts_with(start)).map_or(Self::Unknown, |(_, cause)| *cause)
     }
 
+    /// Whether a stored sentence continues with an explanation, which follows a semicolon.
+    pub fn is_explained(stored: &str) -> bool {
+        stored.contains(';')
+    }
+
     /// Whether a pack may have the bytes of these objects although its index does not list them.
     pub fn may_hide_objects(self) -> bool {
         matches!(self, Self::IndexLost | Self::Unknown)
