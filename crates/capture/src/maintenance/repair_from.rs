@@ -6,24 +6,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::index::encode_piece;
 use eyrie_archive::limits::REPAIRED_NAMED_MAX;
 use eyrie_archive::names::PackId;
 use eyrie_archive::packs::pack_of;
-use eyrie_archive::record::ObjectsMirrored;
 use eyrie_archive::replica::{CopyCollector, FileCopy, ObjectCopies};
-use eyrie_archive::{Catalog, Entry, FileHash, Index, RecordBody, StoredPath, names};
+use eyrie_archive::{Catalog, Entry, FileHash, Index, StoredPath, names};
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::crypto::Recipients;
-use eyrie_object_storage::ids;
 use eyrie_paged::PagedSet;
 use eyrie_repository::archive::index::read_index;
-use eyrie_repository::archive::upload;
 use eyrie_repository::{Archive, ErrorKind, Result, Unguarded};
 
 use super::replica::transfer::{Transfer, transfer_all};
 use super::verify::Report;
 use super::{compute, requests};
+use crate::objects::recording::store_repairs;
 
 /// Copies the files that `report` or the catalog calls damaged from `other`, and records their repair. Returns their
 /// number; files that `other` does not have intact are left as they are.
@@ -112,12 +108,7 @@ async fn readable_index(bucket: &Bucket, catalog: &Catalog) -> Result<Index> {
 async fn record(archive: &Archive, catalog: &Catalog, repaired: &[StoredPath]) -> Result<()> {
     let mut records = Vec::new();
     for paths in repaired.chunks(REPAIRED_NAMED_MAX) {
-        let nonce = ids::random_hex(4);
-        let name = |encoding| names::index(catalog.head().seq, &nonce, encoding);
-        let piece = upload::bytes(archive.bucket(), &Recipients::none(), name, encode_piece(&[]).into()).await?.stored;
-        let repaired = paths.to_vec();
-        let record = ObjectsMirrored { piece, objects: 0, bytes: 0, stored_bytes: 0, mirrored_to: None, repaired };
-        records.push(RecordBody::ObjectsMirrored(record));
+        records.push(store_repairs(archive.bucket(), catalog, &[], paths.to_vec()).await?);
     }
     if records.is_empty() { Ok(()) } else { requests::record(archive, records).await }
 }

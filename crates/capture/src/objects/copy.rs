@@ -4,10 +4,9 @@
 //! name if that is free; every other copy gets a name of its own.
 
 use bytes::Bytes;
-use eyrie_archive::index::{Blocks, Proof};
 use eyrie_archive::names::{self, Encoding, Nonce, PackId, Packed, Version};
 use eyrie_archive::record::Stored;
-use eyrie_archive::{Entry, FileHash, HashKind, LivedMillis, ReferencedRange, Sha256, SourcePath, StoredPath};
+use eyrie_archive::{Entry, FileHash, HashKind, LivedMillis, Sha256, SourcePath, StoredPath};
 use eyrie_milvus::file_ends::{END_LEN, FileEnd, is_zeroed, parse_log_path};
 use eyrie_milvus::rebuild::is_derived;
 use eyrie_object_storage as storage;
@@ -25,55 +24,6 @@ use futures::{StreamExt, TryStreamExt};
 use super::tracker::{Content, Miss, Wanted, What};
 use crate::limits::PACKED_LEN_MAX;
 
-/// An object that was copied to the archive's bucket.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Copied {
-    pub(super) source: SourcePath,
-    pub(super) len: u64,
-    pub(super) hash: FileHash,
-    content_sha256: Option<Sha256>,
-    crc32c: Option<u32>,
-    blocks: Option<Blocks>,
-    pub(super) stored: Stored,
-    proof: Option<Proof>,
-}
-
-impl Copied {
-    /// An object whose `content` was hashed with a function of this kind.
-    fn new(source: SourcePath, kind: HashKind, content: Written, stored: Stored) -> Self {
-        let Written { len, hash, sha256, crc32c, blocks } = content;
-        let content_sha256 = sha256.map(Sha256);
-        Self { source, len, hash: FileHash::new(kind, hash), content_sha256, crc32c, blocks, stored, proof: None }
-    }
-
-    /// The same, if it is stored as it is under `path`.
-    fn unencoded(source: SourcePath, kind: HashKind, content: Written, path: StoredPath) -> Self {
-        let stored = Stored { path, len: content.len, hash: FileHash::new(kind, content.hash), locked_until_ms: None };
-        Self::new(source, kind, content, stored)
-    }
-
-    /// The object of an index entry.
-    pub(super) fn of(Entry { source, len, hash, content_sha256, crc32c, blocks, stored, proof, .. }: Entry) -> Self {
-        Self { source, len, hash, content_sha256, crc32c, blocks, stored, proof }
-    }
-
-    /// Adds the proof of the write that it was read from.
-    fn with_proof(self, source: &Bucket, read: &Stat) -> Self {
-        Self { proof: prove(source, read, self.hash), ..self }
-    }
-
-    /// The same object in another place.
-    pub(super) fn stored_as(self, stored: Stored) -> Self {
-        Self { stored, ..self }
-    }
-
-    /// Its entry in the object index.
-    pub(super) fn entry(&self, lived_ms: LivedMillis, uses: Vec<ReferencedRange>) -> Entry {
-        let Self { source, len, hash, content_sha256, crc32c, blocks, stored, proof } = self.clone();
-        Entry { source, len, hash, content_sha256, crc32c, blocks, stored, lived_ms, uses, proof }
-    }
-}
-
 /// Why an object was not copied.
 #[derive(Debug)]
 pub(super) enum CopyFault {
@@ -88,8 +38,8 @@ pub(super) enum CopyFault {
 /// Result of a copy job.
 #[derive(Debug, Default)]
 pub(super) struct CopyResult {
-    /// The copied objects; empty if the archive has them already.
-    pub(super) copied: Vec<Copied>,
+    /// The copied objects, without age and uses; empty if the archive has them already.
+    pub(super) copied: Vec<Entry>,
     /// The content, if the object is a document.
     pub(super) document: Option<Bytes>,
     /// The bytes to store for the only copied object, if they are left for a pack.
@@ -120,6 +70,11 @@ pub(super) struct Copier {
 }
 
 impl Copier {
+    /// A copier that gives every copy a name of its own.
+    pub(super) fn new(from: Bucket, to: Bucket, seal_to: Recipients, format: u32) -> Self {
+        Self { from, to, seal_to, format, avoids_plain_names: true, real_path: None }
+    }
+
     /// Copies a requested object unless the archive has it already.
     pub(super) async fn copy_wanted(&self, wanted: &Wanted, small: SmallObjects) -> Result<CopyResult, CopyFault> {
         let Wanted { path, what, before, len, .. } = wanted;
@@ -157,7 +112,7 @@ impl Copier {
                 return Ok(CopyResult { document, ..CopyResult::default() });
             }
             let (copied, file) = self.encode(path, bytes, version).await?;
-            let copied = copied.with_proof(&self.from, &reading.stat);
+            let copied = self.add_proof(copied, &reading.stat);
             if small == SmallObjects::LeaveForPack && !is_document && !is_cut && fits_pack(&copied) {
                 return Ok(CopyResult { copied: vec![copied], document, unstored: Some(file), is_cut });
             }
@@ -199,7 +154,7 @@ impl Copier {
 
     /// Copies an object again whose file in the archive is damaged. Accepts only the recorded content, and keeps
     /// its kind of hash.
-    pub(super) async fn repair(&self, path: &str, content: &Content) -> Result<Copied, CopyFault> {
+    pub(super) async fn repair(&self, path: &str, content: &Content) -> Result<Entry, CopyFault> {
         let other_content = CopyFault::Missed(Miss::OtherContent);
         if !self.has_hash(path, content.hash).await? {
             return Err(other_content);
@@ -222,12 +177,12 @@ impl Copier {
         let hash = blocks::choose_hash(kind, content.len);
         let written =
             self.to.write_hashed(damaged.as_str(), bytes, Some(content.len), hash).await.map_err(of_upload)?;
-        Ok(Copied { proof: content.proof, ..Copied::unencoded(source, kind, written, damaged) })
+        Ok(Entry { proof: content.proof, ..describe_unencoded(source, kind, written, damaged) })
     }
 
     /// Copies everything below a path. The content is known from a listing only, so an object in it never counts as
     /// missing.
-    async fn copy_folder(&self, path: &str) -> Result<Vec<Copied>, CopyFault> {
+    async fn copy_folder(&self, path: &str) -> Result<Vec<Entry>, CopyFault> {
         let listed = self.from.list(path).map_ok(|entry| entry.key).try_collect::<Vec<String>>().await;
         let listed = listed.map_err(|error| self.classify(path, error))?;
         if listed.is_empty() {
@@ -244,14 +199,14 @@ impl Copier {
     }
 
     /// Compresses and encrypts an object in memory. Returns it under its plain name, with the bytes to store.
-    async fn encode(&self, path: &str, bytes: Bytes, version: Option<Version>) -> Result<(Copied, Bytes), CopyFault> {
+    async fn encode(&self, path: &str, bytes: Bytes, version: Option<Version>) -> Result<(Entry, Bytes), CopyFault> {
         let source = SourcePath::new(path).map_err(invalid_name)?;
         let len = bytes.len() as u64;
         let kind = HashKind::for_object(self.format, len);
         let content = blocks::choose_hash(kind, len).describe(&bytes);
         if self.seal_to.is_empty() {
             let path = names::object_file(&source, None, version, Encoding::default()).map_err(invalid_name)?;
-            return Ok((Copied::unencoded(source, kind, content, path), bytes));
+            return Ok((describe_unencoded(source, kind, content, path), bytes));
         }
 
         let plain = futures::stream::iter([Ok::<_, Error>(bytes)]);
@@ -259,11 +214,11 @@ impl Copier {
         let path = names::object_file(&source, None, version, sealed.encoding).map_err(invalid_name)?;
         let file = download::joined(sealed.bytes).await.map_err(of_upload)?;
         let stored = Stored { path, len: file.len() as u64, hash: kind.of(&file), locked_until_ms: None };
-        Ok((Copied::new(source, kind, content, stored), file))
+        Ok((describe(source, kind, content, stored), file))
     }
 
     /// Stores an encoded object in a file of its own.
-    async fn store(&self, copied: Copied, file: Bytes) -> Result<Copied, CopyFault> {
+    async fn store(&self, copied: Entry, file: Bytes) -> Result<Entry, CopyFault> {
         let failed = |error: storage::Error| of_upload(error.into());
         let file_len = file.len() as u64;
         let mut name = copied.stored.path.clone();
@@ -283,7 +238,7 @@ impl Copier {
                 copied.source
             )));
         }
-        Ok(Copied { stored: Stored { path: name, ..copied.stored.clone() }, ..copied })
+        Ok(Entry { stored: Stored { path: name, ..copied.stored.clone() }, ..copied })
     }
 
     /// Copies an opened object of any size under a name of its own.
@@ -293,7 +248,7 @@ impl Copier {
         reading: Reading,
         version: Option<Version>,
         kind: HashKind,
-    ) -> Result<Copied, CopyFault> {
+    ) -> Result<Entry, CopyFault> {
         let source = SourcePath::new(path).map_err(invalid_name)?;
         let nonce = Some(new_nonce());
         let len = reading.len;
@@ -308,7 +263,7 @@ impl Copier {
             let hash = copied.hash.ok_or_else(|| inconsistent(format!("{path} has no checksum")))?;
             let content =
                 Written { len: copied.len, hash, sha256: copied.sha256, crc32c: copied.crc32c, blocks: copied.blocks };
-            return Ok(Copied::unencoded(source, kind, content, target).with_proof(&self.from, &copied.source_stat));
+            return Ok(self.add_proof(describe_unencoded(source, kind, content, target), &copied.source_stat));
         }
 
         let bytes = reading.bytes.map_err(Error::from);
@@ -318,7 +273,12 @@ impl Copier {
         if content.len != len {
             return Err(inconsistent(format!("{path} has {len} bytes, but {} were received", content.len)));
         }
-        Ok(Copied::new(source, kind, content, stored).with_proof(&self.from, &reading.stat))
+        Ok(self.add_proof(describe(source, kind, content, stored), &reading.stat))
+    }
+
+    /// Adds the proof of the write that an object was read from.
+    fn add_proof(&self, copied: Entry, read: &Stat) -> Entry {
+        Entry { proof: prove(&self.from, read, copied.hash), ..copied }
     }
 
     pub(super) fn locate<'a>(&'a self, path: &'a str) -> &'a str {
@@ -348,8 +308,24 @@ impl Copier {
     }
 }
 
+/// The entry of an object whose `content` was hashed with a function of this kind. It gets its age and its uses when it
+/// is recorded.
+fn describe(source: SourcePath, kind: HashKind, content: Written, stored: Stored) -> Entry {
+    let Written { len, hash, sha256, crc32c, blocks } = content;
+    let hash = FileHash::new(kind, hash);
+    let content_sha256 = sha256.map(Sha256);
+    let lived_ms = LivedMillis(0);
+    Entry { source, len, hash, content_sha256, crc32c, blocks, stored, lived_ms, uses: Vec::new(), proof: None }
+}
+
+/// The same, if it is stored as it is under `path`.
+fn describe_unencoded(source: SourcePath, kind: HashKind, content: Written, path: StoredPath) -> Entry {
+    let stored = Stored { path, len: content.len, hash: FileHash::new(kind, content.hash), locked_until_ms: None };
+    describe(source, kind, content, stored)
+}
+
 /// Whether the object is small, and its name has room for any place in a pack.
-fn fits_pack(copied: &Copied) -> bool {
+fn fits_pack(copied: &Entry) -> bool {
     let Stored { path, len, .. } = &copied.stored;
     let longest = Packed { pack: PackId(0), offset: u64::MAX };
     *len <= PACKED_LEN_MAX

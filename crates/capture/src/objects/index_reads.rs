@@ -25,14 +25,14 @@ pub struct IndexReads {
     lookup: Arc<Lookup>,
     /// A revision that is read, but not tracked. Nothing else may change the tracker meanwhile.
     waiting: Option<ReadRevision>,
-    behind: VecDeque<RevisionChanges>,
+    pub(super) behind: VecDeque<RevisionChanges>,
     entries: JoinSet<Result<Index>>,
     whole: JoinSet<Result<Known>>,
     whole_due_at: Instant,
     failed_at: Option<Instant>,
     is_damaged: bool,
     /// Damaged objects, whose repair needs their entries.
-    to_repair: Vec<String>,
+    pub(super) to_repair: Vec<String>,
 }
 
 /// The outcome of a read.
@@ -80,19 +80,7 @@ impl IndexReads {
 
     /// Whether no revision and no repair waits for the index.
     pub(super) fn is_idle(&self) -> bool {
-        !self.is_waiting() && self.behind.is_empty() && !self.has_repairs()
-    }
-
-    fn has_repairs(&self) -> bool {
-        !self.to_repair.is_empty()
-    }
-
-    pub(super) fn postpone_repairs(&mut self, files: impl IntoIterator<Item = String>) {
-        self.to_repair.extend(files);
-    }
-
-    pub(super) fn queue(&mut self, revisions: &[RevisionChanges]) {
-        self.behind.extend(revisions.iter().cloned());
+        !self.is_waiting() && self.behind.is_empty() && self.to_repair.is_empty()
     }
 
     /// Waits for a read to end; pends forever if none is running.
@@ -156,7 +144,8 @@ impl Mirror {
             self.tracker.doubt_index();
         }
 
-        let is_due = Instant::now() >= reads.whole_due_at || reads.has_repairs() || self.tracker.needs_whole_index();
+        let is_due =
+            Instant::now() >= reads.whole_due_at || !reads.to_repair.is_empty() || self.tracker.needs_whole_index();
         if is_due && reads.whole.is_empty() && reads.failed_at.is_none() && !self.tracker.is_comparing() {
             reads.whole.spawn(read_whole(self.copier.to.with_purpose(Purpose::Metadata), catalog.clone(), reads.basis));
         }

@@ -13,7 +13,7 @@ pub mod milvus;
 pub(crate) mod misplaced;
 mod packing;
 mod proving;
-mod recording;
+pub(crate) mod recording;
 pub mod repair;
 mod repairing;
 mod retention;
@@ -26,7 +26,7 @@ use std::time::{Duration, SystemTime};
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::index::Proof;
 use eyrie_archive::names::PackId;
-use eyrie_archive::{Revision, StoredPath};
+use eyrie_archive::{Entry, Revision, StoredPath};
 use eyrie_object_storage::bucket::{Bucket, Purpose};
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_paged::PagedSet;
@@ -38,7 +38,7 @@ use futures::TryStreamExt;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 
-use self::copy::{Copied, Copier, CopyFault, CopyResult};
+use self::copy::{Copier, CopyFault, CopyResult};
 use self::full_listing::FullListings;
 pub use self::index_reads::IndexReads;
 use self::packing::Packing;
@@ -61,18 +61,18 @@ pub struct Mirror {
     adoption: Option<Adoption>,
     adopted: Option<AdoptionSummary>,
     /// Copied and not recorded yet; several for a directory.
-    done: Vec<(String, Vec<Copied>)>,
+    done: Vec<(String, Vec<Entry>)>,
     done_since: Option<Instant>,
     /// Copied documents: recorded together with the last object that they list.
-    documents: Vec<(String, Vec<Copied>)>,
+    documents: Vec<(String, Vec<Entry>)>,
     /// Copies that are cut off, or of a name that was written again meanwhile, with the revisions that reference them.
-    wrong_size: Vec<(Copied, Revision, Option<Revision>)>,
+    wrong_size: Vec<(Entry, Revision, Option<Revision>)>,
     /// Recorded objects that are damaged in the archive, to be copied again.
     to_repair: VecDeque<String>,
     /// Damaged objects being copied.
     repairing: HashSet<String>,
     /// Damaged objects copied again and not recorded yet, each with its damaged file.
-    repaired: Vec<(StoredPath, Copied)>,
+    repaired: Vec<(StoredPath, Entry)>,
     /// Names that an expiry is deleting; they must not be written now.
     blocked: PagedSet<String>,
     later: VecDeque<(Instant, String)>,
@@ -99,8 +99,8 @@ enum Finished {
     Copy(String, Result<CopyResult, CopyFault>),
     /// The source has the archived content.
     Proven(String, Proof),
-    Repair(String, Result<Copied, CopyFault>),
-    Pack(PackId, Vec<Copied>, Result<(), CopyFault>),
+    Repair(String, Result<Entry, CopyFault>),
+    Pack(PackId, Vec<Entry>, Result<(), CopyFault>),
     /// The objects that were written at the source since some time.
     Listing(Result<PagedSet<String>>),
     /// All objects of the source, and how long it took to list them.
@@ -121,11 +121,11 @@ impl Mirror {
     /// A mirror from one bucket to the archive's; `tracker` has the state of the history.
     pub fn new(tracker: ObjectTracker, from: Bucket, to: Bucket, seal_to: Recipients, parallel: usize) -> Self {
         let (from, to) = (from.with_purpose(Purpose::Objects), to.with_purpose(Purpose::Objects));
-        let to_repair = tracker.damaged().into();
+        let to_repair = tracker.damaged.clone().into();
         let now = Instant::now();
         Self {
             tracker,
-            copier: Copier { from, to, seal_to, format: 1, avoids_plain_names: false, real_path: None },
+            copier: Copier { avoids_plain_names: false, ..Copier::new(from, to, seal_to, 1) },
             jobs: JoinSet::new(),
             parallel,
             packing: Packing::default(),
@@ -193,7 +193,7 @@ impl Mirror {
     /// Processes new revisions.
     pub fn follow(&mut self, revisions: &[RevisionChanges]) {
         if let Some(reads) = &mut self.reads {
-            return reads.queue(revisions);
+            return reads.behind.extend(revisions.iter().cloned());
         }
         for revised in revisions {
             self.tracker.follow(revised);
@@ -213,14 +213,9 @@ impl Mirror {
         self.done_since = None;
         self.wrong_size.clear();
         self.repairing.clear();
-        self.to_repair = tracker.damaged().into();
+        self.to_repair = tracker.damaged.clone().into();
         std::mem::swap(&mut self.tracker, &mut tracker);
         self.tracker.adopt(tracker);
-    }
-
-    /// The timeline has ended: [`Mirror::restart`] takes over nothing from it.
-    pub(crate) fn abandon(&mut self) {
-        self.tracker.abandon();
     }
 
     /// After a gap: compares the objects with the archive that were written below `prefix` since this time.
@@ -247,7 +242,7 @@ impl Mirror {
         self.pump_repairs();
         self.list_everything_if_due();
         let small = self.packing.choose(self.tracker.waiting());
-        let copying = self.jobs.len() - self.packing.storing_count();
+        let copying = self.jobs.len() - self.packing.storing.len();
         let room = if self.packing.is_congested() { 0 } else { self.parallel.saturating_sub(copying) };
         for wanted in self.take_unadopted(room) {
             if self.is_blocked(&wanted.path) {
@@ -436,7 +431,7 @@ impl Mirror {
             && !self.has_copies()
             && self.documents.is_empty()
             && self.jobs.is_empty()
-            && !self.packing.is_filling()
+            && self.packing.filling.is_none()
             && self.reads.as_ref().is_none_or(IndexReads::is_idle)
             && !self.is_retrying()
     }

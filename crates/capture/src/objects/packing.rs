@@ -6,13 +6,13 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use eyrie_archive::LivedMillis;
+use eyrie_archive::Entry;
 use eyrie_archive::names::PackId;
 use eyrie_repository::Result;
 use eyrie_repository::archive::pack::PackWriter;
 use tokio::time::Instant;
 
-use super::copy::{Copied, CopyFault, CopyResult, SmallObjects, of_upload};
+use super::copy::{CopyFault, CopyResult, SmallObjects, of_upload};
 use super::{Finished, Mirror};
 use crate::limits::{PACKS_AT_ONCE, PIECE_AGE};
 
@@ -22,14 +22,14 @@ pub(super) struct Packing {
     /// The number of waiting objects from which they are packed; `None` for never.
     from: Option<usize>,
     is_on: bool,
-    filling: Option<OpenPack>,
-    storing: BTreeSet<PackId>,
+    pub(super) filling: Option<OpenPack>,
+    pub(super) storing: BTreeSet<PackId>,
 }
 
 #[derive(Debug)]
-struct OpenPack {
+pub(super) struct OpenPack {
     writer: PackWriter,
-    objects: Vec<Copied>,
+    objects: Vec<Entry>,
     since: Instant,
 }
 
@@ -49,14 +49,6 @@ impl Packing {
     pub(super) fn is_congested(&self) -> bool {
         self.storing.len() >= PACKS_AT_ONCE
     }
-
-    pub(super) fn storing_count(&self) -> usize {
-        self.storing.len()
-    }
-
-    pub(super) fn is_filling(&self) -> bool {
-        self.filling.is_some()
-    }
 }
 
 impl Mirror {
@@ -66,11 +58,11 @@ impl Mirror {
     }
 
     /// Adds an object that a job has left for a pack.
-    pub(super) fn add_to_pack(&mut self, copied: Copied, file: &Bytes) -> Result<()> {
+    pub(super) fn add_to_pack(&mut self, copied: Entry, file: &Bytes) -> Result<()> {
         let new = || OpenPack { writer: PackWriter::default(), objects: Vec::new(), since: Instant::now() };
         let pack = self.packing.filling.get_or_insert_with(new);
-        let stored = pack.writer.add(&copied.entry(LivedMillis(0), Vec::new()), file)?.stored;
-        pack.objects.push(copied.stored_as(stored));
+        let stored = pack.writer.add(&copied, file)?.stored;
+        pack.objects.push(Entry { stored, ..copied });
         if pack.writer.is_full() {
             self.store_pack();
         }
@@ -100,17 +92,15 @@ impl Mirror {
     pub(super) fn take_in_pack(
         &mut self,
         id: PackId,
-        objects: Vec<Copied>,
+        objects: Vec<Entry>,
         outcome: Result<(), CopyFault>,
     ) -> Result<()> {
         self.packing.storing.remove(&id);
         match outcome {
             Ok(()) => {
                 for one in objects {
-                    self.take_in_copy(
-                        one.source.to_string(),
-                        CopyResult { copied: vec![one], ..CopyResult::default() },
-                    );
+                    let path = one.source.to_string();
+                    self.take_in_copy(path, CopyResult { copied: vec![one], ..CopyResult::default() });
                 }
             }
             Err(CopyFault::Permanent(error)) => return Err(error),

@@ -6,8 +6,11 @@ use async_recursion::async_recursion as boxed;
 use eyrie_archive::index::encode_piece;
 use eyrie_archive::limits::REPAIRED_NAMED_MAX;
 use eyrie_archive::record::{ObjectsMirrored, Stored};
-use eyrie_archive::{Catalog, Line, RecordBody, ReferencedRange, Revision, SourcePath, TimelineId, names};
+use eyrie_archive::{
+    Catalog, Entry, Line, RecordBody, ReferencedRange, Revision, SourcePath, StoredPath, TimelineId, names,
+};
 use eyrie_basics::UnixMillis;
+use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_object_storage::ids;
 use eyrie_repository::Result;
@@ -107,9 +110,8 @@ impl Mirror {
             recorded.push((path, until, copies.iter().map(|one| one.source.as_str().to_owned()).collect()));
             entries.extend(copies.into_iter().map(|one| (one, since, until)));
         }
-        let entries = entries
-            .iter()
-            .map(|(one, from, to)| one.entry(lived_ms, vec![ReferencedRange { timeline, from: *from, to: *to }]));
+        let uses = |from, to| vec![ReferencedRange { timeline, from, to }];
+        let entries = entries.into_iter().map(|(one, from, to)| Entry { lived_ms, uses: uses(from, to), ..one });
         let entries: Vec<_> = entries.collect();
 
         // the files of a folder are copied in every run, but counted once
@@ -120,7 +122,7 @@ impl Mirror {
             new.fold((0, 0, 0), |sum, entry| (sum.0 + 1, sum.1 + entry.len, sum.2 + entry.stored.len));
         let repaired = self.repaired.split_off(self.repaired.len().saturating_sub(REPAIRED_NAMED_MAX));
         let (repaired, repairs): (Vec<_>, Vec<_>) =
-            repaired.into_iter().map(|(damaged, one)| (damaged, one.entry(lived_ms, Vec::new()))).unzip();
+            repaired.into_iter().map(|(damaged, one)| (damaged, Entry { lived_ms, ..one })).unzip();
 
         // marks first: an object may have been released before it was copied again
         let mut lines: Vec<Line> = marks.iter().flat_map(|mark| mark_lines(mark, timeline, &self.tracker)).collect();
@@ -131,7 +133,7 @@ impl Mirror {
             self.tracker.has_content(entry.source.as_str(), content);
             lines.push(Line::Mirrored(entry));
         }
-        let piece = store_lines(writer, &lines).await?;
+        let piece = store_lines(writer.bucket(), writer.catalog(), &lines).await?;
 
         for (path, until, files) in recorded {
             self.tracker.recorded(&path, until, files);
@@ -153,12 +155,24 @@ impl Mirror {
     }
 }
 
+/// Stores the entries of new copies, if any, and returns the record that says that these files are repaired.
+pub(crate) async fn store_repairs(
+    bucket: &Bucket,
+    catalog: &Catalog,
+    lines: &[Line],
+    repaired: Vec<StoredPath>,
+) -> Result<RecordBody> {
+    let piece = store_lines(bucket, catalog, lines).await?;
+    let record = ObjectsMirrored { piece, objects: 0, bytes: 0, stored_bytes: 0, mirrored_to: None, repaired };
+    Ok(RecordBody::ObjectsMirrored(record))
+}
+
 /// Stores an index file. It has no effect until a record names it.
-pub(super) async fn store_lines(writer: &Writer, lines: &[Line]) -> Result<Stored> {
-    let after = writer.catalog().head().seq;
+async fn store_lines(bucket: &Bucket, catalog: &Catalog, lines: &[Line]) -> Result<Stored> {
+    let after = catalog.head().seq;
     let nonce = ids::random_hex(4);
     let name = |encoding| names::index(after, &nonce, encoding);
-    Ok(upload::bytes(writer.bucket(), &Recipients::none(), name, encode_piece(lines).into()).await?.stored)
+    Ok(upload::bytes(bucket, &Recipients::none(), name, encode_piece(lines).into()).await?.stored)
 }
 
 fn mark_lines(mark: &IndexUpdate, timeline: TimelineId, tracker: &ObjectTracker) -> Vec<Line> {

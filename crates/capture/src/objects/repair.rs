@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::limits::REPAIRED_NAMED_MAX;
-use eyrie_archive::record::ObjectsMirrored;
-use eyrie_archive::{Entry, Line, RecordBody, StoredPath};
+use eyrie_archive::{Entry, Line, StoredPath};
 use eyrie_basics::UnixMillis;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
@@ -15,8 +14,8 @@ use eyrie_repository::archive::catalog::Writer;
 use eyrie_repository::archive::index::read_index;
 use futures::StreamExt;
 
-use super::copy::{Copied, Copier, CopyFault};
-use super::recording::store_lines;
+use super::copy::{Copier, CopyFault};
+use super::recording::store_repairs;
 use super::tracker::Content;
 
 /// Result of a repair.
@@ -38,15 +37,7 @@ pub struct Repaired {
 #[boxed(?Send)]
 pub async fn objects(writer: &mut Writer, from: &Bucket, parallel: usize, files: &[String]) -> Result<Repaired> {
     let seal_to = Recipients::parse(writer.catalog().sealed_to().iter().map(String::as_str))?;
-    let format = writer.catalog().format();
-    let copier = Copier {
-        from: from.clone(),
-        to: writer.bucket().clone(),
-        seal_to,
-        format,
-        avoids_plain_names: true,
-        real_path: None,
-    };
+    let copier = Copier::new(from.clone(), writer.bucket().clone(), seal_to, writer.catalog().format());
     let index = read_index(&copier.to, writer.catalog()).await?;
 
     // the versions that are known to be damaged, or else the newest one
@@ -77,16 +68,15 @@ pub async fn objects(writer: &mut Writer, from: &Bucket, parallel: usize, files:
 }
 
 /// Records new copies, each with the damaged file that it replaces.
-async fn record(writer: &mut Writer, done: Vec<(StoredPath, Copied)>) -> Result<u64> {
+async fn record(writer: &mut Writer, done: Vec<(StoredPath, Entry)>) -> Result<u64> {
     if done.is_empty() {
         return Ok(0);
     }
     let lived_ms = writer.catalog().lived_at(UnixMillis::now());
     let (repaired, lines): (Vec<StoredPath>, Vec<Line>) =
-        done.into_iter().map(|(damaged, one)| (damaged, Line::Mirrored(one.entry(lived_ms, Vec::new())))).unzip();
+        done.into_iter().map(|(damaged, one)| (damaged, Line::Mirrored(Entry { lived_ms, ..one }))).unzip();
 
-    let piece = store_lines(writer, &lines).await?;
-    let record = ObjectsMirrored { piece, objects: 0, bytes: 0, stored_bytes: 0, mirrored_to: None, repaired };
-    writer.append(RecordBody::ObjectsMirrored(record)).await?;
+    let record = store_repairs(writer.bucket(), writer.catalog(), &lines, repaired).await?;
+    writer.append(record).await?;
     Ok(lines.len() as u64)
 }

@@ -1,9 +1,10 @@
 //! Copies damaged objects again while the mirror runs. A separate command uses `repair.rs`.
 
+use eyrie_archive::Entry;
 use eyrie_repository::{Error, ErrorKind};
 use tokio::time::Instant;
 
-use super::copy::{Copied, CopyFault};
+use super::copy::CopyFault;
 use super::tracker::Content;
 use super::{Finished, Mirror};
 
@@ -11,7 +12,7 @@ impl Mirror {
     /// Copies damaged objects again. Objects that the source no longer has stay as they are.
     pub fn repair(&mut self, files: impl IntoIterator<Item = String>) {
         if let Some(reads) = &mut self.reads {
-            return reads.postpone_repairs(files);
+            return reads.to_repair.extend(files);
         }
         for file in files {
             let Some(content) = self.tracker.content(&file) else { continue };
@@ -36,7 +37,7 @@ impl Mirror {
         }
     }
 
-    pub(super) fn take_in_repair(&mut self, path: &str, outcome: Result<Copied, CopyFault>) {
+    pub(super) fn take_in_repair(&mut self, path: &str, outcome: Result<Entry, CopyFault>) {
         self.repairing.remove(path);
         match outcome {
             Ok(copied) => {

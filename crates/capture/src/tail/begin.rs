@@ -221,7 +221,7 @@ impl<'a> Run<'a> {
             self.record_untracked(None).await?;
             self.begin_timeline(self.backup.described(&full), why, receipt.as_ref()).await?;
             if let Some(mirror) = &mut self.mirror {
-                mirror.abandon();
+                mirror.tracker().abandon();
             }
         } else if self.tracked_to() < self.writer.catalog().current().newest_revision() {
             self.record_untracked(Some(revision)).await?;

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use super::receipts::{self, Confirmed, ReceiptFile};
 use crate::limits::{RECEIPT_COPIES, SHARDS_NAMED_MAX};
-use crate::objects::copy::{Copied, Copier};
+use crate::objects::copy::Copier;
 use crate::objects::tracker::{RecordedFiles, Wanted};
 use crate::objects::{Finished, Mirror};
 
@@ -190,7 +190,7 @@ impl Mirror {
         for ShardCopy { entry, .. } in copies {
             summary.objects += 1;
             summary.bytes += entry.len;
-            self.done.push((entry.source.to_string(), vec![Copied::of(entry)]));
+            self.done.push((entry.source.to_string(), vec![entry]));
         }
         self.done_since.get_or_insert_with(Instant::now);
         true

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use eyrie_archive::receipts::{ListedFile, Receipt, ShardCopy};
-use eyrie_archive::{Index, LivedMillis, Shard};
+use eyrie_archive::{Index, Shard};
 use eyrie_milvus::References;
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_paged::PagedList;
@@ -103,14 +103,7 @@ impl ShardJob<'_> {
         let mut copying = Copying {
             job: self,
             // a backup may copy the same object, and must not take this file for its own
-            copier: Copier {
-                from,
-                to,
-                seal_to: self.seal_to.clone(),
-                format: self.format,
-                avoids_plain_names: true,
-                real_path: None,
-            },
+            copier: Copier::new(from, to, self.seal_to.clone(), self.format),
             small: if is_packing { SmallObjects::LeaveForPack } else { SmallObjects::Store },
             jobs: JoinSet::new(),
             packs_in_flight: 0,
@@ -217,8 +210,8 @@ impl Copying<'_> {
     fn take_in(&mut self, ended: Finished) -> Result<()> {
         match ended {
             Finished::Copy(task, Ok(CopyResult { copied, unstored, .. })) => {
-                let Some(copied) = copied.first() else { return Ok(()) };
-                let (entry, listed) = (copied.entry(LivedMillis(0), Vec::new()), task.listed.clone());
+                let Some(entry) = copied.into_iter().next() else { return Ok(()) };
+                let listed = task.listed.clone();
                 if let Some(file) = unstored {
                     let entry = self.pack.add(&entry, &file)?;
                     self.in_pack.push((task, ShardCopy { entry, listed }));

@@ -76,12 +76,8 @@ pub(super) async fn remove(archive: &Bucket, files: Vec<ReceiptFile>) -> Result<
 pub(in crate::objects) async fn list_files(bucket: &Bucket, prefixes: &[&str]) -> Result<Listing> {
     let mut files = Sorter::default();
     for prefix in prefixes {
-        let mut entries = bucket.list(prefix);
-        while let Some(entry) = entries.next().await {
-            let entry = match entry {
-                Err(error) if error.is_not_found() => break,
-                entry => entry?,
-            };
+        let mut entries = bucket.list_if_any(prefix);
+        while let Some(entry) = entries.try_next().await? {
             files.push(entry.key, listed(entry.stat));
         }
     }

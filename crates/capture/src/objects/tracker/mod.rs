@@ -71,7 +71,7 @@ pub struct ObjectTracker {
     /// The first revision that was not complete when `used_since` was last reduced.
     oldest_waiting: Option<Revision>,
     /// The objects in use whose files were known to be damaged at the start.
-    damaged: Vec<String>,
+    pub(super) damaged: Vec<String>,
     /// The files of recorded directories that this run copied.
     folders: BTreeMap<String, Vec<String>>,
     /// Pending updates of recorded objects in the index.
@@ -200,7 +200,7 @@ impl ObjectTracker {
         self.release(self.began_at);
     }
 
-    /// Forgets what is pending, since the timeline has ended.
+    /// Forgets what is pending, since the timeline has ended: the next tracker adopts nothing.
     pub(crate) fn abandon(&mut self) {
         self.open.clear();
         self.open_documents.clear();

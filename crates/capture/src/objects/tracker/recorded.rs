@@ -77,11 +77,6 @@ impl ObjectTracker {
         self.recorded.get(file)?.content
     }
 
-    /// The files in use that were known to be damaged at the start.
-    pub fn damaged(&self) -> Vec<String> {
-        self.damaged.clone()
-    }
-
     /// Whether the index has this file.
     pub fn holds(&self, file: &str) -> bool {
         self.recorded.contains_key(file)
