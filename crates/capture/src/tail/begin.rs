@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime};
 
 use eyrie_archive::limits::INDEX_PART_LINES;
-use eyrie_archive::record::{HoleFound, Opened};
+use eyrie_archive::record::{HoleFound, Opened, Source};
 use eyrie_archive::{Catalog, RecordBody, Revision, Timeline, UnixMillis};
 use eyrie_milvus::References;
 use eyrie_object_storage::crypto::Identities;
@@ -17,7 +17,7 @@ use eyrie_repository::receipt::RestoreReceipt;
 use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded};
 use eyrie_state::ClusterId;
 use eyrie_text::build;
-use tokio::task::spawn_blocking;
+use tokio::task::{JoinSet, spawn_blocking};
 
 use super::batcher::SegmentBatcher;
 use super::collections::Collections;
@@ -36,7 +36,7 @@ use crate::objects::milvus::referenced_after;
 use crate::objects::tracker::{History, Known, ObjectTracker};
 use crate::objects::{IndexReads, Mirror, misplaced, shards};
 use crate::snapshot::{BackupJob, FullSnapshot};
-use crate::watch::{ChangeStream, ResumePoint};
+use crate::watch::ResumePoint;
 
 impl<'a> Run<'a> {
     pub(super) async fn begin(backup: &'a BackupJob, until: Until, options: &OpenOptions) -> Result<Self> {
@@ -48,11 +48,7 @@ impl<'a> Run<'a> {
                 let meant = backup.milvus.as_ref().is_none_or(|milvus| milvus.continues(&timeline.source, &[]));
                 let same = timeline.source.objects == backup.milvus.is_some() && meant;
                 if timeline.tail_head.is_some() && same {
-                    let opened = Opened {
-                        source: timeline.source.clone(),
-                        sealed_to: backup.seal_to.texts(),
-                        program: Some(build::name()),
-                    };
+                    let opened = describe_writer(backup, timeline.source.clone());
                     drop(reading);
                     Self::resume(backup, Writer::open(&backup.archive, &opened, options).await?, until).await
                 } else {
@@ -71,37 +67,33 @@ impl<'a> Run<'a> {
     /// Starts with a full snapshot.
     async fn with_full(backup: &'a BackupJob, until: Until, options: &OpenOptions) -> Result<Self> {
         let full = first_full(backup).await?;
-        let opened =
-            Opened { source: backup.described(&full), sealed_to: backup.seal_to.texts(), program: Some(build::name()) };
+        let opened = describe_writer(backup, backup.described(&full));
         let options = OpenOptions { format: backup.config.archive.format, ..options.clone() };
         let writer = Writer::open(&backup.archive, &opened, &options).await?;
         Self::begin_with(backup, writer, until, full).await
     }
 
     async fn begin_with(backup: &'a BackupJob, writer: Writer, until: Until, full: FullSnapshot) -> Result<Self> {
-        let mut run = Self::new(backup, writer, backup.follow(anchor_of(&full)));
+        let mut run = Self::start(backup, writer, anchor_of(&full)).await?;
         run.goal = (until == Until::CaughtUp).then_some(full.downloaded.revision);
-        run.store_policy().await?;
-        run.finish_sweeps().await?;
         run.continue_from(full, None).await?;
         Ok(run)
     }
 
-    /// Commands without this configuration then apply the same policy.
-    async fn store_policy(&mut self) -> Result<()> {
-        let policy = self.backup.config.policy_for(self.writer.catalog());
-        self.writer.store_policy(&policy).await
-    }
+    /// Begins to watch the source, stores the retention policy, and completes earlier expiries.
+    async fn start(backup: &'a BackupJob, mut writer: Writer, anchor: ResumePoint) -> Result<Self> {
+        let follow = backup.follow(anchor);
+        // commands without this configuration then apply the same policy
+        let policy = backup.config.policy_for(writer.catalog());
+        writer.store_policy(&policy).await?;
 
-    fn new(backup: &'a BackupJob, writer: Writer, follow: ChangeStream) -> Self {
-        let now = Instant::now();
         let tail = &backup.config.tail;
-        let follows_expiry = writer.catalog().unswept().any(|(_, pending)| pending.objects.is_some());
-        Self {
+        let follows_expiry = expire::has_objects_to_delete(writer.catalog());
+        let mut run = Self {
             backup,
             writer,
             mirror: None,
-            sweeping: None,
+            sweeping: JoinSet::new(),
             merges: Merges::default(),
             rows: RowTasks::default(),
             requests: Requests::default(),
@@ -117,7 +109,7 @@ impl<'a> Run<'a> {
             skip_end: None,
             previous: [0; 32],
             up_to_date: None,
-            full_at: now,
+            full_at: Instant::now(),
             full_failed_at: None,
             progress_at: None,
             reported_recoverable: Revision(0),
@@ -132,7 +124,9 @@ impl<'a> Run<'a> {
             digests: BTreeMap::new(),
             goal: None,
             done: RunSummary::default(),
-        }
+        };
+        run.finish_sweeps().await?;
+        Ok(run)
     }
 
     /// Continues an earlier run. Objects are tracked from the last fully mirrored revision, to include those that were
@@ -153,10 +147,8 @@ impl<'a> Run<'a> {
         let base = state.as_ref().map_or(head, |state| state.revision);
         let digest = if base == head { end } else { None };
         let anchor = ResumePoint { cluster, revision: base, digest };
-        let mut run = Self::new(backup, writer, backup.follow(anchor));
+        let mut run = Self::start(backup, writer, anchor).await?;
         (run.skip_to, run.skip_end, run.previous) = (head, end, previous);
-        run.store_policy().await?;
-        run.finish_sweeps().await?;
         match state {
             Some(state) => run.resume_tracking(state, &roots, until).await?,
             // the watch tells whether the source was compacted or replaced, and a full snapshot follows
@@ -167,7 +159,8 @@ impl<'a> Run<'a> {
             run.goal = Some(Revision(i64::MAX));
             run.full_wanted = true;
         } else {
-            let quiet = UnixMillis::now().since(newest_full_at(run.writer.catalog().current()));
+            let newest = run.writer.catalog().current().newest_full();
+            let quiet = UnixMillis::now().since(newest.map_or(UnixMillis(0), |full| full.taken.taken_at_ms));
             run.full_at = Instant::now().checked_sub(Duration::from_millis(quiet)).unwrap_or(run.full_at);
         }
         backup
@@ -376,9 +369,7 @@ impl<'a> Run<'a> {
         let effect = "the copies of the shards are not adopted, and this backup copies all objects itself";
         if !catalog.is_format_2() {
             backup.reporter.warn(format!("{effect}: the archive has format 1"));
-        } else if catalog.unswept().any(|(_, pending)| pending.objects.is_some())
-            || expire::marker::may_still_delete(&backup.archive).await?
-        {
+        } else if expire::has_objects_to_delete(catalog) || expire::marker::may_still_delete(&backup.archive).await? {
             backup.reporter.warn(format!("{effect}: an `expire` that has not ended may still delete them"));
         } else {
             // a run that continues an earlier one begins at an older revision than the shards have seen
@@ -393,6 +384,10 @@ impl<'a> Run<'a> {
 
 /// Why a timeline begins when a Milvus appears, or when the settings select another one.
 pub(super) const OTHER_MILVUS: &str = "the objects of another Milvus are kept than before";
+
+fn describe_writer(backup: &BackupJob, source: Source) -> Opened {
+    Opened { source, sealed_to: backup.seal_to.texts(), program: Some(build::name()) }
+}
 
 /// Requests the referenced objects. With millions of them that takes long, and the agent must go on responding.
 async fn begun(mut tracker: ObjectTracker, at: Revision, history: History) -> Result<ObjectTracker> {
@@ -470,10 +465,6 @@ fn contradicts(timeline: &Timeline, full: &FullSnapshot) -> bool {
     let has_other_end = known_end(timeline, revision).0.zip(full.end).is_some_and(|(known, end)| known != end);
     let mut same_revision = timeline.fulls.values().filter(|had| had.taken.revision == revision);
     has_other_end || same_revision.any(|had| had.taken.keys != full.downloaded.key_count)
-}
-
-fn newest_full_at(timeline: &Timeline) -> UnixMillis {
-    timeline.newest_full().map_or(UnixMillis(0), |full| full.taken.taken_at_ms)
 }
 
 pub(super) fn anchor_of(full: &FullSnapshot) -> ResumePoint {

@@ -17,12 +17,10 @@ use eyrie_repository::archive::readers::with_readers;
 use eyrie_repository::progress::Reporter;
 use eyrie_repository::{Error, ErrorKind, Result};
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::JoinHandle;
 
 use super::collections::CollectionWrites;
 use super::run::Run;
-use crate::limits::COMMANDS_WAITING;
-use crate::limits::RECORDS_APPENDED_AT_ONCE;
+use crate::limits::{COMMANDS_WAITING, RECORDS_APPENDED_AT_ONCE};
 use crate::maintenance::expire::{self, Background, Deleted, ExpiryResult, Prepared, Repacking, Survey, Sweep};
 use crate::maintenance::requests;
 use crate::objects::Mirror;
@@ -34,7 +32,7 @@ const CLEANUP_RETRY_AFTER: Duration = Duration::from_secs(3600);
 
 /// A command, with the channel for its result.
 #[derive(Debug)]
-enum TailCommand {
+pub(super) enum TailCommand {
     Record(Vec<RecordBody>, oneshot::Sender<Result<()>>),
     Expire(Box<Survey>, oneshot::Sender<Result<ExpiryResult>>),
     Repair(Vec<String>),
@@ -87,9 +85,7 @@ impl TailHandle {
     #[boxed]
     pub async fn record(&self, records: Vec<RecordBody>) -> Result<()> {
         for portion in records.chunks(RECORDS_APPENDED_AT_ONCE) {
-            let (response, outcome) = oneshot::channel();
-            self.0.send(TailCommand::Record(portion.to_vec(), response)).await.map_err(stopped)?;
-            outcome.await.map_err(stopped)??;
+            self.ask(|response| TailCommand::Record(portion.to_vec(), response)).await??;
         }
         Ok(())
     }
@@ -100,9 +96,7 @@ impl TailHandle {
     /// Why it failed or is incomplete.
     #[boxed]
     pub async fn expire(&self, survey: Survey) -> Result<ExpiryResult> {
-        let (response, outcome) = oneshot::channel();
-        self.0.send(TailCommand::Expire(Box::new(survey), response)).await.map_err(stopped)?;
-        outcome.await.map_err(stopped)?
+        self.ask(|response| TailCommand::Expire(Box::new(survey), response)).await?
     }
 
     /// Requests new copies of damaged objects.
@@ -124,9 +118,7 @@ impl TailHandle {
 
     /// Records an index that another process has rebuilt. Returns `false` if it is outdated.
     pub(super) async fn record_index(&self, rebuilt: Box<Rebuilt>) -> Result<bool> {
-        let (response, outcome) = oneshot::channel();
-        self.0.send(TailCommand::RecordIndex(rebuilt, response)).await.map_err(stopped)?;
-        outcome.await.map_err(stopped)?
+        self.ask(|response| TailCommand::RecordIndex(rebuilt, response)).await?
     }
 
     /// Requests a full snapshot.
@@ -142,9 +134,14 @@ impl TailHandle {
 
     /// The state of the archived collections; `None` while the source is not followed.
     pub async fn collection_writes(&self) -> Option<CollectionWrites> {
-        let (response, writes) = oneshot::channel();
-        self.0.send(TailCommand::CollectionWrites(response)).await.ok()?;
-        writes.await.ok()?
+        self.ask(TailCommand::CollectionWrites).await.ok()?
+    }
+
+    /// Sends a command, and waits for its result.
+    async fn ask<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> TailCommand) -> Result<T> {
+        let (response, outcome) = oneshot::channel();
+        self.0.send(command(response)).await.map_err(stopped)?;
+        outcome.await.map_err(stopped)
     }
 }
 
@@ -155,87 +152,54 @@ impl CommandReceiver {
     }
 
     /// The next command, if one is waiting.
-    pub(super) fn try_next(&mut self) -> Option<Received> {
-        self.0.try_recv().ok().map(Received)
+    pub(super) fn try_next(&mut self) -> Option<TailCommand> {
+        self.0.try_recv().ok()
     }
 
-    /// The next command; pends forever if all senders are dropped.
-    pub(super) async fn next(commands: Option<&mut Self>) -> Received {
-        let Some(commands) = commands else { return std::future::pending().await };
-        match commands.0.recv().await {
-            Some(command) => Received(command),
-            None => std::future::pending().await,
-        }
+    /// The next command; `None` if there is no sender.
+    pub(super) async fn next(commands: Option<&mut Self>) -> Option<TailCommand> {
+        commands?.0.recv().await
     }
 }
 
-/// A received command.
-pub(super) struct Received(TailCommand);
-
-/// Running deletions. They are aborted on drop, since only the writer may delete.
-pub(super) struct Sweeping {
-    task: JoinHandle<Background>,
-    prepared: Option<Prepared>,
-    response: Option<oneshot::Sender<Result<ExpiryResult>>>,
-}
-
-impl Drop for Sweeping {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
-}
+/// Deletions that have ended, and the plan and the requester of their expiry. A cleanup has none.
+pub(super) struct EndedSweep(Background, Option<(Prepared, oneshot::Sender<Result<ExpiryResult>>)>);
 
 impl Run<'_> {
     /// Executes a command.
-    pub(super) async fn handle_command(&mut self, Received(command): Received) -> Result<()> {
+    pub(super) async fn handle_command(&mut self, command: TailCommand) -> Result<()> {
         match command {
             TailCommand::Record(records, response) => {
                 let outcome = requests::append_results(&mut self.writer, records).await;
                 let _ = response.send(outcome.clone());
-                outcome.or_else(ignore_rejection)
+                outcome.or_else(ignore_rejection)?;
             }
             TailCommand::Expire(expiry, response) => {
                 self.requests.expiries.requested.push_back((expiry, response));
-                self.start_next_expiry().await
+                self.start_next_expiry().await?;
             }
             TailCommand::Repair(files) => {
                 if let Some(mirror) = &mut self.mirror {
                     mirror.repair(files);
                 }
-                Ok(())
             }
-            TailCommand::RenewRowMark => {
-                self.rows.awaited_ms.send_replace(UnixMillis::now());
-                Ok(())
-            }
-            TailCommand::RebuildIndex => {
-                self.rebuild_index();
-                Ok(())
-            }
+            TailCommand::RenewRowMark => _ = self.rows.awaited_ms.send_replace(UnixMillis::now()),
+            TailCommand::RebuildIndex => self.rebuild_index(),
             TailCommand::RecordIndex(rebuilt, response) => {
                 let outcome = self.record_index(*rebuilt).await;
                 let _ = response.send(outcome.clone());
-                outcome.map(drop).or_else(ignore_rejection)
+                outcome.map(drop).or_else(ignore_rejection)?;
             }
-            TailCommand::CancelFull => {
-                self.full_wanted = false;
-                self.full.take().inspect(JoinHandle::abort);
-                Ok(())
-            }
-            TailCommand::CollectionWrites(response) => {
-                let _ = response.send(self.collection_writes());
-                Ok(())
-            }
-            TailCommand::Full => {
-                self.full_wanted = true;
-                Ok(())
-            }
+            TailCommand::CancelFull => self.cancel_full(),
+            TailCommand::CollectionWrites(response) => _ = response.send(self.collection_writes()),
+            TailCommand::Full => self.full_wanted = true,
         }
+        Ok(())
     }
 
     /// Starts a queued expiry, unless another one is still deleting.
     pub(super) async fn start_next_expiry(&mut self) -> Result<()> {
-        if self.sweeping.is_none()
+        if self.sweeping.is_empty()
             && let Some((expiry, response)) = self.requests.expiries.requested.pop_front()
         {
             self.expire(*expiry, response).await?;
@@ -250,8 +214,8 @@ impl Run<'_> {
         let interval = Duration::from_millis(policy.superseded.millis()).min(CLEANUP_EVERY);
         let due_at = self.requests.expiries.cleanup_at.get_or_insert_with(Instant::now);
         // `take` would not wait for the deletions
-        if Instant::now() < *due_at || self.sweeping.is_some() || self.goal.is_some() || self.backup.config.append_only
-        {
+        let may_delete = self.goal.is_none() && !self.backup.config.append_only;
+        if Instant::now() < *due_at || !self.sweeping.is_empty() || !may_delete {
             return Ok(());
         }
         *due_at = Instant::now() + interval;
@@ -266,8 +230,8 @@ impl Run<'_> {
             sweeps.extend(Sweep::of(&self.backup.archive, self.writer.catalog(), None, seq).await?);
         }
         if !sweeps.is_empty() {
-            let task = tokio::spawn(Background::run(self.writer.fence(), sweeps, None, Reporter::none()));
-            self.sweeping = Some(Sweeping { task, prepared: None, response: None });
+            let work = Background::run(self.writer.fence(), sweeps, None, Reporter::none());
+            self.sweeping.spawn(async move { EndedSweep(work.await, None) });
         }
         Ok(())
     }
@@ -283,9 +247,7 @@ impl Run<'_> {
     /// Starts an expiry; its deletions run in the background. An error before anything is recorded is only returned to
     /// the requester, any later one also ends the run.
     async fn expire(&mut self, mut survey: Survey, response: oneshot::Sender<Result<ExpiryResult>>) -> Result<()> {
-        if let Some(mirror) = self.mirror.as_mut().filter(|_| self.is_source_known) {
-            mirror.settle(&mut self.writer).await?;
-        }
+        self.record_copies().await?;
         let pending = self.mirror.as_ref().map(Mirror::pending_packs).unwrap_or_default();
         let (prepared, expired) = match self.plan_expiry(&mut survey, &pending).await {
             Ok(planned) => planned,
@@ -297,9 +259,8 @@ impl Run<'_> {
         match self.record_expiry(&prepared, &mut survey, expired).await {
             Ok(sweeps) => {
                 let repacking = Some(Repacking { survey, catalog: self.writer.catalog().clone(), pending });
-                let task =
-                    tokio::spawn(Background::run(self.writer.fence(), sweeps, repacking, self.backup.reporter.clone()));
-                self.sweeping = Some(Sweeping { task, prepared: Some(prepared), response: Some(response) });
+                let work = Background::run(self.writer.fence(), sweeps, repacking, self.backup.reporter.clone());
+                self.sweeping.spawn(async move { EndedSweep(work.await, Some((prepared, response))) });
                 Ok(())
             }
             Err(error) => {
@@ -347,17 +308,13 @@ impl Run<'_> {
         if self.backup.config.append_only {
             return Ok(Vec::new());
         }
-        let unswept: Vec<Seq> = self.writer.catalog().unswept().map(|(seq, _)| seq).collect();
+
+        let catalog = self.writer.catalog();
+        let index = survey.complete_index(catalog);
+        let unswept: Vec<Seq> = catalog.unswept().map(|(seq, _)| seq).collect();
         let mut sweeps = Vec::new();
         for seq in unswept {
-            let sweep = Sweep::of(
-                &self.backup.archive,
-                self.writer.catalog(),
-                survey.complete_index(self.writer.catalog()),
-                seq,
-            )
-            .await?;
-            let Some(sweep) = sweep else { continue };
+            let Some(sweep) = Sweep::of(&self.backup.archive, catalog, index, seq).await? else { continue };
             if let Some(mirror) = &mut self.mirror {
                 mirror.block(sweep.sources.iter());
             }
@@ -367,18 +324,16 @@ impl Run<'_> {
     }
 
     /// Handles completed deletions.
-    pub(super) async fn take_in_sweep(&mut self, ended: Result<Background>) -> Result<()> {
-        let Some(mut sweeping) = self.sweeping.take() else { return Ok(()) };
+    pub(super) async fn take_in_sweep(&mut self, EndedSweep(mut ended, expiry): EndedSweep) -> Result<()> {
         if let Some(mirror) = &mut self.mirror {
             mirror.unblock();
         }
         let mut all = Deleted::default();
-        let mut ended = ended?;
         for (seq, is_complete, done) in std::mem::take(&mut ended.sweeps) {
             expire::swept(&mut self.writer, seq, is_complete, &done).await?;
             all.add(done);
         }
-        if let (Some(mut prepared), Some(response)) = (sweeping.prepared.take(), sweeping.response.take()) {
+        if let Some((mut prepared, response)) = expiry {
             match ended.record_moves(&mut self.writer, self.mirror.as_mut()).await? {
                 Ok(count) => prepared.repacked = count,
                 Err(error) => all.unfinished = all.unfinished.or(Some(error.context("cannot repack").to_string())),
@@ -389,9 +344,8 @@ impl Run<'_> {
         } else if all.unfinished.is_some() || !all.left.is_empty() {
             self.requests.expiries.cleanup_at = Some(Instant::now() + CLEANUP_RETRY_AFTER);
             if let Some(why) = all.unfinished {
-                self.backup
-                    .reporter
-                    .warn(format!("cannot delete files that were merged; will retry in an hour: {why}"));
+                let message = format!("cannot delete files that were merged; will retry in an hour: {why}");
+                self.backup.reporter.warn(message);
             }
         }
         Ok(())
@@ -409,8 +363,7 @@ impl Run<'_> {
             return Ok(());
         }
         self.follows_expiry |= expire::marker::may_still_delete(&self.backup.archive).await?;
-        let with_objects = |rest: &PendingDeletion| rest.objects.is_some();
-        if !self.writer.catalog().unswept().any(|(_, rest)| with_objects(rest)) {
+        if !expire::has_objects_to_delete(self.writer.catalog()) {
             return Ok(());
         }
         let mut done = Deleted::default();
@@ -419,13 +372,5 @@ impl Run<'_> {
             self.backup.reporter.warn(format!("cannot delete the files that an earlier expiry selected: {why}"));
         }
         Ok(())
-    }
-}
-
-/// Awaits the task of [`Sweeping`]; pends forever if there is none.
-pub(super) async fn swept(sweeping: Option<&mut Sweeping>) -> Result<Background> {
-    match sweeping {
-        Some(sweeping) => (&mut sweeping.task).await.map_err(Error::from),
-        None => std::future::pending().await,
     }
 }

@@ -7,6 +7,7 @@ use eyrie_archive::record::{Branch, FullTaken, Source, TimelineBegan};
 use eyrie_repository::Result;
 use eyrie_repository::progress::Event;
 use eyrie_repository::receipt::RestoreReceipt;
+use tokio::task::JoinHandle;
 
 use super::begin::OTHER_MILVUS;
 use super::run::Run;
@@ -20,7 +21,8 @@ impl Run<'_> {
         self.done.fulls.push(revision.0);
         self.full_at = Instant::now();
         self.full_failed_at = None;
-        self.logins.forget_response();
+        // that response may be older than this snapshot
+        self.logins.request = None;
         for why in &full.comparison.not_compared {
             self.backup.reporter.warn(format!("cannot compare the full snapshot with a member: {why}"));
         }
@@ -46,13 +48,23 @@ impl Run<'_> {
         } else {
             self.backup.reporter.warn(message);
         }
-        self.writer.append(RecordBody::TimelineBegan(TimelineBegan { parent, why, source })).await?;
-        Ok(())
+        self.writer.append(RecordBody::TimelineBegan(TimelineBegan { parent, why, source })).await
+    }
+
+    /// Whether a full snapshot has begun, and is not recorded yet.
+    pub(super) fn is_taking_full(&self) -> bool {
+        self.full.is_some() || self.full_stored.is_some()
+    }
+
+    /// Stops a requested full snapshot, unless it is stored already.
+    pub(super) fn cancel_full(&mut self) {
+        self.full_wanted = false;
+        self.full.take().inspect(JoinHandle::abort);
     }
 
     pub(super) fn start_full(&mut self) {
         self.full_wanted = false;
-        if self.full.is_none() && self.full_stored.is_none() {
+        if !self.is_taking_full() {
             self.full_failed_at = self.full_failed_at.map(|_| Instant::now());
             let (backup, timeline) = (self.backup.clone(), self.writer.catalog().current().id);
             self.digests.clear();
@@ -106,9 +118,8 @@ impl Run<'_> {
         let newest = self.writer.catalog().current().newest_full();
         let is_older = newest.is_some_and(|newest| newest.taken.revision > taken.revision);
         if is_other || is_older {
-            self.backup
-                .reporter
-                .warn("the full snapshot does not match the archived history; discarding it and taking a new one");
+            let message = "the full snapshot does not match the archived history; discarding it and taking a new one";
+            self.backup.reporter.warn(message);
             self.full_wanted = true;
             return Ok(());
         }

@@ -30,7 +30,7 @@ impl Run<'_> {
     /// Ends an idle period if anything waits for the change log.
     pub(super) fn end_idle_if_awaited(&mut self, now: Instant) {
         let line = self.writer.catalog().current();
-        let awaits_full = self.full_wanted || self.full.is_some() || self.full_stored.is_some();
+        let awaits_full = self.full_wanted || self.is_taking_full();
         let awaits_objects = line.source.objects && line.mirrored_to < line.tail_head;
         if !self.may_combine_records() || awaits_full || awaits_objects || self.unresponsive.is_failing() {
             self.batcher.note_activity(now);

@@ -13,17 +13,10 @@ use crate::limits::{AUTH_CHECK_EVERY, AUTH_SNAPSHOT_EVERY};
 /// The state of the periodic check.
 #[derive(Debug, Default)]
 pub(super) struct LoginWatch {
-    request: Option<JoinHandle<Result<Option<AuthState>>>>,
+    pub(super) request: Option<JoinHandle<Result<Option<AuthState>>>>,
     checked_at: Option<Instant>,
     /// When a change last caused a full snapshot.
     snapshot_at: Option<Instant>,
-}
-
-impl LoginWatch {
-    /// Discards a response that may be older than the full snapshot just recorded.
-    pub(super) fn forget_response(&mut self) {
-        self.request = None;
-    }
 }
 
 impl Run<'_> {
@@ -33,6 +26,7 @@ impl Run<'_> {
     /// The source now requires a login that this backup does not have. Its watch would continue, but every later
     /// revision would be restored without the login.
     pub(super) fn watch_logins(&mut self) -> Result<()> {
+        let is_taking = self.is_taking_full();
         let logins = &mut self.logins;
         if logins.request.is_none() && logins.checked_at.is_none_or(|at| at.elapsed() >= AUTH_CHECK_EVERY) {
             let source = self.backup.source.clone();
@@ -49,7 +43,6 @@ impl Run<'_> {
         };
 
         let archived = self.writer.catalog().current().newest_full().and_then(|full| full.taken.auth);
-        let is_taking = self.full.is_some() || self.full_stored.is_some();
         let is_allowed = logins.snapshot_at.is_none_or(|at| at.elapsed() >= AUTH_SNAPSHOT_EVERY);
         // the change that matters most does not wait
         let is_urgent =

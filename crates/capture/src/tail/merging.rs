@@ -11,19 +11,18 @@ use std::time::{Duration, Instant};
 
 use eyrie_archive::limits::MERGE_SPAN_MS;
 use eyrie_archive::record::{Segment as SegmentRecord, TailMerged};
-use eyrie_archive::{Catalog, RecordBody, TimelineId, names};
+use eyrie_archive::{Catalog, RecordBody, TimelineId};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::{Identities, Recipients};
-use eyrie_object_storage::ids;
 use eyrie_repository::archive::index::rebuild::{self, Rebuilt};
 use eyrie_repository::archive::segment::Segment;
-use eyrie_repository::archive::upload;
 use eyrie_repository::change::RevisionChanges;
 use eyrie_repository::{Error, ErrorKind, Result};
-use tokio::task::JoinHandle;
+use tokio::task::JoinSet;
 
 use super::begin::available_identities;
 use super::inline::Leftovers;
+use super::pieces::store_segment;
 use super::run::Run;
 use crate::limits::{INLINE_TOTAL_LEN_MAX, MERGE_RETRY_AFTER, TAIL_LONG_LEN, TAIL_MERGE_LEN};
 
@@ -43,21 +42,10 @@ pub(super) struct Recent {
     inline_len: u64,
 }
 
-/// A merged file being stored.
-pub(super) struct Merging {
-    task: JoinHandle<Result<Merged>>,
-    timeline: TimelineId,
-}
-
-impl Drop for Merging {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
-}
-
 /// The result of a merge, to be recorded in the catalog.
 pub(super) enum Merged {
-    Tail(RecordBody),
+    /// Void unless this timeline is still the current one.
+    Tail(TimelineId, RecordBody),
     Index(Box<Rebuilt>),
 }
 
@@ -65,7 +53,8 @@ pub(super) enum Merged {
 #[derive(Default)]
 pub(super) struct Merges {
     recent: Recent,
-    under_way: Option<Merging>,
+    /// At most one.
+    pub(super) under_way: JoinSet<Result<Merged>>,
     /// Intervals that ended while another merge was running.
     waiting: Vec<Recent>,
     /// Whether all inline segments of the catalog are known to be in `recent`.
@@ -88,26 +77,20 @@ impl Recent {
         self.pieces.is_empty() || self.timeline == timeline && room && self.pieces.last().is_some_and(follows)
     }
 
-    fn take(
-        &mut self,
-        timeline: TimelineId,
-        piece: SegmentRecord,
-        revisions: Vec<RevisionChanges>,
-        previous: [u8; 32],
-    ) {
+    fn take(&mut self, timeline: TimelineId, piece: SegmentRecord, content: Segment) {
         if self.pieces.is_empty() {
-            (self.timeline, self.previous) = (timeline, previous);
+            (self.timeline, self.previous) = (timeline, content.previous);
         }
         self.len += piece.plain.len;
         self.inline_len += if piece.inline.is_some() { piece.stored.len } else { 0 };
         self.pieces.push(piece);
-        self.revisions.extend(revisions);
+        self.revisions.extend(content.revisions);
     }
 }
 
 impl Run<'_> {
-    /// Adds a recorded change-log segment. `previous` is the hash that it references.
-    pub(super) fn remember(&mut self, piece: SegmentRecord, revisions: Vec<RevisionChanges>, previous: [u8; 32]) {
+    /// Adds a recorded change-log segment.
+    pub(super) fn remember(&mut self, piece: SegmentRecord, content: Segment) {
         let timeline = self.writer.catalog().current().id;
         let long = piece.plain.len >= TAIL_LONG_LEN;
         if long || !self.merges.recent.fits(timeline, &piece) {
@@ -118,7 +101,7 @@ impl Run<'_> {
             }
         }
         if !long {
-            self.merges.recent.take(timeline, piece, revisions, previous);
+            self.merges.recent.take(timeline, piece, content);
         }
     }
 
@@ -130,30 +113,28 @@ impl Run<'_> {
 
     /// Starts the next due merge, one at a time.
     pub(super) fn merge_if_due(&mut self) {
-        if self.merges.under_way.is_some() {
+        if !self.merges.under_way.is_empty() {
             return;
         }
         let (bucket, seal_to) = (self.backup.archive.clone(), self.backup.seal_to.clone());
         let timeline = self.writer.catalog().current().id;
         if let Some(over) = self.merges.waiting.pop() {
             if over.timeline == timeline {
-                let task = tokio::spawn(merged_tail(bucket, seal_to, over));
-                self.merges.under_way = Some(Merging { task, timeline });
+                self.merges.under_way.spawn(merged_tail(bucket, seal_to, over));
             }
             return;
         }
         let rests = self.merges.failed_at.is_some_and(|at| at.elapsed() < MERGE_RETRY_AFTER);
         if let Some(leftovers) = self.find_leftovers(rests) {
-            let store = async move { leftovers.store(bucket).await.map(RecordBody::TailStored).map(Merged::Tail) };
-            self.merges.under_way = Some(Merging { task: tokio::spawn(store), timeline });
+            let describe = move |stored| Merged::Tail(timeline, RecordBody::TailStored(stored));
+            self.merges.under_way.spawn(async move { leftovers.store(bucket).await.map(describe) });
             return;
         }
         if (self.merges.index_wanted || self.writer.catalog().index_merge_due()) && !rests {
             let is_damaged = std::mem::take(&mut self.merges.index_wanted);
             let from = self.backup.milvus.as_ref().map(|milvus| milvus.bucket.clone());
             let keys = available_identities(self.backup);
-            let task = tokio::spawn(merged_index(bucket, self.writer.catalog().clone(), is_damaged, from, keys));
-            self.merges.under_way = Some(Merging { task, timeline });
+            self.merges.under_way.spawn(merged_index(bucket, self.writer.catalog().clone(), is_damaged, from, keys));
         }
     }
 
@@ -165,7 +146,7 @@ impl Run<'_> {
             return false;
         }
         self.merge_if_due();
-        self.merges.under_way.is_some()
+        !self.merges.under_way.is_empty()
     }
 
     /// The inline segments that no merge will replace. `take` would not wait for their files.
@@ -186,25 +167,22 @@ impl Run<'_> {
         if over.inline_len == 0 || over.timeline != self.writer.catalog().current().id {
             return Ok(());
         }
-        let timeline = over.timeline;
-        let task = tokio::spawn(merged_tail(self.backup.archive.clone(), self.backup.seal_to.clone(), over));
-        self.merges.under_way = Some(Merging { task, timeline });
-        let ended = merged(&mut self.merges).await;
+        self.merges.under_way = JoinSet::new();
+        let ended = merged_tail(self.backup.archive.clone(), self.backup.seal_to.clone(), over).await;
         self.take_in_merge(ended).await
     }
 
     /// Records which files the merged one replaces. A failed merge only costs storage space.
     pub(super) async fn take_in_merge(&mut self, ended: Result<Merged>) -> Result<()> {
-        let Some(merging) = self.merges.under_way.take() else { return Ok(()) };
         self.merges.ended += 1;
         let recorded = match ended {
             Ok(Merged::Index(rebuilt)) => {
                 self.record_index(*rebuilt).await.map(|is_recorded| self.merges.index_wanted |= !is_recorded)
             }
-            Ok(Merged::Tail(record)) if self.writer.catalog().current().id == merging.timeline => {
+            Ok(Merged::Tail(timeline, record)) if self.writer.catalog().current().id == timeline => {
                 self.writer.append(record).await
             }
-            Ok(Merged::Tail(_)) => Ok(()),
+            Ok(Merged::Tail(..)) => Ok(()),
             Err(error) => {
                 self.merges.failed_at = Some(Instant::now());
                 self.backup.reporter.warn(format!("cannot merge small archive files; will retry: {error}"));
@@ -250,36 +228,11 @@ impl Run<'_> {
     }
 }
 
-/// Awaits the running merge; pends forever if there is none.
-pub(super) async fn merged(merges: &mut Merges) -> Result<Merged> {
-    match &mut merges.under_way {
-        Some(merging) => (&mut merging.task).await?,
-        None => std::future::pending().await,
-    }
-}
-
 async fn merged_tail(bucket: Bucket, seal_to: Recipients, over: Recent) -> Result<Merged> {
     let Recent { timeline, pieces, revisions, previous, .. } = over;
-    let (Some(first), Some(last)) = (pieces.first(), pieces.last()) else {
-        return Err(Error::new(ErrorKind::Internal, "no segments to merge"));
-    };
-    let bytes = Segment { previous, revisions }.encode();
-    let nonce = ids::random_hex(4);
-    let name = |wrap| names::tail(timeline, first.first, last.last, &nonce, wrap);
-    let packed = upload::bytes(&bucket, &seal_to, name, bytes.into()).await?;
-    let segment = SegmentRecord {
-        first: first.first,
-        last: last.last,
-        first_at_ms: first.first_at_ms,
-        last_at_ms: last.last_at_ms,
-        events: pieces.iter().map(|piece| piece.events).sum(),
-        end: last.end,
-        followed_as: Some(last.plain.sha256),
-        plain: packed.plain,
-        stored: packed.stored,
-        inline: None,
-    };
-    Ok(Merged::Tail(RecordBody::TailMerged(TailMerged { segment })))
+    let stored = store_segment(&bucket, &seal_to, timeline, &Segment { previous, revisions }, 0).await?;
+    let segment = SegmentRecord { followed_as: pieces.last().map(|last| last.plain.sha256), ..stored };
+    Ok(Merged::Tail(timeline, RecordBody::TailMerged(TailMerged { segment })))
 }
 
 async fn merged_index(

@@ -3,34 +3,26 @@
 
 use std::time::Instant;
 
-use eyrie_archive::record::{CollectionPeak, Inline, MilvusSummary, Segment as SegmentRecord, TailCut};
-use eyrie_archive::{RecordBody, Revision, UnixMillis, names};
+use eyrie_archive::record::{CollectionPeak, MilvusSummary, Segment as SegmentRecord, TailCut};
+use eyrie_archive::{RecordBody, TimelineId, UnixMillis, names};
+use eyrie_object_storage::bucket::Bucket;
+use eyrie_object_storage::crypto::Recipients;
 use eyrie_object_storage::ids;
-use eyrie_repository::Result;
-use eyrie_repository::archive::catalog::sha;
 use eyrie_repository::archive::segment::Segment;
 use eyrie_repository::archive::upload::{self, Packed};
-use eyrie_repository::change::RevisionChanges;
 use eyrie_repository::progress::Event;
 use eyrie_repository::without_milvus::WithoutMilvus;
-use tokio::task::JoinHandle;
+use eyrie_repository::{Error, ErrorKind, Result};
 
 use super::inline::encode_or_upload;
 use super::run::Run;
 use crate::limits::INLINE_PLAIN_LEN_MAX;
-use crate::watch;
+use crate::watch::describe_segment;
 
-/// A segment being uploaded.
-pub(super) struct Storing {
-    pub(super) task: JoinHandle<Result<(Packed, Option<Inline>)>>,
-    first: Revision,
-    last: Revision,
-    first_at: UnixMillis,
-    last_at: UnixMillis,
-    events: u64,
-    end: [u8; 32],
-    revisions: Vec<RevisionChanges>,
-    previous: [u8; 32],
+/// A segment that is uploaded, and not recorded yet.
+pub(super) struct StoredSegment {
+    content: Segment,
+    record: SegmentRecord,
     milvus: Option<MilvusSummary>,
     peaks: Vec<CollectionPeak>,
 }
@@ -39,71 +31,65 @@ impl Run<'_> {
     pub(super) fn store_piece(&mut self) {
         let revisions = self.batcher.next_segment();
         let (Some(first), Some(last)) = (revisions.first(), revisions.last()) else { return };
-        let (first_revision, last_revision) = (first.revision, last.revision);
-        let (first_at, last_at, end) = (first.received_at, last.received_at, watch::digest(last));
-        let events = revisions.iter().map(|revised| revised.events.len() as u64).sum();
-        let (kept, previous) = (revisions.clone(), self.previous);
-        let bytes = Segment { previous, revisions }.encode();
-        let (bucket, seal_to) = (self.backup.archive.clone(), self.backup.seal_to.clone());
-        let (timeline, nonce) = (self.writer.catalog().current().id, ids::random_hex(4));
+        let (milvus, peaks) = self.describe_collections(first.revision, last.revision);
+        let content = Segment { previous: self.previous, revisions };
+
         let now = Instant::now();
         let is_frequent = self.streak.add(now) || self.batcher.is_idle(now);
-        let may_inline = is_frequent && self.may_combine_records() && bytes.len() <= INLINE_PLAIN_LEN_MAX;
-        let task = tokio::spawn(async move {
-            let name = |wrap| names::tail(timeline, first_revision, last_revision, &nonce, wrap);
-            if may_inline {
-                return encode_or_upload(&bucket, &seal_to, name, bytes.into()).await;
-            }
-            upload::bytes(&bucket, &seal_to, name, bytes.into()).await.map(|packed| (packed, None))
-        });
-        let (milvus, peaks) = self.describe_collections(first_revision, last_revision);
-        self.storing = Some(Storing {
-            task,
-            first: first_revision,
-            last: last_revision,
-            first_at,
-            last_at,
-            events,
-            end,
-            revisions: kept,
-            previous,
-            milvus,
-            peaks,
-        });
+        let inline_len_max = if is_frequent && self.may_combine_records() { INLINE_PLAIN_LEN_MAX } else { 0 };
+
+        let (bucket, seal_to) = (self.backup.archive.clone(), self.backup.seal_to.clone());
+        let timeline = self.writer.catalog().current().id;
+        self.storing = Some(tokio::spawn(async move {
+            let record = store_segment(&bucket, &seal_to, timeline, &content, inline_len_max).await?;
+            Ok(StoredSegment { content, record, milvus, peaks })
+        }));
     }
 
-    pub(super) async fn record_piece(&mut self, stored: Result<Result<(Packed, Option<Inline>)>>) -> Result<()> {
-        let Some(piece) = self.storing.take() else { return Ok(()) };
-        let (Packed { plain, stored }, inline) = stored??;
-        let stored_len = stored.len;
-        let Storing { first, last, first_at, last_at, events, revisions, previous, milvus, peaks, .. } = piece;
-        let segment = SegmentRecord {
-            first,
-            last,
-            first_at_ms: first_at,
-            last_at_ms: last_at,
-            events,
-            end: Some(sha(piece.end)),
-            followed_as: None,
-            plain,
-            stored,
-            inline,
-        };
-        let recorded = segment.clone();
+    pub(super) async fn record_piece(&mut self, stored: StoredSegment) -> Result<()> {
+        self.storing = None;
+        let StoredSegment { content, record, milvus, peaks } = stored;
+        let SegmentRecord { first, last, first_at_ms, events, plain, .. } = record;
+        let stored_len = record.stored.len;
+
         let mirrored_to = self.mirror.as_ref().and_then(|mirror| mirror.mirrored_to(self.writer.catalog(), Some(last)));
         let up_to_date_ms = self.up_to_date.filter(|(revision, _)| *revision == last).map(|(_, at)| at);
         let rows = self.rows.renewal.take().map(Box::new);
-        let cut = TailCut { segment, mirrored_to, up_to_date_ms, milvus, peaks, rows };
+        let cut = TailCut { segment: record.clone(), mirrored_to, up_to_date_ms, milvus, peaks, rows };
         self.writer.append(RecordBody::TailCut(cut)).await?;
-        let without_milvus = WithoutMilvus::of(self.writer.catalog().current().id, &revisions);
-        self.remember(recorded, revisions, previous);
+
+        let without_milvus = WithoutMilvus::of(self.writer.catalog().current().id, &content.revisions);
+        self.remember(record, content);
         self.previous = plain.sha256.0;
         self.progress_at = Some(Instant::now());
         self.done.pieces += 1;
         self.done.events += events;
-        let lag_ms = UnixMillis::now().since(first_at);
+
+        let lag_ms = UnixMillis::now().since(first_at_ms);
         self.backup.reporter.report(Event::TailCut { first, last, events, lag_ms, stored_len, without_milvus });
         self.report_recoverable();
         Ok(())
     }
+}
+
+/// Stores a segment, and returns its record. One of at most `inline_len_max` bytes may be left in that record.
+pub(super) async fn store_segment(
+    bucket: &Bucket,
+    seal_to: &Recipients,
+    timeline: TimelineId,
+    content: &Segment,
+    inline_len_max: usize,
+) -> Result<SegmentRecord> {
+    let empty = || Error::new(ErrorKind::Internal, "a change-log segment has no revisions");
+    let (first, last) = content.revisions.first().zip(content.revisions.last()).ok_or_else(empty)?;
+    let nonce = ids::random_hex(4);
+    let name = |encoding| names::tail(timeline, first.revision, last.revision, &nonce, encoding);
+
+    let bytes = content.encode();
+    let (Packed { plain, stored }, inline) = if bytes.len() <= inline_len_max {
+        encode_or_upload(bucket, seal_to, name, bytes.into()).await?
+    } else {
+        (upload::bytes(bucket, seal_to, name, bytes.into()).await?, None)
+    };
+    Ok(SegmentRecord { inline, ..describe_segment(&content.revisions, plain, stored).ok_or_else(empty)? })
 }

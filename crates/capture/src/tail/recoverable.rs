@@ -34,8 +34,7 @@ impl Run<'_> {
     fn replace_damaged_chain(&mut self, protection: &Protection) {
         let lost = protection.newest.as_ref().and_then(|newest| newest.lost.as_ref());
         let Some(cause @ Cause::Damaged { .. }) = lost else { return };
-        let is_under_way =
-            self.full_wanted || self.full.is_some() || self.full_stored.is_some() || self.full_failed_at.is_some();
+        let is_under_way = self.full_wanted || self.is_taking_full() || self.full_failed_at.is_some();
         if !is_under_way && self.goal.is_none() {
             self.backup.reporter.warn(format!("{cause}; taking a new full snapshot"));
             self.full_wanted = true;

@@ -24,16 +24,16 @@ use eyrie_repository::receipt::has_new_receipt;
 use eyrie_repository::{Error, ErrorKind, Result, source};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 
 use super::batcher::SegmentBatcher;
 use super::begin::anchor_of;
 use super::collections::Collections;
-use super::commands::{self, CommandReceiver, Sweeping};
+use super::commands::{CommandReceiver, EndedSweep};
 use super::inline::Streak;
 use super::logins::LoginWatch;
-use super::merging::{self, Merges};
-use super::pieces::Storing;
+use super::merging::Merges;
+use super::pieces::StoredSegment;
 use super::requests::Requests;
 use super::rows::RowTasks;
 use super::setup::SetupWatch;
@@ -156,8 +156,8 @@ pub(super) struct Run<'a> {
     pub(super) backup: &'a BackupJob,
     pub(super) writer: Writer,
     pub(super) mirror: Option<Mirror>,
-    /// The running deletions of an expiry.
-    pub(super) sweeping: Option<Sweeping>,
+    /// The running deletions of one expiry. They end with the run, since only the writer may delete.
+    pub(super) sweeping: JoinSet<EndedSweep>,
     pub(super) merges: Merges,
     pub(super) rows: RowTasks,
     pub(super) requests: Requests,
@@ -166,7 +166,7 @@ pub(super) struct Run<'a> {
     pub(super) collections: Collections,
     pub(super) batcher: SegmentBatcher,
     pub(super) streak: Streak,
-    pub(super) storing: Option<Storing>,
+    pub(super) storing: Option<JoinHandle<Result<StoredSegment>>>,
     pub(super) follow: ChangeStream,
     pub(super) unresponsive: UnresponsiveSource,
     /// Revisions up to this one are archived already, and only passed to the object tracker.
@@ -225,13 +225,15 @@ impl Run<'_> {
                     Err(error) if needs_full_snapshot(&error) => return Ok(Ended::HistoryBroke(error)),
                     Err(error) => return Err(error),
                 },
-                stored = joined(self.storing.as_mut().map(|storing| &mut storing.task)) => self.record_piece(stored).await?,
+                stored = joined(self.storing.as_mut()) => self.record_piece(stored??).await?,
                 full = joined(self.full.as_mut()) => self.take_in_full(full)?,
                 copied = copied(self.mirror.as_mut()) => copied?,
-                swept = commands::swept(self.sweeping.as_mut()) => self.take_in_sweep(swept).await?,
-                merged = merging::merged(&mut self.merges) => self.take_in_merge(merged).await?,
+                Some(swept) = self.sweeping.join_next() => self.take_in_sweep(swept?).await?,
+                Some(merged) = self.merges.under_way.join_next() => {
+                    self.take_in_merge(merged.map_err(Error::from).flatten()).await?;
+                }
                 news = self.rows.next() => self.take_in_rows(news?).await?,
-                command = CommandReceiver::next(commands.as_deref_mut()) => self.handle_command(command).await?,
+                Some(command) = CommandReceiver::next(commands.as_deref_mut()) => self.handle_command(command).await?,
                 _ = tick.tick() => {}
             }
             self.step().await?;
@@ -346,7 +348,7 @@ impl Run<'_> {
                 for revised in revisions {
                     let revision = revised.revision;
                     self.follow_collections(&revised);
-                    if self.full.is_some() || self.full_stored.is_some() {
+                    if self.is_taking_full() {
                         self.digests.insert(revision, watch::digest(&revised));
                     }
                     if revision > self.skip_to {
@@ -365,7 +367,7 @@ impl Run<'_> {
     fn is_at_goal(&self) -> bool {
         let timeline = self.writer.catalog().current();
         let (Some(goal), Some(head)) = (self.goal, timeline.tail_head) else { return false };
-        if head < goal || self.full_wanted || self.full.is_some() || self.full_stored.is_some() {
+        if head < goal || self.full_wanted || self.is_taking_full() {
             return false;
         }
         self.mirror.as_ref().is_none_or(|mirror| {
@@ -420,16 +422,20 @@ impl Run<'_> {
     /// Stores what was received, and ends background tasks.
     pub(super) async fn settle(&mut self) -> Result<()> {
         self.flush().await?;
-        if let Some(mirror) = self.mirror.as_mut().filter(|_| self.is_source_known) {
-            mirror.settle(&mut self.writer).await?;
-        }
-        if let Some(task) = self.full.take() {
-            task.abort();
-        }
+        self.record_copies().await?;
+        self.cancel_full();
         self.record_renewal().await?;
         self.rows = RowTasks::default();
-        (self.full_stored, self.full_wanted, self.anchored) = (None, false, false);
+        (self.full_stored, self.anchored) = (None, false);
         Ok(())
+    }
+
+    /// Records what the mirror has copied, if the source is known to have the tracked history.
+    pub(super) async fn record_copies(&mut self) -> Result<()> {
+        match &mut self.mirror {
+            Some(mirror) if self.is_source_known => mirror.settle(&mut self.writer).await,
+            _ => Ok(()),
+        }
     }
 
     /// Watches the source from a full snapshot on. `new_timeline` is the reason for one, if it is known.
@@ -448,7 +454,7 @@ impl Run<'_> {
                 self.store_piece();
             }
             let Some(storing) = &mut self.storing else { return Ok(()) };
-            let stored = joined(Some(&mut storing.task)).await;
+            let stored = storing.await??;
             self.record_piece(stored).await?;
         }
     }
@@ -457,9 +463,7 @@ impl Run<'_> {
         self.flush().await?;
         self.record_renewal().await?;
         self.merge_inline_segments().await?;
-        if let Some(mirror) = self.mirror.as_mut().filter(|_| self.is_source_known) {
-            mirror.settle(&mut self.writer).await?;
-        }
+        self.record_copies().await?;
         self.progress_at = None;
         self.record_progress().await?;
         self.writer.keep_pin(false);

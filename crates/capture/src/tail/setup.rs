@@ -25,8 +25,7 @@ impl Default for SetupWatch {
 impl Run<'_> {
     /// Compares the settings with those of the newest full snapshot.
     pub(super) fn watch_setup(&mut self) {
-        let is_taking = self.full.is_some() || self.full_stored.is_some();
-        if is_taking || self.setup.checked_at.elapsed() < SETUP_CHECK_EVERY {
+        if self.is_taking_full() || self.setup.checked_at.elapsed() < SETUP_CHECK_EVERY {
             return;
         }
         self.setup.checked_at = Instant::now();

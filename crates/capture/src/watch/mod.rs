@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_recursion::async_recursion as boxed;
+use eyrie_archive::record::{Plain, Segment, Stored};
 use eyrie_basics::UnixMillis;
 use eyrie_repository::change::{Event, RevisionChanges};
 use eyrie_repository::source::Source;
@@ -53,6 +54,23 @@ pub fn digest(revised: &RevisionChanges) -> [u8; 32] {
         }
     }
     hash.finalize().into()
+}
+
+/// The record of a change-log segment that has these revisions; `None` if there are none.
+pub(crate) fn describe_segment(revisions: &[RevisionChanges], plain: Plain, stored: Stored) -> Option<Segment> {
+    let (first, last) = revisions.first().zip(revisions.last())?;
+    Some(Segment {
+        first: first.revision,
+        last: last.revision,
+        first_at_ms: first.received_at,
+        last_at_ms: last.received_at,
+        events: revisions.iter().map(|changes| changes.events.len() as u64).sum(),
+        end: Some(eyrie_archive::Sha256(digest(last))),
+        followed_as: None,
+        plain,
+        stored,
+        inline: None,
+    })
 }
 
 /// An event of a [`ChangeStream`].

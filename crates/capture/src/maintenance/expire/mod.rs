@@ -312,6 +312,11 @@ pub async fn expire(writer: &mut Writer, policy: &Policy, reporter: &Reporter) -
     Ok(ExpiryResult::of(prepared, done))
 }
 
+/// Whether an expiry has objects that are not deleted yet.
+pub(crate) fn has_objects_to_delete(catalog: &Catalog) -> bool {
+    catalog.unswept().any(|(_, rest)| rest.objects.is_some())
+}
+
 /// Deletes the remaining files of earlier expiries.
 ///
 /// # Errors

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::io::Write;
-use std::time::SystemTime;
 
 use bytes::Bytes;
 use eyrie_archive::catalog::{FoundSegment, Outage, parse_full_name, parse_segment_name};
 use eyrie_archive::names::{self, Encoding};
-use eyrie_archive::record::{self, FullTaken, Plain, Stored};
+use eyrie_archive::record::{FullTaken, Plain, Stored};
 use eyrie_archive::{Revision, Sha256, StoredPath, TimelineId, UnixMillis};
 use eyrie_disk::snapshot::SnapshotFile;
 use eyrie_milvus::RootFinder;
@@ -16,9 +15,9 @@ use eyrie_object_storage::bucket::ByteRange;
 use eyrie_object_storage::crypto::open;
 use eyrie_repository::archive::archive_reader::{create_temporary, invalid_database, nameless, temporary_fault};
 use eyrie_repository::archive::catalog::{self, sha};
-use eyrie_repository::archive::download;
 use eyrie_repository::archive::index::is_damage;
 use eyrie_repository::archive::segment::Segment;
+use eyrie_repository::archive::{download, modified_at};
 use eyrie_repository::change::RevisionChanges;
 use eyrie_repository::limits::{TAIL_FETCHES, UNPACK_LEN_MAX};
 use eyrie_repository::source::{self, TrailerCheck};
@@ -42,7 +41,7 @@ pub(super) async fn read_all(archive: &Archive) -> Result<Found> {
     for entry in catalog::list(archive.bucket(), names::FULL).await? {
         let Ok(path) = StoredPath::new(entry.key) else { continue };
         let Some((timeline, revision)) = parse_full_name(&path) else { continue };
-        let full = read_full(archive, &path, revision, entry.stat.modified).await;
+        let full = read_full(archive, &path, revision, modified_at(&entry.stat)).await;
         let full = found.note(&path, full)?;
         found.fulls.extend(full.map(|full| (timeline, full)));
     }
@@ -87,7 +86,7 @@ async fn read_full(
     archive: &Archive,
     path: &StoredPath,
     revision: Revision,
-    modified: Option<SystemTime>,
+    modified: Option<UnixMillis>,
 ) -> Result<FullTaken> {
     let (database, plain) = download_snapshot(archive, path).await?;
     let (len, sha256) = archive.bucket().sha256(path.as_str()).await?;
@@ -106,12 +105,9 @@ async fn read_full(
         return Err(Error::new(ErrorKind::Damaged, "it has another revision than its name"));
     }
 
-    let since_epoch = modified.and_then(|at| at.duration_since(SystemTime::UNIX_EPOCH).ok());
     Ok(FullTaken {
         revision,
-        taken_at_ms: since_epoch
-            .and_then(|time| i64::try_from(time.as_millis()).ok())
-            .map_or_else(UnixMillis::now, UnixMillis),
+        taken_at_ms: modified.unwrap_or_else(UnixMillis::now),
         compact_revision: Revision(digest.compact_revision.max(0)),
         raft_term: 0,
         keys,
@@ -156,33 +152,20 @@ async fn read_segment(
     let content = download::joined(open(file, Encoding::of(path), &archive.identities, UNPACK_LEN_MAX).await?).await?;
     let Segment { previous, revisions } = Segment::decode(&content)?;
 
-    let revision_of = |changes: &RevisionChanges| changes.revision;
-    let time_of = |changes: &RevisionChanges| changes.received_at;
-    let ends = revisions.first().zip(revisions.last());
-    let Some((oldest, newest)) = ends.filter(|(one, other)| (revision_of(one), revision_of(other)) == (first, last))
-    else {
+    let plain = Plain { len: content.len() as u64, sha256: Sha256::of(&content) };
+    let segment = watch::describe_segment(&revisions, plain, stored);
+    let Some(segment) = segment.filter(|segment| (segment.first, segment.last) == (first, last)) else {
         return Err(Error::new(ErrorKind::Damaged, "it has other revisions than its name"));
     };
 
     let pause =
-        |two: &[RevisionChanges]| Outage::of_pause(revision_of(&two[0]), time_of(&two[0]), time_of(&two[1]), last);
-    let with_full = revisions.iter().filter(|changes| of_fulls.contains(&(timeline, revision_of(changes))));
+        |two: &[RevisionChanges]| Outage::of_pause(two[0].revision, two[0].received_at, two[1].received_at, last);
+    let with_full = revisions.iter().filter(|changes| of_fulls.contains(&(timeline, changes.revision)));
     Ok(FoundSegment {
         timeline,
         previous: sha(previous),
         pauses: revisions.windows(2).filter_map(pause).collect(),
-        ends: with_full.map(|changes| (revision_of(changes), sha(watch::digest(changes)))).collect(),
-        segment: record::Segment {
-            first,
-            last,
-            first_at_ms: time_of(oldest),
-            last_at_ms: time_of(newest),
-            events: revisions.iter().map(|changes| changes.events.len() as u64).sum(),
-            end: Some(sha(watch::digest(newest))),
-            followed_as: None,
-            plain: Plain { len: content.len() as u64, sha256: Sha256::of(&content) },
-            stored,
-            inline: None,
-        },
+        ends: with_full.map(|changes| (changes.revision, sha(watch::digest(changes)))).collect(),
+        segment,
     })
 }
