@@ -1,11 +1,12 @@
-//! Brings an object index up to date at a cost that follows the change, also after merges of the newest files.
+//! Brings an object index up to date at a cost that follows the change, also after merges of the newest files,
+//! and compares it with the catalog.
 
 use eyrie_archive::record::Stored;
 use eyrie_archive::{Catalog, Index, Line, Seq, SourcePath};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::PagedSet;
 use eyrie_repository::Result;
-use eyrie_repository::archive::index::{of_index, open_lookup, read_index, read_lines};
+use eyrie_repository::archive::index::{of_index, open_lookup, read_index, read_lines, rebuild};
 
 /// Applies the index files after record `as_of`. Returns the paths that may have changed; `None` if the whole index was
 /// merged since, and is read again.
@@ -44,4 +45,18 @@ pub(super) async fn apply_changes(
         }
     }
     Ok(Some(paths))
+}
+
+/// What is wrong with an index whose files are all intact.
+pub(super) async fn find_inconsistency(bucket: &Bucket, catalog: &Catalog, index: &Index) -> Result<Option<String>> {
+    match find_miscount(catalog, index) {
+        None => rebuild::find_omission(bucket, catalog, index).await,
+        miscount => Ok(miscount),
+    }
+}
+
+/// Describes the difference if the catalog counts more or fewer objects.
+pub(super) fn find_miscount(catalog: &Catalog, index: &Index) -> Option<String> {
+    let (read, counted) = (index.len() as u64, catalog.totals().objects);
+    (read != counted).then(|| format!("the object index has {read} objects, but the catalog counts {counted}"))
 }

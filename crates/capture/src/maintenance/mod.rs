@@ -20,3 +20,11 @@ pub mod verify;
 async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> eyrie_repository::Result<T> {
     Ok(tokio::task::spawn_blocking(work).await?)
 }
+
+/// `None` if the file that a request has named does not exist.
+fn if_found<T>(response: eyrie_object_storage::Result<T>) -> eyrie_repository::Result<Option<T>> {
+    match response {
+        Err(error) if error.is_not_found() => Ok(None),
+        response => Ok(Some(response?)),
+    }
+}

@@ -10,14 +10,12 @@ use eyrie_object_storage::bucket::Bucket;
 use eyrie_repository::Result;
 use eyrie_repository::archive::pack::decode_contents;
 
+use super::if_found;
 use crate::limits::PACK_FILE_LEN_MAX;
 
 /// Reads a pack with one request; `None` if it is missing.
 pub(super) async fn read_pack(bucket: &Bucket, pack: PackId) -> Result<Option<Bytes>> {
-    match bucket.read_max(names::pack(pack).as_str(), PACK_FILE_LEN_MAX).await {
-        Err(error) if error.is_not_found() => Ok(None),
-        read => Ok(Some(read?)),
-    }
+    if_found(bucket.read_max(names::pack(pack).as_str(), PACK_FILE_LEN_MAX).await)
 }
 
 /// The offset of an object in its pack.

@@ -15,6 +15,7 @@ use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded};
 use eyrie_text::{advice, command};
 use futures::{StreamExt, TryStreamExt};
 
+use super::if_found;
 use super::requests::{self, Attempts, Request, Route};
 use crate::objects::repair::{self, Repaired};
 
@@ -142,13 +143,9 @@ async fn await_repairs(archive: &Archive, from: &Bucket, mut seen: Seq, damaged:
 async fn without_content(archive: &Archive, from: &Bucket, objects: &[String]) -> Result<Vec<String>> {
     let index = read_index(archive.bucket(), &archive.read_catalog().await?.catalog).await?;
     let checks = objects.iter().map(async |object| {
-        let is_there = match index.get(object) {
-            Some(entry) => match from.file_hash(object, entry.hash.kind()).await {
-                Err(error) if error.is_not_found() => false,
-                hashed => hashed?.1 == entry.hash,
-            },
-            None => false,
-        };
+        let Some(entry) = index.get(object) else { return Ok(Some(object.clone())) };
+        let hashed = if_found(from.file_hash(object, entry.hash.kind()).await)?;
+        let is_there = hashed.is_some_and(|(_, hash)| hash == entry.hash);
         Ok::<_, Error>((!is_there).then(|| object.clone()))
     });
     let results: Vec<Option<String>> = futures::stream::iter(checks).buffered(from.parallel()).try_collect().await?;

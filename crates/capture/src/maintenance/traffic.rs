@@ -14,6 +14,7 @@ use eyrie_repository::{Archive, Result, Unguarded};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::if_found;
 use crate::limits::{TRAFFIC_STORED_EVERY, TRAFFIC_STORED_FIRST};
 
 const FILE: &str = "traffic/measured.json";
@@ -56,11 +57,8 @@ impl MeasuredTraffic {
     /// # Errors
     /// The bucket failed.
     pub async fn read(archive: &Archive) -> Result<Self> {
-        let archive = archive.bucket();
-        match archive.read(FILE).await {
-            Err(error) if error.is_not_found() => Ok(Self::default()),
-            read => Ok(serde_json::from_slice(&read?).unwrap_or_default()),
-        }
+        let file = if_found(archive.bucket().read(FILE).await)?;
+        Ok(file.and_then(|file| serde_json::from_slice(&file).ok()).unwrap_or_default())
     }
 
     /// The time that was measured, in milliseconds.

@@ -7,11 +7,11 @@ use eyrie_archive::names::PackId;
 use eyrie_archive::{Catalog, Seq};
 use eyrie_repository::Result;
 use eyrie_repository::archive::catalog::{Fence, Writer};
-use eyrie_repository::progress::{Event, Reporter};
+use eyrie_repository::progress::Reporter;
 
 use super::Survey;
 use super::repack::{Moves, RepackCount};
-use super::sweep::{Deleted, Sweep, batches, delete};
+use super::sweep::{Deleted, Deleter, Sweep};
 use crate::objects::Mirror;
 
 /// The state from which a repack is planned.
@@ -43,7 +43,7 @@ impl Background {
             if let Err(error) = delete_all(&mut fence, &sweep, &reporter, &mut done).await {
                 done.unfinished = Some(error.to_string());
             }
-            ended.sweeps.push((sweep.expired, sweep.is_complete(), done));
+            ended.sweeps.push((sweep.expired, sweep.is_complete, done));
         }
 
         if let Some(Repacking { survey, catalog, pending }) = repacking
@@ -84,13 +84,5 @@ impl Background {
 
 async fn delete_all(fence: &mut Fence, sweep: &Sweep, reporter: &Reporter, done: &mut Deleted) -> Result<()> {
     let files = sweep.list_files(fence.bucket()).await?;
-    let of_files = files.len() as u64;
-    for batch in batches(files) {
-        done.add(delete(fence, &batch).await?);
-        reporter.report(Event::Deleting { files: done.files, of_files });
-        if done.unfinished.is_some() {
-            break;
-        }
-    }
-    Ok(())
+    Deleter::Task(fence).run(files, reporter, done).await
 }

@@ -3,15 +3,13 @@
 //! Such a backup gives every object a name of its own, so it never needs an expired name again. Any other writer that
 //! starts meanwhile finds the unfinished expiry, or the marker, and does the same.
 
-use eyrie_archive::record::{DeletionDone, Stored};
+use eyrie_archive::record::DeletionDone;
 use eyrie_archive::{RecordBody, WriterId};
-use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::ids;
-use eyrie_paged::PagedList;
-use eyrie_repository::progress::{Event, Reporter};
+use eyrie_repository::progress::Reporter;
 use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded};
 
-use super::sweep::{Deleted, Sweep, batches, delete_batch, delete_group};
+use super::sweep::{Deleted, Deleter, Sweep};
 use super::{complete_index, marker};
 use crate::maintenance::requests;
 
@@ -32,8 +30,9 @@ pub(super) async fn delete_for_backup(archive: &Archive, backup: &WriterId, repo
     let expiries: Vec<_> = catalog.unswept().map(|(seq, _)| seq).collect();
     for expired in expiries {
         let Some(sweep) = Sweep::of(bucket, &catalog, index.as_ref(), expired).await? else { continue };
-        let done = delete_files(bucket, sweep.list_files(bucket).await?, reporter).await;
-        if sweep.is_complete() && done.can_be_recorded() {
+        let mut done = Deleted::default();
+        Deleter::Other(bucket).run(sweep.list_files(bucket).await?, reporter, &mut done).await?;
+        if sweep.is_complete && done.can_be_recorded() {
             records.push(RecordBody::Swept(DeletionDone { expired, left: done.left.clone() }));
         }
         all.add(done);
@@ -47,20 +46,4 @@ pub(super) async fn delete_for_backup(archive: &Archive, backup: &WriterId, repo
         requests::record(archive, records).await?;
     }
     Ok(all)
-}
-
-async fn delete_files(bucket: &Bucket, files: PagedList<Stored>, reporter: &Reporter) -> Deleted {
-    let mut done = Deleted::default();
-    let of_files = files.len() as u64;
-    for batch in batches(files) {
-        done.add(match delete_batch(bucket, &batch).await {
-            Some(deleted) => deleted,
-            None => delete_group(bucket, &batch).await,
-        });
-        reporter.report(Event::Deleting { files: done.files, of_files });
-        if done.unfinished.is_some() {
-            break;
-        }
-    }
-    done
 }

@@ -10,6 +10,8 @@ use eyrie_object_storage::bucket::Bucket;
 use eyrie_repository::Result;
 use eyrie_repository::archive::catalog::{self, is_dead};
 
+use crate::maintenance::if_found;
+
 const FOLDER: &str = "deleting/";
 
 /// Stores the marker of a writer.
@@ -29,10 +31,7 @@ pub(super) async fn remove(bucket: &Bucket, writer: &WriterId) {
 /// Whether an earlier writer may still delete objects. Removes the markers of writers that are known to have ended.
 pub(crate) async fn may_still_delete(bucket: &Bucket) -> Result<bool> {
     for marker in catalog::list(bucket, FOLDER).await? {
-        let bytes = match bucket.read(&marker.key).await {
-            Err(error) if error.is_not_found() => continue,
-            read => read?,
-        };
+        let Some(bytes) = if_found(bucket.read(&marker.key).await)? else { continue };
         match WriterId::new(String::from_utf8_lossy(&bytes).into_owned()) {
             Ok(writer) if is_dead(&writer) => remove(bucket, &writer).await,
             _ => return Ok(true),

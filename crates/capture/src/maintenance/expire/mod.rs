@@ -22,13 +22,13 @@ use std::collections::BTreeSet;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::packs::each_pack;
-use eyrie_archive::record::{DeletionDone, Expired, ObjectsRemoved, Stored, UndeletedFile};
+use eyrie_archive::record::{DeletionDone, Expired, ObjectsRemoved, UndeletedFile};
 use eyrie_archive::retention::{self, ByUse, ExpirePlan, ObjectPlan, plan_objects};
 use eyrie_archive::{Catalog, Index, Policy, RecordBody, Seq, StoredPath, UnixMillis, WriterId, names};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::PagedList;
 use eyrie_repository::archive::catalog::Writer;
-use eyrie_repository::archive::index::{read_index, rebuild, store_sorted};
+use eyrie_repository::archive::index::{read_index, store_sorted};
 use eyrie_repository::archive::modified_at;
 use eyrie_repository::archive::readers::with_readers;
 use eyrie_repository::progress::Reporter;
@@ -41,9 +41,10 @@ use self::repack::Moves;
 pub use self::repack::RepackCount;
 pub use self::settled::SettledExpiry;
 pub use self::survey::Survey;
+use self::sweep::Deleter;
 pub(crate) use self::sweep::Sweep;
-use self::sweep::batches;
 pub use self::sweep::{Deleted, delete};
+use super::index_changes::{find_inconsistency, find_miscount};
 use super::requests::{self, Attempts, Request, Route};
 
 /// What to do if an archive has no retention policy.
@@ -92,6 +93,12 @@ impl Prepared {
     /// The names of the orphans; none if another process has made the plan.
     pub fn list_orphans(&self) -> impl Iterator<Item = StoredPath> {
         self.orphan_names.iter()
+    }
+
+    /// Objects of which no version remains, by their names at the source.
+    pub(crate) fn objects_gone(&self) -> impl Iterator<Item = String> {
+        let ObjectPlan { removed, stay, .. } = &self.object_plan;
+        removed.iter().filter(|entry| !stay.contains(&entry.source)).map(|entry| String::from(entry.source))
     }
 
     /// Whether there is nothing to delete.
@@ -149,7 +156,10 @@ async fn prepare_at(
     now: UnixMillis,
 ) -> Result<Prepared> {
     let with_readers = with_readers(bucket, catalog, now).await?;
-    let mut prepared = plan(&with_readers, index.as_ref().map_err(Clone::clone), policy, now)?;
+    let references = ByUse { current: catalog.current().id };
+    let mut prepared = plan(&with_readers, index.as_ref().map_err(Clone::clone), policy, now, &|plan, index| {
+        plan_objects(plan, index, &references)
+    })?;
     kept::check_snapshots(bucket, catalog, &prepared.plan).await?;
     if let Ok(index) = index {
         let until = prepared.plan.ages_until_ms.unwrap_or(now);
@@ -165,16 +175,8 @@ async fn complete_index(bucket: &Bucket, catalog: &Catalog) -> Result<Result<Ind
         Err(error) if error.kind == ErrorKind::IndexDamaged => return Ok(Err(with_repair_advice(&error.what()))),
         index => index?,
     };
-    let (read, counted) = (index.len() as u64, catalog.totals().objects);
-    if read != counted {
-        return Ok(Err(miscount(read, counted)));
-    }
-    let omission = rebuild::find_omission(bucket, catalog, &index).await?;
-    Ok(omission.map_or(Ok(index), |why| Err(with_repair_advice(&why))))
-}
-
-fn miscount(read: u64, counted: u64) -> String {
-    with_repair_advice(&format!("the object index has {read} objects, but the catalog counts {counted}"))
+    let problem = find_inconsistency(bucket, catalog, &index).await?;
+    Ok(problem.map_or(Ok(index), |why| Err(with_repair_advice(&why))))
 }
 
 fn with_repair_advice(problem: &str) -> String {
@@ -193,17 +195,7 @@ pub(crate) async fn trusted_time(writer: &Writer) -> Result<UnixMillis> {
 ///
 /// # Errors
 /// The policy is invalid.
-pub(crate) fn plan(
-    catalog: &Catalog,
-    index: Result<&Index, String>,
-    policy: &Policy,
-    now: UnixMillis,
-) -> Result<Prepared> {
-    let references = ByUse { current: catalog.current().id };
-    plan_with(catalog, index, policy, now, &|plan, index| plan_objects(plan, index, &references))
-}
-
-fn plan_with(
+fn plan(
     catalog: &Catalog,
     index: Result<&Index, String>,
     policy: &Policy,
@@ -211,11 +203,8 @@ fn plan_with(
     select_objects: &dyn Fn(&ExpirePlan, &Index) -> ObjectPlan,
 ) -> Result<Prepared> {
     let plan = retention::plan(catalog, policy, now)?;
-    let counted = catalog.totals().objects;
-    let index = index.and_then(|index| match index.len() as u64 {
-        read if read == counted => Ok(index),
-        read => Err(miscount(read, counted)),
-    });
+    let index =
+        index.and_then(|index| find_miscount(catalog, index).map_or(Ok(index), |why| Err(with_repair_advice(&why))));
     // Without a verified chain nothing expires, including objects.
     let nothing_verified = catalog.last_verified().is_none();
     let (object_plan, objects_unknown) = match index {
@@ -300,7 +289,9 @@ pub async fn expire(writer: &mut Writer, policy: &Policy, reporter: &Reporter) -
     }
     if done.unfinished.is_none() && !prepared.orphan_names.is_empty() {
         let left = prepared.orphan_names.iter().map(sweep::unknown).collect();
-        done.add(sweep_files(writer, left, reporter).await?);
+        let mut deleted = Deleted::default();
+        Deleter::Writer(writer).run(left, reporter, &mut deleted).await?;
+        done.add(deleted);
     }
 
     if let Ok(index) = &index
@@ -360,14 +351,6 @@ pub(crate) async fn record_expired(writer: &mut Writer, expired: Expired) -> Res
     Ok(writer.catalog().unswept().last().map(|(seq, _)| seq).unwrap_or_default())
 }
 
-impl Prepared {
-    /// Objects of which no version remains, by their names at the source.
-    pub(crate) fn objects_gone(&self) -> impl Iterator<Item = String> {
-        let ObjectPlan { removed, stay, .. } = &self.object_plan;
-        removed.iter().filter(|entry| !stay.contains(&entry.source)).map(|entry| String::from(entry.source))
-    }
-}
-
 async fn sweep_one(
     writer: &mut Writer,
     index: Option<&Index>,
@@ -377,8 +360,9 @@ async fn sweep_one(
 ) -> Result<()> {
     let bucket = writer.bucket().clone();
     let Some(sweep) = Sweep::of(&bucket, writer.catalog(), index, seq).await? else { return Ok(()) };
-    let deleted = sweep_files(writer, sweep.list_files(&bucket).await?, reporter).await?;
-    swept(writer, seq, sweep.is_complete(), &deleted).await?;
+    let mut deleted = Deleted::default();
+    Deleter::Writer(writer).run(sweep.list_files(&bucket).await?, reporter, &mut deleted).await?;
+    swept(writer, seq, sweep.is_complete, &deleted).await?;
     done.add(deleted);
     Ok(())
 }
@@ -389,18 +373,4 @@ pub(crate) async fn swept(writer: &mut Writer, expired: Seq, is_complete: bool, 
         writer.append(RecordBody::Swept(DeletionDone { expired, left: done.left.clone() })).await?;
     }
     Ok(())
-}
-
-/// Deletes files in batches, and shows between them that this writer is active.
-async fn sweep_files(writer: &mut Writer, files: PagedList<Stored>, reporter: &Reporter) -> Result<Deleted> {
-    let (mut done, of_files) = (Deleted::default(), files.len() as u64);
-    for batch in batches(files) {
-        writer.still_here().await?;
-        done.add(delete(&mut writer.fence(), &batch).await?);
-        reporter.report(eyrie_repository::progress::Event::Deleting { files: done.files, of_files });
-        if done.unfinished.is_some() {
-            break;
-        }
-    }
-    Ok(done)
 }

@@ -10,7 +10,7 @@ use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::{PagedList, PagedMap, Sorter};
 use eyrie_repository::Result;
 use eyrie_repository::archive::modified_at;
-use futures::StreamExt;
+use futures::TryStreamExt;
 
 use crate::maintenance::compute;
 use crate::objects::shards::pending_receipts;
@@ -37,12 +37,8 @@ pub(super) async fn find_orphans(
     let mut old = Sorter::default();
     let mut packs = BTreeSet::new();
     for folder in folders {
-        let mut entries = bucket.list(folder);
-        while let Some(entry) = entries.next().await {
-            let entry = match entry {
-                Err(error) if error.is_not_found() => break,
-                entry => entry?,
-            };
+        let mut entries = bucket.list_if_any(folder);
+        while let Some(entry) = entries.try_next().await? {
             packs.extend(names::pack_id(&entry.key));
             if modified_at(&entry.stat).is_some_and(|at| now.since(at) >= min_age_ms)
                 && let Ok(path) = StoredPath::new(entry.key)

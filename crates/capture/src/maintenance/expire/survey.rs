@@ -97,7 +97,7 @@ impl Survey {
         is_in_use: &dyn Fn(&Entry) -> bool,
     ) -> Result<Prepared> {
         let references = Sparing { by_use: ByUse { current: catalog.current().id }, is_in_use };
-        super::plan_with(catalog, Ok(&self.index), &self.policy, now, &|plan, index| {
+        super::plan(catalog, Ok(&self.index), &self.policy, now, &|plan, index| {
             let paths = self.candidates.iter().map(|source| index.versions(&source).collect());
             let objects = ObjectPlan::of_paths(plan, paths, &references);
             let (young, locked) = (self.young.max(objects.young), self.locked.max(objects.locked));

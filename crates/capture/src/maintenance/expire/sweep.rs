@@ -11,8 +11,9 @@ use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::PagedList;
 use eyrie_repository::Result;
-use eyrie_repository::archive::catalog::{self, Fence, copied_records, copy_name};
+use eyrie_repository::archive::catalog::{self, Fence, Writer, copied_records, copy_name};
 use eyrie_repository::archive::index::{is_damage, read_lines};
+use eyrie_repository::progress::{Event, Reporter};
 use futures::StreamExt;
 
 use super::marker;
@@ -24,8 +25,8 @@ use crate::maintenance::compute;
 pub(crate) struct Sweep {
     /// The record of the expiry.
     pub expired: Seq,
-    /// Why objects and packs are not included.
-    pub objects_unknown: Option<String>,
+    /// Whether all its files are included. Objects and packs are not if their list or the index is unreadable.
+    pub is_complete: bool,
     /// Names of the included objects at the source.
     pub(crate) sources: PagedList<String>,
     /// Snapshots, change log, rows and index files.
@@ -64,7 +65,7 @@ impl Sweep {
         seq: Seq,
     ) -> Result<Option<Self>> {
         let Some((_, rest)) = catalog.unswept().find(|(found, _)| *found == seq) else { return Ok(None) };
-        let mut sweep = Self { expired: seq, ..Self::default() };
+        let mut sweep = Self { expired: seq, is_complete: true, ..Self::default() };
         for file in &rest.files {
             match names::pack_id(file.path.as_str()) {
                 Some(pack) => _ = sweep.packs.insert(pack),
@@ -78,15 +79,15 @@ impl Sweep {
                 |lines: Vec<Line>| lines.into_iter().for_each(|line| with_objects.add_removal(catalog, index, line));
             match read_lines(bucket, list, &mut add).await {
                 Ok(()) => sweep = with_objects,
-                Err(error) if is_damage(&error) => sweep.objects_unknown = Some(error.to_string()),
+                Err(error) if is_damage(&error) => sweep.is_complete = false,
                 Err(error) => return Err(error),
             }
         }
         match index {
             Some(index) if !sweep.packs.is_empty() => sweep.index = index.clone(),
             None if rest.objects.is_some() || !sweep.packs.is_empty() => {
-                let why = "cannot read the object index, so it is unknown which of these objects were copied again";
-                sweep.objects_unknown = Some(why.into());
+                // it is unknown which of these objects were copied again
+                sweep.is_complete = false;
                 sweep.packs.clear();
             }
             _ => {}
@@ -99,11 +100,6 @@ impl Sweep {
             sweep.own_files.extend(copies.map(copy_name).map(unknown));
         }
         Ok(Some(sweep))
-    }
-
-    /// Whether all files of the expiry are included.
-    pub(crate) fn is_complete(&self) -> bool {
-        self.objects_unknown.is_none()
     }
 
     /// The files in the order of their deletion, with the parts of index files and the packs that are unused now.
@@ -161,8 +157,45 @@ impl Sweep {
     }
 }
 
+/// The process that deletes, and what it must check.
+pub(super) enum Deleter<'a> {
+    /// The writer, which shows between two batches that it is active.
+    Writer(&'a mut Writer),
+    /// A task beside the writer.
+    Task(&'a mut Fence),
+    /// Another process, for an append-only backup.
+    Other(&'a Bucket),
+}
+
+impl Deleter<'_> {
+    /// Deletes files in batches, until one fails. `done` counts them, also after an error.
+    pub(super) async fn run(mut self, files: PagedList<Stored>, reporter: &Reporter, done: &mut Deleted) -> Result<()> {
+        let of_files = files.len() as u64;
+        for batch in batches(files) {
+            let deleted = match &mut self {
+                Self::Writer(writer) => {
+                    writer.still_here().await?;
+                    delete(&mut writer.fence(), &batch).await?
+                }
+                Self::Task(fence) => delete(fence, &batch).await?,
+                Self::Other(bucket) => match delete_batch(bucket, &batch).await {
+                    Some(deleted) => deleted,
+                    None => delete_group(bucket, &batch).await,
+                },
+            };
+            done.add(deleted);
+
+            reporter.report(Event::Deleting { files: done.files, of_files });
+            if done.unfinished.is_some() {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
 /// The files in portions for [`delete`].
-pub(super) fn batches(files: PagedList<Stored>) -> Box<dyn Iterator<Item = Vec<Stored>> + Send> {
+fn batches(files: PagedList<Stored>) -> Box<dyn Iterator<Item = Vec<Stored>> + Send> {
     let mut files = files.into_iter();
     Box::new(std::iter::from_fn(move || {
         let batch: Vec<Stored> = files.by_ref().take(SWEEP_BATCH).collect();
@@ -219,12 +252,12 @@ async fn delete_while_writer(fence: &mut Fence, files: &[Stored], per_check: usi
 }
 
 /// `None` if they must be deleted one by one.
-pub(super) async fn delete_batch(bucket: &Bucket, files: &[Stored]) -> Option<Deleted> {
+async fn delete_batch(bucket: &Bucket, files: &[Stored]) -> Option<Deleted> {
     let names: Vec<&str> = files.iter().map(|file| file.path.as_str()).collect();
     bucket.try_delete_batch(&names).await.then(|| Deleted { files: files.len() as u64, ..Deleted::default() })
 }
 
-pub(super) async fn delete_group(bucket: &Bucket, files: &[Stored]) -> Deleted {
+async fn delete_group(bucket: &Bucket, files: &[Stored]) -> Deleted {
     let mut done = Deleted::default();
     let deletions = files.iter().cloned().map(|file| delete_one(bucket.clone(), file));
     let mut deletions = futures::stream::iter(deletions).buffer_unordered(bucket.parallel());

@@ -24,6 +24,7 @@ use eyrie_repository::limits::WRITER_QUIET;
 use eyrie_repository::progress::Reporter;
 use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded};
 use eyrie_text::{advice, command};
+use futures::TryStreamExt;
 
 use super::repair;
 
@@ -170,10 +171,7 @@ async fn read_newest_checkpoint(bucket: &Bucket) -> Result<Option<Catalog>> {
 async fn guess_source(bucket: &Bucket, config: &Config) -> Result<Source> {
     let mut objects = config.milvus.is_some();
     for folder in [names::INDEX, names::OBJECTS, names::PACKS] {
-        objects |= match futures::TryStreamExt::try_next(&mut bucket.list(folder)).await {
-            Err(error) if error.is_not_found() => false,
-            first => first?.is_some(),
-        };
+        objects |= bucket.list_if_any(folder).try_next().await?.is_some();
     }
     let milvus_roots = config.milvus.iter().filter_map(|milvus| milvus.root.clone()).collect();
     Ok(Source { cluster: UNKNOWN_CLUSTER.into(), milvus_roots, objects })

@@ -11,6 +11,7 @@ use futures::{StreamExt, TryStreamExt};
 
 use super::pack_transfer::transfer_pack;
 use crate::limits::PACKS_READ_AT_ONCE;
+use crate::maintenance::if_found;
 
 /// The outcome of a copy.
 #[derive(Debug, PartialEq, Eq)]
@@ -82,10 +83,7 @@ async fn is_intact(bucket: &Bucket, stored: &Stored) -> Result<bool> {
     if bucket.stat(name).await?.is_none_or(|stat| stat.len != stored.len) {
         return Ok(false);
     }
-    match bucket.file_hash(name, stored.hash.kind()).await {
-        Err(error) if error.is_not_found() => Ok(false),
-        hashed => Ok(hashed?.1 == stored.hash),
-    }
+    Ok(if_found(bucket.file_hash(name, stored.hash.kind()).await)?.is_some_and(|(_, hash)| hash == stored.hash))
 }
 
 async fn stream(from: &Bucket, to: &Bucket, file: &FileCopy) -> Result<Transfer> {
@@ -96,10 +94,9 @@ async fn stream(from: &Bucket, to: &Bucket, file: &FileCopy) -> Result<Transfer>
             reading => reading?,
         }
     } else {
-        match from.read_stream(file.from.as_str(), ByteRange::ALL).await {
-            Err(error) if error.is_not_found() => return Ok(Transfer::Unusable("it is missing".into())),
-            reading => reading?,
-        }
+        let reading = if_found(from.read_stream(file.from.as_str(), ByteRange::ALL).await)?;
+        let Some(reading) = reading else { return Ok(Transfer::Unusable("it is missing".into())) };
+        reading
     };
     if reading.len != file.to.len {
         return Ok(Transfer::Unusable(format!("it has {} bytes, not {}", reading.len, file.to.len)));

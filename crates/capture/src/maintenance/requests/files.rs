@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::Request;
+use crate::maintenance::if_found;
 
 const REQUEST: &str = ".request";
 const RESPONSE: &str = ".response";
@@ -73,10 +74,8 @@ async fn await_response(bucket: &Bucket, to: &WriterId, file: &str, limit: Durat
     loop {
         tokio::time::sleep(RESPONSE_POLL).await;
         let has_exited = is_dead(to);
-        let response = match bucket.read_max(file, FILE_BYTES_MAX).await {
-            Err(error) if error.is_not_found() => None,
-            read => serde_json::from_slice(&read?).ok(),
-        };
+        let bytes = if_found(bucket.read_max(file, FILE_BYTES_MAX).await)?;
+        let response = bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok());
 
         match response {
             Some(Response::Done(mut result)) => {
@@ -122,9 +121,8 @@ where
     if bucket.create(&response_file, encode(&Response::Working(0))).await? == Created::Conflict {
         return Ok(());
     }
-    let bytes = match bucket.read_max(file, FILE_BYTES_MAX).await {
-        Err(error) if error.is_not_found() => return Ok(bucket.delete(&response_file).await?),
-        read => read?,
+    let Some(bytes) = if_found(bucket.read_max(file, FILE_BYTES_MAX).await)? else {
+        return Ok(bucket.delete(&response_file).await?);
     };
 
     let (ended, mut has_ended) = tokio::sync::oneshot::channel::<()>();

@@ -27,7 +27,7 @@ use eyrie_archive::verify::{Coverage, Listing, VerifyPlan, verify_plan};
 use eyrie_archive::{Catalog, Damage, Index, Reading, Seq, StoredPath};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_repository::archive::catalog::Writer;
-use eyrie_repository::archive::index::{dependent_revisions, rebuild};
+use eyrie_repository::archive::index::dependent_revisions;
 use eyrie_repository::archive::key_rings;
 use eyrie_repository::progress::Reporter;
 use eyrie_repository::{Archive, Result, Unguarded};
@@ -38,12 +38,14 @@ use self::records::{OlderRecords, RecordCheck};
 use self::report::CheckedState;
 pub use self::report::{CatalogFinding, Finding, IncompleteRange, Report};
 use super::compute;
+use super::index_changes::find_inconsistency;
 use super::requests::append_results;
 
 /// How thoroughly to check.
-#[derive(Debug, Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub enum CheckDepth {
     /// Every file exists with its recorded length.
+    #[default]
     Structure,
     /// All metadata is read, and a share of the objects; the seed selects which.
     Sample {
@@ -69,18 +71,12 @@ impl CheckDepth {
 }
 
 /// Options of a verification.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Options {
     /// How thoroughly to check.
     pub check_depth: CheckDepth,
     /// The full snapshots of the chains to verify; empty: all chains.
     pub fulls: Vec<Seq>,
-}
-
-impl Default for Options {
-    fn default() -> Self {
-        Self { check_depth: CheckDepth::Structure, fulls: Vec::new() }
-    }
 }
 
 /// Verifies an archive. Changes nothing; see [`record`].
@@ -122,7 +118,7 @@ async fn verify_state(
     let (mut plan, listing) = plan_checks(bucket, &catalog, &index, options, coverage.clone()).await?;
     let mut report = Report::of(&catalog, &plan, index.len() as u64);
     if seen.index_is_whole {
-        report.notes.extend(index_inconsistency(bucket, &catalog, &index).await?);
+        report.notes.extend(find_inconsistency(bucket, &catalog, &index).await?);
     }
     check::files(bucket, &plan, &listing, &mut seen, reporter).await?;
     drop(listing);
@@ -218,15 +214,6 @@ fn results(
     let intact: Vec<StoredPath> = seen.intact.iter().filter(is_news).cloned().collect();
     let addenda = results.last().map(|newest| newest.addenda(&others, &intact));
     (results, addenda.unwrap_or_default())
-}
-
-/// What is wrong with an index whose files are all intact.
-async fn index_inconsistency(bucket: &Bucket, catalog: &Catalog, index: &Index) -> Result<Option<String>> {
-    let counted = catalog.totals().objects;
-    if index.len() as u64 != counted {
-        return Ok(Some(format!("the object index has {} objects, but the catalog counts {counted}", index.len())));
-    }
-    rebuild::find_omission(bucket, catalog, index).await
 }
 
 /// Notes in the plan which revisions each damaged index file affects.

@@ -27,9 +27,10 @@ use super::check::{self, CheckResult};
 use super::findings::Findings;
 use super::packs::check_pack;
 use super::progress::{ProgressStore, is_of_history, is_recent};
-use super::{Options, Report, index_inconsistency, verify_state};
+use super::{Options, Report, verify_state};
 use crate::limits::{FINDINGS_LISTED_MAX, PACKS_READ_AT_ONCE, PASS_SAVED_EVERY};
 use crate::maintenance::compute;
+use crate::maintenance::index_changes::find_inconsistency;
 
 /// The verification of all data of one archive. After a pass has ended, the next slice begins another.
 pub struct Pass {
@@ -240,7 +241,7 @@ async fn plan(archive: &Archive, known: Option<PassProgress>) -> Result<(PassPro
 async fn readable_index(bucket: &Bucket, catalog: &Catalog) -> Result<(Index, bool)> {
     match read_index(bucket, catalog).await {
         Ok(index) => {
-            let is_whole = index_inconsistency(bucket, catalog, &index).await?.is_none();
+            let is_whole = find_inconsistency(bucket, catalog, &index).await?.is_none();
             Ok((index, is_whole))
         }
         Err(error) if error.kind == ErrorKind::IndexDamaged => {
