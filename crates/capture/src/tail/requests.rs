@@ -112,7 +112,7 @@ async fn execute(archive: &Archive, tail: &TailHandle, request: Request) -> Resu
         Request::RecordIndex(rebuilt) => return Ok(tail.record_index(rebuilt).await?.into()),
         Request::Expire(policy) => {
             let outcome = tail.expire(expire::Survey::read(archive, policy).await?).await?;
-            return Ok(serde_json::to_value(outcome).unwrap_or_default());
+            return Ok(outcome.to_response());
         }
     }
     Ok(Value::Null)

@@ -33,8 +33,9 @@ use eyrie_repository::archive::modified_at;
 use eyrie_repository::archive::readers::with_readers;
 use eyrie_repository::progress::Reporter;
 use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded};
-use eyrie_text::command;
+use eyrie_text::{Advice, advice, command};
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 pub(crate) use self::background::{Background, Repacking};
 use self::repack::Moves;
@@ -53,6 +54,9 @@ pub const CHOOSE_POLICY: &str = "add the section `retention` to eyrie.yaml; `ret
 
 /// How far this machine's clock may be ahead of the store's; S3 itself allows 15 minutes.
 const CLOCK_AHEAD_MAX_MS: u64 = 10 * 60 * 1000;
+
+/// The field of a response with the reason why no objects were considered, whose command gets the flags of the sender.
+const OBJECTS_ADVICE: &str = "objects_advice";
 
 /// What would be deleted, and why; print it for a dry run.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -74,6 +78,9 @@ pub struct Prepared {
     /// Mostly unused packs whose objects move to new ones; in the result of a run, those that have moved.
     #[serde(default)]
     pub repacked: RepackCount,
+    /// `objects_unknown` with its command as a value.
+    #[serde(skip)]
+    objects_advice: Option<Advice>,
     #[serde(skip)]
     object_plan: ObjectPlan,
     #[serde(skip)]
@@ -127,6 +134,22 @@ impl ExpiryResult {
     pub(crate) fn of(prepared: Prepared, done: Deleted) -> Self {
         Self { prepared, deleted: done.files, left: done.left, unfinished: done.unfinished, deferred_by: None }
     }
+
+    /// The response to a request. Earlier releases ignore its further field.
+    pub(crate) fn to_response(&self) -> Value {
+        let mut response = json!(self);
+        response[OBJECTS_ADVICE] = json!(self.prepared.objects_advice);
+        response
+    }
+
+    fn from_response(response: Value) -> Result<Self> {
+        let advice = Advice::deserialize(&response[OBJECTS_ADVICE]).ok();
+        let mut result: Self = serde_json::from_value(response).map_err(unknown_result)?;
+        if let Some(advice) = advice {
+            result.prepared.objects_unknown = Some(advice.to_string());
+        }
+        Ok(result)
+    }
 }
 
 /// Plans a retention run. Changes nothing.
@@ -151,7 +174,7 @@ pub async fn prepare(archive: &Archive, catalog: &Catalog, policy: &Policy) -> R
 async fn prepare_at(
     bucket: &Bucket,
     catalog: &Catalog,
-    index: &Result<Index, String>,
+    index: &Result<Index, Advice>,
     policy: &Policy,
     now: UnixMillis,
 ) -> Result<Prepared> {
@@ -170,17 +193,17 @@ async fn prepare_at(
 }
 
 /// The object index, or why it does not tell which objects are needed.
-async fn complete_index(bucket: &Bucket, catalog: &Catalog) -> Result<Result<Index, String>> {
+async fn complete_index(bucket: &Bucket, catalog: &Catalog) -> Result<Result<Index, Advice>> {
     let index = match read_index(bucket, catalog).await {
-        Err(error) if error.kind == ErrorKind::IndexDamaged => return Ok(Err(with_repair_advice(&error.what()))),
+        Err(error) if error.kind == ErrorKind::IndexDamaged => return Ok(Err(with_repair_advice(error.what()))),
         index => index?,
     };
     let problem = find_inconsistency(bucket, catalog, &index).await?;
-    Ok(problem.map_or(Ok(index), |why| Err(with_repair_advice(&why))))
+    Ok(problem.map_or(Ok(index), |why| Err(with_repair_advice(why))))
 }
 
-fn with_repair_advice(problem: &str) -> String {
-    format!("{problem}. Next: {verify}", verify = command!("verify --repair"))
+fn with_repair_advice(problem: String) -> Advice {
+    advice!("{}. Next: {}", problem, command!("verify --repair"))
 }
 
 /// The time for retention: this machine's, unless it is far ahead of the time at which the store wrote the newest
@@ -197,24 +220,21 @@ pub(crate) async fn trusted_time(writer: &Writer) -> Result<UnixMillis> {
 /// The policy is invalid.
 fn plan(
     catalog: &Catalog,
-    index: Result<&Index, String>,
+    index: Result<&Index, Advice>,
     policy: &Policy,
     now: UnixMillis,
     select_objects: &dyn Fn(&ExpirePlan, &Index) -> ObjectPlan,
 ) -> Result<Prepared> {
     let plan = retention::plan(catalog, policy, now)?;
     let index =
-        index.and_then(|index| find_miscount(catalog, index).map_or(Ok(index), |why| Err(with_repair_advice(&why))));
+        index.and_then(|index| find_miscount(catalog, index).map_or(Ok(index), |why| Err(with_repair_advice(why))));
     // Without a verified chain nothing expires, including objects.
     let nothing_verified = catalog.last_verified().is_none();
-    let (object_plan, objects_unknown) = match index {
-        Ok(_) if nothing_verified => (
-            ObjectPlan::default(),
-            Some(format!(
-                "no snapshot chain has been verified yet. Next: {verify}",
-                verify = command!("verify --sample 5%")
-            )),
-        ),
+    let (object_plan, objects_advice) = match index {
+        Ok(_) if nothing_verified => {
+            let why = advice!("no snapshot chain has been verified yet. Next: {}", command!("verify --sample 5%"));
+            (ObjectPlan::default(), Some(why))
+        }
         Ok(index) => (select_objects(&plan, index), None),
         Err(why) => (ObjectPlan::default(), Some(why)),
     };
@@ -223,7 +243,8 @@ fn plan(
         objects: Gone { count: object_plan.removed.len() as u64, bytes: object_plan.bytes().1 },
         objects_needed: object_plan.needed,
         objects_later: object_plan.young + object_plan.locked,
-        objects_unknown,
+        objects_unknown: objects_advice.as_ref().map(Advice::to_string),
+        objects_advice,
         orphans: 0,
         unswept: catalog.unswept().map(|(seq, _)| seq).collect(),
         object_plan,
@@ -244,7 +265,7 @@ pub async fn run(archive: &Archive, policy: &Policy, reporter: &Reporter) -> Res
         let mut writer = match requests::route(archive, &request).await? {
             Route::Direct(writer) => writer,
             Route::Served(result) => {
-                let mut outcome: ExpiryResult = serde_json::from_value(result).map_err(unknown_result)?;
+                let mut outcome = ExpiryResult::from_response(result)?;
                 if let Some(backup) = outcome.deferred_by.take() {
                     let done = deferred::delete_for_backup(archive, &backup, reporter).await?;
                     outcome = ExpiryResult::of(outcome.prepared, done);
@@ -260,8 +281,8 @@ pub async fn run(archive: &Archive, policy: &Policy, reporter: &Reporter) -> Res
 }
 
 fn unknown_result(cause: serde_json::Error) -> Error {
-    let cause = format!("the running backup has applied the policy, but its report cannot be read: {cause}");
-    Error::new(ErrorKind::Internal, cause).advise("use the same release of eyrie as the running backup")
+    let what = format!("the running backup has applied the policy, but its report cannot be read: {cause}");
+    Error::new(ErrorKind::Internal, what).advise("use the same release of eyrie as the running backup").caused_by(cause)
 }
 
 /// Completes earlier expiries, applies the policy, deletes orphans, and repacks.

@@ -5,15 +5,17 @@
 
 use std::time::{Duration, Instant};
 
+use eyrie_archive::limits::FORMAT;
 use eyrie_archive::{Sha256, WriterId};
 use eyrie_object_storage::bucket::{Bucket, Created};
 use eyrie_object_storage::ids;
 use eyrie_repository::archive::catalog::{self, is_dead};
 use eyrie_repository::archive::running_backup::FOLDER;
+use eyrie_repository::findings::Remedy;
 use eyrie_repository::{Error, ErrorKind, Result};
-use eyrie_text::{command, remove_typed_flags};
+use eyrie_text::{Advice, remove_typed_flags};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::Request;
 use crate::maintenance::if_found;
@@ -30,6 +32,9 @@ const HEARTBEAT_LIMIT: Duration = Duration::from_secs(30);
 /// Largest request or response: the plan of an expiry has an item for each file of the archive.
 const FILE_BYTES_MAX: u64 = 1 << 30;
 
+/// How a writer of an earlier release rejects a migration, if it knows only format 1, or also later ones.
+const UNKNOWN_FORMAT: [&str; 2] = ["unknown variant `migrated`", "the archive cannot move to this format"];
+
 /// The content of a response file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -41,6 +46,9 @@ enum Response {
     Failed {
         what: String,
         next: String,
+        /// `next` as [`Advice`], whose commands get the flags of the sender. Earlier releases omit it.
+        #[serde(default)]
+        remedy: Value,
     },
 }
 
@@ -78,13 +86,9 @@ async fn await_response(bucket: &Bucket, to: &WriterId, file: &str, limit: Durat
         let response = bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok());
 
         match response {
-            Some(Response::Done(mut result)) => {
-                edit_texts(&mut result, add_typed_flags);
-                return Ok(Delivery::Done(result));
-            }
-            Some(Response::Failed { what, next }) => {
-                let error = Error::new(ErrorKind::Internal, what).context(format!("the archive's writer {to} reports"));
-                return Err(error.advise(add_typed_flags(&next)));
+            Some(Response::Done(result)) => return Ok(Delivery::Done(result)),
+            Some(Response::Failed { what, next, remedy }) => {
+                return Err(read_failure(what, next, remedy).context(format!("the archive's writer {to} reports")));
             }
             Some(Response::Working(count)) if heartbeat != Some(count) => {
                 heartbeat = Some(count);
@@ -100,6 +104,17 @@ async fn await_response(bucket: &Bucket, to: &WriterId, file: &str, limit: Durat
             _ => {}
         }
     }
+}
+
+/// The error that a response stands for.
+fn read_failure(what: String, next: String, remedy: Value) -> Error {
+    if UNKNOWN_FORMAT.iter().any(|words| what.contains(words)) {
+        let cause = format!("it is an earlier release of eyrie, which cannot continue an archive of format {FORMAT}");
+        return Error::new(ErrorKind::Request, cause)
+            .advise("upgrade or stop that backup, then run this command again");
+    }
+    let remedy = serde_json::from_value::<Advice>(remedy).map_or(Remedy::Step(next), Remedy::Commands);
+    Error::new(ErrorKind::Internal, what).advise(remedy)
 }
 
 /// The names of all files of requests and responses.
@@ -138,42 +153,22 @@ where
             let _ = bucket.put(&response_file, encode(&Response::Working(count))).await;
         }
     };
-    let response = match tokio::join!(work, heartbeats).0 {
-        Ok(mut result) => {
-            edit_texts(&mut result, remove_typed_flags);
-            Response::Done(result)
-        }
-        Err(error) => {
-            Response::Failed { what: remove_typed_flags(&error.what()), next: remove_typed_flags(&error.next_step()) }
-        }
-    };
+    let response = tokio::join!(work, heartbeats).0.map_or_else(|error| describe_failure(&error), Response::Done);
+    let mut response = json!(response);
+    remove_flags(&mut response);
     Ok(bucket.put(&response_file, encode(&response)).await?)
 }
 
-/// Gives the commands that a writer can propose in its response the flags of this process.
-fn add_typed_flags(stored: &str) -> String {
-    let known = [
-        command!("verify"),
-        command!("verify --repair"),
-        command!("verify --read-data --repair"),
-        command!("verify --sample 5%"),
-        command!("keys list"),
-        command!("list"),
-    ];
-    known.iter().fold(stored.to_owned(), |text, command| {
-        let bare = command.with_flags("");
-        match text.strip_suffix(&bare) {
-            Some(start) => format!("{start}{command}"),
-            None => text.replace(&format!("`{bare}`"), &format!("`{command}`")),
-        }
-    })
+fn describe_failure(error: &Error) -> Response {
+    Response::Failed { what: error.what(), next: error.next_step(), remedy: json!(error.remedy().advice()) }
 }
 
-fn edit_texts(value: &mut Value, edit: fn(&str) -> String) {
+/// The flags of this process may contain a secret.
+fn remove_flags(value: &mut Value) {
     match value {
-        Value::String(text) => *text = edit(text),
-        Value::Array(items) => items.iter_mut().for_each(|item| edit_texts(item, edit)),
-        Value::Object(fields) => fields.values_mut().for_each(|field| edit_texts(field, edit)),
+        Value::String(text) => *text = remove_typed_flags(text),
+        Value::Array(items) => items.iter_mut().for_each(remove_flags),
+        Value::Object(fields) => fields.values_mut().for_each(remove_flags),
         _ => {}
     }
 }
@@ -189,4 +184,26 @@ fn prefix(writer: &WriterId) -> String {
 
 fn encode(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).expect("values with string keys always serialize to JSON")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn receive(file: &[u8]) -> Error {
+        let Response::Failed { what, next, remedy } = serde_json::from_slice(file).unwrap() else { unreachable!() };
+        read_failure(what, next, remedy)
+    }
+
+    #[test]
+    fn a_response_has_its_remedy_as_a_value_unless_its_writer_is_older() {
+        let sent = Error::new(ErrorKind::IndexDamaged, "damaged");
+        let received = receive(&encode(&describe_failure(&sent)));
+        assert!(matches!(received.remedy(), Remedy::Commands(_)));
+        assert_eq!(received.next_step(), sent.next_step());
+
+        assert_eq!(receive(br#"{"failed":{"what":"a","next":"b"}}"#).next_step(), "b");
+        let unknown = receive(br#"{"failed":{"what":"unknown variant `migrated`","next":"b"}}"#);
+        assert_eq!(unknown.kind, ErrorKind::Request);
+    }
 }
