@@ -9,6 +9,7 @@ use async_recursion::async_recursion as boxed;
 use eyrie_archive::limits::REPAIRED_NAMED_MAX;
 use eyrie_archive::names::PackId;
 use eyrie_archive::packs::pack_of;
+use eyrie_archive::record::Stored;
 use eyrie_archive::replica::{CopyCollector, FileCopy, ObjectCopies};
 use eyrie_archive::{Catalog, Entry, FileHash, Index, StoredPath, names};
 use eyrie_object_storage::bucket::Bucket;
@@ -90,10 +91,19 @@ fn plan_objects(own: &Index, theirs: &Index, damaged: &PagedSet<StoredPath>) -> 
 
     let mut copies = CopyCollector::default();
     for entry in own.entries().filter(is_wanted) {
-        let equal = theirs.versions(&entry.source).find(|other| other.stored.hash == entry.stored.hash);
-        copies.add(equal.map_or_else(|| entry.stored.path.clone(), |other| other.stored.path), &entry);
+        let versions = theirs.versions(&entry.source).map(|other| other.stored);
+        copies.add(find_copy(&entry.stored, versions), &entry);
     }
     copies.finish()
+}
+
+/// The name of a file in the other archive, which has these versions of the object. Hashes of different kinds cannot be
+/// compared, so the length decides then; the copy checks the bytes.
+fn find_copy(own: &Stored, versions: impl Iterator<Item = Stored>) -> StoredPath {
+    let may_be_equal = |other: &Stored| other.hash.kind() != own.hash.kind() && other.len == own.len;
+    let candidates = versions.filter(|other| other.hash == own.hash || may_be_equal(other));
+    let best = candidates.min_by_key(|other| (other.hash != own.hash, other.path != own.path));
+    best.map_or_else(|| own.path.clone(), |other| other.path)
 }
 
 /// Without a readable index, objects are left out.
@@ -111,4 +121,25 @@ async fn record(archive: &Archive, catalog: &Catalog, repaired: &[StoredPath]) -
         records.push(store_repairs(archive.bucket(), catalog, &[], paths.to_vec()).await?);
     }
     if records.is_empty() { Ok(()) } else { requests::record(archive, records).await }
+}
+
+#[cfg(test)]
+mod tests {
+    use eyrie_archive::HashKind::{self, Blake3, Sha256};
+
+    use super::*;
+
+    fn stored(name: &str, kind: HashKind, content: &str) -> Stored {
+        let path = StoredPath::new(format!("objects/{name}")).unwrap();
+        Stored { path, len: content.len() as u64, hash: kind.of(content.as_bytes()), locked_until_ms: None }
+    }
+
+    #[test]
+    fn a_renamed_file_is_found_with_either_kind_of_hash() {
+        let own = stored("a", Sha256, "one");
+        let find = |versions: Vec<Stored>| find_copy(&own, versions.into_iter()).to_string();
+        assert_eq!(find(vec![stored("b", Blake3, "other"), stored("c", Blake3, "one")]), "objects/c");
+        assert_eq!(find(vec![stored("b", Blake3, "two"), stored("c", Sha256, "one")]), "objects/c");
+        assert_eq!(find(vec![stored("b", Sha256, "two")]), "objects/a");
+    }
 }
