@@ -9,6 +9,8 @@
 //! [`snapshot::BackupJob`] opens source and archive, and [`tail`] runs the backup. It owns the catalog's writer: other work
 //! sends its records there. Nothing is deleted without a plan from `eyrie_archive`.
 //!
+//! Other crates get an archive only as an `Archive`. Modules that these pages hide are public for the tests of `agent`.
+//!
 //! Each line uses only those below it:
 //!
 //! ```text
@@ -27,6 +29,7 @@ mod rows;
 mod shard;
 pub mod snapshot;
 pub mod tail;
+#[doc(hidden)]
 pub mod watch;
 mod write_checks;
 

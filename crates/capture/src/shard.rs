@@ -50,7 +50,7 @@ impl BackupJob {
         let job = ShardJob {
             shard,
             milvus,
-            archive: &Archive::of_writer(&self.archive, options),
+            archive: &Archive::of_writer(self.bucket(), options),
             seal_to: &self.seal_to,
             pack_from: self.config.milvus.as_ref().and_then(|section| section.pack_from).unwrap_or(PACK_FROM_DEFAULT),
             format,
@@ -63,11 +63,11 @@ impl BackupJob {
     /// and the format that the archive has or will have.
     async fn begin_shard(&self, options: &OpenOptions) -> Result<(Vec<References>, Index, u32)> {
         let mut format = self.config.archive.format.unwrap_or(eyrie_archive::limits::FORMAT);
-        let index = if let Some(catalog) = shards::check_archive(&Archive::of_writer(&self.archive, options)).await? {
+        let index = if let Some(catalog) = shards::check_archive(&Archive::of_writer(self.bucket(), options)).await? {
             check_encryption(self, &catalog)?;
-            keys::check_recipients(&self.archive, &catalog, &self.seal_to, &self.reporter).await?;
+            keys::check_recipients(self.bucket(), &catalog, &self.seal_to, &self.reporter).await?;
             format = catalog.format();
-            read_index(&self.archive, &catalog).await?
+            read_index(self.bucket(), &catalog).await?
         } else if self.config.archive.format == Some(1) {
             return Err(invalid("--shard needs an archive of format 2 or later").advise("remove `archive.format`"));
         } else {

@@ -13,7 +13,7 @@ use eyrie_archive::record::{
 use eyrie_archive::{Revision, TimelineId, UnixMillis, names};
 use eyrie_milvus::census::Census;
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::crypto::Recipients;
+use eyrie_object_storage::crypto::{Identities, Recipients};
 use eyrie_object_storage::ids;
 use eyrie_repository::archive::catalog::sha;
 use eyrie_repository::archive::setup::Setup;
@@ -23,7 +23,7 @@ use eyrie_repository::milvus_bucket::MilvusBucket;
 use eyrie_repository::progress::{Event, Reporter};
 use eyrie_repository::queue::queue_window;
 use eyrie_repository::source::{DownloadedSnapshot, MemberComparison, Source};
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded};
 
 use crate::limits::SNAPSHOT_ATTEMPTS_MAX;
 use crate::objects::milvus::{self, MilvusInstances};
@@ -35,8 +35,8 @@ use crate::watch::{BatchSettings, ChangeStream, ResumePoint};
 pub struct BackupJob {
     /// The etcd.
     pub source: Source,
-    /// The archive's bucket.
-    pub archive: Bucket,
+    /// The archive, without private keys.
+    pub archive: Archive,
     /// Milvus's bucket, whose objects are copied.
     pub milvus: Option<MilvusBucket>,
     /// Public keys to encrypt to.
@@ -77,7 +77,17 @@ impl BackupJob {
         let milvus = config.milvus.as_ref().map(MilvusBucket::open).transpose()?;
         let milvus = milvus.map(|milvus| milvus.copied_to(&archive));
         let source = Source::connect(&config.source()?).await?;
+        let archive = Archive::in_bucket(&config, archive, &Identities::default());
         Ok(Self { source, archive, milvus, seal_to, config, reporter })
+    }
+
+    /// The address of the archive.
+    pub fn address(&self) -> String {
+        self.bucket().to_string()
+    }
+
+    pub(crate) fn bucket(&self) -> &Bucket {
+        self.archive.bucket()
     }
 
     /// Watches the source, with batched history reads if they are enabled and it is busy.
@@ -156,7 +166,7 @@ impl BackupJob {
         let (nonce, of, reporter) = (ids::random_hex(4), full.downloaded.len, self.reporter.clone());
         let name = |wrap| names::full(timeline, revision, &nonce, wrap);
         let sent = move |bytes| reporter.report(Event::FullStoring { bytes, of });
-        let packed = upload::file(&self.archive, &self.seal_to, name, full.downloaded.reader()?, sent).await?;
+        let packed = upload::file(self.bucket(), &self.seal_to, name, full.downloaded.reader()?, sent).await?;
         if packed.plain.sha256 != sha(full.downloaded.sha256) {
             return Err(Error::new(ErrorKind::Internal, "the temporary snapshot file changed during its upload"));
         }

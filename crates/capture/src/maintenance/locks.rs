@@ -63,9 +63,9 @@ pub async fn read_last_pass(archive: &Archive, lock: ObjectLock) -> Result<Optio
 /// # Errors
 /// As [`extend`].
 #[boxed]
-pub async fn extend_if_due(bucket: &Bucket, lock: Option<ObjectLock>, reporter: &Reporter) -> Result<()> {
+pub async fn extend_if_due(archive: &Archive, lock: Option<ObjectLock>, reporter: &Reporter) -> Result<()> {
     let Some(lock) = lock else { return Ok(()) };
-    let archive = &Archive::of(bucket);
+    let bucket = archive.bucket();
     if read_last_pass(archive, lock).await?.is_none_or(|last| begin_pass(bucket, lock).is_due(&last)) {
         extend(archive, lock, reporter).await?;
     }

@@ -9,6 +9,7 @@ mod copy;
 mod full_listing;
 mod holes;
 mod index_reads;
+#[doc(hidden)]
 pub mod milvus;
 pub(crate) mod misplaced;
 mod packing;
@@ -18,6 +19,7 @@ pub mod repair;
 mod repairing;
 mod retention;
 pub mod shards;
+#[doc(hidden)]
 pub mod tracker;
 
 use std::collections::{BTreeSet, HashSet, VecDeque};

@@ -40,23 +40,23 @@ use crate::watch::ResumePoint;
 
 impl<'a> Run<'a> {
     pub(super) async fn begin(backup: &'a BackupJob, until: Until, options: &OpenOptions) -> Result<Self> {
-        match Archive::of_writer(&backup.archive, options).read_recent_catalog().await {
+        match Archive::of_writer(backup.bucket(), options).read_recent_catalog().await {
             Ok(reading) => {
                 check_encryption(backup, &reading.catalog)?;
-                keys::check_recipients(&backup.archive, &reading.catalog, &backup.seal_to, &backup.reporter).await?;
+                keys::check_recipients(backup.bucket(), &reading.catalog, &backup.seal_to, &backup.reporter).await?;
                 let timeline = reading.catalog.current();
                 let meant = backup.milvus.as_ref().is_none_or(|milvus| milvus.continues(&timeline.source, &[]));
                 let same = timeline.source.objects == backup.milvus.is_some() && meant;
                 if timeline.tail_head.is_some() && same {
                     let opened = describe_writer(backup, timeline.source.clone());
                     drop(reading);
-                    Self::resume(backup, Writer::open(&backup.archive, &opened, options).await?, until).await
+                    Self::resume(backup, Writer::open(backup.bucket(), &opened, options).await?, until).await
                 } else {
                     Self::with_full(backup, until, options).await
                 }
             }
             Err(error) if error.kind == ErrorKind::NoArchive && !options.must_exist => {
-                traces::check_unused(&backup.archive, false).await?;
+                traces::check_unused(backup.bucket(), false).await?;
                 check_encryption_of_shards(backup).await?;
                 Self::with_full(backup, until, options).await
             }
@@ -69,7 +69,7 @@ impl<'a> Run<'a> {
         let full = first_full(backup).await?;
         let opened = describe_writer(backup, backup.described(&full));
         let options = OpenOptions { format: backup.config.archive.format, ..options.clone() };
-        let writer = Writer::open(&backup.archive, &opened, &options).await?;
+        let writer = Writer::open(backup.bucket(), &opened, &options).await?;
         Self::begin_with(backup, writer, until, full).await
     }
 
@@ -182,7 +182,7 @@ impl<'a> Run<'a> {
             && catalog.is_format_2()
             && catalog.totals().objects > INDEX_PART_LINES as u64
             && let Some(reads) =
-                IndexReads::begin(&self.backup.archive, catalog, &state.references, state.revision).await?
+                IndexReads::begin(self.backup.bucket(), catalog, &state.references, state.revision).await?
             && misplaced::is_in_place(milvus, &state.references).await
         {
             let tracker = ObjectTracker::resume(state.references, catalog, state.revision);
@@ -341,7 +341,7 @@ impl<'a> Run<'a> {
                 mirror
             }
             none => {
-                let (from, to) = (milvus.bucket.clone(), backup.archive.clone());
+                let (from, to) = (milvus.bucket.clone(), backup.bucket().clone());
                 none.insert(Mirror::new(tracker, from, to, backup.seal_to.clone(), milvus.parallel))
             }
         };
@@ -363,13 +363,13 @@ impl<'a> Run<'a> {
     /// Lets a mirror that has just started use what shards have copied for the first backup.
     async fn adopt_from_shards(&mut self, milvus: &MilvusBucket) -> Result<()> {
         let (backup, catalog) = (self.backup, self.writer.catalog());
-        let files = shards::pending_receipts(&backup.archive, catalog).await?;
+        let files = shards::pending_receipts(backup.bucket(), catalog).await?;
         let Some(mirror) = self.mirror.as_mut().filter(|_| !files.is_empty()) else { return Ok(()) };
 
         let effect = "the copies of the shards are not adopted, and this backup copies all objects itself";
         if !catalog.is_format_2() {
             backup.reporter.warn(format!("{effect}: the archive has format 1"));
-        } else if expire::has_objects_to_delete(catalog) || expire::marker::may_still_delete(&backup.archive).await? {
+        } else if expire::has_objects_to_delete(catalog) || expire::marker::may_still_delete(backup.bucket()).await? {
             backup.reporter.warn(format!("{effect}: an `expire` that has not ended may still delete them"));
         } else {
             // a run that continues an earlier one begins at an older revision than the shards have seen
@@ -431,7 +431,7 @@ pub(crate) async fn check_encryption_of_shards(backup: &BackupJob) -> Result<()>
     if backup.config.allow_unencrypted {
         return Ok(());
     }
-    shards::check_encryption(&backup.archive, &backup.seal_to).await
+    shards::check_encryption(backup.bucket(), &backup.seal_to).await
 }
 
 /// Takes the first full snapshot of a timeline. Detects wrong settings before anything is written.

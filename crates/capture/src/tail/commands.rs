@@ -227,7 +227,7 @@ impl Run<'_> {
         }
         let mut sweeps = Vec::new();
         for seq in self.pending_cleanups() {
-            sweeps.extend(Sweep::of(&self.backup.archive, self.writer.catalog(), None, seq).await?);
+            sweeps.extend(Sweep::of(self.backup.bucket(), self.writer.catalog(), None, seq).await?);
         }
         if !sweeps.is_empty() {
             let work = Background::run(self.writer.fence(), sweeps, None, Reporter::none());
@@ -277,10 +277,10 @@ impl Run<'_> {
         survey: &mut Survey,
         pending: &BTreeSet<PackId>,
     ) -> Result<(Prepared, Option<Expired>)> {
-        survey.catch_up(&self.backup.archive, self.writer.catalog()).await?;
+        survey.catch_up(self.backup.bucket(), self.writer.catalog()).await?;
         self.writer.load_history().await?;
         let now = expire::trusted_time(&self.writer).await?;
-        let catalog = with_readers(&self.backup.archive, self.writer.catalog(), now).await?;
+        let catalog = with_readers(self.backup.bucket(), self.writer.catalog(), now).await?;
         let prepared = survey.confirm(&catalog, now, &|entry: &Entry| {
             self.mirror.as_ref().is_some_and(|mirror| mirror.is_in_use(entry.source.as_str()))
                 || pack_of(&entry.stored).is_some_and(|pack| pending.contains(&pack))
@@ -314,7 +314,7 @@ impl Run<'_> {
         let unswept: Vec<Seq> = catalog.unswept().map(|(seq, _)| seq).collect();
         let mut sweeps = Vec::new();
         for seq in unswept {
-            let Some(sweep) = Sweep::of(&self.backup.archive, catalog, index, seq).await? else { continue };
+            let Some(sweep) = Sweep::of(self.backup.bucket(), catalog, index, seq).await? else { continue };
             if let Some(mirror) = &mut self.mirror {
                 mirror.block(sweep.sources.iter());
             }
@@ -362,7 +362,7 @@ impl Run<'_> {
             self.follows_expiry = true;
             return Ok(());
         }
-        self.follows_expiry |= expire::marker::may_still_delete(&self.backup.archive).await?;
+        self.follows_expiry |= expire::marker::may_still_delete(self.backup.bucket()).await?;
         if !expire::has_objects_to_delete(self.writer.catalog()) {
             return Ok(());
         }

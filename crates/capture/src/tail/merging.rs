@@ -116,7 +116,7 @@ impl Run<'_> {
         if !self.merges.under_way.is_empty() {
             return;
         }
-        let (bucket, seal_to) = (self.backup.archive.clone(), self.backup.seal_to.clone());
+        let (bucket, seal_to) = (self.backup.bucket().clone(), self.backup.seal_to.clone());
         let timeline = self.writer.catalog().current().id;
         if let Some(over) = self.merges.waiting.pop() {
             if over.timeline == timeline {
@@ -168,7 +168,7 @@ impl Run<'_> {
             return Ok(());
         }
         self.merges.under_way = JoinSet::new();
-        let ended = merged_tail(self.backup.archive.clone(), self.backup.seal_to.clone(), over).await;
+        let ended = merged_tail(self.backup.bucket().clone(), self.backup.seal_to.clone(), over).await;
         self.take_in_merge(ended).await
     }
 

@@ -1,5 +1,6 @@
 //! The tail: archives the changes between two full snapshots as immutable change-log segments.
 
+#[doc(hidden)]
 pub mod batcher;
 pub(crate) mod begin;
 pub(crate) mod collections;

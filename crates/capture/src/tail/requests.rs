@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use eyrie_archive::WriterId;
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::crypto::Identities;
 use eyrie_repository::archive::running_backup::is_renewal;
 use eyrie_repository::{Archive, Result, Unguarded};
 use serde_json::Value;
@@ -39,8 +38,7 @@ impl Run<'_> {
     pub(super) async fn serve_requests(&mut self) -> Result<()> {
         let commands = self.requests.commands.get_or_insert_with(|| {
             let (tail, commands) = commands::channel();
-            let archive = Archive::in_bucket(&self.backup.config, self.backup.archive.clone(), &Identities::default());
-            self.requests.poller.spawn(poll(archive, self.writer.me().clone(), tail));
+            self.requests.poller.spawn(poll(self.backup.archive.clone(), self.writer.me().clone(), tail));
             commands
         });
         if let Some(command) = commands.try_next() {
@@ -56,7 +54,7 @@ impl Run<'_> {
     fn start_measuring_if_due(&mut self) {
         if !self.requests.is_measuring && self.goal.is_none() && self.writer.catalog().monthly_traffic().is_some() {
             self.requests.is_measuring = true;
-            self.requests.poller.spawn(TrafficMeter::begin(&self.backup.config, self.backup.archive.clone()).run());
+            self.requests.poller.spawn(TrafficMeter::begin(&self.backup.config, self.backup.bucket().clone()).run());
         }
     }
 }

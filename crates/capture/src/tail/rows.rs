@@ -202,7 +202,7 @@ impl Run<'_> {
             self.rows.next_merge_at = Some(Instant::now() + ROWS_MERGE_EVERY);
             return;
         };
-        let (log, merged) = (merge.log, rows::merge(self.backup.archive.clone(), catalog.current().id, merge.files));
+        let (log, merged) = (merge.log, rows::merge(self.backup.bucket().clone(), catalog.current().id, merge.files));
         self.rows.merges.spawn(async move { Ok(RowsMerged { log, file: merged.await? }) });
     }
 }

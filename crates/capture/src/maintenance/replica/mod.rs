@@ -20,10 +20,12 @@ use eyrie_archive::record::Opened;
 use eyrie_archive::replica::{self, Unusable};
 use eyrie_archive::{Catalog, Cause, Damage, Policy, Reading, RecordBody, names};
 use eyrie_object_storage::bucket::Bucket;
+use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_repository::archive::catalog::{self, OpenOptions, Writer, is_guest};
 use eyrie_repository::archive::running_backup::is_active;
 use eyrie_repository::archive::traces;
+use eyrie_repository::config::Config;
 use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded, progress};
 use eyrie_text::{advice, command, command_name};
 use serde::Serialize;
@@ -102,9 +104,14 @@ impl Copier {
         (self.reading, self.writer) = (None, None);
     }
 
-    /// The replica's bucket.
-    pub fn bucket(&self) -> &Bucket {
-        &self.replica
+    /// The replica, with the pin of this configuration and without private keys.
+    pub fn replica(&self, config: &Config) -> Archive {
+        Archive::in_bucket(config, self.replica.clone(), &Identities::default())
+    }
+
+    /// The address of the replica.
+    pub fn address(&self) -> String {
+        self.replica.to_string()
     }
 
     /// The replica's catalog; `None` before the first round, and after an error.

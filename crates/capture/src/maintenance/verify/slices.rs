@@ -88,8 +88,8 @@ impl Pass {
 
     /// Whether this or another machine has left a pass to continue.
     #[boxed(?Send)]
-    pub async fn is_unfinished(&self, bucket: &Bucket) -> bool {
-        self.store.load(bucket).await.is_some()
+    pub async fn is_unfinished(&self, archive: &Archive) -> bool {
+        self.store.load(archive.bucket()).await.is_some()
     }
 
     /// Whether a slice was committed that was not the last.
@@ -153,9 +153,9 @@ impl Pass {
 
     /// Forgets what was read, so that the next slice begins at the first file.
     #[boxed(?Send)]
-    pub async fn discard(&mut self, bucket: &Bucket) {
+    pub async fn discard(&mut self, archive: &Archive) {
         self.state = None;
-        self.store.save(bucket, None).await;
+        self.store.save(archive.bucket(), None).await;
     }
 
     /// An operator may have paused the job for long, while this process went on.
