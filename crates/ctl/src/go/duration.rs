@@ -24,7 +24,7 @@ pub(crate) fn text(duration: Duration) -> String {
     }
 }
 
-/// Parses a duration; negative ones result in zero.
+/// Parses a duration; negative ones result in zero. Fractions of a nanosecond are dropped.
 ///
 /// # Errors
 /// The text of Go's `time.ParseDuration` error.
@@ -41,7 +41,7 @@ pub fn parse(text: &str) -> Result<Duration, ParseError> {
     if rest.is_empty() {
         return Err(invalid());
     }
-    let mut nanos = 0f64;
+    let mut nanos = 0u128;
     while !rest.is_empty() {
         let number_len = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
         let number = &rest[..number_len];
@@ -52,22 +52,36 @@ pub fn parse(text: &str) -> Result<Duration, ParseError> {
         let unit_len = rest.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(rest.len());
         let unit = &rest[..unit_len];
         rest = &rest[unit_len..];
-        let scale = match unit {
+        let scale: u64 = match unit {
             "" => return Err(ParseError::MissingUnit { text: text.into() }),
-            "ns" => 1.0,
-            "us" | "µs" | "μs" => 1e3,
-            "ms" => 1e6,
-            "s" => 1e9,
-            "m" => 60e9,
-            "h" => 3600e9,
+            "ns" => 1,
+            "us" | "µs" | "μs" => 1_000,
+            "ms" => 1_000_000,
+            "s" => 1_000_000_000,
+            "m" => 60_000_000_000,
+            "h" => 3_600_000_000_000,
             _ => return Err(ParseError::UnknownUnit { unit: unit.into(), text: text.into() }),
         };
-        nanos += number.parse::<f64>().map_err(|_| invalid())? * scale;
-        if nanos > i64::MAX as f64 {
+
+        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+        let whole: u64 = if whole.is_empty() { 0 } else { whole.parse().map_err(|_| invalid())? };
+        nanos += u128::from(whole) * u128::from(scale) + fraction_nanos(fraction, scale);
+        if nanos > i64::MAX as u128 {
             return Err(invalid());
         }
     }
-    Ok(if negative { Duration::ZERO } else { Duration::from_nanos(nanos.round() as u64) })
+    Ok(if negative { Duration::ZERO } else { Duration::from_nanos(nanos as u64) })
+}
+
+/// The nanoseconds in the digits after a decimal point, with Go's arithmetic: digits beyond 63 bits are ignored.
+fn fraction_nanos(digits: &str, unit_nanos: u64) -> u128 {
+    let (mut value, mut divisor) = (0i64, 1f64);
+    for digit in digits.bytes().map(|digit| i64::from(digit - b'0')) {
+        let Some(longer) = value.checked_mul(10).and_then(|value| value.checked_add(digit)) else { break };
+        value = longer;
+        divisor *= 10.0;
+    }
+    (value as f64 * (unit_nanos as f64 / divisor)) as u128
 }
 
 /// Formats `value / unit` as a decimal number without trailing zeros.
@@ -105,6 +119,22 @@ mod tests {
             printed,
             ["0s", "7ns", "1.5µs", "872.324µs", "2.344209ms", "5.00057742s", "1s", "1m1.5s", "1h0m0s", "1h2m3s"]
         );
+    }
+
+    #[test]
+    fn fractions_of_a_nanosecond_are_dropped() {
+        for (text, nanos) in [
+            ("1.9ns", 1),
+            ("0.6ns0.6ns", 0),
+            ("1.001s", 1_001_000_000),
+            (".5s", 500_000_000),
+            ("5.s", 5_000_000_000),
+            ("0.3333333333333333333h", 1_200_000_000_000),
+            ("9223372036854775807ns", i64::MAX as u64),
+        ] {
+            assert_eq!(parse(text), Ok(Duration::from_nanos(nanos)), "{text}");
+        }
+        assert!(parse("9223372036854775808ns").is_err());
     }
 
     #[test]
