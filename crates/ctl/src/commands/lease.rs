@@ -41,7 +41,7 @@ pub(crate) async fn revoke(mut context: Context) -> CommandResult {
     let reply = link.client.call(link.deadline(), Repeat::Write, LeaseRevokeRequest { id }).await.map_err(|error| {
         Failure { note: error.note(), ..Failure::error(format!("failed to revoke lease ({})", error.text())) }
     })?;
-    link.printer.revoke(id, &reply)
+    link.printer.confirm(&format!("lease {} revoked", number::padded_hex(id)), reply.header)
 }
 
 /// `lease timetolive ID`

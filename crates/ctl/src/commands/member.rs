@@ -84,7 +84,7 @@ pub(crate) async fn remove(mut context: Context) -> CommandResult {
     let id = member_id(&context)?;
     let link = context.connect().await?;
     let reply = link.client.call(link.deadline(), Repeat::Write, MemberRemoveRequest { id }).await?;
-    link.printer.member_remove(id, &reply)
+    link.printer.member_change(id, "removed from", &MemberListResponse { header: reply.header, members: reply.members })
 }
 
 /// `member update ID --peer-urls=…`
@@ -95,7 +95,7 @@ pub(crate) async fn update(mut context: Context) -> CommandResult {
     crate::peer_urls::parse(&peer_ur_ls).map_err(Failure::error)?;
     let request = MemberUpdateRequest { id, peer_ur_ls };
     let reply = link.client.call(link.deadline(), Repeat::Write, request).await?;
-    link.printer.member_update(id, &reply)
+    link.printer.member_change(id, "updated in", &MemberListResponse { header: reply.header, members: reply.members })
 }
 
 /// `member promote ID`
@@ -103,7 +103,7 @@ pub(crate) async fn promote(mut context: Context) -> CommandResult {
     let id = member_id(&context)?;
     let link = context.connect().await?;
     let reply = link.client.call(link.deadline(), Repeat::Write, MemberPromoteRequest { id }).await?;
-    link.printer.member_promote(id, &reply)
+    link.printer.member_change(id, "promoted in", &MemberListResponse { header: reply.header, members: reply.members })
 }
 
 fn member_id(context: &Context) -> Result<u64, Failure> {

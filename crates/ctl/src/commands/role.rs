@@ -20,7 +20,7 @@ pub(crate) async fn add(mut context: Context) -> CommandResult {
     let link = context.connect().await?;
     let request = AuthRoleAddRequest { name: name.clone() };
     let reply = link.client.call(None, Repeat::Write, request).await?;
-    link.printer.role_add(&name, &reply)
+    link.printer.confirm(&format!("Role {name} created"), reply.header)
 }
 
 /// `role delete NAME`
@@ -29,7 +29,7 @@ pub(crate) async fn delete(mut context: Context) -> CommandResult {
     let link = context.connect().await?;
     let request = AuthRoleDeleteRequest { role: name.clone() };
     let reply = link.client.call(None, Repeat::Write, request).await?;
-    link.printer.role_delete(&name, &reply)
+    link.printer.confirm(&format!("Role {name} deleted"), reply.header)
 }
 
 /// `role get NAME`
@@ -78,7 +78,7 @@ pub(crate) async fn grant_permission(mut context: Context) -> CommandResult {
     let perm = Some(Permission { perm_type: kind as i32, key, range_end });
     let request = AuthRoleGrantPermissionRequest { name: name.clone(), perm };
     let reply = link.client.call(None, Repeat::Write, request).await?;
-    link.printer.role_grant(&name, &reply)
+    link.printer.confirm(&format!("Role {name} updated"), reply.header)
 }
 
 /// `role revoke-permission ROLE KEY [END]`
@@ -94,7 +94,13 @@ pub(crate) async fn revoke_permission(mut context: Context) -> CommandResult {
     let request = AuthRoleRevokePermissionRequest { role: role.clone(), key, range_end: range_end.clone() };
     let reply = link.client.call(None, Repeat::Write, request).await?;
     // An empty key was replaced by the first one, and is printed as given.
-    link.printer.role_revoke(&role, &context.parsed.args[1], &range_end, &reply)
+    let key = context.parsed.arg(1);
+    let keys = match String::from_utf8_lossy(&range_end).as_ref() {
+        "" => format!("key {key}"),
+        "\0" => format!("range [{key}, <open ended>"),
+        end => format!("range [{key}, {end})"),
+    };
+    link.printer.confirm(&format!("Permission of {keys} is revoked from role {role}"), reply.header)
 }
 
 /// The range given by the arguments from index `at` on and the flags.

@@ -22,7 +22,7 @@ pub(crate) async fn add(mut context: Context) -> CommandResult {
     let options = Some(UserAddOptions { no_password: context.parsed.bool("no-password") });
     let request = AuthUserAddRequest { name: name.clone(), password, options, hashed_password: String::new() };
     let reply = link.client.call(None, Repeat::Write, request).await?;
-    link.printer.user_add(&name, &reply)
+    link.printer.confirm(&format!("User {name} created"), reply.header)
 }
 
 fn name_and_password(context: &Context) -> Result<(String, String), Failure> {
@@ -52,7 +52,7 @@ pub(crate) async fn delete(mut context: Context) -> CommandResult {
     let link = context.connect().await?;
     let request = AuthUserDeleteRequest { name: name.clone() };
     let reply = link.client.call(None, Repeat::Write, request).await?;
-    link.printer.user_delete(&name, &reply)
+    link.printer.confirm(&format!("User {name} deleted"), reply.header)
 }
 
 /// `user get NAME`
@@ -92,7 +92,7 @@ pub(crate) async fn passwd(mut context: Context) -> CommandResult {
     let link = context.connect().await?;
     let request = AuthUserChangePasswordRequest { name, password, hashed_password: String::new() };
     let reply = link.client.call(None, Repeat::Write, request).await?;
-    link.printer.user_password(&reply)
+    link.printer.confirm("Password updated", reply.header)
 }
 
 /// `user grant-role NAME ROLE`
@@ -104,7 +104,7 @@ pub(crate) async fn grant_role(mut context: Context) -> CommandResult {
     let link = context.connect().await?;
     let request = AuthUserGrantRoleRequest { user: user.clone(), role: role.clone() };
     let reply = link.client.call(None, Repeat::Write, request).await?;
-    link.printer.user_grant(&user, &role, &reply)
+    link.printer.confirm(&format!("Role {role} is granted to user {user}"), reply.header)
 }
 
 /// `user revoke-role NAME ROLE`
@@ -116,7 +116,7 @@ pub(crate) async fn revoke_role(mut context: Context) -> CommandResult {
     let link = context.connect().await?;
     let request = AuthUserRevokeRoleRequest { name: user.clone(), role: role.clone() };
     let reply = link.client.call(None, Repeat::Write, request).await?;
-    link.printer.user_revoke(&user, &role, &reply)
+    link.printer.confirm(&format!("Role {role} is revoked from user {user}"), reply.header)
 }
 
 fn one_name(context: &Context, usage: &str) -> Result<String, Failure> {

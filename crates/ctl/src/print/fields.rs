@@ -1,12 +1,9 @@
 //! The `fields` output format: one `"Name" : value` per line.
 
 use eyrie_api::etcdserverpb::{
-    AlarmResponse, AuthRoleAddResponse, AuthRoleDeleteResponse, AuthRoleGetResponse, AuthRoleGrantPermissionResponse,
-    AuthRoleListResponse, AuthRoleRevokePermissionResponse, AuthUserAddResponse, AuthUserChangePasswordResponse,
-    AuthUserDeleteResponse, AuthUserGrantRoleResponse, AuthUserRevokeRoleResponse, DeleteRangeResponse, HashKvResponse,
-    LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseRevokeResponse, LeaseTimeToLiveResponse,
-    MemberListResponse, PutResponse, RangeResponse, ResponseHeader, StatusResponse, TxnResponse, WatchResponse,
-    response_op::Response,
+    AlarmResponse, AuthRoleGetResponse, AuthRoleListResponse, DeleteRangeResponse, HashKvResponse, LeaseGrantResponse,
+    LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseTimeToLiveResponse, MemberListResponse, PutResponse,
+    RangeResponse, ResponseHeader, StatusResponse, TxnResponse, WatchResponse, response_op::Response,
 };
 use eyrie_api::mvccpb::KeyValue;
 
@@ -115,8 +112,8 @@ impl Printer for Fields {
         Ok(())
     }
 
-    fn revoke(&self, _: i64, reply: &LeaseRevokeResponse) -> CommandResult {
-        self.header(&reply.header)
+    fn confirm(&self, _: &str, header: Option<ResponseHeader>) -> CommandResult {
+        self.header(&header)
     }
 
     fn keep_alive(&self, reply: &LeaseKeepAliveResponse) -> CommandResult {
@@ -209,10 +206,6 @@ impl Printer for Fields {
         Ok(())
     }
 
-    fn role_add(&self, _: &str, reply: &AuthRoleAddResponse) -> CommandResult {
-        self.header(&reply.header)
-    }
-
     fn role_get(&self, _: &str, reply: &AuthRoleGetResponse) -> CommandResult {
         self.header(&reply.header)?;
         for permission in &reply.perm {
@@ -224,42 +217,10 @@ impl Printer for Fields {
         Ok(())
     }
 
-    fn role_delete(&self, _: &str, reply: &AuthRoleDeleteResponse) -> CommandResult {
-        self.header(&reply.header)
-    }
-
     fn role_list(&self, reply: &AuthRoleListResponse) -> CommandResult {
         self.header(&reply.header)?;
         let roles: String = reply.roles.iter().map(|role| format!(" {}", quote(role.as_bytes()))).collect();
         line(format!("\"Roles\" :{roles}"));
         Ok(())
-    }
-
-    fn role_grant(&self, _: &str, reply: &AuthRoleGrantPermissionResponse) -> CommandResult {
-        self.header(&reply.header)
-    }
-
-    fn role_revoke(&self, _: &str, _: &[u8], _: &[u8], reply: &AuthRoleRevokePermissionResponse) -> CommandResult {
-        self.header(&reply.header)
-    }
-
-    fn user_add(&self, _: &str, reply: &AuthUserAddResponse) -> CommandResult {
-        self.header(&reply.header)
-    }
-
-    fn user_password(&self, reply: &AuthUserChangePasswordResponse) -> CommandResult {
-        self.header(&reply.header)
-    }
-
-    fn user_grant(&self, _: &str, _: &str, reply: &AuthUserGrantRoleResponse) -> CommandResult {
-        self.header(&reply.header)
-    }
-
-    fn user_revoke(&self, _: &str, _: &str, reply: &AuthUserRevokeRoleResponse) -> CommandResult {
-        self.header(&reply.header)
-    }
-
-    fn user_delete(&self, _: &str, reply: &AuthUserDeleteResponse) -> CommandResult {
-        self.header(&reply.header)
     }
 }

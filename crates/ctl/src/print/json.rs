@@ -2,14 +2,11 @@
 
 use eyrie_api::authpb::Permission;
 use eyrie_api::etcdserverpb::{
-    AlarmResponse, AuthRoleAddResponse, AuthRoleDeleteResponse, AuthRoleGetResponse, AuthRoleGrantPermissionResponse,
-    AuthRoleListResponse, AuthRoleRevokePermissionResponse, AuthStatusResponse, AuthUserAddResponse,
-    AuthUserChangePasswordResponse, AuthUserDeleteResponse, AuthUserGetResponse, AuthUserGrantRoleResponse,
-    AuthUserListResponse, AuthUserRevokeRoleResponse, DeleteRangeResponse, DowngradeInfo, DowngradeResponse,
-    HashKvResponse, LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseRevokeResponse,
-    LeaseTimeToLiveResponse, Member, MemberAddResponse, MemberListResponse, MemberPromoteResponse,
-    MemberRemoveResponse, MemberUpdateResponse, MoveLeaderResponse, PutResponse, RangeResponse, ResponseHeader,
-    ResponseOp, StatusResponse, TxnResponse, WatchResponse, response_op::Response,
+    AlarmResponse, AuthRoleGetResponse, AuthRoleListResponse, AuthStatusResponse, AuthUserGetResponse,
+    AuthUserListResponse, DeleteRangeResponse, DowngradeInfo, DowngradeResponse, HashKvResponse, LeaseGrantResponse,
+    LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseRevokeResponse, LeaseTimeToLiveResponse, Member,
+    MemberAddResponse, MemberListResponse, MoveLeaderResponse, PutResponse, RangeResponse, ResponseHeader, ResponseOp,
+    StatusResponse, TxnResponse, WatchResponse, response_op::Response,
 };
 use eyrie_api::mvccpb::{Event, KeyValue};
 use prost::Message;
@@ -55,16 +52,12 @@ impl Printer for Json {
         Ok(())
     }
 
-    fn member_remove(&self, _: u64, reply: &MemberRemoveResponse) -> CommandResult {
-        self.print_change(reply, reply.header, &reply.members)
-    }
-
-    fn member_update(&self, _: u64, reply: &MemberUpdateResponse) -> CommandResult {
-        self.print_change(reply, reply.header, &reply.members)
-    }
-
-    fn member_promote(&self, _: u64, reply: &MemberPromoteResponse) -> CommandResult {
-        self.print_change(reply, reply.header, &reply.members)
+    fn member_change(&self, _: u64, _: &str, reply: &MemberListResponse) -> CommandResult {
+        if !self.hex {
+            return self.reply(reply);
+        }
+        line(begin_hex(reply.header).raw("members", list(&reply.members, hex_member)).end());
+        Ok(())
     }
 
     fn health(&self, healths: &[Health]) -> CommandResult {
@@ -90,17 +83,6 @@ impl Printer for Json {
         line(list(hashes, |(endpoint, reply)| {
             Object::new().text("Endpoint", endpoint).raw("HashKV", reply.json()).end()
         }));
-        Ok(())
-    }
-}
-
-impl Json {
-    /// Prints the response to a change of one member.
-    fn print_change(&self, reply: &dyn Reply, header: Option<ResponseHeader>, members: &[Member]) -> CommandResult {
-        if !self.hex {
-            return self.reply(reply);
-        }
-        line(begin_hex(header).raw("members", list(members, hex_member)).end());
         Ok(())
     }
 }
@@ -255,9 +237,6 @@ reply! {
         };
         object.some_list("members", &reply.members, member).end()
     };
-    MemberRemoveResponse: |reply| begin(&reply.header).some_list("members", &reply.members, member).end();
-    MemberUpdateResponse: |reply| begin(&reply.header).some_list("members", &reply.members, member).end();
-    MemberPromoteResponse: |reply| begin(&reply.header).some_list("members", &reply.members, member).end();
     MemberListResponse: |reply| begin(&reply.header).some_list("members", &reply.members, member).end();
     MoveLeaderResponse: |reply| begin(&reply.header).end();
     DowngradeResponse: |reply| begin(&reply.header).some_text("version", &reply.version).end();
@@ -294,19 +273,10 @@ reply! {
         .some("enabled", reply.enabled)
         .some("authRevision", reply.auth_revision)
         .end();
-    AuthRoleAddResponse: |reply| begin(&reply.header).end();
     AuthRoleGetResponse: |reply| begin(&reply.header).some_list("perm", &reply.perm, permission).end();
-    AuthRoleDeleteResponse: |reply| begin(&reply.header).end();
     AuthRoleListResponse: |reply| begin(&reply.header).some_texts("roles", &reply.roles).end();
-    AuthRoleGrantPermissionResponse: |reply| begin(&reply.header).end();
-    AuthRoleRevokePermissionResponse: |reply| begin(&reply.header).end();
-    AuthUserAddResponse: |reply| begin(&reply.header).end();
     AuthUserGetResponse: |reply| begin(&reply.header).some_texts("roles", &reply.roles).end();
     AuthUserListResponse: |reply| begin(&reply.header).some_texts("users", &reply.users).end();
-    AuthUserChangePasswordResponse: |reply| begin(&reply.header).end();
-    AuthUserGrantRoleResponse: |reply| begin(&reply.header).end();
-    AuthUserRevokeRoleResponse: |reply| begin(&reply.header).end();
-    AuthUserDeleteResponse: |reply| begin(&reply.header).end();
 }
 
 wrapped_reply! {

@@ -15,13 +15,11 @@ mod table;
 use std::time::Duration;
 
 use eyrie_api::etcdserverpb::{
-    AlarmResponse, AuthRoleAddResponse, AuthRoleDeleteResponse, AuthRoleGetResponse, AuthRoleGrantPermissionResponse,
-    AuthRoleListResponse, AuthRoleRevokePermissionResponse, AuthStatusResponse, AuthUserAddResponse,
-    AuthUserChangePasswordResponse, AuthUserDeleteResponse, AuthUserGetResponse, AuthUserGrantRoleResponse,
-    AuthUserListResponse, AuthUserRevokeRoleResponse, DeleteRangeResponse, DowngradeResponse, HashKvResponse,
-    LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseRevokeResponse, LeaseTimeToLiveResponse,
-    MemberAddResponse, MemberListResponse, MemberPromoteResponse, MemberRemoveResponse, MemberUpdateResponse,
-    MoveLeaderResponse, PutResponse, RangeResponse, StatusResponse, TxnResponse, WatchResponse,
+    AlarmResponse, AuthRoleGetResponse, AuthRoleListResponse, AuthStatusResponse, AuthUserGetResponse,
+    AuthUserListResponse, DeleteRangeResponse, DowngradeResponse, HashKvResponse, LeaseGrantResponse,
+    LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseRevokeResponse, LeaseTimeToLiveResponse, MemberAddResponse,
+    MemberListResponse, MoveLeaderResponse, PutResponse, RangeResponse, ResponseHeader, StatusResponse, TxnResponse,
+    WatchResponse,
 };
 
 pub use columns::Columns;
@@ -119,8 +117,10 @@ pub(crate) trait Printer {
     fn grant(&self, reply: &LeaseGrantResponse) -> CommandResult {
         self.reply(reply)
     }
-    fn revoke(&self, _lease: i64, reply: &LeaseRevokeResponse) -> CommandResult {
-        self.reply(reply)
+    /// Prints a response that has only a header; `simple` prints the sentence instead.
+    fn confirm(&self, _sentence: &str, header: Option<ResponseHeader>) -> CommandResult {
+        // All such responses have the same encoding.
+        self.reply(&LeaseRevokeResponse { header })
     }
     fn keep_alive(&self, reply: &LeaseKeepAliveResponse) -> CommandResult {
         self.reply(reply)
@@ -134,13 +134,8 @@ pub(crate) trait Printer {
     fn member_add(&self, reply: &MemberAddResponse) -> CommandResult {
         self.reply(reply)
     }
-    fn member_remove(&self, _id: u64, reply: &MemberRemoveResponse) -> CommandResult {
-        self.reply(reply)
-    }
-    fn member_update(&self, _id: u64, reply: &MemberUpdateResponse) -> CommandResult {
-        self.reply(reply)
-    }
-    fn member_promote(&self, _id: u64, reply: &MemberPromoteResponse) -> CommandResult {
+    /// Prints the members after one was `changed`, such as "removed from". These responses are encoded like the list.
+    fn member_change(&self, _id: u64, _changed: &str, reply: &MemberListResponse) -> CommandResult {
         self.reply(reply)
     }
     fn member_list(&self, reply: &MemberListResponse) -> CommandResult {
@@ -167,49 +162,16 @@ pub(crate) trait Printer {
     fn auth_status(&self, reply: &AuthStatusResponse) -> CommandResult {
         self.reply(reply)
     }
-    fn role_add(&self, _role: &str, reply: &AuthRoleAddResponse) -> CommandResult {
-        self.reply(reply)
-    }
     fn role_get(&self, _role: &str, reply: &AuthRoleGetResponse) -> CommandResult {
         self.reply(reply)
     }
-    fn role_delete(&self, _role: &str, reply: &AuthRoleDeleteResponse) -> CommandResult {
-        self.reply(reply)
-    }
     fn role_list(&self, reply: &AuthRoleListResponse) -> CommandResult {
-        self.reply(reply)
-    }
-    fn role_grant(&self, _role: &str, reply: &AuthRoleGrantPermissionResponse) -> CommandResult {
-        self.reply(reply)
-    }
-    fn role_revoke(
-        &self,
-        _role: &str,
-        _key: &[u8],
-        _end: &[u8],
-        reply: &AuthRoleRevokePermissionResponse,
-    ) -> CommandResult {
-        self.reply(reply)
-    }
-    fn user_add(&self, _user: &str, reply: &AuthUserAddResponse) -> CommandResult {
         self.reply(reply)
     }
     fn user_get(&self, _user: &str, reply: &AuthUserGetResponse) -> CommandResult {
         self.reply(reply)
     }
     fn user_list(&self, reply: &AuthUserListResponse) -> CommandResult {
-        self.reply(reply)
-    }
-    fn user_password(&self, reply: &AuthUserChangePasswordResponse) -> CommandResult {
-        self.reply(reply)
-    }
-    fn user_grant(&self, _user: &str, _role: &str, reply: &AuthUserGrantRoleResponse) -> CommandResult {
-        self.reply(reply)
-    }
-    fn user_revoke(&self, _user: &str, _role: &str, reply: &AuthUserRevokeRoleResponse) -> CommandResult {
-        self.reply(reply)
-    }
-    fn user_delete(&self, _user: &str, reply: &AuthUserDeleteResponse) -> CommandResult {
         self.reply(reply)
     }
 }

@@ -5,14 +5,11 @@ use std::fmt::Write;
 use eyrie_api::authpb::Permission;
 use eyrie_api::authpb::permission::Type;
 use eyrie_api::etcdserverpb::{
-    AlarmResponse, AlarmType, AuthRoleAddResponse, AuthRoleDeleteResponse, AuthRoleGetResponse,
-    AuthRoleGrantPermissionResponse, AuthRoleListResponse, AuthRoleRevokePermissionResponse, AuthStatusResponse,
-    AuthUserAddResponse, AuthUserChangePasswordResponse, AuthUserDeleteResponse, AuthUserGetResponse,
-    AuthUserGrantRoleResponse, AuthUserListResponse, AuthUserRevokeRoleResponse, DeleteRangeResponse,
-    DowngradeResponse, HashKvResponse, LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse,
-    LeaseRevokeResponse, LeaseTimeToLiveResponse, MemberAddResponse, MemberListResponse, MemberPromoteResponse,
-    MemberRemoveResponse, MemberUpdateResponse, MoveLeaderResponse, PutResponse, RangeResponse, ResponseHeader,
-    StatusResponse, TxnResponse, WatchResponse, response_op::Response,
+    AlarmResponse, AlarmType, AuthRoleGetResponse, AuthRoleListResponse, AuthStatusResponse, AuthUserGetResponse,
+    AuthUserListResponse, DeleteRangeResponse, DowngradeResponse, HashKvResponse, LeaseGrantResponse,
+    LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseTimeToLiveResponse, MemberAddResponse, MemberListResponse,
+    MoveLeaderResponse, PutResponse, RangeResponse, ResponseHeader, StatusResponse, TxnResponse, WatchResponse,
+    response_op::Response,
 };
 use eyrie_api::mvccpb::KeyValue;
 
@@ -44,22 +41,6 @@ impl Simple {
         }
         text.extend(shown(&kv.value));
         line(text);
-    }
-
-    fn show_range(&self, reply: &RangeResponse) {
-        reply.kvs.iter().for_each(|kv| self.kv(kv));
-    }
-
-    fn show_put(&self, reply: &PutResponse) {
-        line("OK");
-        if let Some(kv) = &reply.prev_kv {
-            self.kv(kv);
-        }
-    }
-
-    fn show_del(&self, reply: &DeleteRangeResponse) {
-        line(reply.deleted.to_string());
-        reply.prev_kvs.iter().for_each(|kv| self.kv(kv));
     }
 }
 
@@ -95,17 +76,19 @@ impl Printer for Simple {
     }
 
     fn del(&self, reply: &DeleteRangeResponse) -> CommandResult {
-        self.show_del(reply);
+        line(reply.deleted.to_string());
+        reply.prev_kvs.iter().for_each(|kv| self.kv(kv));
         Ok(())
     }
 
     fn get(&self, reply: &RangeResponse) -> CommandResult {
-        self.show_range(reply);
+        reply.kvs.iter().for_each(|kv| self.kv(kv));
         Ok(())
     }
 
     fn put(&self, reply: &PutResponse) -> CommandResult {
-        self.show_put(reply);
+        line("OK");
+        reply.prev_kv.iter().for_each(|kv| self.kv(kv));
         Ok(())
     }
 
@@ -114,9 +97,9 @@ impl Printer for Simple {
         for response in &reply.responses {
             line("");
             match &response.response {
-                Some(Response::ResponseRange(reply)) => self.show_range(reply),
-                Some(Response::ResponsePut(reply)) => self.show_put(reply),
-                Some(Response::ResponseDeleteRange(reply)) => self.show_del(reply),
+                Some(Response::ResponseRange(reply)) => self.get(reply)?,
+                Some(Response::ResponsePut(reply)) => self.put(reply)?,
+                Some(Response::ResponseDeleteRange(reply)) => self.del(reply)?,
                 Some(Response::ResponseTxn(_)) | None => line(format!("unexpected response {response:?}")),
             }
         }
@@ -140,8 +123,8 @@ impl Printer for Simple {
         say(format!("lease {} granted with TTL({}s)", padded_hex(reply.id), reply.ttl))
     }
 
-    fn revoke(&self, lease: i64, _: &LeaseRevokeResponse) -> CommandResult {
-        say(format!("lease {} revoked", padded_hex(lease)))
+    fn confirm(&self, sentence: &str, _: Option<ResponseHeader>) -> CommandResult {
+        say(sentence.into())
     }
 
     fn keep_alive(&self, reply: &LeaseKeepAliveResponse) -> CommandResult {
@@ -179,16 +162,8 @@ impl Printer for Simple {
         say(format!("Member {id:16x} added to cluster {:16x}", cluster(&reply.header)))
     }
 
-    fn member_remove(&self, id: u64, reply: &MemberRemoveResponse) -> CommandResult {
-        say(format!("Member {id:16x} removed from cluster {:16x}", cluster(&reply.header)))
-    }
-
-    fn member_update(&self, id: u64, reply: &MemberUpdateResponse) -> CommandResult {
-        say(format!("Member {id:16x} updated in cluster {:16x}", cluster(&reply.header)))
-    }
-
-    fn member_promote(&self, id: u64, reply: &MemberPromoteResponse) -> CommandResult {
-        say(format!("Member {id:16x} promoted in cluster {:16x}", cluster(&reply.header)))
+    fn member_change(&self, id: u64, changed: &str, reply: &MemberListResponse) -> CommandResult {
+        say(format!("Member {id:16x} {changed} cluster {:16x}", cluster(&reply.header)))
     }
 
     fn member_list(&self, reply: &MemberListResponse) -> CommandResult {
@@ -243,10 +218,6 @@ impl Printer for Simple {
         say(format!("Authentication Status: {}\nAuthRevision: {}", reply.enabled, reply.auth_revision))
     }
 
-    fn role_add(&self, role: &str, _: &AuthRoleAddResponse) -> CommandResult {
-        say(format!("Role {role} created"))
-    }
-
     fn role_get(&self, role: &str, reply: &AuthRoleGetResponse) -> CommandResult {
         line(format!("Role {role}"));
         for (head, kind) in [("KV Read:", Type::Read), ("KV Write:", Type::Write)] {
@@ -260,30 +231,9 @@ impl Printer for Simple {
         Ok(())
     }
 
-    fn role_delete(&self, role: &str, _: &AuthRoleDeleteResponse) -> CommandResult {
-        say(format!("Role {role} deleted"))
-    }
-
     fn role_list(&self, reply: &AuthRoleListResponse) -> CommandResult {
         reply.roles.iter().for_each(line);
         Ok(())
-    }
-
-    fn role_grant(&self, role: &str, _: &AuthRoleGrantPermissionResponse) -> CommandResult {
-        say(format!("Role {role} updated"))
-    }
-
-    fn role_revoke(&self, role: &str, key: &[u8], end: &[u8], _: &AuthRoleRevokePermissionResponse) -> CommandResult {
-        let (key, end) = (String::from_utf8_lossy(key), String::from_utf8_lossy(end));
-        say(match end.as_ref() {
-            "" => format!("Permission of key {key} is revoked from role {role}"),
-            "\0" => format!("Permission of range [{key}, <open ended> is revoked from role {role}"),
-            _ => format!("Permission of range [{key}, {end}) is revoked from role {role}"),
-        })
-    }
-
-    fn user_add(&self, user: &str, _: &AuthUserAddResponse) -> CommandResult {
-        say(format!("User {user} created"))
     }
 
     fn user_get(&self, user: &str, reply: &AuthUserGetResponse) -> CommandResult {
@@ -294,22 +244,6 @@ impl Printer for Simple {
     fn user_list(&self, reply: &AuthUserListResponse) -> CommandResult {
         reply.users.iter().for_each(line);
         Ok(())
-    }
-
-    fn user_password(&self, _: &AuthUserChangePasswordResponse) -> CommandResult {
-        say("Password updated".into())
-    }
-
-    fn user_grant(&self, user: &str, role: &str, _: &AuthUserGrantRoleResponse) -> CommandResult {
-        say(format!("Role {role} is granted to user {user}"))
-    }
-
-    fn user_revoke(&self, user: &str, role: &str, _: &AuthUserRevokeRoleResponse) -> CommandResult {
-        say(format!("Role {role} is revoked from user {user}"))
-    }
-
-    fn user_delete(&self, user: &str, _: &AuthUserDeleteResponse) -> CommandResult {
-        say(format!("User {user} deleted"))
     }
 }
 
