@@ -45,6 +45,22 @@ impl Link {
 }
 
 impl Context {
+    /// Checks the number of positional arguments.
+    ///
+    /// # Errors
+    /// There is another number of them; `usage` is the message.
+    pub(crate) fn require_args(&self, count: usize, usage: &str) -> Result<(), Failure> {
+        if self.parsed.args.len() == count { Ok(()) } else { Err(Failure::args(usage)) }
+    }
+
+    /// The only positional argument.
+    ///
+    /// # Errors
+    /// As for [`Context::require_args`].
+    pub(crate) fn only_arg(&self, usage: &str) -> Result<String, Failure> {
+        self.require_args(1, usage).map(|()| self.parsed.arg(0))
+    }
+
     /// Reads the environment, then creates a client and a printer.
     ///
     /// # Errors

@@ -1,12 +1,12 @@
 //! `auth enable`, `disable`, `status`.
 
-use eyrie_api::client::{CallError, Client, Deadline, Repeat};
+use eyrie_api::client::{Deadline, Repeat};
 use eyrie_api::etcdserverpb::{
     AuthDisableRequest, AuthEnableRequest, AuthRoleAddRequest, AuthStatusRequest, AuthUserGrantRoleRequest,
 };
 
 use crate::context::{Context, Link};
-use crate::exit::{CommandResult, Failure};
+use crate::exit::CommandResult;
 use crate::screen::line;
 
 const NO_ROOT_ROLE: &str = "etcdserver: root user does not have root role";
@@ -14,24 +14,18 @@ const ROLE_EXISTS: &str = "etcdserver: role name already exists";
 
 /// `auth enable`: if the user `root` lacks the role `root`, grants it, and creates the role if necessary.
 pub(crate) async fn enable(mut context: Context) -> CommandResult {
-    if !context.parsed.args.is_empty() {
-        return Err(Failure::args("auth enable command does not accept any arguments"));
-    }
+    context.require_args(0, "auth enable command does not accept any arguments")?;
     let link = context.connect().await?;
     let deadline = link.deadline();
     loop {
-        match ask_enable(&link.client, deadline).await {
-            Ok(()) => break,
+        match link.client.call(deadline, Repeat::Write, AuthEnableRequest {}).await {
+            Ok(_) => break,
             Err(error) if error.message() == NO_ROOT_ROLE => give_root_role(&link, deadline).await?,
             Err(error) => return Err(error.into()),
         }
     }
     line("Authentication Enabled");
     Ok(())
-}
-
-async fn ask_enable(client: &Client, deadline: Deadline) -> Result<(), CallError> {
-    client.call(deadline, Repeat::Write, AuthEnableRequest {}).await.map(drop)
 }
 
 async fn give_root_role(link: &Link, deadline: Deadline) -> CommandResult {
@@ -49,9 +43,7 @@ async fn give_root_role(link: &Link, deadline: Deadline) -> CommandResult {
 
 /// `auth disable`
 pub(crate) async fn disable(mut context: Context) -> CommandResult {
-    if !context.parsed.args.is_empty() {
-        return Err(Failure::args("auth disable command does not accept any arguments"));
-    }
+    context.require_args(0, "auth disable command does not accept any arguments")?;
     let link = context.connect().await?;
     link.client.call(link.deadline(), Repeat::Write, AuthDisableRequest {}).await?;
     line("Authentication Disabled");
@@ -60,9 +52,7 @@ pub(crate) async fn disable(mut context: Context) -> CommandResult {
 
 /// `auth status`
 pub(crate) async fn status(mut context: Context) -> CommandResult {
-    if !context.parsed.args.is_empty() {
-        return Err(Failure::args("auth status command does not accept any arguments"));
-    }
+    context.require_args(0, "auth status command does not accept any arguments")?;
     let link = context.connect().await?;
     let reply = link.client.call(link.deadline(), Repeat::Read, AuthStatusRequest {}).await?;
     link.printer.auth_status(&reply)

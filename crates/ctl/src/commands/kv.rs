@@ -83,9 +83,7 @@ pub(crate) async fn del(mut context: Context) -> CommandResult {
 
 /// `compaction REVISION`
 pub(crate) async fn compaction(mut context: Context) -> CommandResult {
-    if context.parsed.args.len() != 1 {
-        return Err(Failure::args("compaction command needs 1 argument"));
-    }
+    context.require_args(1, "compaction command needs 1 argument")?;
     let revision = number::parse_int(&context.parsed.arg(0), 10).map_err(Failure::error)?;
     let request = CompactionRequest { revision, physical: context.parsed.bool("physical") };
     let link = context.connect().await?;

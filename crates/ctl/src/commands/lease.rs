@@ -19,9 +19,7 @@ use crate::screen::line;
 
 /// `lease grant TTL`
 pub(crate) async fn grant(mut context: Context) -> CommandResult {
-    if context.parsed.args.len() != 1 {
-        return Err(Failure::args("lease grant command needs TTL argument"));
-    }
+    context.require_args(1, "lease grant command needs TTL argument")?;
     let ttl = number::parse_int(&context.parsed.arg(0), 10).map_err(|why| Failure::args(format!("bad TTL ({why})")))?;
     let link = context.connect().await?;
     let reply =
@@ -33,9 +31,7 @@ pub(crate) async fn grant(mut context: Context) -> CommandResult {
 
 /// `lease revoke ID`
 pub(crate) async fn revoke(mut context: Context) -> CommandResult {
-    if context.parsed.args.len() != 1 {
-        return Err(Failure::args("lease revoke command needs 1 argument"));
-    }
+    context.require_args(1, "lease revoke command needs 1 argument")?;
     let id = lease_id(&context)?;
     let link = context.connect().await?;
     let reply = link.client.call(link.deadline(), Repeat::Write, LeaseRevokeRequest { id }).await.map_err(|error| {
@@ -46,9 +42,7 @@ pub(crate) async fn revoke(mut context: Context) -> CommandResult {
 
 /// `lease timetolive ID`
 pub(crate) async fn time_to_live(mut context: Context) -> CommandResult {
-    if context.parsed.args.len() != 1 {
-        return Err(Failure::args("lease timetolive command needs lease ID as argument"));
-    }
+    context.require_args(1, "lease timetolive command needs lease ID as argument")?;
     let keys = context.parsed.bool("keys");
     let link = context.connect().await?;
     let request = LeaseTimeToLiveRequest { id: lease_id(&context)?, keys };
@@ -73,9 +67,7 @@ pub(crate) async fn list(mut context: Context) -> CommandResult {
 
 /// `lease keep-alive ID`
 pub(crate) async fn keep_alive(mut context: Context) -> CommandResult {
-    if context.parsed.args.len() != 1 {
-        return Err(Failure::args("lease keep-alive command needs lease ID as argument"));
-    }
+    context.require_args(1, "lease keep-alive command needs lease ID as argument")?;
     let id = lease_id(&context)?;
     let link = context.connect().await?;
     if context.parsed.bool("once") {

@@ -13,9 +13,7 @@ use crate::screen::{error_line, line};
 
 /// `alarm list`
 pub(crate) async fn alarm_list(mut context: Context) -> CommandResult {
-    if !context.parsed.args.is_empty() {
-        return Err(Failure::args("alarm list command accepts no arguments"));
-    }
+    context.require_args(0, "alarm list command accepts no arguments")?;
     let link = context.connect().await?;
     let reply = alarms(&link.client, link.deadline()).await?;
     link.printer.alarm(&reply)
@@ -23,9 +21,7 @@ pub(crate) async fn alarm_list(mut context: Context) -> CommandResult {
 
 /// `alarm disarm`: disarms every active alarm.
 pub(crate) async fn alarm_disarm(mut context: Context) -> CommandResult {
-    if !context.parsed.args.is_empty() {
-        return Err(Failure::args("alarm disarm command accepts no arguments"));
-    }
+    context.require_args(0, "alarm disarm command accepts no arguments")?;
     let link = context.connect().await?;
     let deadline = link.deadline();
     let mut shown = alarms(&link.client, deadline).await?;
@@ -77,9 +73,7 @@ pub(crate) async fn ask_defrag(client: &Client, deadline: Deadline) -> Result<()
 
 /// `move-leader ID`
 pub(crate) async fn move_leader(mut context: Context) -> CommandResult {
-    if context.parsed.args.len() != 1 {
-        return Err(Failure::args("move-leader command needs 1 argument"));
-    }
+    context.require_args(1, "move-leader command needs 1 argument")?;
     let target_id = number::parse_uint(&context.parsed.arg(0), 16).map_err(Failure::args)?;
     let link = context.connect().await?;
     let deadline = link.deadline();

@@ -107,9 +107,7 @@ pub(crate) async fn promote(mut context: Context) -> CommandResult {
 }
 
 fn member_id(context: &Context) -> Result<u64, Failure> {
-    if context.parsed.args.len() != 1 {
-        return Err(Failure::args("member ID is not provided"));
-    }
+    context.require_args(1, "member ID is not provided")?;
     number::parse_uint(&context.parsed.arg(0), 16)
         .map_err(|why| Failure::args(format!("bad member ID arg ({why}), expecting ID in Hex")))
 }

@@ -26,9 +26,7 @@ const REPORT: Duration = Duration::from_secs(30);
 
 /// `make-mirror DESTINATION`
 pub(crate) async fn run(mut context: Context) -> CommandResult {
-    if context.parsed.args.len() != 1 {
-        return Err(Failure::args("make-mirror takes one destination argument"));
-    }
+    context.require_args(1, "make-mirror takes one destination argument")?;
     let names = Names::new(&context)?;
     let config = destination(&mut context)?;
     let link = context.connect().await?;

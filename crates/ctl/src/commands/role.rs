@@ -16,7 +16,7 @@ use crate::exit::{CommandResult, Failure};
 
 /// `role add NAME`
 pub(crate) async fn add(mut context: Context) -> CommandResult {
-    let name = one_name(&context, "role add command requires role name as its argument")?;
+    let name = context.only_arg("role add command requires role name as its argument")?;
     let link = context.connect().await?;
     let request = AuthRoleAddRequest { name: name.clone() };
     let reply = link.client.call(None, Repeat::Write, request).await?;
@@ -25,7 +25,7 @@ pub(crate) async fn add(mut context: Context) -> CommandResult {
 
 /// `role delete NAME`
 pub(crate) async fn delete(mut context: Context) -> CommandResult {
-    let name = one_name(&context, "role delete command requires role name as its argument")?;
+    let name = context.only_arg("role delete command requires role name as its argument")?;
     let link = context.connect().await?;
     let request = AuthRoleDeleteRequest { role: name.clone() };
     let reply = link.client.call(None, Repeat::Write, request).await?;
@@ -34,7 +34,7 @@ pub(crate) async fn delete(mut context: Context) -> CommandResult {
 
 /// `role get NAME`
 pub(crate) async fn get(mut context: Context) -> CommandResult {
-    let name = one_name(&context, "role get command requires role name as its argument")?;
+    let name = context.only_arg("role get command requires role name as its argument")?;
     let link = context.connect().await?;
     let reply = ask_role(&link.client, &name).await?;
     link.printer.role_get(&name, &reply)
@@ -51,9 +51,7 @@ pub(crate) async fn ask_role(client: &Client, name: &str) -> Result<AuthRoleGetR
 
 /// `role list`
 pub(crate) async fn list(mut context: Context) -> CommandResult {
-    if !context.parsed.args.is_empty() {
-        return Err(Failure::args("role list command requires no arguments"));
-    }
+    context.require_args(0, "role list command requires no arguments")?;
     let link = context.connect().await?;
     let reply = link.client.call(None, Repeat::Read, AuthRoleListRequest {}).await?;
     link.printer.role_list(&reply)
@@ -126,11 +124,4 @@ fn range(parsed: &Parsed, at: usize) -> Result<(Bytes, Bytes), Failure> {
         None if from_key => (whole_key, nothing),
         None => (whole_key, Bytes::new()),
     })
-}
-
-fn one_name(context: &Context, usage: &str) -> Result<String, Failure> {
-    match context.parsed.args.len() {
-        1 => Ok(context.parsed.arg(0)),
-        _ => Err(Failure::args(usage)),
-    }
 }

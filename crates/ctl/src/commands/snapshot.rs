@@ -26,9 +26,7 @@ const PAGE_PART: u64 = 512;
 
 /// `snapshot save FILE`: writes the file atomically, readable by its owner only.
 pub(crate) async fn save(mut context: Context) -> CommandResult {
-    if context.parsed.args.len() != 1 {
-        return Err(Failure::args("snapshot save expects one argument"));
-    }
+    context.require_args(1, "snapshot save expects one argument")?;
     let config = context.config(Logger::Production)?;
     let path = context.parsed.arg_path(0);
     if config.endpoints.len() != 1 {
@@ -152,9 +150,7 @@ fn rename_into_place(part: &Path, path: &Path) -> Result<(), String> {
 /// `snapshot status FILE`: delegated to `etcdutl`.
 pub(crate) async fn status(context: Context) -> CommandResult {
     error_line("Deprecated: Use `etcdutl snapshot status` instead.\n");
-    if context.parsed.args.len() != 1 {
-        return Err(Failure::args("snapshot status requires exactly one argument"));
-    }
+    context.require_args(1, "snapshot status requires exactly one argument")?;
     context.printer()?;
     let mut words = vec!["snapshot".into(), "status".into()];
     words.extend(["-w".into(), context.parsed.text("write-out").into()]);
@@ -164,9 +160,7 @@ pub(crate) async fn status(context: Context) -> CommandResult {
 /// `snapshot restore FILE`: delegated to `etcdutl`.
 pub(crate) async fn restore(context: Context) -> CommandResult {
     error_line("Deprecated: Use `etcdutl snapshot restore` instead.\n");
-    if context.parsed.args.len() != 1 {
-        return Err(Failure::args("snapshot restore requires exactly one argument"));
-    }
+    context.require_args(1, "snapshot restore requires exactly one argument")?;
     let mut words: Vec<OsString> = vec!["snapshot".into(), "restore".into()];
     for flag in context.path.command().flags {
         // only `etcdutl` requires a data directory; an empty one stands for `NAME.etcd`

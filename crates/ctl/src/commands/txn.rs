@@ -12,9 +12,7 @@ use crate::screen::line;
 
 /// `txn`
 pub(crate) async fn run(mut context: Context) -> CommandResult {
-    if !context.parsed.args.is_empty() {
-        return Err(Failure::args("txn command does not accept argument"));
-    }
+    context.require_args(0, "txn command does not accept argument")?;
     let link = context.connect().await?;
     let interactive = context.parsed.bool("interactive");
     let prompt = |text: &str| {

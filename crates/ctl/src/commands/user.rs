@@ -14,9 +14,7 @@ use crate::screen::{line, out};
 
 /// `user add NAME[:PASSWORD]`
 pub(crate) async fn add(mut context: Context) -> CommandResult {
-    if context.parsed.args.len() != 1 {
-        return Err(Failure::args("user add command requires user name as its argument"));
-    }
+    context.require_args(1, "user add command requires user name as its argument")?;
     let (name, password) = name_and_password(&context)?;
     let link = context.connect().await?;
     let options = Some(UserAddOptions { no_password: context.parsed.bool("no-password") });
@@ -48,7 +46,7 @@ fn name_and_password(context: &Context) -> Result<(String, String), Failure> {
 
 /// `user delete NAME`
 pub(crate) async fn delete(mut context: Context) -> CommandResult {
-    let name = one_name(&context, "user delete command requires user name as its argument")?;
+    let name = context.only_arg("user delete command requires user name as its argument")?;
     let link = context.connect().await?;
     let request = AuthUserDeleteRequest { name: name.clone() };
     let reply = link.client.call(None, Repeat::Write, request).await?;
@@ -57,7 +55,7 @@ pub(crate) async fn delete(mut context: Context) -> CommandResult {
 
 /// `user get NAME`
 pub(crate) async fn get(mut context: Context) -> CommandResult {
-    let name = one_name(&context, "user get command requires user name as its argument")?;
+    let name = context.only_arg("user get command requires user name as its argument")?;
     let link = context.connect().await?;
     let request = AuthUserGetRequest { name: name.clone() };
     let reply = link.client.call(None, Repeat::Read, request).await?;
@@ -74,9 +72,7 @@ pub(crate) async fn get(mut context: Context) -> CommandResult {
 
 /// `user list`
 pub(crate) async fn list(mut context: Context) -> CommandResult {
-    if !context.parsed.args.is_empty() {
-        return Err(Failure::args("user list command requires no arguments"));
-    }
+    context.require_args(0, "user list command requires no arguments")?;
     let link = context.connect().await?;
     let reply = link.client.call(None, Repeat::Read, AuthUserListRequest {}).await?;
     link.printer.user_list(&reply)
@@ -84,7 +80,7 @@ pub(crate) async fn list(mut context: Context) -> CommandResult {
 
 /// `user passwd NAME`
 pub(crate) async fn passwd(mut context: Context) -> CommandResult {
-    let name = one_name(&context, "user passwd command requires user name as its argument")?;
+    let name = context.only_arg("user passwd command requires user name as its argument")?;
     let password = match context.parsed.bool("interactive") {
         true => password::ask_twice(&name)?,
         false => password::word_from_stdin(),
@@ -97,9 +93,7 @@ pub(crate) async fn passwd(mut context: Context) -> CommandResult {
 
 /// `user grant-role NAME ROLE`
 pub(crate) async fn grant_role(mut context: Context) -> CommandResult {
-    if context.parsed.args.len() != 2 {
-        return Err(Failure::args("user grant command requires user name and role name as its argument"));
-    }
+    context.require_args(2, "user grant command requires user name and role name as its argument")?;
     let (user, role) = (context.parsed.arg(0), context.parsed.arg(1));
     let link = context.connect().await?;
     let request = AuthUserGrantRoleRequest { user: user.clone(), role: role.clone() };
@@ -109,19 +103,10 @@ pub(crate) async fn grant_role(mut context: Context) -> CommandResult {
 
 /// `user revoke-role NAME ROLE`
 pub(crate) async fn revoke_role(mut context: Context) -> CommandResult {
-    if context.parsed.args.len() != 2 {
-        return Err(Failure::args("user revoke-role requires user name and role name as its argument"));
-    }
+    context.require_args(2, "user revoke-role requires user name and role name as its argument")?;
     let (user, role) = (context.parsed.arg(0), context.parsed.arg(1));
     let link = context.connect().await?;
     let request = AuthUserRevokeRoleRequest { name: user.clone(), role: role.clone() };
     let reply = link.client.call(None, Repeat::Write, request).await?;
     link.printer.confirm(&format!("Role {role} is revoked from user {user}"), reply.header)
-}
-
-fn one_name(context: &Context, usage: &str) -> Result<String, Failure> {
-    match context.parsed.args.len() {
-        1 => Ok(context.parsed.arg(0)),
-        _ => Err(Failure::args(usage)),
-    }
 }
