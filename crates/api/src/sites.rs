@@ -3,11 +3,12 @@
 //! A server on the loopback interface is within reach of every page that its user opens. A page can name the server's address,
 //! which the headers `Origin` and `Sec-Fetch-Site` reveal, or point its own host name to it (DNS rebinding), which `Host` reveals.
 
-use std::fmt;
 use std::net::IpAddr;
 
 use tonic::codegen::http::uri::Authority;
 use tonic::codegen::http::{HeaderMap, Uri};
+
+const ALLOW: &str = "To allow them, start the server with --allow-other-sites";
 
 /// The web sites whose pages may use a server. Other clients than browsers count as the server's own site.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,11 +22,13 @@ pub enum Sites {
 }
 
 /// Why a request is rejected. Its text names the flag that allows it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {
     /// A page of another site has sent it.
+    #[error("requests from other web sites are rejected. {}", ALLOW)]
     OtherOrigin,
     /// It is addressed to a name that another site may control.
+    #[error("requests for other hosts than localhost or a loopback address are rejected. {}", ALLOW)]
     OtherHost,
 }
 
@@ -65,18 +68,6 @@ impl Sites {
         Ok(())
     }
 }
-
-impl fmt::Display for Rejection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let cause = match self {
-            Self::OtherOrigin => "requests from other web sites are rejected",
-            Self::OtherHost => "requests for other hosts than localhost or a loopback address are rejected",
-        };
-        write!(f, "{cause}. To allow them, start the server with --allow-other-sites")
-    }
-}
-
-impl std::error::Error for Rejection {}
 
 /// Whether a host, with or without a port, can only be this machine.
 pub fn is_loopback(host: &str) -> bool {

@@ -8,14 +8,10 @@ pub struct Address {
 
 /// Why an address has no host and port, in Go's wording.
 #[derive(Debug, thiserror::Error)]
-#[allow(missing_docs, reason = "the message describes each variant")]
-pub enum AddressError {
-    #[error("address {address}: {why}")]
-    Malformed { address: String, why: String },
-    #[error("address tcp/{0}: unknown port")]
-    UnknownPort(String),
-    #[error("address {0}: invalid port")]
-    InvalidPort(String),
+#[error("address {address}: {why}")]
+pub struct AddressError {
+    address: String,
+    why: String,
 }
 
 impl Address {
@@ -58,7 +54,7 @@ impl Address {
     /// Go's message for an address without a host or port; for an IPv6 address without brackets, also the correct form.
     pub fn host_port(&self) -> Result<(&str, u16), AddressError> {
         let address = self.dialled();
-        let bad = |why: &str| AddressError::Malformed { address: address.into(), why: why.into() };
+        let bad = |why: &str| AddressError { address: address.into(), why: why.into() };
         let (host, port) = match address.strip_prefix('[') {
             Some(rest) => match rest.split_once(']') {
                 None => return Err(bad("missing ']' in address")),
@@ -75,9 +71,10 @@ impl Address {
             return Ok((host, 0));
         }
         if !port.bytes().all(|byte| byte.is_ascii_digit()) {
-            return Err(AddressError::UnknownPort(port.into()));
+            return Err(AddressError { address: format!("tcp/{port}"), why: "unknown port".into() });
         }
-        port.parse().map(|port| (host, port)).map_err(|_| AddressError::InvalidPort(port.into()))
+        let port = port.parse().map_err(|_| AddressError { address: port.into(), why: "invalid port".into() })?;
+        Ok((host, port))
     }
 
     /// Whether the scheme requires TLS (`https`, `unixs`).

@@ -7,7 +7,6 @@ use std::time::Duration;
 use async_recursion::async_recursion as boxed;
 use tokio::net::{TcpStream, UnixStream};
 use tokio::task::JoinSet;
-use tokio::time::Instant;
 use tonic::codegen::http::uri::InvalidUri;
 use tonic::transport::{Channel, Endpoint, Uri};
 
@@ -57,27 +56,18 @@ pub enum ConnectError {
 pub(super) async fn any(config: &Config, deadline: Deadline) -> Result<Channel, CallError> {
     let mut last_error = None;
     let mut backoff = Backoff::new(PAUSE_FIRST, PAUSE_MAX);
-    loop {
-        let round = first(config, &mut last_error);
-        let channel = match deadline {
-            None => round.await,
-            Some(at) => match tokio::time::timeout_at(at, round).await {
-                Ok(channel) => channel,
-                Err(_) => return Err(CallError::Deadline(last_error)),
-            },
-        };
-        if let Some(channel) = channel {
-            return Ok(channel);
-        }
-        let until = Instant::now() + backoff.next_pause();
-        match deadline {
-            Some(at) if at <= until => {
-                tokio::time::sleep_until(at).await;
-                return Err(CallError::Deadline(last_error));
+    let connecting = async {
+        loop {
+            if let Some(channel) = first(config, &mut last_error).await {
+                return channel;
             }
-            _ => tokio::time::sleep_until(until).await,
+            tokio::time::sleep(backoff.next_pause()).await;
         }
-    }
+    };
+
+    let Some(at) = deadline else { return Ok(connecting.await) };
+    let connected = tokio::time::timeout_at(at, connecting).await;
+    connected.map_err(|_| CallError::Deadline(last_error))
 }
 
 /// Tries all endpoints once.
