@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use async_recursion::async_recursion as boxed;
 use prost::Message;
-use prost::bytes::{Buf, Bytes};
+use prost::bytes::{Buf, BufMut, Bytes};
 use tonic::body::Body;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::codegen::{BoxFuture, http};
@@ -92,8 +92,18 @@ async fn respond_with(
     tonic::server::Grpc::new(AnyMessage).apply_max_message_size_config(bytes_max, None).unary(method, request).await
 }
 
+/// A message that [`AnyMessage`] sends.
 #[derive(Clone)]
-struct Outgoing(Arc<dyn Encode>);
+pub struct Outgoing(Arc<dyn Encode>);
+
+impl Outgoing {
+    /// A message that is already encoded.
+    pub fn encoded(message: Bytes) -> Self {
+        Self(Arc::new(Encoded(message)))
+    }
+}
+
+struct Encoded(Bytes);
 
 trait Encode: Send + Sync {
     fn encode_to(&self, buffer: &mut EncodeBuf<'_>);
@@ -105,8 +115,14 @@ impl<T: Message> Encode for T {
     }
 }
 
+impl Encode for Encoded {
+    fn encode_to(&self, buffer: &mut EncodeBuf<'_>) {
+        buffer.put_slice(&self.0);
+    }
+}
+
 /// Sends any message, and leaves received ones encoded.
-struct AnyMessage;
+pub struct AnyMessage;
 
 impl Codec for AnyMessage {
     type Encode = Outgoing;

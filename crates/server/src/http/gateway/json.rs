@@ -234,10 +234,6 @@ impl<'a> Reader<'a> {
 }
 
 fn wrong(byte: u8, context: &str) -> Fault {
-    Fault::Wrong(invalid(byte, context))
-}
-
-fn invalid(byte: u8, context: &str) -> String {
     let shown = match byte {
         b'"' => "\"".to_string(),
         b'\'' | b'\\' => format!("\\{}", char::from(byte)),
@@ -246,7 +242,7 @@ fn invalid(byte: u8, context: &str) -> String {
         0x7f..=0xa0 | 0xad => format!("\\u{byte:04x}"),
         _ => char::from(byte).to_string(),
     };
-    format!("invalid character '{shown}' {context}")
+    Fault::Wrong(format!("invalid character '{shown}' {context}"))
 }
 
 #[cfg(test)]

@@ -8,7 +8,6 @@
 //! messages come from the descriptors.
 
 mod body;
-mod codec;
 mod json;
 mod request;
 mod response;
@@ -19,6 +18,7 @@ use std::time::Duration;
 use axum::body::Body as HttpBody;
 use axum::response::Response;
 use bytes::Bytes;
+use eyrie_api::unary::{AnyMessage, Outgoing};
 use futures::stream::{self, BoxStream, StreamExt as _};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use prost_reflect::{DynamicMessage, MessageDescriptor, MethodDescriptor};
@@ -27,7 +27,6 @@ use tonic::{Status, Streaming};
 use tower::util::{BoxCloneSyncService, MapErr};
 
 use self::body::{Messages, Unreadable};
-use self::codec::BytesCodec;
 use crate::http::plain;
 use crate::limits::SHORT_JSON_BYTES_MAX;
 use crate::offload::{Lane, offload};
@@ -77,9 +76,9 @@ async fn call(
     let mut client = tonic::client::Grpc::new(service).max_decoding_message_size(usize::MAX);
     client.ready().await?;
     if method.is_server_streaming() {
-        return Ok(lines(client.streaming(request, path, BytesCodec).await?, method.output(), deadline).await);
+        return Ok(lines(client.streaming(request, path, AnyMessage).await?, method.output(), deadline).await);
     }
-    let answer = client.client_streaming(request, path, BytesCodec).await?;
+    let answer = client.client_streaming(request, path, AnyMessage).await?;
     let mut response = convert(method.output(), answer.into_inner(), response::success).await?;
     response.headers_mut().insert(GRPC_CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     Ok(response)
@@ -90,14 +89,14 @@ async fn messages(
     path: &str,
     method: &MethodDescriptor,
     mut messages: Messages,
-) -> Result<BoxStream<'static, Bytes>, Status> {
+) -> Result<BoxStream<'static, Outgoing>, Status> {
     let status = |why: Unreadable, invalid: fn(String) -> Status| match why {
         Unreadable::Invalid(text) => invalid(text),
         Unreadable::Rejected(status) => status,
     };
     if !method.is_client_streaming() {
         let message = messages.only().await.map_err(|why| status(why, Status::invalid_argument))?;
-        return Ok(stream::iter([message.unwrap_or_default()]).boxed());
+        return Ok(stream::iter([Outgoing::encoded(message.unwrap_or_default())]).boxed());
     }
 
     let first = messages.next().await.map_err(|why| status(why, Status::unknown))?;
@@ -105,7 +104,7 @@ async fn messages(
     let rest = stream::unfold(messages, |mut messages| async { Some((messages.next().await.ok()??, messages)) });
     // A watch continues after its last request; a keep-alive stream ends with it.
     let open_end = stream::pending().take(usize::from(path == "/etcdserverpb.Watch/Watch"));
-    Ok(stream::iter(first).chain(rest).chain(open_end).boxed())
+    Ok(stream::iter(first).chain(rest).chain(open_end).map(Outgoing::encoded).boxed())
 }
 
 /// Waits for the first message, since a call that fails at once is an HTTP error, and streams the rest, one JSON line
