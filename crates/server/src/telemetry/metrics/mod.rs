@@ -33,7 +33,7 @@ pub use self::mvcc::Mvcc;
 pub use self::network::Network;
 pub(crate) use self::network::PeerTraffic;
 pub use self::requests::{RequestKind, Requests};
-pub use self::server::{ApplyOp, Server};
+pub use self::server::Server;
 pub use self::watch::WatchTimes;
 
 /// All metrics of one member.
@@ -74,10 +74,10 @@ impl Metrics {
             server: Server::new(&registry),
             requests: Requests::new(&registry),
             watch: WatchTimes::new(&registry),
-            disk: Disk::new(&registry),
-            mvcc: Mvcc::new(&registry),
-            lease: Lease::new(&registry),
-            snap: Snap::new(&registry),
+            disk: Disk::register(&registry),
+            mvcc: Mvcc::register(&registry),
+            lease: Lease::register(&registry),
+            snap: Snap::register(&registry),
             network: Network::new(&registry),
             grpc: std::sync::Arc::new(GrpcStats::new(&registry, extensive)),
             hooks: Mutex::default(),

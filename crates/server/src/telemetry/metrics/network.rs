@@ -4,11 +4,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use prometheus::{
-    GaugeVec, HistogramOpts, HistogramVec, IntCounterVec, IntGaugeVec, Opts, Registry, exponential_buckets,
-};
+use prometheus::{GaugeVec, HistogramVec, IntCounterVec, IntGaugeVec, Opts, Registry};
 
-const CONSTANT: &str = "names and bounds are constants that the tests build";
+use crate::telemetry::metrics::register::{CONSTANT, bounds, counters, gauges, histograms, register};
 
 /// The metrics for each peer.
 pub struct Network {
@@ -50,60 +48,46 @@ impl PeerTraffic {
 
 impl Network {
     pub(super) fn new(registry: &Registry) -> Self {
-        let bounds = exponential_buckets(0.0001, 2.0, 16).expect(CONSTANT);
-        let round_trip =
-            HistogramOpts::new("etcd_network_peer_round_trip_time_seconds", "Round-Trip-Time histogram between peers");
-        let gauges = |name: &str, help: &str| IntGaugeVec::new(Opts::new(name, help), &["Local", "Remote"]);
-        let counters =
-            |name: &str, help: &str, label| IntCounterVec::new(Opts::new(name, help), &[label]).expect(CONSTANT);
-        let network = Self {
-            sent_bytes: counters("etcd_network_peer_sent_bytes_total", "Bytes of messages sent to a peer.", "To"),
-            received_bytes: counters(
+        let by_peer = |name: &str, help: &str, label: &str| counters(registry, name, help, &[label]);
+        let by_pair = |name: &str, help: &str| gauges(registry, name, help, &["Local", "Remote"]);
+        let clock_ahead =
+            Opts::new("eyrie_peer_clock_ahead_seconds", "How far another member's clock is ahead of this one's.");
+        Self {
+            sent_bytes: by_peer("etcd_network_peer_sent_bytes_total", "Bytes of messages sent to a peer.", "To"),
+            received_bytes: by_peer(
                 "etcd_network_peer_received_bytes_total",
                 "Bytes of messages received from a peer.",
                 "From",
             ),
-            sent_failures: counters(
+            sent_failures: by_peer(
                 "etcd_network_peer_sent_failures_total",
                 "Messages that could not be sent to a peer.",
                 "To",
             ),
-            round_trip: HistogramVec::new(round_trip.buckets(bounds), &["To"]).expect(CONSTANT),
-            active: gauges("etcd_network_active_peers", "The current number of active peer connections.")
-                .expect(CONSTANT),
-            known: gauges("etcd_network_known_peers", "The current number of known peers.").expect(CONSTANT),
-            disconnected: IntCounterVec::new(
-                Opts::new("etcd_network_disconnected_peers_total", "The total number of disconnected peers."),
-                &["Local", "Remote"],
-            )
-            .expect(CONSTANT),
-            clock_ahead: GaugeVec::new(
-                Opts::new("eyrie_peer_clock_ahead_seconds", "How far another member's clock is ahead of this one's."),
+            round_trip: histograms(
+                registry,
+                "etcd_network_peer_round_trip_time_seconds",
+                "Round-Trip-Time histogram between peers",
+                bounds(0.0001, 16),
                 &["To"],
-            )
-            .expect(CONSTANT),
-            other_stores: super::register::gauges(
+            ),
+            active: by_pair("etcd_network_active_peers", "The current number of active peer connections."),
+            known: by_pair("etcd_network_known_peers", "The current number of known peers."),
+            disconnected: counters(
+                registry,
+                "etcd_network_disconnected_peers_total",
+                "The total number of disconnected peers.",
+                &["Local", "Remote"],
+            ),
+            clock_ahead: register(registry, GaugeVec::new(clock_ahead, &["To"]).expect(CONSTANT)),
+            other_stores: gauges(
                 registry,
                 "eyrie_other_store",
                 "1 for each member of another store that shares an address with this cluster.",
                 &["peer_url"],
             ),
             previous: Mutex::default(),
-        };
-        let all: [Box<dyn prometheus::core::Collector>; 8] = [
-            Box::new(network.sent_bytes.clone()),
-            Box::new(network.received_bytes.clone()),
-            Box::new(network.sent_failures.clone()),
-            Box::new(network.round_trip.clone()),
-            Box::new(network.active.clone()),
-            Box::new(network.known.clone()),
-            Box::new(network.disconnected.clone()),
-            Box::new(network.clock_ahead.clone()),
-        ];
-        for family in all {
-            registry.register(family).expect(CONSTANT);
         }
-        network
     }
 
     /// Sets all members of the cluster, including this one.

@@ -1,251 +1,149 @@
 //! The metrics `etcd_server_*` and `etcd_cluster_version`.
 
 use eyrie_text::build;
-use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Registry};
+use prometheus::{HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Registry};
 
-use crate::telemetry::metrics::register::{CONSTANT, bounds, counter, counters, gauge, gauges, register};
+use crate::telemetry::metrics::register::{bounds, counter, counters, gauge, gauges, histograms, metric_group};
 
-/// `etcd_server_*`, `etcd_cluster_version`.
-pub struct Server {
-    /// 1 while a leader is known.
-    pub has_leader: IntGauge,
-    /// 1 while this member leads.
-    pub is_leader: IntGauge,
-    /// 1 while this member is a learner.
-    pub is_learner: IntGauge,
-    /// Leader changes seen.
-    pub leader_changes: IntCounter,
-    /// Index of the last committed entry.
-    pub proposals_committed: IntGauge,
-    /// Index of the last applied entry.
-    pub proposals_applied: IntGauge,
-    /// Proposals that wait for their response.
-    pub proposals_pending: IntGauge,
-    /// Proposals that were rejected or lost.
-    pub proposals_failed: IntCounter,
-    /// Commands that took longer than `--experimental-warning-apply-duration`.
-    pub slow_apply: IntCounter,
-    /// Members with corrupt data that were replaced.
-    pub members_replaced: IntCounter,
-    /// Comparisons of the members' digests that found no difference.
-    pub digests_compared: IntCounter,
-    /// Slow read index requests.
-    pub slow_read_indexes: IntCounter,
-    /// Failed read index requests.
-    pub read_indexes_failed: IntCounter,
-    /// Heartbeats sent late.
-    pub heartbeat_send_failures: IntCounter,
-    /// The quota; 0 when there is none.
-    pub quota_backend_bytes: IntGauge,
-    /// Successful responses of `/health`.
-    pub health_success: IntCounter,
-    /// Failed responses of `/health`.
-    pub health_failures: IntCounter,
-    /// 1 while a snapshot from the leader is being received.
-    pub snapshot_apply_in_progress: IntGauge,
-    /// Learners promoted.
-    pub learner_promote_successes: IntCounter,
-    /// Expired leases.
-    pub lease_expired: IntCounter,
-    apply: Vec<[Histogram; 2]>,
-    healthcheck: IntGaugeVec,
-    healthchecks: IntCounterVec,
-    id: IntGaugeVec,
-    version: IntGaugeVec,
-    features: IntGaugeVec,
-    alarms: IntGaugeVec,
-    cluster_version: IntGaugeVec,
+metric_group! {
+    /// `etcd_server_*`, `etcd_cluster_version`.
+    pub struct Server {
+        /// 1 while a leader is known.
+        pub has_leader: IntGauge =
+            gauge("etcd_server_has_leader", "Whether or not a leader exists. 1 is existence, 0 is not.");
+        /// 1 while this member leads.
+        pub is_leader: IntGauge =
+            gauge("etcd_server_is_leader", "Whether or not this member is a leader. 1 if is, 0 otherwise.");
+        /// 1 while this member is a learner.
+        pub is_learner: IntGauge =
+            gauge("etcd_server_is_learner", "Whether or not this member is a learner. 1 if is, 0 otherwise.");
+        /// Leader changes seen.
+        pub leader_changes: IntCounter =
+            counter("etcd_server_leader_changes_seen_total", "The number of leader changes seen.");
+        /// Index of the last committed entry.
+        pub proposals_committed: IntGauge =
+            gauge("etcd_server_proposals_committed_total", "The total number of consensus proposals committed.");
+        /// Index of the last applied entry.
+        pub proposals_applied: IntGauge =
+            gauge("etcd_server_proposals_applied_total", "The total number of consensus proposals applied.");
+        /// Proposals that wait for their response.
+        pub proposals_pending: IntGauge =
+            gauge("etcd_server_proposals_pending", "The current number of pending proposals to commit.");
+        /// Proposals that were rejected or lost.
+        pub proposals_failed: IntCounter =
+            counter("etcd_server_proposals_failed_total", "The total number of failed proposals seen.");
+        /// Commands that took longer than `--experimental-warning-apply-duration`.
+        pub slow_apply: IntCounter = counter(
+            "etcd_server_slow_apply_total",
+            "The total number of slow apply requests (likely overloaded from slow disk).",
+        );
+        /// Members with corrupt data that were replaced.
+        pub members_replaced: IntCounter =
+            counter("eyrie_members_replaced_total", "Members with corrupt data that this leader has replaced.");
+        /// Comparisons of the members' digests that found no difference.
+        pub digests_compared: IntCounter = counter(
+            "eyrie_digests_compared_total",
+            "Comparisons of the members' digests by this leader in which all held the same.",
+        );
+        /// Slow read index requests.
+        pub slow_read_indexes: IntCounter = counter(
+            "etcd_server_slow_read_indexes_total",
+            "The total number of pending read indexes not in sync with leader's or timed out read index requests.",
+        );
+        /// Failed read index requests.
+        pub read_indexes_failed: IntCounter =
+            counter("etcd_server_read_indexes_failed_total", "The total number of failed read indexes seen.");
+        /// Heartbeats sent late.
+        pub heartbeat_send_failures: IntCounter = counter(
+            "etcd_server_heartbeat_send_failures_total",
+            "The total number of leader heartbeat send failures (likely overloaded from slow disk).",
+        );
+        /// The quota; 0 when there is none.
+        pub quota_backend_bytes: IntGauge =
+            gauge("etcd_server_quota_backend_bytes", "Current backend storage quota size in bytes.");
+        /// Successful responses of `/health`.
+        pub health_success: IntCounter =
+            counter("etcd_server_health_success", "The total number of successful health checks");
+        /// Failed responses of `/health`.
+        pub health_failures: IntCounter =
+            counter("etcd_server_health_failures", "The total number of failed health checks");
+        /// 1 while a snapshot from the leader is being received.
+        pub snapshot_apply_in_progress: IntGauge = gauge(
+            "etcd_server_snapshot_apply_in_progress_total",
+            "1 if the server is applying the incoming snapshot. 0 if none.",
+        );
+        /// Learners promoted.
+        pub learner_promote_successes: IntCounter = counter(
+            "etcd_server_learner_promote_successes",
+            "The total number of successful learner promotions while this member is leader.",
+        );
+        /// Expired leases.
+        pub lease_expired: IntCounter =
+            counter("etcd_debugging_server_lease_expired_total", "The total number of expired leases.");
+        pub(super) apply: HistogramVec = histograms(
+            "etcd_server_apply_duration_seconds",
+            "The latency distributions of v2 apply called by backend.",
+            bounds(0.0001, 20),
+            &["version", "op", "success"],
+        );
+        healthcheck: IntGaugeVec =
+            gauges("etcd_server_healthcheck", "The result of each kind of healthcheck.", &["type", "name"]);
+        healthchecks: IntCounterVec = counters(
+            "etcd_server_healthchecks_total",
+            "The total number of each kind of healthcheck.",
+            &["type", "name", "status"],
+        );
+        id: IntGaugeVec = gauges(
+            "etcd_server_id",
+            "Server or member ID in hexadecimal format. 1 for 'server_id' label with current ID.",
+            &["server_id"],
+        );
+        version: IntGaugeVec = gauges(
+            "etcd_server_version",
+            "Which version is running. 1 for 'server_version' label with current version.",
+            &["server_version"],
+        );
+        features: IntGaugeVec = gauges(
+            "etcd_server_feature_enabled",
+            "Whether or not a feature is enabled. 1 is enabled, 0 is not.",
+            &["name", "stage"],
+        );
+        alarms: IntGaugeVec = gauges(
+            "etcd_debugging_server_alarms",
+            "Alarms for every member in cluster. 1 for 'server_id' label with current ID. 2 for 'alarm_type' label \
+             with type of this alarm",
+            &["server_id", "alarm_type"],
+        );
+        cluster_version: IntGaugeVec = gauges(
+            "etcd_cluster_version",
+            "Which version is running. 1 for 'cluster_version' label with current cluster version",
+            &["cluster_version"],
+        );
+    }
 }
 
-/// The `op` label of `etcd_server_apply_duration_seconds`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs)]
-pub enum ApplyOp {
-    Put,
-    DeleteRange,
-    Txn,
-    Compaction,
-    LeaseGrant,
-    LeaseRevoke,
-    LeaseCheckpoint,
-    Alarm,
-    Auth,
-    Other,
-}
-
-impl ApplyOp {
-    const NAMES: [&str; 10] = [
-        "Put",
-        "DeleteRange",
-        "Txn",
-        "Compaction",
-        "LeaseGrant",
-        "LeaseRevoke",
-        "LeaseCheckpoint",
-        "Alarm",
-        "Auth",
-        "Unknown",
-    ];
-}
+/// The `op` labels of `etcd_server_apply_duration_seconds`.
+const APPLY_OPS: [&str; 10] = [
+    "Put",
+    "DeleteRange",
+    "Txn",
+    "Compaction",
+    "LeaseGrant",
+    "LeaseRevoke",
+    "LeaseCheckpoint",
+    "Alarm",
+    "Auth",
+    "Unknown",
+];
 
 impl Server {
     pub(super) fn new(registry: &Registry) -> Self {
-        // Long because it is a table of names and help texts.
-        let apply_options = HistogramOpts::new(
-            "etcd_server_apply_duration_seconds",
-            "The latency distributions of v2 apply called by backend.",
-        );
-        let apply_options = apply_options.buckets(bounds(0.0001, 20));
-        let apply = HistogramVec::new(apply_options, &["version", "op", "success"]).expect(CONSTANT);
-        let apply = register(registry, apply);
-        let server = Self {
-            has_leader: gauge(
-                registry,
-                "etcd_server_has_leader",
-                "Whether or not a leader exists. 1 is existence, 0 is not.",
-            ),
-            is_leader: gauge(
-                registry,
-                "etcd_server_is_leader",
-                "Whether or not this member is a leader. 1 if is, 0 otherwise.",
-            ),
-            is_learner: gauge(
-                registry,
-                "etcd_server_is_learner",
-                "Whether or not this member is a learner. 1 if is, 0 otherwise.",
-            ),
-            leader_changes: counter(
-                registry,
-                "etcd_server_leader_changes_seen_total",
-                "The number of leader changes seen.",
-            ),
-            proposals_committed: gauge(
-                registry,
-                "etcd_server_proposals_committed_total",
-                "The total number of consensus proposals committed.",
-            ),
-            proposals_applied: gauge(
-                registry,
-                "etcd_server_proposals_applied_total",
-                "The total number of consensus proposals applied.",
-            ),
-            proposals_pending: gauge(
-                registry,
-                "etcd_server_proposals_pending",
-                "The current number of pending proposals to commit.",
-            ),
-            proposals_failed: counter(
-                registry,
-                "etcd_server_proposals_failed_total",
-                "The total number of failed proposals seen.",
-            ),
-            members_replaced: counter(
-                registry,
-                "eyrie_members_replaced_total",
-                "Members with corrupt data that this leader has replaced.",
-            ),
-            digests_compared: counter(
-                registry,
-                "eyrie_digests_compared_total",
-                "Comparisons of the members' digests by this leader in which all held the same.",
-            ),
-            slow_apply: counter(
-                registry,
-                "etcd_server_slow_apply_total",
-                "The total number of slow apply requests (likely overloaded from slow disk).",
-            ),
-            slow_read_indexes: counter(
-                registry,
-                "etcd_server_slow_read_indexes_total",
-                "The total number of pending read indexes not in sync with leader's or timed out read index requests.",
-            ),
-            read_indexes_failed: counter(
-                registry,
-                "etcd_server_read_indexes_failed_total",
-                "The total number of failed read indexes seen.",
-            ),
-            heartbeat_send_failures: counter(
-                registry,
-                "etcd_server_heartbeat_send_failures_total",
-                "The total number of leader heartbeat send failures (likely overloaded from slow disk).",
-            ),
-            quota_backend_bytes: gauge(
-                registry,
-                "etcd_server_quota_backend_bytes",
-                "Current backend storage quota size in bytes.",
-            ),
-            health_success: counter(
-                registry,
-                "etcd_server_health_success",
-                "The total number of successful health checks",
-            ),
-            health_failures: counter(
-                registry,
-                "etcd_server_health_failures",
-                "The total number of failed health checks",
-            ),
-            snapshot_apply_in_progress: gauge(
-                registry,
-                "etcd_server_snapshot_apply_in_progress_total",
-                "1 if the server is applying the incoming snapshot. 0 if none.",
-            ),
-            learner_promote_successes: counter(
-                registry,
-                "etcd_server_learner_promote_successes",
-                "The total number of successful learner promotions while this member is leader.",
-            ),
-            lease_expired: counter(
-                registry,
-                "etcd_debugging_server_lease_expired_total",
-                "The total number of expired leases.",
-            ),
-            apply: ApplyOp::NAMES
-                .map(|op| ["false", "true"].map(|success| apply.with_label_values(&["v3", op, success])))
-                .into(),
-            healthcheck: gauges(
-                registry,
-                "etcd_server_healthcheck",
-                "The result of each kind of healthcheck.",
-                &["type", "name"],
-            ),
-            healthchecks: counters(
-                registry,
-                "etcd_server_healthchecks_total",
-                "The total number of each kind of healthcheck.",
-                &["type", "name", "status"],
-            ),
-            version: gauges(
-                registry,
-                "etcd_server_version",
-                "Which version is running. 1 for 'server_version' label with current version.",
-                &["server_version"],
-            ),
-            features: gauges(
-                registry,
-                "etcd_server_feature_enabled",
-                "Whether or not a feature is enabled. 1 is enabled, 0 is not.",
-                &["name", "stage"],
-            ),
-            alarms: gauges(
-                registry,
-                "etcd_debugging_server_alarms",
-                "Alarms for every member in cluster. 1 for 'server_id' label with current ID. 2 for 'alarm_type' label \
-                 with type of this alarm",
-                &["server_id", "alarm_type"],
-            ),
-            id: gauges(
-                registry,
-                "etcd_server_id",
-                "Server or member ID in hexadecimal format. 1 for 'server_id' label with current ID.",
-                &["server_id"],
-            ),
-            cluster_version: gauges(
-                registry,
-                "etcd_cluster_version",
-                "Which version is running. 1 for 'cluster_version' label with current cluster version",
-                &["cluster_version"],
-            ),
-        };
+        let server = Self::register(registry);
+        for op in APPLY_OPS {
+            for success in ["false", "true"] {
+                server.apply.with_label_values(&["v3", op, success]);
+            }
+        }
         for (kind, name) in [
             ("livez", "serializable_read"),
             ("readyz", "data_corruption"),
@@ -290,11 +188,6 @@ impl Server {
     pub fn set_cluster_version(&self, version: &str) {
         self.cluster_version.reset();
         self.cluster_version.with_label_values(&[version]).set(1);
-    }
-
-    /// The durations of one kind of command. The result can be kept, but a lookup is cheap, too.
-    pub fn apply(&self, op: ApplyOp, success: bool) -> &Histogram {
-        &self.apply[op as usize][usize::from(success)]
     }
 
     pub(crate) fn health_checked(&self, kind: &str, name: &str, good: bool) {

@@ -98,7 +98,7 @@ fn extensive_metrics_include_call_durations() {
 fn values_and_buckets_are_formatted_as_in_etcd() {
     let metrics = Metrics::new(false);
     metrics.disk.wal_fsync.observe(0.0015);
-    metrics.server.apply(ApplyOp::Put, true).observe(0.00015);
+    metrics.server.apply.with_label_values(&["v3", "Put", "true"]).observe(0.00015);
     metrics.on_scrape(|metrics| catch_up(&metrics.mvcc.puts, 7));
     fill(&metrics);
     let text = metrics.render().unwrap();
