@@ -1,5 +1,6 @@
 //! Starts and stops a member.
 
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -109,7 +110,8 @@ impl Server {
         let mut serving = Vec::new();
         for (ports, dispatch) in [(clients, client_port), (pages_only, pages_only_port), (metrics_only, metrics)] {
             serving.extend(ports.into_iter().map(|Port { listener, has_tls, has_plain }| {
-                (listener, Endpoint { dispatch: dispatch.clone(), tls: tls.clone().filter(|_| has_tls), has_plain })
+                let dispatch = Arc::new(dispatch.clone());
+                (listener, Endpoint { dispatch, tls: tls.clone().filter(|_| has_tls), has_plain })
             }));
         }
         let client_workers = ClientWorkers::serve(config, store.shared_arc(), serving)?;

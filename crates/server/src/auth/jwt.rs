@@ -137,23 +137,10 @@ impl Jwt {
 }
 
 fn algorithm(method: &str) -> Result<Algorithm, KeyError> {
-    let known = [
-        ("RS256", Algorithm::RS256),
-        ("RS384", Algorithm::RS384),
-        ("RS512", Algorithm::RS512),
-        ("PS256", Algorithm::PS256),
-        ("PS384", Algorithm::PS384),
-        ("PS512", Algorithm::PS512),
-        ("ES256", Algorithm::ES256),
-        ("ES384", Algorithm::ES384),
-        ("HS256", Algorithm::HS256),
-        ("HS384", Algorithm::HS384),
-        ("HS512", Algorithm::HS512),
-        ("EdDSA", Algorithm::EdDSA),
-    ];
-    let found = known.iter().find(|(name, _)| *name == method).map(|(_, algorithm)| *algorithm);
-    let names = || known.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
-    found.ok_or_else(|| KeyError::UnknownMethod { method: method.to_owned(), supported: names() })
+    let known =
+        ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "HS256", "HS384", "HS512", "EdDSA"];
+    let found = if known.contains(&method) { method.parse().ok() } else { None };
+    found.ok_or_else(|| KeyError::UnknownMethod { method: method.to_owned(), supported: known.join(", ") })
 }
 
 /// Reads a key file. A shared secret is the file's exact bytes, as in etcd; all other keys are PEM.

@@ -20,14 +20,14 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite};
 use crate::grpc::ResponseBudget;
 use crate::lifecycle::{Lifecycle, Phase};
 use crate::limits::{FIRST_BYTE_TIMEOUT, HANDSHAKE_TIMEOUT, HEAD_BYTES_MAX, HEAD_TIMEOUT, UNFINISHED_MESSAGES_MAX};
+use crate::listener::Endpoint;
 use crate::listener::authority_fix::AuthorityRewriter;
-use crate::listener::dispatch::Dispatch;
 use crate::listener::pending::PendingConnections;
 use crate::listener::write_coalescing::CoalescingWriter;
 use crate::log_warn;
 use crate::request_body::ConnectionBudget;
 use crate::telemetry::rate_limit::LogRateLimiter;
-use crate::tls::{ClientIdentity, ServerTls};
+use crate::tls::ClientIdentity;
 
 /// One accepted connection.
 pub(super) enum Connection {
@@ -35,16 +35,6 @@ pub(super) enum Connection {
     Tcp(TcpStream),
     /// Over a unix socket.
     Unix(UnixStream),
-}
-
-/// An endpoint as shared by its connections.
-pub(super) struct EndpointShared {
-    /// Handles the requests.
-    pub(super) dispatch: Arc<Dispatch>,
-    /// `None`: without TLS.
-    pub(super) tls: Option<ServerTls>,
-    /// Whether it serves clients that do not begin with TLS.
-    pub(super) has_plain: bool,
 }
 
 /// HTTP/2 settings of a connection.
@@ -69,7 +59,7 @@ pub(super) struct ConnectionLimits {
 
 /// The shared objects that a connection needs.
 pub(super) struct ConnectionContext {
-    pub(super) endpoint: Arc<EndpointShared>,
+    pub(super) endpoint: Arc<Endpoint>,
     pub(super) limits: Arc<ConnectionLimits>,
     pub(super) pending: Arc<PendingConnections>,
     pub(super) lifecycle: Lifecycle,
@@ -159,7 +149,7 @@ async fn serve<S: PollReadable>(socket: S, from: &str, context: ConnectionContex
 
 /// Waits for the first byte, and does the TLS handshake if the endpoint requires it. `None`: the client sent nothing,
 /// and the connection is closed.
-async fn handshake<S: PollReadable>(socket: S, endpoint: &EndpointShared) -> std::io::Result<Option<AcceptedStream>> {
+async fn handshake<S: PollReadable>(socket: S, endpoint: &Endpoint) -> std::io::Result<Option<AcceptedStream>> {
     // Before the first byte, no memory is allocated for the handshake.
     match tokio::time::timeout(FIRST_BYTE_TIMEOUT, socket.wait_readable()).await {
         Ok(readable) => readable?,

@@ -17,14 +17,14 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc;
 
-use self::connection::{Connection, ConnectionContext, ConnectionLimits, EndpointShared, Http2Settings, connected};
+use self::connection::{Connection, ConnectionContext, ConnectionLimits, Http2Settings, connected};
 pub(crate) use self::dispatch::{Dispatch, Services};
 use self::pending::PendingConnections;
 use crate::config::Config;
 use crate::errors::Fatal;
 use crate::lifecycle::{Lifecycle, Phase};
 use crate::limits::{
-    CONNECTIONS_ASSIGNED_MAX, CONNECTIONS_MAX, FILES_RESERVED, GRPC_OVERHEAD_BYTES, LAST_RESPONSES,
+    ACCEPT_PAUSE, CONNECTIONS_ASSIGNED_MAX, CONNECTIONS_MAX, FILES_RESERVED, GRPC_OVERHEAD_BYTES, LAST_RESPONSES,
     PENDING_CONNECTIONS_MAX, PENDING_IDLE_MIN, REJECTIONS_LOGGED_INTERVAL, REJECTIONS_LOGGED_MAX,
     RELEASE_MEMORY_INTERVAL, STREAMS_PER_CONNECTION_MAX,
 };
@@ -34,15 +34,13 @@ use crate::socket::Listener;
 use crate::telemetry::rate_limit::LogRateLimiter;
 use crate::tls::ServerTls;
 
-/// Pause of the acceptor after an error such as too many open files.
-const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 /// How often a shutdown checks for open connections.
 const DRAIN_POLL: Duration = Duration::from_millis(2);
 
 /// The request handlers of a listener, and its TLS settings.
 pub(crate) struct Endpoint {
     /// Handles the requests.
-    pub(crate) dispatch: Dispatch,
+    pub(crate) dispatch: Arc<Dispatch>,
     /// `None`: without TLS.
     pub(crate) tls: Option<ServerTls>,
     /// Whether it serves clients that do not begin with TLS.
@@ -50,7 +48,7 @@ pub(crate) struct Endpoint {
 }
 
 /// An accepted connection with its endpoint.
-type Accepted = (Connection, Arc<EndpointShared>);
+type Accepted = (Connection, Arc<Endpoint>);
 
 /// All threads that serve clients.
 pub(crate) struct ClientWorkers {
@@ -189,7 +187,7 @@ struct Acceptor {
 }
 
 impl Acceptor {
-    async fn assign(&self, connection: Connection, endpoint: &Arc<EndpointShared>) {
+    async fn assign(&self, connection: Connection, endpoint: &Arc<Endpoint>) {
         // At the limit, new connections are closed at once instead of waiting.
         if self.limits.open.load(Ordering::Relaxed) >= self.limits.open_max {
             if self.limits.rejections.allow() {
@@ -207,7 +205,7 @@ impl Acceptor {
         }
     }
 
-    async fn accept(&self, listener: Listener, endpoint: &Arc<EndpointShared>) {
+    async fn accept(&self, listener: Listener, endpoint: &Arc<Endpoint>) {
         match listener {
             Listener::Tcp(listener) => {
                 let Ok(listener) = tokio::net::TcpListener::from_std(listener) else { return };
@@ -237,11 +235,7 @@ async fn accept_all(acceptor: Acceptor, listeners: Vec<(Listener, Endpoint)>) {
     let acceptor = Arc::new(acceptor);
     let mut accepting = tokio::task::JoinSet::new();
     for (listener, endpoint) in listeners {
-        let endpoint = Arc::new(EndpointShared {
-            dispatch: Arc::new(endpoint.dispatch),
-            tls: endpoint.tls,
-            has_plain: endpoint.has_plain,
-        });
+        let endpoint = Arc::new(endpoint);
         let acceptor = acceptor.clone();
         accepting.spawn(async move { acceptor.accept(listener, &endpoint).await });
     }
@@ -255,5 +249,5 @@ async fn pause_after_error(error: &std::io::Error) {
         let error = error.to_string();
         log_warn!("failed to accept a connection; will retry (logged once)", "error" = &error);
     }
-    tokio::time::sleep(ACCEPT_RETRY).await;
+    tokio::time::sleep(ACCEPT_PAUSE).await;
 }

@@ -12,9 +12,7 @@ pub fn initial_member_id(peer_urls: &[String], token: &str) -> MemberId {
 
 /// The id of a member that is added to a running cluster: from its peer URLs and the time of the request.
 pub(crate) fn added_member_id(peer_urls: &[String], unix_seconds: u64) -> MemberId {
-    let mut urls = peer_urls.to_vec();
-    urls.sort_unstable();
-    MemberId(first_eight(Sha1::new().chain_update(urls.concat()).chain_update(unix_seconds.to_string())))
+    initial_member_id(peer_urls, &unix_seconds.to_string())
 }
 
 /// The id of a cluster: from the ids of its initial members.

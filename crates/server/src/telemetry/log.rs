@@ -207,65 +207,31 @@ impl Sink {
 }
 
 fn json_line(level: Level, millis: u64, file: &str, line: u32, message: &str, fields: &[(&str, &str)]) -> String {
-    let mut text = String::with_capacity(128 + message.len());
-    text.push_str("{\"level\":\"");
-    text.push_str(level.name());
-    text.push_str("\",\"ts\":\"");
-    push_time(&mut text, millis);
-    text.push_str("\",\"caller\":\"");
-    push_caller(&mut text, file, line);
-    text.push_str("\",\"msg\":");
-    text.push_str(&field(message));
-    for (key, value) in fields {
-        text.push(',');
-        text.push_str(&field(key));
-        text.push(':');
-        text.push_str(value);
-    }
-    text.push_str("}\n");
-    text
+    let fields: String = fields.iter().map(|(key, value)| format!(",{}:{value}", field(key))).collect();
+    format!(
+        "{{\"level\":\"{}\",\"ts\":\"{}\",\"caller\":\"{}\",\"msg\":{}{fields}}}\n",
+        level.name(),
+        format_time(millis),
+        format_caller(file, line),
+        field(message)
+    )
 }
 
 fn console_line(level: Level, millis: u64, file: &str, line: u32, message: &str, fields: &[(&str, &str)]) -> String {
-    let mut text = String::with_capacity(128 + message.len());
-    push_time(&mut text, millis);
-    text.push('\t');
-    text.push_str(level.name());
-    text.push('\t');
-    push_caller(&mut text, file, line);
-    text.push('\t');
-    text.push_str(message);
-    for (n, (key, value)) in fields.iter().enumerate() {
-        text.push_str(if n == 0 { "\t{" } else { ", " });
-        text.push_str(&field(key));
-        text.push_str(": ");
-        text.push_str(value);
-    }
-    if !fields.is_empty() {
-        text.push('}');
-    }
-    text.push('\n');
-    text
+    let head = format!("{}\t{}\t{}\t{message}", format_time(millis), level.name(), format_caller(file, line));
+    let fields: Vec<String> = fields.iter().map(|(key, value)| format!("{}: {value}", field(key))).collect();
+    if fields.is_empty() { format!("{head}\n") } else { format!("{head}\t{{{}}}\n", fields.join(", ")) }
 }
 
 /// Shortens `crates/server/src/node/run.rs` to `server/node/run.rs`.
-fn push_caller(text: &mut String, file: &str, line: u32) {
+fn format_caller(file: &str, line: u32) -> String {
     let short = file.rsplit_once("crates/").map_or(file, |(_, rest)| rest);
-    match short.split_once("/src/") {
-        Some((name, rest)) => {
-            text.push_str(name);
-            text.push('/');
-            text.push_str(rest);
-        }
-        None => text.push_str(short),
-    }
-    text.push(':');
-    text.push_str(&line.to_string());
+    format!("{}:{line}", short.replacen("/src/", "/", 1))
 }
 
 /// Formats a time in UTC like etcd: `2006-01-02T15:04:05.000Z`.
-fn push_time(text: &mut String, millis: u64) {
-    text.push_str(&UnixMillis::from_unsigned(millis).to_rfc3339_millis());
+fn format_time(millis: u64) -> String {
+    UnixMillis::from_unsigned(millis).to_rfc3339_millis()
 }
 
 #[cfg(test)]

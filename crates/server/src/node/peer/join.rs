@@ -1,13 +1,13 @@
 //! Requests to the members of a cluster before this member has joined it.
 
 use std::collections::BTreeSet;
-use std::task::Poll;
 use std::time::Duration;
 
 use eyrie_api::client::root_cause;
 use eyrie_api::peer::peer_client::PeerClient;
 use eyrie_api::peer::{MembersRequest, MembersResponse, ReplaceRequest, ReplaceResponse};
 use eyrie_state::{Member, MemberId};
+use futures::future::join_all;
 use tonic::Status;
 use tonic::transport::Channel;
 
@@ -60,7 +60,7 @@ pub(super) async fn ask_each<T, F: Future<Output = Result<tonic::Response<T>, St
         asking.push(tokio::time::timeout(limit, ask(dialer, url, &call)));
     }
 
-    for (url, answer) in urls.iter().zip(all_of(asking.into_iter()).await) {
+    for (url, answer) in urls.iter().zip(join_all(asking).await) {
         match answer.unwrap_or_else(|_| Err("no response in time".into())) {
             Ok(answer) => answers.push(answer),
             Err(why) => failures.push(format!("{url}: {why}")),
@@ -82,25 +82,6 @@ async fn ask<T, F: Future<Output = Result<tonic::Response<T>, Status>>>(
         }
         _ => status.message().to_owned(),
     })
-}
-
-/// Awaits all futures concurrently; results are in order.
-pub(super) async fn all_of<F: Future>(all: impl Iterator<Item = F>) -> Vec<F::Output> {
-    let mut waiting: Vec<_> = all.map(|future| (Box::pin(future), None)).collect();
-    std::future::poll_fn(|context| {
-        let mut pending = false;
-        for (future, output) in &mut waiting {
-            if output.is_none() {
-                match future.as_mut().poll(context) {
-                    Poll::Ready(value) => *output = Some(value),
-                    Poll::Pending => pending = true,
-                }
-            }
-        }
-        if pending { Poll::Pending } else { Poll::Ready(()) }
-    })
-    .await;
-    waiting.into_iter().filter_map(|(_, output)| output).collect()
 }
 
 /// Finds this member in a running cluster by its peer URLs. Returns it with the other members.

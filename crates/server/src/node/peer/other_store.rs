@@ -6,6 +6,7 @@ use eyrie_api::peer::MembersRequest;
 use eyrie_cluster::rivals::{Availability, Contact, OtherStore};
 use eyrie_cluster::roster::Mismatch;
 use eyrie_state::ClusterId;
+use futures::future::join_all;
 use serde::Deserialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
@@ -105,7 +106,7 @@ async fn has_running_majority(shared: &MemberState, cluster: ClusterId, members:
     let requests = urls.take(ETCD_URLS_MAX).map(|(id, url)| async move {
         ask_etcd(shared, url).await.is_some_and(|(answered, _)| answered == cluster).then_some(id)
     });
-    let running = join::all_of(requests).await;
+    let running = join_all(requests).await;
     voters().filter(|voter| running.contains(&Some(voter.id))).count() > voters().count() / 2
 }
 

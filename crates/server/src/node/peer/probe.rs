@@ -4,6 +4,7 @@ use eyrie_api::peer::MembersRequest;
 use eyrie_api::peer::peer_client::PeerClient;
 use eyrie_cluster::auto::start::Probe;
 use eyrie_state::{ClusterId, Member};
+use futures::future::join_all;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
@@ -40,7 +41,7 @@ pub(crate) fn probe(dialer: &Dialer, members: &[Member], request: &MembersReques
         (probes.into_iter().next().unwrap_or(Probe::Unavailable), errors.join("; "))
     };
 
-    let (probes, errors) = join::block_on(async { (join::all_of(members.iter().map(ask)).await, Vec::new()) });
+    let (probes, errors) = join::block_on(async { (join_all(members.iter().map(ask)).await, Vec::new()) });
     if errors.is_empty() { probes } else { vec![(Probe::Unavailable, errors.join("; ")); members.len()] }
 }
 

@@ -7,11 +7,12 @@ use std::time::{Duration, Instant};
 
 use eyrie_cluster::rivals::{Availability, Contact, OtherStore, RivalGuard};
 use eyrie_state::ClusterId;
+use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
-use super::{join, other_store};
+use super::other_store;
 use crate::lifecycle::Phase;
 use crate::node::MemberState;
 use crate::{log_error, log_info, log_warn};
@@ -157,7 +158,7 @@ impl<'a> RivalCheck<'a> {
     async fn check(&mut self) {
         let shared = self.shared;
         let requests = list_addresses(shared).into_iter().map(|(url, contact)| other_store::find(shared, url, contact));
-        let stores: Vec<OtherStore> = join::all_of(requests).await.into_iter().flatten().collect();
+        let stores: Vec<OtherStore> = join_all(requests).await.into_iter().flatten().collect();
 
         let remembered = self.guard.remembered();
         let rival = self.guard.update(&stores, shared.clock.now());
