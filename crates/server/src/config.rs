@@ -164,8 +164,6 @@ pub struct Config {
     pub auto_compaction: AutoCompaction,
     /// Interval of progress notifications for idle watchers that requested them.
     pub watch_progress_notify_interval: Duration,
-    /// Persist the remaining TTL of long leases.
-    pub lease_checkpoint: bool,
     /// Revisions removed in one compaction step.
     pub compaction_batch_limit: usize,
     /// Pause between compaction steps.
@@ -186,8 +184,6 @@ pub struct Config {
     pub auth: AuthSettings,
     /// Requests that take longer are logged.
     pub warning_apply_duration: Duration,
-    /// Minimum interval of client pings.
-    pub grpc_keepalive_min_time: Duration,
     /// Interval of server pings.
     pub grpc_keepalive_interval: Duration,
     /// How long the server waits for the response to a ping.
@@ -285,7 +281,6 @@ impl Default for Config {
             max_concurrent_streams: u32::MAX,
             auto_compaction: AutoCompaction::Off,
             watch_progress_notify_interval: Duration::from_secs(600),
-            lease_checkpoint: true,
             compaction_batch_limit: 1000,
             compaction_sleep_interval: Duration::from_millis(10),
             backend_batch_interval: None,
@@ -296,7 +291,6 @@ impl Default for Config {
             sites: eyrie_api::sites::Sites::Any,
             auth: AuthSettings::default(),
             warning_apply_duration: Duration::from_millis(100),
-            grpc_keepalive_min_time: Duration::from_secs(5),
             grpc_keepalive_interval: Duration::from_secs(2 * 60 * 60),
             grpc_keepalive_timeout: Duration::from_secs(20),
             unsafe_no_fsync: false,

@@ -82,8 +82,11 @@ pub(crate) fn config(given: &FlagValues) -> Result<Config, Stop> {
             "watch-progress-notify-interval",
             defaults.watch_progress_notify_interval,
         )?,
-        lease_checkpoint: true,
-        compaction_batch_limit: number(given, "compaction-batch-limit", 0usize),
+        compaction_batch_limit: match number(given, "compaction-batch-limit", 0usize) {
+            // 0 means the default, as in etcd.
+            0 => defaults.compaction_batch_limit,
+            limit => limit,
+        },
         compaction_sleep_interval: time(given, "compaction-sleep-interval", defaults.compaction_sleep_interval),
         backend_batch_interval: given_time(given, "backend-batch-interval"),
         enable_grpc_gateway: switch(given, "enable-grpc-gateway", true),
@@ -93,7 +96,6 @@ pub(crate) fn config(given: &FlagValues) -> Result<Config, Stop> {
         sites: defaults.sites,
         auth: super::auth::settings(given)?,
         warning_apply_duration: time(given, "warning-apply-duration", defaults.warning_apply_duration),
-        grpc_keepalive_min_time: time(given, "grpc-keepalive-min-time", defaults.grpc_keepalive_min_time),
         grpc_keepalive_interval: time(given, "grpc-keepalive-interval", defaults.grpc_keepalive_interval),
         grpc_keepalive_timeout: time(given, "grpc-keepalive-timeout", defaults.grpc_keepalive_timeout),
         unsafe_no_fsync: switch(given, "unsafe-no-fsync", false),
@@ -113,16 +115,7 @@ pub(crate) fn config(given: &FlagValues) -> Result<Config, Stop> {
         name,
         data_dir,
     };
-    // 0 means the default, as in etcd.
-    let config = Config {
-        compaction_batch_limit: if config.compaction_batch_limit == 0 {
-            defaults.compaction_batch_limit
-        } else {
-            config.compaction_batch_limit
-        },
-        host_whitelist: tls::host_whitelist(&config),
-        ..config
-    };
+    let config = Config { host_whitelist: tls::host_whitelist(&config), ..config };
     tls::check(&config)?;
     if config.listen_client_urls.is_empty() {
         return Err(Stop::verify("--listen-client-urls is empty: clients could not connect"));
@@ -194,10 +187,9 @@ fn initial_cluster(
         }
         let service = given.get("discovery-srv-name").unwrap_or_default();
         return match discover::members(domain, service, name, peers) {
-            Ok(members) => Ok(members),
             // The flag is not needed once the member has data.
             Err(_) if begun => Ok(own()),
-            Err(why) => Err(why),
+            found => found,
         };
     }
     let text = match given.get("initial-cluster").filter(|text| !text.is_empty()) {
@@ -356,10 +348,5 @@ pub(super) fn switch(given: &FlagValues, name: &str, default: bool) -> bool {
 }
 
 fn list(given: &FlagValues, name: &str) -> Vec<String> {
-    words(given.get(name).unwrap_or("*"))
-}
-
-/// Splits a comma-separated list.
-pub(super) fn words(text: &str) -> Vec<String> {
-    eyrie_text::list(text)
+    eyrie_text::list(given.get(name).unwrap_or("*"))
 }

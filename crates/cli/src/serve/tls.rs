@@ -9,7 +9,7 @@ use eyrie_server::config::{TlsBounds, TlsConfig, TlsVersion};
 use eyrie_server::tls::check_suites;
 
 use super::flag_values::{FlagValues, Stop};
-use super::settings::{number, switch, words};
+use super::settings::{number, switch};
 
 /// TLS settings for clients.
 pub(super) fn clients(given: &FlagValues) -> TlsConfig {
@@ -59,7 +59,7 @@ pub(super) fn bounds(given: &FlagValues) -> Result<TlsBounds, Stop> {
     let bounds = TlsBounds {
         min: version("tls-min-version"),
         max: version("tls-max-version"),
-        cipher_suites: words(text("cipher-suites")),
+        cipher_suites: eyrie_text::list(text("cipher-suites")),
         // 0 means the default, as in etcd's configuration file.
         self_signed_cert_validity_years: number(given, "self-signed-cert-validity", 1).max(1),
     };
@@ -143,5 +143,5 @@ fn file(given: &FlagValues, name: &str) -> Option<PathBuf> {
 }
 
 fn names(given: &FlagValues, name: &str) -> Vec<String> {
-    words(given.get(name).unwrap_or_default()).into_iter().map(|name| name.trim().to_owned()).collect()
+    eyrie_text::list(given.get(name).unwrap_or_default()).into_iter().map(|name| name.trim().to_owned()).collect()
 }

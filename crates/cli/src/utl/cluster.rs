@@ -54,11 +54,6 @@ impl Bootstrap {
     }
 }
 
-/// All members of `--initial-cluster` with their peer URLs. Errors are etcd's.
-pub(super) fn all_named(cluster: &str) -> Result<Vec<(String, Vec<String>)>, UrlError> {
-    Ok(parse_cluster(cluster)?.into_iter().collect())
-}
-
 /// Parses `name=url,name=url` to the sorted URLs of each name.
 pub(crate) fn parse_cluster(text: &str) -> Result<BTreeMap<String, Vec<String>>, UrlError> {
     let mut by_name: BTreeMap<String, Vec<String>> = BTreeMap::new();

@@ -21,8 +21,7 @@ pub(super) fn run(parsed: &Parsed) -> CommandResult {
 }
 
 fn defragment(parsed: &Parsed, dir: &str) -> Result<(), Box<dyn std::error::Error>> {
-    let is_locked = |error: &eyrie_disk::Error| error.kind == eyrie_disk::ErrorKind::InUse;
-    let held = lock::wait(parsed, is_locked, || DataDir::open(Path::new(dir), None))?;
+    let held = lock::wait(parsed, || DataDir::open(Path::new(dir), None))?;
     let path = held.tables_path();
     let tables = RedbTables::open(&path, Options::default())?;
     let begun = Instant::now();

@@ -1,9 +1,9 @@
 //! `--timeout`: how long a command waits for a data directory that another process has locked.
 
-use std::fmt::Display;
 use std::time::{Duration, Instant};
 
 use eyrie_ctl::cli::Parsed;
+use eyrie_disk::{Error, ErrorKind};
 use serde_json::json;
 
 use super::zap;
@@ -16,16 +16,12 @@ const PAUSE: Duration = Duration::from_millis(100);
 ///
 /// # Errors
 /// The last error of `open`.
-pub(super) fn wait<T, E: Display>(
-    parsed: &Parsed,
-    is_locked: impl Fn(&E) -> bool,
-    open: impl Fn() -> Result<T, E>,
-) -> Result<T, E> {
+pub(super) fn wait<T>(parsed: &Parsed, open: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
     let (timeout, began) = (parsed.duration("timeout"), Instant::now());
     let mut waits = false;
     loop {
         match open() {
-            Err(error) if is_locked(&error) && (timeout.is_zero() || began.elapsed() < timeout) => {
+            Err(error) if error.kind == ErrorKind::InUse && (timeout.is_zero() || began.elapsed() < timeout) => {
                 if !waits {
                     let fields = [("error", json!(error.to_string()))];
                     zap::line("warn", PLACE, "waiting for another process to release the data directory", &fields);

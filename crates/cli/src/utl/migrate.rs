@@ -40,9 +40,8 @@ pub(super) fn run(parsed: &Parsed) -> CommandResult {
     let (from, to) = (&parsed.text("from"), &parsed.text("data-dir"));
     let optional = |name: &str| Some(parsed.text(name)).filter(|text| !text.is_empty());
     let from_wal_dir = optional("from-wal-dir");
-    let is_locked = |fault: &eyrie_disk::Error| fault.kind == eyrie_disk::ErrorKind::InUse;
     let open = || EtcdDir::open(Path::new(from), from_wal_dir.as_deref().map(Path::new));
-    let source = lock::wait(parsed, is_locked, open).map_err(Failure::error)?;
+    let source = lock::wait(parsed, open).map_err(Failure::error)?;
     zap::line(
         "info",
         PLACE,
@@ -112,9 +111,8 @@ fn convert(parsed: &Parsed) -> CommandResult {
     }
     let wal_dir = Some(parsed.text("wal-dir")).filter(|text| !text.is_empty());
     let version = |version: StorageVersion| ("storage-version", json!(version.to_string()));
-    let is_locked = |fault: &eyrie_disk::Error| fault.kind == eyrie_disk::ErrorKind::InUse;
     let convert = || etcd::convert(dir, wal_dir.as_deref().map(Path::new), target, parsed.bool("force"));
-    match lock::wait(parsed, is_locked, convert).map_err(Failure::error)? {
+    match lock::wait(parsed, convert).map_err(Failure::error)? {
         Converted::Unchanged => zap::line("info", PLACE, "storage version up-to-date", &[version(target)]),
         Converted::Steps(steps) => {
             for step in steps {

@@ -10,7 +10,7 @@ use eyrie_disk::etcd;
 use eyrie_disk::snapshot::{RestoreTarget, Restored, SnapshotFile, restore_unverified};
 use serde_json::json;
 
-use super::cluster::{Bootstrap, all_named};
+use super::cluster::{Bootstrap, parse_cluster};
 use super::progress::{file_len, while_writing};
 use super::zap;
 
@@ -48,9 +48,9 @@ fn all_members(parsed: &Parsed, file: &Path, bump_revision: u64) -> CommandResul
             )));
         }
     }
-    let members = all_named(&parsed.text("initial-cluster")).map_err(Failure::error)?;
+    let members = parse_cluster(&parsed.text("initial-cluster")).map_err(Failure::error)?;
     let place = |name: &str| Path::new(&parsed.text("data-dir")).join(name).display().to_string();
-    for (name, _) in &members {
+    for name in members.keys() {
         if name.is_empty() || name.contains('/') || name == "." || name == ".." {
             return Err(Failure::error(format!(
                 "{name:?} cannot be used as a directory name: restore this member separately, without --all-members"

@@ -64,19 +64,13 @@ pub(crate) async fn run_maintenance(store: Store, config: Config) {
             AutoCompaction::Periodic(period) => compact_by_time(&store, period).await,
         }
     };
-    let checkpoints = async {
-        if config.lease_checkpoint {
-            lease_expiry::checkpoint_loop(store.clone()).await;
-        }
-        std::future::pending::<()>().await;
-    };
     let checks = check_tables_regularly(&store, config.corrupt_check_time);
     let digests = compare_members_regularly(&store, config.digest_time);
     let repair = store.monitor_own_data(config.may_self_repair());
     tokio::join!(
         lease_expiry::expiry_loop(store.clone()),
         alarms::keep_alarms(&store),
-        checkpoints,
+        lease_expiry::checkpoint_loop(store.clone()),
         compaction,
         checks,
         digests,

@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use eyrie_ctl::Format;
 use eyrie_ctl::cli::Parsed;
 use eyrie_ctl::exit::{CommandResult, Failure};
-use eyrie_disk::ErrorKind;
 use eyrie_disk::datadir::Identity;
 use eyrie_disk::rescue::{Outcome, Rescue, RescueReport, RescueRequest};
 use eyrie_disk::snapshot::RestoreTarget;
@@ -61,9 +60,8 @@ pub(super) fn run(parsed: &Parsed) -> CommandResult {
     let name = parsed.text("name");
     let bootstrap = bootstrap(parsed, &name)?;
 
-    let is_locked = |error: &eyrie_disk::Error| error.kind == ErrorKind::InUse;
     let data_dir = to.as_deref().map(Path::new);
-    let rescue = lock::wait(parsed, is_locked, || Rescue::plan(&request, data_dir)).map_err(Failure::error)?;
+    let rescue = lock::wait(parsed, || Rescue::plan(&request, data_dir)).map_err(Failure::error)?;
 
     if written && let Some(data_dir) = data_dir {
         let target = RestoreTarget {
