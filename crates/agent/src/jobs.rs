@@ -13,7 +13,6 @@ use eyrie_capture::maintenance::verify::{self, CheckDepth, Options, Report};
 use eyrie_capture::snapshot::BackupJob;
 use eyrie_capture::tail::commands::TailHandle;
 use eyrie_milvus_backup::scheduled::{self, ScheduledRun};
-use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_repository::archive::state_file;
@@ -112,8 +111,8 @@ pub(crate) struct JobMemory {
 }
 
 impl JobMemory {
-    pub(crate) fn new(config: &Config, archive: &Bucket) -> Self {
-        Self { pass: Pass::new(state_file::path(config, "verify", archive)), expiry: None }
+    pub(crate) fn new(config: &Config, address: &str) -> Self {
+        Self { pass: Pass::new(state_file::path(config, "verify", &address)), expiry: None }
     }
 
     /// Applies the retention policy to the archive or a replica through `execute`, unless the last expiry still holds.
@@ -205,8 +204,7 @@ pub(crate) async fn run(
     agent: &AgentHandle,
     memory: &mut JobMemory,
 ) -> Result<JobReport, AgentError> {
-    let archive = Archive::in_bucket(&backup.config, backup.archive.clone(), &Identities::default());
-    let run = JobRun { backup, tail, status: &agent.status, archive };
+    let run = JobRun { backup, tail, status: &agent.status };
     let reporter = agent.jobs.reporter(backup.reporter.clone());
     match job {
         Job::Full => full(tail, &agent.status).await,
@@ -279,8 +277,6 @@ struct JobRun<'a> {
     backup: &'a BackupJob,
     tail: &'a TailHandle,
     status: &'a Status,
-    /// Without private keys.
-    archive: Archive,
 }
 
 impl JobRun<'_> {
@@ -297,7 +293,7 @@ impl JobRun<'_> {
 
     async fn verify(&self, check_depth: CheckDepth) -> Result<JobReport, AgentError> {
         let options = Options { check_depth, ..Options::default() };
-        let report = verify::verify(&self.archive, &options, &self.backup.reporter).await?;
+        let report = verify::verify(&self.backup.archive, &options, &self.backup.reporter).await?;
         self.record_and_repair(&report).await?;
         match report.describe_unseen() {
             Some(why) if !report.is_damaged() => Err(AgentError::Unfinished(why)),
@@ -311,7 +307,7 @@ impl JobRun<'_> {
             let Some(report) = &slice.report else { return Ok(()) };
             self.record_and_repair(report).await
         };
-        verify_slice(&self.archive, pass, &self.backup.reporter, record).await
+        verify_slice(&self.backup.archive, pass, &self.backup.reporter, record).await
     }
 
     async fn record_and_repair(&self, report: &Report) -> Result<(), AgentError> {
@@ -320,28 +316,28 @@ impl JobRun<'_> {
             self.tail.rebuild_index().await;
         }
         if report.has_damaged_key_files {
-            eyrie_capture::maintenance::keys::repair(&self.archive).await?;
+            eyrie_capture::maintenance::keys::repair(&self.backup.archive).await?;
         }
         let damaged = report.damaged_objects();
         if !damaged.is_empty() {
             self.tail.repair(damaged).await;
         }
-        if let Err(error) = repair_pack_contents(&self.archive, report).await {
+        if let Err(error) = repair_pack_contents(&self.backup.archive, report).await {
             self.backup.reporter.warn(format!("cannot repair the table of contents of a pack: {error}"));
         }
         Ok(())
     }
 
     async fn expire(&self, memory: &mut JobMemory) -> Result<JobReport, AgentError> {
-        let reading = self.archive.read_recent_catalog().await?;
+        let reading = self.backup.archive.read_recent_catalog().await?;
         let policy = self.backup.config.policy_for(&reading.catalog);
         if policy == Policy::keeping_all() {
             self.backup.reporter.warn(format!(
                 "no point in time expires, because no retention policy was chosen. Next: {CHOOSE_POLICY}"
             ));
         }
-        let execute = async { self.tail.expire(Survey::read(&self.archive, policy.clone()).await?).await };
-        memory.expire(&self.archive, &policy, execute).await
+        let execute = async { self.tail.expire(Survey::read(&self.backup.archive, policy.clone()).await?).await };
+        memory.expire(&self.backup.archive, &policy, execute).await
     }
 
     /// Runs a restore drill and records its result. After a large loss, it tests the point in time before that.

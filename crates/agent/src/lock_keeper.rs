@@ -8,9 +8,10 @@ use std::convert::Infallible;
 use eyrie_archive::{Seq, names};
 use eyrie_capture::maintenance::locks;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig};
-use eyrie_repository::Result;
+use eyrie_object_storage::crypto::Identities;
 use eyrie_repository::config::Config;
 use eyrie_repository::progress::Reporter;
+use eyrie_repository::{Archive, Result};
 
 use crate::limits::{LOCKS_CHECKED_EVERY, STANDBY_EVERY};
 
@@ -20,7 +21,7 @@ pub(crate) async fn keep_locks(config: &Config, reporter: &Reporter) -> Infallib
     loop {
         let replicas = config.replicas.iter().map(|replica| &replica.archive);
         for archive in std::iter::once(&config.archive).chain(replicas).filter(|one| one.object_lock.is_some()) {
-            if let Err(error) = extend(archive).await {
+            if let Err(error) = extend(config, archive).await {
                 reporter.warn(format!("cannot extend the locks in {}; will retry: {error}", archive.url));
             }
         }
@@ -28,11 +29,12 @@ pub(crate) async fn keep_locks(config: &Config, reporter: &Reporter) -> Infallib
     }
 }
 
-async fn extend(archive: &BucketConfig) -> Result<()> {
+async fn extend(config: &Config, archive: &BucketConfig) -> Result<()> {
     let bucket = Bucket::open(archive)?;
     // a note of the pass would make an empty place look used
     if bucket.stat(names::record(Seq::FIRST).as_str()).await?.is_none() {
         return Ok(());
     }
-    locks::extend_if_due(&bucket, archive.object_lock, &eyrie_object_storage::progress::Reporter::none()).await
+    let opened = Archive::in_bucket(config, bucket, &Identities::default());
+    locks::extend_if_due(&opened, archive.object_lock, &eyrie_object_storage::progress::Reporter::none()).await
 }

@@ -88,7 +88,7 @@ impl ReplicaKeeper {
             tokio::time::sleep(self.interval()).await;
         };
         let path = state_file::path(&self.config, "replicas", &replica);
-        let memory = JobMemory::new(&self.config, &replica);
+        let memory = JobMemory::new(&self.config, &replica.to_string());
         let options = self.archive_in(&replica).writer_options();
         let copier = Mutex::new(Copier::new(self.archive_in(&origin), replica, options));
 
@@ -230,15 +230,14 @@ impl ReplicaKeeper {
     }
 
     async fn run_job(&self, job: Job, copier: &Mutex<Copier>, memory: &mut JobMemory) -> Result<(), AgentError> {
-        let bucket = copier.lock().await.bucket().clone();
-        let replica = self.archive_in(&bucket);
+        let replica = copier.lock().await.replica(&self.config);
         match job {
             Job::Reconcile => {
                 let verified = self.verify(&replica, CheckDepth::Structure, copier).await;
-                // the verification may have outlasted the secrets of `bucket`
-                let bucket = copier.lock().await.bucket().clone();
+                // the verification may have outlasted the secrets of `replica`
+                let replica = copier.lock().await.replica(&self.config);
                 let extended =
-                    locks::extend_if_due(&bucket, self.section.archive.object_lock, &CopyReporter::none()).await;
+                    locks::extend_if_due(&replica, self.section.archive.object_lock, &CopyReporter::none()).await;
                 verified.and(extended.map_err(AgentError::Operation))
             }
             Job::Verify => self.verify(&replica, choose_sample(&self.config), copier).await,

@@ -9,11 +9,10 @@ use eyrie_capture::tail::commands::{self, TailHandle};
 use eyrie_capture::tail::retry_policy::RetryPolicy;
 use eyrie_capture::tail::run::Until;
 use eyrie_milvus_backup::scheduled::ScheduledRun;
-use eyrie_object_storage::crypto::Identities;
 use eyrie_repository::config::Config;
 use eyrie_repository::progress::Reporter;
 use eyrie_repository::wording::plural;
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_repository::{Error, ErrorKind, Result};
 
 use crate::alarms::Phase;
 use crate::error::AgentError;
@@ -78,8 +77,7 @@ impl Supervisor {
     /// secrets take effect.
     async fn follow(&self, history: &mut JobHistory, flushes: Option<&mut Flushes>, retry: &RetryPolicy) -> Result<()> {
         let backup = BackupJob::open(self.config.clone(), retry.observe(&self.reporter)).await?;
-        let archive = Archive::in_bucket(&self.config, backup.archive.clone(), &Identities::default());
-        let mut options = archive.writer_options();
+        let mut options = backup.archive.writer_options();
         options.must_exist = retry.has_worked();
         // these apply only once: a writer that took over since must not be displaced
         options.take_over = self.options.take_over && !options.must_exist;
@@ -97,7 +95,7 @@ impl Supervisor {
 
     async fn run_jobs(&self, backup: &BackupJob, handle: &TailHandle, history: &mut JobHistory) -> Infallible {
         let control = &self.agent.jobs;
-        let mut memory = JobMemory::new(&backup.config, &backup.archive);
+        let mut memory = JobMemory::new(&backup.config, &backup.address());
         history.retry_now();
         if self.config.agent.verify_data.is_never() {
             history.abandon_pass();

@@ -23,7 +23,7 @@ use prost::Message;
 
 use crate::common::segment::read_segment;
 use crate::common::snapshot::{Lists, SegmentFile, description};
-use crate::common::{Etcd, backup, open_without_keys, take, verbatim};
+use crate::common::{Etcd, backup, take, verbatim};
 
 const FLUSHED: i32 = 4;
 const SEGMENT: &str = "by-dev/meta/datacoord-meta/s/100/101/200";
@@ -141,7 +141,7 @@ impl Local {
         let bucket = Bucket::open(&describe_folder(&target)).unwrap();
         let mut request = self.request_restore(bucket, ObjectRoot::folder(&target.display().to_string()));
         request.invocation.archive = Some(job.config.archive.clone());
-        let prepared = prepare(&open_without_keys(&job.archive), request, &Reporter::none()).await.unwrap();
+        let prepared = prepare(&job.archive, request, &Reporter::none()).await.unwrap();
         let settings = prepared.plan().settings.clone().unwrap();
 
         let done = prepared.run(&Reporter::none()).await.unwrap();
@@ -208,7 +208,7 @@ async fn a_restore_puts_local_files_where_the_release_looks_for_them() {
         if let ObjectMode::Restore(to) = &mut request.objects {
             to.into_existing = was_migrated;
         }
-        let prepared = prepare(&open_without_keys(&job.archive), request, &Reporter::none()).await.unwrap();
+        let prepared = prepare(&job.archive, request, &Reporter::none()).await.unwrap();
         let done = prepared.run(&Reporter::none()).await.unwrap();
 
         let subfolder = if is_nested { target.strip_prefix("/").unwrap() } else { Path::new("") };
@@ -231,7 +231,7 @@ async fn statistics_that_the_release_cannot_load_from_local_storage_are_left_out
         std::fs::create_dir(&target).unwrap();
         let bucket = Bucket::open(&describe_folder(&target)).unwrap();
         let request = local.request_restore(bucket, ObjectRoot::folder(&target.display().to_string()));
-        let prepared = prepare(&open_without_keys(&job.archive), request, &Reporter::none()).await.unwrap();
+        let prepared = prepare(&job.archive, request, &Reporter::none()).await.unwrap();
 
         let plan = prepared.plan();
         assert_eq!(plan.changes[0].counts.contains_key(&ChangeReason::Rebuild), is_left_out, "{plan}");
@@ -272,8 +272,8 @@ async fn a_stray_file_does_not_replace_a_lost_one_of_a_release_whose_folders_are
 
     assert_ne!(take(&job).await.unwrap().holes, 0);
 
-    let catalog = open_without_keys(&job.archive).read_catalog().await.unwrap().catalog;
-    let index = read_index(&job.archive, &catalog).await.unwrap();
+    let catalog = job.archive.read_catalog().await.unwrap().catalog;
+    let index = read_index(eyrie_unguarded::Unguarded::bucket(&job.archive), &catalog).await.unwrap();
     assert!(index.entries().all(|entry| !entry.source.as_str().starts_with("copy/")));
 }
 
@@ -314,8 +314,8 @@ async fn a_stray_copy_of_a_lost_file_that_the_archive_has_is_not_archived() {
     let job = second.describe_backup().await;
     take(&job).await.unwrap();
 
-    let catalog = open_without_keys(&job.archive).read_catalog().await.unwrap().catalog;
-    let index = read_index(&job.archive, &catalog).await.unwrap();
+    let catalog = job.archive.read_catalog().await.unwrap().catalog;
+    let index = read_index(eyrie_unguarded::Unguarded::bucket(&job.archive), &catalog).await.unwrap();
     assert_eq!(catalog.timelines().count(), 2);
     assert!(index.entries().all(|entry| !entry.source.as_str().starts_with("copy/")));
 }
@@ -438,7 +438,7 @@ async fn a_manifest_is_not_restored_below_a_prefix_that_its_path_lacks() {
     let job = local.take_backup().await;
 
     let request = local.request_restore(Bucket::memory().below("second").unwrap(), ObjectRoot::bucket("files"));
-    let why = prepare(&open_without_keys(&job.archive), request, &Reporter::none()).await.unwrap_err().to_string();
+    let why = prepare(&job.archive, request, &Reporter::none()).await.unwrap_err().to_string();
 
     assert!(why.contains("--to-bucket-root second/files"), "{why}");
 }
@@ -450,7 +450,7 @@ async fn a_manifest_is_not_restored_to_another_root_with_unchanged_keys() {
     let job = local.take_backup().await;
 
     let request = Request { changes: None, ..local.request_restore(Bucket::memory(), ObjectRoot::bucket("other")) };
-    let why = prepare(&open_without_keys(&job.archive), request, &Reporter::none()).await.unwrap_err().to_string();
+    let why = prepare(&job.archive, request, &Reporter::none()).await.unwrap_err().to_string();
 
     assert_says!(why, "release_must_be_named", "--for-milvus");
 }

@@ -4,8 +4,11 @@
 //! once, with [`ArchiveFlags::apply_to_commands`], and each command on that archive then repeats these flags. A test gives
 //! the first argument of every `command!` in the source to the real parser.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::sync::OnceLock;
+
+use serde::{Deserialize, Serialize};
 
 use crate::shell_word;
 
@@ -49,15 +52,16 @@ macro_rules! advice {
     };
 }
 
-/// A sentence whose commands stay values until it is formatted.
-#[derive(Debug, Clone)]
+/// A sentence whose commands stay values until it is formatted. Responses to requests store it, so its JSON is frozen.
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Advice {
-    sentence: &'static str,
+    sentence: Cow<'static, str>,
     parts: Vec<AdvicePart>,
 }
 
 /// A value in [`Advice`].
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum AdvicePart {
     /// Words, or a name.
     Text(String),
@@ -69,7 +73,7 @@ pub enum AdvicePart {
 ///
 /// These flags belong to one process and may contain a secret, so text for an archive must first go through
 /// [`remove_typed_flags`].
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProposedCommand {
     words: Vec<String>,
     /// The caller knows that the user's archive is meant.
@@ -112,7 +116,7 @@ impl Advice {
     /// The function behind [`advice!`](crate::advice!).
     #[doc(hidden)]
     pub fn new(sentence: &'static str, parts: Vec<AdvicePart>) -> Self {
-        Self { sentence, parts }
+        Self { sentence: sentence.into(), parts }
     }
 }
 

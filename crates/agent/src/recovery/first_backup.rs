@@ -5,12 +5,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::Shard;
 use eyrie_capture::snapshot::BackupJob;
-use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_platform::recover::task::Taken;
 use eyrie_repository::config::Config;
 use eyrie_repository::progress::{self, Event};
-use eyrie_repository::{Archive, ErrorKind, Result};
+use eyrie_repository::{ErrorKind, Result};
 
 /// Copies the objects of one shard into the archive, or continues that.
 ///
@@ -19,7 +18,7 @@ use eyrie_repository::{Archive, ErrorKind, Result};
 #[boxed(?Send)]
 pub(super) async fn take_share(config: &Config, shard: Shard, reporter: &Reporter) -> Result<Taken> {
     let backup = BackupJob::open(config.clone(), as_work(reporter.clone())).await?;
-    let options = Archive::in_bucket(config, backup.archive.clone(), &Identities::default()).writer_options();
+    let options = backup.archive.writer_options();
     let ended = backup.run_shard(shard, &options, std::future::pending()).await;
     match ended {
         Ok(done) => Ok(Taken {

@@ -235,7 +235,7 @@ pub(crate) async fn backup(etcd: &Etcd, milvus: Option<&Bucket>, archive: &Bucke
     });
     BackupJob {
         source: Source::connect(&config.source().unwrap()).await.unwrap(),
-        archive: archive.clone(),
+        archive: Archive::of(archive),
         milvus,
         seal_to: Recipients::none(),
         config,

@@ -37,9 +37,10 @@ async fn a_hold_keeps_its_point_with_its_objects_in_the_archive_and_in_the_repli
 #[tokio::test]
 async fn a_hold_of_a_point_that_the_replica_has_expired_is_reported_until_it_is_released() {
     let mut origin = days(0..8).await;
-    let mut copier = copier(&origin.bucket, &hasty());
+    let replica = hasty();
+    let mut copier = copier(&origin.bucket, &replica);
     run(&mut copier).await;
-    copier.record(assert_intact(copier.bucket()).await.records()).await.unwrap();
+    copier.record(assert_intact(&replica).await.records()).await.unwrap();
     copier.expire(&short_policy()).await.unwrap();
 
     let label = "late".parse().unwrap();

@@ -95,7 +95,10 @@ impl Tail {
             })
         };
         let backup = BackupJob::open(config, reporter).await.unwrap();
-        let options = OpenOptions { pin: Some(backup.config.pin(&backup.archive)), ..OpenOptions::default() };
+        let options = OpenOptions {
+            pin: Some(backup.config.pin(eyrie_unguarded::Unguarded::bucket(&backup.archive))),
+            ..OpenOptions::default()
+        };
         let (stop, stopped) = oneshot::channel::<()>();
         let ended = tokio::spawn(resume::follow(backup, options, async { drop(stopped.await) }));
         Self { stop, ended, heard, folder, archive: Bucket::open(&archive).unwrap() }

@@ -36,7 +36,9 @@ async fn a_pass_reads_each_file_once_and_oldest_first_although_every_slice_has_a
     expected.extend(packs);
     expected.extend((1..6).map(|day| format!("objects/files/day-{day}")));
     assert_eq!(data_read(&faults), expected);
-    assert!(!pass_in(tempfile::tempdir().unwrap().path()).is_unfinished(&bucket).await);
+    assert!(
+        !pass_in(tempfile::tempdir().unwrap().path()).is_unfinished(&crate::common::open_without_keys(&bucket)).await
+    );
 }
 
 #[tokio::test]
@@ -150,7 +152,7 @@ async fn slice(pass: &mut Pass, bucket: &Bucket) -> Option<Report> {
 async fn finish(pass: &mut Pass, bucket: &Bucket) -> Report {
     loop {
         if let Some(report) = slice(pass, bucket).await {
-            assert!(!pass.is_unfinished(bucket).await);
+            assert!(!pass.is_unfinished(&crate::common::open_without_keys(bucket)).await);
             return report;
         }
     }

@@ -395,7 +395,7 @@ impl Follower {
         let Some(log) = &mut self.log else { return Ok(()) };
         let began = Instant::now();
         let file = match log.cut() {
-            Some(part) => Some(rows::write(&self.backup.archive, &self.backup.seal_to, self.timeline, part).await?),
+            Some(part) => Some(rows::write(self.backup.bucket(), &self.backup.seal_to, self.timeline, part).await?),
             None => None,
         };
         let cut = RowsCut { log: log.start.clone(), file, mark: log.mark.clone() };

@@ -72,7 +72,7 @@ impl WriteChecker {
 
         let mut counts: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for one in &log.files[first..] {
-            for count in read_counts(&self.backup.archive, &one.file).await? {
+            for count in read_counts(self.backup.bucket(), &one.file).await? {
                 if count.at_ms >= checkpoint_ms {
                     counts.entry(count.collection).or_default().push(count);
                 }

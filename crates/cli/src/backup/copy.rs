@@ -96,14 +96,14 @@ impl CopyArchive {
 
     fn print_result(&self, copier: &Copier, report: &CopyReport) -> i32 {
         let Some(catalog) = copier.catalog() else { return FAILED };
-        let replica = copier.bucket();
+        let replica = copier.address();
         let verdict = catalog.protection();
         let damaged = catalog.damaged().count() as u64;
         let is_ok = damaged == 0 && report.unusable.is_empty();
 
         if self.output == Output::Json {
             progress::json(&json!({
-                "event": "copied", "ok": is_ok, "replica": replica.to_string(), "copied": report,
+                "event": "copied", "ok": is_ok, "replica": replica, "copied": report,
                 "damaged_files": damaged, "protection": protection::machine(&verdict, UnixMillis::now()),
             }));
             return if is_ok { DONE } else { FAILED };

@@ -1,6 +1,7 @@
 //! Displays the verdict on the newest point in time, in the same words for every command.
 
 use eyrie_archive::{Catalog, Completeness, MissingData, Protection, UnixMillis, Verdict};
+use eyrie_milvus::object::is_of_snapshot;
 use eyrie_repository::Archive;
 
 use eyrie_repository::archive::point_in_time::format_at;
@@ -154,12 +155,6 @@ pub(super) fn advice(verdict: &Verdict, advisor: &Advisor) -> Option<String> {
             format!("run {}", quote(command!("verify --read-data --repair")))
         }
     })
-}
-
-/// Whether a path is below `snapshots/COLLECTION/metadata` or `snapshots/COLLECTION/manifests`.
-fn is_of_snapshot(path: &str) -> bool {
-    let parts: Vec<&str> = path.split('/').collect();
-    parts.windows(3).any(|three| matches!(three, ["snapshots", _, "metadata" | "manifests"]))
 }
 
 fn unflushed(protection: &Protection) -> String {

@@ -9,7 +9,6 @@ use eyrie_capture::objects::shards::ShardSummary;
 use eyrie_capture::snapshot::BackupJob;
 use eyrie_capture::tail::resume;
 use eyrie_capture::tail::run::{RunSummary, Until};
-use eyrie_object_storage::crypto::Identities;
 use eyrie_repository::config::Config;
 use eyrie_repository::wording::plural;
 use eyrie_repository::{Archive, ErrorKind};
@@ -109,8 +108,7 @@ impl Writing {
         }
 
         let backup = BackupJob::open(config, progress::backup::reporter(&progress)).await.or_refuse(Output::Text)?;
-        let archive =
-            Archive::in_bucket(&backup.config, backup.archive.clone(), &Identities::default()).sharing_catalog();
+        let archive = backup.archive.clone().sharing_catalog();
         let mut options = archive.writer_options();
         (options.take_over, options.accept_damage) = (self.take_over, self.accept_damage);
         let done = match mode {

@@ -167,6 +167,12 @@ impl Listed {
     }
 }
 
+/// Whether a path is below `snapshots/COLLECTION/metadata` or `snapshots/COLLECTION/manifests`.
+pub fn is_of_snapshot(path: &str) -> bool {
+    let parts: Vec<&str> = path.split('/').collect();
+    parts.windows(3).any(|three| matches!(three, ["snapshots", _, "metadata" | "manifests"]))
+}
+
 /// Whether the content at this path may change, so that a copied object must be checked again. Documents are also
 /// checked again. All other objects have unique names and are immutable.
 ///

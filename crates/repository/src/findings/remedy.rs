@@ -2,7 +2,7 @@
 
 use eyrie_archive::{MissingData, Revision, UnixMillis};
 use eyrie_message_queue::QueueConfig;
-use eyrie_text::{Advice, command};
+use eyrie_text::{Advice, advice, command};
 
 use crate::point::RequestedPoint;
 
@@ -102,17 +102,24 @@ pub enum Remedy {
 impl Remedy {
     /// Its words; `None` if they depend on the request, which only a `Renderer` knows.
     pub fn words(&self) -> Option<String> {
+        self.advice().map(|advice| advice.to_string())
+    }
+
+    /// The same, with its commands as values.
+    pub fn advice(&self) -> Option<Advice> {
         Some(match self {
-            Self::Step(step) | Self::EmptyQueue { advice: step } | Self::RepeatUndo(step) => step.clone(),
-            Self::Commands(advice) => advice.to_string(),
-            Self::Verify => format!("run `{}`", command!("verify")),
-            Self::RepairIndex => format!("run `{}`", command!("verify --repair")),
-            Self::RepairData => format!("run `{}`", command!("verify --read-data --repair")),
-            Self::TakeSnapshot => format!("take a new full snapshot: {}", command!("take")),
-            Self::ChooseListedPoint => {
-                format!("choose a point in time that `{}` shows as recoverable", command!("list"))
+            Self::Step(step) | Self::EmptyQueue { advice: step } | Self::RepeatUndo(step) => {
+                advice!("{}", step.clone())
             }
-            Self::Migrate => format!("run `{}` first", command!("migrate")),
+            Self::Commands(advice) => advice.clone(),
+            Self::Verify => advice!("run `{}`", command!("verify")),
+            Self::RepairIndex => advice!("run `{}`", command!("verify --repair")),
+            Self::RepairData => advice!("run `{}`", command!("verify --read-data --repair")),
+            Self::TakeSnapshot => advice!("take a new full snapshot: {}", command!("take")),
+            Self::ChooseListedPoint => {
+                advice!("choose a point in time that `{}` shows as recoverable", command!("list"))
+            }
+            Self::Migrate => advice!("run `{}` first", command!("migrate")),
             _ => return None,
         })
     }
