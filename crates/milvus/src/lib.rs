@@ -5,7 +5,7 @@
 //! etcd keys ─▶ Layout (detected deployment) ─▶ Key (parsed name) ─▶ Value (decoded)
 //!                                                                │
 //!               References       (objects in use)        ◀───────┤
-//!               ConsistencyCheck (metadata vs. objects)  ◀───────┤
+//!               consistency      (keys without objects)  ◀───────┤
 //!               damage, usage    (a bucket's state)      ◀───────┤
 //!               Description      (summary for users)     ◀───────┤
 //!               history          (events for users)      ◀───────┤
@@ -31,7 +31,6 @@ pub use data::object::{ObjectClass, ObjectName, ObjectRoot};
 pub use data::{binlog, comparison, file_ends, local_storage, logical, long_texts, object, salvage, undo, wal};
 pub use error::{Error, ErrorKind};
 pub use metadata::catalog::Catalog;
-pub use metadata::consistency::{ConsistencyCheck, Verdict};
 pub use metadata::description::Description;
 pub use metadata::key::{Key, LogKind, UnknownKey};
 pub use metadata::layout::{Generation, Layout, RootFinder, UnsupportedLayout};

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use eyrie_milvus::consistency::ConsistencyCheck;
+use eyrie_milvus::consistency::KeysToRemove;
 use eyrie_milvus::transform::{Options, Outcome, Queue, Transform};
-use eyrie_milvus::{Catalog, Description, Key, Layout, ObjectRoot, QueueKind, References, Value};
+use eyrie_milvus::{Catalog, Description, Key, Layout, LossImpact, ObjectRoot, QueueKind, References, Value};
 
 use crate::common::Fixture;
 
@@ -122,39 +122,29 @@ fn see(fixture: &Fixture) -> String {
     for trouble in references.unparsed_keys() {
         writeln!(out, "  trouble: {trouble}").unwrap();
     }
-    see_coherence(&mut out, &ConsistencyCheck::check(&references, &catalog, &fixture.objects));
+    see_bucket(&mut out, fixture, &references);
     see_transform(&mut out, fixture, layout, &catalog);
     out
 }
 
-fn see_coherence(out: &mut String, coherence: &ConsistencyCheck) {
-    writeln!(
-        out,
-        "\ncoherence: {:?}, {} objects of {} bytes",
-        coherence.verdict(),
-        coherence.whole.objects,
-        coherence.whole.bytes
-    )
-    .unwrap();
-    for sum in coherence.collections.values() {
-        writeln!(
-            out,
-            "  {}: {} rows in {} segments, {} objects, {} broken",
-            sum.name, sum.rows, sum.segments, sum.whole.objects, sum.broken
-        )
-        .unwrap();
+fn see_bucket(out: &mut String, fixture: &Fixture, references: &References) {
+    writeln!(out, "\ncompared with the bucket").unwrap();
+    let mut unnamed = fixture.objects.clone();
+    for object in references.iter() {
+        unnamed.remove(&object.path);
+        match (fixture.objects.get(&object.path), object.size) {
+            (None, _) if object.need != LossImpact::Rebuilt => writeln!(out, "  missing {}", object.path).unwrap(),
+            (Some(found), Some(size)) if *found != size => {
+                writeln!(out, "  length {} of {size}, found {found}", object.path).unwrap();
+            }
+            _ => {}
+        }
     }
-    coherence.missing.named.iter().for_each(|missing| writeln!(out, "  missing {missing}").unwrap());
-    coherence.short.named.iter().for_each(|w| {
-        writeln!(out, "  length {} of {}, found {}", w.object.path, w.object.size.unwrap_or(0), w.found).unwrap()
-    });
-    coherence
-        .orphans
-        .named
-        .iter()
-        .for_each(|orphan| writeln!(out, "  not named {} {}", orphan.path, orphan.bytes).unwrap());
-    coherence.doubts.named.iter().for_each(|doubt| writeln!(out, "  doubt: {doubt}").unwrap());
-    let strip = &coherence.strip;
+    for (path, bytes) in unnamed {
+        writeln!(out, "  not named {path} {bytes}").unwrap();
+    }
+
+    let strip = KeysToRemove::of(references, |object| fixture.objects.contains_key(&object.path));
     strip.segments.iter().for_each(|segment| writeln!(out, "  to leave out: segment {segment}").unwrap());
     strip
         .builds

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eyrie_milvus::consistency::ConsistencyCheck;
+use eyrie_milvus::consistency::KeysToRemove;
 use eyrie_milvus::transform::{Options, Queue, Transform};
 use eyrie_milvus::{Catalog, Description, Key, Layout, LossImpact, ObjectRoot, QueueKind, References, Roots, Value};
 use proptest::prelude::*;
@@ -129,7 +129,7 @@ proptest! {
         for object in references.iter() {
             prop_assert!(!object.path.split('/').any(|part| part == ".."), "a way out: {}", object.path);
         }
-        let _ = ConsistencyCheck::check(&references, &catalog, &BTreeMap::new());
+        let _ = KeysToRemove::of(&references, |_| false);
         for fixture in Fixture::all().iter().take(1) {
             let layout = &Layout::detect(fixture.pairs())[0];
             let _ = Description::of(layout, &catalog).to_string();

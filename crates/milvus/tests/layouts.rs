@@ -1,8 +1,8 @@
 //! Detection of deployments, consistency checks and transforms.
 
-use eyrie_milvus::consistency::{ConsistencyCheck, KeysToRemove, Verdict};
+use eyrie_milvus::consistency::KeysToRemove;
 use eyrie_milvus::transform::{ChangeReason, Options, Queue, Transform};
-use eyrie_milvus::{Catalog, Change, Layout, LossImpact, ObjectRoot, References, Roots, UnsupportedLayout};
+use eyrie_milvus::{Catalog, Change, Layout, LossImpact, ObjectRef, ObjectRoot, References, Roots, UnsupportedLayout};
 
 use crate::common::Fixture;
 
@@ -99,28 +99,23 @@ fn metadata_is_made_to_fit_by_leaving_keys_out() {
     let catalog = Catalog::read(&layout.roots, fixture.pairs());
     let at = ObjectRoot::bucket("files");
     let references = References::of(layout.roots.clone(), at.clone(), fixture.pairs());
-    let coherence = ConsistencyCheck::check(&references, &catalog, &fixture.objects);
-    assert_eq!(coherence.verdict(), Verdict::WholeIfStripped);
+    let exists = |object: &ObjectRef| fixture.objects.contains_key(&object.path);
+    let strip = KeysToRemove::of(&references, exists);
 
-    let options = Options { strip: coherence.strip.clone(), ..Options::new(Queue::Kept) };
+    let options = Options { strip: strip.clone(), ..Options::new(Queue::Kept) };
     let (pairs, report) = Transform::new(layout, &catalog, options).run(fixture.pairs()).unwrap();
     let stripped = report.counts[&ChangeReason::ObjectsGone];
     let pairs = || pairs.iter().map(|(key, value)| (&**key, &**value));
     let after = References::of(layout.roots.clone(), at, pairs());
-    let again = ConsistencyCheck::check(&after, &Catalog::read(&layout.roots, pairs()), &fixture.objects);
-    assert_eq!((again.verdict(), again.strip.clone(), stripped), (Verdict::Whole, KeysToRemove::default(), 4));
-    assert_eq!(again.collections.values().map(|c| c.rows).sum::<i64>(), 1260);
+    assert_eq!((KeysToRemove::of(&after, exists), stripped), (KeysToRemove::default(), 4));
+    assert!(after.iter().all(|object| object.need == LossImpact::Rebuilt || exists(&object)));
+    let segments = Catalog::read(&layout.roots, pairs()).segments;
+    assert_eq!(segments.values().map(|segment| segment.visible_rows()).sum::<i64>(), 1260);
 
-    // A truncated object of a dropped segment is treated as missing.
-    let mut cut = fixture.objects.clone();
-    cut.insert("files/insert_log/100/101/204/100/330".into(), 1);
-    assert_eq!(ConsistencyCheck::check(&references, &catalog, &cut).verdict(), Verdict::WholeIfStripped);
-    let mut fewer = fixture.objects.clone();
-    fewer.remove("files/insert_log/100/101/200/101/304").unwrap();
-    assert_eq!(ConsistencyCheck::check(&references, &catalog, &fewer).verdict(), Verdict::Broken);
-    let mut shorter = fixture.objects.clone();
-    shorter.insert("files/insert_log/100/101/200/101/304".into(), 402);
-    assert_eq!(ConsistencyCheck::check(&references, &catalog, &shorter).verdict(), Verdict::Broken);
+    // No removal of keys hides the loss of rows.
+    let lost = references.iter().find(|object| object.path == "files/insert_log/100/101/200/101/304").unwrap();
+    assert!(lost.is_irreplaceable());
+    assert_eq!(KeysToRemove::of(&references, |object| exists(object) && *object != lost), strip);
 }
 
 /// The need of an object changes with its segment and index, while its name stays the same.

@@ -51,7 +51,7 @@ pub struct Options {
     pub objects: Option<(ObjectRoot, ObjectRoot)>,
     /// State of the message queue.
     pub queue: Queue,
-    /// Keys whose objects are missing, as found by the consistency check.
+    /// Keys whose objects are missing.
     pub strip: KeysToRemove,
     /// Snapshots whose files are not restored, or still contain the old location.
     pub snapshots: BTreeSet<Key>,
