@@ -37,8 +37,8 @@ pub struct Catalog {
     pub collections: BTreeMap<CollectionId, Collection>,
     /// Segments, including dropped ones. Those of a committed import count as visible.
     pub segments: SegmentTable,
-    /// For each channel, the position up to which its data is in object storage. A dropped channel has none.
-    pub checkpoints: BTreeMap<String, Checkpoint>,
+    /// For each channel, the time up to which its data is in object storage. A dropped channel has none.
+    pub checkpoints: BTreeMap<String, HybridTs>,
     /// What the keys say about the message queue.
     pub queue_evidence: QueueEvidence,
     /// Imports in progress.
@@ -107,19 +107,8 @@ pub enum CollectionState {
 pub struct Index {
     /// The name.
     pub name: String,
-    /// The ID of the indexed field.
-    pub field: i64,
     /// The index type, as set by the user.
     pub kind: String,
-}
-
-/// The position up to which a channel's data is in object storage and in the metadata.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Checkpoint {
-    /// The timestamp of that position.
-    pub at: HybridTs,
-    /// The encoded queue position.
-    pub position: Vec<u8>,
 }
 
 impl Catalog {
@@ -217,8 +206,7 @@ impl Catalog {
                 self.segments.get_or_leftover(path).add(kind, field, &logs);
             }
             (Key::ChannelCheckpoint(channel), Value::Position(position)) if !HybridTs(position.timestamp).is_end() => {
-                let checkpoint = Checkpoint { at: HybridTs(position.timestamp), position: position.msg_id };
-                self.checkpoints.insert(channel, checkpoint);
+                self.checkpoints.insert(channel, HybridTs(position.timestamp));
             }
             (Key::CompactionTask(_, _, plan), Value::CompactionTask(task)) => {
                 self.compactions.insert(plan, task);
@@ -270,7 +258,7 @@ pub(crate) fn is_finished_broadcast(key: &Key, value: &[u8]) -> bool {
 fn index_of(index: proto::FieldIndex) -> Index {
     let info = index.index_info.unwrap_or_default();
     let kind = info.index_params.iter().find(|pair| pair.key == "index_type");
-    Index { name: info.index_name, field: info.field_id, kind: kind.map(|pair| pair.value.clone()).unwrap_or_default() }
+    Index { name: info.index_name, kind: kind.map(|pair| pair.value.clone()).unwrap_or_default() }
 }
 
 /// Whether a task of an import in this state is pending, in progress, or to be tried again.

@@ -106,8 +106,8 @@ struct Instance {
     repeated_binlogs: BTreeMap<(CollectionId, SegmentId), LogId>,
     /// The collections whose drop has begun, by the ID of its task.
     open_drops: BTreeMap<String, CollectionId>,
-    /// The channel of each segment that is being imported.
-    importing_segments: BTreeMap<(CollectionId, SegmentId), String>,
+    /// The segments that are being imported.
+    importing_segments: BTreeSet<(CollectionId, SegmentId)>,
 }
 
 /// The classes of keys that the census reads.
@@ -179,7 +179,7 @@ impl Census {
         let (prefix, CensusKey::FirstBinlogs(collection, segment)) = classify(key)? else { return None };
         let (instance, ids) = (self.instances.get(prefix)?, (collection, segment));
         let binlog = find_repeated_binlog(value).filter(|_| !instance.repeated_binlogs.contains_key(&ids))?;
-        let is_appended = !is_new_key && !instance.importing_segments.contains_key(&ids);
+        let is_appended = !is_new_key && !instance.importing_segments.contains(&ids);
         (is_appended || instance.open_segments.contains_key(&ids)).then_some(DoubledSegment {
             collection,
             segment,
@@ -340,19 +340,18 @@ impl Census {
             }
             CensusKey::Segment(collection, id) => {
                 let segment = value.and_then(|value| proto::SegmentInfo::decode(value).ok());
-                let channel_if = |test: fn(&proto::SegmentInfo) -> bool| {
-                    segment.as_ref().filter(|segment| test(segment)).map(|segment| segment.insert_channel.clone())
-                };
                 let instance = self.instance(prefix);
-                set(&mut instance.open_segments, (collection, id), channel_if(is_open));
-                set(&mut instance.importing_segments, (collection, id), channel_if(|segment| segment.is_importing));
+                if segment.as_ref().is_some_and(|segment| segment.is_importing) {
+                    instance.importing_segments.insert((collection, id));
+                } else {
+                    instance.importing_segments.remove(&(collection, id));
+                }
+                let channel = segment.filter(is_open).map(|segment| segment.insert_channel);
+                set(&mut instance.open_segments, (collection, id), channel);
             }
             CensusKey::FirstBinlogs(collection, id) => {
-                set(
-                    &mut self.instance(prefix).repeated_binlogs,
-                    (collection, id),
-                    value.and_then(find_repeated_binlog),
-                );
+                let repeated = value.and_then(find_repeated_binlog);
+                set(&mut self.instance(prefix).repeated_binlogs, (collection, id), repeated);
             }
         }
     }

@@ -143,7 +143,7 @@ impl Description {
             segments: all().fold(SegmentCounts::default(), |sum, c| sum.and(c.segments)),
             rows: all().map(|c| c.rows).sum(),
             log_bytes: all().map(|c| c.log_bytes).sum(),
-            channels: catalog.checkpoints.iter().map(|(name, c)| (name.clone(), c.at.unix_ms())).collect(),
+            channels: catalog.checkpoints.iter().map(|(name, at)| (name.clone(), at.unix_ms())).collect(),
             databases: databases.into_values().collect(),
         }
     }

@@ -17,7 +17,7 @@ use crate::proto;
 pub struct SegmentTable(PagedMap<SegmentPath, Segment>);
 
 /// A segment with its logs.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Segment {
     /// The state.
     pub state: SegmentState,
@@ -25,8 +25,6 @@ pub struct Segment {
     pub level: SegmentLevel,
     /// Number of rows according to the segment's key.
     pub rows: i64,
-    /// The virtual channel of its rows.
-    pub channel: String,
     /// The storage version: 0 and 1 use one file per field, 2 one per column group, 3 a folder with a manifest.
     pub storage_version: i64,
     /// Whether a manifest lists its files.
@@ -96,7 +94,7 @@ impl SegmentTable {
 
     /// A segment, to change it. An unknown one is added without a key and without logs.
     pub(crate) fn get_or_leftover(&mut self, path: SegmentPath) -> &mut Segment {
-        self.0.get_or_insert_with(path, Segment::leftover)
+        self.0.get_or_insert_with(path, Segment::default)
     }
 
     /// Marks a segment as dropped.
@@ -121,12 +119,11 @@ impl SegmentTable {
 impl Segment {
     /// Rows visible to queries, including deleted ones.
     pub fn visible_rows(&self) -> i64 {
-        let rows_state = matches!(self.state, SegmentState::Flushed | SegmentState::Flushing);
         match self.state {
             _ if !self.visible || self.level == SegmentLevel::L0 => 0,
             // Unflushed rows are in object storage only as far as there are logs; the others are in the queue.
             SegmentState::Growing | SegmentState::Sealed => self.logged_rows(),
-            _ if rows_state => self.rows,
+            SegmentState::Flushed | SegmentState::Flushing => self.rows,
             _ => 0,
         }
     }
@@ -160,7 +157,6 @@ impl Segment {
         self.state = SegmentState::from_number(info.state);
         self.level = SegmentLevel::from_number(info.level);
         self.rows = info.num_of_rows;
-        self.channel.clone_from(&info.insert_channel);
         self.storage_version = info.storage_version;
         self.has_manifest = !info.manifest_path.is_empty();
         self.compacted_from = info.compaction_from.iter().copied().map(SegmentId).collect();
@@ -178,23 +174,6 @@ impl Segment {
         }
     }
 
-    fn leftover() -> Segment {
-        Segment {
-            state: SegmentState::Unknown,
-            level: SegmentLevel::Legacy,
-            rows: 0,
-            channel: String::new(),
-            storage_version: 0,
-            has_manifest: false,
-            compacted_from: Vec::new(),
-            by_compaction: false,
-            compacted: false,
-            visible: false,
-            has_key: false,
-            logs: BTreeMap::new(),
-        }
-    }
-
     pub(crate) fn add(&mut self, kind: LogKind, field: FieldId, logs: &proto::FieldBinlog) {
         let sum = self.logs.entry(kind).or_default().entry(field).or_default();
         for log in &logs.binlogs {
@@ -207,7 +186,7 @@ impl Segment {
 
 /// Whether queries see the rows of a segment. Milvus also calls a flushed one "invisible" until it is sorted, but serves
 /// its rows. Only the invisible result of a compaction is hidden: its inputs still have the same rows.
-pub(crate) fn is_visible(info: &proto::SegmentInfo) -> bool {
+fn is_visible(info: &proto::SegmentInfo) -> bool {
     let is_hidden = info.is_invisible && info.created_by_compaction;
     !info.is_fake && !info.is_importing && !is_hidden
 }

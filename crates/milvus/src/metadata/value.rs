@@ -153,7 +153,7 @@ fn is_root_coord(key: &Key) -> bool {
 }
 
 /// State of a segment.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SegmentState {
     /// The segment accepts new rows.
@@ -169,6 +169,7 @@ pub enum SegmentState {
     /// The segment is being imported.
     Importing,
     /// Not set, or an unknown number.
+    #[default]
     Unknown,
 }
 
@@ -191,10 +192,11 @@ impl SegmentState {
 }
 
 /// Level of a segment.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SegmentLevel {
     /// Written before levels were introduced.
+    #[default]
     Legacy,
     /// Only deletes.
     L0,

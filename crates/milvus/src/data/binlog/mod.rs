@@ -91,16 +91,6 @@ pub struct Log<'b> {
     pub events: Vec<Event<'b>>,
 }
 
-impl Descriptor {
-    /// Parses the descriptor from the start of a log; a few hundred bytes are enough.
-    ///
-    /// # Errors
-    /// The bytes are not a log, or too few.
-    pub fn read(head: &[u8]) -> Result<Descriptor, Error> {
-        Cursor { bytes: head, at: 0 }.descriptor()
-    }
-}
-
 impl<'b> Log<'b> {
     /// Parses a log.
     ///

@@ -249,7 +249,7 @@ fn lost_windows(catalog: &Catalog) -> Vec<LostWindow> {
     for (id, collection) in catalog.collections.iter().filter(|(_, c)| there(c.state)) {
         for channel in &collection.channels {
             // Without a checkpoint, no data was persisted since the collection was created.
-            let from = catalog.checkpoints.get(channel).map_or(collection.created, |checkpoint| checkpoint.at);
+            let from = catalog.checkpoints.get(channel).unwrap_or(&collection.created);
             lost.push(LostWindow {
                 channel: channel.clone(),
                 collection: catalog.name_of(*id),
