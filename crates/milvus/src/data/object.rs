@@ -245,12 +245,7 @@ pub enum ObjectClass {
 impl ObjectName {
     /// The path relative to the bucket. It ends with a slash if [`ObjectName::is_folder`].
     pub fn path(&self, root: &ObjectRoot) -> String {
-        match self {
-            ObjectName::AsWritten(path) | ObjectName::Document(_, path) | ObjectName::Listed(_, path) => {
-                path.to_string()
-            }
-            _ => format!("{}{self}", root.prefix()),
-        }
+        if self.is_as_written() { self.to_string() } else { format!("{}{self}", root.prefix()) }
     }
 
     /// Whether this name stands for all objects below its path, which have to be listed.

@@ -128,14 +128,14 @@ impl Catalog {
                 Err(_) => continue,
             };
             imports.add(&key, value);
-            let decoded = Value::decode(&key, value);
-            if let Ok(decoded) = &decoded {
-                catalog.queue_evidence.observe(roots, &key, decoded);
-                catalog.snapshot_jobs.observe(&key, value);
-            }
-            match decoded {
-                Ok(_) if is_finished_broadcast(&key, value) => {}
-                Ok(value) => catalog.take(key, value),
+            match Value::decode(&key, value) {
+                // Milvus keeps finished schema changes for a while, to recognize repetitions.
+                Ok(_) if matches!(key, Key::BroadcastTask(_)) && is_finished_task(value) => {}
+                Ok(decoded) => {
+                    catalog.queue_evidence.observe(roots, &key, &decoded);
+                    catalog.snapshot_jobs.observe(&key, value);
+                    catalog.take(key, decoded);
+                }
                 Err(bad) => catalog.unparsed_keys.push(bad.into()),
             }
         }
@@ -248,11 +248,6 @@ impl Catalog {
     fn collection(&mut self, id: CollectionId) -> &mut Collection {
         self.collections.entry(id).or_default()
     }
-}
-
-/// Whether this is a schema change that is complete. Milvus keeps those for a while, to recognize repetitions.
-pub(crate) fn is_finished_broadcast(key: &Key, value: &[u8]) -> bool {
-    matches!(key, Key::BroadcastTask(_)) && is_finished_task(value)
 }
 
 fn index_of(index: proto::FieldIndex) -> Index {

@@ -251,14 +251,10 @@ impl Census {
     ///
     /// Takes time in proportion to the number of channels and growing segments.
     pub fn unflushed(&self) -> Vec<(CollectionId, u64)> {
-        let clocks_ms: BTreeMap<&str, u64> =
-            self.instances.iter().map(|(prefix, instance)| (prefix.as_str(), self.now_ms(prefix, instance))).collect();
-
         let mut longest_ms: BTreeMap<CollectionId, u64> = BTreeMap::new();
-        for (key, collection) in &self.collections {
-            let Some(instance) = self.instances.get(&key.prefix) else { continue };
-            let Some(now_ms) = clocks_ms.get(key.prefix.as_str()) else { continue };
-            if let Some(behind_ms) = instance.unflushed_ms(key.id, collection, *now_ms) {
+        for (key, _, behind_ms) in self.list_checkpoints() {
+            let is_written = self.instances[&key.prefix].written_channels(key.id).next().is_some();
+            if is_written || behind_ms > IDLE_CHECKPOINT_AGE_MAX_MS {
                 let longest = longest_ms.entry(key.id).or_default();
                 *longest = behind_ms.max(*longest);
             }
@@ -274,14 +270,19 @@ impl Census {
     ///
     /// `None` if there is no collection, or if the keys contain no time at all.
     pub fn oldest_checkpoint(&self) -> Option<(u64, u64)> {
+        let of_collections = self.list_checkpoints().map(|(_, at_ms, behind_ms)| (at_ms, behind_ms));
+        of_collections.filter(|times| *times != (0, 0)).reduce(|one, other| (one.0.min(other.0), one.1.max(other.1)))
+    }
+
+    /// Each live collection with its oldest checkpoint, and how far that is behind its clock, in milliseconds.
+    fn list_checkpoints(&self) -> impl Iterator<Item = (&CollectionKey, u64, u64)> {
         let clocks_ms: BTreeMap<&str, u64> =
             self.instances.iter().map(|(prefix, instance)| (prefix.as_str(), self.now_ms(prefix, instance))).collect();
 
-        let of_collections = self.collections.iter().filter_map(|(key, collection)| {
-            let at_ms = self.instances.get(&key.prefix)?.oldest_checkpoint_ms(key.id, collection)?;
-            Some((at_ms, clocks_ms.get(key.prefix.as_str())?.saturating_sub(at_ms)))
-        });
-        of_collections.filter(|times| *times != (0, 0)).reduce(|one, other| (one.0.min(other.0), one.1.max(other.1)))
+        self.collections.iter().filter_map(move |(key, collection)| {
+            let at_ms = self.instances.get(&key.prefix)?.oldest_checkpoint(key.id, collection)?.unix_ms();
+            Some((key, at_ms, clocks_ms.get(key.prefix.as_str())?.saturating_sub(at_ms)))
+        })
     }
 
     /// The live collections of one Milvus that have channels, sorted by ID.
@@ -402,17 +403,6 @@ impl Instance {
         }
     }
 
-    /// The age of a collection's oldest checkpoint, or `None` if the collection is idle.
-    fn unflushed_ms(&self, id: CollectionId, collection: &LiveCollection, now_ms: u64) -> Option<u64> {
-        let behind_ms = now_ms.saturating_sub(self.oldest_checkpoint_ms(id, collection)?);
-        let is_written = self.written_channels(id).next().is_some();
-        (is_written || behind_ms > IDLE_CHECKPOINT_AGE_MAX_MS).then_some(behind_ms)
-    }
-
-    fn oldest_checkpoint_ms(&self, id: CollectionId, collection: &LiveCollection) -> Option<u64> {
-        self.oldest_checkpoint(id, collection).map(HybridTs::unix_ms)
-    }
-
     fn oldest_checkpoint(&self, id: CollectionId, collection: &LiveCollection) -> Option<HybridTs> {
         // Without a checkpoint, nothing since the creation is known to be in object storage.
         let channels = collection.channels.iter().chain(self.written_channels(id));
@@ -427,8 +417,7 @@ impl Instance {
 
 /// Whether a segment gets rows from the message queue that may not be in object storage yet.
 pub(crate) fn is_open(segment: &proto::SegmentInfo) -> bool {
-    let state = SegmentState::from_number(segment.state);
-    matches!(state, SegmentState::Growing | SegmentState::Sealed) && !segment.is_importing && !segment.is_fake
+    SegmentState::from_number(segment.state).is_open() && !segment.is_importing && !segment.is_fake
 }
 
 /// A binlog that begins at the same time as an earlier one.

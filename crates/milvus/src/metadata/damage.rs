@@ -198,7 +198,7 @@ impl Instance {
             live: segment.and(path),
             rows: segment.filter(|_| only_deletes.is_none()).map_or(0, |found| found.rows.max(found.logged_rows())),
             deletes_of_others: only_deletes.map_or(0, |segment| segment.deletes().max(1)),
-            growing: segment.is_some_and(|found| matches!(found.state, SegmentState::Growing | SegmentState::Sealed)),
+            growing: segment.is_some_and(|found| found.state.is_open()),
             files,
         }
     }

@@ -147,9 +147,7 @@ impl Description {
             databases: databases.into_values().collect(),
         }
     }
-}
 
-impl Description {
     /// The versions of the running processes, or the generation if none is recorded.
     pub fn version(&self) -> String {
         if self.versions.is_empty() { self.generation.to_string() } else { self.versions.join(", ") }
@@ -222,11 +220,10 @@ impl CollectionDescription {
         let collection = &catalog.collections[&id];
         let (mut counts, mut rows, mut deletes, mut log_bytes) = (SegmentCounts::default(), 0, 0, 0);
         for (_, segment) in catalog.segments.of(id) {
-            counts.live += u64::from(segment.is_live());
-            let growing = matches!(segment.state, SegmentState::Growing | SegmentState::Sealed);
-            counts.growing += u64::from(segment.is_live() && growing && segment.level != SegmentLevel::L0);
             counts.dropped += u64::from(segment.state == SegmentState::Dropped);
             if segment.is_live() {
+                counts.live += 1;
+                counts.growing += u64::from(segment.state.is_open() && segment.level != SegmentLevel::L0);
                 rows += segment.visible_rows();
                 log_bytes += segment.log_bytes();
                 deletes += segment.deletes();

@@ -373,6 +373,5 @@ fn session_version(value: &[u8]) -> Option<String> {
         #[serde(rename = "Version", default)]
         version: String,
     }
-    let session: Session = serde_json::from_slice(value).ok()?;
-    (!session.version.is_empty()).then_some(session.version)
+    serde_json::from_slice(value).ok().map(|session: Session| session.version)
 }

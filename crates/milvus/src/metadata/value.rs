@@ -189,6 +189,11 @@ impl SegmentState {
             _ => SegmentState::Unknown,
         }
     }
+
+    /// Whether the segment is not flushed yet.
+    pub(crate) fn is_open(self) -> bool {
+        matches!(self, SegmentState::Growing | SegmentState::Sealed)
+    }
 }
 
 /// Level of a segment.

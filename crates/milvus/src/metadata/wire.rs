@@ -54,37 +54,44 @@ pub(crate) fn edit_bytes(
     Ok(changed.then_some(out))
 }
 
+/// [`edit_bytes`] for several paths.
+pub(crate) fn edit_all(
+    message: &[u8],
+    paths: &[&[u32]],
+    edit: &mut dyn FnMut(&[u8]) -> Option<Vec<u8>>,
+) -> Result<Option<Vec<u8>>, Error> {
+    let mut new: Option<Vec<u8>> = None;
+    for path in paths {
+        new = edit_bytes(new.as_deref().unwrap_or(message), path, edit)?.or(new);
+    }
+    Ok(new)
+}
+
 /// Sets a varint field of the message, adding it if it is absent.
 pub(crate) fn set_number(message: &[u8], number: u32, value: u64) -> Result<Vec<u8>, Error> {
-    let mut out = Vec::with_capacity(message.len() + 4);
-    for field in fields(message) {
-        let field = field?;
-        if field.number != number || !matches!(field.content, Content::Number(_)) {
-            out.extend_from_slice(field.whole);
-        }
-    }
+    let mut out = copy_without(message, |field| field.number == number && matches!(field.content, Content::Number(_)))?;
     put_number(&mut out, number, value);
     Ok(out)
 }
 
 /// Removes fields from the message. Returns `None` if it has none of them.
 pub(crate) fn remove_fields(message: &[u8], numbers: &[u32]) -> Result<Option<Vec<u8>>, Error> {
-    let mut out = Vec::with_capacity(message.len());
-    for field in fields(message) {
-        let field = field?;
-        if !numbers.contains(&field.number) {
-            out.extend_from_slice(field.whole);
-        }
-    }
+    let out = copy_without(message, |field| numbers.contains(&field.number))?;
     Ok((out.len() < message.len()).then_some(out))
 }
 
 /// Removes those length-delimited values of a repeated field for which `keep` is false.
 pub(crate) fn retain_bytes(message: &[u8], number: u32, keep: &dyn Fn(&[u8]) -> bool) -> Result<Vec<u8>, Error> {
+    copy_without(message, |field| {
+        field.number == number && matches!(field.content, Content::Bytes(bytes) if !keep(bytes))
+    })
+}
+
+fn copy_without(message: &[u8], is_removed: impl Fn(&Field<'_>) -> bool) -> Result<Vec<u8>, Error> {
     let mut out = Vec::with_capacity(message.len());
     for field in fields(message) {
         let field = field?;
-        if !matches!(field.content, Content::Bytes(bytes) if field.number == number && !keep(bytes)) {
+        if !is_removed(&field) {
             out.extend_from_slice(field.whole);
         }
     }
@@ -138,18 +145,12 @@ fn field<'m>(rest: &mut &'m [u8]) -> Result<Field<'m>, Error> {
     let number = u32::try_from(tag >> 3).map_err(|_| Error::new(ErrorKind::Protobuf, "field number"))?;
     let content = match tag & 7 {
         0 => Content::Number(varint(rest)?),
-        1 => {
-            take(rest, 8)?;
-            Content::Fixed
-        }
+        1 => take(rest, 8).map(|_| Content::Fixed)?,
         2 => {
             let length = usize::try_from(varint(rest)?).map_err(|_| Error::new(ErrorKind::Protobuf, "length"))?;
             Content::Bytes(take(rest, length)?)
         }
-        5 => {
-            take(rest, 4)?;
-            Content::Fixed
-        }
+        5 => take(rest, 4).map(|_| Content::Fixed)?,
         _ => return Err(Error::new(ErrorKind::Protobuf, "wire type")),
     };
     let whole = &start[..start.len() - rest.len()];

@@ -127,17 +127,17 @@ fn bare(mut bytes: &[u8]) -> Result<Value, Error> {
         return Err(Error::document(format!("format {version} is not supported")));
     }
     let schema = Schema::parse(bare_schema(version)).map_err(Error::document)?;
-    datum(&schema, bytes)
+    read_datum(&schema, bytes)
 }
 
-fn datum(schema: &Schema, mut bytes: &[u8]) -> Result<Value, Error> {
+/// Decodes a bare record, which must take all bytes.
+pub(super) fn read_datum(schema: &Schema, mut bytes: &[u8]) -> Result<Value, Error> {
     let reader = GenericDatumReader::builder(schema).build().map_err(Error::document)?;
-    let manifest = reader.read_value(&mut bytes).map_err(Error::document)?;
-    if bytes.is_empty() {
-        Ok(manifest)
-    } else {
-        Err(Error::document(format!("there are {} extra bytes after the record", bytes.len())))
+    let record = reader.read_value(&mut bytes).map_err(Error::document)?;
+    if !bytes.is_empty() {
+        return Err(Error::document(format!("there are {} extra bytes after the record", bytes.len())));
     }
+    Ok(record)
 }
 
 fn files<S: Into<Vec<String>>>(manifest: Manifest<S>) -> Vec<(Listed, String)> {

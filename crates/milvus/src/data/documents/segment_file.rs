@@ -2,7 +2,6 @@
 //!
 //! It is one bare Avro record, whose schema depends on the format version in the snapshot's JSON file.
 
-use apache_avro::reader::datum::GenericDatumReader;
 use apache_avro::types::Value;
 use apache_avro::util::max_allocation_bytes;
 use apache_avro::writer::datum::GenericDatumWriter;
@@ -10,6 +9,7 @@ use apache_avro::{Schema, from_value};
 use serde::Deserialize;
 use serde_json::json;
 
+use super::manifest::read_datum;
 use crate::Error;
 use crate::limits::MANIFEST_TEXT_BYTES_MAX;
 
@@ -72,17 +72,13 @@ impl SegmentFile {
     ///
     /// # Errors
     /// The reason why the file is invalid.
-    pub(crate) fn read(mut bytes: &[u8], format: i32) -> Result<SegmentFile, Error> {
+    pub(crate) fn read(bytes: &[u8], format: i32) -> Result<SegmentFile, Error> {
         max_allocation_bytes(MANIFEST_TEXT_BYTES_MAX);
         if !FORMATS.contains(&format) {
             return Err(Error::document(format!("snapshot format {format} is not supported")));
         }
         let schema = Schema::parse(schema(format)).map_err(Error::document)?;
-        let reader = GenericDatumReader::builder(&schema).build().map_err(Error::document)?;
-        let record = reader.read_value(&mut bytes).map_err(Error::document)?;
-        if !bytes.is_empty() {
-            return Err(Error::document(format!("there are {} extra bytes after the record", bytes.len())));
-        }
+        let record = read_datum(&schema, bytes)?;
         let segment = from_value::<Segment>(&record).map_err(Error::document)?;
         Ok(SegmentFile { schema, record, segment })
     }

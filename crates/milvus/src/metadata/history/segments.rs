@@ -79,7 +79,7 @@ impl Segments {
     /// Whether a collection, or one of its partitions, has a segment whose key may not count all its rows yet.
     pub(super) fn has_unflushed(&self, collection: CollectionId, partition: Option<PartitionId>) -> bool {
         let mut wanted = self.of(collection).filter(|(path, _)| partition.is_none_or(|id| id == path.partition));
-        wanted.any(|(_, segment)| matches!(segment.state, SegmentState::Growing | SegmentState::Sealed))
+        wanted.any(|(_, segment)| segment.state.is_open())
     }
 
     /// The totals of one segment.

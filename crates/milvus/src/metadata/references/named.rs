@@ -46,26 +46,22 @@ pub(super) fn of_segment(path: SegmentPath, segment: &proto::SegmentInfo, at: &O
         }
     }
     let manifest = manifest(&segment.manifest_path, at)?;
-    // With a manifest, text and JSON index files without a folder are in the segment's folder.
-    let own = |index: &str, field: i64, file: &str| match &manifest {
-        Some(ObjectName::Document(_, path)) => {
+    let name_file = |index: &str, field: i64, file: &str, of_build: &dyn Fn(Box<str>) -> ObjectName| match &manifest {
+        _ if is_full_stats_path(file) => written_statistics(file, at),
+        None => safe(file).map(of_build).map_err(Unnamed::without_rows),
+        // With a manifest, text and JSON index files without a folder are in the segment's folder.
+        Some(manifest) => {
+            let path = manifest.path(at);
             let folder = path.rsplit_once("/_metadata/").map(|(folder, _)| folder).unwrap_or_default();
-            let path = safe(&format!("{folder}/_stats/{index}.{field}/{file}"))?;
-            Ok(ObjectName::Listed(Listed::Statistics, path))
+            safe(&format!("{folder}/_stats/{index}.{field}/{file}"))
+                .map(|path| ObjectName::Listed(Listed::Statistics, path))
         }
-        _ => Err(Unnamed::Form(format!("`{file}` has no folder"))),
     };
     for (field, text) in &segment.text_stats_logs {
         let (build, version) = (BuildId(text.build_id), text.version);
         let build = StatsBuild { segment: path, field: FieldId(*field), build, version };
         for file in &text.files {
-            match (is_full_stats_path(file), &manifest) {
-                (true, _) => named.push((written_statistics(file, at)?, None)),
-                (false, None) => {
-                    named.push((ObjectName::TextIndex(build, safe(file).map_err(Unnamed::without_rows)?), None))
-                }
-                (false, Some(_)) => named.push((own("text_index", *field, file)?, None)),
-            }
+            named.push((name_file("text_index", *field, file, &|file| ObjectName::TextIndex(build, file))?, None));
         }
     }
     for (field, json) in &segment.json_key_stats {
@@ -73,14 +69,9 @@ pub(super) fn of_segment(path: SegmentPath, segment: &proto::SegmentInfo, at: &O
         let build = StatsBuild { segment: path, field: FieldId(*field), build, version };
         // Data format 1 uses the same paths as the original one.
         let format = (json.data_format > 1).then_some(json.data_format);
+        let of_build = |file| ObjectName::JsonStats(format, build, file);
         for file in &json.files {
-            match (is_full_stats_path(file), &manifest) {
-                (true, _) => named.push((written_statistics(file, at)?, None)),
-                (false, None) => {
-                    named.push((ObjectName::JsonStats(format, build, safe(file).map_err(Unnamed::without_rows)?), None))
-                }
-                (false, Some(_)) => named.push((own("json_stats", *field, file)?, None)),
-            }
+            named.push((name_file("json_stats", *field, file, &of_build)?, None));
         }
     }
     named.extend(manifest.map(|manifest| (manifest, None)));

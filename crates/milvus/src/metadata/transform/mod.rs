@@ -38,7 +38,7 @@ use crate::metadata::rebuild::Rebuild;
 use crate::metadata::roots::Roots;
 use crate::metadata::snapshot_jobs::JobCleanup;
 use crate::metadata::value::{BadValue, FILE_RESOURCE, SNAPSHOT_COMMITTED, SegmentState, TOMBSTONE, bad, message};
-use crate::metadata::wire::{edit_bytes, remove_fields, set_number};
+use crate::metadata::wire::{edit_all, edit_bytes, remove_fields, set_number};
 use crate::proto;
 
 /// Options of the transform.
@@ -157,11 +157,11 @@ impl Transform {
         let orphans = catalog
             .segments
             .iter()
-            .filter(|(path, segment)| options.queue != Queue::Kept && queue::is_open(segment) && !ends.contains(path));
+            .filter(|(path, segment)| options.queue != Queue::Kept && segment.state.is_open() && !ends.contains(path));
         let orphans = orphans.map(|(path, _)| path).collect();
 
         let open = catalog.compactions.iter().filter(|(_, task)| is_compaction_without_result(task.state));
-        let report = TransformReport::new(layout, catalog, &options);
+        let report = TransformReport::new(layout, catalog, &options, &imports);
         Transform {
             moved: options.to_root.as_ref().map(|root| layout.roots.moved_to(root.clone())),
             roots: layout.roots.clone(),
@@ -389,18 +389,13 @@ fn move_paths(key: &Key, value: &[u8], from: &ObjectRoot, to: &ObjectRoot) -> Re
         let below = path.contains('/').then(|| from.strip(path)).flatten()?;
         Some(to.written(below)).filter(|moved| moved != path).map(String::into_bytes)
     };
-    let mut new: Option<Vec<u8>> = None;
-    for path in paths {
-        new = edit_bytes(new.as_deref().unwrap_or(value), path, &mut moved_path)?.or(new);
-    }
+    let mut new = edit_all(value, paths, &mut moved_path)?;
     if matches!(key, Key::Segment(_)) {
         let mut moved_file = |file: &[u8]| {
             let is_full = std::str::from_utf8(file).is_ok_and(is_full_stats_path);
             if is_full { moved_path(file) } else { None }
         };
-        for path in STATS_FILES_OF_SEGMENT {
-            new = edit_bytes(new.as_deref().unwrap_or(value), path, &mut moved_file)?.or(new);
-        }
+        new = edit_all(new.as_deref().unwrap_or(value), &STATS_FILES_OF_SEGMENT, &mut moved_file)?.or(new);
         let mut manifest =
             |json: &[u8]| moved_manifest(std::str::from_utf8(json).ok()?, from, to).map(String::into_bytes);
         new = edit_bytes(new.as_deref().unwrap_or(value), &MANIFEST_OF_SEGMENT, &mut manifest)?.or(new);

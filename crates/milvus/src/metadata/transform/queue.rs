@@ -7,12 +7,12 @@
 use super::{ChangeReason, normalize_setting};
 use crate::Error;
 use crate::ids::HybridTs;
-use crate::metadata::catalog::is_finished_broadcast;
+use crate::metadata::broadcast::is_finished_task;
 use crate::metadata::key::{Key, LogKind};
 use crate::metadata::queue::QueueKind;
 use crate::metadata::segment::Segment;
-use crate::metadata::value::{SegmentLevel, SegmentState};
-use crate::metadata::wire::{edit_bytes, fields, has_field, read_number, set_number};
+use crate::metadata::value::SegmentLevel;
+use crate::metadata::wire::{edit_all, edit_bytes, fields, has_field, read_number, set_number};
 
 /// Field paths of positions.
 const POSITIONS_OF_SEGMENT: [&[u32]; 2] = [&[9], &[10]];
@@ -33,11 +33,9 @@ const WOODPECKER_IDENTITY: [&str; 4] = ["instance", "version", LOG_COUNTER, "quo
 pub(super) fn why_dropped(key: &Key, value: &[u8]) -> Option<ChangeReason> {
     match key {
         Key::Woodpecker(rest) if WOODPECKER_IDENTITY.contains(&rest.as_str()) => None,
-        Key::BroadcastTask(_) if is_finished_broadcast(key, value) => Some(ChangeReason::StreamingLog),
-        Key::Wal(..) => Some(ChangeReason::StreamingLog),
-        Key::BroadcastTask(_) => Some(ChangeReason::Broadcast),
+        Key::BroadcastTask(_) if !is_finished_task(value) => Some(ChangeReason::Broadcast),
+        Key::BroadcastTask(_) | Key::Wal(..) | Key::Woodpecker(_) => Some(ChangeReason::StreamingLog),
         Key::LoadTarget(_) => Some(ChangeReason::LoadTarget),
-        Key::Woodpecker(_) => Some(ChangeReason::StreamingLog),
         _ => None,
     }
 }
@@ -59,13 +57,7 @@ pub(super) fn reset(key: &Key, value: &[u8], kind: QueueKind) -> Result<Option<V
         Key::History(of, _) if matches!(**of, Key::Collection(..)) => {
             edit_bytes(value, &STARTS_OF_COLLECTION, &mut of_start)
         }
-        Key::Segment(_) => {
-            let mut new: Option<Vec<u8>> = None;
-            for path in POSITIONS_OF_SEGMENT {
-                new = edit_bytes(new.as_deref().unwrap_or(value), path, &mut of_position)?.or(new);
-            }
-            Ok(new)
-        }
+        Key::Segment(_) => edit_all(value, &POSITIONS_OF_SEGMENT, &mut of_position),
         _ => Ok(None),
     }
 }
@@ -107,16 +99,11 @@ pub(super) fn raise_log_counter(key: &Key, value: &[u8], least: u64) -> Option<V
     (last < least).then(|| least.to_string().into_bytes())
 }
 
-/// Whether a segment is not flushed yet.
-pub(super) fn is_open(segment: &Segment) -> bool {
-    matches!(segment.state, SegmentState::Growing | SegmentState::Sealed)
-}
-
 /// Whether all rows of a segment are only in the queue: it is growing and has no logs in object storage.
 pub(super) fn is_in_queue_alone(segment: &Segment) -> bool {
     let logs = segment.logs.get(&LogKind::Insert);
     let stored = logs.is_some_and(|fields| fields.values().any(|sum| sum.files > 0));
-    is_open(segment) && segment.level != SegmentLevel::L0 && segment.storage_version < 3 && !stored
+    segment.state.is_open() && segment.level != SegmentLevel::L0 && segment.storage_version < 3 && !stored
 }
 
 /// Whether a Woodpecker key is bound to a running process and must not be restored.

@@ -167,7 +167,12 @@ impl ChangeReason {
 }
 
 impl TransformReport {
-    pub(super) fn new(layout: &Layout, catalog: &Catalog, options: &Options) -> TransformReport {
+    pub(super) fn new(
+        layout: &Layout,
+        catalog: &Catalog,
+        options: &Options,
+        imports: &RestoredImports,
+    ) -> TransformReport {
         let lost = if options.queue == Queue::Kept { Vec::new() } else { lost_windows(catalog) };
         let broadcasts = if options.queue == Queue::Kept { BTreeSet::new() } else { catalog.broadcasts.clone() };
         let ttl = catalog.collections.iter().filter_map(|(id, c)| Some((catalog.name_of(*id), c.ttl_secs?)));
@@ -176,7 +181,6 @@ impl TransformReport {
         if options.downgrade || !options.snapshots.is_empty() {
             snapshot_restores.iter_mut().for_each(|restore| restore.snapshot = None);
         }
-        let imports = RestoredImports::new(layout, catalog, options);
         TransformReport {
             from_root: layout.roots.root.clone(),
             to_root: options.to_root.clone(),
