@@ -94,6 +94,12 @@ pub struct MilvusEvent {
     /// Its name before this change, if that was another.
     #[serde(skip)]
     pub renamed_from: Option<String>,
+    /// For a privilege: the object that it is on, such as `database.collection`.
+    #[serde(skip)]
+    pub granted_on: Option<String>,
+    /// For a drop: whether the only doubt about `rows` is that unflushed ones are not counted.
+    #[serde(skip)]
+    pub is_uncounted: bool,
 }
 
 impl MilvusEvent {
@@ -141,7 +147,7 @@ impl fmt::Display for MilvusEvent {
             (_, None) => write!(f, "{kind} `{name}` {action}")?,
         }
         match (rows, self.detail.as_str()) {
-            (_, super::tasks::UNCOUNTED) if self.rows == Some(0) => {
+            _ if self.is_uncounted && self.rows == Some(0) => {
                 write!(f, " (only unflushed rows, which are not counted)")
             }
             (None, "") => Ok(()),

@@ -20,8 +20,8 @@ pub(super) struct Inventory {
     pub(super) roots: Roots,
     pub(super) items: BTreeMap<ItemId, Item>,
     pub(super) segments: Segments,
-    /// Describes role and object by the ID of a grantee. Entries stay, since privileges may be deleted after them.
-    grantees: BTreeMap<String, String>,
+    /// The object of each grantee, and a description with its role. Entries stay: privileges may be deleted after them.
+    grantees: BTreeMap<String, (String, String)>,
     drops: BTreeMap<CollectionId, PossibleDrop>,
     pub(super) tasks: Tasks,
 }
@@ -140,7 +140,7 @@ impl Inventory {
             before.tasks.extend(self.tasks.set(id, raw));
         } else if let (Key::Grantee(role, kind, object), Some(id)) = (&key, raw) {
             let text = format!(" on {kind} `{object}` for role `{role}`");
-            self.grantees.insert(String::from_utf8_lossy(id).into_owned(), text);
+            self.grantees.insert(String::from_utf8_lossy(id).into_owned(), (object.clone(), text));
         } else if let Some(id) = ItemId::of(&key) {
             let Ok(value) = decode() else { return };
             let old = self.items.get(&id).cloned();
@@ -194,7 +194,12 @@ impl Inventory {
             ItemId::Collection(id) => self.count_rows(&mut event, *id, None),
             ItemId::Partition(collection, id) => self.count_rows(&mut event, *collection, Some(*id)),
             ItemId::Field(..) | ItemId::Index(..) => event.detail = self.describe(item),
-            ItemId::Privilege(grantee, _) => event.name += self.grantees.get(grantee).map_or("", String::as_str),
+            ItemId::Privilege(grantee, _) => {
+                if let Some((object, text)) = self.grantees.get(grantee) {
+                    event.name.push_str(text);
+                    event.granted_on = Some(object.clone());
+                }
+            }
             _ => {}
         }
         event
@@ -272,6 +277,8 @@ impl Inventory {
             first_revision: None,
             is_task: false,
             renamed_from: None,
+            granted_on: None,
+            is_uncounted: false,
         }
     }
 

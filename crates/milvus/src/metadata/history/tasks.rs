@@ -40,12 +40,15 @@ pub(super) struct CountDoubt {
 impl CountDoubt {
     /// Says so in the detail of an event.
     pub(super) fn explain(self, event: &mut MilvusEvent) {
-        event.detail = match (self.has_unflushed, self.has_deletes && event.rows > Some(0)) {
+        let counts_deleted = self.has_deletes && event.rows > Some(0);
+        let detail = match (self.has_unflushed, counts_deleted) {
             (false, false) => return,
-            (true, false) => UNCOUNTED.to_owned(),
-            (false, true) => "deleted rows are counted too".to_owned(),
-            (true, true) => format!("{UNCOUNTED}, but deleted ones are"),
+            (true, false) => "unflushed rows are not counted",
+            (false, true) => "deleted rows are counted too",
+            (true, true) => "unflushed rows are not counted, but deleted ones are",
         };
+        event.detail = detail.to_owned();
+        event.is_uncounted = !counts_deleted;
     }
 }
 
@@ -132,7 +135,7 @@ impl OpenTask {
             BroadcastKind::Job | BroadcastKind::Upkeep => false,
             BroadcastKind::CommitImport(_) | BroadcastKind::RollbackImport(_) | BroadcastKind::Backfill => false,
             BroadcastKind::DropCollection | BroadcastKind::AlterCollection if event.kind == Subject::Grant => {
-                self.names.iter().any(|name| event.name.contains(&format!(" `{name}` for role")))
+                event.granted_on.as_ref().is_some_and(|object| self.names.contains(object))
             }
             _ => event.collection_id.is_some() && event.collection_id == self.change.collection,
         }
@@ -169,6 +172,3 @@ impl OpenTask {
         true
     }
 }
-
-/// The detail of a drop whose number of rows is too small.
-pub(super) const UNCOUNTED: &str = "unflushed rows are not counted";
