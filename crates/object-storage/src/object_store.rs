@@ -7,9 +7,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use futures::StreamExt;
-use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 
 use crate::ErrorKind;
@@ -131,9 +131,6 @@ pub(crate) async fn empty(body: &impl ObjectStore, key: &Key) -> Result<ObjectRe
     Ok(ObjectReader { stat, bytes: futures::stream::empty().boxed() })
 }
 
-/// The result of one attempt.
-pub(crate) type StoreFuture<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
-
 /// Whether a store enforces create-if-absent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Conditional {
@@ -162,56 +159,54 @@ pub(crate) enum StoreId {
 }
 
 /// A store. Names include the bucket's prefix.
+#[async_trait]
 pub(crate) trait ObjectStore: Send + Sync + 'static {
     /// Opens an object for reading. Fails with [`crate::bucket::ErrorKind::NotFound`] if it does not exist.
-    fn read<'a>(&'a self, key: &'a Key, range: ByteRange) -> BoxFuture<'a, Result<ObjectReader, StoreError>>;
+    async fn read(&self, key: &Key, range: ByteRange) -> Result<ObjectReader, StoreError>;
     /// Returns an object's metadata, or `None` if it does not exist.
-    fn stat<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Option<Stat>, StoreError>>;
+    async fn stat(&self, key: &Key) -> Result<Option<Stat>, StoreError>;
     /// Writes an object atomically and durably.
-    fn put<'a>(&'a self, key: &'a Key, bytes: Bytes) -> BoxFuture<'a, Result<(), StoreError>>;
+    async fn put(&self, key: &Key, bytes: Bytes) -> Result<(), StoreError>;
     /// Writes an object unless the name exists. Returns `false` if it does.
-    fn create<'a>(&'a self, key: &'a Key, bytes: Bytes) -> BoxFuture<'a, Result<bool, StoreError>>;
+    async fn create(&self, key: &Key, bytes: Bytes) -> Result<bool, StoreError>;
     /// Starts an object that is uploaded in parts of `part` bytes.
-    fn write<'a>(&'a self, key: &'a Key, part: usize) -> BoxFuture<'a, Result<Box<dyn Parts>, StoreError>>;
+    async fn write(&self, key: &Key, part: usize) -> Result<Box<dyn Parts>, StoreError>;
     /// Lists names that start with `prefix`, which can be any text, byte for byte and in the store's order.
-    fn list<'a>(
-        &'a self,
-        prefix: &'a str,
-    ) -> BoxFuture<'a, Result<BoxStream<'static, Result<Listed, StoreError>>, StoreError>>;
+    async fn list(&self, prefix: &str) -> Result<BoxStream<'static, Result<Listed, StoreError>>, StoreError>;
     /// The same store, asked to begin its listings after this name. Returns `None` if there is no way to ask for that.
     fn listing_after(&self, _name: &str) -> Option<Arc<dyn ObjectStore>> {
         None
     }
     /// Whether any name starts with `prefix`. Returns `None` if the store has no cheaper way than a listing.
-    fn has_any<'a>(&'a self, _prefix: &'a str) -> StoreFuture<'a, Option<bool>> {
-        Box::pin(async { Ok(None) })
+    async fn has_any(&self, _prefix: &str) -> Result<Option<bool>, StoreError> {
+        Ok(None)
     }
     /// Lists the folders directly under `prefix`, which is empty or ends in `/`. Returns `None` if the store can't do
     /// this.
-    fn folders<'a>(&'a self, _prefix: &'a str) -> BoxFuture<'a, Result<Option<Vec<String>>, StoreError>> {
-        Box::pin(async { Ok(None) })
+    async fn folders(&self, _prefix: &str) -> Result<Option<Vec<String>>, StoreError> {
+        Ok(None)
     }
     /// Lists the unfinished uploads of names that start with `prefix`, with retries. Returns `None` if the store can't
     /// do this.
-    fn unfinished_uploads<'a>(&'a self, _prefix: &'a str) -> StoreFuture<'a, Option<Vec<UnfinishedUpload>>> {
-        Box::pin(async { Ok(None) })
+    async fn unfinished_uploads(&self, _prefix: &str) -> Result<Option<Vec<UnfinishedUpload>>, StoreError> {
+        Ok(None)
     }
     /// Deletes an object. Succeeds if it does not exist.
-    fn delete<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<(), StoreError>>;
+    async fn delete(&self, key: &Key) -> Result<(), StoreError>;
     /// Deletes objects with one request. Returns `false` if the store can't do this, or any of them may remain.
-    fn delete_batch<'a>(&'a self, _keys: &'a [Key]) -> StoreFuture<'a, bool> {
-        Box::pin(async { Ok(false) })
+    async fn delete_batch(&self, _keys: &[Key]) -> Result<bool, StoreError> {
+        Ok(false)
     }
     /// Locks an existing object for at least the days of `lock` from now.
-    fn extend_lock<'a>(&'a self, _key: &'a Key, _lock: ObjectLock) -> StoreFuture<'a, ()> {
-        Box::pin(async { Err(StoreError::permanent(ErrorKind::Config, "Object Lock is supported only for S3")) })
+    async fn extend_lock(&self, _key: &Key, _lock: ObjectLock) -> Result<(), StoreError> {
+        Err(StoreError::permanent(ErrorKind::Config, "Object Lock is supported only for S3"))
     }
     /// Copies an object within the store. Returns `false` if the store can't copy from this source.
-    fn copy<'a>(&'a self, from: CopySource<'a>, key: &'a Key) -> BoxFuture<'a, Result<bool, StoreError>>;
+    async fn copy(&self, from: CopySource<'_>, key: &Key) -> Result<bool, StoreError>;
     /// Creates the bucket itself.
-    fn create_bucket(&self) -> StoreFuture<'_, ()> {
+    async fn create_bucket(&self) -> Result<(), StoreError> {
         let cause = "this store has no buckets to create";
-        Box::pin(async move { Err(StoreError::permanent(ErrorKind::Config, cause)) })
+        Err(StoreError::permanent(ErrorKind::Config, cause))
     }
     /// Returns why the store can't hold this name, if known. A write may reveal further restrictions.
     fn cannot_hold(&self, _key: &Key) -> Option<&'static str> {
@@ -246,11 +241,12 @@ pub(crate) trait ObjectStore: Send + Sync + 'static {
 }
 
 /// A multipart upload. The object becomes visible when [`Parts::finish`] succeeds.
+#[async_trait]
 pub(crate) trait Parts: Send {
     /// Uploads a part.
-    fn push(&mut self, part: Bytes) -> BoxFuture<'_, Result<(), StoreError>>;
+    async fn push(&mut self, part: Bytes) -> Result<(), StoreError>;
     /// Makes the object visible and durable.
-    fn finish(&mut self) -> BoxFuture<'_, Result<(), StoreError>>;
+    async fn finish(&mut self) -> Result<(), StoreError>;
     /// Deletes the uploaded parts.
-    fn abort(&mut self) -> BoxFuture<'_, Result<(), StoreError>>;
+    async fn abort(&mut self) -> Result<(), StoreError>;
 }

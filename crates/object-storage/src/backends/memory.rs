@@ -5,17 +5,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
+use async_trait::async_trait;
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::StreamExt;
 use futures::stream::BoxStream;
-use futures::{FutureExt, StreamExt};
 
 use crate::ErrorKind;
 use crate::key::Key;
 use crate::limits::BUFFER_BYTES;
-use crate::object_store::{
-    ByteRange, Conditional, CopySource, Entry, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreFuture,
-};
+use crate::object_store::{ByteRange, Conditional, CopySource, Entry, Listed, ObjectReader, ObjectStore, Parts, Stat};
 use crate::store_error::StoreError;
 
 /// All objects of a store by name. Accepts any name that an object store supports.
@@ -45,70 +43,56 @@ impl Memory {
     }
 }
 
+#[async_trait]
 impl ObjectStore for Memory {
-    fn read<'a>(&'a self, key: &'a Key, range: ByteRange) -> StoreFuture<'a, ObjectReader> {
+    async fn read(&self, key: &Key, range: ByteRange) -> Result<ObjectReader, StoreError> {
         let found = self.kept().objects.get(key.as_str()).cloned();
-        async move {
-            let (stat, bytes) =
-                found.ok_or_else(|| StoreError::permanent(ErrorKind::NotFound, "the object does not exist"))?;
-            let span = range.within(stat.len);
-            let mut rest = bytes.slice(span.start as usize..span.end as usize);
-            let pieces =
-                std::iter::from_fn(move || (!rest.is_empty()).then(|| Ok(rest.split_to(rest.len().min(BUFFER_BYTES)))));
-            Ok(ObjectReader { stat, bytes: futures::stream::iter(pieces).boxed() })
+        let (stat, bytes) =
+            found.ok_or_else(|| StoreError::permanent(ErrorKind::NotFound, "the object does not exist"))?;
+        let span = range.within(stat.len);
+        let mut rest = bytes.slice(span.start as usize..span.end as usize);
+        let pieces =
+            std::iter::from_fn(move || (!rest.is_empty()).then(|| Ok(rest.split_to(rest.len().min(BUFFER_BYTES)))));
+        Ok(ObjectReader { stat, bytes: futures::stream::iter(pieces).boxed() })
+    }
+
+    async fn stat(&self, key: &Key) -> Result<Option<Stat>, StoreError> {
+        Ok(self.kept().objects.get(key.as_str()).map(|(stat, _)| stat.clone()))
+    }
+
+    async fn put(&self, key: &Key, bytes: Bytes) -> Result<(), StoreError> {
+        self.kept().put(key, bytes);
+        Ok(())
+    }
+
+    async fn create(&self, key: &Key, bytes: Bytes) -> Result<bool, StoreError> {
+        let mut kept = self.kept();
+        if kept.objects.contains_key(key.as_str()) {
+            return Ok(false);
         }
-        .boxed()
+        kept.put(key, bytes);
+        Ok(true)
     }
 
-    fn stat<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, Option<Stat>> {
-        let stat = self.kept().objects.get(key.as_str()).map(|(stat, _)| stat.clone());
-        async move { Ok(stat) }.boxed()
+    async fn write(&self, key: &Key, _part: usize) -> Result<Box<dyn Parts>, StoreError> {
+        Ok(Box::new(MemoryParts { memory: self.clone(), key: key.clone(), gathered: Vec::new() }))
     }
 
-    fn put<'a>(&'a self, key: &'a Key, bytes: Bytes) -> StoreFuture<'a, ()> {
-        async move {
-            self.kept().put(key, bytes);
-            Ok(())
-        }
-        .boxed()
-    }
-
-    fn create<'a>(&'a self, key: &'a Key, bytes: Bytes) -> StoreFuture<'a, bool> {
-        async move {
-            let mut kept = self.kept();
-            if kept.objects.contains_key(key.as_str()) {
-                return Ok(false);
-            }
-            kept.put(key, bytes);
-            Ok(true)
-        }
-        .boxed()
-    }
-
-    fn write<'a>(&'a self, key: &'a Key, _part: usize) -> StoreFuture<'a, Box<dyn Parts>> {
-        let parts: Box<dyn Parts> =
-            Box::new(MemoryParts { memory: self.clone(), key: key.clone(), gathered: Vec::new() });
-        async move { Ok(parts) }.boxed()
-    }
-
-    fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, BoxStream<'static, Result<Listed, StoreError>>> {
+    async fn list(&self, prefix: &str) -> Result<BoxStream<'static, Result<Listed, StoreError>>, StoreError> {
         let kept = self.kept();
         let below = kept.objects.range(prefix.to_owned()..).take_while(|(key, _)| key.starts_with(prefix));
         let listed: Vec<_> =
             below.map(|(key, (stat, _))| Ok(Listed::Object(Entry { key: key.clone(), stat: stat.clone() }))).collect();
-        async move { Ok(futures::stream::iter(listed).boxed()) }.boxed()
+        Ok(futures::stream::iter(listed).boxed())
     }
 
-    fn delete<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, ()> {
-        async move {
-            self.kept().objects.remove(key.as_str());
-            Ok(())
-        }
-        .boxed()
+    async fn delete(&self, key: &Key) -> Result<(), StoreError> {
+        self.kept().objects.remove(key.as_str());
+        Ok(())
     }
 
-    fn copy<'a>(&'a self, _from: CopySource<'a>, _key: &'a Key) -> StoreFuture<'a, bool> {
-        async move { Ok(false) }.boxed()
+    async fn copy(&self, _from: CopySource<'_>, _key: &Key) -> Result<bool, StoreError> {
+        Ok(false)
     }
 
     fn conditional(&self) -> Conditional {
@@ -122,29 +106,21 @@ struct MemoryParts {
     gathered: Vec<u8>,
 }
 
+#[async_trait]
 impl Parts for MemoryParts {
-    fn push(&mut self, part: Bytes) -> BoxFuture<'_, Result<(), StoreError>> {
-        async move {
-            self.gathered.extend_from_slice(&part);
-            Ok(())
-        }
-        .boxed()
+    async fn push(&mut self, part: Bytes) -> Result<(), StoreError> {
+        self.gathered.extend_from_slice(&part);
+        Ok(())
     }
 
-    fn finish(&mut self) -> BoxFuture<'_, Result<(), StoreError>> {
-        async move {
-            let whole = std::mem::take(&mut self.gathered);
-            self.memory.kept().put(&self.key, whole.into());
-            Ok(())
-        }
-        .boxed()
+    async fn finish(&mut self) -> Result<(), StoreError> {
+        let whole = std::mem::take(&mut self.gathered);
+        self.memory.kept().put(&self.key, whole.into());
+        Ok(())
     }
 
-    fn abort(&mut self) -> BoxFuture<'_, Result<(), StoreError>> {
-        async move {
-            self.gathered.clear();
-            Ok(())
-        }
-        .boxed()
+    async fn abort(&mut self) -> Result<(), StoreError> {
+        self.gathered.clear();
+        Ok(())
     }
 }

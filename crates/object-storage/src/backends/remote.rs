@@ -6,11 +6,11 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use async_trait::async_trait;
 use base64::Engine;
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::StreamExt;
 use futures::stream::BoxStream;
-use futures::{FutureExt, StreamExt};
 use opendal::layers::{RetryEvent, RetryLayer};
 use opendal::options::{ListOptions, WriteOptions};
 use opendal::{HttpTransporter, Metadata, OperationContext, Operator, Writer, services};
@@ -29,8 +29,7 @@ use crate::config::BucketConfig;
 use crate::key::Key;
 use crate::limits::{PARTS_AT_ONCE, THROTTLED_MAX};
 use crate::object_store::{
-    ByteRange, Conditional, CopySource, Entry, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreFuture, StoreId,
-    empty,
+    ByteRange, Conditional, CopySource, Entry, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreId, empty,
 };
 use crate::store_error::StoreError;
 
@@ -192,149 +191,122 @@ fn path(key: &Key) -> Result<std::borrow::Cow<'_, str>, StoreError> {
     }
 }
 
+#[async_trait]
 impl ObjectStore for Remote {
-    fn read<'a>(&'a self, key: &'a Key, range: ByteRange) -> StoreFuture<'a, ObjectReader> {
-        async move {
-            let reader = self.once.reader(&path(key)?).await.map_err(|error| fault(&error))?;
-            let asked = match range.end {
-                Some(end) => (range.start..end).into(),
-                None => opendal::BytesRange::from(range.start..),
-            };
-            if range.end.is_some_and(|end| end <= range.start) {
-                return empty(self, key).await;
-            }
-            let mut stream = reader.into_bytes_stream(asked).await.map_err(|error| fault(&error))?;
-            match stream.metadata().await {
-                Ok(metadata) => {
-                    let bytes = stream.map(|piece| piece.map_err(|error| StoreError::transient(chain(&error)))).boxed();
-                    Ok(ObjectReader { stat: stat_of(&metadata), bytes })
-                }
-                Err(error) if is_behind_the_end(&error) => empty(self, key).await,
-                Err(error) => Err(fault(&error)),
-            }
+    async fn read(&self, key: &Key, range: ByteRange) -> Result<ObjectReader, StoreError> {
+        let reader = self.once.reader(&path(key)?).await.map_err(|error| fault(&error))?;
+        let asked = match range.end {
+            Some(end) => (range.start..end).into(),
+            None => opendal::BytesRange::from(range.start..),
+        };
+        if range.end.is_some_and(|end| end <= range.start) {
+            return empty(self, key).await;
         }
-        .boxed()
-    }
-
-    fn stat<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, Option<Stat>> {
-        async move {
-            match self.once.stat(&path(key)?).await {
-                Ok(metadata) => Ok(Some(stat_of(&metadata))),
-                Err(error) if error.kind() == opendal::ErrorKind::NotFound => Ok(None),
-                Err(error) => Err(fault(&error)),
+        let mut stream = reader.into_bytes_stream(asked).await.map_err(|error| fault(&error))?;
+        match stream.metadata().await {
+            Ok(metadata) => {
+                let bytes = stream.map(|piece| piece.map_err(|error| StoreError::transient(chain(&error)))).boxed();
+                Ok(ObjectReader { stat: stat_of(&metadata), bytes })
             }
+            Err(error) if is_behind_the_end(&error) => empty(self, key).await,
+            Err(error) => Err(fault(&error)),
         }
-        .boxed()
     }
 
-    fn put<'a>(&'a self, key: &'a Key, bytes: Bytes) -> StoreFuture<'a, ()> {
-        async move { self.once.write(&path(key)?, bytes).await.map(|_| ()).map_err(|error| fault(&error)) }.boxed()
-    }
-
-    fn create<'a>(&'a self, key: &'a Key, bytes: Bytes) -> StoreFuture<'a, bool> {
-        async move {
-            let options = WriteOptions { if_not_exists: true, ..WriteOptions::default() };
-            match self.once.write_options(&path(key)?, bytes, options).await {
-                Ok(_) => Ok(true),
-                Err(error)
-                    if matches!(
-                        error.kind(),
-                        opendal::ErrorKind::ConditionNotMatch | opendal::ErrorKind::AlreadyExists
-                    ) =>
-                {
-                    Ok(false)
-                }
-                Err(error) => Err(create_fault(&error)),
-            }
+    async fn stat(&self, key: &Key) -> Result<Option<Stat>, StoreError> {
+        match self.once.stat(&path(key)?).await {
+            Ok(metadata) => Ok(Some(stat_of(&metadata))),
+            Err(error) if error.kind() == opendal::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(fault(&error)),
         }
-        .boxed()
     }
 
-    fn write<'a>(&'a self, key: &'a Key, _part: usize) -> StoreFuture<'a, Box<dyn Parts>> {
-        async move {
-            // Without a chunk size, each push is one part.
-            let mut options = WriteOptions { concurrent: PARTS_AT_ONCE, ..WriteOptions::default() };
-            if matches!(self.store, StoreId::Other { scheme: "gs", .. }) {
-                options.if_version_not_match = Some(NO_GENERATION.into());
+    async fn put(&self, key: &Key, bytes: Bytes) -> Result<(), StoreError> {
+        self.once.write(&path(key)?, bytes).await.map(|_| ()).map_err(|error| fault(&error))
+    }
+
+    async fn create(&self, key: &Key, bytes: Bytes) -> Result<bool, StoreError> {
+        let options = WriteOptions { if_not_exists: true, ..WriteOptions::default() };
+        match self.once.write_options(&path(key)?, bytes, options).await {
+            Ok(_) => Ok(true),
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    opendal::ErrorKind::ConditionNotMatch | opendal::ErrorKind::AlreadyExists
+                ) =>
+            {
+                Ok(false)
             }
-            let (again, gave_up) = with_retries(&self.once, self.attempts);
-            let writer = again.writer_options(&path(key)?, options).await.map_err(|error| fault(&error))?;
-            Ok(Box::new(RemoteParts { writer, gave_up }) as Box<dyn Parts>)
+            Err(error) => Err(create_fault(&error)),
         }
-        .boxed()
     }
 
-    fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, BoxStream<'static, Result<Listed, StoreError>>> {
-        async move {
-            let options = ListOptions { recursive: true, ..ListOptions::default() };
-            let lister =
-                self.again.lister_options(&passed_prefix(prefix), options).await.map_err(|error| fault(&error))?;
-            let listed = lister.filter_map(async |entry| match entry {
-                // Common prefixes, not objects.
-                Ok(entry) if !entry.metadata().is_file() => None,
-                Ok(entry) => {
-                    let stat = stat_of(entry.metadata());
-                    Some(Ok(Listed::Object(Entry { key: true_name(entry.path()).into_owned(), stat })))
-                }
-                Err(error) => Some(Err(fault(&error))),
-            });
-            Ok(listed.boxed())
+    async fn write(&self, key: &Key, _part: usize) -> Result<Box<dyn Parts>, StoreError> {
+        // Without a chunk size, each push is one part.
+        let mut options = WriteOptions { concurrent: PARTS_AT_ONCE, ..WriteOptions::default() };
+        if matches!(self.store, StoreId::Other { scheme: "gs", .. }) {
+            options.if_version_not_match = Some(NO_GENERATION.into());
         }
-        .boxed()
+        let (again, gave_up) = with_retries(&self.once, self.attempts);
+        let writer = again.writer_options(&path(key)?, options).await.map_err(|error| fault(&error))?;
+        Ok(Box::new(RemoteParts { writer, gave_up }) as Box<dyn Parts>)
     }
 
-    fn folders<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Option<Vec<String>>> {
-        async move {
-            let mut lister = self
-                .again
-                .lister_options(&passed_prefix(prefix), ListOptions::default())
-                .await
-                .map_err(|error| fault(&error))?;
-            let mut folders = Vec::new();
-            while let Some(entry) = lister.next().await {
-                let entry = entry.map_err(|error| fault(&error))?;
-                let name = entry.path().strip_prefix(prefix).and_then(|rest| rest.strip_suffix('/'));
-                folders.extend(name.filter(|name| !name.is_empty() && !name.contains('/')).map(str::to_owned));
+    async fn list(&self, prefix: &str) -> Result<BoxStream<'static, Result<Listed, StoreError>>, StoreError> {
+        let options = ListOptions { recursive: true, ..ListOptions::default() };
+        let lister = self.again.lister_options(&passed_prefix(prefix), options).await.map_err(|error| fault(&error))?;
+        let listed = lister.filter_map(async |entry| match entry {
+            // Common prefixes, not objects.
+            Ok(entry) if !entry.metadata().is_file() => None,
+            Ok(entry) => {
+                let stat = stat_of(entry.metadata());
+                Some(Ok(Listed::Object(Entry { key: true_name(entry.path()).into_owned(), stat })))
             }
-            Ok(Some(folders))
+            Err(error) => Some(Err(fault(&error))),
+        });
+        Ok(listed.boxed())
+    }
+
+    async fn folders(&self, prefix: &str) -> Result<Option<Vec<String>>, StoreError> {
+        let mut lister = self
+            .again
+            .lister_options(&passed_prefix(prefix), ListOptions::default())
+            .await
+            .map_err(|error| fault(&error))?;
+        let mut folders = Vec::new();
+        while let Some(entry) = lister.next().await {
+            let entry = entry.map_err(|error| fault(&error))?;
+            let name = entry.path().strip_prefix(prefix).and_then(|rest| rest.strip_suffix('/'));
+            folders.extend(name.filter(|name| !name.is_empty() && !name.contains('/')).map(str::to_owned));
         }
-        .boxed()
+        Ok(Some(folders))
     }
 
-    fn delete<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, ()> {
-        async move { self.once.delete(&path(key)?).await.map_err(|error| fault(&error)) }.boxed()
+    async fn delete(&self, key: &Key) -> Result<(), StoreError> {
+        self.once.delete(&path(key)?).await.map_err(|error| fault(&error))
     }
 
-    fn copy<'a>(&'a self, from: CopySource<'a>, key: &'a Key) -> StoreFuture<'a, bool> {
-        async move {
-            if from.body.store() != self.store {
-                return Ok(false);
-            }
-            match self.once.copy(&path(from.key)?, &path(key)?).await {
-                Ok(_) => Ok(true),
-                Err(error) if error.kind() == opendal::ErrorKind::Unsupported => Ok(false),
-                // A copy may need more permissions than reading and writing: the caller streams it instead.
-                Err(error) if fault(&error).kind == ErrorKind::Denied => Ok(false),
-                Err(error) => Err(fault(&error)),
-            }
+    async fn copy(&self, from: CopySource<'_>, key: &Key) -> Result<bool, StoreError> {
+        if from.body.store() != self.store {
+            return Ok(false);
         }
-        .boxed()
+        match self.once.copy(&path(from.key)?, &path(key)?).await {
+            Ok(_) => Ok(true),
+            Err(error) if error.kind() == opendal::ErrorKind::Unsupported => Ok(false),
+            // A copy may need more permissions than reading and writing: the caller streams it instead.
+            Err(error) if fault(&error).kind == ErrorKind::Denied => Ok(false),
+            Err(error) => Err(fault(&error)),
+        }
     }
 
-    fn create_bucket(&self) -> StoreFuture<'_, ()> {
-        async move {
-            if !matches!(self.store, StoreId::Other { scheme: "az", .. }) {
-                return Err(StoreError::permanent(
-                    ErrorKind::Config,
-                    "Google creates a bucket only for a named project",
-                ));
-            }
-            match self.once.write(CONTAINER, Bytes::new()).await {
-                Err(error) if ErrorMessage::of(&error).code != "ContainerAlreadyExists" => Err(fault(&error)),
-                _ => Ok(()),
-            }
+    async fn create_bucket(&self) -> Result<(), StoreError> {
+        if !matches!(self.store, StoreId::Other { scheme: "az", .. }) {
+            return Err(StoreError::permanent(ErrorKind::Config, "Google creates a bucket only for a named project"));
         }
-        .boxed()
+        match self.once.write(CONTAINER, Bytes::new()).await {
+            Err(error) if ErrorMessage::of(&error).code != "ContainerAlreadyExists" => Err(fault(&error)),
+            _ => Ok(()),
+        }
     }
 
     fn cannot_hold(&self, key: &Key) -> Option<&'static str> {
@@ -365,17 +337,18 @@ async fn until_given_up<T>(
     }
 }
 
+#[async_trait]
 impl Parts for RemoteParts {
-    fn push(&mut self, part: Bytes) -> BoxFuture<'_, Result<(), StoreError>> {
-        async move { until_given_up(&mut self.gave_up, self.writer.write(part)).await }.boxed()
+    async fn push(&mut self, part: Bytes) -> Result<(), StoreError> {
+        until_given_up(&mut self.gave_up, self.writer.write(part)).await
     }
 
-    fn finish(&mut self) -> BoxFuture<'_, Result<(), StoreError>> {
-        async move { until_given_up(&mut self.gave_up, self.writer.close()).await }.boxed()
+    async fn finish(&mut self) -> Result<(), StoreError> {
+        until_given_up(&mut self.gave_up, self.writer.close()).await
     }
 
-    fn abort(&mut self) -> BoxFuture<'_, Result<(), StoreError>> {
-        async move { self.writer.abort().await.map_err(|error| fault(&error)) }.boxed()
+    async fn abort(&mut self) -> Result<(), StoreError> {
+        self.writer.abort().await.map_err(|error| fault(&error))
     }
 }
 

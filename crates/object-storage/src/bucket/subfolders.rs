@@ -4,15 +4,14 @@ use std::future::ready;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
-use futures::{FutureExt, StreamExt, TryStreamExt};
+use futures::{StreamExt, TryStreamExt};
 
 use super::Bucket;
 use crate::key::Key;
-use crate::object_store::{
-    ByteRange, Conditional, CopySource, Entry, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreFuture,
-};
+use crate::object_store::{ByteRange, Conditional, CopySource, Entry, Listed, ObjectReader, ObjectStore, Parts, Stat};
 use crate::store_error::StoreError;
 
 impl Bucket {
@@ -107,8 +106,40 @@ impl Subfolders {
         }
         Ok(keys.into_iter().next().unwrap_or_else(|| key.clone()))
     }
+}
 
-    async fn list_all(&self, prefix: &str) -> Result<BoxStream<'static, Result<Listed, StoreError>>, StoreError> {
+#[async_trait]
+impl ObjectStore for Subfolders {
+    async fn read(&self, key: &Key, range: ByteRange) -> Result<ObjectReader, StoreError> {
+        let real = self.locate(key).await?;
+        self.inner.read(&real, range).await
+    }
+
+    async fn stat(&self, key: &Key) -> Result<Option<Stat>, StoreError> {
+        for real in self.places.list_keys(key) {
+            if let Some(stat) = self.inner.stat(&real).await? {
+                return Ok(Some(stat));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn put(&self, key: &Key, bytes: Bytes) -> Result<(), StoreError> {
+        let real = self.locate(key).await?;
+        self.inner.put(&real, bytes).await
+    }
+
+    async fn create(&self, key: &Key, bytes: Bytes) -> Result<bool, StoreError> {
+        let real = self.locate(key).await?;
+        self.inner.create(&real, bytes).await
+    }
+
+    async fn write(&self, key: &Key, part: usize) -> Result<Box<dyn Parts>, StoreError> {
+        let real = self.locate(key).await?;
+        self.inner.write(&real, part).await
+    }
+
+    async fn list(&self, prefix: &str) -> Result<BoxStream<'static, Result<Listed, StoreError>>, StoreError> {
         let places = self.places.clone();
         let includes_top = places.subfolders.iter().any(String::is_empty);
         let is_at_top = move |listed: &Listed| {
@@ -128,69 +159,16 @@ impl Subfolders {
         }
         Ok(all)
     }
-}
 
-impl ObjectStore for Subfolders {
-    fn read<'a>(&'a self, key: &'a Key, range: ByteRange) -> StoreFuture<'a, ObjectReader> {
-        async move {
-            let real = self.locate(key).await?;
-            self.inner.read(&real, range).await
+    async fn delete(&self, key: &Key) -> Result<(), StoreError> {
+        for real in self.places.list_keys(key) {
+            self.inner.delete(&real).await?;
         }
-        .boxed()
+        Ok(())
     }
 
-    fn stat<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, Option<Stat>> {
-        async move {
-            for real in self.places.list_keys(key) {
-                if let Some(stat) = self.inner.stat(&real).await? {
-                    return Ok(Some(stat));
-                }
-            }
-            Ok(None)
-        }
-        .boxed()
-    }
-
-    fn put<'a>(&'a self, key: &'a Key, bytes: Bytes) -> StoreFuture<'a, ()> {
-        async move {
-            let real = self.locate(key).await?;
-            self.inner.put(&real, bytes).await
-        }
-        .boxed()
-    }
-
-    fn create<'a>(&'a self, key: &'a Key, bytes: Bytes) -> StoreFuture<'a, bool> {
-        async move {
-            let real = self.locate(key).await?;
-            self.inner.create(&real, bytes).await
-        }
-        .boxed()
-    }
-
-    fn write<'a>(&'a self, key: &'a Key, part: usize) -> StoreFuture<'a, Box<dyn Parts>> {
-        async move {
-            let real = self.locate(key).await?;
-            self.inner.write(&real, part).await
-        }
-        .boxed()
-    }
-
-    fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, BoxStream<'static, Result<Listed, StoreError>>> {
-        self.list_all(prefix).boxed()
-    }
-
-    fn delete<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, ()> {
-        async move {
-            for real in self.places.list_keys(key) {
-                self.inner.delete(&real).await?;
-            }
-            Ok(())
-        }
-        .boxed()
-    }
-
-    fn copy<'a>(&'a self, _from: CopySource<'a>, _key: &'a Key) -> StoreFuture<'a, bool> {
-        async move { Ok(false) }.boxed()
+    async fn copy(&self, _from: CopySource<'_>, _key: &Key) -> Result<bool, StoreError> {
+        Ok(false)
     }
 
     fn cannot_hold(&self, key: &Key) -> Option<&'static str> {

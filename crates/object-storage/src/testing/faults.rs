@@ -8,16 +8,16 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use async_trait::async_trait;
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::StreamExt;
 use futures::stream::BoxStream;
-use futures::{FutureExt, StreamExt};
 
 use crate::ErrorKind;
 use crate::bucket::Bucket;
 use crate::key::Key;
 use crate::object_store::{
-    ByteRange, Conditional, CopySource, Entry, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreFuture, StoreId,
+    ByteRange, Conditional, CopySource, Entry, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreId,
 };
 use crate::store_error::{Action, StoreError};
 
@@ -294,126 +294,100 @@ struct FaultBody {
     faults: FaultInjector,
 }
 
+#[async_trait]
 impl ObjectStore for FaultBody {
-    fn read<'a>(&'a self, key: &'a Key, range: ByteRange) -> StoreFuture<'a, ObjectReader> {
-        async move {
-            let fault = self.faults.meet(Action::Read, key.as_str());
-            before(fault).await?;
-            self.faults.wait_for_transfer().await;
-            let opened = self.inner.read(key, range).await?;
-            after(fault)?;
-            let half = range.within(opened.stat.len);
-            let half = (half.end - half.start) / 2;
-            Ok(match fault {
-                Some(Fault::Reset) => ObjectReader { bytes: cut(opened.bytes, half, true), ..opened },
-                Some(Fault::Truncated) => ObjectReader { bytes: cut(opened.bytes, half, false), ..opened },
-                _ => opened,
-            })
-        }
-        .boxed()
+    async fn read(&self, key: &Key, range: ByteRange) -> Result<ObjectReader, StoreError> {
+        let fault = self.faults.meet(Action::Read, key.as_str());
+        before(fault).await?;
+        self.faults.wait_for_transfer().await;
+        let opened = self.inner.read(key, range).await?;
+        after(fault)?;
+        let half = range.within(opened.stat.len);
+        let half = (half.end - half.start) / 2;
+        Ok(match fault {
+            Some(Fault::Reset) => ObjectReader { bytes: cut(opened.bytes, half, true), ..opened },
+            Some(Fault::Truncated) => ObjectReader { bytes: cut(opened.bytes, half, false), ..opened },
+            _ => opened,
+        })
     }
 
-    fn stat<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, Option<Stat>> {
-        async move {
-            let fault = self.faults.meet(Action::Stat, key.as_str());
-            before(fault).await?;
-            let stat = self.inner.stat(key).await?;
-            after(fault).map(|()| stat)
-        }
-        .boxed()
+    async fn stat(&self, key: &Key) -> Result<Option<Stat>, StoreError> {
+        let fault = self.faults.meet(Action::Stat, key.as_str());
+        before(fault).await?;
+        let stat = self.inner.stat(key).await?;
+        after(fault).map(|()| stat)
     }
 
-    fn put<'a>(&'a self, key: &'a Key, bytes: Bytes) -> StoreFuture<'a, ()> {
-        async move {
-            let fault = self.faults.meet(Action::Write, key.as_str());
-            before(fault).await?;
-            self.faults.wait_for_transfer().await;
-            self.inner.put(key, bytes).await?;
-            self.faults.wrote(key);
-            after(fault)
-        }
-        .boxed()
+    async fn put(&self, key: &Key, bytes: Bytes) -> Result<(), StoreError> {
+        let fault = self.faults.meet(Action::Write, key.as_str());
+        before(fault).await?;
+        self.faults.wait_for_transfer().await;
+        self.inner.put(key, bytes).await?;
+        self.faults.wrote(key);
+        after(fault)
     }
 
-    fn create<'a>(&'a self, key: &'a Key, bytes: Bytes) -> StoreFuture<'a, bool> {
-        async move {
-            let fault = self.faults.meet(Action::Create, key.as_str());
-            before(fault).await?;
-            if fault == Some(Fault::Refused) {
-                return Ok(false);
+    async fn create(&self, key: &Key, bytes: Bytes) -> Result<bool, StoreError> {
+        let fault = self.faults.meet(Action::Create, key.as_str());
+        before(fault).await?;
+        if fault == Some(Fault::Refused) {
+            return Ok(false);
+        }
+        let created = self.inner.create(key, bytes).await?;
+        self.faults.wrote(key);
+        after(fault).map(|()| created)
+    }
+
+    async fn write(&self, key: &Key, part: usize) -> Result<Box<dyn Parts>, StoreError> {
+        let fault = self.faults.meet(Action::Write, key.as_str());
+        before(fault).await?;
+        let inner = self.inner.write(key, part).await?;
+        after(fault)?;
+        Ok(Box::new(FaultParts { inner, key: key.clone(), faults: self.faults.clone() }) as Box<dyn Parts>)
+    }
+
+    async fn list(&self, prefix: &str) -> Result<BoxStream<'static, Result<Listed, StoreError>>, StoreError> {
+        let fault = self.faults.meet(Action::List, prefix);
+        before(fault).await?;
+        let listed = self.inner.list(prefix).await?;
+        let listed = self.faults.wait_for_pages(listed).await;
+        after(fault)?;
+        Ok(match fault {
+            Some(Fault::StaleList) => self.stale(listed, prefix),
+            Some(Fault::Reset | Fault::Truncated) => {
+                let broken = futures::stream::iter([Err(StoreError::transient("the listing broke off"))]);
+                listed.take(1).chain(broken).boxed()
             }
-            let created = self.inner.create(key, bytes).await?;
-            self.faults.wrote(key);
-            after(fault).map(|()| created)
-        }
-        .boxed()
+            _ => listed,
+        })
     }
 
-    fn write<'a>(&'a self, key: &'a Key, part: usize) -> StoreFuture<'a, Box<dyn Parts>> {
-        async move {
-            let fault = self.faults.meet(Action::Write, key.as_str());
-            before(fault).await?;
-            let inner = self.inner.write(key, part).await?;
-            after(fault)?;
-            Ok(Box::new(FaultParts { inner, key: key.clone(), faults: self.faults.clone() }) as Box<dyn Parts>)
-        }
-        .boxed()
+    async fn folders(&self, prefix: &str) -> Result<Option<Vec<String>>, StoreError> {
+        let fault = self.faults.meet(Action::List, prefix);
+        before(fault).await?;
+        let folders = self.inner.folders(prefix).await?;
+        after(fault)?;
+        Ok(folders)
     }
 
-    fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, BoxStream<'static, Result<Listed, StoreError>>> {
-        async move {
-            let fault = self.faults.meet(Action::List, prefix);
-            before(fault).await?;
-            let listed = self.inner.list(prefix).await?;
-            let listed = self.faults.wait_for_pages(listed).await;
-            after(fault)?;
-            Ok(match fault {
-                Some(Fault::StaleList) => self.stale(listed, prefix),
-                Some(Fault::Reset | Fault::Truncated) => {
-                    let broken = futures::stream::iter([Err(StoreError::transient("the listing broke off"))]);
-                    listed.take(1).chain(broken).boxed()
-                }
-                _ => listed,
-            })
+    async fn delete(&self, key: &Key) -> Result<(), StoreError> {
+        let fault = self.faults.meet(Action::Delete, key.as_str());
+        before(fault).await?;
+        if fault == Some(Fault::Ignored) {
+            return Ok(());
         }
-        .boxed()
+        let stat = self.inner.stat(key).await?;
+        self.inner.delete(key).await?;
+        self.faults.deleted(key, stat);
+        after(fault)
     }
 
-    fn folders<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Option<Vec<String>>> {
-        async move {
-            let fault = self.faults.meet(Action::List, prefix);
-            before(fault).await?;
-            let folders = self.inner.folders(prefix).await?;
-            after(fault)?;
-            Ok(folders)
-        }
-        .boxed()
-    }
-
-    fn delete<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, ()> {
-        async move {
-            let fault = self.faults.meet(Action::Delete, key.as_str());
-            before(fault).await?;
-            if fault == Some(Fault::Ignored) {
-                return Ok(());
-            }
-            let stat = self.inner.stat(key).await?;
-            self.inner.delete(key).await?;
-            self.faults.deleted(key, stat);
-            after(fault)
-        }
-        .boxed()
-    }
-
-    fn copy<'a>(&'a self, from: CopySource<'a>, key: &'a Key) -> StoreFuture<'a, bool> {
-        async move {
-            let fault = self.faults.meet(Action::Copy, key.as_str());
-            before(fault).await?;
-            let copied = self.inner.copy(from, key).await?;
-            self.faults.wrote(key);
-            after(fault).map(|()| copied)
-        }
-        .boxed()
+    async fn copy(&self, from: CopySource<'_>, key: &Key) -> Result<bool, StoreError> {
+        let fault = self.faults.meet(Action::Copy, key.as_str());
+        before(fault).await?;
+        let copied = self.inner.copy(from, key).await?;
+        self.faults.wrote(key);
+        after(fault).map(|()| copied)
     }
 
     fn conditional(&self) -> Conditional {
@@ -483,35 +457,27 @@ struct FaultParts {
     faults: FaultInjector,
 }
 
+#[async_trait]
 impl Parts for FaultParts {
-    fn push(&mut self, part: Bytes) -> BoxFuture<'_, Result<(), StoreError>> {
-        async move {
-            let fault = self.faults.meet(Action::Write, self.key.as_str());
-            before(fault).await?;
-            self.inner.push(part).await?;
-            after(fault)
-        }
-        .boxed()
+    async fn push(&mut self, part: Bytes) -> Result<(), StoreError> {
+        let fault = self.faults.meet(Action::Write, self.key.as_str());
+        before(fault).await?;
+        self.inner.push(part).await?;
+        after(fault)
     }
 
-    fn finish(&mut self) -> BoxFuture<'_, Result<(), StoreError>> {
-        async move {
-            let fault = self.faults.meet(Action::Write, self.key.as_str());
-            before(fault).await?;
-            self.inner.finish().await?;
-            self.faults.wrote(&self.key);
-            after(fault)
-        }
-        .boxed()
+    async fn finish(&mut self) -> Result<(), StoreError> {
+        let fault = self.faults.meet(Action::Write, self.key.as_str());
+        before(fault).await?;
+        self.inner.finish().await?;
+        self.faults.wrote(&self.key);
+        after(fault)
     }
 
-    fn abort(&mut self) -> BoxFuture<'_, Result<(), StoreError>> {
-        async move {
-            // A killed process can't abort its upload.
-            let fault = self.faults.meet(Action::Write, self.key.as_str());
-            before(fault).await?;
-            self.inner.abort().await
-        }
-        .boxed()
+    async fn abort(&mut self) -> Result<(), StoreError> {
+        // A killed process can't abort its upload.
+        let fault = self.faults.meet(Action::Write, self.key.as_str());
+        before(fault).await?;
+        self.inner.abort().await
     }
 }

@@ -19,8 +19,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use async_trait::async_trait;
 use bytes::Bytes;
-use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, Stream, StreamExt};
 use rustix::fs::FileType;
@@ -28,9 +28,7 @@ use rustix::fs::FileType;
 use self::safe_open::{ParentDir, errno_fault};
 use crate::key::{Key, no_path};
 use crate::limits::BUFFER_BYTES;
-use crate::object_store::{
-    ByteRange, Conditional, CopySource, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreFuture,
-};
+use crate::object_store::{ByteRange, Conditional, CopySource, Listed, ObjectReader, ObjectStore, Parts, Stat};
 use crate::store_error::StoreError;
 use crate::{ErrorKind, buffer_pool};
 
@@ -46,21 +44,16 @@ impl Folder {
     }
 
     /// Runs `work` on a thread that may block.
-    fn blocking<'a, T: Send + 'static>(
-        &'a self,
+    async fn blocking<T: Send + 'static>(
+        &self,
         key: &Key,
         work: impl FnOnce(&Path, &Key) -> Result<T, StoreError> + Send + 'static,
-    ) -> StoreFuture<'a, T> {
+    ) -> Result<T, StoreError> {
         if let Some(why) = no_path(key.as_str()) {
-            return std::future::ready(Err(StoreError::permanent(
-                ErrorKind::Config,
-                format!("a folder cannot store this name: {why}"),
-            )))
-            .boxed();
+            return Err(StoreError::config(format!("a folder cannot store this name: {why}")));
         }
         let (root, key) = (self.root.clone(), key.clone());
-        // Nothing happens before the first poll, as in the other stores.
-        async move { blocking(move || work(&root, &key)).await }.boxed()
+        blocking(move || work(&root, &key)).await
     }
 }
 
@@ -76,8 +69,9 @@ fn blocking<T: Send + 'static>(
     })
 }
 
+#[async_trait]
 impl ObjectStore for Folder {
-    fn read<'a>(&'a self, key: &'a Key, range: ByteRange) -> StoreFuture<'a, ObjectReader> {
+    async fn read(&self, key: &Key, range: ByteRange) -> Result<ObjectReader, StoreError> {
         let bypass_cache = self.bypass_cache;
         self.blocking(key, move |root, key| {
             let (file, stat) = ParentDir::find(root, key)?.open()?;
@@ -91,25 +85,28 @@ impl ObjectStore for Folder {
             let first = futures::stream::iter((!first.is_empty()).then_some(Ok(first)));
             Ok(ObjectReader { stat, bytes: first.chain(rest).boxed() })
         })
+        .await
     }
 
-    fn stat<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, Option<Stat>> {
+    async fn stat(&self, key: &Key) -> Result<Option<Stat>, StoreError> {
         self.blocking(key, |root, key| match ParentDir::find(root, key).and_then(|parent_dir| parent_dir.stat()) {
             Ok(stat) => Ok(Some(stat)),
             Err(fault) if fault.kind == ErrorKind::NotFound => Ok(None),
             Err(fault) => Err(fault),
         })
+        .await
     }
 
-    fn put<'a>(&'a self, key: &'a Key, bytes: Bytes) -> StoreFuture<'a, ()> {
+    async fn put(&self, key: &Key, bytes: Bytes) -> Result<(), StoreError> {
         self.blocking(key, move |root, key| {
             let mut temporary = ParentDir::make(root, key)?.temporary()?;
             temporary.write(&bytes)?;
             temporary.replace()
         })
+        .await
     }
 
-    fn create<'a>(&'a self, key: &'a Key, bytes: Bytes) -> StoreFuture<'a, bool> {
+    async fn create(&self, key: &Key, bytes: Bytes) -> Result<bool, StoreError> {
         self.blocking(key, move |root, key| {
             let parent_dir = ParentDir::make(root, key)?;
             if parent_dir.is_taken()? {
@@ -119,30 +116,32 @@ impl ObjectStore for Folder {
             temporary.write(&bytes)?;
             temporary.take_free_name()
         })
+        .await
     }
 
-    fn write<'a>(&'a self, key: &'a Key, _part: usize) -> StoreFuture<'a, Box<dyn Parts>> {
+    async fn write(&self, key: &Key, _part: usize) -> Result<Box<dyn Parts>, StoreError> {
         self.blocking(key, |root, key| {
             let temporary = ParentDir::make(root, key)?.temporary()?;
             Ok(Box::new(FileParts { temporary: Some(temporary) }) as Box<dyn Parts>)
         })
+        .await
     }
 
-    fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, BoxStream<'static, Result<Listed, StoreError>>> {
-        let (root, prefix) = (self.root.clone(), prefix.to_owned());
-        async move { walk::list(root, prefix).await }.boxed()
+    async fn list(&self, prefix: &str) -> Result<BoxStream<'static, Result<Listed, StoreError>>, StoreError> {
+        walk::list(self.root.clone(), prefix.to_owned()).await
     }
 
-    fn delete<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, ()> {
+    async fn delete(&self, key: &Key) -> Result<(), StoreError> {
         self.blocking(key, |root, key| match ParentDir::find(root, key) {
             Ok(parent_dir) => parent_dir.remove(root, key),
             Err(fault) if fault.kind == ErrorKind::NotFound => Ok(()),
             Err(fault) => Err(fault),
         })
+        .await
     }
 
-    fn copy<'a>(&'a self, _from: CopySource<'a>, _key: &'a Key) -> StoreFuture<'a, bool> {
-        async move { Ok(false) }.boxed()
+    async fn copy(&self, _from: CopySource<'_>, _key: &Key) -> Result<bool, StoreError> {
+        Ok(false)
     }
 
     fn conditional(&self) -> Conditional {
@@ -218,34 +217,26 @@ impl FileParts {
     }
 }
 
+#[async_trait]
 impl Parts for FileParts {
-    fn push(&mut self, part: Bytes) -> BoxFuture<'_, Result<(), StoreError>> {
-        async move {
-            let mut temporary = self.temporary.take().ok_or_else(Self::over)?;
-            self.temporary = Some(blocking(move || temporary.write(&part).map(|()| temporary)).await?);
+    async fn push(&mut self, part: Bytes) -> Result<(), StoreError> {
+        let mut temporary = self.temporary.take().ok_or_else(Self::over)?;
+        self.temporary = Some(blocking(move || temporary.write(&part).map(|()| temporary)).await?);
+        Ok(())
+    }
+
+    async fn finish(&mut self) -> Result<(), StoreError> {
+        let temporary = self.temporary.take().ok_or_else(Self::over)?;
+        blocking(move || temporary.replace()).await
+    }
+
+    async fn abort(&mut self) -> Result<(), StoreError> {
+        let temporary = self.temporary.take();
+        blocking(move || {
+            drop(temporary);
             Ok(())
-        }
-        .boxed()
-    }
-
-    fn finish(&mut self) -> BoxFuture<'_, Result<(), StoreError>> {
-        async move {
-            let temporary = self.temporary.take().ok_or_else(Self::over)?;
-            blocking(move || temporary.replace()).await
-        }
-        .boxed()
-    }
-
-    fn abort(&mut self) -> BoxFuture<'_, Result<(), StoreError>> {
-        async move {
-            let temporary = self.temporary.take();
-            blocking(move || {
-                drop(temporary);
-                Ok(())
-            })
-            .await
-        }
-        .boxed()
+        })
+        .await
     }
 }
 

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use eyrie_text::command_name;
 use futures::stream::{BoxStream, try_unfold};
-use futures::{FutureExt, StreamExt, TryStreamExt};
+use futures::{StreamExt, TryStreamExt};
 use reqwest::Method;
 use tokio::sync::OnceCell;
 
@@ -21,8 +22,7 @@ use crate::bucket::retry::Attempts;
 use crate::key::Key;
 use crate::limits::VERSIONS_REMEMBERED_MAX;
 use crate::object_store::{
-    ByteRange, Conditional, CopySource, Entry, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreFuture, StoreId,
-    empty,
+    ByteRange, Conditional, CopySource, Entry, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreId, empty,
 };
 use crate::store_error::StoreError;
 
@@ -154,28 +154,23 @@ impl EarlierState {
     }
 }
 
+#[async_trait]
 impl ObjectStore for EarlierState {
-    fn read<'a>(&'a self, key: &'a Key, range: ByteRange) -> StoreFuture<'a, ObjectReader> {
-        async move {
-            let missing = || StoreError::permanent(ErrorKind::NotFound, "the object did not exist at that time");
-            let id = self.find_version(key).await?.ok_or_else(missing)?;
-            match read_version(&self.client, key, Some(&id), range).await? {
-                Some(reader) => Ok(reader),
-                None => empty(self, key).await,
-            }
+    async fn read(&self, key: &Key, range: ByteRange) -> Result<ObjectReader, StoreError> {
+        let missing = || StoreError::permanent(ErrorKind::NotFound, "the object did not exist at that time");
+        let id = self.find_version(key).await?.ok_or_else(missing)?;
+        match read_version(&self.client, key, Some(&id), range).await? {
+            Some(reader) => Ok(reader),
+            None => empty(self, key).await,
         }
-        .boxed()
     }
 
-    fn stat<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, Option<Stat>> {
-        async move {
-            let Some(id) = self.find_version(key).await? else { return Ok(None) };
-            stat_version(&self.client, key, Some(&id)).await
-        }
-        .boxed()
+    async fn stat(&self, key: &Key) -> Result<Option<Stat>, StoreError> {
+        let Some(id) = self.find_version(key).await? else { return Ok(None) };
+        stat_version(&self.client, key, Some(&id)).await
     }
 
-    fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, BoxStream<'static, Result<Listed, StoreError>>> {
+    async fn list(&self, prefix: &str) -> Result<BoxStream<'static, Result<Listed, StoreError>>, StoreError> {
         let search = Search { prefix: prefix.to_owned(), ..Search::default() };
         let pages = try_unfold((self.clone(), search), |(store, mut search)| async move {
             if search.is_done {
@@ -185,27 +180,27 @@ impl ObjectStore for EarlierState {
             let existing = store.next_page(&mut search).await?;
             Ok(Some((futures::stream::iter(existing).map(listed), (store, search))))
         });
-        std::future::ready(Ok(pages.try_flatten().boxed())).boxed()
+        Ok(pages.try_flatten().boxed())
     }
 
-    fn put<'a>(&'a self, _key: &'a Key, _bytes: Bytes) -> StoreFuture<'a, ()> {
-        refuse_change()
+    async fn put(&self, _key: &Key, _bytes: Bytes) -> Result<(), StoreError> {
+        Err(refuse_change())
     }
 
-    fn create<'a>(&'a self, _key: &'a Key, _bytes: Bytes) -> StoreFuture<'a, bool> {
-        refuse_change()
+    async fn create(&self, _key: &Key, _bytes: Bytes) -> Result<bool, StoreError> {
+        Err(refuse_change())
     }
 
-    fn write<'a>(&'a self, _key: &'a Key, _part: usize) -> StoreFuture<'a, Box<dyn Parts>> {
-        refuse_change()
+    async fn write(&self, _key: &Key, _part: usize) -> Result<Box<dyn Parts>, StoreError> {
+        Err(refuse_change())
     }
 
-    fn delete<'a>(&'a self, _key: &'a Key) -> StoreFuture<'a, ()> {
-        refuse_change()
+    async fn delete(&self, _key: &Key) -> Result<(), StoreError> {
+        Err(refuse_change())
     }
 
-    fn copy<'a>(&'a self, _from: CopySource<'a>, _key: &'a Key) -> StoreFuture<'a, bool> {
-        refuse_change()
+    async fn copy(&self, _from: CopySource<'_>, _key: &Key) -> Result<bool, StoreError> {
+        Err(refuse_change())
     }
 
     fn conditional(&self) -> Conditional {
@@ -218,12 +213,10 @@ impl ObjectStore for EarlierState {
     }
 }
 
-fn refuse_change<'a, T>() -> StoreFuture<'a, T> {
+fn refuse_change() -> StoreError {
     let advice =
         concat!("leave out --as-of; or first copy that state to a new archive, with `", command_name!("copy"), "`");
-    Box::pin(async move {
-        Err(StoreError::permanent(ErrorKind::Config, "an earlier state of a bucket can only be read").advising(advice))
-    })
+    StoreError::config("an earlier state of a bucket can only be read").advising(advice)
 }
 
 /// The versions on a page, and the name and the version after which the next one begins.

@@ -3,12 +3,13 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use async_trait::async_trait;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use eyrie_basics::UnixMillis;
 use futures::stream::{BoxStream, try_unfold};
-use futures::{FutureExt, StreamExt, TryStreamExt};
+use futures::{StreamExt, TryStreamExt};
 use md5::{Digest, Md5};
 use percent_encoding::utf8_percent_encode;
 use reqwest::Method;
@@ -24,8 +25,8 @@ use crate::bucket::retry::Attempts;
 use crate::key::Key;
 use crate::limits::{HASHED_APART_BYTES, SERVER_COPY_BYTES_MAX, SERVER_COPY_PART_BYTES};
 use crate::object_store::{
-    ByteRange, Conditional, CopySource, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreFuture, StoreId,
-    UnfinishedUpload, empty,
+    ByteRange, Conditional, CopySource, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreId, UnfinishedUpload,
+    empty,
 };
 use crate::store_error::{StoreError, lacks_conditions};
 use crate::write_settings::{ObjectLock, WriteSettings};
@@ -179,173 +180,147 @@ pub(super) async fn stat_version(
     stat(response.headers()).map(Some)
 }
 
+#[async_trait]
 impl ObjectStore for S3 {
-    fn read<'a>(&'a self, key: &'a Key, range: ByteRange) -> StoreFuture<'a, ObjectReader> {
-        async move {
-            match read_version(&self.client, key, None, range).await? {
-                Some(reader) => Ok(reader),
-                None => empty(self, key).await,
+    async fn read(&self, key: &Key, range: ByteRange) -> Result<ObjectReader, StoreError> {
+        match read_version(&self.client, key, None, range).await? {
+            Some(reader) => Ok(reader),
+            None => empty(self, key).await,
+        }
+    }
+
+    async fn stat(&self, key: &Key) -> Result<Option<Stat>, StoreError> {
+        stat_version(&self.client, key, None).await
+    }
+
+    async fn put(&self, key: &Key, bytes: Bytes) -> Result<(), StoreError> {
+        Ok(self.put_with(key, bytes, None).await?)
+    }
+
+    async fn create(&self, key: &Key, bytes: Bytes) -> Result<bool, StoreError> {
+        match self.put_with(key, bytes, Some(("if-none-match", "*".into()))).await {
+            Ok(()) => Ok(true),
+            Err(Failure::Refused(refusal)) if refusal.status == 412 => Ok(false),
+            Err(Failure::Refused(refusal)) if lacks_conditions(refusal.status, &refusal.code, &refusal.message) => {
+                Err(StoreError::permanent(ErrorKind::Unconditional, refusal.fault().cause))
             }
+            Err(failure) => Err(failure.into()),
         }
-        .boxed()
     }
 
-    fn stat<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, Option<Stat>> {
-        stat_version(&self.client, key, None).boxed()
+    async fn write(&self, key: &Key, _part: usize) -> Result<Box<dyn Parts>, StoreError> {
+        let upload = self.begin_upload(key).await?;
+        Ok(Box::new(upload) as Box<dyn Parts>)
     }
 
-    fn put<'a>(&'a self, key: &'a Key, bytes: Bytes) -> StoreFuture<'a, ()> {
-        async move { Ok(self.put_with(key, bytes, None).await?) }.boxed()
-    }
-
-    fn create<'a>(&'a self, key: &'a Key, bytes: Bytes) -> StoreFuture<'a, bool> {
-        async move {
-            match self.put_with(key, bytes, Some(("if-none-match", "*".into()))).await {
-                Ok(()) => Ok(true),
-                Err(Failure::Refused(refusal)) if refusal.status == 412 => Ok(false),
-                Err(Failure::Refused(refusal)) if lacks_conditions(refusal.status, &refusal.code, &refusal.message) => {
-                    Err(StoreError::permanent(ErrorKind::Unconditional, refusal.fault().cause))
-                }
-                Err(failure) => Err(failure.into()),
-            }
-        }
-        .boxed()
-    }
-
-    fn write<'a>(&'a self, key: &'a Key, _part: usize) -> StoreFuture<'a, Box<dyn Parts>> {
-        async move {
-            let upload = self.begin_upload(key).await?;
-            Ok(Box::new(upload) as Box<dyn Parts>)
-        }
-        .boxed()
-    }
-
-    fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, BoxStream<'static, Result<Listed, StoreError>>> {
-        async move {
-            let start = self.start_after.as_deref().map(|name| ("start-after", name));
-            let mut first = page(&self.client, prefix, start, None).await?;
-            let (client, prefix, attempts) = (self.client.clone(), prefix.to_owned(), self.attempts);
-            let objects = |page: &mut Page| std::mem::take(&mut page.objects).into_iter().collect::<VecDeque<_>>();
-            let state = (objects(&mut first), first.next);
-            let listed = try_unfold(state, move |(mut waiting, mut next)| {
-                let (client, prefix) = (client.clone(), prefix.clone());
-                async move {
-                    loop {
-                        if let Some(entry) = waiting.pop_front() {
-                            return Ok(Some((Listed::Object(entry), (waiting, next))));
-                        }
-                        let Some(token) = next.take() else { return Ok(None) };
-                        let mut page = attempts.run(|| page(&client, &prefix, None, Some(&token))).await?;
-                        if page.next.as_ref() == Some(&token) {
-                            return Err(repeated_page());
-                        }
-                        (waiting, next) = (objects(&mut page), page.next);
+    async fn list(&self, prefix: &str) -> Result<BoxStream<'static, Result<Listed, StoreError>>, StoreError> {
+        let start = self.start_after.as_deref().map(|name| ("start-after", name));
+        let mut first = page(&self.client, prefix, start, None).await?;
+        let (client, prefix, attempts) = (self.client.clone(), prefix.to_owned(), self.attempts);
+        let objects = |page: &mut Page| std::mem::take(&mut page.objects).into_iter().collect::<VecDeque<_>>();
+        let state = (objects(&mut first), first.next);
+        let listed = try_unfold(state, move |(mut waiting, mut next)| {
+            let (client, prefix) = (client.clone(), prefix.clone());
+            async move {
+                loop {
+                    if let Some(entry) = waiting.pop_front() {
+                        return Ok(Some((Listed::Object(entry), (waiting, next))));
                     }
+                    let Some(token) = next.take() else { return Ok(None) };
+                    let mut page = attempts.run(|| page(&client, &prefix, None, Some(&token))).await?;
+                    if page.next.as_ref() == Some(&token) {
+                        return Err(repeated_page());
+                    }
+                    (waiting, next) = (objects(&mut page), page.next);
                 }
-            });
-            Ok(listed.boxed())
-        }
-        .boxed()
+            }
+        });
+        Ok(listed.boxed())
     }
 
     fn listing_after(&self, name: &str) -> Option<Arc<dyn ObjectStore>> {
         Some(Arc::new(Self { start_after: Some(name.to_owned()), ..self.clone() }))
     }
 
-    fn has_any<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Option<bool>> {
-        async move {
-            let first = page(&self.client, prefix, Some(("max-keys", "1")), None).await?;
-            // a page may be empty although more follow
-            Ok(Some(!first.objects.is_empty()).filter(|has_any| *has_any || first.next.is_none()))
-        }
-        .boxed()
+    async fn has_any(&self, prefix: &str) -> Result<Option<bool>, StoreError> {
+        let first = page(&self.client, prefix, Some(("max-keys", "1")), None).await?;
+        // a page may be empty although more follow
+        Ok(Some(!first.objects.is_empty()).filter(|has_any| *has_any || first.next.is_none()))
     }
 
-    fn folders<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Option<Vec<String>>> {
-        async move {
-            let (mut folders, mut next) = (Vec::new(), None::<String>);
-            loop {
-                let page =
-                    self.attempts.run(|| page(&self.client, prefix, Some(("delimiter", "/")), next.as_deref())).await?;
-                let names = page.folders.iter().filter_map(|name| name.strip_prefix(prefix)?.strip_suffix('/'));
-                folders.extend(names.filter(|name| !name.is_empty()).map(str::to_owned));
-                match page.next {
-                    Some(token) if next.as_ref() == Some(&token) => return Err(repeated_page()),
-                    Some(token) => next = Some(token),
-                    None => return Ok(Some(folders)),
-                }
+    async fn folders(&self, prefix: &str) -> Result<Option<Vec<String>>, StoreError> {
+        let (mut folders, mut next) = (Vec::new(), None::<String>);
+        loop {
+            let page =
+                self.attempts.run(|| page(&self.client, prefix, Some(("delimiter", "/")), next.as_deref())).await?;
+            let names = page.folders.iter().filter_map(|name| name.strip_prefix(prefix)?.strip_suffix('/'));
+            folders.extend(names.filter(|name| !name.is_empty()).map(str::to_owned));
+            match page.next {
+                Some(token) if next.as_ref() == Some(&token) => return Err(repeated_page()),
+                Some(token) => next = Some(token),
+                None => return Ok(Some(folders)),
             }
         }
-        .boxed()
     }
 
-    fn unfinished_uploads<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Option<Vec<UnfinishedUpload>>> {
-        async move { super::unfinished::list(&self.client, prefix, self.attempts).await.map(Some) }.boxed()
+    async fn unfinished_uploads(&self, prefix: &str) -> Result<Option<Vec<UnfinishedUpload>>, StoreError> {
+        super::unfinished::list(&self.client, prefix, self.attempts).await.map(Some)
     }
 
-    fn delete<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, ()> {
-        async move {
-            match self.client.text(&Call::new(Method::DELETE, key.as_str())).await {
-                Ok(_) => Ok(()),
-                Err(Failure::Refused(refusal)) if refusal.code == "NoSuchKey" => Ok(()),
-                Err(failure) => Err(failure.into()),
-            }
+    async fn delete(&self, key: &Key) -> Result<(), StoreError> {
+        match self.client.text(&Call::new(Method::DELETE, key.as_str())).await {
+            Ok(_) => Ok(()),
+            Err(Failure::Refused(refusal)) if refusal.code == "NoSuchKey" => Ok(()),
+            Err(failure) => Err(failure.into()),
         }
-        .boxed()
     }
 
-    fn delete_batch<'a>(&'a self, keys: &'a [Key]) -> StoreFuture<'a, bool> {
-        super::delete::delete_batch(&self.client, keys).boxed()
+    async fn delete_batch(&self, keys: &[Key]) -> Result<bool, StoreError> {
+        super::delete::delete_batch(&self.client, keys).await
     }
 
-    fn extend_lock<'a>(&'a self, key: &'a Key, lock: ObjectLock) -> StoreFuture<'a, ()> {
-        super::lock::extend_lock(&self.client, key, lock).boxed()
+    async fn extend_lock(&self, key: &Key, lock: ObjectLock) -> Result<(), StoreError> {
+        super::lock::extend_lock(&self.client, key, lock).await
     }
 
-    fn copy<'a>(&'a self, from: CopySource<'a>, key: &'a Key) -> StoreFuture<'a, bool> {
-        async move {
-            let StoreId::S3 { endpoint, bucket, access_key } = from.body.store() else { return Ok(false) };
-            match &self.store {
-                StoreId::S3 { endpoint: own, access_key: key, .. } if *own == endpoint && *key == access_key => {}
-                _ => return Ok(false),
-            }
-            if no_address(from.key.as_str()).is_some() {
-                return Ok(false);
-            }
-            let source = format!("/{bucket}/{}", utf8_percent_encode(from.key.as_str(), PATH));
-            let copied = match from.stat.len <= self.copy_whole_max {
-                true => self.copy_whole(&from, source, key).await,
-                false => self.copy_in_parts(&from, source, key).await,
-            };
-            match copied {
-                Ok(()) => Ok(true),
-                // A copy may need more permissions than reading and writing: the caller streams it instead.
-                Err(StoreError { kind: ErrorKind::Denied, .. }) => Ok(false),
-                Err(StoreError { kind: ErrorKind::Conflict, .. }) => {
-                    let cause = "the object was replaced while it was copied";
-                    Err(StoreError::permanent(ErrorKind::Damaged, cause))
-                }
-                Err(fault) => Err(fault),
-            }
+    async fn copy(&self, from: CopySource<'_>, key: &Key) -> Result<bool, StoreError> {
+        let StoreId::S3 { endpoint, bucket, access_key } = from.body.store() else { return Ok(false) };
+        match &self.store {
+            StoreId::S3 { endpoint: own, access_key: key, .. } if *own == endpoint && *key == access_key => {}
+            _ => return Ok(false),
         }
-        .boxed()
+        if no_address(from.key.as_str()).is_some() {
+            return Ok(false);
+        }
+        let source = format!("/{bucket}/{}", utf8_percent_encode(from.key.as_str(), PATH));
+        let copied = match from.stat.len <= self.copy_whole_max {
+            true => self.copy_whole(&from, source, key).await,
+            false => self.copy_in_parts(&from, source, key).await,
+        };
+        match copied {
+            Ok(()) => Ok(true),
+            // A copy may need more permissions than reading and writing: the caller streams it instead.
+            Err(StoreError { kind: ErrorKind::Denied, .. }) => Ok(false),
+            Err(StoreError { kind: ErrorKind::Conflict, .. }) => {
+                let cause = "the object was replaced while it was copied";
+                Err(StoreError::permanent(ErrorKind::Damaged, cause))
+            }
+            Err(fault) => Err(fault),
+        }
     }
 
-    fn create_bucket(&self) -> StoreFuture<'_, ()> {
-        async move {
-            let mut call = Call::new(Method::PUT, "");
-            let region = self.client.region();
-            // S3 rejects its default region as a constraint.
-            if region != "us-east-1" {
-                let constraint = format!("<LocationConstraint>{region}</LocationConstraint>");
-                call.body = format!("<CreateBucketConfiguration>{constraint}</CreateBucketConfiguration>").into();
-            }
-            match self.client.text(&call).await {
-                Err(Failure::Refused(refusal)) if refusal.code == "BucketAlreadyOwnedByYou" => Ok(()),
-                created => Ok(created.map(drop)?),
-            }
+    async fn create_bucket(&self) -> Result<(), StoreError> {
+        let mut call = Call::new(Method::PUT, "");
+        let region = self.client.region();
+        // S3 rejects its default region as a constraint.
+        if region != "us-east-1" {
+            let constraint = format!("<LocationConstraint>{region}</LocationConstraint>");
+            call.body = format!("<CreateBucketConfiguration>{constraint}</CreateBucketConfiguration>").into();
         }
-        .boxed()
+        match self.client.text(&call).await {
+            Err(Failure::Refused(refusal)) if refusal.code == "BucketAlreadyOwnedByYou" => Ok(()),
+            created => Ok(created.map(drop)?),
+        }
     }
 
     fn cannot_hold(&self, key: &Key) -> Option<&'static str> {

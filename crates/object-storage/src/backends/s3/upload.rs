@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use async_trait::async_trait;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use md5::{Digest, Md5};
 use quick_xml::escape::escape;
 use reqwest::{Method, Response};
@@ -182,48 +181,40 @@ fn entity_tag(response: &Response) -> Result<String, StoreError> {
     mark.ok_or_else(|| StoreError::transient("the store did not confirm a part with its ETag"))
 }
 
+#[async_trait]
 impl Parts for Upload {
-    fn push(&mut self, part: Bytes) -> BoxFuture<'_, Result<(), StoreError>> {
-        async move {
-            while self.sending.len() >= PARTS_AT_ONCE {
-                self.wait().await?;
-            }
-            self.begun += 1;
-            let (client, key, id, number) = (self.client.clone(), self.key.clone(), self.id.clone(), self.begun);
-            let attempts = self.attempts.sending(part.len());
-            let spare = SPARE.try_acquire().ok();
-            let has_spare = spare.is_some();
-            self.sending.spawn(async move {
-                let _spare = spare;
-                let sent = attempts.run(|| send(&client, key.as_str(), &id, number, part.clone()));
-                Ok((number, sent.await?))
-            });
-
-            while !has_spare && !self.sending.is_empty() {
-                self.wait().await?;
-            }
-            Ok(())
+    async fn push(&mut self, part: Bytes) -> Result<(), StoreError> {
+        while self.sending.len() >= PARTS_AT_ONCE {
+            self.wait().await?;
         }
-        .boxed()
+        self.begun += 1;
+        let (client, key, id, number) = (self.client.clone(), self.key.clone(), self.id.clone(), self.begun);
+        let attempts = self.attempts.sending(part.len());
+        let spare = SPARE.try_acquire().ok();
+        let has_spare = spare.is_some();
+        self.sending.spawn(async move {
+            let _spare = spare;
+            let sent = attempts.run(|| send(&client, key.as_str(), &id, number, part.clone()));
+            Ok((number, sent.await?))
+        });
+
+        while !has_spare && !self.sending.is_empty() {
+            self.wait().await?;
+        }
+        Ok(())
     }
 
-    fn finish(&mut self) -> BoxFuture<'_, Result<(), StoreError>> {
-        async move {
-            while !self.sending.is_empty() {
-                self.wait().await?;
-            }
-            self.complete().await
+    async fn finish(&mut self) -> Result<(), StoreError> {
+        while !self.sending.is_empty() {
+            self.wait().await?;
         }
-        .boxed()
+        self.complete().await
     }
 
-    fn abort(&mut self) -> BoxFuture<'_, Result<(), StoreError>> {
-        async move {
-            self.sending.shutdown().await;
-            let mut call = Call::new(Method::DELETE, self.key.as_str());
-            call.query = vec![("uploadId", &self.id)];
-            Ok(self.client.text(&call).await.map(drop)?)
-        }
-        .boxed()
+    async fn abort(&mut self) -> Result<(), StoreError> {
+        self.sending.shutdown().await;
+        let mut call = Call::new(Method::DELETE, self.key.as_str());
+        call.query = vec![("uploadId", &self.id)];
+        Ok(self.client.text(&call).await.map(drop)?)
     }
 }

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use async_trait::async_trait;
 use bytes::Bytes;
-use futures::future::{BoxFuture, join_all};
+use futures::future::join_all;
 use futures::stream::BoxStream;
-use futures::{FutureExt, StreamExt, TryStreamExt};
+use futures::{StreamExt, TryStreamExt};
 
 use crate::ErrorKind;
 use crate::backends::memory::Memory;
@@ -17,8 +18,6 @@ use crate::object_store::{ByteRange, Conditional, CopySource, Listed, ObjectRead
 use crate::store_error::StoreError;
 use crate::testing::conformance;
 use crate::testing::faults::{Fault, FaultInjector};
-
-type StoreFuture<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
 
 /// How a store treats conditional writes, and how stale its listings are.
 #[derive(Clone, Copy, Default)]
@@ -35,46 +34,43 @@ struct Plain {
     ways: Quirks,
 }
 
+#[async_trait]
 impl ObjectStore for Plain {
-    fn read<'a>(&'a self, key: &'a Key, range: ByteRange) -> StoreFuture<'a, ObjectReader> {
-        self.memory.read(key, range)
+    async fn read(&self, key: &Key, range: ByteRange) -> Result<ObjectReader, StoreError> {
+        self.memory.read(key, range).await
     }
-    fn stat<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, Option<Stat>> {
-        self.memory.stat(key)
+    async fn stat(&self, key: &Key) -> Result<Option<Stat>, StoreError> {
+        self.memory.stat(key).await
     }
-    fn put<'a>(&'a self, key: &'a Key, bytes: Bytes) -> StoreFuture<'a, ()> {
-        self.memory.put(key, bytes)
+    async fn put(&self, key: &Key, bytes: Bytes) -> Result<(), StoreError> {
+        self.memory.put(key, bytes).await
     }
-    fn create<'a>(&'a self, key: &'a Key, bytes: Bytes) -> StoreFuture<'a, bool> {
+    async fn create(&self, key: &Key, bytes: Bytes) -> Result<bool, StoreError> {
         if self.ways.ignores {
-            return async move { self.memory.put(key, bytes).await.map(|()| true) }.boxed();
+            return self.memory.put(key, bytes).await.map(|()| true);
         }
-        async { Err(StoreError::permanent(ErrorKind::Unconditional, "NoSuchKey: The specified key does not exist.")) }
-            .boxed()
+        Err(StoreError::permanent(ErrorKind::Unconditional, "NoSuchKey: The specified key does not exist."))
     }
-    fn write<'a>(&'a self, key: &'a Key, part: usize) -> StoreFuture<'a, Box<dyn Parts>> {
-        self.memory.write(key, part)
+    async fn write(&self, key: &Key, part: usize) -> Result<Box<dyn Parts>, StoreError> {
+        self.memory.write(key, part).await
     }
-    fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, BoxStream<'static, Result<Listed, StoreError>>> {
+    async fn list(&self, prefix: &str) -> Result<BoxStream<'static, Result<Listed, StoreError>>, StoreError> {
         let lag = self.ways.lag;
-        async move {
-            let listed = self.memory.list(prefix).await?;
-            let is_there = move |item: &Result<Listed, StoreError>| match item {
-                Ok(Listed::Object(entry)) => {
-                    let age = entry.stat.modified.and_then(|at| SystemTime::now().duration_since(at).ok());
-                    lag.is_zero() || age.is_some_and(|age| age >= lag)
-                }
-                _ => true,
-            };
-            Ok(listed.filter(move |item| std::future::ready(is_there(item))).boxed())
-        }
-        .boxed()
+        let listed = self.memory.list(prefix).await?;
+        let is_there = move |item: &Result<Listed, StoreError>| match item {
+            Ok(Listed::Object(entry)) => {
+                let age = entry.stat.modified.and_then(|at| SystemTime::now().duration_since(at).ok());
+                lag.is_zero() || age.is_some_and(|age| age >= lag)
+            }
+            _ => true,
+        };
+        Ok(listed.filter(move |item| std::future::ready(is_there(item))).boxed())
     }
-    fn delete<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, ()> {
-        self.memory.delete(key)
+    async fn delete(&self, key: &Key) -> Result<(), StoreError> {
+        self.memory.delete(key).await
     }
-    fn copy<'a>(&'a self, from: CopySource<'a>, key: &'a Key) -> StoreFuture<'a, bool> {
-        self.memory.copy(from, key)
+    async fn copy(&self, from: CopySource<'_>, key: &Key) -> Result<bool, StoreError> {
+        self.memory.copy(from, key).await
     }
     fn conditional(&self) -> Conditional {
         Conditional::NeedsProbe
