@@ -131,15 +131,6 @@ pub(crate) async fn empty(body: &impl ObjectStore, key: &Key) -> Result<ObjectRe
     Ok(ObjectReader { stat, bytes: futures::stream::empty().boxed() })
 }
 
-/// Whether a store enforces create-if-absent.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Conditional {
-    /// By design.
-    Guaranteed,
-    /// Must be tested.
-    NeedsProbe,
-}
-
 /// An object in another store, as the source of a server-side copy.
 pub(crate) struct CopySource<'a> {
     pub(crate) body: &'a dyn ObjectStore,
@@ -169,8 +160,8 @@ pub(crate) trait ObjectStore: Send + Sync + 'static {
     async fn put(&self, key: &Key, bytes: Bytes) -> Result<(), StoreError>;
     /// Writes an object unless the name exists. Returns `false` if it does.
     async fn create(&self, key: &Key, bytes: Bytes) -> Result<bool, StoreError>;
-    /// Starts an object that is uploaded in parts of `part` bytes.
-    async fn write(&self, key: &Key, part: usize) -> Result<Box<dyn Parts>, StoreError>;
+    /// Starts an object that is uploaded in parts.
+    async fn write(&self, key: &Key) -> Result<Box<dyn Parts>, StoreError>;
     /// Lists names that start with `prefix`, which can be any text, byte for byte and in the store's order.
     async fn list(&self, prefix: &str) -> Result<BoxStream<'static, Result<Listed, StoreError>>, StoreError>;
     /// The same store, asked to begin its listings after this name. Returns `None` if there is no way to ask for that.
@@ -202,11 +193,12 @@ pub(crate) trait ObjectStore: Send + Sync + 'static {
         Err(StoreError::permanent(ErrorKind::Config, "Object Lock is supported only for S3"))
     }
     /// Copies an object within the store. Returns `false` if the store can't copy from this source.
-    async fn copy(&self, from: CopySource<'_>, key: &Key) -> Result<bool, StoreError>;
+    async fn copy(&self, _from: CopySource<'_>, _key: &Key) -> Result<bool, StoreError> {
+        Ok(false)
+    }
     /// Creates the bucket itself.
     async fn create_bucket(&self) -> Result<(), StoreError> {
-        let cause = "this store has no buckets to create";
-        Err(StoreError::permanent(ErrorKind::Config, cause))
+        Err(StoreError::config("this store has no buckets to create"))
     }
     /// Returns why the store can't hold this name, if known. A write may reveal further restrictions.
     fn cannot_hold(&self, _key: &Key) -> Option<&'static str> {
@@ -220,8 +212,10 @@ pub(crate) trait ObjectStore: Send + Sync + 'static {
     fn part_len(&self) -> usize {
         PART_BYTES
     }
-    /// Whether [`ObjectStore::create`] enforces its condition.
-    fn conditional(&self) -> Conditional;
+    /// Whether [`ObjectStore::create`] enforces its condition by design. Other stores must be tested.
+    fn is_always_conditional(&self) -> bool {
+        false
+    }
     /// Identifies the store.
     fn store(&self) -> StoreId {
         StoreId::Unique

@@ -13,7 +13,7 @@ use futures::stream::BoxStream;
 use crate::ErrorKind;
 use crate::key::Key;
 use crate::limits::BUFFER_BYTES;
-use crate::object_store::{ByteRange, Conditional, CopySource, Entry, Listed, ObjectReader, ObjectStore, Parts, Stat};
+use crate::object_store::{ByteRange, Entry, Listed, ObjectReader, ObjectStore, Parts, Stat};
 use crate::store_error::StoreError;
 
 /// All objects of a store by name. Accepts any name that an object store supports.
@@ -74,7 +74,7 @@ impl ObjectStore for Memory {
         Ok(true)
     }
 
-    async fn write(&self, key: &Key, _part: usize) -> Result<Box<dyn Parts>, StoreError> {
+    async fn write(&self, key: &Key) -> Result<Box<dyn Parts>, StoreError> {
         Ok(Box::new(MemoryParts { memory: self.clone(), key: key.clone(), gathered: Vec::new() }))
     }
 
@@ -91,12 +91,8 @@ impl ObjectStore for Memory {
         Ok(())
     }
 
-    async fn copy(&self, _from: CopySource<'_>, _key: &Key) -> Result<bool, StoreError> {
-        Ok(false)
-    }
-
-    fn conditional(&self) -> Conditional {
-        Conditional::Guaranteed
+    fn is_always_conditional(&self) -> bool {
+        true
     }
 }
 

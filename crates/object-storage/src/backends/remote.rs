@@ -29,7 +29,7 @@ use crate::config::BucketConfig;
 use crate::key::Key;
 use crate::limits::{PARTS_AT_ONCE, THROTTLED_MAX};
 use crate::object_store::{
-    ByteRange, Conditional, CopySource, Entry, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreId, empty,
+    ByteRange, CopySource, Entry, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreId, empty,
 };
 use crate::store_error::StoreError;
 
@@ -241,7 +241,7 @@ impl ObjectStore for Remote {
         }
     }
 
-    async fn write(&self, key: &Key, _part: usize) -> Result<Box<dyn Parts>, StoreError> {
+    async fn write(&self, key: &Key) -> Result<Box<dyn Parts>, StoreError> {
         // Without a chunk size, each push is one part.
         let mut options = WriteOptions { concurrent: PARTS_AT_ONCE, ..WriteOptions::default() };
         if matches!(self.store, StoreId::Other { scheme: "gs", .. }) {
@@ -311,10 +311,6 @@ impl ObjectStore for Remote {
 
     fn cannot_hold(&self, key: &Key) -> Option<&'static str> {
         no_address(key.as_str())
-    }
-
-    fn conditional(&self) -> Conditional {
-        Conditional::NeedsProbe
     }
 
     fn store(&self) -> StoreId {

@@ -89,6 +89,7 @@ pub struct Bucket {
     substitutes: Arc<BTreeMap<String, (Bucket, String)>>,
 }
 
+#[derive(Clone)]
 pub(crate) struct Shared {
     pub(crate) body: Arc<dyn ObjectStore>,
     /// The address without prefix and secrets, for messages.
@@ -227,20 +228,7 @@ impl Bucket {
     }
 
     fn changed(&self, change: impl FnOnce(&mut Shared)) -> Self {
-        let s = &self.shared;
-        let mut shared = Shared {
-            is_earlier_state: s.is_earlier_state,
-            body: s.body.clone(),
-            place: s.place.clone(),
-            link: s.link,
-            retry: s.retry,
-            timeout: s.timeout,
-            parallel: s.parallel,
-            pace: s.pace.clone(),
-            requests: s.requests.clone(),
-            meter: s.meter.clone(),
-            conditional: s.conditional.clone(),
-        };
+        let mut shared = Shared::clone(&self.shared);
         change(&mut shared);
         Self { shared: Arc::new(shared), ..self.clone() }
     }

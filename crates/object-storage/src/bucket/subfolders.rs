@@ -11,7 +11,7 @@ use futures::{StreamExt, TryStreamExt};
 
 use super::Bucket;
 use crate::key::Key;
-use crate::object_store::{ByteRange, Conditional, CopySource, Entry, Listed, ObjectReader, ObjectStore, Parts, Stat};
+use crate::object_store::{ByteRange, Entry, Listed, ObjectReader, ObjectStore, Parts, Stat};
 use crate::store_error::StoreError;
 
 impl Bucket {
@@ -134,9 +134,9 @@ impl ObjectStore for Subfolders {
         self.inner.create(&real, bytes).await
     }
 
-    async fn write(&self, key: &Key, part: usize) -> Result<Box<dyn Parts>, StoreError> {
+    async fn write(&self, key: &Key) -> Result<Box<dyn Parts>, StoreError> {
         let real = self.locate(key).await?;
-        self.inner.write(&real, part).await
+        self.inner.write(&real).await
     }
 
     async fn list(&self, prefix: &str) -> Result<BoxStream<'static, Result<Listed, StoreError>>, StoreError> {
@@ -167,10 +167,6 @@ impl ObjectStore for Subfolders {
         Ok(())
     }
 
-    async fn copy(&self, _from: CopySource<'_>, _key: &Key) -> Result<bool, StoreError> {
-        Ok(false)
-    }
-
     fn cannot_hold(&self, key: &Key) -> Option<&'static str> {
         self.inner.cannot_hold(key)
     }
@@ -183,8 +179,8 @@ impl ObjectStore for Subfolders {
         self.inner.part_len()
     }
 
-    fn conditional(&self) -> Conditional {
-        self.inner.conditional()
+    fn is_always_conditional(&self) -> bool {
+        self.inner.is_always_conditional()
     }
 
     fn folder(&self) -> Option<&Path> {

@@ -16,7 +16,7 @@ use crate::key::Key;
 use crate::limits::{
     BUFFER_BYTES, CREATE_BYTES_MAX, HASHED_APART_BYTES, PARTS_AT_ONCE, PARTS_MAX, SEAL_GROWTH_DIVISOR,
 };
-use crate::object_store::{ByteRange, Conditional, Parts};
+use crate::object_store::{ByteRange, Parts};
 use crate::store_error::{Action, StoreError};
 use crate::{Error, ErrorKind, Result};
 
@@ -115,7 +115,7 @@ impl Bucket {
     /// Any error of the store.
     #[boxed]
     pub async fn is_conditional(&self) -> Result<bool> {
-        if self.shared.body.conditional() == Conditional::Guaranteed {
+        if self.shared.body.is_always_conditional() {
             return Ok(true);
         }
         self.shared.conditional.get_or_try_init(|| self.probe(PROBE)).await.copied()
@@ -128,7 +128,7 @@ impl Bucket {
     /// Any error of the store.
     #[boxed]
     pub async fn try_conditions(&self) -> Result<()> {
-        if self.shared.body.conditional() == Conditional::Guaranteed {
+        if self.shared.body.is_always_conditional() {
             return Ok(());
         }
         let probe = async {
@@ -357,7 +357,7 @@ impl<'a> StreamWriter<'a> {
         let sent = async {
             if self.parts.is_none() {
                 let (body, key) = (&self.bucket.shared.body, &self.key);
-                self.parts = Some(self.bucket.shared.attempts().run(|| body.write(key, self.part_len)).await?);
+                self.parts = Some(self.bucket.shared.attempts().run(|| body.write(key)).await?);
             }
             match &mut self.parts {
                 Some(parts) => self.bucket.shared.link.throttling.within(time_limit, parts.push(part)).await,

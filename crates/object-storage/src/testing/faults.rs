@@ -16,9 +16,7 @@ use futures::stream::BoxStream;
 use crate::ErrorKind;
 use crate::bucket::Bucket;
 use crate::key::Key;
-use crate::object_store::{
-    ByteRange, Conditional, CopySource, Entry, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreId,
-};
+use crate::object_store::{ByteRange, CopySource, Entry, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreId};
 use crate::store_error::{Action, StoreError};
 
 /// How many of the newest writes are missing in a stale listing.
@@ -338,10 +336,10 @@ impl ObjectStore for FaultBody {
         after(fault).map(|()| created)
     }
 
-    async fn write(&self, key: &Key, part: usize) -> Result<Box<dyn Parts>, StoreError> {
+    async fn write(&self, key: &Key) -> Result<Box<dyn Parts>, StoreError> {
         let fault = self.faults.meet(Action::Write, key.as_str());
         before(fault).await?;
-        let inner = self.inner.write(key, part).await?;
+        let inner = self.inner.write(key).await?;
         after(fault)?;
         Ok(Box::new(FaultParts { inner, key: key.clone(), faults: self.faults.clone() }) as Box<dyn Parts>)
     }
@@ -390,9 +388,9 @@ impl ObjectStore for FaultBody {
         after(fault).map(|()| copied)
     }
 
-    fn conditional(&self) -> Conditional {
+    fn is_always_conditional(&self) -> bool {
         let unconditional = (Action::Create, Fault::Unconditional);
-        if self.faults.state().on.contains(&unconditional) { Conditional::NeedsProbe } else { self.inner.conditional() }
+        !self.faults.state().on.contains(&unconditional) && self.inner.is_always_conditional()
     }
 
     fn part_len(&self) -> usize {

@@ -28,7 +28,7 @@ use rustix::fs::FileType;
 use self::safe_open::{ParentDir, errno_fault};
 use crate::key::{Key, no_path};
 use crate::limits::BUFFER_BYTES;
-use crate::object_store::{ByteRange, Conditional, CopySource, Listed, ObjectReader, ObjectStore, Parts, Stat};
+use crate::object_store::{ByteRange, Listed, ObjectReader, ObjectStore, Parts, Stat};
 use crate::store_error::StoreError;
 use crate::{ErrorKind, buffer_pool};
 
@@ -119,7 +119,7 @@ impl ObjectStore for Folder {
         .await
     }
 
-    async fn write(&self, key: &Key, _part: usize) -> Result<Box<dyn Parts>, StoreError> {
+    async fn write(&self, key: &Key) -> Result<Box<dyn Parts>, StoreError> {
         self.blocking(key, |root, key| {
             let temporary = ParentDir::make(root, key)?.temporary()?;
             Ok(Box::new(FileParts { temporary: Some(temporary) }) as Box<dyn Parts>)
@@ -140,12 +140,8 @@ impl ObjectStore for Folder {
         .await
     }
 
-    async fn copy(&self, _from: CopySource<'_>, _key: &Key) -> Result<bool, StoreError> {
-        Ok(false)
-    }
-
-    fn conditional(&self) -> Conditional {
-        Conditional::Guaranteed
+    fn is_always_conditional(&self) -> bool {
+        true
     }
 
     fn cannot_hold(&self, key: &Key) -> Option<&'static str> {

@@ -22,7 +22,7 @@ use crate::bucket::retry::Attempts;
 use crate::key::Key;
 use crate::limits::VERSIONS_REMEMBERED_MAX;
 use crate::object_store::{
-    ByteRange, Conditional, CopySource, Entry, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreId, empty,
+    ByteRange, CopySource, Entry, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreId, empty,
 };
 use crate::store_error::StoreError;
 
@@ -191,7 +191,7 @@ impl ObjectStore for EarlierState {
         Err(refuse_change())
     }
 
-    async fn write(&self, _key: &Key, _part: usize) -> Result<Box<dyn Parts>, StoreError> {
+    async fn write(&self, _key: &Key) -> Result<Box<dyn Parts>, StoreError> {
         Err(refuse_change())
     }
 
@@ -203,8 +203,8 @@ impl ObjectStore for EarlierState {
         Err(refuse_change())
     }
 
-    fn conditional(&self) -> Conditional {
-        Conditional::Guaranteed
+    fn is_always_conditional(&self) -> bool {
+        true
     }
 
     /// Not that of S3, whose own copies would take the current version.

@@ -25,8 +25,7 @@ use crate::bucket::retry::Attempts;
 use crate::key::Key;
 use crate::limits::{HASHED_APART_BYTES, SERVER_COPY_BYTES_MAX, SERVER_COPY_PART_BYTES};
 use crate::object_store::{
-    ByteRange, Conditional, CopySource, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreId, UnfinishedUpload,
-    empty,
+    ByteRange, CopySource, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreId, UnfinishedUpload, empty,
 };
 use crate::store_error::{StoreError, lacks_conditions};
 use crate::write_settings::{ObjectLock, WriteSettings};
@@ -208,7 +207,7 @@ impl ObjectStore for S3 {
         }
     }
 
-    async fn write(&self, key: &Key, _part: usize) -> Result<Box<dyn Parts>, StoreError> {
+    async fn write(&self, key: &Key) -> Result<Box<dyn Parts>, StoreError> {
         let upload = self.begin_upload(key).await?;
         Ok(Box::new(upload) as Box<dyn Parts>)
     }
@@ -325,10 +324,6 @@ impl ObjectStore for S3 {
 
     fn cannot_hold(&self, key: &Key) -> Option<&'static str> {
         no_address(key.as_str())
-    }
-
-    fn conditional(&self) -> Conditional {
-        Conditional::NeedsProbe
     }
 
     fn store(&self) -> StoreId {

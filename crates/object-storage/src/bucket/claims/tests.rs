@@ -14,7 +14,7 @@ use crate::backends::memory::Memory;
 use crate::bucket::{Action, Bucket, Created};
 use crate::key::Key;
 use crate::limits::CLAIM_DEAD_AFTER;
-use crate::object_store::{ByteRange, Conditional, CopySource, Listed, ObjectReader, ObjectStore, Parts, Stat};
+use crate::object_store::{ByteRange, Listed, ObjectReader, ObjectStore, Parts, Stat};
 use crate::store_error::StoreError;
 use crate::testing::conformance;
 use crate::testing::faults::{Fault, FaultInjector};
@@ -51,8 +51,8 @@ impl ObjectStore for Plain {
         }
         Err(StoreError::permanent(ErrorKind::Unconditional, "NoSuchKey: The specified key does not exist."))
     }
-    async fn write(&self, key: &Key, part: usize) -> Result<Box<dyn Parts>, StoreError> {
-        self.memory.write(key, part).await
+    async fn write(&self, key: &Key) -> Result<Box<dyn Parts>, StoreError> {
+        self.memory.write(key).await
     }
     async fn list(&self, prefix: &str) -> Result<BoxStream<'static, Result<Listed, StoreError>>, StoreError> {
         let lag = self.ways.lag;
@@ -68,12 +68,6 @@ impl ObjectStore for Plain {
     }
     async fn delete(&self, key: &Key) -> Result<(), StoreError> {
         self.memory.delete(key).await
-    }
-    async fn copy(&self, from: CopySource<'_>, key: &Key) -> Result<bool, StoreError> {
-        self.memory.copy(from, key).await
-    }
-    fn conditional(&self) -> Conditional {
-        Conditional::NeedsProbe
     }
 }
 
