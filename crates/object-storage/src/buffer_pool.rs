@@ -4,9 +4,9 @@
 //! copy between folders.
 
 use std::io;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use crate::limits::{BUFFER_BYTES, POOLED_BUFFERS};
 
@@ -19,7 +19,7 @@ static FREE: Mutex<Vec<Box<[u8]>>> = Mutex::new(Vec::new());
 /// Reads `len` bytes, at most [`BUFFER_BYTES`], or fewer if the input ends. `read` also gets the number of bytes that
 /// it has returned so far.
 pub(crate) fn read(len: usize, mut read: impl FnMut(&mut [u8], usize) -> io::Result<usize>) -> io::Result<Bytes> {
-    let reused = free().pop();
+    let reused = FREE.lock().pop();
     let bytes = reused.unwrap_or_else(|| vec![0; BUFFER_BYTES + ALIGNMENT].into());
     let mut buffer = PooledBuffer { start: bytes.as_ptr().addr().wrapping_neg() % ALIGNMENT, bytes, filled: 0 };
     while buffer.filled < len {
@@ -33,10 +33,6 @@ pub(crate) fn read(len: usize, mut read: impl FnMut(&mut [u8], usize) -> io::Res
     // A short block is copied, so that it does not keep the buffer in use.
     let is_short = buffer.filled < BUFFER_BYTES / 2;
     Ok(if is_short { Bytes::copy_from_slice(buffer.as_ref()) } else { Bytes::from_owner(buffer) })
-}
-
-fn free() -> MutexGuard<'static, Vec<Box<[u8]>>> {
-    FREE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Returns to the pool on drop.
@@ -55,7 +51,7 @@ impl AsRef<[u8]> for PooledBuffer {
 
 impl Drop for PooledBuffer {
     fn drop(&mut self) {
-        let mut free = free();
+        let mut free = FREE.lock();
         if free.len() < POOLED_BUFFERS {
             free.push(std::mem::take(&mut self.bytes));
         }

@@ -1,9 +1,11 @@
 //! Bucket configuration from YAML, or from an address and the environment.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, LazyLock, Mutex};
+use std::sync::Arc;
 use std::time::SystemTime;
 
+use parking_lot::Mutex;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -130,7 +132,7 @@ fn parallel() -> usize {
 }
 
 /// Named in-memory buckets of this process.
-static NAMED: LazyLock<Mutex<Vec<(String, Arc<Memory>)>>> = LazyLock::new(Mutex::default);
+static NAMED: Mutex<BTreeMap<String, Arc<Memory>>> = Mutex::new(BTreeMap::new());
 
 impl Default for BucketConfig {
     fn default() -> Self {
@@ -225,13 +227,7 @@ fn memory_named(name: &str) -> Arc<Memory> {
     if name.is_empty() {
         return Arc::default();
     }
-    let mut named = NAMED.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-    if let Some((_, memory)) = named.iter().find(|(known, _)| known == name) {
-        return memory.clone();
-    }
-    let memory = Arc::<Memory>::default();
-    named.push((name.to_owned(), memory.clone()));
-    memory
+    NAMED.lock().entry(name.to_owned()).or_default().clone()
 }
 
 #[cfg(test)]

@@ -1,14 +1,15 @@
 //! An in-memory store, for tests and as the reference for the behavior of other stores.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::BoxStream;
+use parking_lot::Mutex;
 
 use crate::ErrorKind;
 use crate::key::Key;
@@ -19,7 +20,7 @@ use crate::store_error::StoreError;
 /// All objects of a store by name. Accepts any name that an object store supports.
 #[derive(Default, Clone)]
 pub(crate) struct Memory {
-    kept: std::sync::Arc<Mutex<Kept>>,
+    kept: Arc<Mutex<Kept>>,
 }
 
 #[derive(Default)]
@@ -37,16 +38,10 @@ impl Kept {
     }
 }
 
-impl Memory {
-    fn kept(&self) -> MutexGuard<'_, Kept> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 #[async_trait]
 impl ObjectStore for Memory {
     async fn read(&self, key: &Key, range: ByteRange) -> Result<ObjectReader, StoreError> {
-        let found = self.kept().objects.get(key.as_str()).cloned();
+        let found = self.kept.lock().objects.get(key.as_str()).cloned();
         let (stat, bytes) =
             found.ok_or_else(|| StoreError::permanent(ErrorKind::NotFound, "the object does not exist"))?;
         let span = range.within(stat.len);
@@ -57,16 +52,16 @@ impl ObjectStore for Memory {
     }
 
     async fn stat(&self, key: &Key) -> Result<Option<Stat>, StoreError> {
-        Ok(self.kept().objects.get(key.as_str()).map(|(stat, _)| stat.clone()))
+        Ok(self.kept.lock().objects.get(key.as_str()).map(|(stat, _)| stat.clone()))
     }
 
     async fn put(&self, key: &Key, bytes: Bytes) -> Result<(), StoreError> {
-        self.kept().put(key, bytes);
+        self.kept.lock().put(key, bytes);
         Ok(())
     }
 
     async fn create(&self, key: &Key, bytes: Bytes) -> Result<bool, StoreError> {
-        let mut kept = self.kept();
+        let mut kept = self.kept.lock();
         if kept.objects.contains_key(key.as_str()) {
             return Ok(false);
         }
@@ -79,7 +74,7 @@ impl ObjectStore for Memory {
     }
 
     async fn list(&self, prefix: &str) -> Result<BoxStream<'static, Result<Listed, StoreError>>, StoreError> {
-        let kept = self.kept();
+        let kept = self.kept.lock();
         let below = kept.objects.range(prefix.to_owned()..).take_while(|(key, _)| key.starts_with(prefix));
         let listed: Vec<_> =
             below.map(|(key, (stat, _))| Ok(Listed::Object(Entry { key: key.clone(), stat: stat.clone() }))).collect();
@@ -87,7 +82,7 @@ impl ObjectStore for Memory {
     }
 
     async fn delete(&self, key: &Key) -> Result<(), StoreError> {
-        self.kept().objects.remove(key.as_str());
+        self.kept.lock().objects.remove(key.as_str());
         Ok(())
     }
 
@@ -111,7 +106,7 @@ impl Parts for MemoryParts {
 
     async fn finish(&mut self) -> Result<(), StoreError> {
         let whole = std::mem::take(&mut self.gathered);
-        self.memory.kept().put(&self.key, whole.into());
+        self.memory.kept.lock().put(&self.key, whole.into());
         Ok(())
     }
 

@@ -2,7 +2,8 @@
 //! store's throttling, and the counts of requests.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::throttling::Throttling;
 use super::traffic::{CountedTraffic, Request};
@@ -31,7 +32,7 @@ pub(super) enum Unit {
 impl Link {
     pub(crate) fn of(config: &BucketConfig) -> &'static Self {
         let name = (config.endpoint.clone(), config.url.to_string());
-        let mut links = lock(&LINKS);
+        let mut links = LINKS.lock();
         if let Some(link) = links.get(&name).copied() {
             return link;
         }
@@ -47,7 +48,7 @@ impl Link {
 
     /// The limit that all handles with this setting share.
     pub(super) fn limiter(&self, unit: Unit, per_sec: u64) -> RateLimiter {
-        lock(&self.limiters).entry((unit, per_sec)).or_insert_with(|| RateLimiter::new(per_sec)).clone()
+        self.limiters.lock().entry((unit, per_sec)).or_insert_with(|| RateLimiter::new(per_sec)).clone()
     }
 
     /// Counts a request that got a response, with the length of its body.
@@ -63,10 +64,6 @@ impl Link {
     }
 
     pub(super) fn traffic(&self) -> MutexGuard<'_, CountedTraffic> {
-        lock(&self.traffic)
+        self.traffic.lock()
     }
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

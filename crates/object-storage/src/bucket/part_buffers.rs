@@ -1,9 +1,10 @@
 //! The memory of parts is used again for as long as any streamed write is under way. The kernel would clear each page of
 //! new memory, which takes about as long as the cipher. Each encryption and decryption does the same with its blocks.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use crate::limits::{BUFFER_BYTES, FREE_PARTS_MAX, SEAL_BLOCK_BYTES};
 
@@ -21,7 +22,7 @@ pub(crate) struct PartBuffers {
 
 impl PartBuffers {
     pub(super) fn join() -> Self {
-        let mut current = lock(&CURRENT);
+        let mut current = CURRENT.lock();
         let free = current.upgrade().unwrap_or_default();
         *current = Arc::downgrade(&free);
         Self { free, capacity_min: 2 * BUFFER_BYTES + 1 }
@@ -34,7 +35,7 @@ impl PartBuffers {
 
     /// An empty buffer with room for `len` bytes.
     pub(crate) fn take(&self, len: usize) -> Vec<u8> {
-        let reused = lock(&self.free).pop().filter(|buffer| buffer.capacity() >= len);
+        let reused = self.free.lock().pop().filter(|buffer| buffer.capacity() >= len);
         reused.unwrap_or_else(|| Vec::with_capacity(len))
     }
 
@@ -61,16 +62,12 @@ impl AsRef<[u8]> for Lent {
 impl Drop for Lent {
     fn drop(&mut self) {
         let Some(free) = self.free.upgrade() else { return };
-        let mut free = lock(&free);
+        let mut free = free.lock();
         if free.len() < FREE_PARTS_MAX {
             self.buffer.clear();
             free.push(std::mem::take(&mut self.buffer));
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -4,9 +4,10 @@
 //! While a later lane waits, it gets a quarter of the rate. No lock is held during a wait, so a future that is not
 //! polled blocks nothing.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::limits::{FIRST_LANE_BYTES_MAX, LANE_SHARE};
@@ -69,7 +70,7 @@ impl RateLimiter {
         let Lane { waits_until: mut until, mut delayed, .. } = self.book(lane, bytes);
         loop {
             tokio::time::sleep_until(until).await;
-            let more = self.lanes()[lane].delayed - delayed;
+            let more = self.lanes.lock()[lane].delayed - delayed;
             if more.is_zero() {
                 return;
             }
@@ -81,7 +82,7 @@ impl RateLimiter {
     /// Returns the lane with this transfer as its last one.
     fn book(&self, lane: usize, bytes: usize) -> Lane {
         let (now, cost) = (Instant::now(), Duration::from_secs_f64(bytes as f64 / self.bytes_per_sec as f64));
-        let mut lanes = self.lanes();
+        let mut lanes = self.lanes.lock();
         let mut has_competitor = false;
         for later in lanes.iter_mut().skip(lane + 1) {
             later.paid_at = later.paid_at.max(now) + cost;
@@ -96,10 +97,6 @@ impl RateLimiter {
         own.paid_at = own.paid_at.max(now) + if has_competitor { cost.div_f64(LANE_SHARE) } else { cost };
         own.waits_until = own.paid_at;
         *own
-    }
-
-    fn lanes(&self) -> MutexGuard<'_, [Lane; LANES]> {
-        self.lanes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

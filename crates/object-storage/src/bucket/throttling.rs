@@ -2,13 +2,12 @@
 //!
 //! Only a response that says so counts as throttling. A store that is down ends a call within its retry budget.
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::link::lock;
 use super::retry::{RetryConfig, within};
 use crate::limits::{
     RETRY_TOTAL, THROTTLED_DELAY_HALF_LIFE, THROTTLED_DELAY_MAX, THROTTLING_ENDS_AFTER, THROTTLING_WARNING_AFTER,
@@ -28,7 +27,7 @@ pub fn outlast_throttling() {
 
 /// From now on, `reporter` gets the warnings of this process about stores that throttle.
 pub fn report_throttling(reporter: Reporter) {
-    *lock(&REPORTER) = Some(reporter);
+    *REPORTER.lock() = Some(reporter);
 }
 
 /// How one bucket is throttled.
@@ -72,7 +71,7 @@ impl Throttling {
     pub(crate) fn note(&self, fault: &StoreError, retry: &RetryConfig, pause: Duration) {
         let now = Instant::now();
         let (first, longest) = retry.pauses();
-        let mut known = lock(&self.period);
+        let mut known = self.period.lock();
         let current = known.filter(|period| now.duration_since(period.last) < THROTTLING_ENDS_AFTER);
         let mut period = current.unwrap_or(Period {
             began: now,
@@ -125,11 +124,11 @@ impl Throttling {
     }
 
     fn period(&self) -> Option<Period> {
-        *lock(&self.period)
+        *self.period.lock()
     }
 
     fn warn(&self, fault: &StoreError, lasted: Duration) {
-        let Some(reporter) = lock(&REPORTER).clone() else { return };
+        let Some(reporter) = REPORTER.lock().clone() else { return };
         reporter.warn(format!(
             "{} has been throttling requests for {} s ({}). They are slowed down and retried; completed work is kept. \
              If this lasts, lower `parallel` or set `requests-per-sec` for this bucket",
@@ -169,14 +168,14 @@ mod tests {
         let warnings = Arc::new(Mutex::new(Vec::new()));
         let heard = warnings.clone();
         report_throttling(Reporter::new(move |event: Event| match event {
-            Event::Warning(text) if text.starts_with("memory:outlasted has been throttling") => lock(&heard).push(text),
+            Event::Warning(text) if text.starts_with("memory:outlasted has been throttling") => heard.lock().push(text),
             _ => {}
         }));
         let (bucket, faults) = open("outlasted", true, RetryConfig::default());
         faults.on(Action::Write, Fault::Throttled);
         tokio::join!(bucket.put("a", "1"), clear_after_an_hour(&faults)).0.unwrap();
         assert!(faults.calls() < 800, "{}", faults.calls());
-        assert!((50..=61).contains(&lock(&warnings).len()), "about one a minute");
+        assert!((50..=61).contains(&warnings.lock().len()), "about one a minute");
 
         for is_slow in [true, false] {
             let began = Instant::now();

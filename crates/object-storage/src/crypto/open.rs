@@ -1,12 +1,13 @@
 //! Decryption and decompression of untrusted files: all lengths are limited.
 
 use std::io::{self, BufRead, Read};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use age::DecryptError;
 use bytes::{Buf, Bytes};
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
+use parking_lot::Mutex;
 use ring::aead::LessSafeKey;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -55,9 +56,7 @@ where
     let source_error = Arc::new(Mutex::new(None));
     let stored = StoredReader { blocks: stored_blocks, current: Bytes::new(), error: source_error.clone() };
     // An error of the stored stream explains more than the decoding error that results from it.
-    let cause = move |error: Error| {
-        source_error.lock().unwrap_or_else(PoisonError::into_inner).take().unwrap_or_else(|| E::from(error))
-    };
+    let cause = move |error: Error| source_error.lock().take().unwrap_or_else(|| E::from(error));
     let content = if encoding.age {
         let (stored, key) = unlock(stored, keys).await.map_err(&cause)?;
         Content::Chunks(Box::new(Payload::new(stored, key)))
@@ -189,7 +188,7 @@ impl<E> BufRead for StoredReader<E> {
                 None => break,
                 Some(Ok(block)) => self.current = block,
                 Some(Err(error)) => {
-                    *self.error.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+                    *self.error.lock() = Some(error);
                     return Err(io::Error::other("the stored data cannot be read"));
                 }
             }

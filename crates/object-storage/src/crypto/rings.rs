@@ -1,7 +1,7 @@
 //! Key rings: identity files that are encrypted for other keys, so that those can read earlier files too.
 
 use std::io::Read;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use age::secrecy::ExposeSecret;
@@ -11,6 +11,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 
 use super::payload::{Chunks, Payload};
 use super::{Identities, Recipients};
@@ -30,7 +31,7 @@ pub(super) struct Rings {
 
 impl Rings {
     pub(super) fn keys(&self) -> Arc<Vec<Identity>> {
-        self.keys.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.keys.lock().clone()
     }
 }
 
@@ -94,7 +95,7 @@ impl Identities {
         if loaded_at.is_none_or(|at| at.elapsed() >= KEY_RINGS_KEPT_FOR) {
             let files = (rings.source)().await?;
             let found = self.with_keys_of(&files).given.split_off(self.given.len());
-            *rings.keys.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(found);
+            *rings.keys.lock() = Arc::new(found);
             *loaded_at = Some(Instant::now());
         }
         Ok(())

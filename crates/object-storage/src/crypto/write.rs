@@ -1,11 +1,12 @@
 //! Compression and encryption.
 
 use std::io::{self, Write};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
+use parking_lot::Mutex;
 
 use super::payload::Chunks;
 use super::{Encoding, Recipients};
@@ -37,13 +38,13 @@ impl<E> Sealed<E> {
     /// Returns length and hash of the plain bytes, or `None` until `bytes` has ended without an error.
     pub fn plain(&self) -> impl Fn() -> Option<(u64, [u8; 32])> + Send + 'static {
         let plain = self.plain.clone();
-        move || plain.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(|plain| (plain.len, plain.hash))
+        move || plain.lock().as_ref().map(|plain| (plain.len, plain.hash))
     }
 
     /// The same with all that the chosen hash computes.
     pub fn content(&self) -> impl Fn() -> Option<Written> + Send + 'static {
         let plain = self.plain.clone();
-        move || plain.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        move || plain.lock().clone()
     }
 }
 
@@ -136,7 +137,7 @@ impl<E: From<Error> + Send + 'static> State<E> {
                 self.encoder.insert(encoder).layers.output().take(self.buffers.take(0))
             } else {
                 let rest = encoder.layers.finish().map_err(failed)?;
-                *self.digest.lock().unwrap_or_else(PoisonError::into_inner) = Some(encoder.hash.finish());
+                *self.digest.lock() = Some(encoder.hash.finish());
                 rest
             };
             if !stored.is_empty() {

@@ -5,13 +5,14 @@
 //! ones fail, and earlier effects remain.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::BoxStream;
+use parking_lot::Mutex;
 
 use crate::ErrorKind;
 use crate::bucket::Bucket;
@@ -120,12 +121,12 @@ impl FaultInjector {
 
     /// Injects a fault into the call with this number, counted from 1.
     pub fn at(&self, number: usize, fault: Fault) {
-        self.state().at.insert(number, fault);
+        self.state.lock().at.insert(number, fault);
     }
 
     /// Injects a fault into every call of this kind.
     pub fn on(&self, action: Action, fault: Fault) {
-        self.state().on.push((action, fault));
+        self.state.lock().on.push((action, fault));
     }
 
     /// Simulates a crash before the call with this number.
@@ -135,52 +136,48 @@ impl FaultInjector {
 
     /// Injects transient faults into `per_mille` of 1000 calls on average. The seed determines calls and faults.
     pub fn by_chance(&self, seed: u64, per_mille: u32) {
-        self.state().chance = Some((seed, per_mille));
+        self.state.lock().chance = Some((seed, per_mille));
     }
 
     /// Lets each read and each put take this long. With a paused clock, the elapsed time counts those in a row.
     pub fn delay_transfers(&self, delay: Duration) {
-        self.state().transfer_delay = Some(delay);
+        self.state.lock().transfer_delay = Some(delay);
     }
 
     /// Lets each page of a listing take this long.
     pub fn delay_listings(&self, delay: Duration) {
-        self.state().listing_delay = Some(delay);
+        self.state.lock().listing_delay = Some(delay);
     }
 
     /// Removes all faults and restarts a killed process.
     pub fn clear(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         (state.at, state.on, state.chance, state.dead) = (BTreeMap::new(), Vec::new(), None, false);
     }
 
     /// Clears the recorded calls, so that numbers start at 1 again.
     pub fn restart_count(&self) {
-        self.state().calls.clear();
+        self.state.lock().calls.clear();
     }
 
     /// Number of recorded calls.
     pub fn calls(&self) -> usize {
-        self.state().calls.len()
+        self.state.lock().calls.len()
     }
 
     /// The recorded calls.
     pub fn log(&self) -> Vec<Call> {
-        self.state().calls.clone()
+        self.state.lock().calls.clone()
     }
 
     /// Whether the process was killed.
     pub fn is_dead(&self) -> bool {
-        self.state().dead
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().dead
     }
 
     /// Records a call and returns its fault, if any.
     fn meet(&self, action: Action, key: &str) -> Option<Fault> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.calls.push(Call { action, key: key.to_owned() });
         let number = state.calls.len();
         let by_action = state.on.iter().find(|(on, _)| *on == action).map(|(_, fault)| *fault);
@@ -195,7 +192,7 @@ impl FaultInjector {
 
     /// Waits for the first page of a listing. The result waits for the further ones.
     async fn wait_for_pages<T: Send + 'static>(&self, listed: BoxStream<'static, T>) -> BoxStream<'static, T> {
-        let delay = self.state().listing_delay;
+        let delay = self.state.lock().listing_delay;
         let Some(delay) = delay else { return listed };
         tokio::time::sleep(delay).await;
 
@@ -209,14 +206,14 @@ impl FaultInjector {
     }
 
     async fn wait_for_transfer(&self) {
-        let delay = self.state().transfer_delay;
+        let delay = self.state.lock().transfer_delay;
         if let Some(delay) = delay {
             tokio::time::sleep(delay).await;
         }
     }
 
     fn wrote(&self, key: &Key) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.newest.retain(|newer| newer != key.as_str());
         state.newest.push(key.as_str().to_owned());
         let surplus = state.newest.len().saturating_sub(STALE_WRITES);
@@ -226,7 +223,7 @@ impl FaultInjector {
 
     fn deleted(&self, key: &Key, stat: Option<Stat>) {
         if let Some(stat) = stat {
-            self.state().deleted.push(Entry { key: key.as_str().to_owned(), stat });
+            self.state.lock().deleted.push(Entry { key: key.as_str().to_owned(), stat });
         }
     }
 }
@@ -390,7 +387,7 @@ impl ObjectStore for FaultBody {
 
     fn is_always_conditional(&self) -> bool {
         let unconditional = (Action::Create, Fault::Unconditional);
-        !self.faults.state().on.contains(&unconditional) && self.inner.is_always_conditional()
+        !self.faults.state.lock().on.contains(&unconditional) && self.inner.is_always_conditional()
     }
 
     fn part_len(&self) -> usize {
@@ -417,7 +414,7 @@ impl FaultBody {
         listed: BoxStream<'static, Result<Listed, StoreError>>,
         prefix: &str,
     ) -> BoxStream<'static, Result<Listed, StoreError>> {
-        let state = self.faults.state();
+        let state = self.faults.state.lock();
         let newest = state.newest.clone();
         let deleted: Vec<_> = state.deleted.iter().filter(|entry| entry.key.starts_with(prefix)).cloned().collect();
         let fresh = listed.filter(move |item| {

@@ -1,10 +1,11 @@
 //! Addresses, signs and sends single requests. A request is repeated only with refreshed credentials or another region.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, PoisonError, RwLock};
 
 use bytes::Bytes;
 use http::request::Parts;
+use parking_lot::RwLock;
 use reqsign_aws_v4::{Credential, RequestSigner};
 use reqsign_core::{Context, SignRequest};
 use reqwest::redirect::Policy;
@@ -130,7 +131,7 @@ impl Client {
 
     /// The region for which requests are signed.
     pub(super) fn region(&self) -> String {
-        self.0.region.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.region.read().clone()
     }
 
     /// Sends a request. If the store rejects the credentials or the region, it is sent again with refreshed ones, if
@@ -156,7 +157,7 @@ impl Client {
             let refusal = self.refusal(response).await?;
             if let Some(other) = refusal.region.as_ref().filter(|other| **other != region && !has_moved) {
                 has_moved = true;
-                self.0.region.write().unwrap_or_else(PoisonError::into_inner).clone_from(other);
+                self.0.region.write().clone_from(other);
                 continue;
             }
             if !has_renewed

@@ -1,7 +1,7 @@
 //! A versioned bucket as it was at an earlier time, whatever was deleted or overwritten since. It is only read.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use async_trait::async_trait;
@@ -9,6 +9,7 @@ use bytes::Bytes;
 use eyrie_text::command_name;
 use futures::stream::{BoxStream, try_unfold};
 use futures::{StreamExt, TryStreamExt};
+use parking_lot::Mutex;
 use reqwest::Method;
 use tokio::sync::OnceCell;
 
@@ -92,7 +93,7 @@ impl EarlierState {
 
     /// The ID of the version that was current; `None` if the object did not exist.
     async fn find_version(&self, key: &Key) -> Result<Option<String>, StoreError> {
-        if let Some(id) = self.known().get(key.as_str()) {
+        if let Some(id) = self.known.lock().get(key.as_str()) {
             return Ok(Some(id.clone()));
         }
         // a name sorts before all others that begin with it
@@ -142,15 +143,11 @@ impl EarlierState {
     }
 
     fn remember(&self, versions: &[Version]) {
-        let mut known = self.known();
+        let mut known = self.known.lock();
         if known.len() >= VERSIONS_REMEMBERED_MAX {
             known.clear();
         }
         known.extend(versions.iter().map(|version| (version.key.clone(), version.id.clone())));
-    }
-
-    fn known(&self) -> MutexGuard<'_, HashMap<String, String>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
