@@ -6,6 +6,7 @@
 use std::fmt;
 
 use crate::limits::{KEY_BYTES_MAX, KEY_COMPONENT_BYTES_MAX};
+use crate::store_error::StoreError;
 
 /// Prefix of internal names: temporary files and the object for testing conditional writes.
 pub(crate) const OWN_PREFIX: &str = ".eyrie-";
@@ -16,31 +17,18 @@ const OWN_PARTS: [&str; 2] = [".eyrie-conditional-writes", ".eyrie-claims"];
 
 /// An object name as the store has it: 1 to 1024 bytes of UTF-8, not normalized.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Key(String);
+pub(crate) struct Key(String);
 
 impl Key {
     /// Accepts any name that an object store supports.
     ///
     /// # Errors
     /// The reason why no store supports the name.
-    pub fn raw(name: impl Into<String>) -> Result<Self, &'static str> {
+    pub(crate) fn raw(name: impl Into<String>) -> Result<Self, StoreError> {
         let name = name.into();
-        match name.len() {
-            0 => Err("the name is empty"),
-            1..=KEY_BYTES_MAX => Ok(Self(name)),
-            _ => Err("the name is longer than 1024 bytes"),
-        }
-    }
-
-    /// Accepts names that every store supports, folders included: components joined by `/`, none of them empty, `.`,
-    /// `..` or internal; no control characters; no white space at either end.
-    ///
-    /// # Errors
-    /// The reason why the name is not portable.
-    pub fn portable(name: &str) -> Result<Self, &'static str> {
-        match why_unsupported(name) {
-            Some(why) => Err(why),
-            None => Ok(Self(name.to_owned())),
+        match wrong_length(&name) {
+            Some(why) => Err(StoreError::config(why)),
+            None => Ok(Self(name)),
         }
     }
 
@@ -51,7 +39,7 @@ impl Key {
     }
 
     /// The name, byte for byte.
-    pub fn as_str(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
 }
@@ -62,13 +50,20 @@ impl fmt::Display for Key {
     }
 }
 
-/// Returns why a name is not portable, if so.
-pub(crate) fn why_unsupported(name: &str) -> Option<&'static str> {
-    if name.is_empty() {
-        return Some("the name is empty");
+/// Returns why no store supports a name, if so.
+pub(crate) fn wrong_length(name: &str) -> Option<&'static str> {
+    match name.len() {
+        0 => Some("the name is empty"),
+        1..=KEY_BYTES_MAX => None,
+        _ => Some("the name is longer than 1024 bytes"),
     }
-    if name.len() > KEY_BYTES_MAX {
-        return Some("the name is longer than 1024 bytes");
+}
+
+/// Returns why a name is not portable, if so. Every store, folders included, supports components joined by `/`, none
+/// of them empty, `.`, `..` or internal, without control characters and without white space at either end.
+pub(crate) fn why_unsupported(name: &str) -> Option<&'static str> {
+    if let Some(why) = wrong_length(name) {
+        return Some(why);
     }
     if name.chars().any(|c| c.is_control()) {
         return Some("the name contains control characters");
@@ -109,17 +104,17 @@ mod tests {
     #[test]
     fn names_that_leave_a_folder_or_mean_two_things_are_not_portable() {
         for good in ["a", "a/b.c", "insert_log/1/2/3", "ü/日本", "a..b", "..a/b", "a b", "-x", "~"] {
-            assert_eq!(Key::portable(good).unwrap().as_str(), good);
+            assert_eq!(why_unsupported(good), None, "{good:?}");
         }
         let long = "x".repeat(256);
         for odd in
             ["", "/", "/a", "a/", "a//b", "..", "a/../b", "../a", "./a", "a/.", "a\0b", "a\nb", " a", "a ", &long]
         {
-            assert!(Key::portable(odd).is_err(), "{odd:?}");
+            assert!(why_unsupported(odd).is_some(), "{odd:?}");
         }
-        assert!(Key::portable(".eyrie-tmp").is_err());
-        assert!(Key::portable("a/.eyrie-tmp/b").is_err());
-        assert!(Key::portable(&"a/".repeat(600)).is_err());
+        assert!(why_unsupported(".eyrie-tmp").is_some());
+        assert!(why_unsupported("a/.eyrie-tmp/b").is_some());
+        assert!(why_unsupported(&"a/".repeat(600)).is_some());
     }
 
     #[test]

@@ -12,7 +12,6 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 
-use crate::ErrorKind;
 use crate::key::Key;
 use crate::limits::PART_BYTES;
 use crate::store_error::StoreError;
@@ -126,8 +125,7 @@ pub(crate) struct ObjectReader {
 
 /// Opens an existing object with an empty range.
 pub(crate) async fn empty(body: &impl ObjectStore, key: &Key) -> Result<ObjectReader, StoreError> {
-    let stat =
-        body.stat(key).await?.ok_or_else(|| StoreError::permanent(ErrorKind::NotFound, "the object does not exist"))?;
+    let stat = body.stat(key).await?.ok_or_else(StoreError::missing)?;
     Ok(ObjectReader { stat, bytes: futures::stream::empty().boxed() })
 }
 
@@ -190,7 +188,7 @@ pub(crate) trait ObjectStore: Send + Sync + 'static {
     }
     /// Locks an existing object for at least the days of `lock` from now.
     async fn extend_lock(&self, _key: &Key, _lock: ObjectLock) -> Result<(), StoreError> {
-        Err(StoreError::permanent(ErrorKind::Config, "Object Lock is supported only for S3"))
+        Err(StoreError::config("Object Lock is supported only for S3"))
     }
     /// Copies an object within the store. Returns `false` if the store can't copy from this source.
     async fn copy(&self, _from: CopySource<'_>, _key: &Key) -> Result<bool, StoreError> {

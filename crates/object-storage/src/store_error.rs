@@ -78,9 +78,14 @@ impl StoreError {
         }
     }
 
-    /// Creates the error for an invalid setting or secret.
+    /// Creates the error for an invalid setting, secret or name.
     pub(crate) fn config(cause: impl Into<String>) -> Self {
         Self::permanent(ErrorKind::Config, cause)
+    }
+
+    /// Creates the error for an object that does not exist.
+    pub(crate) fn missing() -> Self {
+        Self::permanent(ErrorKind::NotFound, "the object does not exist")
     }
 
     /// Creates an error that a retry may resolve.
@@ -96,6 +101,11 @@ impl StoreError {
     /// Creates the error for an object that must be thawed first.
     pub(crate) fn frozen(cause: impl Into<String>) -> Self {
         Self { is_frozen: true, ..Self::permanent(ErrorKind::Config, cause).advising(THAW) }
+    }
+
+    /// Prepends context to the cause.
+    pub(crate) fn context(self, context: &str) -> Self {
+        Self { cause: format!("{context}: {}", self.cause), ..self }
     }
 
     /// Sets specific advice.

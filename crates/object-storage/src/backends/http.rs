@@ -8,7 +8,6 @@ use eyrie_api::client::Tls;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 use reqwest::redirect::Policy;
 
-use crate::ErrorKind;
 use crate::config::BucketConfig;
 use crate::limits::{CONNECT_TIMEOUT, LOCAL_CONNECT_TIMEOUT, PARALLEL_MAX};
 use crate::store_error::StoreError;
@@ -74,7 +73,7 @@ pub(crate) fn broken(server: &str, error: reqwest::Error) -> StoreError {
     let error = error.without_url();
     let cause = format!("{server}: {}", chain(&error));
     match is_untrusted(&error) {
-        true => StoreError::permanent(ErrorKind::Config, cause).advising(UNTRUSTED),
+        true => StoreError::config(cause).advising(UNTRUSTED),
         false => StoreError::transient(cause),
     }
 }

@@ -11,7 +11,6 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 use parking_lot::Mutex;
 
-use crate::ErrorKind;
 use crate::key::Key;
 use crate::limits::BUFFER_BYTES;
 use crate::object_store::{ByteRange, Entry, Listed, ObjectReader, ObjectStore, Parts, Stat};
@@ -42,8 +41,7 @@ impl Kept {
 impl ObjectStore for Memory {
     async fn read(&self, key: &Key, range: ByteRange) -> Result<ObjectReader, StoreError> {
         let found = self.kept.lock().objects.get(key.as_str()).cloned();
-        let (stat, bytes) =
-            found.ok_or_else(|| StoreError::permanent(ErrorKind::NotFound, "the object does not exist"))?;
+        let (stat, bytes) = found.ok_or_else(StoreError::missing)?;
         let span = range.within(stat.len);
         let mut rest = bytes.slice(span.start as usize..span.end as usize);
         let pieces =

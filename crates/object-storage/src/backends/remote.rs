@@ -186,7 +186,7 @@ fn operator(builder: impl opendal::Builder) -> Result<Operator, StoreError> {
 /// The name in the form that the library accepts.
 fn path(key: &Key) -> Result<std::borrow::Cow<'_, str>, StoreError> {
     match no_address(key.as_str()) {
-        Some(why) => Err(StoreError::permanent(ErrorKind::Config, why)),
+        Some(why) => Err(StoreError::config(why)),
         None => Ok(passed(key.as_str())),
     }
 }
@@ -194,7 +194,7 @@ fn path(key: &Key) -> Result<std::borrow::Cow<'_, str>, StoreError> {
 #[async_trait]
 impl ObjectStore for Remote {
     async fn read(&self, key: &Key, range: ByteRange) -> Result<ObjectReader, StoreError> {
-        let reader = self.once.reader(&path(key)?).await.map_err(|error| fault(&error))?;
+        let reader = self.once.reader(&path(key)?).await?;
         let asked = match range.end {
             Some(end) => (range.start..end).into(),
             None => opendal::BytesRange::from(range.start..),
@@ -202,7 +202,7 @@ impl ObjectStore for Remote {
         if range.end.is_some_and(|end| end <= range.start) {
             return empty(self, key).await;
         }
-        let mut stream = reader.into_bytes_stream(asked).await.map_err(|error| fault(&error))?;
+        let mut stream = reader.into_bytes_stream(asked).await?;
         match stream.metadata().await {
             Ok(metadata) => {
                 let bytes = stream.map(|piece| piece.map_err(|error| StoreError::transient(chain(&error)))).boxed();
@@ -222,22 +222,18 @@ impl ObjectStore for Remote {
     }
 
     async fn put(&self, key: &Key, bytes: Bytes) -> Result<(), StoreError> {
-        self.once.write(&path(key)?, bytes).await.map(|_| ()).map_err(|error| fault(&error))
+        Ok(self.once.write(&path(key)?, bytes).await.map(drop)?)
     }
 
     async fn create(&self, key: &Key, bytes: Bytes) -> Result<bool, StoreError> {
         let options = WriteOptions { if_not_exists: true, ..WriteOptions::default() };
-        match self.once.write_options(&path(key)?, bytes, options).await {
-            Ok(_) => Ok(true),
-            Err(error)
-                if matches!(
-                    error.kind(),
-                    opendal::ErrorKind::ConditionNotMatch | opendal::ErrorKind::AlreadyExists
-                ) =>
-            {
-                Ok(false)
+        let Err(error) = self.once.write_options(&path(key)?, bytes, options).await else { return Ok(true) };
+        match error.kind() {
+            opendal::ErrorKind::ConditionNotMatch | opendal::ErrorKind::AlreadyExists => Ok(false),
+            opendal::ErrorKind::Unsupported => {
+                Err(StoreError::permanent(ErrorKind::Unconditional, ErrorMessage::of(&error).text))
             }
-            Err(error) => Err(create_fault(&error)),
+            _ => Err(fault(&error)),
         }
     }
 
@@ -248,13 +244,13 @@ impl ObjectStore for Remote {
             options.if_version_not_match = Some(NO_GENERATION.into());
         }
         let (again, gave_up) = with_retries(&self.once, self.attempts);
-        let writer = again.writer_options(&path(key)?, options).await.map_err(|error| fault(&error))?;
+        let writer = again.writer_options(&path(key)?, options).await?;
         Ok(Box::new(RemoteParts { writer, gave_up }) as Box<dyn Parts>)
     }
 
     async fn list(&self, prefix: &str) -> Result<BoxStream<'static, Result<Listed, StoreError>>, StoreError> {
         let options = ListOptions { recursive: true, ..ListOptions::default() };
-        let lister = self.again.lister_options(&passed_prefix(prefix), options).await.map_err(|error| fault(&error))?;
+        let lister = self.again.lister_options(&passed_prefix(prefix), options).await?;
         let listed = lister.filter_map(async |entry| match entry {
             // Common prefixes, not objects.
             Ok(entry) if !entry.metadata().is_file() => None,
@@ -268,14 +264,10 @@ impl ObjectStore for Remote {
     }
 
     async fn folders(&self, prefix: &str) -> Result<Option<Vec<String>>, StoreError> {
-        let mut lister = self
-            .again
-            .lister_options(&passed_prefix(prefix), ListOptions::default())
-            .await
-            .map_err(|error| fault(&error))?;
+        let mut lister = self.again.lister_options(&passed_prefix(prefix), ListOptions::default()).await?;
         let mut folders = Vec::new();
         while let Some(entry) = lister.next().await {
-            let entry = entry.map_err(|error| fault(&error))?;
+            let entry = entry?;
             let name = entry.path().strip_prefix(prefix).and_then(|rest| rest.strip_suffix('/'));
             folders.extend(name.filter(|name| !name.is_empty() && !name.contains('/')).map(str::to_owned));
         }
@@ -283,7 +275,7 @@ impl ObjectStore for Remote {
     }
 
     async fn delete(&self, key: &Key) -> Result<(), StoreError> {
-        self.once.delete(&path(key)?).await.map_err(|error| fault(&error))
+        Ok(self.once.delete(&path(key)?).await?)
     }
 
     async fn copy(&self, from: CopySource<'_>, key: &Key) -> Result<bool, StoreError> {
@@ -301,7 +293,7 @@ impl ObjectStore for Remote {
 
     async fn create_bucket(&self) -> Result<(), StoreError> {
         if !matches!(self.store, StoreId::Other { scheme: "az", .. }) {
-            return Err(StoreError::permanent(ErrorKind::Config, "Google creates a bucket only for a named project"));
+            return Err(StoreError::config("Google creates a bucket only for a named project"));
         }
         match self.once.write(CONTAINER, Bytes::new()).await {
             Err(error) if ErrorMessage::of(&error).code != "ContainerAlreadyExists" => Err(fault(&error)),
@@ -344,7 +336,7 @@ impl Parts for RemoteParts {
     }
 
     async fn abort(&mut self) -> Result<(), StoreError> {
-        self.writer.abort().await.map_err(|error| fault(&error))
+        Ok(self.writer.abort().await?)
     }
 }
 
@@ -371,8 +363,8 @@ fn is_behind_the_end(error: &opendal::Error) -> bool {
 
 /// Classifies an error by the store's code, else by its status. Message text is not used where it may contain names.
 fn fault(error: &opendal::Error) -> StoreError {
-    let ErrorMessage { code, text } = ErrorMessage::of(error);
-    if text == NO_CREDENTIALS {
+    let ErrorMessage { code, text, lacks_credentials } = ErrorMessage::of(error);
+    if lacks_credentials {
         // The credentials service may have failed temporarily.
         return StoreError { passing: true, ..StoreError::permanent(ErrorKind::Denied, text) };
     }
@@ -398,13 +390,9 @@ fn fault(error: &opendal::Error) -> StoreError {
     StoreError::permanent(kind, text)
 }
 
-/// Classifies the error of a conditional write, including missing support for conditions.
-fn create_fault(error: &opendal::Error) -> StoreError {
-    match error.kind() {
-        opendal::ErrorKind::Unsupported => {
-            StoreError::permanent(ErrorKind::Unconditional, ErrorMessage::of(error).text)
-        }
-        _ => fault(error),
+impl From<opendal::Error> for StoreError {
+    fn from(error: opendal::Error) -> Self {
+        fault(&error)
     }
 }
 
@@ -429,6 +417,7 @@ fn kind_of(code: &str, text: &str) -> Option<ErrorKind> {
 struct ErrorMessage {
     code: String,
     text: String,
+    lacks_credentials: bool,
 }
 
 impl ErrorMessage {
@@ -440,12 +429,15 @@ impl ErrorMessage {
             rest.split_once('"').map(|(value, _)| value.trim_end_matches('\\')).filter(|value| !value.is_empty())
         };
         let code = quoted("code").or_else(|| quoted("reason")).unwrap_or_default().to_owned();
-        match (code.is_empty(), quoted("message")) {
-            (false, Some(text)) => return Self { text: format!("{text} ({code})"), code },
-            (true, Some(text)) => return Self { text: text.to_owned(), code },
-            (false, None) => return Self { text: code.clone(), code },
-            (true, None) => {}
+        let said = match (code.is_empty(), quoted("message")) {
+            (false, Some(text)) => Some(format!("{text} ({code})")),
+            (true, text) => text.map(str::to_owned),
+            (false, None) => Some(code.clone()),
+        };
+        if let Some(text) = said {
+            return Self { code, text, lacks_credentials: false };
         }
+
         let mut text = match message.trim() {
             "" => error.kind().to_string(),
             message => message.chars().take(300).collect(),
@@ -455,12 +447,12 @@ impl ErrorMessage {
         }
         // The text may be in the message or in its source, depending on the call.
         if text.contains("failed to load signing credential") {
-            return Self { code, text: NO_CREDENTIALS.to_owned() };
+            return Self { code, text: NO_CREDENTIALS.to_owned(), lacks_credentials: true };
         }
-        match server_of(&error.to_string()) {
-            Some(server) => Self { code, text: format!("{server}: {text}") },
-            None => Self { code, text },
+        if let Some(server) = server_of(&error.to_string()) {
+            text = format!("{server}: {text}");
         }
+        Self { code, text, lacks_credentials: false }
     }
 }
 

@@ -217,7 +217,9 @@ impl Cloud {
         };
         let text = match self {
             Self::Google => google_listing(&text).map_err(|error| unreadable(error.to_string()))?,
-            Self::Azure(_) => azure::listing(&String::from_utf8_lossy(&text)).map_err(unreadable)?.into_bytes(),
+            Self::Azure(_) => {
+                azure::listing(&String::from_utf8_lossy(&text)).map_err(|error| unreadable(error.cause))?.into_bytes()
+            }
         };
         let len = text.len() as u64;
         let body = HttpBody::new(futures::stream::iter([Ok(Buffer::from(text))]), Some(len));

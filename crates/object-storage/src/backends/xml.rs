@@ -6,6 +6,8 @@ use quick_xml::Reader;
 use quick_xml::escape::{escape, unescape};
 use quick_xml::events::{BytesStart, Event};
 
+use crate::store_error::StoreError;
+
 /// A complete element.
 pub(crate) struct Element<'a> {
     /// Names of the enclosing elements, outermost first.
@@ -27,12 +29,12 @@ impl<'a> Element<'a> {
 /// Parses a document with the root element `root` and calls `ended` at the end of each element.
 ///
 /// # Errors
-/// If the document has another root or is incomplete.
-pub(crate) fn read(text: &str, root: &str, mut ended: impl FnMut(Element<'_>)) -> Result<(), String> {
+/// A transient one, if the document has another root or is incomplete.
+pub(crate) fn read(text: &str, root: &str, mut ended: impl FnMut(Element<'_>)) -> Result<(), StoreError> {
     let mut reader = Reader::from_str(text.trim_start_matches('\u{feff}'));
     let (mut within, mut value, mut is_escaped, mut is_whole) = (Vec::<String>::new(), String::new(), false, false);
     loop {
-        let event = reader.read_event().map_err(|error| error.to_string())?;
+        let event = reader.read_event().map_err(|error| StoreError::transient(error.to_string()))?;
         let name = match event {
             Event::Start(tag) => {
                 is_escaped = has_escaped_text(&tag);
@@ -58,11 +60,11 @@ pub(crate) fn read(text: &str, root: &str, mut ended: impl FnMut(Element<'_>)) -
                 continue;
             }
             Event::Eof if within.is_empty() && is_whole => return Ok(()),
-            Event::Eof => return Err(format!("<{root}> is missing or incomplete")),
+            Event::Eof => return Err(StoreError::transient(format!("<{root}> is missing or incomplete"))),
             _ => continue,
         };
         is_whole |= within.is_empty() && name == root;
-        let text = unescape(&value).map_err(|error| error.to_string())?.into_owned();
+        let text = unescape(&value).map_err(|error| StoreError::transient(error.to_string()))?.into_owned();
         ended(Element { within: &within, name: &name, text, is_escaped });
         value.clear();
     }

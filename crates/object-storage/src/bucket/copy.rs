@@ -161,9 +161,7 @@ impl Bucket {
         }
         let (from_key, to_key) = (source.key(from, Action::Copy)?, self.key(to, Action::Copy)?);
         let same = source.shared.body.store() == self.shared.body.store() && from_key == to_key;
-        let gone = || {
-            source.error(StoreError::permanent(ErrorKind::NotFound, "the object does not exist"), Action::Copy, from)
-        };
+        let gone = || source.error(StoreError::missing(), Action::Copy, from);
         let stat = source.stat(from).await?.ok_or_else(gone)?;
         if same {
             return Ok(Some((stat.clone(), stat)));

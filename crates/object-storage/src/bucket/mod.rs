@@ -60,7 +60,7 @@ pub use crate::backends::http::cause;
 use crate::backends::memory::Memory;
 pub use crate::config::BucketConfig;
 use crate::error::Operation;
-pub use crate::key::Key;
+use crate::key::Key;
 pub use crate::object_store::{ByteRange, Entry, Listed, Stat, UnfinishedUpload};
 use crate::object_store::{ObjectStore, StoreId};
 pub use crate::secret::{Secret, SecretSource};
@@ -182,7 +182,7 @@ impl Bucket {
             return Ok(self.clone());
         }
         if let Some(why) = key::why_unsupported(prefix) {
-            return Err(self.error(StoreError::permanent(ErrorKind::Config, why), Action::Open, prefix));
+            return Err(self.error(StoreError::config(why), Action::Open, prefix));
         }
         Ok(Self { prefix: format!("{}{prefix}/", self.prefix), ..self.clone() })
     }
@@ -405,17 +405,15 @@ impl Bucket {
         let below = name[self.prefix.len()..].to_owned();
         Some(match (stat, Key::raw(name)) {
             (Some(stat), Ok(_)) => Listed::Object(Entry { key: below, stat }),
-            (Some(_), Err(odd)) => Listed::Unsupported { name: below, why: odd.into() },
+            (Some(_), Err(odd)) => Listed::Unsupported { name: below, why: odd.cause },
             (None, _) => Listed::Unsupported { name: below, why },
         })
     }
 
     /// Returns why this bucket can't store an object of this name, or `None` if no reason is known before a write.
     pub(crate) fn cannot_hold(&self, key: &str) -> Option<&'static str> {
-        match Key::raw(format!("{}{key}", self.prefix)) {
-            Ok(key) => self.shared.body.cannot_hold(&key),
-            Err(why) => Some(why),
-        }
+        let name = format!("{}{key}", self.prefix);
+        key::wrong_length(&name).or_else(|| self.shared.body.cannot_hold(&Key::raw(name).ok()?))
     }
 
     /// Whether names are file paths, so that `a` and `a/b` can't both exist.
@@ -464,14 +462,16 @@ impl Bucket {
 
     /// Returns the full name of an object in the store. Names for writes must be portable, except for copies.
     fn key(&self, key: &str, action: Action) -> Result<Key> {
-        let full = || Key::raw(format!("{}{key}", self.prefix));
-        let checked = match action {
+        let why = match action {
             // Checked without the prefix, so that the message shows the caller's name.
-            Action::Write | Action::Create if !self.any_name => Key::portable(key).and_then(|_| full()),
-            _ if key.is_empty() => Err("the name is empty"),
-            _ => full(),
+            Action::Write | Action::Create if !self.any_name => key::why_unsupported(key),
+            _ => key.is_empty().then_some("the name is empty"),
         };
-        checked.map_err(|why| self.error(StoreError::permanent(ErrorKind::Config, why), action, key))
+        let checked = match why {
+            Some(why) => Err(StoreError::config(why)),
+            None => Key::raw(format!("{}{key}", self.prefix)),
+        };
+        checked.map_err(|fault| self.error(fault, action, key))
     }
 
     /// The endpoint of the bucket's server. Empty for folders and memory.

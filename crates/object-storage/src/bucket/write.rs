@@ -83,7 +83,7 @@ impl Bucket {
     async fn create_bytes(&self, key: &str, bytes: Bytes) -> Result<Created> {
         if bytes.len() > CREATE_BYTES_MAX {
             let cause = format!("{} bytes are too many for a create-only write", bytes.len());
-            return Err(self.error(StoreError::permanent(ErrorKind::Config, cause), Action::Create, key));
+            return Err(self.error(StoreError::config(cause), Action::Create, key));
         }
         let full = self.key(key, Action::Create)?;
         if !self.is_conditional().await? {

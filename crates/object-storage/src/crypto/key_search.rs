@@ -4,6 +4,9 @@
 
 use age::x25519::Identity;
 
+use super::keys::invalid_identity;
+use crate::Result;
+
 const PREFIX: &str = "AGE-SECRET-KEY-1";
 const PREFIX_LETTERS: &str = "AGESECRETKEY1";
 /// The characters after the prefix, with the checksum.
@@ -14,18 +17,19 @@ const RECOGNIZED_LEN: usize = 16;
 const SPELLED_BREAKS: [&str; 7] = ["\\n", "\\r", "<br>", "<br/>", "<br />", "<wbr>", "&nbsp;"];
 
 /// Returns at least one key, or the reason why not. The reason never quotes the text.
-pub(super) fn find_keys(text: &str) -> Result<Vec<Identity>, &'static str> {
+pub(super) fn find_keys(text: &str) -> Result<Vec<Identity>> {
     // A key that was commented out beside another one is retired. A whole file in one line also begins like a comment.
     let is_comment = |line: &str| line.trim_start().starts_with('#') && !line.contains("age1");
     let active: String = text.lines().filter(|line| !is_comment(line)).collect();
     for part in [active.as_str(), text] {
-        let keys = scan(part)?;
+        let keys = scan(part).map_err(invalid_identity)?;
         if !keys.is_empty() {
             return Ok(keys);
         }
     }
 
-    Err(if text.contains("age1") { "no private key found, only a public key" } else { "no private key found" })
+    let why = if text.contains("age1") { "no private key found, only a public key" } else { "no private key found" };
+    Err(invalid_identity(why))
 }
 
 fn scan(text: &str) -> Result<Vec<Identity>, &'static str> {
@@ -97,7 +101,7 @@ mod tests {
         let (key, public) = generate();
         let mistyped = format!("{}B{}", &key[..50], &key[51..]);
         for (text, why) in [(&key[..64], "cut off"), (&mistyped[..], "wrong"), (&public[..], "only a public key")] {
-            assert!(find_keys(text).is_err_and(|cause| cause.contains(why)), "{why}");
+            assert!(find_keys(text).is_err_and(|error| error.cause.contains(why)), "{why}");
         }
     }
 }

@@ -116,7 +116,7 @@ impl Identities {
     /// # Errors
     /// [`ErrorKind::Identity`], without the text.
     pub fn parse(text: &str) -> Result<Self> {
-        Ok(Self { given: find_keys(text).map_err(invalid_identity)?, rings: None })
+        Ok(Self { given: find_keys(text)?, rings: None })
     }
 
     /// Generates a key that exists only in memory.
@@ -205,6 +205,6 @@ fn invalid_recipient(why: impl Into<String>) -> Error {
     Error::new(ErrorKind::Recipient, why)
 }
 
-fn invalid_identity(why: impl Into<String>) -> Error {
+pub(super) fn invalid_identity(why: impl Into<String>) -> Error {
     Error::new(ErrorKind::Identity, why)
 }

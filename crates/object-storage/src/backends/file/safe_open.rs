@@ -78,11 +78,11 @@ impl ParentDir {
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
         let file = match fs::openat(&self.folder, self.name.as_str(), flags, Mode::empty()) {
             Ok(file) => file,
-            Err(Errno::LOOP) => return Err(StoreError::permanent(ErrorKind::Config, NOT_AN_OBJECT)),
+            Err(Errno::LOOP) => return Err(StoreError::config(NOT_AN_OBJECT)),
             Err(errno) => return Err(errno_fault(errno)),
         };
         let stat = stat_of(&fs::fstat(&file).map_err(errno_fault)?);
-        let stat = stat.ok_or_else(|| StoreError::permanent(ErrorKind::Config, NOT_AN_OBJECT))?;
+        let stat = stat.ok_or_else(|| StoreError::config(NOT_AN_OBJECT))?;
         Ok((File::from(file), stat))
     }
 
@@ -94,7 +94,7 @@ impl ParentDir {
             FileType::Directory => {
                 Err(StoreError::permanent(ErrorKind::NotFound, "this name is a folder, not an object"))
             }
-            _ => stat_of(&stat).ok_or_else(|| StoreError::permanent(ErrorKind::Config, NOT_AN_OBJECT)),
+            _ => stat_of(&stat).ok_or_else(|| StoreError::config(NOT_AN_OBJECT)),
         }
     }
 
@@ -128,12 +128,7 @@ impl ParentDir {
         }
         match fs::unlinkat(&self.folder, self.name.as_str(), AtFlags::empty()) {
             Ok(()) | Err(Errno::NOENT) => sync(&self.folder)?,
-            Err(Errno::PERM) => {
-                return Err(StoreError::permanent(
-                    ErrorKind::Locked,
-                    "the file or its folder is write-protected (immutable or sticky)",
-                ));
-            }
+            Err(Errno::PERM) => return Err(write_fault(Errno::PERM)),
             Err(errno) => return Err(errno_fault(errno)),
         }
         remove_empty_folders(root, key);
@@ -170,7 +165,7 @@ impl Temporary {
                     Err(Errno::PERM | Errno::NOSYS | Errno::OPNOTSUPP) => {
                         let cause = "this file system has neither hard links nor a rename that refuses to replace, so two \
                                      writers could overwrite each other; use another one, or the bucket behind this mount";
-                        return Err(StoreError::permanent(ErrorKind::Config, cause));
+                        return Err(StoreError::config(cause));
                     }
                     linked => linked,
                 }
@@ -199,7 +194,7 @@ pub(super) fn open_root(root: &Path) -> Result<OwnedFd, StoreError> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     fs::open(root, flags, Mode::empty()).map_err(|errno| match errno {
         Errno::NOENT => StoreError::permanent(ErrorKind::NotFound, "the folder does not exist"),
-        Errno::NOTDIR => StoreError::permanent(ErrorKind::Config, "this is not a folder"),
+        Errno::NOTDIR => StoreError::config("this is not a folder"),
         errno => errno_fault(errno),
     })
 }
@@ -212,7 +207,7 @@ pub(super) fn open_folder(folder: &impl AsFd, part: &str) -> Result<OwnedFd, Sto
         Err(Errno::NOTDIR | Errno::LOOP) => match fs::statat(folder, part, AtFlags::SYMLINK_NOFOLLOW) {
             Ok(stat) if FileType::from_raw_mode(stat.st_mode) == FileType::Symlink => {
                 let cause = format!("`{part}` in the path is a symbolic link; links are not followed");
-                Err(StoreError::permanent(ErrorKind::Config, cause))
+                Err(StoreError::config(cause))
             }
             Ok(_) => {
                 Err(StoreError::permanent(ErrorKind::NotFound, format!("`{part}` in the path is a file, not a folder")))
@@ -246,7 +241,7 @@ fn make_folder(folder: &OwnedFd, part: &str) -> Result<OwnedFd, StoreError> {
             let stat = fs::statat(folder, part, AtFlags::SYMLINK_NOFOLLOW).map_err(write_fault)?;
             if FileType::from_raw_mode(stat.st_mode) != FileType::Directory {
                 let cause = format!("`{part}` in the path is a file, not a folder");
-                return Err(StoreError::permanent(ErrorKind::Config, cause));
+                return Err(StoreError::config(cause));
             }
             spelling::must_be_exact(folder, part)?;
         }
@@ -297,9 +292,7 @@ fn sync(of: &impl AsFd) -> Result<(), StoreError> {
 fn write_fault(errno: Errno) -> StoreError {
     match errno {
         Errno::NOENT => StoreError::transient("the folder was deleted during the operation"),
-        Errno::ISDIR | Errno::NOTEMPTY | Errno::EXIST => {
-            StoreError::permanent(ErrorKind::Config, "a folder has this name")
-        }
+        Errno::ISDIR | Errno::NOTEMPTY | Errno::EXIST => StoreError::config("a folder has this name"),
         Errno::PERM => {
             StoreError::permanent(ErrorKind::Locked, "the file or its folder is write-protected (immutable or sticky)")
         }

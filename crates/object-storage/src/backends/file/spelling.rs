@@ -8,7 +8,6 @@ use std::os::fd::AsFd;
 use rustix::fs::{self, AtFlags};
 
 use super::walk::names;
-use crate::ErrorKind;
 use crate::store_error::StoreError;
 
 /// Fails if the folder contains `name` in another spelling.
@@ -17,7 +16,7 @@ pub(super) fn must_be_exact(folder: &impl AsFd, name: &str) -> Result<(), StoreE
         None => Ok(()),
         Some(other) => {
             let cause = format!("`{other}` exists, and this file system treats `{name}` as the same name");
-            Err(StoreError::permanent(ErrorKind::Config, cause))
+            Err(StoreError::config(cause))
         }
     }
 }

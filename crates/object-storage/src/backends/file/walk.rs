@@ -32,7 +32,7 @@ pub(super) async fn list(root: Arc<PathBuf>, prefix: String) -> Result<BoxStream
         None => (String::new(), prefix),
     };
     if let Some(why) = path.strip_suffix('/').and_then(no_path) {
-        return Err(StoreError::permanent(ErrorKind::Config, why));
+        return Err(StoreError::config(why));
     }
     let folder = blocking({
         let path = path.clone();
@@ -66,12 +66,6 @@ enum Stop {
     Failed(StoreError),
 }
 
-impl Stop {
-    fn at(entry: &str, fault: StoreError) -> Self {
-        Self::Failed(StoreError { cause: format!("{entry}: {}", fault.cause), ..fault })
-    }
-}
-
 /// Sends the entries of a folder whose names start with `first`, and everything below them.
 fn walk(folder: &OwnedFd, path: &str, first: &str, depth: usize, send: &mpsc::Sender<Item>) -> Result<(), Stop> {
     let send_item = |item: Listed| send.blocking_send(Ok(item)).map_err(|_| Stop::Unread);
@@ -99,7 +93,7 @@ fn walk(folder: &OwnedFd, path: &str, first: &str, depth: usize, send: &mpsc::Se
             // Deleted since the folder was read.
             Err(Errno::NOENT) => continue,
             // An unreadable file must not appear to be deleted.
-            Err(errno) => return Err(Stop::at(&format!("file {key}"), errno_fault(errno))),
+            Err(errno) => return Err(Stop::Failed(errno_fault(errno).context(&format!("file {key}")))),
         };
         match FileType::from_raw_mode(found.st_mode) {
             FileType::Directory if depth >= FOLDER_DEPTH_MAX => odd(key, "folders are nested too deep")?,
@@ -107,7 +101,7 @@ fn walk(folder: &OwnedFd, path: &str, first: &str, depth: usize, send: &mpsc::Se
                 Ok(below) => walk(&below, &format!("{key}/"), "", depth + 1, send)?,
                 Err(fault) if fault.kind == ErrorKind::NotFound => {}
                 // An unreadable folder must not appear to be empty.
-                Err(fault) => return Err(Stop::at(&format!("folder {key}"), fault)),
+                Err(fault) => return Err(Stop::Failed(fault.context(&format!("folder {key}")))),
             },
             FileType::RegularFile if name.starts_with(TEMPORARY_PREFIX) => remove_if_stale(folder, &name, &found),
             FileType::Symlink => odd(key, "a symbolic link; links are not followed")?,

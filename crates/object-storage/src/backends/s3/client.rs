@@ -141,7 +141,7 @@ impl Client {
     /// If the store returns an error or no response arrives.
     pub(super) async fn send(&self, call: &Call<'_>) -> Result<Response, Failure> {
         if let Some(why) = no_address(call.key) {
-            return Err(StoreError::permanent(ErrorKind::Config, why).into());
+            return Err(StoreError::config(why).into());
         }
         let mut credential = self.0.identity.credential().await?;
         let (mut has_renewed, mut has_moved) = (false, false);
@@ -184,8 +184,7 @@ impl Client {
     }
 
     async fn exchange(&self, call: &Call<'_>, region: &str, credential: &Credential) -> Result<Response, StoreError> {
-        let wrong =
-            |error: String| StoreError::permanent(ErrorKind::Config, format!("cannot create the request: {error}"));
+        let wrong = |error: String| StoreError::config(format!("cannot create the request: {error}"));
         let address = self.0.place.address(region, call.key, &call.query);
         let mut request = http::Request::builder().method(call.method.clone()).uri(address);
         for (name, value) in &call.headers {

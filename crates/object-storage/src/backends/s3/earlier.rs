@@ -87,8 +87,7 @@ impl EarlierState {
             return Ok(());
         }
         let cause = "this bucket has never kept versions, so it has no earlier state";
-        Err(StoreError::permanent(ErrorKind::Config, cause)
-            .advising("leave out --as-of; a replica may have what this bucket has lost"))
+        Err(StoreError::config(cause).advising("leave out --as-of; a replica may have what this bucket has lost"))
     }
 
     /// The ID of the version that was current; `None` if the object did not exist.
@@ -116,7 +115,7 @@ impl EarlierState {
             call.query.extend(Some(("version-id-marker", id.as_str())).filter(|_| !id.is_empty()));
         }
         let request = || async {
-            let unreadable = |why| StoreError::transient(format!("the store's list of versions cannot be read: {why}"));
+            let unreadable = |error: StoreError| error.context("the store's list of versions cannot be read");
             parse_page(&self.client.text(&call).await?).map_err(unreadable)
         };
         let (versions, next) = self.attempts.run(request).await?;
@@ -219,7 +218,7 @@ fn refuse_change() -> StoreError {
 /// The versions on a page, and the name and the version after which the next one begins.
 type VersionsPage = (Vec<Version>, Option<(String, String)>);
 
-fn parse_page(text: &str) -> Result<VersionsPage, String> {
+fn parse_page(text: &str) -> Result<VersionsPage, StoreError> {
     let (mut versions, mut version, mut next) = (Vec::new(), Version::default(), (String::new(), String::new()));
     let (mut is_escaped, mut is_cut) = (false, false);
     xml::read(text, "ListVersionsResult", |element| match (element.parent(), element.name) {

@@ -114,9 +114,9 @@ impl ErrorResponse {
             (412, _) => StoreError::permanent(ErrorKind::Conflict, cause),
             (416, _) => StoreError::permanent(ErrorKind::Damaged, cause),
             (507, _) => StoreError::permanent(ErrorKind::Full, cause),
-            (501, _) => StoreError::permanent(ErrorKind::Config, cause),
+            (501, _) => StoreError::config(cause),
             (408 | 500.., _) => StoreError::transient(cause),
-            _ => StoreError::permanent(ErrorKind::Config, cause),
+            _ => StoreError::config(cause),
         }
     }
 }
@@ -172,7 +172,7 @@ impl Page {
     ///
     /// # Errors
     /// If the text is not a complete listing.
-    pub(super) fn read(text: &str) -> Result<Self, String> {
+    pub(super) fn read(text: &str) -> Result<Self, StoreError> {
         let (mut page, mut key, mut stat) = (Self::default(), String::new(), Stat::default());
         let (mut is_escaped, mut is_cut, mut wrong) = (false, false, None);
         xml::read(text, "ListBucketResult", |element| match (element.parent(), element.name) {
@@ -194,7 +194,7 @@ impl Page {
             _ => {}
         })?;
         if let Some(wrong) = wrong {
-            return Err(wrong);
+            return Err(StoreError::transient(wrong));
         }
         if is_escaped {
             for name in page.objects.iter_mut().map(|entry| &mut entry.key).chain(&mut page.folders) {
@@ -202,7 +202,7 @@ impl Page {
             }
         }
         match (is_cut, &page.next) {
-            (true, None) => Err("the listing is truncated and has no continuation token".into()),
+            (true, None) => Err(StoreError::transient("the listing is truncated and has no continuation token")),
             (true, Some(_)) => Ok(page),
             (false, _) => Ok(Self { next: None, ..page }),
         }
@@ -210,10 +210,10 @@ impl Page {
 }
 
 /// Decodes a form-encoded name.
-pub(super) fn unescaped(name: &str) -> Result<String, String> {
+pub(super) fn unescaped(name: &str) -> Result<String, StoreError> {
     let spaced = name.replace('+', " ");
-    let plain = percent_decode_str(&spaced).decode_utf8().map_err(|_| format!("the name {name} is not UTF-8"))?;
-    Ok(plain.into_owned())
+    let plain = percent_decode_str(&spaced).decode_utf8().map(String::from);
+    plain.map_err(|_| StoreError::transient(format!("the name {name} is not UTF-8")))
 }
 
 /// Returns the text of an element directly below `root`, such as an upload ID.
@@ -224,9 +224,8 @@ pub(super) fn value(text: &str, root: &str, name: &str) -> Result<String, StoreE
             found = Some(element.text);
         }
     });
-    let unreadable = |why: &str| StoreError::transient(format!("the store's response cannot be read: {why}"));
-    read.map_err(|error| unreadable(&error))?;
-    found.ok_or_else(|| unreadable(&format!("{name} is missing")))
+    let value = read.and_then(|()| found.ok_or_else(|| StoreError::transient(format!("{name} is missing"))));
+    value.map_err(|error| error.context("the store's response cannot be read"))
 }
 
 /// Reads an object's metadata from the headers.

@@ -146,7 +146,7 @@ pub(super) async fn read_version(
 
     let (stat, server) = (stat(response.headers())?, client.server());
     if !has_range(response.status().as_u16(), response.headers(), range.within(stat.len), stat.len) {
-        return Err(StoreError::permanent(ErrorKind::Config, "the store does not support range requests"));
+        return Err(StoreError::config("the store does not support range requests"));
     }
     let bytes = response.bytes_stream().map_err(move |error| broken(&server, error));
     Ok(Some(ObjectReader { stat, bytes: bytes.try_filter(|piece| std::future::ready(!piece.is_empty())).boxed() }))
@@ -353,5 +353,5 @@ async fn page(
         }
         other => other?,
     };
-    Page::read(&text).map_err(|error| StoreError::transient(format!("the store's listing cannot be read: {error}")))
+    Page::read(&text).map_err(|error| error.context("the store's listing cannot be read"))
 }

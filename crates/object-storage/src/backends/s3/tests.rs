@@ -15,8 +15,9 @@ use super::identity::Machine;
 use super::stand_in::{Conditions, Crc, Quirks, StandIn};
 use crate::backends::http::local_client;
 use crate::bucket::{
-    Bucket, BucketConfig, BucketUrl, CopyCheck, Created, Key, ListingBounds, RetryConfig, Secret, SecretSource,
+    Bucket, BucketConfig, BucketUrl, CopyCheck, Created, ListingBounds, RetryConfig, Secret, SecretSource,
 };
+use crate::key::Key;
 use crate::limits::{LISTED_RANGE_LEN, PART_BYTES};
 use crate::object_store::{CopySource, ObjectStore};
 use crate::testing::conformance;

@@ -61,7 +61,7 @@ async fn uploads_page(
         (_, "IsTruncated") => is_cut = element.text == "true",
         _ => {}
     });
-    read.map_err(|why| unreadable(&why))?;
+    read.map_err(unreadable)?;
     Ok((names, is_cut.then_some(next)))
 }
 
@@ -98,11 +98,11 @@ async fn parts_page(
     };
     // some stores name the root element after the response
     let root = if text.contains("<ListPartsResponse") { "ListPartsResponse" } else { "ListPartsResult" };
-    xml::read(&text, root, &mut take).map_err(|why| unreadable(&why))?;
+    xml::read(&text, root, &mut take).map_err(unreadable)?;
     let len = sizes.into_iter().try_fold(0u64, |sum, size| size.map(|size| sum.saturating_add(size)));
-    Ok((len.map_err(|error| unreadable(&error.to_string()))?, is_cut.then_some(next)))
+    Ok((len.map_err(|error| unreadable(StoreError::transient(error.to_string())))?, is_cut.then_some(next)))
 }
 
-fn unreadable(why: &str) -> StoreError {
-    StoreError::transient(format!("the store's list of uploads cannot be read: {why}"))
+fn unreadable(error: StoreError) -> StoreError {
+    error.context("the store's list of uploads cannot be read")
 }
