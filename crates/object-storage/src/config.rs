@@ -16,6 +16,7 @@ use crate::backends::remote::Remote;
 use crate::backends::s3::{EarlierState, S3};
 use crate::bucket::retry::RetryConfig;
 use crate::bucket::{Bucket, BucketUrl};
+use crate::object_store::ObjectStore;
 use crate::secret::SecretSource;
 use crate::store_error::{Action, StoreError};
 use crate::write_settings::{ObjectLock, ServerSideEncryption, WriteSettings};
@@ -175,18 +176,14 @@ impl BucketConfig {
         };
         let wrong = |fault: StoreError| fault.at(&self.url.to_string(), Action::Open, "");
         self.check().map_err(wrong)?;
-        let bucket = match &self.url {
-            BucketUrl::File(path) => Bucket::over(Arc::new(Folder::new(path, self.bypass_page_cache)), root, self),
-            BucketUrl::Memory { bucket, .. } => Bucket::over(memory_named(bucket), root, self),
-            BucketUrl::S3 { bucket, .. } => match self.as_of {
-                Some(at) => Bucket::over(Arc::new(EarlierState::new(self, bucket, at).map_err(wrong)?), root, self),
-                None => Bucket::over(Arc::new(S3::new(self, bucket).map_err(wrong)?), root, self),
-            },
-            BucketUrl::Gcs { .. } | BucketUrl::Azure { .. } => {
-                Bucket::over(Arc::new(Remote::new(self).map_err(wrong)?), root, self)
-            }
+        let body: Arc<dyn ObjectStore> = match (&self.url, self.as_of) {
+            (BucketUrl::File(path), _) => Arc::new(Folder::new(path, self.bypass_page_cache)),
+            (BucketUrl::Memory { bucket, .. }, _) => memory_named(bucket),
+            (BucketUrl::S3 { bucket, .. }, Some(at)) => Arc::new(EarlierState::new(self, bucket, at).map_err(wrong)?),
+            (BucketUrl::S3 { bucket, .. }, None) => Arc::new(S3::new(self, bucket).map_err(wrong)?),
+            (BucketUrl::Gcs { .. } | BucketUrl::Azure { .. }, _) => Arc::new(Remote::new(self).map_err(wrong)?),
         };
-        bucket.below(self.url.prefix())
+        Bucket::over(body, root, self).below(self.url.prefix())
     }
 
     fn check(&self) -> Result<(), StoreError> {

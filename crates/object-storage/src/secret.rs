@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 
+use crate::store_error::StoreError;
 use crate::{Error, ErrorKind, Result};
 
 /// Length from which a word may be a generated key.
@@ -81,6 +82,11 @@ impl SecretSource {
     /// never contains the secret.
     pub fn resolve(&self) -> Result<Secret> {
         self.read().map_err(|cause| Error::new(ErrorKind::Config, cause))
+    }
+
+    /// The same for a store's client, which needs the value itself.
+    pub(crate) fn reveal(&self) -> Result<String, StoreError> {
+        self.read().map(|secret| secret.0).map_err(StoreError::config)
     }
 
     /// Reads text with private keys. These have a checksum, so quotes and other traces of copying are no error.

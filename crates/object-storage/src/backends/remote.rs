@@ -120,14 +120,14 @@ fn gcs(config: &BucketConfig, bucket: &str) -> Result<Built, StoreError> {
         builder = builder.endpoint(endpoint);
     }
     if let Some(source) = &config.secret_key {
-        let account = source.resolve().map_err(|error| StoreError::config(error.cause))?;
-        if !is_google_account(account.reveal()) {
+        let account = source.reveal()?;
+        if !is_google_account(&account) {
             return Err(StoreError::config(format!(
                 "`secret-key` ({source}) is not a Google service account key (JSON)"
             )));
         }
         // The library ignores invalid accounts and would use other credentials found on this machine.
-        let account = base64::engine::general_purpose::STANDARD.encode(account.reveal());
+        let account = base64::engine::general_purpose::STANDARD.encode(account);
         builder = builder.credential(&account).disable_config_load().disable_vm_metadata();
     } else if config.endpoint.as_deref().is_some_and(|endpoint| endpoint.starts_with("http://")) {
         // An emulator: it needs no credentials, and tokens must not be sent unencrypted.
@@ -152,11 +152,11 @@ fn azure(config: &BucketConfig, bucket: &str) -> Result<Built, StoreError> {
     let env = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let mut builder = services::Azblob::default().container(bucket);
     let account = match &config.access_key {
-        Some(source) => Some(source.resolve().map_err(|error| StoreError::config(error.cause))?.reveal().to_owned()),
+        Some(source) => Some(source.reveal()?),
         None => env("AZURE_STORAGE_ACCOUNT_NAME").or_else(|| env("AZURE_STORAGE_ACCOUNT")),
     };
     let key = match &config.secret_key {
-        Some(source) => Some(source.resolve().map_err(|error| StoreError::config(error.cause))?.reveal().to_owned()),
+        Some(source) => Some(source.reveal()?),
         None => env("AZURE_STORAGE_ACCOUNT_KEY").or_else(|| env("AZURE_STORAGE_KEY")),
     };
     let endpoint =

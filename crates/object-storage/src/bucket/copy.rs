@@ -126,32 +126,26 @@ impl Bucket {
             CopyCheck::Streamed => None,
             CopyCheck::Length | CopyCheck::Hash => self.copy_within_store(source, from, to).await?,
         };
-        if let Some((source_stat, stat)) = within {
-            let len = source_stat.len;
-            let read = match check {
-                CopyCheck::Length | CopyCheck::Streamed => None,
-                CopyCheck::Hash => Some(self.read_back(to, hash).await?),
-            };
-            let hash = read.as_ref().map(|read| read.hash);
-            let sha256 = read.as_ref().and_then(|read| read.sha256);
-            let crc32c = read.as_ref().and_then(|read| read.crc32c);
-            let blocks = read.and_then(|read| read.blocks);
-            return Ok(Copied { len, hash, sha256, crc32c, blocks, server_side: true, stat, source_stat });
-        }
-        let reading = source.read_stream(from, ByteRange::ALL).await?;
-        let target = self.with_any_name();
-        let written = target.write_hashed::<_, Error>(to, reading.bytes, Some(reading.len), hash).await?;
-        let stat = self.compared(to, written.len).await?;
-        Ok(Copied {
-            len: written.len,
-            hash: Some(written.hash),
-            sha256: written.sha256,
-            crc32c: written.crc32c,
-            blocks: written.blocks,
-            server_side: false,
-            stat,
-            source_stat: reading.stat,
-        })
+        let server_side = within.is_some();
+        let (len, content, source_stat, stat) = match within {
+            Some((source_stat, stat)) => {
+                let content = if check == CopyCheck::Hash { Some(self.read_back(to, hash).await?) } else { None };
+                (source_stat.len, content, source_stat, stat)
+            }
+            None => {
+                let reading = source.read_stream(from, ByteRange::ALL).await?;
+                let target = self.with_any_name();
+                let written = target.write_hashed::<_, Error>(to, reading.bytes, Some(reading.len), hash).await?;
+                let stat = self.compared(to, written.len).await?;
+                (written.len, Some(written), reading.stat, stat)
+            }
+        };
+
+        let hash = content.as_ref().map(|content| content.hash);
+        let sha256 = content.as_ref().and_then(|content| content.sha256);
+        let crc32c = content.as_ref().and_then(|content| content.crc32c);
+        let blocks = content.and_then(|content| content.blocks);
+        Ok(Copied { len, hash, sha256, crc32c, blocks, server_side, stat, source_stat })
     }
 
     /// Copies server-side, and returns the metadata of source and copy; `None` if the store can't do this.

@@ -5,6 +5,9 @@ use ring::digest::{Context, SHA256};
 
 use super::blocks::{BlockHasher, TreeHasher};
 use super::write::Written;
+use crate::ErrorKind;
+use crate::limits::HASHED_APART_BYTES;
+use crate::store_error::StoreError;
 
 /// Hash function for object contents. All produce 32 bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,6 +71,19 @@ pub fn crc32c_append(sum: u32, bytes: &[u8]) -> u32 {
     let mut digest = crc_fast::Digest::new_with_init_state(crc_fast::CrcAlgorithm::Crc32Iscsi, (!sum).into());
     digest.update(bytes);
     digest.finalize() as u32
+}
+
+/// Runs `work` on `len` bytes. Many are hashed on a blocking thread, so that other work continues.
+pub(crate) async fn run_hashing<T: Send + 'static>(
+    len: usize,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, StoreError> {
+    if len < HASHED_APART_BYTES {
+        return Ok(work());
+    }
+    tokio::task::spawn_blocking(work).await.map_err(|error| {
+        StoreError::permanent(ErrorKind::Unavailable, format!("internal error: the hashing task failed: {error}"))
+    })
 }
 
 /// Computes length, hash and checksum of a content.

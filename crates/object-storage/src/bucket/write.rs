@@ -8,14 +8,12 @@ use eyrie_archive::index::Blocks;
 use futures::{Stream, StreamExt, TryStreamExt};
 
 use super::Bucket;
-use super::hash::{Hash, Hasher};
+use super::hash::{Hash, Hasher, run_hashing};
 use super::part_buffers::PartBuffers;
 use super::retry::{Budget, within};
 use crate::ids;
 use crate::key::Key;
-use crate::limits::{
-    BUFFER_BYTES, CREATE_BYTES_MAX, HASHED_APART_BYTES, PARTS_AT_ONCE, PARTS_MAX, SEAL_GROWTH_DIVISOR,
-};
+use crate::limits::{BUFFER_BYTES, CREATE_BYTES_MAX, PARTS_AT_ONCE, PARTS_MAX, SEAL_GROWTH_DIVISOR};
 use crate::object_store::{ByteRange, Parts};
 use crate::store_error::{Action, StoreError};
 use crate::{Error, ErrorKind, Result};
@@ -428,19 +426,13 @@ impl<'a> StreamWriter<'a> {
     }
 }
 
-/// Updates the hash. Large inputs are hashed on a blocking thread, so that other work continues.
+/// Updates the hash.
 async fn hashed(mut hash: Hasher, bytes: Bytes) -> Result<Hasher, StoreError> {
-    if bytes.len() < HASHED_APART_BYTES {
-        hash.update(&bytes);
-        return Ok(hash);
-    }
-    let apart = tokio::task::spawn_blocking(move || {
+    let hashing = run_hashing(bytes.len(), move || {
         hash.update(&bytes);
         hash
     });
-    apart.await.map_err(|error| {
-        StoreError::permanent(ErrorKind::Unavailable, format!("internal error: the hashing task failed: {error}"))
-    })
+    hashing.await
 }
 
 #[cfg(test)]

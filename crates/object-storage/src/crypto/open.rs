@@ -165,7 +165,7 @@ fn of_age(error: &DecryptError, given: usize) -> Error {
     }
 }
 
-fn damaged(why: impl std::fmt::Display) -> Error {
+pub(super) fn damaged(why: impl std::fmt::Display) -> Error {
     Error::new(ErrorKind::Undecodable, format!("the encrypted data is damaged or was modified: {why}"))
 }
 

@@ -181,7 +181,7 @@ fn payload_key(file_key: &FileKey, header: &[u8]) -> Option<LessSafeKey> {
     Some(LessSafeKey::new(secret.expand(&[b"payload"], &CHACHA20_POLY1305).ok()?.into()))
 }
 
-fn nonce(number: u64, is_last: bool) -> Nonce {
+pub(super) fn nonce(number: u64, is_last: bool) -> Nonce {
     let mut nonce = [0; 12];
     nonce[3..11].copy_from_slice(&number.to_be_bytes());
     nonce[11] = u8::from(is_last);

@@ -4,12 +4,13 @@ use std::ops::Range;
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
-use ring::aead::{Aad, LessSafeKey, Nonce};
+use ring::aead::{Aad, LessSafeKey};
 
-use super::payload::Payload;
+use super::open::damaged;
+use super::payload::{Payload, nonce};
 use super::{Encoding, Identities, open};
 use crate::limits::SEAL_HEADER_BYTES_MAX;
-use crate::{Error, ErrorKind, Result};
+use crate::{Error, Result};
 
 /// The plain bytes of a chunk. Only the last one may be shorter.
 const PLAIN_LEN: u64 = 64 << 10;
@@ -59,7 +60,7 @@ impl ChunkLayout {
         // That explains the failure, or finds a further key.
         let stream = futures::stream::iter([Ok::<_, Error>(header.clone())]);
         drop(open(stream, Encoding { zstd: false, age: true }, keys, 0).await?);
-        let payload = Payload::open(&header[..], keys).map_err(|error| damaged(&error.to_string()))?;
+        let payload = Payload::open(&header[..], keys).map_err(damaged)?;
         Ok(ChunkKey { key: payload.into_key(), layout: self })
     }
 }
@@ -68,7 +69,7 @@ impl ChunkKey {
     /// Returns a range of the content. `stored` has the bytes that [`ChunkLayout::stored`] names for it.
     ///
     /// # Errors
-    /// [`ErrorKind::Undecodable`] unless these are the authentic chunks of that place.
+    /// [`ErrorKind::Undecodable`](crate::ErrorKind::Undecodable) unless these are the authentic chunks of that place.
     pub fn decrypt(&self, plain: &Range<u64>, mut stored: Vec<u8>) -> Result<Bytes> {
         let expected = self.layout.stored(plain);
         if plain.end > self.layout.plain_len || stored.len() as u64 != expected.end - expected.start {
@@ -77,15 +78,12 @@ impl ChunkKey {
 
         let (chunk_len, mut len) = ((PLAIN_LEN + TAG_LEN) as usize, 0);
         for (start, number) in (0..stored.len()).step_by(chunk_len).zip(plain.start / PLAIN_LEN..) {
-            let mut nonce = [0; 12];
-            nonce[3..11].copy_from_slice(&number.to_be_bytes());
-            nonce[11] = u8::from(number + 1 == chunks(self.layout.plain_len));
+            let nonce = nonce(number, number + 1 == chunks(self.layout.plain_len));
 
             // each chunk moves to the end of the one before, over the tags
             let end = stored.len().min(start + chunk_len);
-            let nonce = Nonce::assume_unique_for_key(nonce);
             let opened = self.key.open_within(nonce, Aad::empty(), &mut stored[len..end], start - len..);
-            len += opened.map_err(|_| damaged(&format!("chunk {number} is not authentic")))?.len();
+            len += opened.map_err(|_| damaged(format!("chunk {number} is not authentic")))?.len();
         }
 
         let skipped = (plain.start % PLAIN_LEN) as usize;
@@ -98,15 +96,12 @@ fn chunks(plain_len: u64) -> u64 {
     plain_len.div_ceil(PLAIN_LEN).max(1)
 }
 
-fn damaged(why: &str) -> Error {
-    Error::new(ErrorKind::Undecodable, format!("the encrypted data is damaged or was modified: {why}"))
-}
-
 #[cfg(test)]
 mod tests {
     use age::secrecy::ExposeSecret;
 
     use super::*;
+    use crate::ErrorKind;
 
     #[tokio::test]
     async fn ranges_of_a_file_of_the_age_crate_are_decrypted_only_in_their_place() {

@@ -42,9 +42,15 @@ struct Held {
 
 enum Source {
     /// From the configuration. Files are read again, because credentials may be rotated.
-    Settings { access_key: SecretSource, secret_key: SecretSource, session_token: Option<SecretSource> },
+    Settings(Settings),
     /// From the default credential chain of the AWS tools.
     Machine(Box<Machine>),
+}
+
+struct Settings {
+    access_key: SecretSource,
+    secret_key: SecretSource,
+    session_token: Option<SecretSource>,
 }
 
 impl Identity {
@@ -54,11 +60,11 @@ impl Identity {
     /// If only one of access key and secret key is configured.
     pub(super) fn of(config: &BucketConfig, http: &reqwest::Client) -> Result<Self, StoreError> {
         let source = match (&config.access_key, &config.secret_key) {
-            (Some(access_key), Some(secret_key)) => Source::Settings {
+            (Some(access_key), Some(secret_key)) => Source::Settings(Settings {
                 access_key: access_key.clone(),
                 secret_key: secret_key.clone(),
                 session_token: config.session_token.clone(),
-            },
+            }),
             (None, None) if config.session_token.is_some() => {
                 return Err(StoreError::config("`session-token` is given without `access-key` and `secret-key`"));
             }
@@ -74,7 +80,7 @@ impl Identity {
     /// If a configured secret can't be read.
     pub(super) fn name(&self) -> Result<String, StoreError> {
         match &self.source {
-            source @ Source::Settings { .. } => Ok(source.settings()?.access_key_id),
+            Source::Settings(settings) => Ok(settings.read()?.access_key_id),
             Source::Machine(_) => Ok(String::new()),
         }
     }
@@ -117,8 +123,8 @@ impl Identity {
 
     async fn read(&self, held: &mut Option<Held>) -> Result<Credential, StoreError> {
         let credential = match &self.source {
-            source @ Source::Settings { .. } => {
-                source.settings().map_err(|error| StoreError { kind: ErrorKind::Denied, ..error })?
+            Source::Settings(settings) => {
+                settings.read().map_err(|error| StoreError { kind: ErrorKind::Denied, ..error })?
             }
             Source::Machine(machine) => machine.credential().await?,
         };
@@ -127,16 +133,12 @@ impl Identity {
     }
 }
 
-impl Source {
-    fn settings(&self) -> Result<Credential, StoreError> {
-        let Self::Settings { access_key, secret_key, session_token } = self else { return Ok(Credential::default()) };
-        let text = |source: &SecretSource| {
-            source.resolve().map(|secret| secret.reveal().to_owned()).map_err(|error| StoreError::config(error.cause))
-        };
+impl Settings {
+    fn read(&self) -> Result<Credential, StoreError> {
         Ok(Credential {
-            access_key_id: text(access_key)?,
-            secret_access_key: text(secret_key)?,
-            session_token: session_token.as_ref().map(text).transpose()?,
+            access_key_id: self.access_key.reveal()?,
+            secret_access_key: self.secret_key.reveal()?,
+            session_token: self.session_token.as_ref().map(SecretSource::reveal).transpose()?,
             expires_in: None,
         })
     }

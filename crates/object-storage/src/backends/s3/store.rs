@@ -21,9 +21,10 @@ use super::upload::Upload;
 use crate::ErrorKind;
 use crate::backends::http::{PATH, broken};
 use crate::bucket::BucketConfig;
+use crate::bucket::hash::run_hashing;
 use crate::bucket::retry::Attempts;
 use crate::key::Key;
-use crate::limits::{HASHED_APART_BYTES, SERVER_COPY_BYTES_MAX, SERVER_COPY_PART_BYTES};
+use crate::limits::{SERVER_COPY_BYTES_MAX, SERVER_COPY_PART_BYTES};
 use crate::object_store::{
     ByteRange, CopySource, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreId, UnfinishedUpload, empty,
 };
@@ -112,15 +113,8 @@ fn copy_headers(source: String, stat: &Stat) -> Vec<(&'static str, String)> {
 
 /// The value of the Content-MD5 header. Stores verify uploads with it, and buckets with Object Lock require it.
 pub(super) async fn content_md5(bytes: &Bytes) -> Result<String, StoreError> {
-    let sum = |bytes: &[u8]| STANDARD.encode(Md5::digest(bytes));
-    if bytes.len() < HASHED_APART_BYTES {
-        return Ok(sum(bytes));
-    }
     let bytes = bytes.clone();
-    let apart = tokio::task::spawn_blocking(move || sum(&bytes));
-    apart.await.map_err(|error| {
-        StoreError::permanent(ErrorKind::Unavailable, format!("internal error: the hashing task failed: {error}"))
-    })
+    run_hashing(bytes.len(), move || STANDARD.encode(Md5::digest(&bytes[..]))).await
 }
 
 /// Opens a version of an object, by default the current one. Returns `None` if the range has no bytes.
