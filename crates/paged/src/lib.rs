@@ -16,6 +16,7 @@ mod limits;
 mod list;
 mod map;
 mod pages;
+mod sequence;
 mod set;
 mod sorter;
 #[cfg(test)]

@@ -1,38 +1,16 @@
 //! The ordered set.
 
 use std::borrow::Borrow;
-use std::fmt;
 use std::iter::Map;
 
-use serde::{Serialize, Serializer};
-
+use crate::sequence::impl_sequence;
 use crate::{Item, Iter, PagedMap};
 
 /// An ordered set, stored like a [`PagedMap`].
 #[derive(Clone)]
 pub struct PagedSet<T>(PagedMap<T, ()>);
 
-impl<T> PagedSet<T> {
-    /// Creates an empty set.
-    pub fn new() -> Self {
-        Self(PagedMap::new())
-    }
-
-    /// Number of items.
-    pub fn len(&self) -> usize {
-        self.0.len()
-    }
-
-    /// Whether there are no items.
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// Removes all items.
-    pub fn clear(&mut self) {
-        self.0.clear();
-    }
-}
+impl_sequence!(PagedSet, insert, Ord);
 
 impl<T: Item + Ord> PagedSet<T> {
     /// Adds an item, and returns whether it is new.
@@ -86,47 +64,5 @@ impl<T: Item + Ord> IntoIterator for PagedSet<T> {
 
     fn into_iter(self) -> Self::IntoIter {
         self.0.into_iter().map(|(item, ())| item)
-    }
-}
-
-impl<T> Default for PagedSet<T> {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
-impl<T: Item + Ord> PartialEq for PagedSet<T> {
-    fn eq(&self, other: &Self) -> bool {
-        self.0 == other.0
-    }
-}
-
-impl<T: Item + Ord> Eq for PagedSet<T> {}
-
-impl<T: Item + Ord + fmt::Debug> fmt::Debug for PagedSet<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list().entries(self.iter()).finish()
-    }
-}
-
-impl<T: Item + Ord> Serialize for PagedSet<T> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.iter())
-    }
-}
-
-impl<T: Item + Ord> Extend<T> for PagedSet<T> {
-    fn extend<I: IntoIterator<Item = T>>(&mut self, items: I) {
-        for item in items {
-            self.insert(item);
-        }
-    }
-}
-
-impl<T: Item + Ord> FromIterator<T> for PagedSet<T> {
-    fn from_iter<I: IntoIterator<Item = T>>(items: I) -> Self {
-        let mut table = Self::new();
-        table.extend(items);
-        table
     }
 }
