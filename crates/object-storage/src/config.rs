@@ -229,6 +229,8 @@ fn memory_named(name: &str) -> Arc<Memory> {
 
 #[cfg(test)]
 mod tests {
+    use eyrie_test_support::assert_says;
+
     use super::*;
 
     #[test]
@@ -267,7 +269,7 @@ mod tests {
         assert!(open(|c| c.endpoint = Some("minio:9000".into())).contains("http://"));
         let with_secret = open(|c| c.endpoint = Some("http://AK:canary@minio".into()));
         assert!(!with_secret.contains("canary"), "{with_secret}");
-        assert!(open(|c| c.access_key = Some(SecretSource::Env("HOME".into()))).contains("set both"));
+        assert_says!(open(|c| c.access_key = Some(SecretSource::Env("HOME".into()))), "both_keys_are_needed");
     }
 
     #[test]

@@ -162,6 +162,8 @@ fn is_variable_name(name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use eyrie_test_support::assert_says;
+
     use super::*;
 
     #[test]
@@ -177,7 +179,7 @@ mod tests {
         std::fs::write(file.path(), " key\n").unwrap();
         assert_eq!(SecretSource::File(file.path().into()).resolve().unwrap().reveal(), "key");
         std::fs::write(file.path(), "\n").unwrap();
-        assert!(SecretSource::File(file.path().into()).resolve().unwrap_err().cause.contains("empty"));
+        assert_says!(SecretSource::File(file.path().into()).resolve().unwrap_err().cause, "secret_is_empty");
         let unset = SecretSource::Env("EYRIE_NO_SUCH_SECRET".into()).resolve().unwrap_err().cause;
         assert!(unset.contains("EYRIE_NO_SUCH_SECRET"), "{unset}");
         let yaml: SecretSource = yaml_serde::from_str("!env X").unwrap();

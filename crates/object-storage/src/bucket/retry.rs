@@ -176,6 +176,8 @@ pub(crate) async fn within<T>(
 
 #[cfg(test)]
 mod tests {
+    use eyrie_test_support::assert_says;
+
     use super::*;
 
     #[tokio::test(start_paused = true)]
@@ -184,7 +186,7 @@ mod tests {
         assert!(by_count.again(StoreError::transient("503")).await.is_ok());
         assert!(by_count.again(StoreError::transient("503")).await.is_ok());
         let end = by_count.again(StoreError::transient("503")).await.unwrap_err();
-        assert!(end.cause.contains("tried 3 times"), "{}", end.cause);
+        assert_says!(end.cause, "attempts_are_counted", 3);
 
         let mut by_time = Budget::new(RetryConfig { attempts: 1_000, total_secs: 30, ..RetryConfig::default() });
         let began = Instant::now();

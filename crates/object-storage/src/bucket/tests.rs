@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use eyrie_test_support::assert_says;
 use futures::{StreamExt, TryStreamExt};
 
 use super::{Action, Bucket, BucketConfig, BucketUrl, CopyCheck, Created, Listed, RetryConfig};
@@ -127,16 +128,17 @@ async fn silence_is_a_failure_within_its_time() {
     let (bucket, faults) = FaultInjector::over(&hasty(2));
     faults.on(Action::Stat, Fault::Silence);
     let error = bucket.stat("x").await.unwrap_err();
-    assert!(error.kind == ErrorKind::Unavailable && error.cause.contains("tried 2 times"), "{error}");
+    assert_eq!(error.kind, ErrorKind::Unavailable, "{error}");
+    assert_says!(error.cause, "attempts_are_counted", 2);
 }
 
 #[tokio::test]
 async fn what_does_not_pass_is_not_tried_again_and_says_what_to_do() {
     for (fault, kind, word) in [
-        (Fault::Expired, ErrorKind::Expired, "renew"),
-        (Fault::Denied, ErrorKind::Denied, "permission"),
-        (Fault::Locked, ErrorKind::Locked, "lock"),
-        (Fault::Full, ErrorKind::Full, "free up space"),
+        (Fault::Expired, ErrorKind::Expired, "renew_credentials"),
+        (Fault::Denied, ErrorKind::Denied, "grant_permission"),
+        (Fault::Locked, ErrorKind::Locked, "wait_for_lock"),
+        (Fault::Full, ErrorKind::Full, "free_space"),
     ] {
         let (bucket, faults) = FaultInjector::over(&hasty(5));
         faults.on(Action::Write, fault);
@@ -144,7 +146,9 @@ async fn what_does_not_pass_is_not_tried_again_and_says_what_to_do() {
         for error in [bucket.put("a/b", "x").await.unwrap_err(), bucket.delete("a/b").await.unwrap_err()] {
             assert_eq!(error.kind, kind);
             let text = error.to_string();
-            assert!(text.contains("memory:a/b") && text.contains("Next: ") && text.contains(word), "{text}");
+            assert!(text.contains("memory:a/b"), "{text}");
+            assert_says!(text, "next_step");
+            assert_says!(text, word);
         }
         assert_eq!(faults.calls(), 2, "{fault:?}");
     }

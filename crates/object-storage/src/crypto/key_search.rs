@@ -48,6 +48,7 @@ fn scan(text: &str) -> Result<Vec<Identity>, &'static str> {
 #[cfg(test)]
 mod tests {
     use age::secrecy::ExposeSecret;
+    use eyrie_test_support::assert_says;
 
     use super::*;
     use crate::bucket::SecretSource;
@@ -100,8 +101,8 @@ mod tests {
     fn the_error_says_what_is_wrong_with_a_key() {
         let (key, public) = generate();
         let mistyped = format!("{}B{}", &key[..50], &key[51..]);
-        for (text, why) in [(&key[..64], "cut off"), (&mistyped[..], "wrong"), (&public[..], "only a public key")] {
-            assert!(find_keys(text).is_err_and(|error| error.cause.contains(why)), "{why}");
+        for (text, why) in [(&key[..64], "cut_off"), (&mistyped[..], "mistyped"), (&public[..], "only_public")] {
+            assert_says!(find_keys(text).map(drop).unwrap_err().cause, why);
         }
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use bytes::Bytes;
+use eyrie_test_support::assert_says;
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use proptest::prelude::*;
 use sha2::Digest;
@@ -88,9 +89,10 @@ async fn each_recipient_opens_and_nobody_else() {
     for keys in [&ops.private, &escrow.private] {
         assert_eq!(opened(&stored, wrap, keys, 100).await.unwrap(), b"secret");
     }
-    for (keys, cause) in [(&stranger.private, "none of the 1 given keys"), (&Identities::default(), "no private key")] {
+    for (keys, cause) in [(&stranger.private, "no_key_matches"), (&Identities::default(), "no_key_given")] {
         let error = opened(&stored, wrap, keys, 100).await.unwrap_err();
-        assert!(error.kind == ErrorKind::NoMatchingKey && error.cause.contains(cause), "{error}");
+        assert_eq!(error.kind, ErrorKind::NoMatchingKey, "{error}");
+        assert_says!(error.cause, cause);
     }
 }
 
@@ -162,7 +164,8 @@ async fn bombs_are_bounded() {
     let (wrap, stored) = sealed(&vec![0; 50 << 20], &key.public, Compress::IfItPays).await;
     assert!(wrap.zstd && stored.len() < 100_000);
     let error = opened(&stored, wrap, &key.private, 1 << 20).await.unwrap_err();
-    assert!(error.kind == ErrorKind::Undecodable && error.cause.contains("larger than the 1048576 bytes"), "{error}");
+    assert_eq!(error.kind, ErrorKind::Undecodable, "{error}");
+    assert_says!(error.cause, "larger_than_recorded", 1_048_576);
     // An endless header.
     let mut endless = b"age-encryption.org/v1\n".to_vec();
     while endless.len() < 4 * SEAL_HEADER_BYTES_MAX as usize {
@@ -212,7 +215,8 @@ fn a_key_file_is_the_owners_and_is_never_overwritten() {
     let text = std::fs::read_to_string(&path).unwrap();
     assert!(text.contains(&public.to_string()) && text.contains("2026-11-22"));
     let error = keygen(&path, "later").unwrap_err().to_string();
-    assert!(error.contains("never overwritten") && error.contains("another file"), "{error}");
+    assert_says!(error, "key_is_kept");
+    assert_says!(error, "choose_another_file");
     assert_eq!(std::fs::read_to_string(&path).unwrap(), text);
     let keys = Identities::parse(&text).unwrap();
     assert_eq!(keys.recipients()[0].to_string(), public.to_string());
@@ -220,7 +224,8 @@ fn a_key_file_is_the_owners_and_is_never_overwritten() {
     // A private key in place of a public one: the message must not contain it.
     let secret = text.lines().last().unwrap();
     let error = Recipients::parse([secret]).unwrap_err().to_string();
-    assert!(error.contains("private key") && !error.contains(secret), "{error}");
+    assert_says!(error, "key_is_private");
+    assert!(!error.contains(secret), "{error}");
     assert!(Recipients::parse([format!("file:{}", path.display()).as_str()]).is_err());
     assert!(Identities::parse(&secret[..70]).is_err_and(|error| !error.to_string().contains(&secret[..70])));
 }

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
+use eyrie_test_support::{assert_says, says};
 use tempfile::TempDir;
 
 use super::{Event, Options, Report, mirror};
@@ -70,7 +71,7 @@ async fn records_and_completion_markers_follow_their_files() {
 #[tokio::test]
 async fn record_written_during_the_listing_waits_for_the_next_run() {
     let is_listing_again =
-        |event: &Event| matches!(event, Event::Progress(progress::Event::Step(step)) if step.contains("again"));
+        |event: &Event| matches!(event, Event::Progress(progress::Event::Step(step)) if says!(step, "lists_again"));
     let (written, report) = mirror_with_change(is_listing_again, |folder| {
         write(folder, "tail/3");
         write(folder, &record(3));
@@ -107,5 +108,6 @@ async fn source_that_is_unmounted_during_the_copy_is_a_failure() {
     )
     .await;
 
-    assert!(!report.is_complete() && report.stopped.unwrap().contains("mounted"));
+    assert!(!report.is_complete());
+    assert_says!(report.stopped.unwrap(), "check_the_mount");
 }

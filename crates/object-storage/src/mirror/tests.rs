@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
+use eyrie_test_support::{assert_says, phrase};
 use futures::TryStreamExt;
 use proptest::prelude::*;
 
@@ -82,7 +83,7 @@ async fn removing_waits_for_all_copies_and_refuses_an_empty_source() {
     faults.on(Action::Read, Fault::Busy);
     let (_, report) = run(&broken, &target, &options).await;
     assert_eq!((report.failed, report.removed), (1, 0));
-    assert!(report.stopped.as_ref().unwrap().contains("not removed"), "{report:?}");
+    assert_says!(report.stopped.as_ref().unwrap(), "removals_are_left_out");
     assert!(contents(&target).await.contains_key("extra"));
 
     let (_, report) = run(&source, &target, &options).await;
@@ -90,7 +91,7 @@ async fn removing_waits_for_all_copies_and_refuses_an_empty_source() {
     assert_eq!(contents(&source).await, contents(&target).await);
 
     let refused = mirror(&hasty(), &target, &options, &Reporter::none()).await.unwrap_err();
-    assert!(refused.to_string().contains("the source is empty: nothing removed"), "{refused}");
+    assert_says!(refused, "source_is_empty");
     assert_eq!(contents(&target).await.len(), 6);
     let forced = Options { remove_if_source_is_empty: true, ..options };
     run(&hasty(), &target, &forced).await;
@@ -165,13 +166,16 @@ async fn trouble_on_both_sides_ends_equal() {
 
 #[tokio::test]
 async fn what_fails_for_all_stops_early_and_says_so() {
-    for (fault, word) in [(Fault::Expired, "renew"), (Fault::Full, "free up space"), (Fault::Denied, "permission")] {
+    for (fault, word) in
+        [(Fault::Expired, "renew_credentials"), (Fault::Full, "free_space"), (Fault::Denied, "grant_permission")]
+    {
         let source = filled(50).await;
         let (target, faults) = FaultInjector::over(&hasty());
         faults.on(Action::Write, fault);
         let (_, report) = run(&source, &target, &Options::default()).await;
         assert!(report.failed >= 1 && report.failed <= 4, "{}", report.failed);
-        assert!(report.failures[0].error.contains(word) && report.stopped.is_some(), "{report:?}");
+        assert_says!(report.failures[0].error, word);
+        assert!(report.stopped.is_some(), "{report:?}");
         assert!(!report.is_complete());
     }
 }
@@ -243,7 +247,11 @@ async fn what_a_folder_cannot_hold_is_named_and_all_else_is_copied() {
         let (plan, report) = run(&source, &target, &options).await;
         let gaps: Vec<&str> = report.gaps.iter().map(|gap| &*gap.name).collect();
         assert_eq!(gaps, ["/c", "a\0", "notes/", "up/../../c", &long, "a"]);
-        assert!(report.gaps.iter().all(|gap| gap.why.starts_with("DST cannot store this name: ")), "{:?}", report.gaps);
+        assert!(
+            report.gaps.iter().all(|gap| gap.why.starts_with(&phrase!("name_is_unsupported"))),
+            "{:?}",
+            report.gaps
+        );
         assert_eq!((report.copied, report.same), if again { (0, 4) } else { (4, 0) });
         assert_eq!((report.folder_markers, report.failed, report.is_complete()), (1, 0, false));
         // Objects that the source does not have are kept as long as the copy is incomplete.
@@ -289,7 +297,7 @@ async fn only_what_is_gone_counts_as_removed() {
     faults.on(Action::Delete, Fault::Ignored);
     let (_, report) = run(&source, &target, &Options { remove: true, ..Options::default() }).await;
     assert_eq!((report.removed, report.failed, report.is_complete()), (0, 1, false));
-    assert!(report.failures[0].error.contains("still exists"), "{report:?}");
+    assert_says!(report.failures[0].error, "deletion_had_no_effect");
 }
 
 #[tokio::test]
@@ -298,7 +306,7 @@ async fn what_the_source_lists_and_does_not_give_has_not_vanished() {
     faults.on(Action::Read, Fault::Missing);
     let (_, report) = run(&source, &hasty(), &Options::default()).await;
     assert_eq!((report.vanished, report.failed), (0, 3));
-    assert!(report.failures[0].error.contains("but the store lists this object"), "{report:?}");
+    assert_says!(report.failures[0].error, "object_is_listed");
 }
 
 #[tokio::test(start_paused = true)]

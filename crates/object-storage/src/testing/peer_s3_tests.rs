@@ -1,5 +1,6 @@
 //! Tests with the S3 server moto, which enforces conditional writes but checks no signatures.
 
+use eyrie_test_support::assert_says;
 use sha2::Digest;
 
 use super::server_tests::Server;
@@ -109,6 +110,7 @@ async fn a_wrong_bucket_says_so(moto: &Moto) {
     let retry = RetryConfig { attempts: 2, pause_first_millis: 1, ..RetryConfig::default() };
     let nobody = BucketConfig { endpoint: Some("http://127.0.0.1:1".into()), retry, ..moto.config("s3://one") };
     let error = Bucket::open(&nobody).unwrap().read("x").await.unwrap_err();
-    assert!(error.kind == ErrorKind::Unavailable && error.to_string().contains("tried 2 times"), "{error}");
+    assert_eq!(error.kind, ErrorKind::Unavailable, "{error}");
+    assert_says!(error, "attempts_are_counted", 2);
     assert!(!format!("{error} {error:?}").contains("test-secret"));
 }

@@ -2,6 +2,7 @@
 
 use std::os::unix::fs::{PermissionsExt, symlink};
 
+use eyrie_test_support::assert_says;
 use futures::TryStreamExt;
 
 use crate::ErrorKind;
@@ -94,7 +95,8 @@ async fn files_and_folders_of_one_name_do_not_mix() {
     bucket.put("a/b", "x").await.unwrap();
     assert_eq!(bucket.put("a", "x").await.unwrap_err().kind, ErrorKind::Config);
     let error = bucket.put("a/b/c/d", "x").await.unwrap_err();
-    assert!(error.kind == ErrorKind::Config && error.cause.contains("`b` in the path is a file"), "{error}");
+    assert_eq!(error.kind, ErrorKind::Config, "{error}");
+    assert_says!(error.cause, "file_in_path", "b");
     assert!(bucket.stat("a").await.unwrap().is_none());
     assert!(bucket.stat("a/b/c").await.unwrap().is_none());
     assert_eq!(bucket.read("a/b").await.unwrap(), "x");

@@ -268,6 +268,8 @@ pub(super) fn time(read: reqsign_core::Result<Timestamp>) -> Option<SystemTime> 
 
 #[cfg(test)]
 mod tests {
+    use eyrie_test_support::assert_says;
+
     use super::*;
 
     fn refusal(status: u16, code: &str, message: &str) -> ErrorResponse {
@@ -304,7 +306,7 @@ mod tests {
             assert_eq!(refusal(status, code, message).fault().kind, kind, "{code}: {message}");
         }
         let clock = refusal(403, "RequestTimeTooSkewed", "The difference is too large.").fault();
-        assert!(clock.advice.unwrap().contains("clock"));
+        assert_says!(clock.advice.unwrap(), "set_the_clock");
         let glacier = refusal(403, "InvalidObjectState", "not valid for the object's storage class").fault();
         assert!(glacier.advice.unwrap().contains("Glacier"));
     }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use base64::Engine;
 use bytes::Bytes;
+use eyrie_test_support::assert_says;
 use futures::TryStreamExt;
 use md5::{Digest, Md5};
 use reqsign_core::StaticEnv;
@@ -61,7 +62,8 @@ async fn names_go_byte_for_byte() {
     for name in ["a/../c", "./c", ".."] {
         assert!(odd.cannot_hold(name).is_some());
         let read = odd.read(name).await.unwrap_err();
-        assert!(read.kind == ErrorKind::Config && read.to_string().contains("not possible in a URL"), "{read}");
+        assert_eq!(read.kind, ErrorKind::Config, "{read}");
+        assert_says!(read, "name_has_no_url");
         assert_eq!(odd.put(name, "x").await.unwrap_err().kind, ErrorKind::Config);
         assert_eq!(odd.delete(name).await.unwrap_err().kind, ErrorKind::Config);
     }
@@ -248,7 +250,8 @@ async fn a_credentials_service_that_fails_once_is_asked_again() {
     let envs = HashMap::from([("AWS_CONTAINER_CREDENTIALS_FULL_URI".to_owned(), address)]);
     let machine = Machine::new(&local_client().unwrap(), StaticEnv { home_dir: None, envs }).unwrap();
     let fault = machine.credential().await.unwrap_err();
-    assert!(fault.passing && fault.cause.contains("container's credentials service"), "{fault:?}");
+    assert!(fault.passing, "{fault:?}");
+    assert_says!(fault.cause, "service_is_named");
     assert_eq!(machine.credential().await.unwrap().session_token.as_deref(), Some("t"));
 }
 
