@@ -4,7 +4,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "how long a test runs is set from outside")]
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use eyrie_archive::{
     RecordBody, Revision, TimelineId, UnixMillis,
@@ -13,7 +13,7 @@ use eyrie_archive::{
 };
 use eyrie_test_support::{assert_says, phrase};
 
-use crate::common::{Archive, Listed, unused_object};
+use crate::common::Archive;
 use crate::random_history::RandomHistory;
 
 const HISTORIES: [u64; 2] = [1000, 100_000];
@@ -156,18 +156,6 @@ fn a_policy_that_cannot_be_meant_is_refused() {
     let policy: Policy = serde_json::from_str(json).unwrap();
     assert_eq!((policy.keep_last, policy.tail), (3, Period::days(3)));
     assert!(serde_json::from_str::<Policy>(r#"{"keeplast":3}"#).is_err(), "a typing error is no default");
-}
-
-#[test]
-fn a_list_computed_for_other_revisions_frees_nothing() {
-    let entry = unused_object();
-    let kept = |from, to| Kept { timeline: TimelineId(1), from: Revision(from), to: Revision(to) };
-    let (looked, none) = ([kept(10, 20)], BTreeSet::new());
-    let listed = Listed { of: &looked, objects: &none };
-    use eyrie_archive::References as _;
-    assert!(!listed.need(&[kept(12, 20)], &entry));
-    assert!(listed.need(&[kept(12, 21)], &entry));
-    assert!(listed.need(&[kept(12, 20), kept(30, 30)], &entry));
 }
 
 #[test]

@@ -11,7 +11,7 @@ use eyrie_archive::{
     TimelineId, UnixMillis, names,
 };
 
-use crate::common::{Archive, Listed, full_record, plain, segment, source, stored, unused_object};
+use crate::common::{Archive, full_record, plain, segment, source, stored, unused_object};
 
 const HOUR: i64 = 3_600_000;
 const FIRST: TimelineId = TimelineId(1);
@@ -34,14 +34,6 @@ fn an_object_is_needed_exactly_if_a_kept_or_future_revision_references_it() {
             }
         }
     }
-}
-
-#[test]
-fn references_of_another_timeline_or_of_later_revisions_free_nothing() {
-    let read = Kept { timeline: FIRST, from: Revision(10), to: Revision(20) };
-    let listed = Listed { of: &[read], objects: &std::collections::BTreeSet::new() };
-    assert!(listed.need(&[Kept { timeline: TimelineId(2), ..read }], &object(1)));
-    assert!(listed.need(&[Kept { from: Revision(9), ..read }], &object(1)));
 }
 
 #[test]

@@ -1,16 +1,15 @@
 //! An in-memory archive: the catalog and the files of a bucket.
 #![allow(dead_code, reason = "each test file uses its own part of the kit")]
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use eyrie_archive::{
-    ArchiveId, Catalog, Entry, Error, Link, LivedMillis, Load, Reading, RecordBody, References, Revision, Seq, Sha256,
-    SourcePath, Start, Step, StoredPath, TimelineId, UnixMillis, WriterId, names,
+    ArchiveId, Catalog, Entry, Error, Link, LivedMillis, Load, Reading, RecordBody, Revision, Seq, Sha256, SourcePath,
+    Start, Step, StoredPath, TimelineId, UnixMillis, WriterId, names,
     record::{
         Depth, FullTaken, GapCause, GapFound, Opened, Plain, Segment, Source, Stored, TailCut, TailMerged, Verified,
         WriterTookOver,
     },
-    retention::Kept,
 };
 
 pub(crate) struct Archive {
@@ -18,25 +17,6 @@ pub(crate) struct Archive {
     pub(crate) files: BTreeMap<String, Vec<u8>>,
     pub(crate) writer: WriterId,
     pub(crate) now: UnixMillis,
-}
-
-/// Uses the references computed from the metadata of specific revisions. Reports all objects as needed for any others.
-#[derive(Debug, Clone)]
-pub(crate) struct Listed<'a> {
-    /// The revisions that were read.
-    pub(crate) of: &'a [Kept],
-    /// All objects that any of them references.
-    pub(crate) objects: &'a BTreeSet<SourcePath>,
-}
-
-impl References for Listed<'_> {
-    fn need(&self, kept: &[Kept], object: &Entry) -> bool {
-        let looked = |kept: &Kept| {
-            let covers = |of: &&Kept| of.timeline == kept.timeline && of.from <= kept.from && of.to >= kept.to;
-            self.of.iter().any(|of| covers(&of))
-        };
-        !kept.iter().all(looked) || self.objects.contains(&object.source)
-    }
 }
 
 pub(crate) fn hash(text: &str) -> Sha256 {

@@ -210,6 +210,8 @@ mod tests {
             first_revision: None,
             is_task: false,
             renamed_from: None,
+            granted_on: None,
+            is_uncounted: false,
         };
         HistoryEntry {
             at: Position { timeline: TimelineId(1), revision: Revision(minute), at_ms: UnixMillis(minute * 60_000) },
