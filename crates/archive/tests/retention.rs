@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 
 use eyrie_archive::{
-    RecordBody, Revision, TimelineId, UnixMillis,
+    RecordBody, UnixMillis,
     record::DeletionDone,
-    retention::{Decision, KeepReason, Kept, LockPass, Period, Policy, RetainedItem, Rule, plan},
+    retention::{Decision, KeepReason, LockPass, Period, Policy, RetainedItem, Rule, plan},
 };
 use eyrie_test_support::{assert_says, phrase};
 

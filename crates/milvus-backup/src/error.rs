@@ -158,7 +158,7 @@ impl Error {
 
     /// Whether Milvus has rejected a call because it denies all writes.
     pub fn denies_writes(&self) -> bool {
-        matches!(self.milvus_codes, Some((48, _) | (_, 9)))
+        self.reason == Some(Reason::WritesDenied)
     }
 
     /// The description on a single line.

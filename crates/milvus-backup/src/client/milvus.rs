@@ -236,6 +236,7 @@ impl Milvus {
         let mut error = Error::new(kind, what).advise(next);
         error.reason = match (status.error_code, status.code) {
             NO_INDEX if call == "describe_index" => Some(Reason::NoIndex),
+            (48, _) | (_, 9) => Some(Reason::WritesDenied),
             _ => Reason::parse(call, &status.reason),
         };
         error

@@ -9,6 +9,8 @@ pub(crate) enum Reason {
     NoSegment,
     /// Milvus has no such import, not yet or no longer.
     NoImport,
+    /// Milvus denies all writes.
+    WritesDenied,
     /// A snapshot has this name already.
     SnapshotExists,
     /// A Milvus that replicates accepts only an import with a commit of its own.
