@@ -1,6 +1,7 @@
 //! `restore --collection` and `restore --database`: restore into a running Milvus.
 
 use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use eyrie_object_storage::progress::{Event, Reporter};
 use eyrie_repository::Archive;
@@ -88,14 +89,17 @@ pub(super) async fn run(
     }
 
     // The report has the warnings, so as text they are shown separately only if there is no report.
-    let (hold, held) = std::sync::mpsc::channel();
+    let held = Arc::new(Mutex::new(Vec::new()));
+    let warnings = Arc::clone(&held);
     let holding = Reporter::new(move |event: Event| match event {
-        Event::Warning(_) if output == Output::Text => drop(hold.send(event)),
+        Event::Warning(_) if output == Output::Text => {
+            warnings.lock().unwrap_or_else(PoisonError::into_inner).push(event)
+        }
         _ => reporter.report(event),
     });
     let restored = prepared.run(&holding).await;
     if restored.is_err() {
-        held.try_iter().for_each(|warning| progress.show(warning));
+        held.lock().unwrap_or_else(PoisonError::into_inner).drain(..).for_each(|warning| progress.show(warning));
     }
     progress.finish();
 
