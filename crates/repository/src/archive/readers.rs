@@ -39,7 +39,7 @@ static RELEASES: Mutex<Vec<JoinHandle<()>>> = Mutex::new(Vec::new());
 #[derive(Debug, Default)]
 pub(super) struct Leases {
     lease: Option<ReaderLease>,
-    /// Why a lease could not be written. No further one is tried then.
+    /// Why a lease could not be written. Only [`Archive::hold_all`] tries again, until it has reported that.
     refusal: Option<String>,
     is_refusal_reported: bool,
 }
@@ -76,8 +76,14 @@ impl Archive {
     #[boxed]
     pub async fn hold_all(&self, points: &[(TimelineId, Revision)], reporter: &Reporter) {
         let mut leases = self.leases.lock().await;
+        if leases.is_refusal_reported {
+            return;
+        }
+
+        // what failed while a plan was made may have passed
+        leases.refusal = None;
         leases.add(self, points).await;
-        if let Some(why) = leases.refusal.as_ref().filter(|_| !leases.is_refusal_reported) {
+        if let Some(why) = &leases.refusal {
             report_refusal(why, reporter);
             leases.is_refusal_reported = true;
         }
@@ -332,6 +338,7 @@ fn point_of(name: &str) -> Option<(TimelineId, Revision)> {
 mod tests {
     use std::time::{Instant, SystemTime};
 
+    use eyrie_archive::record::{Opened, Source};
     use eyrie_object_storage::bucket::{BucketConfig, BucketUrl};
 
     use super::*;
@@ -359,6 +366,19 @@ mod tests {
         }
         ReaderLease { names, renewal, ..ReaderLease::new(&bucket, "00") }.release().await;
         assert!(!file.exists());
+    }
+
+    #[tokio::test]
+    async fn a_lease_that_failed_during_a_plan_is_written_for_its_execution() {
+        let (folder, bucket) = open_folder();
+        let opened = Opened { source: Source::default(), sealed_to: Vec::new(), program: None };
+        catalog::Writer::open(&bucket, &opened, &catalog::OpenOptions::default()).await.unwrap();
+        let archive = Archive::of(&bucket);
+        archive.leases.lock().await.refusal = Some("it has failed".to_owned());
+
+        archive.hold_all(&[POINT], &Reporter::none()).await;
+        assert_eq!(std::fs::read_dir(folder.path().join(FOLDER)).unwrap().count(), 1);
+        archive.release_holds().await;
     }
 
     #[tokio::test]
