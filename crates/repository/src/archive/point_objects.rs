@@ -9,7 +9,7 @@ use eyrie_archive::{Catalog, Entry, FileHash, HashKind, Index, PointInTime, Time
 use eyrie_object_storage::ids;
 use futures::TryStreamExt;
 
-use super::{Archive, HeldFiles};
+use super::Archive;
 use crate::{Error, ErrorKind, Result};
 
 /// The objects of a point in time.
@@ -18,7 +18,7 @@ pub struct PointObjects {
     /// The verdict on the point: unless it is complete, objects may be missing.
     pub verdict: Verdict,
     index: Index,
-    files: HeldFiles,
+    archive: Archive,
 }
 
 impl Archive {
@@ -52,9 +52,8 @@ impl Archive {
         timeline: Option<TimelineId>,
     ) -> Result<PointObjects> {
         let verdict = self.verdict_at(catalog, at, timeline).await?;
-        let files = self.hold((verdict.timeline, verdict.revision)).await;
         let index = self.read_index(catalog).await?.as_of(verdict.timeline, verdict.revision);
-        Ok(PointObjects { verdict, index, files })
+        Ok(PointObjects { verdict, index, archive: self.clone() })
     }
 }
 
@@ -83,7 +82,8 @@ impl PointObjects {
 
     async fn write_object(&self, entry: &Entry, path: &Path) -> Result<FileHash> {
         let failed = |cause| Error::local("write", path, cause);
-        let mut content = self.files.stream_object(entry).await?;
+        let files = self.archive.hold((self.verdict.timeline, self.verdict.revision)).await;
+        let mut content = files.stream_object(entry).await?;
 
         let mut file = std::fs::File::options().write(true).create_new(true).mode(0o600).open(path).map_err(failed)?;
         let mut sha256 = HashKind::Sha256.hasher();
