@@ -7,6 +7,7 @@ use eyrie_archive::replica::INDEX_FILE_LOST;
 use eyrie_archive::{Catalog, Line, RecordBody, ReferencedRange, Seq, SourcePath, StoredPath, TimelineId};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::PagedMap;
+use eyrie_text::{add_typed_flags, remove_typed_flags};
 use serde::{Deserialize, Serialize};
 
 use super::Reading;
@@ -77,7 +78,8 @@ impl Reading {
     /// The archive's bucket failed.
     #[boxed]
     pub async fn merged(self, bucket: &Bucket, catalog: &Catalog) -> Result<Rebuilt> {
-        let description = self.description();
+        // a request to the running backup stores it in the archive
+        let description = self.description().as_deref().map(remove_typed_flags);
         let cause = self.cause();
         let ranges = self.retained_ranges(catalog);
         let timeline = catalog.current().id;
@@ -171,8 +173,8 @@ impl Rebuilt {
     }
 
     /// Describes what was reconstructed; `None` if nothing was damaged.
-    pub fn description(&self) -> Option<&str> {
-        self.description.as_deref()
+    pub fn description(&self) -> Option<String> {
+        self.description.as_deref().map(add_typed_flags)
     }
 
     /// Whether it must not be recorded: another merge came first, or its findings are inconclusive because of an expiry
@@ -206,7 +208,7 @@ impl Rebuilt {
             }
         }
         if let Some(description) = self.description {
-            reporter.report(Event::failed("index", description));
+            reporter.report(Event::failed("index", add_typed_flags(&description)));
         }
         Ok(())
     }
