@@ -72,6 +72,26 @@ async fn a_resumed_import_must_add_the_rows_that_the_first_run_has_selected() {
 }
 
 #[tokio::test]
+async fn an_import_that_milvus_has_forgotten_is_not_repeated() {
+    let world = world_of_version("v3.0.0").await;
+    world.fake_milvus.add("birds", &[(4, 0)]).await;
+    world.created_as("one", Format::Binlog).await;
+    world.fake_milvus.withhold_import_states(true);
+    assert_eq!(world.restore("one", &suffix("_r")).await.unwrap().failed.len(), 1);
+    world.fake_milvus.withhold_import_states(false);
+    world.fake_milvus.forget_imports();
+
+    for _ in 0..2 {
+        assert_eq!(world.restore("one", &suffix("_r")).await.unwrap().failed.len(), 1);
+        assert_eq!(world.fake_milvus.rows()["birds_r"], 4);
+    }
+
+    let restored = world.restore("one", &Options { drop_exist_collection: true, ..suffix("_r") }).await.unwrap();
+    assert!(restored.failed.is_empty(), "{:?}", restored.failed);
+    assert_eq!(world.fake_milvus.rows()["birds_r"], 4);
+}
+
+#[tokio::test]
 async fn a_restore_commits_its_imports_where_milvus_does_not() {
     let world = world_of_version("v3.0.0").await;
     world.fake_milvus.add("birds", &[(4, 0)]).await;

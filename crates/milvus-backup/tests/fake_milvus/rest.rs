@@ -51,6 +51,13 @@ impl FakeMilvus {
         self.state.lock().unwrap().withholds_import_states = withholds;
     }
 
+    /// Reports all earlier imports as failed ones that do not exist. Their rows stay.
+    pub(crate) fn forget_imports(&self) {
+        for (job, outcome) in &mut self.state.lock().unwrap().imports {
+            *outcome = Err(format!("import job does not exist, jobID={job}"));
+        }
+    }
+
     /// Lists an import that waits for its commit.
     pub(crate) fn leave_uncommitted(&self, job: i64) {
         self.state.lock().unwrap().uncommitted.push(job);

@@ -3,9 +3,10 @@
 use eyrie_api::milvus as pb;
 use tokio::time::Instant;
 
-use super::plan::Item;
+use super::plan::{Action, Item};
 use super::{Origin, Run};
 use crate::client::milvus::Version;
+use crate::client::reason::Reason;
 use crate::client::request;
 use crate::client::rest::ImportState;
 use crate::limits::{IMPORT_SILENCE_MAX, MILVUS_POLL};
@@ -64,11 +65,17 @@ impl Run<'_> {
         let (mut last, mut since) = (String::new(), Instant::now());
         loop {
             let (state, progress) = match self.milvus.version() >= REST_IMPORTS {
-                true => ImportState::parse(&self.ask_about("describe", item, task).await?),
+                true => match self.ask_about("describe", item, task).await {
+                    Err(failure) if failure.reason == Some(Reason::NoImport) => {
+                        return Err(self.describe_forgotten(item, segments).caused_by(failure));
+                    }
+                    described => ImportState::parse(&described?),
+                },
                 false => self.state(task).await?,
             };
             match state {
                 ImportState::Completed(rows) => return Ok(rows),
+                ImportState::Failed(_, Some(Reason::NoImport)) => return Err(self.describe_forgotten(item, segments)),
                 ImportState::Failed(why, _) => {
                     journal.take_back(segments).await?;
                     let what = format!("Milvus failed to import {}: {why}", named(segments));
@@ -87,6 +94,25 @@ impl Run<'_> {
                 return Err(Error::new(ErrorKind::Unavailable, what).advise(self.then("check Milvus's data nodes")));
             }
             tokio::time::sleep(MILVUS_POLL).await;
+        }
+    }
+
+    /// Milvus forgets an import some hours after its end. The journal must keep it, or its rows may be imported twice.
+    fn describe_forgotten(&self, item: &Item, segments: &[i64]) -> Error {
+        let what = format!(
+            "Milvus has no record of the import of {}; it is unknown whether the rows were imported",
+            named(segments)
+        );
+        let error = Error::new(ErrorKind::Refused, what);
+        match (&self.origin, item.action) {
+            (Origin::Folders, _) => error,
+            // A replacement would lack the rows that the collection had before.
+            (_, Action::Fill) => {
+                error.advise("restore into a new collection, with -s and without --skip_create_collection")
+            }
+            _ => error.advise(
+                "restore again with --drop_exist_collection, which restores this collection from the beginning",
+            ),
         }
     }
 
