@@ -33,7 +33,7 @@ use eyrie_repository::archive::modified_at;
 use eyrie_repository::archive::readers::with_readers;
 use eyrie_repository::progress::Reporter;
 use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded};
-use eyrie_text::{Advice, advice, command};
+use eyrie_text::{Advice, add_typed_flags, advice, command};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -142,12 +142,14 @@ impl ExpiryResult {
         response
     }
 
+    /// Its commands get the flags of this process, also those in plain text.
     fn from_response(response: Value) -> Result<Self> {
         let advice = Advice::deserialize(&response[OBJECTS_ADVICE]).ok();
         let mut result: Self = serde_json::from_value(response).map_err(unknown_result)?;
-        if let Some(advice) = advice {
-            result.prepared.objects_unknown = Some(advice.to_string());
-        }
+
+        let objects_unknown = advice.map(|advice| advice.to_string()).or(result.prepared.objects_unknown.take());
+        result.prepared.objects_unknown = objects_unknown.as_deref().map(add_typed_flags);
+        result.unfinished = result.unfinished.as_deref().map(add_typed_flags);
         Ok(result)
     }
 }

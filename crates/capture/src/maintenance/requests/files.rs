@@ -11,9 +11,8 @@ use eyrie_object_storage::bucket::{Bucket, Created};
 use eyrie_object_storage::ids;
 use eyrie_repository::archive::catalog::{self, is_dead};
 use eyrie_repository::archive::running_backup::FOLDER;
-use eyrie_repository::findings::Remedy;
 use eyrie_repository::{Error, ErrorKind, Result};
-use eyrie_text::{Advice, remove_typed_flags};
+use eyrie_text::{Advice, add_typed_flags, remove_typed_flags};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -106,15 +105,16 @@ async fn await_response(bucket: &Bucket, to: &WriterId, file: &str, limit: Durat
     }
 }
 
-/// The error that a response stands for.
+/// The error that a response stands for. Its commands get the flags of this process, also those in plain text.
 fn read_failure(what: String, next: String, remedy: Value) -> Error {
     if UNKNOWN_FORMAT.iter().any(|words| what.contains(words)) {
         let cause = format!("it is an earlier release of eyrie, which cannot continue an archive of format {FORMAT}");
         return Error::new(ErrorKind::Request, cause)
             .advise("upgrade or stop that backup, then run this command again");
     }
-    let remedy = serde_json::from_value::<Advice>(remedy).map_or(Remedy::Step(next), Remedy::Commands);
-    Error::new(ErrorKind::Internal, what).advise(remedy)
+
+    let next = serde_json::from_value::<Advice>(remedy).map_or(next, |advice| advice.to_string());
+    Error::new(ErrorKind::Internal, add_typed_flags(&what)).advise(add_typed_flags(&next))
 }
 
 /// The names of all files of requests and responses.
@@ -198,8 +198,9 @@ mod tests {
     #[test]
     fn a_response_has_its_remedy_as_a_value_unless_its_writer_is_older() {
         let sent = Error::new(ErrorKind::IndexDamaged, "damaged");
-        let received = receive(&encode(&describe_failure(&sent)));
-        assert!(matches!(received.remedy(), Remedy::Commands(_)));
+        let mut response = json!(describe_failure(&sent));
+        response["failed"]["next"] = json!("only for earlier releases");
+        let received = receive(&encode(&response));
         assert_eq!(received.next_step(), sent.next_step());
 
         assert_eq!(receive(br#"{"failed":{"what":"a","next":"b"}}"#).next_step(), "b");

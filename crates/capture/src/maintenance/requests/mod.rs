@@ -106,10 +106,6 @@ fn still_applies(catalog: &Catalog, record: &RecordBody) -> Result<bool> {
     }
 }
 
-/// Counts how often a guest was replaced.
-#[derive(Default)]
-pub(crate) struct Attempts(u32);
-
 /// Like [`record`], but the pin stays as it is: the next refresh of a plain copy would remove a pinned record.
 ///
 /// # Errors
@@ -117,6 +113,10 @@ pub(crate) struct Attempts(u32);
 pub async fn record_without_pinning(archive: &Archive, records: Vec<RecordBody>) -> Result<()> {
     record(&Archive::without_pin(archive.bucket().clone(), &archive.identities), records).await
 }
+
+/// Counts how often a guest was replaced.
+#[derive(Default)]
+pub(crate) struct Attempts(u32);
 
 impl Attempts {
     /// The final outcome of a guest's work; `None` if it was replaced and should begin again.
