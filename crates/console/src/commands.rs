@@ -47,7 +47,8 @@ impl Commands {
 
     /// A command of this program with the configuration, and with the private key if it needs that.
     pub(crate) fn line(&self, words: &str, keys: Option<&KeysNeeded>) -> String {
-        let reads_content = ["backup drill", "backup heal", "backup open", "backup restore"].contains(&words);
+        let reads_content =
+            ["backup drill", "backup heal", "backup open", "backup restore"].iter().any(|verb| words.starts_with(verb));
         let identity = if reads_content && keys.is_some_and(KeysNeeded::is_encrypted) {
             format!(" --identity {}", self.identity)
         } else {
@@ -122,4 +123,21 @@ fn quoted(path: &Path) -> String {
 
 fn absolute(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dry_run_of_heal_gets_the_private_key() {
+        let mut config = Config::default();
+        config.console.identity = Some(SecretSource::File("/key".into()));
+        let commands = Commands::new("eyrie", Path::new("/eyrie.yaml"), &config);
+        let keys = KeysNeeded { has_unknown_recipients: true, ..KeysNeeded::default() };
+
+        let line = |words| commands.line(words, Some(&keys));
+        assert_eq!(line("backup heal --dry-run"), "eyrie backup heal --dry-run --config /eyrie.yaml --identity /key");
+        assert_eq!(line("backup list"), "eyrie backup list --config /eyrie.yaml");
+    }
 }
