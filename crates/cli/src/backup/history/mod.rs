@@ -10,6 +10,7 @@ use std::path::PathBuf;
 
 use eyrie_archive::{PointInTime, Reading, TimelineId, UnixMillis};
 use eyrie_object_storage as storage;
+use eyrie_repository::archive::differs_from_pin;
 use eyrie_repository::archive::point_in_time::{parse_at_or_label, parse_until};
 use eyrie_repository::archive::typed_time::{local_time, localize_times};
 use eyrie_repository::wording::plural;
@@ -98,7 +99,10 @@ impl History {
     async fn print(&self) -> Result<i32> {
         let (config, archive) = self.settings.archive_with(&self.identity)?;
         let mut reading = archive.read_catalog().await?;
-        reading.damage.iter().for_each(|damage| eprintln!("Warning: the archive's catalog is damaged: {damage}"));
+        for damage in reading.damage.iter().filter(|damage| !differs_from_pin(damage)) {
+            eprintln!("Warning: the archive's catalog is damaged: {damage}");
+        }
+
         let catalog = &reading.catalog;
         let mut query = self.query();
         let names_roots = catalog.fulls().iter().any(|(_, full)| full.taken.milvus_roots.iter().flatten().count() > 1);
