@@ -41,6 +41,7 @@ use clap::{Parser, Subcommand};
 use eyrie_archive::Reading;
 use eyrie_repository::archive::differs_from_pin;
 use eyrie_repository::archive::readers::finish_releases;
+use eyrie_repository::archive::typed_time::parse_start;
 use eyrie_repository::{Error, ErrorKind, Result};
 use eyrie_text::ArchiveFlags;
 
@@ -242,10 +243,24 @@ fn parse(args: &[OsString]) -> Result<Arguments, i32> {
     crate::output::set_verbose(arguments.verbose);
     // these have other flags, or run where the user does not type
     if !matches!(arguments.command, Command::Init(_) | Command::Recover(_) | Command::RecoverWorker(_)) {
-        let words: Vec<String> = args.iter().map(|word| word.to_string_lossy().into_owned()).collect();
-        ArchiveFlags::from_words(&words).apply_to_commands();
+        find_typed_flags(args).apply_to_commands();
     }
     Ok(arguments)
+}
+
+/// The time of `--as-of` becomes absolute, so that a proposed command reads the same state whenever it is run.
+fn find_typed_flags(args: &[OsString]) -> ArchiveFlags {
+    let absolute = |time: &str| parse_start(time).map_or_else(|_| time.to_owned(), |at| at.to_string());
+    let mut words: Vec<String> = Vec::new();
+    for word in args.iter().map(|word| word.to_string_lossy()) {
+        let follows_flag = words.last().is_some_and(|last| last == "--as-of");
+        words.push(match word.strip_prefix("--as-of=") {
+            Some(time) => format!("--as-of={}", absolute(time)),
+            None if follows_flag => absolute(&word),
+            None => word.to_string(),
+        });
+    }
+    ArchiveFlags::from_words(&words)
 }
 
 impl Command {

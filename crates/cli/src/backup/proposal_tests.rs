@@ -1,5 +1,6 @@
 //! Gives the commands that messages propose to the real parser.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::Parser;
@@ -10,7 +11,7 @@ use eyrie_repository::findings::{ArchivedShare, FollowUp, PartialRestore, Partit
 use eyrie_restore::render::{Finding, Operation, Renderer};
 use eyrie_text::{ArchiveFlags, ProposedCommand, advice, command};
 
-use super::Arguments;
+use super::{Arguments, find_typed_flags};
 
 const PROGRAM: &str = "eyrie backup ";
 const RECIPIENT: &str = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p";
@@ -105,6 +106,16 @@ fn each_follow_up_is_accepted() {
                 parse(&renderer(*typed).write_command(follow_up), false, &format!("{follow_up:?}"));
             }
         }
+    }
+}
+
+#[test]
+fn a_relative_time_of_the_archive_is_repeated_as_an_absolute_one() {
+    for typed in [&["list", "--as-of", "3h ago"][..], &["list", "--as-of=3h ago"]] {
+        let flags = find_typed_flags(&typed.iter().map(OsString::from).collect::<Vec<_>>());
+        let line = command!("show").on(&flags);
+        assert!(line.starts_with("eyrie backup show --as-of ") && !line.contains("ago"), "{line}");
+        parse(&line, false, "--as-of");
     }
 }
 
