@@ -99,6 +99,8 @@ fn invalid(cause: impl Into<String>) -> Error {
 
 #[cfg(test)]
 mod tests {
+    use eyrie_test_support::assert_says;
+
     use super::*;
 
     const MILVUS: &str =
@@ -138,7 +140,7 @@ mod tests {
     #[test]
     fn wrong_references_and_keys_are_named() {
         let why = |text: &str| parse(text).unwrap_err().to_string();
-        assert!(why("archive: 'memory:'\nmilvus: {config: milvus.yaml}").contains("absolute"));
+        assert_says!(why("archive: 'memory:'\nmilvus: {config: milvus.yaml}"), "path_must_be_absolute");
         assert!(why("archive: 'memory:'\nmilvus: {config: /nowhere/milvus.yaml}").contains("--archive"));
         assert!(parse_beside_milvus("  rot: x").unwrap_err().to_string().contains("`root`"));
     }

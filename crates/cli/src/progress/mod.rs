@@ -351,6 +351,8 @@ pub(crate) fn json(value: &impl Serialize) {
 
 #[cfg(test)]
 mod tests {
+    use eyrie_test_support::{assert_says, phrase};
+
     use super::*;
 
     #[test]
@@ -362,8 +364,10 @@ mod tests {
         progress.show(Event::Done { objects: 3, bytes: 1 << 20 });
         progress.lock_start().0 = Instant::now().checked_sub(Duration::from_secs(2)).unwrap();
         let line = progress.sentence();
-        assert!(line.starts_with("mirror: 3 of 10 objects, 1.00 MiB of 4.00 MiB, "), "{line}");
-        assert!(line.ends_with("s left") || line.ends_with("seconds left"), "{line}");
+        assert_says!(line, "work_is_counted", "mirror", 3, 10, "1.00 MiB", "4.00 MiB");
+        assert!(line.starts_with(&phrase!("work_is_counted", "mirror", 3, 10, "1.00 MiB", "4.00 MiB")), "{line}");
+        assert_says!(line, "seconds_are_left");
+        assert!(line.ends_with(&phrase!("seconds_are_left")), "{line}");
     }
 
     #[test]

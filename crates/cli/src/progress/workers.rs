@@ -52,6 +52,7 @@ impl WorkerOutput {
 #[cfg(test)]
 mod tests {
     use eyrie_platform::recover::Counts;
+    use eyrie_test_support::{assert_says, phrase};
 
     use super::*;
 
@@ -63,10 +64,11 @@ mod tests {
         output.show(ProgressLine::Counts(counts));
 
         let line = output.progress.lock().unwrap().as_ref().unwrap().sentence();
-        assert!(
-            line.starts_with("recover: 3 of 10 objects, 1.00 MiB of 4.00 MiB, ") && line.ends_with(" left"),
-            "{line}"
-        );
+        assert_says!(line, "work_is_counted", "recover", 3, 10, "1.00 MiB", "4.00 MiB");
+        assert!(line.starts_with(&phrase!("work_is_counted", "recover", 3, 10, "1.00 MiB", "4.00 MiB")), "{line}");
+        assert_says!(line, "time_is_left");
+        assert!(line.ends_with(&phrase!("time_is_left")), "{line}");
+
         output.show(ProgressLine::Step("step 2 of 9".into()));
         assert!(output.progress.lock().unwrap().is_none());
     }

@@ -56,6 +56,8 @@ pub(super) fn decide(situation: &Situation, findings: &Findings) -> Result<Plan>
 
 #[cfg(test)]
 mod tests {
+    use eyrie_test_support::assert_says;
+
     use super::*;
 
     fn situation(state: AgentState) -> Situation {
@@ -88,7 +90,7 @@ mod tests {
             assert!(decide(&situation, &backups(1, false)).unwrap_err().to_string().contains("--continue-archive"));
             situation.is_confirmed = true;
             assert!(decide(&situation, &backups(1, false)).is_ok());
-            assert!(decide(&situation, &backups(1, true)).unwrap_err().to_string().contains("another backup"));
+            assert_says!(decide(&situation, &backups(1, true)).unwrap_err(), "archive_has_a_writer");
         }
     }
 }

@@ -68,6 +68,8 @@ fn list_untested_parts(roots: &Roots, pairs: &[Pair]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use eyrie_test_support::{assert_says, phrase};
+
     use super::*;
 
     /// A protobuf field with bytes.
@@ -100,9 +102,11 @@ mod tests {
     #[test]
     fn only_parts_that_were_never_run_are_named() {
         assert!(list_parts("2.6.20", "HNSW", "").is_empty() && list_parts("3.0.0", "HNSW", "").is_empty());
-        assert_eq!(
-            list_parts("3.0.2", "DISKANN", "s3://lake/birds"),
-            ["Milvus 3.0.2", "DiskANN indexes", "external collections"]
-        );
+
+        let parts = list_parts("3.0.2", "DISKANN", "s3://lake/birds");
+        assert_says!(parts[0], "release", "3.0.2");
+        assert_says!(parts[1], "diskann");
+        assert_says!(parts[2], "external_collections");
+        assert_eq!(parts, [phrase!("release", "3.0.2"), phrase!("diskann"), phrase!("external_collections")]);
     }
 }

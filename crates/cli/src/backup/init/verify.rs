@@ -261,6 +261,7 @@ fn indent(label: &str, text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use eyrie_test_support::{assert_says, phrase};
     use serde_json::json;
 
     use super::*;
@@ -290,7 +291,9 @@ mod tests {
         assert!(!advances(2, 160, false));
 
         let status = json!({"running": true, "objects_open": 5, "objects_left_ms": 600_000});
-        assert_eq!(find_pending(&status).as_deref(), Some("5 objects to copy, about 10 minutes left"));
+        let pending = find_pending(&status).unwrap();
+        assert_says!(pending, "objects_are_pending", 5, "10 minutes");
+        assert_eq!(pending, phrase!("objects_are_pending", 5, "10 minutes"));
     }
 
     #[test]
