@@ -28,7 +28,6 @@ use crate::whole::replace_object;
 /// Copies files from the archive.
 pub(super) struct Copier<'a> {
     pub(super) config: &'a Config,
-
     pub(super) archived: &'a ArchivedFiles,
     pub(super) milvus: &'a MilvusBucket,
     /// That of `milvus`.

@@ -21,7 +21,6 @@ use async_recursion::async_recursion as boxed;
 use eyrie_basics::UnixMillis;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
-
 use eyrie_repository::config::Config;
 use eyrie_repository::milvus_bucket::MilvusBucket;
 use eyrie_repository::milvus_bucket::local_storage::{Nesting, configured_subfolder};

@@ -45,7 +45,7 @@ impl<F: FnMut(HistoryEntry) + Send> Sink for F {}
 /// Reads an archive's history, and continues when it has grown.
 pub struct History {
     archive: Archive,
-    /// The first point that was read. It is held, and all else that is read is newer.
+    /// The first point that was read, and the only one that is held. All else that is read is newer.
     first: Option<(TimelineId, Revision)>,
     query: HistoryQuery,
     bounds: Bounds,

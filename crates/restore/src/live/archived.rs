@@ -5,7 +5,6 @@ use eyrie_milvus::damage::{DamagedFile, Fault, has_header};
 use eyrie_milvus::object::is_written_again;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_repository::archive::cut_files::SuspectFiles;
-
 use eyrie_repository::archive::relocation::CurrentIndex;
 use eyrie_repository::config::Config;
 use eyrie_repository::{Archive, ErrorKind, HeldFiles, Result};

@@ -17,7 +17,6 @@ use eyrie_basics::UnixMillis;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_repository::Result;
 use eyrie_repository::archive::archive_reader::{create_temporary, temporary_fault};
-
 use eyrie_repository::findings::{Loss, Warning};
 use eyrie_repository::wording::plural;
 

@@ -5,7 +5,6 @@ use bytes::Bytes;
 use eyrie_archive::{Entry, Index, SourcePath};
 use eyrie_milvus::object::Document;
 use eyrie_milvus::{ObjectName, ObjectRef, References, SnapshotPart};
-
 use eyrie_paged::PagedSet;
 use eyrie_repository::archive::download::is_damage;
 use eyrie_repository::limits::DOCUMENT_BYTES_MAX;

@@ -1,11 +1,11 @@
-//! Decides which point in time a request means. Stops where the default would lose data, and warns where the choice may surprise.
+//! Decides which point in time a request means. Stops where the default would lose data, and warns where the choice
+//! may surprise.
 
 use eyrie_archive::names;
 use eyrie_archive::{
     Catalog, Completeness, LostData, MissingData, PointInTime, RestoreRequest, Revision, Scope, SourceLoss, Timeline,
 };
 use eyrie_milvus::rebuild::is_derived;
-
 use eyrie_repository::findings::{PartialRestore, Remedy, Warning};
 use eyrie_repository::{Archive, ChosenPoint, Error, ErrorKind, Point, RequestedPoint, Result, When};
 use futures::TryStreamExt;

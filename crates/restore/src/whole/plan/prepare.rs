@@ -27,7 +27,7 @@ use crate::whole::rows::{OldQueueUse, PreparedRows, QueueTarget, ReplayKeys, ste
 use crate::whole::settings::{Places, RestoredSettings};
 use crate::whole::system_buckets::SystemBuckets;
 
-/// A validated restore. Nothing is written yet.
+/// A validated restore. Nothing is written yet, except the lease of its point.
 #[derive(Debug)]
 pub struct PreparedRestore {
     pub(crate) archive: HeldFiles,
