@@ -177,6 +177,7 @@ mod tests {
     use eyrie_message_queue::QueueConfig;
     use eyrie_repository::findings::{PartialRestore, Remedy};
     use eyrie_repository::{ErrorKind, RequestedPoint};
+    use eyrie_test_support::{assert_says, phrase};
 
     use super::*;
 
@@ -192,7 +193,8 @@ mod tests {
         let command = |operation| advise(operation, &[], lost.clone());
         assert!(command(Operation::Restore).ends_with("restore --timeline 1 --at 7 --partial --into-existing`"));
         assert!(command(Operation::Recover).ends_with("recover --timeline 1 --at 7 --partial`"));
-        assert_eq!(command(Operation::Drill), "choose another point in time with --at");
+        assert_says!(command(Operation::Drill), "other_point_is_proposed");
+        assert_eq!(command(Operation::Drill), phrase!("other_point_is_proposed"));
 
         let queue: QueueConfig = "kafka://broker:9092".parse().unwrap();
         let advice = advise(

@@ -191,6 +191,7 @@ fn list_other_files(config: &Config) -> Vec<PathBuf> {
 #[cfg(test)]
 mod tests {
     use eyrie_object_storage::bucket::{BucketUrl, Secret};
+    use eyrie_test_support::phrase;
 
     use super::*;
 
@@ -203,7 +204,7 @@ agent: {drill-command: canary, notify: [{command: [canary]}, {webhook-from: !fil
 
     fn plan(parent: &Path) -> PlannedAgent {
         let setup = Setup { backup: ARCHIVED.to_owned(), ..Setup::default() };
-        let ask = |title: &str| title.ends_with("in Milvus").then(|| Secret::new("typed"));
+        let ask = |title: &str| title.ends_with(&phrase!("milvus_password_is_asked_for")).then(|| Secret::new("typed"));
         let request =
             AgentRequest::new(&setup, &setup.config().unwrap(), false, None, "/bin/eyrie".into(), &ask).unwrap();
         request.plan(parent, Path::new("/user.yaml")).unwrap()
