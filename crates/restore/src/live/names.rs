@@ -1,6 +1,7 @@
 //! The names of collections, for the records of an encrypted archive, which have only their IDs.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::{Catalog, PointInTime, Revision};
@@ -15,12 +16,20 @@ use serde_json::Value;
 use super::RunningMilvus;
 use crate::limits::NAMES_READ_LIMIT;
 
-/// What precedes an ID that stands for its collection, and what of that stays before a name.
+/// What precedes an ID that stands for its collection, and what of that stays before a name. Archives store sentences
+/// with these spellings, so they are frozen.
 const PREFIXES: [(&str, &str); 2] = [("ID ", ""), ("collection ", "collection ")];
 
 /// Names by ID.
 #[derive(Debug, Clone, Default)]
 pub struct CollectionNames(BTreeMap<i64, String>);
+
+/// An ID that stands for its collection in a text.
+struct Mention {
+    id: i64,
+    /// The bytes that a name replaces.
+    place: Range<usize>,
+}
 
 impl CollectionNames {
     /// Asks the source, or else decrypts the newest keys of the archive. Has no names if both fail, or are slow.
@@ -36,22 +45,18 @@ impl CollectionNames {
 
     /// Whether a text may have the ID of a collection in the place of its name.
     pub fn are_wanted_in(text: &str) -> bool {
-        let mut rests = PREFIXES.iter().flat_map(|(prefix, _)| text.split(prefix).skip(1));
-        rests.any(|rest| rest.starts_with(|first: char| first.is_ascii_digit()))
+        !find_mentions(text).is_empty()
     }
 
     /// Replaces the IDs of known collections.
     pub fn fill_in(&self, text: &str) -> String {
-        PREFIXES.iter().fold(text.to_owned(), |text, (prefix, kept)| {
-            let mut parts = text.split(prefix);
-            let mut filled = parts.next().unwrap_or_default().to_owned();
-            for part in parts {
-                let rest = part.trim_start_matches(|letter: char| letter.is_ascii_digit());
-                let name = part[..part.len() - rest.len()].parse().ok().and_then(|id| self.0.get(&id));
-                filled += &name.map_or_else(|| format!("{prefix}{part}"), |name| format!("{kept}{name}{rest}"));
+        let mut filled = text.to_owned();
+        for Mention { id, place } in find_mentions(text).into_iter().rev() {
+            if let Some(name) = self.0.get(&id) {
+                filled.replace_range(place, name);
             }
-            filled
-        })
+        }
+        filled
     }
 
     /// The same in all texts of a value.
@@ -93,6 +98,21 @@ pub async fn read_root_keys(
     read.await
 }
 
+/// In the order of the text.
+fn find_mentions(text: &str) -> Vec<Mention> {
+    let mut mentions = Vec::new();
+    for (prefix, kept) in PREFIXES {
+        for (start, _) in text.match_indices(prefix) {
+            let rest = &text[start + prefix.len()..];
+            let digits = rest.split(|letter: char| !letter.is_ascii_digit()).next().unwrap_or_default();
+            let place = start + kept.len()..start + prefix.len() + digits.len();
+            mentions.extend(digits.parse().ok().map(|id| Mention { id, place }));
+        }
+    }
+    mentions.sort_by_key(|mention| mention.place.start);
+    mentions
+}
+
 async fn ask_source(config: &Config, catalog: &Catalog, census: &mut Census) -> Result<()> {
     let source = Source::connect(&config.source()?).await?;
     for roots in find_roots(config, catalog) {
@@ -125,5 +145,7 @@ mod tests {
         let text = names.fill_in(&format!("{known}, {unknown} and collection 47 lack insert_log/47/1"));
 
         assert_eq!(text, "birds, ID 471 and collection birds lack insert_log/47/1");
+        assert!(CollectionNames::are_wanted_in(&text));
+        assert!(!CollectionNames::are_wanted_in(&names.fill_in(&format!("the collection {known}"))));
     }
 }
