@@ -120,17 +120,17 @@ impl RestoreReport {
         })
     }
 
-    /// The same for a user who has just read `plan`, the text of the plan: only what is new.
-    pub fn summary_after(&self, plan: &str) -> impl Display {
+    /// The same for a user who has just read the summary of the plan `shown`: only what is new.
+    pub fn summary_after(&self, shown: &RestorePlan) -> impl Display {
+        let warnings = keep_new(self.warnings.lines(), &shown.warnings.lines());
+        let losses = keep_new(self.not_restored.lines(), &shown.not_restored.lines());
+        let notes = keep_new(self.list_notes(), &shown.list_notes());
+
         fmt::from_fn(move |f| {
-            let keep_new = |mut lines: Vec<String>| {
-                lines.retain(|line| !plan.contains(line.as_str()));
-                lines
-            };
-            keep_new(self.warnings.lines()).iter().try_for_each(|warning| writeln!(f, "WARNING: {warning}.\n"))?;
+            warnings.iter().try_for_each(|warning| writeln!(f, "WARNING: {warning}.\n"))?;
             writeln!(f, "Restored and verified: revision {} of timeline {}.", self.revision, self.timeline)?;
-            write_list(f, "Also not restored:", &keep_new(self.not_restored.lines()))?;
-            write_list(f, "Notes:", &keep_new(self.list_notes()))?;
+            write_list(f, "Also not restored:", &losses)?;
+            write_list(f, "Notes:", &notes)?;
             self.write_steps(f)
         })
     }
@@ -166,6 +166,11 @@ pub(super) fn list_collections(plan: &RestorePlan) -> Vec<CollectionRows> {
         all.extend(existing.map(|collection| describe(&database.name, collection)));
     }
     all.sort_by_key(|collection| std::cmp::Reverse(collection.rows));
+    all
+}
+
+fn keep_new(mut all: Vec<String>, shown: &[String]) -> Vec<String> {
+    all.retain(|one| !shown.contains(one));
     all
 }
 
