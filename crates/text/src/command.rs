@@ -102,6 +102,10 @@ pub fn add_typed_flags(stored: &str) -> String {
         crate::command!("verify --sample 5%"),
         crate::command!("keys list"),
         crate::command!("list"),
+        crate::command!("drill"),
+        crate::command!("rebuild"),
+        crate::command!("take"),
+        crate::command!("take --accept-damage"),
     ];
     known.iter().fold(stored.to_owned(), |text, command| {
         let bare = command.on(&ArchiveFlags::default());
@@ -160,7 +164,8 @@ impl ProposedCommand {
             if archive.is_replica() && words.starts_with(&["verify", "--sample"]) && !self.has("--record") {
                 words.push("--record");
             }
-            words.extend(archive.flags.iter().flat_map(|(name, value)| [*name, value.as_str()]));
+            let flags = archive.flags.iter().filter(|(name, _)| *name != "--as-of" || !self.changes_archive());
+            words.extend(flags.flat_map(|(name, value)| [*name, value.as_str()]));
         }
 
         let quote = |word: &str| match word.strip_suffix('%') {
@@ -185,6 +190,12 @@ impl ProposedCommand {
 
     fn has(&self, flag: &str) -> bool {
         self.words.iter().any(|word| word == flag)
+    }
+
+    /// An earlier state of an archive can only be read.
+    fn changes_archive(&self) -> bool {
+        let writers = ["acknowledge", "expire", "migrate", "rebuild", "tail", "take"];
+        self.has("--repair") || self.words.first().is_some_and(|verb| writers.contains(&verb.as_str()))
     }
 
     /// Whether the command is meant for this archive, and does not name one itself.
@@ -271,6 +282,13 @@ mod tests {
         for text in [crate::safe_text(&text), text] {
             assert_eq!(archive.remove_from(&text), "run `eyrie backup verify`");
         }
+    }
+
+    #[test]
+    fn only_commands_that_read_get_an_earlier_state() {
+        let earlier = typed(&["list", "--archive", "a", "--as-of", "1795349045000"]);
+        assert_eq!(command!("verify").on(&earlier), "eyrie backup verify --archive a --as-of 1795349045000");
+        assert_eq!(command!("verify --repair").on(&earlier), "eyrie backup verify --repair --archive a");
     }
 
     #[test]
