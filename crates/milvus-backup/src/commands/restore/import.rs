@@ -104,15 +104,9 @@ impl Run<'_> {
             named(segments)
         );
         let error = Error::new(ErrorKind::Refused, what);
-        match (&self.origin, item.action) {
-            (Origin::Folders, _) => error,
-            // A replacement would lack the rows that the collection had before.
-            (_, Action::Fill) => {
-                error.advise("restore into a new collection, with -s and without --skip_create_collection")
-            }
-            _ => error.advise(
-                "restore again with --drop_exist_collection, which restores this collection from the beginning",
-            ),
+        match self.origin {
+            Origin::Folders => error,
+            _ => error.advise(advise_new_start(item)),
         }
     }
 
@@ -169,5 +163,14 @@ pub(super) fn named(segments: &[i64]) -> String {
         [one] => format!("segment {one}"),
         [first, rest @ ..] => format!("segment {first} and {} others", rest.len()),
         [] => "nothing".to_owned(),
+    }
+}
+
+/// The way on if it is unknown whether an import has happened.
+pub(super) fn advise_new_start(item: &Item) -> &'static str {
+    match item.action {
+        // A replacement would lack the rows that the collection had before.
+        Action::Fill => "restore into a new collection, with -s and without --skip_create_collection",
+        _ => "restore again with --drop_exist_collection, which restores this collection from the beginning",
     }
 }

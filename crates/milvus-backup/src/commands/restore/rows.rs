@@ -12,7 +12,7 @@ use futures::{StreamExt, TryStreamExt};
 use super::Run;
 use super::conversion::Conversion;
 use super::deletes::L0Deletes;
-use super::import::{Import, REST_IMPORTS, named};
+use super::import::{Import, REST_IMPORTS, advise_new_start, named};
 use super::plan::Item;
 use crate::limits::{IMPORTS_WAITING, RESTORE_LOGS_READ};
 use crate::repository::journal::{Journal, SubmittedImport};
@@ -162,6 +162,5 @@ fn unknown_import_error(item: &Item, segments: &[i64]) -> Error {
         item.target,
         named(segments)
     );
-    Error::new(ErrorKind::Exists, what)
-        .advise("restore again with --drop_exist_collection, which restores this collection from the beginning")
+    Error::new(ErrorKind::Exists, what).advise(advise_new_start(item))
 }
