@@ -139,7 +139,7 @@ async fn a_point_is_held_from_its_plan_until_the_command_releases_it() {
     prepare(&open_without_keys(&bucket), request.clone(), &Reporter::none()).await.unwrap();
     assert_eq!(contents(&bucket).await, before, "a dry run holds nothing");
 
-    let archive = open_without_keys(&bucket).deferring_holds(false);
+    let archive = eyrie_unguarded::Unguarded::holding_at_once(open_without_keys(&bucket));
     let prepared = prepare(&archive, request, &Reporter::none()).await.unwrap();
     assert!(bucket.has_any(&format!("readers/1-{}-", prepared.plan().revision)).await.unwrap());
     prepared.check_point().await.unwrap();

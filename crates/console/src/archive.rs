@@ -42,8 +42,7 @@ pub(crate) struct Known {
 
 impl FollowedArchive {
     pub(crate) fn open(config: &Config) -> Result<Self> {
-        // a page writes nothing, and can be loaded again
-        let reader = Archive::open(config, &Identities::load(config.console.identity.as_ref())?)?.deferring_holds(true);
+        let reader = Archive::open(config, &Identities::load(config.console.identity.as_ref())?)?;
         let (known, events, is_history_wanted, names) = Default::default();
         Ok(Self { reader: Mutex::new(reader), known, events, is_history_wanted, names })
     }
@@ -62,8 +61,9 @@ impl FollowedArchive {
         cached.iter().for_each(|(_, names)| names.fill_in_json(response));
     }
 
+    /// Its leases end with its last clone.
     pub(crate) fn reader(&self) -> Archive {
-        self.reader.lock().clone()
+        self.reader.lock().for_view()
     }
 
     /// Waits for the first attempt to read the catalog.
@@ -112,6 +112,10 @@ impl FollowedArchive {
                 Some(reading) => self.advance(&mut history, &reading.catalog, status).await,
                 None => Ok(()),
             };
+            if let Some(history) = &mut history {
+                // ends the leases of this round
+                history.set_archive(self.reader());
+            }
             self.events.write().set_result(advanced.clone());
             match advanced {
                 Ok(()) => drop(known.changed().await),

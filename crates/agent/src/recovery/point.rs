@@ -315,8 +315,7 @@ impl RecoveredPoint<'_> {
     fn open_archive(&self) -> Result<Archive> {
         let archive =
             Archive::open(&self.worker.config, &self.worker.identities)?.with_row_cache(self.row_cache.clone());
-        // the recovery has a lease of its own, which outlasts this worker
-        Ok(archive.reporting_to(self.worker.reporter.clone()).deferring_holds(true))
+        Ok(archive.reporting_to(self.worker.reporter.clone()).for_view())
     }
 
     /// The metadata goes to a temporary file.

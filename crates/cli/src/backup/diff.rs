@@ -49,6 +49,7 @@ enum Side {
 impl Diff {
     pub(super) async fn run(self) -> Result<i32> {
         let (_, archive) = self.settings.archive_with(&self.moment.identity)?;
+        let archive = archive.for_view();
         let catalog = archive.read_catalog().await?.catalog;
         let archived = async |at, timeline| -> Result<_> {
             let point = archive.choose_metadata(&catalog, at, timeline).await?;

@@ -45,7 +45,7 @@ pub(super) struct Export {
     partial: bool,
     /// Print what would be exported, and write nothing
     #[arg(long)]
-    dry_run: bool,
+    pub(super) dry_run: bool,
     #[command(flatten)]
     output: Output,
 }
@@ -75,7 +75,6 @@ impl Export {
 
     async fn prepare(&self, reporter: &Reporter) -> Result<PreparedExport> {
         let (config, archive) = self.settings.archive_with(&self.point.identity)?;
-        let archive = archive.deferring_holds(self.dry_run);
         let request = ExportRequest {
             selection: self.selection.selection(),
             at: self.point.at(),

@@ -48,7 +48,7 @@ pub(super) struct Heal {
     undo: Option<PathBuf>,
     /// Show the plan, and change nothing
     #[arg(long)]
-    dry_run: bool,
+    pub(super) dry_run: bool,
     #[command(flatten)]
     pub(super) output: Output,
 }

@@ -91,8 +91,7 @@ async fn logical(section: &LogicalSection) -> eyrie_milvus_backup::Result<(Strin
 /// The Milvus installations of each timeline. Catalogs of the first release do not have all of them; the rest is read
 /// from the newest snapshot, if it is small and not encrypted.
 async fn installed(archive: &Archive, catalog: &Catalog) -> BTreeMap<TimelineId, Installations> {
-    // a list writes nothing, and can do without these keys
-    let archive = archive.clone().deferring_holds(true);
+    let archive = archive.for_view();
     let mut all = BTreeMap::new();
     for line in catalog.timelines() {
         let mut known = line.installations();

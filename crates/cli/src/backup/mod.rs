@@ -40,7 +40,7 @@ use std::path::PathBuf;
 use clap::{Parser, Subcommand};
 use eyrie_archive::Reading;
 use eyrie_repository::archive::differs_from_pin;
-use eyrie_repository::archive::readers::finish_releases;
+use eyrie_repository::archive::readers::{finish_releases, hold_only_executions};
 use eyrie_repository::archive::typed_time::parse_start;
 use eyrie_repository::{Error, ErrorKind, Result};
 use eyrie_text::ArchiveFlags;
@@ -215,6 +215,7 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
         crate::memory::use_small_pages();
         crate::memory::release_early();
     }
+    hold_only_executions(arguments.command.writes_no_lease_to_read());
     if arguments.command.copies_much() {
         eyrie_object_storage::bucket::outlast_throttling();
     }
@@ -296,6 +297,19 @@ impl Command {
             Self::Drill(drill) => drill.run().await,
             Self::Keys(keys) => keys.run().await,
             Self::Keygen(keygen) => keygen.run(),
+        }
+    }
+
+    /// A dry run writes nothing, and a worker has the lease of its recovery.
+    fn writes_no_lease_to_read(&self) -> bool {
+        match self {
+            Self::Export(export) => export.dry_run,
+            Self::Heal(heal) => heal.dry_run,
+            Self::Recover(recover) => recover.dry_run,
+            Self::Restore(restore) => restore.dry_run,
+            Self::Undo(undo) => undo.dry_run,
+            Self::RecoverWorker(_) => true,
+            _ => false,
         }
     }
 

@@ -82,7 +82,7 @@ pub(super) struct Restore {
     queue: QueueFlags,
     /// Print what would be restored and what would be lost, and change nothing
     #[arg(long, short = 'n', help_heading = None::<&str>)]
-    dry_run: bool,
+    pub(super) dry_run: bool,
     /// Folder for temporary files; needs space for twice the metadata
     #[arg(long, value_name = "DIR", help_heading = None::<&str>)]
     scratch: Option<PathBuf>,
@@ -239,7 +239,7 @@ impl Restore {
             local_path: self.milvus.milvus_local_path.clone(),
             renderer: renderer(Operation::Restore),
         };
-        collection::run(&config, &archive.deferring_holds(self.dry_run), request, self.dry_run, self.output).await
+        collection::run(&config, &archive, request, self.dry_run, self.output).await
     }
 
     async fn open(&self) -> Result<(Archive, Request, PendingRefusal)> {

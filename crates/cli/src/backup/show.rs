@@ -33,6 +33,7 @@ pub(super) struct Show {
 impl Show {
     pub(super) async fn run(self) -> Exit {
         let (config, archive) = self.settings.archive_with(self.identity.as_slice()).or_refuse(Output::Text)?;
+        let archive = archive.for_view();
         let reading = archive.read_catalog().await.or_fail(Output::Text)?;
         crate::backup::warn_of_damage(&reading);
         let at = self.revision.map_or(PointInTime::Latest, |revision| PointInTime::Revision(Revision(revision)));

@@ -63,7 +63,7 @@ pub(super) struct Undo {
     new_keys: Option<PathBuf>,
     /// Show the plan with its keys, and change nothing
     #[arg(long)]
-    dry_run: bool,
+    pub(super) dry_run: bool,
     /// Do not ask for confirmation
     #[arg(long, short)]
     yes: bool,
@@ -85,7 +85,6 @@ impl Undo {
         let opened =
             self.settings.archive_for_milvus(&self.identity, self.milvus_address.as_deref(), self.scratch.as_deref());
         let (config, archive) = opened.map_err(|error| self.report_error(&error, REFUSED))?;
-        let archive = archive.deferring_holds(self.dry_run);
         let code = self.plan_and_run(&config, &archive).await;
         archive.release_holds().await;
         code

@@ -54,8 +54,7 @@ pub(super) async fn run(
     make_room: impl Future<Output = Result<()>>,
     output: Output,
 ) -> Exit {
-    let archive = archive.clone().deferring_holds(confirm.is_none());
-    let code = plan_and_run(&archive, request, confirm, make_room, output).await;
+    let code = plan_and_run(archive, request, confirm, make_room, output).await;
     archive.release_holds().await;
     code
 }

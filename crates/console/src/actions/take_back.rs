@@ -26,7 +26,7 @@ pub(crate) struct TakeBack {
 
 pub(super) async fn prepare(shared: &Shared, wanted: TakeBack, reporter: &Reporter) -> Result<PreparedAction> {
     let config = &shared.config;
-    let archive = Archive::open(config, &Identities::load(config.console.identity.as_ref())?)?.deferring_holds(true);
+    let archive = Archive::open(config, &Identities::load(config.console.identity.as_ref())?)?.for_view();
     let request = CollectionRequest {
         timeline: wanted.timeline,
         new_name: wanted.new_name.clone(),
@@ -35,6 +35,8 @@ pub(super) async fn prepare(shared: &Shared, wanted: TakeBack, reporter: &Report
         ..CollectionRequest::new(Selection::Collection(wanted.name.clone()), wanted.at)
     };
     let prepared = collection::prepare(config, &archive, request, reporter).await?;
+    // the plan may never be started
+    archive.release_holds().await;
 
     let planned = prepared.plan();
     let plan = ActionPlan {

@@ -23,7 +23,7 @@ pub(crate) struct Undo {
 
 pub(super) async fn prepare(shared: &Shared, wanted: Undo, reporter: &Reporter) -> Result<PreparedAction> {
     let config = &shared.config;
-    let archive = Archive::open(config, &Identities::load(config.console.identity.as_ref())?)?.deferring_holds(true);
+    let archive = Archive::open(config, &Identities::load(config.console.identity.as_ref())?)?.for_view();
     let request = UndoRequest {
         collection: wanted.name.clone(),
         from_ms: wanted.from_ms,
@@ -35,6 +35,8 @@ pub(super) async fn prepare(shared: &Shared, wanted: Undo, reporter: &Reporter) 
         renderer: renderer(shared, &wanted),
     };
     let prepared = undo::prepare(config, &archive, request, reporter).await?;
+    // the plan may never be started
+    archive.release_holds().await;
     prepared.check_keys()?;
 
     let planned = prepared.plan();

@@ -50,8 +50,7 @@ impl OtherCopy {
         let bucket = Bucket::open(config)?;
         let pin = of.pin.as_ref().map(|pin| pin.beside(&bucket));
         // a plan that uses the copy reports its damage, and holds its point when it runs
-        let mut archive =
-            Archive::new(bucket, &of.identities, pin).reporting_to(Reporter::none()).deferring_holds(true);
+        let mut archive = Archive::new(bucket, &of.identities, pin).reporting_to(Reporter::none());
         archive.scratch.clone_from(&of.scratch);
 
         let reading = archive.read_catalog().await?;

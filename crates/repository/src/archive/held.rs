@@ -76,12 +76,10 @@ impl Archive {
     /// Holds a revision that was chosen before, or that an object belongs to.
     ///
     /// The lease lasts until [`Archive::release_holds`], or until the archive and all that came from it are dropped. There is
-    /// none if the archive can't be written, is a replica, or is [deferring holds](Archive::deferring_holds).
+    /// none if the archive can't be written, is a replica or `append-only`, or in a dry run.
     #[boxed]
     pub async fn hold(&self, point: (TimelineId, Revision)) -> HeldFiles {
-        if !self.defers_holds {
-            self.leases.lock().await.add(self, &[point]).await;
-        }
+        self.hold_for_reading(point).await;
         HeldFiles(self.clone())
     }
 }

@@ -13,7 +13,7 @@ use eyrie_object_storage::progress::Reporter;
 use super::catalog::{self, OpenOptions};
 use super::copies::OtherCopies;
 use super::pin::PinFile;
-use super::readers::Leases;
+use super::readers::{LeaseTime, Leases};
 use super::rows::RowCache;
 use super::{download, key_rings};
 use crate::config::Config;
@@ -50,8 +50,7 @@ pub struct Archive {
     /// Set if the steps of a command share one reading of the catalog.
     pub(super) shared: Option<SharedReading>,
     pub(super) leases: Arc<tokio::sync::Mutex<Leases>>,
-    /// Whether reading a point writes no lease.
-    pub(super) defers_holds: bool,
+    pub(super) lease_time: LeaseTime,
 }
 
 /// The last reading of a catalog, and when it began.
@@ -75,8 +74,7 @@ impl Archive {
     pub fn in_bucket(config: &Config, bucket: Bucket, identities: &Identities) -> Self {
         // an earlier state lacks the newest record that this machine has seen
         let pin = config.archive.as_of.is_none().then(|| config.pin(&bucket));
-        // each lease that cannot be deleted would stay as an empty file
-        Self { scratch: config.temp_dir(), defers_holds: config.append_only, ..Self::new(bucket, identities, pin) }
+        Self { scratch: config.temp_dir(), lease_time: LeaseTime::choose(config), ..Self::new(bucket, identities, pin) }
     }
 
     pub(super) fn new(bucket: Bucket, identities: &Identities, pin: Option<PinFile>) -> Self {
@@ -96,7 +94,7 @@ impl Archive {
             avoids_damage: true,
             shared: None,
             leases: Arc::default(),
-            defers_holds: false,
+            lease_time: LeaseTime::AtExecution,
         }
     }
 

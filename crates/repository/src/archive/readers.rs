@@ -5,7 +5,8 @@
 //! needs no renewal for a day.
 
 use std::borrow::Cow;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
@@ -18,6 +19,7 @@ use tokio::task::{JoinHandle, JoinSet};
 
 use super::{Archive, modified_at};
 use crate::archive::catalog;
+use crate::config::Config;
 use crate::{Error, ErrorKind, RequestedPoint, Result};
 
 pub(super) const FOLDER: &str = "readers/";
@@ -31,9 +33,25 @@ pub(super) const OF_RECOVERY: &str = "recover";
 const RECOVERY_LEASE_MS: u64 = 24 * LEASE_MS;
 /// A command does not wait longer than this for its lease to be written or removed.
 pub(super) const WAIT_LIMIT: Duration = Duration::from_secs(10);
+/// A view that ends sooner writes no lease. At worst it fails, and is loaded again.
+const VIEW_DELAY: Duration = Duration::from_secs(3);
 
 /// The releases of archives that were dropped while they held points.
 static RELEASES: Mutex<Vec<JoinHandle<()>>> = Mutex::new(Vec::new());
+
+/// Whether the program only shows a plan, or works under the lease of a recovery.
+static HOLDS_ONLY_EXECUTIONS: OnceLock<bool> = OnceLock::new();
+
+/// When the lease of a point is written, from the earliest to the latest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum LeaseTime {
+    /// Before its data is read.
+    AtOnce,
+    /// If the archive is still in use after [`VIEW_DELAY`].
+    AfterDelay,
+    /// By [`Archive::hold_all`] and [`Archive::holding`] alone. No command can ask for this.
+    AtExecution,
+}
 
 /// The leases of an archive and its clones.
 #[derive(Debug, Default)]
@@ -42,6 +60,9 @@ pub(super) struct Leases {
     /// Why a lease could not be written. Only [`Archive::hold_all`] tries again, until it has reported that.
     refusal: Option<String>,
     is_refusal_reported: bool,
+    /// The points of a view, and the tasks that will hold them.
+    delayed_points: BTreeSet<(TimelineId, Revision)>,
+    delayed: JoinSet<()>,
 }
 
 /// Lease files. They are renewed until they are released or dropped.
@@ -64,12 +85,24 @@ struct Renewal {
 }
 
 impl Archive {
-    /// With `true`, reading a point writes no lease; only [`Archive::hold_all`] and [`Archive::holding`] do. For a dry
-    /// run, a view that can be loaded again, and a plan whose execution holds the point.
+    /// The same archive for a short look at points, with leases of its own. It writes them only if it is still in use
+    /// after some seconds, so that a page or a poll costs no write.
     #[must_use]
-    pub fn deferring_holds(mut self, defers_holds: bool) -> Self {
-        self.defers_holds = defers_holds;
-        self
+    pub fn for_view(&self) -> Self {
+        let mut view = self.clone();
+        view.leases = Arc::default();
+        view.lease_time = self.lease_time.max(LeaseTime::AfterDelay);
+        view
+    }
+
+    /// Holds a point whose data is about to be read.
+    pub(super) async fn hold_for_reading(&self, point: (TimelineId, Revision)) {
+        let mut leases = self.leases.lock().await;
+        match self.lease_time {
+            LeaseTime::AtOnce => leases.add(self, &[point]).await,
+            LeaseTime::AfterDelay => leases.add_after_delay(self, point),
+            LeaseTime::AtExecution => {}
+        }
     }
 
     /// Writes the leases that these points do not have yet. If that is not possible, the reporter is told.
@@ -89,7 +122,7 @@ impl Archive {
         }
     }
 
-    /// Holds these points while `work` runs. An archive that is deferring holds releases them afterwards.
+    /// Holds these points while `work` runs. They last longer only if the archive has held its points from their choice on.
     pub async fn holding<T>(
         &self,
         points: &[(TimelineId, Revision)],
@@ -98,7 +131,7 @@ impl Archive {
     ) -> T {
         self.hold_all(points, reporter).await;
         let result = work.await;
-        if self.defers_holds {
+        if self.lease_time != LeaseTime::AtOnce {
             self.release_holds().await;
         }
         result
@@ -108,6 +141,7 @@ impl Archive {
     #[boxed]
     pub async fn release_holds(&self) {
         let mut leases = std::mem::take(&mut *self.leases.lock().await);
+        leases.delayed.abort_all();
         if let Some(lease) = leases.lease.take() {
             lease.release().await;
         }
@@ -121,6 +155,32 @@ impl Leases {
             let lease = self.lease.get_or_insert_with(|| ReaderLease::new(&archive.bucket, &ids::random_hex(8)));
             self.refusal = lease.add(archive, points).await;
         }
+    }
+
+    /// Holds this point too, unless the leases end within [`VIEW_DELAY`].
+    fn add_after_delay(&mut self, archive: &Archive, point: (TimelineId, Revision)) {
+        if !self.delayed_points.insert(point) {
+            return;
+        }
+
+        // the task must not keep the leases alive
+        let leases = Arc::downgrade(&archive.leases);
+        let archive = archive.for_view();
+        self.delayed.spawn(async move {
+            tokio::time::sleep(VIEW_DELAY).await;
+            if let Some(leases) = leases.upgrade() {
+                leases.lock().await.add(&archive, &[point]).await;
+            }
+        });
+    }
+}
+
+impl LeaseTime {
+    /// That of a configuration's archive in this process.
+    pub(super) fn choose(config: &Config) -> Self {
+        // each lease that cannot be deleted would stay as an empty file
+        let is_late = config.append_only || HOLDS_ONLY_EXECUTIONS.get() == Some(&true);
+        if is_late { Self::AtExecution } else { Self::AtOnce }
     }
 }
 
@@ -218,6 +278,12 @@ impl Renewal {
         })?;
         Ok(Self { stop, ended })
     }
+}
+
+/// Says whether reading a point writes no lease in this process. Only the first call counts, and the program makes that before
+/// it runs a command.
+pub fn hold_only_executions(is_so: bool) {
+    let _ = HOLDS_ONLY_EXECUTIONS.set(is_so);
 }
 
 /// Waits until the leases of all dropped archives are removed. A process calls it before its runtime ends.
@@ -379,6 +445,26 @@ mod tests {
         archive.hold_all(&[POINT], &Reporter::none()).await;
         assert_eq!(std::fs::read_dir(folder.path().join(FOLDER)).unwrap().count(), 1);
         archive.release_holds().await;
+    }
+
+    #[tokio::test]
+    async fn a_view_holds_its_point_once_it_lasts() {
+        let (_folder, bucket) = open_folder();
+        let opened = Opened { source: Source::default(), sealed_to: Vec::new(), program: None };
+        catalog::Writer::open(&bucket, &opened, &catalog::OpenOptions::default()).await.unwrap();
+        let archive = Archive::of(&bucket).holding_at_once();
+        drop(archive.for_view().hold((POINT.0, Revision(3))).await);
+
+        let lasting = archive.for_view().hold(POINT).await;
+        let began = Instant::now();
+        while !bucket.has_any(&name_of(POINT, "")).await.unwrap() {
+            assert!(began.elapsed() < Duration::from_secs(120), "the lease was not written");
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        assert!(!bucket.has_any(&name_of((POINT.0, Revision(3)), "")).await.unwrap());
+
+        lasting.release_holds().await;
+        assert!(!bucket.has_any(FOLDER).await.unwrap());
     }
 
     #[tokio::test]

@@ -7,6 +7,7 @@ use eyrie_object_storage::progress::Reporter;
 
 use super::Archive;
 use super::catalog::OpenOptions;
+use super::readers::LeaseTime;
 
 /// What only upkeep may do with an [`Archive`]. These methods are a trait's, because only a crate that can name a trait
 /// can call them, and `eyrie-guards` does not list it.
@@ -26,13 +27,17 @@ pub trait Unguarded: Sized {
     #[must_use]
     fn expecting(&self, record: Option<Link>) -> Self;
 
+    /// The same archive, which holds each point before it reads its data, as that of a configuration does.
+    #[must_use]
+    fn holding_at_once(self) -> Self;
+
     /// Its bucket.
     fn bucket(&self) -> &Bucket;
 }
 
 impl Unguarded for Archive {
     fn without_pin(bucket: Bucket, identities: &Identities) -> Self {
-        Self::new(bucket, identities, None).deferring_holds(true)
+        Self::new(bucket, identities, None)
     }
 
     fn of_writer(bucket: &Bucket, options: &OpenOptions) -> Self {
@@ -43,6 +48,11 @@ impl Unguarded for Archive {
         let mut archive = self.clone().reporting_to(Reporter::none());
         (archive.pin, archive.expected, archive.shared) = (None, record, None);
         archive
+    }
+
+    fn holding_at_once(mut self) -> Self {
+        self.lease_time = LeaseTime::AtOnce;
+        self
     }
 
     fn bucket(&self) -> &Bucket {

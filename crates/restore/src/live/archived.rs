@@ -12,7 +12,7 @@ use eyrie_repository::{Archive, ErrorKind, HeldFiles, Result};
 /// The catalog and the object index of an archive.
 #[derive(Debug)]
 pub(crate) struct ArchivedFiles {
-    /// Only a heal that copies writes leases, for [`ArchivedFiles::list_points`].
+    /// Those of a view. A heal that copies holds [`ArchivedFiles::list_points`].
     pub(crate) files: HeldFiles,
     /// Reads objects wherever they are intact.
     pub(crate) places: CurrentIndex,
@@ -24,7 +24,7 @@ pub(crate) struct ArchivedFiles {
 impl ArchivedFiles {
     /// Reads them; `None` if there has never been an archive at the address.
     pub(crate) async fn read(config: &Config, identities: &Identities) -> Result<Option<Self>> {
-        let archive = Archive::open(config, identities)?.deferring_holds(true);
+        let archive = Archive::open(config, identities)?.for_view();
         let catalog = match archive.read_catalog().await {
             Err(error) if error.kind == ErrorKind::NoArchive => return Ok(None),
             reading => reading?.catalog,

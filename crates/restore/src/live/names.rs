@@ -125,8 +125,7 @@ async fn ask_source(config: &Config, catalog: &Catalog, census: &mut Census) -> 
 }
 
 async fn read_archive(archive: &Archive, catalog: &Catalog, census: &mut Census) -> Result<()> {
-    // names are a convenience, and not worth a lease
-    let point = archive.clone().deferring_holds(true).choose_metadata(catalog, PointInTime::Latest, None).await?;
+    let point = archive.for_view().choose_metadata(catalog, PointInTime::Latest, None).await?;
     point.hold().await.keys().await?.iter().for_each(|(key, value)| census.put(key, value));
     Ok(())
 }

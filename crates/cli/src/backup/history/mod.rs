@@ -98,6 +98,7 @@ impl History {
 
     async fn print(&self) -> Result<i32> {
         let (config, archive) = self.settings.archive_with(&self.identity)?;
+        let archive = archive.for_view();
         let mut reading = archive.read_catalog().await?;
         for damage in reading.damage.iter().filter(|damage| !differs_from_pin(damage)) {
             eprintln!("Warning: the archive's catalog is damaged: {damage}");
@@ -147,11 +148,8 @@ impl History {
             return Ok(DONE);
         }
 
-        // from here on it reads only the newest files, which retention keeps
-        let archive = archive.deferring_holds(true);
-        archive.release_holds().await;
-        history.set_archive(archive.clone());
         loop {
+            archive.release_holds().await;
             tokio::time::sleep(FOLLOW_EVERY).await;
             let followed = async {
                 if let Some(newer) = archive.read_newer_catalog(&reading).await? {

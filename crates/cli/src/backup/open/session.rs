@@ -30,7 +30,7 @@ pub(super) async fn run(flags: &Open) -> Result<()> {
     archive.reconnect(Bucket::open(&BucketConfig { bypass_page_cache: true, ..config.archive.clone() })?);
     archive.scratch = flags.scratch.clone().unwrap_or(archive.scratch);
     // the lease is written while the store starts
-    let archive = archive.sharing_catalog().deferring_holds(true);
+    let archive = archive.sharing_catalog().for_view();
     let secret_key = flags.secret_key()?;
     let (reserved, etcd, listener) = listen(flags).await?;
     let (opened, promotion) = tokio::select! {
@@ -72,6 +72,9 @@ pub(super) async fn run(flags: &Open) -> Result<()> {
         promotion.run(&reporter, &independent).await
     };
     let holding = hold_point(&archive, &opened, promotion.as_ref(), &reporter);
+    if holding.is_none() {
+        archive.release_holds().await;
+    }
     let served = tokio::select! {
         () = &mut stop => Ok(()),
         why = server.failed() => Err(why),

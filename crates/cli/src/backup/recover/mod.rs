@@ -103,7 +103,7 @@ pub(super) struct Recover {
     yes: bool,
     /// Print the plan, and change nothing
     #[arg(long, short = 'n', conflicts_with = "yes")]
-    dry_run: bool,
+    pub(super) dry_run: bool,
     #[command(flatten)]
     output: Output,
 }

@@ -140,8 +140,7 @@ impl PreparedRestore {
     }
 }
 
-/// Reads everything that is needed and validates the request. Writes only temporary files, and a lease unless the
-/// archive is [deferring holds](Archive::deferring_holds).
+/// Reads everything that is needed and validates the request. Writes only temporary files, and the lease of its point.
 ///
 /// # Errors
 /// What is missing, conflicting or wrong, and how to correct the request.
