@@ -50,7 +50,7 @@ pub use self::{
     load::{Load, Step},
     loss::{EarlierDrops, LossCause, LostData, SourceLoss},
     record::{Link, Record, RecordBody},
-    resolve::{EndBound, PointInTime, RecoveryPoint, RestoreRequest, Scope},
+    resolve::{EndBound, PointInTime, PointNote, RecoveryPoint, RestoreRequest, Scope},
     retention::{ExpirePlan, Period, Policy, References},
     shard::Shard,
     spans::{Cause, MissingData, RecoverableRanges, RevisionPoint, RevisionRange, Span, UnrecoverableRange},

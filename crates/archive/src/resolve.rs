@@ -1,8 +1,10 @@
 //! Resolves a point in time to the files needed to restore it, or explains why it can't be restored and suggests
 //! alternatives.
 
+use std::fmt;
+
 use eyrie_text::command;
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 use crate::record::Stored;
 use crate::{
@@ -93,7 +95,43 @@ pub struct RecoveryPoint {
     /// The outage of the backup that contains the requested time. The point is the state before it.
     pub outage: Option<Outage>,
     /// Notes for the user.
-    pub notes: Vec<String>,
+    pub notes: Vec<PointNote>,
+}
+
+/// A note on a recovery point. In JSON, its text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PointNote {
+    /// No `verify` has read its chain.
+    Unverified,
+    /// The writer's clock was set back at this revision.
+    ClockSetBack(Revision),
+    /// Its timeline is not the newest one.
+    TimelineEnded(TimelineId),
+    /// Another timeline has the same revision.
+    OtherTimeline(TimelineId, Revision),
+}
+
+impl fmt::Display for PointNote {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unverified => f.write_str("this snapshot chain has not been verified yet"),
+            Self::ClockSetBack(revision) => write!(
+                f,
+                "the writer's clock was set back at revision {revision}: near it, select the point in time by revision, \
+                 not by time"
+            ),
+            Self::TimelineEnded(id) => write!(f, "timeline {id} ended when timeline {} began", id.0 + 1),
+            Self::OtherTimeline(other, revision) => {
+                write!(f, "timeline {other} has a revision {revision}, too: --timeline {other}")
+            }
+        }
+    }
+}
+
+impl Serialize for PointNote {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
 }
 
 impl Catalog {
@@ -111,9 +149,6 @@ impl RecoveryPoint {
     pub fn tail_files(&self) -> impl Iterator<Item = &Stored> + Clone {
         self.tail.iter().filter(|segment| segment.inline.is_none()).map(|segment| &segment.stored)
     }
-
-    /// The note on a chain that no `verify` has read. A restore verifies what it uses, so its summary leaves this out.
-    pub const UNVERIFIED: &str = "this snapshot chain has not been verified yet";
 }
 
 /// Revisions that a restore to an earlier point in time discards.
@@ -243,7 +278,7 @@ impl Catalog {
         let other = other.id;
         match resolved {
             Ok(mut point) => {
-                point.notes.push(format!("timeline {other} has a revision {revision}, too: --timeline {other}"));
+                point.notes.push(PointNote::OtherTimeline(other, revision));
                 Ok(point)
             }
             Err(error) if error.kind == ErrorKind::NotRestorable => {
@@ -410,20 +445,17 @@ impl Catalog {
         })
     }
 
-    fn notes(&self, line: &Timeline, full: &Full, tail: &[Segment], stop: EndBound) -> Vec<String> {
+    fn notes(&self, line: &Timeline, full: &Full, tail: &[Segment], stop: EndBound) -> Vec<PointNote> {
         let mut notes = Vec::new();
         if full.verified.is_none() {
-            notes.push(RecoveryPoint::UNVERIFIED.into());
+            notes.push(PointNote::Unverified);
         }
         let back = tail.windows(2).find(|two| two[1].first_at_ms < two[0].last_at_ms);
         if let (Some(two), EndBound::Time { .. }) = (back, stop) {
-            notes.push(format!(
-                "the writer's clock was set back at revision {}: near it, select the point in time by revision, not by time",
-                two[1].first
-            ));
+            notes.push(PointNote::ClockSetBack(two[1].first));
         }
         if line.id != self.current().id {
-            notes.push(format!("timeline {} ended when timeline {} began", line.id, line.id.0 + 1));
+            notes.push(PointNote::TimelineEnded(line.id));
         }
         notes
     }

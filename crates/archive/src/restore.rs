@@ -8,7 +8,7 @@ use crate::{
     index::Entry,
     limits::PLANNED_COPIES_LISTED_MAX,
     record::{Plain, Stored},
-    resolve::{EndBound, RecoveryPoint},
+    resolve::{EndBound, PointNote, RecoveryPoint},
 };
 
 /// A step of a restore.
@@ -67,7 +67,7 @@ pub struct RestoreSteps {
     /// What is not restored, and why: one user-readable line each.
     pub lost: Vec<String>,
     /// Further notes for the user.
-    pub notes: Vec<String>,
+    pub notes: Vec<PointNote>,
 }
 
 impl RestoreSteps {

@@ -89,7 +89,7 @@ async fn plan_and_run(
     make_room.await.or_fail(output)?;
 
     let progress = Progress::new("restore", output);
-    let shown_plan = shows_plan.then(|| describe(plan));
+    let shown_plan = shows_plan.then(|| plan.clone());
     if shown_plan.is_none() {
         progress.line(&if is_verbose() || output == Output::Json { plan.to_string() } else { plan.headline() });
     }

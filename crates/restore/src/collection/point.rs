@@ -476,9 +476,9 @@ impl<'a> Reader<'a> {
         let point = detour.archive.choose_metadata(&detour.catalog, at, timeline).await?;
         self.catalog = detour.catalog;
         self.warnings.extend(point.outage.map(|outage| Warning::InOutage { timeline: point.timeline, outage }));
-        for note in &point.notes {
-            if !self.notes.contains(note) {
-                self.notes.push(note.clone());
+        for note in point.notes.iter().map(ToString::to_string) {
+            if !self.notes.contains(&note) {
+                self.notes.push(note);
             }
         }
 

@@ -1,6 +1,6 @@
 //! The notes of a plan on root paths, users, leases, clocks and the message queue.
 
-use eyrie_archive::{RecoveryPoint, UnixMillis};
+use eyrie_archive::{PointNote, UnixMillis};
 use eyrie_milvus::TransformReport;
 use eyrie_repository::findings::{QueueWarning, Warning};
 
@@ -22,10 +22,14 @@ pub struct Notes {
 }
 
 impl Notes {
-    pub(super) fn new(of_point: &[String], important: Vec<String>, routine: Vec<String>) -> Self {
-        let (usual, unusual): (Vec<_>, _) =
-            of_point.iter().cloned().partition(|note| note == RecoveryPoint::UNVERIFIED);
-        Self { important: [unusual, important].concat(), routine: [usual, routine].concat() }
+    pub(super) fn new(of_point: &[PointNote], important: Vec<String>, routine: Vec<String>) -> Self {
+        // a restore verifies what it uses
+        let (usual, unusual): (Vec<PointNote>, _) =
+            of_point.iter().copied().partition(|note| *note == PointNote::Unverified);
+        let join = |first: Vec<PointNote>, others: Vec<String>| -> Vec<String> {
+            first.iter().map(ToString::to_string).chain(others).collect()
+        };
+        Self { important: join(unusual, important), routine: join(usual, routine) }
     }
 
     /// All of them.
