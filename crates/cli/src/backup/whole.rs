@@ -69,6 +69,10 @@ async fn plan_and_run(
     let progress = Progress::new("restore", output);
     let shows_plan = request.invocation.shows_plan;
     let prepared = prepare(archive, request, &progress.reporter()).await;
+    if let (Ok(prepared), Some(_)) = (&prepared, &confirm) {
+        // the question may stay open, also with `append-only`
+        archive.hold_all(&[(prepared.plan().timeline, prepared.plan().revision)], &progress.reporter()).await;
+    }
     progress.finish();
     let prepared = prepared.and_then(PreparedRestore::check_space).or_refuse(output)?;
 
