@@ -1,4 +1,4 @@
-//! The part of `eyrie-repository` that cannot skip the pin or the hold.
+//! The part of `eyrie-repository` whose readers compare the catalog with the pin, and hold their point.
 //!
 //! `restore`, `agent`, `console` and `cli` depend on this crate under the name `eyrie_repository`, and not on the one behind
 //! it. So what is not listed here does not exist for them. List nothing that reads an archive from a plain `Bucket`.
@@ -30,7 +30,7 @@
 //! use eyrie_guards::*;
 //! let _ = Archive::without_pin;
 //! ```
-//! Nothing decodes the files of a bucket that a command has opened by itself:
+//! The readers of files take no bucket that a command has opened by itself:
 //!
 //! ```compile_fail,E0432
 //! use eyrie_guards::archive::download::object;

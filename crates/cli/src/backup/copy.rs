@@ -75,10 +75,7 @@ impl CopyArchive {
         let origin = Bucket::open(&config.archive).or_refuse(self.output)?;
         let replica = Bucket::open(target).or_refuse(self.output)?;
 
-        // --as-of applies to the origin; the replica must still be compared with its pin
-        let mut of_replica = config.clone();
-        of_replica.archive.as_of = None;
-        let mut options = Archive::in_bucket(&of_replica, replica.clone(), &Identities::default()).writer_options();
+        let mut options = Archive::in_bucket(config, replica.clone(), &Identities::default()).writer_options();
         options.accept_damage = self.accept_damage;
         let origin = Archive::in_bucket(config, origin, &Identities::default());
         let mut copier = Copier::new(origin, replica, options);

@@ -73,7 +73,7 @@ impl Archive {
     /// The archive in this bucket, with the pin and the temporary folder of a configuration.
     pub fn in_bucket(config: &Config, bucket: Bucket, identities: &Identities) -> Self {
         // an earlier state lacks the newest record that this machine has seen
-        let pin = config.archive.as_of.is_none().then(|| config.pin(&bucket));
+        let pin = (!bucket.is_earlier_state()).then(|| config.pin(&bucket));
         Self { scratch: config.temp_dir(), lease_time: LeaseTime::choose(config), ..Self::new(bucket, identities, pin) }
     }
 
@@ -147,7 +147,11 @@ impl Archive {
     }
 
     /// Uses another connection to the same bucket.
+    ///
+    /// # Panics
+    /// It is another bucket, for which the pin says nothing.
     pub fn reconnect(&mut self, bucket: Bucket) {
+        assert_eq!(bucket.to_string(), self.bucket.to_string(), "an archive keeps its address");
         self.identities = key_rings::attach(&self.identities, &bucket);
         self.bucket = bucket;
     }
