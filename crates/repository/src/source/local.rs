@@ -1,7 +1,7 @@
 //! Finds the store's process on this machine by its port, and its data directory by its open files. So it does not matter
 //! whether flags, variables or a file have configured the store.
 
-use std::net::{ToSocketAddrs, UdpSocket};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -37,24 +37,29 @@ pub struct LocalStore {
 
 /// `None` for a store on another machine, in a container, or of a user whose processes this one may not inspect. Blocks.
 pub(crate) fn find_store(endpoints: &[String]) -> Option<LocalStore> {
-    let sockets = list_listeners(endpoints);
+    let sockets = select_listeners(endpoints, serves);
     if sockets.is_empty() {
         return None;
     }
     std::fs::read_dir("/proc").ok()?.flatten().find_map(|process| inspect_process(&process.path(), &sockets))
 }
 
-/// The sockets of this machine that listen at these endpoints, as links in `/proc` name them. Blocks.
+/// The sockets that listen at the ports of these endpoints, on any address of this machine, as links in `/proc` name them. Blocks.
 pub fn list_listeners(endpoints: &[String]) -> Vec<PathBuf> {
-    let ports = endpoints.iter().filter_map(|endpoint| find_local_port(endpoint));
-    let endings: Vec<String> = ports.map(|port| format!(":{port:04X}")).collect();
+    select_listeners(endpoints, |listener, endpoint| listener.port() == endpoint.port())
+}
+
+fn select_listeners(endpoints: &[String], matches: fn(SocketAddr, SocketAddr) -> bool) -> Vec<PathBuf> {
+    let addresses: Vec<SocketAddr> =
+        endpoints.iter().filter_map(|endpoint| resolve_local(endpoint)).flatten().collect();
     let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|path| std::fs::read_to_string(path).unwrap_or_default());
 
     let mut sockets = Vec::new();
     for line in tables.iter().flat_map(|table| table.lines()) {
         let fields: Vec<&str> = line.split_whitespace().collect();
-        if let [_, address, _, LISTENING, _, _, _, _, _, inode, ..] = fields[..]
-            && endings.iter().any(|ending| address.ends_with(ending.as_str()))
+        if let [_, listener, _, LISTENING, _, _, _, _, _, inode, ..] = fields[..]
+            && let Some(listener) = parse_listener(listener)
+            && addresses.iter().any(|address| matches(listener, *address))
         {
             sockets.push(PathBuf::from(format!("socket:[{inode}]")));
         }
@@ -62,12 +67,35 @@ pub fn list_listeners(endpoints: &[String]) -> Vec<PathBuf> {
     sockets
 }
 
-/// Only an address of this machine can be bound.
-fn find_local_port(endpoint: &str) -> Option<u16> {
+/// Whether a connection to the endpoint reaches the listener. Another store may have the same port on another address.
+fn serves(listener: SocketAddr, endpoint: SocketAddr) -> bool {
+    let (listening, wanted) = (listener.ip().to_canonical(), endpoint.ip().to_canonical());
+    let has_address =
+        listening == wanted || listening.is_unspecified() || wanted.is_unspecified() && listening.is_loopback();
+    has_address && listener.port() == endpoint.port()
+}
+
+/// The kernel prints an address in hexadecimal, as words of 32 bits in this machine's byte order.
+fn parse_listener(text: &str) -> Option<SocketAddr> {
+    let (words, port) = text.split_once(':')?;
+    let mut bytes = Vec::new();
+    for start in (0..words.len()).step_by(8) {
+        bytes.extend(u32::from_str_radix(words.get(start..start + 8)?, 16).ok()?.to_ne_bytes());
+    }
+
+    let address = match <[u8; 4]>::try_from(bytes) {
+        Ok(short) => IpAddr::from(short),
+        Err(long) => IpAddr::from(<[u8; 16]>::try_from(long).ok()?),
+    };
+    Some(SocketAddr::new(address, u16::from_str_radix(port, 16).ok()?))
+}
+
+/// The addresses of an endpoint on this machine. Only those can be bound.
+fn resolve_local(endpoint: &str) -> Option<Vec<SocketAddr>> {
     let address = Address::new(endpoint);
     let (host, port) = address.host_port().ok()?;
-    let mut resolved = (host.trim_matches(['[', ']']), 0).to_socket_addrs().ok()?;
-    resolved.any(|address| UdpSocket::bind(address).is_ok()).then_some(port)
+    let resolved = (host.trim_matches(['[', ']']), port).to_socket_addrs().ok()?;
+    Some(resolved.filter(|address| UdpSocket::bind((address.ip(), 0)).is_ok()).collect())
 }
 
 fn inspect_process(process: &Path, sockets: &[PathBuf]) -> Option<LocalStore> {
@@ -93,6 +121,25 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     use super::*;
+
+    #[test]
+    fn a_listener_at_another_address_of_this_machine_is_not_the_store() {
+        let other = std::net::TcpListener::bind("127.0.0.2:0").unwrap();
+        let port = other.local_addr().unwrap().port();
+        let at = |host: &str| [format!("http://{host}:{port}")];
+
+        let sockets = select_listeners(&at("127.0.0.2"), serves);
+        assert_eq!(sockets.len(), 1);
+        assert!(!select_listeners(&at("127.0.0.1"), serves).contains(&sockets[0]));
+        assert!(list_listeners(&at("127.0.0.1")).contains(&sockets[0]));
+    }
+
+    #[test]
+    fn a_listener_on_all_addresses_serves_each() {
+        let listener = parse_listener("00000000000000000000000000000000:094B").unwrap();
+        assert!(serves(listener, "127.0.0.1:2379".parse().unwrap()));
+        assert!(!serves(listener, "127.0.0.1:2380".parse().unwrap()));
+    }
 
     #[test]
     fn the_process_with_the_socket_shows_its_kind_and_its_directory() {
