@@ -48,6 +48,7 @@ mod outputs;
 mod ownership;
 mod pack_upkeep;
 mod raised_revision;
+mod reference;
 mod released;
 mod released_interface;
 mod releases;
