@@ -7,6 +7,7 @@ mod fuzz;
 mod judge;
 mod layers;
 mod lengths;
+mod manual;
 mod peers;
 mod shell;
 mod sources;
@@ -15,8 +16,9 @@ mod verify;
 use std::process::ExitCode;
 
 const USAGE: &str = "\
-cargo xtask verify [--no-tests]   all checks: format, clippy, dependency rules, licenses, lengths, docs, tests; changes nothing
+cargo xtask verify [--no-tests]   all checks: format, clippy, dependency rules, licenses, lengths, links, docs, tests; changes nothing
 cargo xtask dependencies          only the dependency rules, between crates and within the server
+cargo xtask manual [--check]      check the links of all pages, and build the manual as a site; with --check, only check
 cargo xtask peers                 fetch the foreign programs that tests and benchmark stand beside
 cargo xtask bench [--help]        Eyrie beside upstream etcd, ratios printed
 cargo xtask judge [--help]        etcd's own tests on Eyrie
@@ -30,6 +32,7 @@ fn main() -> ExitCode {
     let done = match task {
         "verify" => verify::main(rest),
         "dependencies" => dependencies::check().and_then(|()| layers::check()),
+        "manual" => manual::main(rest),
         "peers" => eyrie_test_support::peers::fetch_for_tier(),
         "bench" => bench::main(rest),
         "judge" => judge::main(rest),

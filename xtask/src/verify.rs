@@ -7,7 +7,7 @@ use anyhow::{Result, bail, ensure};
 use eyrie_test_support::peers;
 use eyrie_test_support::tiers::Tier;
 
-use crate::{dependencies, layers, lengths, shell};
+use crate::{dependencies, layers, lengths, manual, shell};
 
 /// `cargo xtask verify [--no-tests] [--advisories]`.
 ///
@@ -27,6 +27,7 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     dependencies::check()?;
     layers::check()?;
     lengths::check()?;
+    manual::links::check()?;
     check_test_modules()?;
     if Tier::current() == Tier::All {
         check_licenses_and_sources(with_advisories)?;
