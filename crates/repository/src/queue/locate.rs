@@ -7,7 +7,7 @@ use eyrie_message_queue::{QueueConfig, kind_of_type};
 use eyrie_milvus::QueueKind;
 use eyrie_object_storage::bucket::{Secret, SecretSource};
 use eyrie_platform::init::config::fill_in;
-use eyrie_platform::settings::{Layers, Mode, Queue, read_layers};
+use eyrie_platform::settings::{FILES, Layers, Mode, Queue};
 use yaml_serde::Mapping;
 
 use crate::archive::setup::find_queue_secret;
@@ -33,15 +33,12 @@ pub fn locate_queue(section: &MilvusSection, kind: QueueKind) -> Result<QueueCon
     }
 
     let path = section.settings.as_deref().ok_or_else(|| "`milvus.settings` is not set".to_owned());
-    path.and_then(|path| read_layers(path).map_err(|error| error.cause().to_owned()))
-        .and_then(|layers| resolve_queue(layers, kind))
-        .map_err(|why| {
-            let name = kind.setting();
-            let cause =
-                format!("Milvus uses {name} as its message queue, and the backup cannot find that queue: {why}");
-            let next = format!("set `milvus.queue` in eyrie.yaml to this {name}, and restart the backup");
-            Error::new(ErrorKind::SourceConfig, cause).advise(next)
-        })
+    path.and_then(read_layers).and_then(|layers| resolve_queue(layers, kind)).map_err(|why| {
+        let name = kind.setting();
+        let cause = format!("Milvus uses {name} as its message queue, and the backup cannot find that queue: {why}");
+        let next = format!("set `milvus.queue` in eyrie.yaml to this {name}, and restart the backup");
+        Error::new(ErrorKind::SourceConfig, cause).advise(next)
+    })
 }
 
 async fn find_switched(
@@ -73,6 +70,23 @@ async fn find_switched(
         *secret = SecretSource::Env(variable.to_owned());
     }
     (!setup.milvus.values.is_empty()).then_some(queue)
+}
+
+/// Reads a file, and those beside it that Milvus reads too. Unlike for `init`, each may have only a few settings: the
+/// image's defaults apply to all others.
+fn read_layers(path: &Path) -> Result<Layers, String> {
+    let mut files = FILES.map(|name| path.with_file_name(name));
+    if !files.iter().any(|file| file == path) {
+        path.clone_into(&mut files[0]);
+    }
+
+    let mut layers = Layers::default();
+    for file in files.iter().filter(|file| *file == path || file.exists()) {
+        let name = file.display().to_string();
+        let text = std::fs::read_to_string(file).map_err(|error| format!("cannot read {name}: {error}"))?;
+        layers.add_yaml(&name, text.trim_start_matches('\u{feff}')).map_err(|error| error.cause().to_owned())?;
+    }
+    Ok(layers)
 }
 
 fn resolve_queue(mut layers: Layers, kind: QueueKind) -> Result<QueueConfig, String> {
