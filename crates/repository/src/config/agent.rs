@@ -24,10 +24,10 @@ pub struct AgentSection {
     /// Checks that every file exists with its recorded length, and copies damaged objects again from the source.
     #[serde(deserialize_with = "reconcile")]
     pub reconcile: When,
-    /// `reconcile`, and reads all metadata and a sample of the objects.
+    /// Does what `reconcile` does, and reads all metadata and a sample of the objects.
     #[serde(deserialize_with = "verify")]
     pub verify: When,
-    /// `reconcile`, and reads every byte, in slices between the other jobs.
+    /// Does what `reconcile` does, and reads every byte, in slices between the other jobs.
     #[serde(deserialize_with = "verify_data")]
     pub verify_data: When,
     /// Applies the retention policy.
@@ -43,7 +43,7 @@ pub struct AgentSection {
     /// Checks Milvus's bucket against its metadata. It does not run without the section `milvus`.
     #[serde(deserialize_with = "bucket")]
     pub bucket: When,
-    /// Whether that job copies damaged files back from the archive.
+    /// Whether the job `bucket` copies damaged files back from the archive.
     pub heal: bool,
     /// The private key for drills and for healing: `!file /path` or `!env NAME`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -74,10 +74,10 @@ pub struct Target {
     /// URL that receives JSON by `POST`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub webhook: Option<String>,
-    /// The same for a URL that is a secret: `!file /path` or `!env NAME`.
+    /// In place of `webhook`, if the URL is a secret: `!file /path` or `!env NAME`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub webhook_from: Option<SecretSource>,
-    /// A program and its arguments; it receives the same JSON on standard input.
+    /// A program and its arguments. The program receives the notification as JSON on standard input.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub command: Vec<String>,
 }
@@ -86,9 +86,9 @@ pub struct Target {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields, default)]
 pub struct ConsoleSection {
-    /// Whether the agent serves it.
+    /// Whether the agent serves the console.
     pub enabled: bool,
-    /// Its address. Without one: port 9280 on loopback, or a free port if that is in use.
+    /// The console's address. Default: port 9280 on loopback, or a free port if 9280 is in use.
     pub listen: Option<SocketAddr>,
     /// The token for reading.
     pub read_token: Option<SecretSource>,
@@ -96,7 +96,7 @@ pub struct ConsoleSection {
     pub admin_token: Option<SecretSource>,
     /// The certificate, for TLS.
     pub cert_file: Option<PathBuf>,
-    /// Its private key.
+    /// The private key of the certificate.
     pub key_file: Option<PathBuf>,
     /// The private key of an encrypted archive, to show its content.
     pub identity: Option<SecretSource>,

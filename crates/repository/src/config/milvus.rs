@@ -49,7 +49,7 @@ pub struct MilvusSection {
     /// A user of Milvus, if its authentication is enabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// Its password: `!file /path` or `!env NAME`.
+    /// The password of `user`: `!file /path` or `!env NAME`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<SecretSource>,
     /// CA certificate of Milvus (PEM); default: the system's.

@@ -31,7 +31,7 @@ use crate::{Error, ErrorKind, Result};
 pub struct Config {
     /// The etcd cluster to back up.
     pub source: SourceSection,
-    /// The Milvus instance whose objects are copied; `None` backs up metadata only.
+    /// The Milvus whose objects are copied. Without this section, only metadata is backed up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub milvus: Option<MilvusSection>,
     /// The bucket of the archive.
@@ -39,7 +39,7 @@ pub struct Config {
     /// The backup deletes nothing in the archive; `expire` does, with other credentials.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub append_only: bool,
-    /// Further archives that the agent copies it to.
+    /// Further archives, to which the agent copies the archive.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replicas: Vec<ReplicaSection>,
     /// Public keys (`age1…`) to encrypt to. Empty: no encryption.
@@ -63,7 +63,7 @@ pub struct Config {
     /// The web console.
     #[serde(default)]
     pub console: ConsoleSection,
-    /// Directory for local state; default: the system's.
+    /// Directory for local state; default: `$STATE_DIRECTORY`, or `~/.local/state/eyrie`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<PathBuf>,
 }
@@ -90,7 +90,7 @@ pub struct SourceSection {
     /// A user with the role root, if etcd's authentication is enabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// Its password: `!file /path` or `!env NAME`.
+    /// The password of `user`: `!file /path` or `!env NAME`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<SecretSource>,
     /// Directory for the temporary file of a full snapshot; default: the system's temporary directory.
@@ -126,9 +126,9 @@ fn endpoints<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields, default)]
 pub struct TailSection {
-    /// A segment is closed at this size.
+    /// A change-log segment is closed at this size.
     pub segment_bytes: usize,
-    /// A segment is closed at this age.
+    /// A change-log segment is closed at this age.
     pub segment_age_ms: u64,
     /// The age at which a segment is closed while only Milvus's clock and checkpoints change.
     pub idle_age_ms: u64,

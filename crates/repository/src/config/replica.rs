@@ -11,20 +11,20 @@ use crate::Result;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct ReplicaSection {
-    /// Its name in commands, alarms and metrics.
+    /// The replica's name in commands, alarms and metrics.
     pub name: String,
-    /// Its bucket.
+    /// The replica's bucket.
     pub archive: BucketConfig,
-    /// Its retention policy; default: that of the archive.
+    /// The replica's retention policy; default: the policy of the archive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention: Option<Policy>,
-    /// The agent deletes nothing in it; `expire --replica` does, with other credentials.
+    /// The agent deletes nothing in the replica; `expire --replica` does, with other credentials.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub append_only: bool,
     /// The pause between two copies.
     #[serde(default = "default_interval")]
     pub every: Period,
-    /// The agent raises an alarm when it is behind by more than this.
+    /// The agent raises an alarm when the replica is behind by more than this period.
     #[serde(default = "default_max_lag")]
     pub max_lag: Period,
 }
