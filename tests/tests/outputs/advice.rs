@@ -39,6 +39,7 @@ static FOREIGN_COMMAND: LazyLock<Regex> =
     LazyLock::new(|| pattern(r"\b(?:aws|mc|docker|kubectl|helm|systemctl|curl|etcdctl|etcdutl) [^`\n]*"));
 static FLAG: LazyLock<Regex> = LazyLock::new(|| pattern(r"(?:^|[\s`(\[])(--[a-z][a-z0-9_-]*[a-z0-9]|-[a-zA-Z]\b)"));
 static LITERAL: LazyLock<Regex> = LazyLock::new(|| pattern(r#"(?s)'"'|///([^\n]*)|//[^\n]*|"((?:[^"\\]|\\.)*)""#));
+static PROPOSAL: LazyLock<Regex> = LazyLock::new(|| pattern(r#"\bcommand(?:_name)?!\(\s*""#));
 static CONTINUATION: LazyLock<Regex> = LazyLock::new(|| pattern(r"\s*\\\n\s*"));
 
 #[test]
@@ -157,7 +158,8 @@ fn texts() -> Result<Vec<(String, String)>> {
         let text = CONTINUATION.replace_all(&String::from_utf8_lossy(&bytes), " ").into_owned();
         if file.ends_with(".rs") {
             let product = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-            let literals = LITERAL.captures_iter(product).filter_map(|literal| literal.get(1).or(literal.get(2)));
+            let product = PROPOSAL.replace_all(product, "(\"eyrie backup ");
+            let literals = LITERAL.captures_iter(&product).filter_map(|literal| literal.get(1).or(literal.get(2)));
             texts.extend(literals.map(|literal| (file.clone(), literal.as_str().replace("\\n", "\n"))));
         } else if [".md", ".js", ".html"].iter().any(|ending| file.ends_with(ending)) || file.contains("alerts") {
             texts.push((file, text));

@@ -158,8 +158,8 @@ fn refuse_unsafe_undos(scene: &mut Scene) -> Result<()> {
     };
 
     assert_says!(scene.machine.run(&format!("{undo} --dry-run --yes"))?, "nothing_changed");
-    refuse(scene, "", "not confirmed")?;
-    refuse(scene, "--of-undo --yes", "no journal")?;
+    refuse(scene, "", "not_confirmed")?;
+    refuse(scene, "--of-undo --yes", "journal_is_missing")?;
 
     scene.write(json!([["import", "birds", scene.machine.path("milvus/objects/import.json"), 60, 70, 4]]))?;
     refuse(scene, "--yes", "import_is_in_the_way")?;
