@@ -3,6 +3,7 @@
 //! Milvus's statistics include deleted and expired rows until a compaction removes them; a query never does.
 
 use super::Run;
+use super::import::advise_new_start;
 use super::load::list_loaded_partitions;
 use super::plan::{Action, Item};
 use crate::repository::journal::Journal;
@@ -29,8 +30,10 @@ impl Run<'_> {
             return journal.change(|head| head.is_bounded = true).await;
         }
         journal.change(|head| head.wrong = Some(what.clone())).await?;
-        let next = "do not use this collection: restore again with --drop_exist_collection; if the error persists, \
-                    verify the backup";
+        let next = format!(
+            "do not use this collection: {}; if the error persists, verify the backup",
+            advise_new_start(item, journal)
+        );
         Err(Error::new(ErrorKind::Damaged, what).advise(next))
     }
 
@@ -63,7 +66,7 @@ impl Run<'_> {
             self.reporter.warn(format!("{what}; rows may have expired"));
             return Ok(imported - found);
         }
-        let next = "do not use this collection: restore again with --drop_exist_collection";
+        let next = format!("do not use this collection: {}", advise_new_start(item, journal));
         Err(Error::new(ErrorKind::Damaged, what).advise(next))
     }
 }

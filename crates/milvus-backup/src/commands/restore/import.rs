@@ -67,7 +67,7 @@ impl Run<'_> {
             let (state, progress) = match self.milvus.version() >= REST_IMPORTS {
                 true => match self.ask_about("describe", item, task).await {
                     Err(failure) if failure.reason == Some(Reason::NoImport) => {
-                        return Err(self.describe_forgotten(item, segments).caused_by(failure));
+                        return Err(self.describe_forgotten(item, journal, segments).caused_by(failure));
                     }
                     described => ImportState::parse(&described?),
                 },
@@ -75,7 +75,9 @@ impl Run<'_> {
             };
             match state {
                 ImportState::Completed(rows) => return Ok(rows),
-                ImportState::Failed(_, Some(Reason::NoImport)) => return Err(self.describe_forgotten(item, segments)),
+                ImportState::Failed(_, Some(Reason::NoImport)) => {
+                    return Err(self.describe_forgotten(item, journal, segments));
+                }
                 ImportState::Failed(why, _) => {
                     journal.take_back(segments).await?;
                     let what = format!("Milvus failed to import {}: {why}", named(segments));
@@ -98,7 +100,7 @@ impl Run<'_> {
     }
 
     /// Milvus forgets an import some hours after its end. The journal must keep it, or its rows may be imported twice.
-    fn describe_forgotten(&self, item: &Item, segments: &[i64]) -> Error {
+    fn describe_forgotten(&self, item: &Item, journal: &Journal, segments: &[i64]) -> Error {
         let what = format!(
             "Milvus has no record of the import of {}; it is unknown whether the rows were imported",
             named(segments)
@@ -106,7 +108,7 @@ impl Run<'_> {
         let error = Error::new(ErrorKind::Refused, what);
         match self.origin {
             Origin::Folders => error,
-            _ => error.advise(advise_new_start(item)),
+            _ => error.advise(advise_after_unknown_import(item, journal)),
         }
     }
 
@@ -166,11 +168,16 @@ pub(super) fn named(segments: &[i64]) -> String {
     }
 }
 
-/// The way on if it is unknown whether an import has happened.
-pub(super) fn advise_new_start(item: &Item) -> &'static str {
-    match item.action {
-        // A replacement would lack the rows that the collection had before.
-        Action::Fill => "restore into a new collection, with -s and without --skip_create_collection",
-        _ => "restore again with --drop_exist_collection, which restores this collection from the beginning",
+/// How to restore a collection from the beginning. A replacement would lose the rows that it had before the restore.
+pub(super) fn advise_new_start(item: &Item, journal: &Journal) -> &'static str {
+    if item.action == Action::Fill || journal.head().is_some_and(|head| head.before > 0) {
+        "restore into a new collection, with -s and without --skip_create_collection"
+    } else {
+        "restore again with --drop_exist_collection"
     }
+}
+
+/// The same after an import whose outcome is unknown.
+pub(super) fn advise_after_unknown_import(item: &Item, journal: &Journal) -> String {
+    format!("{}, which restores this collection from the beginning", advise_new_start(item, journal))
 }

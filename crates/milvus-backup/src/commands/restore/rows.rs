@@ -12,7 +12,7 @@ use futures::{StreamExt, TryStreamExt};
 use super::Run;
 use super::conversion::Conversion;
 use super::deletes::L0Deletes;
-use super::import::{Import, REST_IMPORTS, advise_new_start, named};
+use super::import::{Import, REST_IMPORTS, advise_after_unknown_import, advise_new_start, named};
 use super::plan::Item;
 use crate::limits::{IMPORTS_WAITING, RESTORE_LOGS_READ};
 use crate::repository::journal::{Journal, SubmittedImport};
@@ -105,7 +105,7 @@ impl Run<'_> {
 
         let rows = match &batch.earlier {
             Some(SubmittedImport { task: Some(task), .. }) => self.wait_for(item, journal, task, &ids).await?,
-            Some(SubmittedImport { task: None, .. }) => return Err(unknown_import_error(item, &ids)),
+            Some(SubmittedImport { task: None, .. }) => return Err(unknown_import_error(item, journal, &ids)),
             // All rows are deleted: there is nothing to import.
             None if expected == (0..=0) => 0,
             None => {
@@ -126,10 +126,11 @@ impl Run<'_> {
         if !expected.contains(&rows) {
             let what = format!("Milvus imported {rows} rows of {} instead of {}", named(&ids), in_words(&expected));
             journal.change(|head| head.wrong = Some(what.clone())).await?;
-            return Err(Error::new(ErrorKind::Damaged, what).advise(
+            return Err(Error::new(ErrorKind::Damaged, what).advise(format!(
                 "check that Milvus can read the backup storage: the same bucket, or for local storage the same folder \
-                 under the same path; then restore again with --drop_exist_collection",
-            ));
+                 under the same path; then {}",
+                advise_new_start(item, journal)
+            )));
         }
         journal.hand(&ids, None, Some(rows)).await?;
         self.reporter.done(ids.len() as u64, bytes);
@@ -155,12 +156,12 @@ pub(crate) fn sum(ranges: impl Iterator<Item = RangeInclusive<u64>>) -> RangeInc
 }
 
 /// An earlier run was interrupted while it started this import, so its outcome is unknown.
-fn unknown_import_error(item: &Item, segments: &[i64]) -> Error {
+fn unknown_import_error(item: &Item, journal: &Journal, segments: &[i64]) -> Error {
     let what = format!(
         "an earlier restore of {} was interrupted while it started the import of {}; it is unknown whether the rows \
          were imported",
         item.target,
         named(segments)
     );
-    Error::new(ErrorKind::Exists, what).advise(advise_new_start(item))
+    Error::new(ErrorKind::Exists, what).advise(advise_after_unknown_import(item, journal))
 }
