@@ -164,8 +164,7 @@ impl ProposedCommand {
             if archive.is_replica() && words.starts_with(&["verify", "--sample"]) && !self.has("--record") {
                 words.push("--record");
             }
-            let flags = archive.flags.iter().filter(|(name, _)| *name != "--as-of" || !self.changes_archive());
-            words.extend(flags.flat_map(|(name, value)| [*name, value.as_str()]));
+            words.extend(archive.flags.iter().flat_map(|(name, value)| [*name, value.as_str()]));
         }
 
         let quote = |word: &str| match word.strip_suffix('%') {
@@ -190,12 +189,6 @@ impl ProposedCommand {
 
     fn has(&self, flag: &str) -> bool {
         self.words.iter().any(|word| word == flag)
-    }
-
-    /// An earlier state of an archive can only be read.
-    fn changes_archive(&self) -> bool {
-        let writers = ["acknowledge", "expire", "migrate", "rebuild", "tail", "take"];
-        self.has("--repair") || self.words.first().is_some_and(|verb| writers.contains(&verb.as_str()))
     }
 
     /// Whether the command is meant for this archive, and does not name one itself.
@@ -285,10 +278,9 @@ mod tests {
     }
 
     #[test]
-    fn only_commands_that_read_get_an_earlier_state() {
+    fn no_command_leaves_the_earlier_state_for_the_present_archive() {
         let earlier = typed(&["list", "--archive", "a", "--as-of", "1795349045000"]);
-        assert_eq!(command!("verify").on(&earlier), "eyrie backup verify --archive a --as-of 1795349045000");
-        assert_eq!(command!("verify --repair").on(&earlier), "eyrie backup verify --repair --archive a");
+        assert_eq!(command!("rebuild").on(&earlier), "eyrie backup rebuild --archive a --as-of 1795349045000");
     }
 
     #[test]
