@@ -21,6 +21,7 @@ use eyrie_archive::{Revision, Sha256, TimelineId};
 use eyrie_basics::UnixMillis;
 use eyrie_object_storage::ids;
 use eyrie_object_storage::progress::Reporter;
+use eyrie_repository::archive::readers::finish_releases;
 use eyrie_repository::archive::state_file;
 use eyrie_repository::config::Config;
 use eyrie_repository::{Error, ErrorKind, Result};
@@ -172,7 +173,11 @@ fn run_to_end(shared: &Arc<Shared>, shown: &ShownPlan) {
         }
     };
     let outcome = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => runtime.block_on(run),
+        Ok(runtime) => {
+            let outcome = runtime.block_on(run);
+            runtime.block_on(finish_releases());
+            outcome
+        }
         Err(error) => Outcome::new(RunState::Refused, [format!("Nothing was changed: {error}")]),
     };
 

@@ -109,14 +109,12 @@ impl Archive {
     #[boxed]
     pub async fn hold_all(&self, points: &[(TimelineId, Revision)], reporter: &Reporter) {
         let mut leases = self.leases.lock().await;
-        if leases.is_refusal_reported {
-            return;
-        }
-
         // what failed while a plan was made may have passed
         leases.refusal = None;
         leases.add(self, points).await;
-        if let Some(why) = &leases.refusal {
+        if let Some(why) = &leases.refusal
+            && !leases.is_refusal_reported
+        {
             report_refusal(why, reporter);
             leases.is_refusal_reported = true;
         }
@@ -140,8 +138,11 @@ impl Archive {
     /// Ends all holds, also those of its clones.
     #[boxed]
     pub async fn release_holds(&self) {
-        let mut leases = std::mem::take(&mut *self.leases.lock().await);
-        leases.delayed.abort_all();
+        let mut leases = {
+            let mut leases = self.leases.lock().await;
+            leases.delayed.abort_all();
+            std::mem::take(&mut *leases)
+        };
         if let Some(lease) = leases.lease.take() {
             lease.release().await;
         }

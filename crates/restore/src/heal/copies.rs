@@ -69,11 +69,11 @@ impl<'a> CopyFinder<'a> {
             let Some(Ok(entry)) = found.get(&file.path) else { continue };
             if archived.catalog.is_damaged(&entry.stored.path) {
                 found.insert(file.path.clone(), Err(NoCopy::Damaged));
-            } else if may_be_cut(archived, file, entry) && is_cut_in_archive(&archived.files, entry).await? {
+            } else if may_be_cut(archived, file, entry) && is_cut_in_archive(&archived.hold().await, entry).await? {
                 found.insert(file.path.clone(), Err(NoCopy::OtherSize));
             } else if !has_tried_key || request.may_change_key_of(file) {
                 // the first one shows before any change whether the private key fits
-                match archived.files.check_object(entry, true).await {
+                match archived.hold().await.check_object(entry, true).await {
                     Ok(()) => has_tried_key = true,
                     Err(error) if is_damage(&error) => drop(found.insert(file.path.clone(), Err(NoCopy::Damaged))),
                     Err(error) => return Err(error),
@@ -205,7 +205,7 @@ fn points_to_try(archived: &ArchivedFiles, open: &[Ambiguous<'_>]) -> Vec<(Timel
 /// `None` if the revision has expired, or its files are damaged.
 async fn keys_at(archived: &ArchivedFiles, timeline: TimelineId, revision: Revision) -> Result<Option<KeySpace>> {
     let point = match archived
-        .files
+        .archive
         .choose_metadata(&archived.catalog, PointInTime::Revision(revision), Some(timeline))
         .await
     {

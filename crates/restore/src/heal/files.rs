@@ -116,7 +116,7 @@ impl Copier<'_> {
 
         // never a copy within the store: Milvus could read that before it is verified
         let replace = |from, entry| async move { replace_object(&from, &entry, bucket, &copy.path).await };
-        match self.archived.places.read_anywhere(entry, replace).await {
+        match self.archived.places().await.read_anywhere(entry, replace).await {
             Ok(_) => Ok((copy, CopyOutcome::Written)),
             Err(error) if is_damage(&error) => Ok((copy, CopyOutcome::Damaged)),
             Err(error) => Err(error),

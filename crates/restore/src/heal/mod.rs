@@ -207,7 +207,7 @@ impl PreparedHeal {
         let copier = files::Copier { config: &self.config, archived, milvus: &milvus, nesting: nesting.as_ref() };
         let entries: Vec<_> = planned.iter().filter_map(|copy| self.copies.get(&copy.path)?.as_ref().ok()).collect();
         let points = archived.list_points(&entries);
-        archived.files.holding(&points, reporter, copier.copy_all(planned, &self.copies, reporter)).await
+        archived.archive.holding(&points, reporter, copier.copy_all(planned, &self.copies, reporter)).await
     }
 
     /// No check sees the files that a lost manifest or snapshot lists, and those may list others. Copies all that turn

@@ -8,14 +8,14 @@ use eyrie_repository::archive::cut_files::SuspectFiles;
 use eyrie_repository::archive::relocation::CurrentIndex;
 use eyrie_repository::config::Config;
 use eyrie_repository::{Archive, ErrorKind, HeldFiles, Result};
+use tokio::sync::OnceCell;
 
 /// The catalog and the object index of an archive.
 #[derive(Debug)]
 pub(crate) struct ArchivedFiles {
-    /// Those of a view. A heal that copies holds [`ArchivedFiles::list_points`].
-    pub(crate) files: HeldFiles,
-    /// Reads objects wherever they are intact.
-    pub(crate) places: CurrentIndex,
+    /// A view. A heal that copies holds [`ArchivedFiles::list_points`].
+    pub(crate) archive: Archive,
+    places: OnceCell<CurrentIndex>,
     pub(crate) catalog: Catalog,
     pub(crate) suspects: SuspectFiles,
     index: Index,
@@ -31,8 +31,18 @@ impl ArchivedFiles {
         };
         let index = archive.read_index(&catalog).await?;
         let suspects = SuspectFiles::of(&catalog);
-        let files = archive.hold((catalog.current().id, catalog.current().newest_revision().unwrap_or_default())).await;
-        Ok(Some(Self { places: CurrentIndex::new(&files), files, suspects, catalog, index }))
+        Ok(Some(Self { archive, places: OnceCell::new(), suspects, catalog, index }))
+    }
+
+    /// Holds the newest point. A check that reads no object does not call this, and so writes nothing.
+    pub(crate) async fn hold(&self) -> HeldFiles {
+        let timeline = self.catalog.current();
+        self.archive.hold((timeline.id, timeline.newest_revision().unwrap_or_default())).await
+    }
+
+    /// Reads objects wherever they are intact.
+    pub(crate) async fn places(&self) -> &CurrentIndex {
+        self.places.get_or_init(|| async { CurrentIndex::new(&self.hold().await) }).await
     }
 
     /// The fewest points whose holds keep these objects.
