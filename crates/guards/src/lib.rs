@@ -57,9 +57,9 @@ pub mod archive {
         };
     }
 
-    /// What a command tells the writer of `capture`, and asks about one.
+    /// What a command asks about a writer.
     pub mod catalog {
-        pub use eyrie_repository::archive::catalog::{OpenOptions, is_dead};
+        pub use eyrie_repository::archive::catalog::is_dead;
     }
 
     /// Checks of contents, and the meaning of errors.

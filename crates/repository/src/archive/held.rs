@@ -7,7 +7,7 @@
 use std::ops::{Deref, Range};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
@@ -41,7 +41,20 @@ pub struct HeldPoint {
 
 /// Reads the files of a held point. Clones are cheap.
 #[derive(Debug, Clone)]
-pub struct HeldFiles(Archive);
+pub struct HeldFiles {
+    /// The view or copy of the archive that is read.
+    archive: Archive,
+    hold: Arc<Hold>,
+}
+
+/// What is needed to hold a point again after [`Archive::release_holds`].
+#[derive(Debug)]
+struct Hold {
+    archive: Archive,
+    point: (TimelineId, Revision),
+    /// The archive's count of releases when the point was last held.
+    release_count: AtomicU64,
+}
 
 impl Archive {
     /// Chooses the point in time of a request.
@@ -50,6 +63,7 @@ impl Archive {
     /// The archive can't restore that point, or its change log can't be read.
     #[boxed]
     pub async fn choose(&self, catalog: &Catalog, request: RestoreRequest) -> Result<ChosenPoint> {
+        self.ensure_pin_checked().await;
         let mut point = catalog.resolve(request)?;
         if let (EndBound::Time { at_ms, first, .. }, Some(last)) = (point.stop, point.tail.last()) {
             let (segment, _) = archive_reader::change_log_segment(&self.bucket, last, &self.identities).await?;
@@ -75,12 +89,14 @@ impl Archive {
 
     /// Holds a revision that was chosen before, or that an object belongs to.
     ///
-    /// The lease lasts until [`Archive::release_holds`], or until the archive and all that came from it are dropped. There is
-    /// none if the archive can't be written, is a replica or `append-only`, or in a dry run.
+    /// The lease lasts until the archive and all that came from it are dropped. After [`Archive::release_holds`], the next read
+    /// writes the lease again. There is none if the archive can't be written, is a replica or `append-only`, or in a dry run.
     #[boxed]
     pub async fn hold(&self, point: (TimelineId, Revision)) -> HeldFiles {
+        self.ensure_pin_checked().await;
+        let release_count = self.release_count.load(Ordering::SeqCst).into();
         self.hold_for_reading(point).await;
-        HeldFiles(self.clone())
+        HeldFiles { archive: self.clone(), hold: Arc::new(Hold { archive: self.clone(), point, release_count }) }
     }
 }
 
@@ -131,46 +147,56 @@ impl HeldPoint {
 impl HeldFiles {
     /// Downloads and verifies a segment of the change log.
     pub async fn read_segment(&self, record: &record::Segment) -> Result<Segment> {
-        Ok(archive_reader::change_log_segment(&self.bucket, record, &self.identities).await?.0)
+        Ok(archive_reader::change_log_segment(self.held_bucket().await, record, &self.identities).await?.0)
     }
 
     /// The same files, with the first of these in memory as far as they are small and intact. It never fails.
     pub async fn prefetch(&self, files: Vec<Stored>) -> Self {
-        self.in_other(download::prefetch(&self.bucket, files).await)
+        self.in_other(download::prefetch(self.held_bucket().await, files).await)
     }
 
     /// Reads an object into memory, and verifies it.
     pub async fn read_object(&self, entry: &Entry) -> Result<Bytes> {
-        download::object(&self.bucket, &self.identities, entry).await
+        download::object(self.held_bucket().await, &self.identities, entry).await
     }
 
     /// The content of an object. The stream ends with an error if its hash is wrong, or if it is a log of zeros.
     pub async fn stream_object(&self, entry: &Entry) -> Result<BoxStream<'static, Result<Bytes>>> {
-        download::object_stream(download::open_stored(&self.bucket, &entry.stored).await?, entry, &self.identities)
-            .await
+        download::object_stream(
+            download::open_stored(self.held_bucket().await, &entry.stored).await?,
+            entry,
+            &self.identities,
+        )
+        .await
     }
 
     /// The same for a caller that verifies it.
     pub async fn stream_unverified_object(&self, entry: &Entry) -> Result<BoxStream<'static, Result<Bytes>>> {
-        download::decoded(download::open_stored(&self.bucket, &entry.stored).await?, entry, &self.identities).await
+        download::decoded(
+            download::open_stored(self.held_bucket().await, &entry.stored).await?,
+            entry,
+            &self.identities,
+        )
+        .await
     }
 
     /// Checks that an object exists with its length, or with `read` its complete content.
     pub async fn check_object(&self, entry: &Entry, read: bool) -> Result<()> {
-        download::check_object(&self.bucket, &self.identities, entry, read).await
+        download::check_object(self.held_bucket().await, &self.identities, entry, read).await
     }
 
     /// Opens a range of the stored bytes of an object, whether they are a file or a part of a pack.
     pub async fn open_range(&self, path: &StoredPath, range: Range<u64>) -> Result<Reading> {
         let (file, offset) = download::locate(path);
         let range = range.start.saturating_add(offset)..range.end.saturating_add(offset);
-        Ok(self.bucket.read_stream(file.as_str(), range).await?)
+        Ok(self.held_bucket().await.read_stream(file.as_str(), range).await?)
     }
 
     /// Copies an object that is stored as it was at the source, and verifies the copy.
     pub async fn copy_plain_object(&self, entry: &Entry, to: &Bucket, name: &str) -> Result<Stat> {
         let hash = entry.hash.kind().into();
-        let copied = to.copy_hashed(&self.bucket, entry.stored.path.as_str(), name, CopyCheck::Hash, hash).await?;
+        let copied =
+            to.copy_hashed(self.held_bucket().await, entry.stored.path.as_str(), name, CopyCheck::Hash, hash).await?;
         if copied.len == entry.len && copied.hash == Some(entry.hash.bytes()) {
             return Ok(copied.stat);
         }
@@ -180,23 +206,34 @@ impl HeldFiles {
 
     /// Downloads files of the row log into `folder`, as far as there is room. A failure is left to the reader of the file.
     pub async fn fetch_rows(&self, folder: &Path, files: Vec<Stored>) -> FetchedRows {
-        self.row_cache.fetch(&self.bucket, folder, files).await
+        self.row_cache.fetch(self.held_bucket().await, folder, files).await
     }
 
     /// Opens a file of the row log.
     pub async fn open_rows<'f>(&'f self, file: &'f RowFile) -> Result<PartReader<'f>> {
-        PartReader::open(&self.bucket, &self.identities, file).await
+        PartReader::open(self.held_bucket().await, &self.identities, file).await
     }
 
     /// Reads and verifies the head of a file of the row log.
     pub async fn read_row_counts(&self, file: &RowFile) -> Result<Vec<RowCount>> {
-        rows::read_counts(&self.bucket, file).await
+        rows::read_counts(self.held_bucket().await, file).await
+    }
+
+    /// The bucket to read from. Holds the point again if its lease was released.
+    pub(super) async fn held_bucket(&self) -> &Bucket {
+        let hold = &self.hold;
+        let release_count = hold.archive.release_count.load(Ordering::SeqCst);
+        if hold.release_count.load(Ordering::SeqCst) != release_count {
+            hold.archive.hold_for_reading(hold.point).await;
+            hold.release_count.store(release_count, Ordering::SeqCst);
+        }
+        &self.bucket
     }
 
     /// The same point in another view or copy of the archive.
     pub(super) fn in_other(&self, bucket: Bucket) -> Self {
         let mut files = self.clone();
-        files.0.bucket = bucket;
+        files.archive.bucket = bucket;
         files
     }
 }
@@ -221,7 +258,7 @@ impl Deref for HeldFiles {
     type Target = Archive;
 
     fn deref(&self) -> &Archive {
-        &self.0
+        &self.archive
     }
 }
 

@@ -82,7 +82,7 @@ impl StoredObject {
     /// # Errors
     /// The file is missing or has another length, no private key matches, or the bucket failed.
     pub async fn stream(&self, files: &HeldFiles) -> Result<BoxStream<'static, Result<Bytes>>> {
-        download::object_stream(self.open(&files.bucket).await?, &self.entry, &files.identities).await
+        download::object_stream(self.open(files.held_bucket().await).await?, &self.entry, &files.identities).await
     }
 
     async fn open(&self, archive: &Bucket) -> Result<Reading> {

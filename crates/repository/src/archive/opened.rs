@@ -2,9 +2,11 @@
 
 use std::fmt;
 use std::path::PathBuf;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, Once, PoisonError};
 use std::time::Instant;
 
+use async_recursion::async_recursion as boxed;
 use eyrie_archive::{Damage, Link, PointInTime, Reading, TimelineId};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig};
 use eyrie_object_storage::crypto::Identities;
@@ -13,7 +15,7 @@ use eyrie_object_storage::progress::Reporter;
 use super::catalog::{self, OpenOptions};
 use super::copies::OtherCopies;
 use super::pin::PinFile;
-use super::readers::{LeaseTime, Leases};
+use super::readers::{LeaseTime, Leases, WAIT_LIMIT};
 use super::rows::RowCache;
 use super::{download, key_rings};
 use crate::config::Config;
@@ -22,7 +24,7 @@ use crate::{Error, Result};
 
 /// An archive with everything that is needed to read it. Clones are cheap.
 ///
-/// Every reading of its catalog is compared with the pin. The data of a point is read through [`Archive::choose`].
+/// Every reading of its catalog is compared with the pin, and no data is read before one was. The data of a point is read through [`Archive::choose`].
 #[derive(Clone)]
 pub struct Archive {
     pub(super) bucket: Bucket,
@@ -41,6 +43,7 @@ pub struct Archive {
     reporter: Option<Reporter>,
     pin_warning: Arc<Once>,
     mismatch_warning: Arc<Once>,
+    first_pin_check: Arc<tokio::sync::OnceCell<()>>,
     /// Whether it is a replica, by its last reading.
     is_replica: Arc<Mutex<Option<bool>>>,
     /// Where an intact copy of a damaged file may be.
@@ -51,6 +54,8 @@ pub struct Archive {
     pub(super) shared: Option<SharedReading>,
     pub(super) leases: Arc<tokio::sync::Mutex<Leases>>,
     pub(super) lease_time: LeaseTime,
+    /// How often its holds were released.
+    pub(super) release_count: Arc<AtomicU64>,
 }
 
 /// The last reading of a catalog, and when it began.
@@ -89,12 +94,14 @@ impl Archive {
             reporter: None,
             pin_warning: Arc::new(Once::new()),
             mismatch_warning: Arc::new(Once::new()),
+            first_pin_check: Arc::default(),
             is_replica: Arc::default(),
             copies: Arc::default(),
             avoids_damage: true,
             shared: None,
             leases: Arc::default(),
             lease_time: LeaseTime::AtExecution,
+            release_count: Arc::default(),
         }
     }
 
@@ -209,6 +216,16 @@ impl Archive {
             });
         }
         reading
+    }
+
+    /// Compares the catalog with the pin, if the caller has its catalog from elsewhere. One that can't be read contradicts nothing.
+    #[boxed]
+    pub(super) async fn ensure_pin_checked(&self) {
+        // `is_replica` reads the catalog unless a reading was reviewed
+        let check = || async { drop(tokio::time::timeout(WAIT_LIMIT, self.is_replica()).await) };
+        if self.pin.is_some() {
+            self.first_pin_check.get_or_init(check).await;
+        }
     }
 
     /// Whether it is a replica, by any reading that it has.

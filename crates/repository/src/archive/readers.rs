@@ -6,6 +6,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -57,7 +58,7 @@ pub(super) enum LeaseTime {
 #[derive(Debug, Default)]
 pub(super) struct Leases {
     lease: Option<ReaderLease>,
-    /// Why a lease could not be written. Only [`Archive::hold_all`] tries again, until it has reported that.
+    /// Why a lease could not be written. Only [`Archive::hold_all`] tries again.
     refusal: Option<String>,
     is_refusal_reported: bool,
     /// The points of a view, and the tasks that will hold them.
@@ -135,12 +136,13 @@ impl Archive {
         result
     }
 
-    /// Ends all holds, also those of its clones.
+    /// Ends all holds, also those of its clones. A point that is read afterwards is held again.
     #[boxed]
     pub async fn release_holds(&self) {
         let mut leases = {
             let mut leases = self.leases.lock().await;
             leases.delayed.abort_all();
+            self.release_count.fetch_add(1, Ordering::SeqCst);
             std::mem::take(&mut *leases)
         };
         if let Some(lease) = leases.lease.take() {
@@ -406,10 +408,14 @@ mod tests {
     use std::time::{Instant, SystemTime};
 
     use eyrie_archive::record::{Opened, Source};
+    use eyrie_archive::{Seq, names};
     use eyrie_object_storage::bucket::{BucketConfig, BucketUrl};
+    use eyrie_object_storage::crypto::Identities;
+    use eyrie_object_storage::progress::Event;
 
     use super::*;
     use crate::Unguarded;
+    use crate::archive::pin::PinFile;
 
     const POINT: (TimelineId, Revision) = (TimelineId(1), Revision(7));
 
@@ -446,6 +452,37 @@ mod tests {
         archive.hold_all(&[POINT], &Reporter::none()).await;
         assert_eq!(std::fs::read_dir(folder.path().join(FOLDER)).unwrap().count(), 1);
         archive.release_holds().await;
+    }
+
+    #[tokio::test]
+    async fn a_read_after_a_release_holds_its_point_again() {
+        let (_folder, bucket) = open_folder();
+        let opened = Opened { source: Source::default(), sealed_to: Vec::new(), program: None };
+        catalog::Writer::open(&bucket, &opened, &catalog::OpenOptions::default()).await.unwrap();
+        let files = Archive::of(&bucket).holding_at_once().hold(POINT).await;
+        files.release_holds().await;
+        assert!(!bucket.has_any(FOLDER).await.unwrap());
+
+        files.open_range(&names::record(Seq(1)), 0..1).await.unwrap();
+        assert!(bucket.has_any(&name_of(POINT, "")).await.unwrap());
+    }
+
+    #[tokio::test]
+    async fn a_hold_compares_the_catalog_with_the_pin_if_no_reading_did() {
+        let (folder, bucket) = open_folder();
+        let state = tempfile::tempdir().unwrap();
+        let pin = Some(PinFile::of(state.path(), &bucket));
+        let opened = Opened { source: Source::default(), sealed_to: Vec::new(), program: None };
+        let options = catalog::OpenOptions { pin: pin.clone(), take_over: true, ..catalog::OpenOptions::default() };
+        catalog::Writer::open(&bucket, &opened, &options).await.unwrap();
+        catalog::Writer::open(&bucket, &opened, &options).await.unwrap();
+        std::fs::remove_file(folder.path().join(names::record(Seq(2)).as_str())).unwrap();
+
+        let events = Arc::new(Mutex::new(Vec::new()));
+        let received = events.clone();
+        let reporter = Reporter::new(move |event| lock(&events).push(event));
+        Archive::new(bucket, &Identities::default(), pin).reporting_to(reporter).hold(POINT).await;
+        assert!(matches!(lock(&received)[..], [Event::Warning(_)]), "{received:?}");
     }
 
     #[tokio::test]
