@@ -19,7 +19,7 @@ pub fn commit() -> &'static str {
     COMMIT.get().copied().unwrap_or("unknown")
 }
 
-/// How stored files name the program that wrote them, such as `eyrie 0.2.0 (1a2b3c4d5e6f)`.
+/// How stored files name the program that wrote them, such as `eyrie 0.3.0 (1a2b3c4d5e6f)`.
 pub fn name() -> String {
     format!("eyrie {VERSION} ({})", commit())
 }
