@@ -54,13 +54,13 @@ impl Error {
     /// Creates an error with the advice of its kind.
     pub(crate) fn new(kind: ErrorKind, what: impl Into<String>) -> Self {
         let next = match kind {
-            ErrorKind::Newer => Some("use that newer version of eyrie".into()),
+            ErrorKind::Newer => Some("use the newer version of eyrie".into()),
             ErrorKind::NoBeginning => Some(Cow::Owned(format!(
-                "in a bucket with versions, add --as-of with an earlier time; otherwise restore the catalog files from a \
-                 copy of the bucket, or run `{}`",
+                "if the bucket has versioning, pass --as-of with an earlier time. Otherwise restore the catalog files \
+                 from a copy of the bucket, or run `{}`",
                 command!("rebuild --dry-run")
             ))),
-            ErrorKind::TakenOver => Some("only one writer may be active: stop one of the two".into()),
+            ErrorKind::TakenOver => Some("only one writer may be active: stop one of the two writers".into()),
             ErrorKind::Occupied => Some("restore into an empty bucket or under another root path".into()),
             _ => None,
         };

@@ -142,7 +142,7 @@ impl FromStr for Label {
 
         let is_revision = text.strip_prefix("revision").is_some_and(|rest| rest.bytes().all(|b| b.is_ascii_digit()));
         if is_revision || RESERVED.iter().any(|word| word.eq_ignore_ascii_case(text)) {
-            return Err(invalid("this word means a point in time already"));
+            return Err(invalid("this word is reserved for a point in time"));
         }
         Ok(Self::of_bytes(text.as_bytes()))
     }

@@ -113,8 +113,8 @@ impl fmt::Display for SourceLoss {
                 write!(f, "only {has} of Milvus's collections, but {before} has {had}")
             }
             LostData::OtherCollections => write!(f, "none of the collections that {before} has"),
-            LostData::Milvus => write!(f, "no Milvus, but {before} has one"),
-            LostData::Keys { had: 0 } => write!(f, "no keys, but some were written up to {before}"),
+            LostData::Milvus => write!(f, "no Milvus, but {before} has a Milvus"),
+            LostData::Keys { had: 0 } => write!(f, "no keys, but keys were written up to {before}"),
             LostData::Keys { had } => {
                 write!(f, "few or no keys, but timeline {} had {had}, up to {before}", self.timeline)
             }

@@ -117,12 +117,15 @@ impl fmt::Display for PointNote {
             Self::Unverified => f.write_str("this snapshot chain has not been verified yet"),
             Self::ClockSetBack(revision) => write!(
                 f,
-                "the writer's clock was set back at revision {revision}: near it, select the point in time by revision, \
-                 not by time"
+                "the writer's clock was set back at revision {revision}: near this revision, select the point in time \
+                 by revision, not by time"
             ),
             Self::TimelineEnded(id) => write!(f, "timeline {id} ended when timeline {} began", id.0 + 1),
             Self::OtherTimeline(other, revision) => {
-                write!(f, "timeline {other} has a revision {revision}, too: --timeline {other}")
+                write!(
+                    f,
+                    "timeline {other} also has a revision {revision}; to select that one, pass --timeline {other}"
+                )
             }
         }
     }
@@ -194,7 +197,8 @@ fn lost(cause: &Cause, before: Option<RevisionPoint>, after: Option<RevisionPoin
 
 fn incomplete(lack: &MissingData, before: Option<RevisionPoint>, after: Option<RevisionPoint>) -> Error {
     let nearest = nearest(&before, &after);
-    let what = format!("this point in time cannot be restored completely: {lack}. Nearest that can: {nearest}");
+    let what =
+        format!("this point in time cannot be restored completely: {lack}. Nearest complete points in time: {nearest}");
     Error::new(ErrorKind::ObjectsMissing, what).advise(format!(
         "restore everything else with --partial; or choose another point in time ({}); or, if Milvus's bucket is \
          intact, use --metadata-only",
@@ -262,7 +266,7 @@ impl Catalog {
         }
         Err(Error::new(
             ErrorKind::NotRestorable,
-            format!("{number} looks like the Unix time of {time}, and is no revision of this archive"),
+            format!("{number} looks like the Unix time of {time}, and is not a revision of this archive"),
         )
         .advise(format!("for that time, write @{number} or {time}")))
     }
@@ -316,7 +320,7 @@ impl Catalog {
             let Held { timeline, .. } = self.required_hold(label)?;
             if ask.timeline.is_some_and(|asked| asked != timeline) {
                 let what = format!("the hold {label} belongs to timeline {timeline}");
-                return Err(Error::new(ErrorKind::NotRestorable, what).advise("leave out --timeline"));
+                return Err(Error::new(ErrorKind::NotRestorable, what).advise("remove --timeline"));
             }
             return self.required_timeline(timeline);
         }

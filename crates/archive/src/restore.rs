@@ -115,15 +115,15 @@ fn lost_by_time(target: &RecoveryPoint) -> Vec<String> {
     if let Some(given) = target.gives_up {
         let until = given.to.at_ms.map_or(String::new(), |at| format!(" (until {at})"));
         let why = match target.outage {
-            Some(outage) => format!("those up to {} may be older than the requested time", outage.until),
+            Some(outage) => format!("the revisions up to {} may be older than the requested time", outage.until),
             None => "newer than the selected point in time".into(),
         };
         lost.push(format!("revisions {} to {}{until}: {why}", given.from, given.to.revision));
     }
     if let Some(known) = target.known_until_ms {
         let why = match target.later_timeline {
-            Some(_) => format!("timeline {} is complete only up to that time", target.timeline),
-            None => "the archive is complete only up to that time".into(),
+            Some(_) => format!("the backup of timeline {} ends at that time", target.timeline),
+            None => "the backup ends at that time".into(),
         };
         lost.push(format!("changes after {known}: {why}"));
     }

@@ -112,7 +112,10 @@ impl fmt::Display for Verdict {
             (Some(cause), _) => write!(f, "cannot be restored: {cause}"),
             (None, None) => match &self.rows {
                 Some(RowVerdict::Gap { cause }) => {
-                    write!(f, "can be restored, but without all writes that Milvus had not flushed: {cause}")
+                    write!(
+                        f,
+                        "can be restored, but the archive does not have all writes that Milvus had not flushed: {cause}"
+                    )
                 }
                 _ => f.write_str("can be restored completely"),
             },

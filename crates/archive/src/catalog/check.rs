@@ -102,7 +102,7 @@ pub enum Fault {
         last: Revision,
     },
     /// A referenced record does not exist or has another type.
-    #[error("the record references record {0}, which does not exist or has another type")]
+    #[error("the record references record {0}, which does not exist or has a different type")]
     Unknown(Seq),
     /// The claimed progress exceeds the archived revisions.
     #[error("the record claims revision {claimed}, but the newest archived revision is {held}")]

@@ -25,7 +25,9 @@ impl Catalog {
             return Err(Fault::InvalidValues("an inline segment does not match its size and hash"));
         }
         match &cut.rows {
-            Some(rows) if rows.file.is_some() => Err(Fault::InvalidValues("the mark beside a segment names a file")),
+            Some(rows) if rows.file.is_some() => {
+                Err(Fault::InvalidValues("the row-log mark of a segment references a file"))
+            }
             Some(rows) => self.current().rows.check_cut(rows),
             None => Ok(()),
         }

@@ -33,7 +33,7 @@ pub enum Damage {
         what: String,
     },
     /// A valid record that does not match the hash in the next one.
-    #[error("catalog record {seq} was replaced: its hash does not match the one in the next record")]
+    #[error("catalog record {seq} was replaced: its hash does not match the hash in the next record")]
     Replaced {
         /// The record.
         seq: Seq,
@@ -248,7 +248,8 @@ pub(super) fn decode_all(files: &BTreeMap<Seq, &[u8]>, damage: &mut Vec<Damage>)
 fn no_archive(pin: Option<Link>) -> Error {
     let Some(Link { seq, .. }) = pin else { return Error::new(ErrorKind::NoArchive, "there is no archive here") };
     let what = format!(
-        "there is no archive here, but its record {seq} was seen earlier: the archive was deleted, or the address is wrong"
+        "there is no archive here, but catalog record {seq} was seen here earlier: the archive was deleted, or the \
+         address is wrong"
     );
     Error::new(ErrorKind::Vanished, what)
 }

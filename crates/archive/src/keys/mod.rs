@@ -209,7 +209,9 @@ impl Catalog {
         if changed.sealed_to.is_empty()
             || self.key_state.with(&changed.keys).find_exposure(&changed.sealed_to).is_some()
         {
-            return Err(Fault::InvalidValues("no recipient is left, or a removed key knows one"));
+            return Err(Fault::InvalidValues(
+                "no recipient is left, or a removed key has the private key of a recipient",
+            ));
         }
         Ok(())
     }

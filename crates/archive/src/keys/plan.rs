@@ -69,11 +69,11 @@ impl Catalog {
     fn check_key_request(&self, keys: &KeyState, request: &KeyRequest) -> Result<(), Error> {
         if !self.is_format_2() {
             return Err(refused("this archive has format 1, which has no key rings")
-                .advise(format!("run `{}`, then this command again", command!("migrate"))));
+                .advise(format!("run `{}`, then run this command again", command!("migrate"))));
         }
         if self.replica().is_some() {
             return Err(refused("this archive is a replica")
-                .advise("change the keys of its origin; the next copy brings the change here"));
+                .advise("change the keys of the original archive; the next copy applies the change to this replica"));
         }
         if self.sealed_to.is_empty() {
             return Err(refused("new files of this archive are not encrypted")
@@ -90,7 +90,7 @@ impl Catalog {
         let named = self.named_keys(keys);
         match request.remove.iter().find(|key| !named.contains(key) && !request.configured.contains(key)) {
             Some(key) => Err(refused(format!("{key} is not a key of this archive"))
-                .advise(format!("run `{}` to see its keys", command!("keys list")))),
+                .advise(format!("run `{}` to see the archive's keys", command!("keys list")))),
             None => Ok(()),
         }
     }
@@ -117,8 +117,10 @@ impl Catalog {
 
         let has_access = add.iter().all(|key| self.named_keys(keys).contains(key));
         if !has_access && !unreadable.iter().any(|list| is_opened(&holds, list)) {
-            return Err(refused("no private key of this archive was given, so the new key could not read its files")
-                .advise(format!("add --identity FILE with the private key of {}", self.sealed_to.join(" or "))));
+            return Err(refused(
+                "no private key of this archive was given, so the new key could not read the archive's files",
+            )
+            .advise(format!("pass --identity FILE with the private key of {}", self.sealed_to.join(" or "))));
         }
 
         if holds.iter().all(|key| is_known(std::slice::from_ref(key))) {

@@ -23,11 +23,12 @@ pub fn check_stranded_copies(origin: &Catalog, replica: &Catalog) -> Result<(), 
         let Some(run) = subtract(with_copies.runs(line), elsewhere).into_iter().next() else { continue };
 
         let what = format!(
-            "it has lost a record, and a further copy would drop revisions {} to {} of timeline {}, which the origin no \
-             longer has",
+            "the replica has lost a catalog record, and another copy would remove revisions {} to {} of timeline {}, \
+             which the original archive no longer has",
             run.from, run.to, line.id
         );
-        let next = "keep it: a restore from it still gives them. Choose an empty bucket or folder for a new replica";
+        let next = "keep this replica: it can still restore these revisions. Choose an empty bucket, prefix or \
+                    directory for a new replica";
         return Err(Error::new(ErrorKind::Occupied, what).advise(next));
     }
     Ok(())
@@ -42,16 +43,20 @@ pub fn check_origin(origin: &Catalog, replica: &Catalog) -> Result<(), Error> {
     match &replica.replica {
         None if replica.is_blank() && replica.archive != origin.archive => Ok(()),
         None => refused(
-            format!("it holds archive {}, which is not a replica", replica.archive),
-            "choose an empty bucket or folder for the replica",
+            format!("the destination contains archive {}, which is not a replica", replica.archive),
+            "choose an empty bucket, prefix or directory for the replica",
         ),
         Some(known) if known.promoted.is_some() => refused(
-            format!("a backup has continued this replica, so it is an archive of its own ({})", replica.archive),
-            "make sure that only one site is in use; choose an empty bucket or folder for a new replica",
+            format!(
+                "a backup has continued this replica, so the replica is now an independent archive ({})",
+                replica.archive
+            ),
+            "make sure that only one site is in use; choose an empty bucket, prefix or directory for a new replica",
         ),
         Some(known) if known.of != origin.archive => refused(
-            format!("it is a replica of archive {}, not of archive {}", known.of, origin.archive),
-            "keep it: it may be the only copy of that archive. Choose an empty bucket or folder for a new replica",
+            format!("the destination is a replica of archive {}, not of archive {}", known.of, origin.archive),
+            "keep this replica: it may be the only copy of that archive. Choose an empty bucket, prefix or directory \
+             for a new replica",
         ),
         Some(known) => match known.position.and_then(|position| find_setback(origin, replica, position)) {
             Some(sign) => Err(set_back(&sign)),
@@ -68,17 +73,20 @@ pub fn check_pinned_record(replica: &Catalog, content: &[u8]) -> Result<(), Erro
     match position(replica) {
         // a damaged record says nothing
         Some(position) if Sha256::of(content) != position.head.sha256 && codec::decode_record(content).is_ok() => {
-            Err(set_back(&format!("its record {} is not the one that was copied", position.head.seq)))
+            Err(set_back(&format!("its record {} differs from the record that was copied", position.head.seq)))
         }
         _ => Ok(()),
     }
 }
 
 fn set_back(sign: &str) -> Error {
-    let what = format!("the origin was set back to an earlier state: {sign}. The replica has data that it has lost");
+    let what = format!(
+        "the original archive was rolled back to an earlier state: {sign}. The replica has data that the original \
+         archive has lost"
+    );
     Error::new(ErrorKind::Occupied, what).advise(
-        "put the origin's newest files back; or let the backup continue on the replica; or keep this replica, and \
-         choose an empty bucket or folder for a new one",
+        "restore the newest files of the original archive; or continue the backup on the replica; or keep this \
+         replica, and choose an empty bucket, prefix or directory for a new replica",
     )
 }
 
@@ -91,7 +99,7 @@ fn find_setback(origin: &Catalog, replica: &Catalog, position: Position) -> Opti
         let has_same_beginning =
             |theirs: &Timeline| own.id == crate::TimelineId(1) || theirs.began_at_ms == own.began_at_ms;
         let is_same = |theirs: &&Timeline| has_same_beginning(theirs) && continues(theirs, own, position);
-        let sign = || format!("its timeline {} does not continue the one that was copied", own.id);
+        let sign = || format!("its timeline {} does not continue the timeline that was copied", own.id);
         origin.timeline(own.id).filter(is_same).is_none().then(sign)
     })
 }

@@ -118,8 +118,8 @@ impl fmt::Display for KeepReason {
             Self::LeadsToTail => f.write_str("connects a kept snapshot to the kept change log"),
             Self::Young => f.write_str("younger than the minimum age"),
             Self::Locked { until_ms } => write!(f, "object lock until {until_ms}"),
-            Self::StandInDamaged => f.write_str("a newer file that replaces them is damaged"),
-            Self::NextRun => f.write_str("too many items for one run; the next run deletes it"),
+            Self::StandInDamaged => f.write_str("a newer file that replaces these files is damaged"),
+            Self::NextRun => f.write_str("too many items for one run; the next run deletes this item"),
             Self::RowsOfKeptPoint => f.write_str("Milvus had not flushed these rows at a kept point in time"),
             Self::InUse => f.write_str("still in use by an unfinished expiry"),
         }
@@ -132,7 +132,7 @@ impl fmt::Display for DeleteReason {
             Self::NoRule => "no rule keeps a snapshot of this age",
             Self::BeforeTail => "older than the kept change log",
             Self::NoBase => "cannot be restored: no full snapshot precedes it",
-            Self::Superseded => "their data was merged or repacked into newer files",
+            Self::Superseded => "the data was merged or repacked into newer files",
             Self::RowsFlushed => "no kept point in time needs these messages",
             Self::Folded => "covered by a checkpoint",
         })

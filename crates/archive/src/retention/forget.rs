@@ -48,7 +48,7 @@ pub fn plan_forget(catalog: &Catalog, timeline: TimelineId, revision: Option<Rev
         }
         Some(_) => None,
     };
-    let nothing = || Error::new(ErrorKind::NotRestorable, "the archive has nothing of this to forget");
+    let nothing = || Error::new(ErrorKind::NotRestorable, "the archive has nothing to forget for this selection");
     let expired = expired.ok_or_else(nothing)?;
 
     check_forget(catalog, &expired)?;
@@ -73,15 +73,15 @@ pub fn check_forget(catalog: &Catalog, expired: &Expired) -> Result<(), Error> {
 
     let (what, next) = if reasons.iter().any(|why| *why != KeepReason::Held) || catalog.deletes_last_chain(expired) {
         (
-            "the newest point in time, or the newest verified one, needs these files",
+            "the newest point in time, or the newest verified point in time, needs these files",
             "take a new full snapshot and verify it with --sample 5%, then run this command again".to_owned(),
         )
     } else if !reasons.is_empty() {
         (
             "a hold or a running restore needs these files",
             format!(
-                "release the hold, or wait for the restore; `{}` shows the holds. A restore that was killed counts \
-                 for another hour",
+                "release the hold, or wait for the restore; `{}` shows the holds. A restore that was killed keeps its \
+                 files for another hour",
                 command!("list")
             ),
         )

@@ -93,7 +93,7 @@ stored_as_text!(Period);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Rule {
-    /// Length of a slot; one snapshot per slot is kept.
+    /// One full snapshot is kept for each interval of this length.
     pub every: Period,
     /// How long the snapshots are kept.
     pub keep: Period,
@@ -107,14 +107,14 @@ pub struct Policy {
     pub fulls: Vec<Rule>,
     /// Number of newest verified full snapshots to keep, regardless of age.
     pub keep_last: usize,
-    /// Period in which every revision can be restored.
+    /// How long the change log is kept. Every revision in this period can be restored.
     pub tail: Period,
-    /// Minimum age for deletion, except for files replaced by merges.
+    /// Files younger than this are not deleted, except for files that a merge has replaced.
     pub min_age: Period,
-    /// Minimum age for deletion of files replaced by merges; a reader may still use them.
+    /// How long files are kept after a merge has replaced them, because a reader may still use them.
     pub superseded: Period,
-    /// If the source has lost most of its collections or keys, keep the last point in time before that until the user
-    /// sets this to `false`.
+    /// If the source has lost most of its collections or keys, keep the last point in time before the loss, until you
+    /// acknowledge the loss or set this to `false`.
     pub keep_before_loss: bool,
 }
 
@@ -182,7 +182,7 @@ impl Policy {
             return Err(invalid("keep-last is more than 10000"));
         }
         if self.tail.millis() < TAIL_MIN {
-            return Err(invalid("tail is less than 1 minute"));
+            return Err(invalid("`tail` is less than 1 minute"));
         }
         Ok(())
     }
@@ -193,9 +193,11 @@ impl fmt::Display for Policy {
         if *self == Self::keeping_all() {
             return f.write_str("none was chosen, so every point in time is kept");
         }
+        f.write_str("keep ")?;
         for rule in &self.fulls {
-            write!(f, "a full every {} for {}, ", rule.every, rule.keep)?;
+            write!(f, "a full snapshot every {} for {}, ", rule.every, rule.keep)?;
         }
-        write!(f, "the last {}, tail of {}, nothing younger than {}", self.keep_last, self.tail, self.min_age)
+        let newest = eyrie_text::plural(self.keep_last as u64, "full snapshot");
+        write!(f, "the newest {newest}, the change log for {}, and everything younger than {}", self.tail, self.min_age)
     }
 }

@@ -185,7 +185,7 @@ impl RowLog {
     fn describe_gap_after(&self, checkpoint_ms: UnixMillis) -> Option<RowGap> {
         let until_ms = self.gap_after(checkpoint_ms)?;
         let cause = format!(
-            "the queue lost messages before {until_ms} that Milvus has not flushed yet; later ones are archived"
+            "the queue lost messages before {until_ms} that Milvus has not flushed yet; later messages are archived"
         );
         Some(RowGap::Unread { cause })
     }

@@ -55,7 +55,7 @@ impl ShardResult {
         if self.shard != shard || self.archive != *catalog.archive() {
             Some("its result belongs to another archive or shard")
         } else if self.head.seq > catalog.head().seq {
-            Some("it has read a newer state than the archive has now")
+            Some("it has read a state that is newer than the archive's current state")
         } else if now.since(self.began_ms) > SHARD_AGE_MAX_MS {
             Some("it began more than a week ago")
         } else if catalog.last_repack > Some(self.head.seq) {

@@ -59,7 +59,7 @@ impl Catalog {
             Some(replica) if replica.of == copied.of && replica.promoted.is_none() => {
                 (replica.position, if replica.round == copied.round { replica.staged.len() } else { 0 })
             }
-            _ => return Err(Fault::InvalidValues("this archive is not a replica of the one that was copied")),
+            _ => return Err(Fault::InvalidValues("this archive is not a replica of the archive that was copied")),
         };
         let Some(commit) = &copied.commit else { return Ok(()) };
 
