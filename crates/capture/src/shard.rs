@@ -39,8 +39,8 @@ impl BackupJob {
         stop: &mut BoxFuture<'_, ()>,
     ) -> Result<ShardSummary> {
         let Some(milvus) = &self.milvus else {
-            return Err(invalid("--shard copies a share of Milvus's objects, but their bucket is not set")
-                .advise("set `milvus.bucket`, or add --bucket ADDRESS"));
+            return Err(invalid("--shard copies a share of Milvus's objects, but Milvus's bucket is not set")
+                .advise("set `milvus.bucket`, or pass --bucket ADDRESS"));
         };
         let (references, index, format) = tokio::select! {
             begun = self.begin_shard(options) => begun?,

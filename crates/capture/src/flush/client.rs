@@ -70,7 +70,7 @@ impl FlushClient {
         let describe = collection_id(&milvus, &collection.name);
         let id = self.call(FailureKind::Unreachable, "has not responded", describe).await?;
         if id != collection.id {
-            let cause = format!("Milvus at {} has another collection of that name, with ID {id}", milvus.place());
+            let cause = format!("Milvus at {} has a different collection with the same name (ID {id})", milvus.place());
             return Err(Failure::new(FailureKind::OtherMilvus, cause));
         }
         Ok(milvus)

@@ -84,7 +84,7 @@ impl Trouble {
         match self.failure.kind {
             FailureKind::Stalled => format!("Milvus has not finished flushing {names}"),
             FailureKind::Uncounted => {
-                format!("deletes in {names} are noticed up to {} late", duration(IDLE_CHECKPOINT_AGE_MAX_MS))
+                format!("the backup detects deletes in {names} up to {} late", duration(IDLE_CHECKPOINT_AGE_MAX_MS))
             }
             _ => format!("{names} cannot be flushed"),
         }
@@ -98,26 +98,31 @@ impl Trouble {
     /// An imperative sentence without a final full stop.
     pub fn next_step(&self) -> &'static str {
         match self.failure.kind {
-            FailureKind::Settings => "correct that file, or its setting in the section `milvus`",
+            FailureKind::Settings => "correct the file or the setting in the section `milvus`",
             FailureKind::Unreachable => {
-                "check that Milvus is running, and that `milvus.address` and the TLS settings beside it are right"
+                "check that Milvus is running, and that `milvus.address` and the TLS settings in the section `milvus` \
+                 are correct"
             }
             FailureKind::Denied => {
-                "set `milvus.user` and `milvus.password: !file PATH` (or `!env NAME`) of a user of Milvus with the \
-                 role admin, or with the privileges DescribeCollection and Flush"
+                "set `milvus.user` and `milvus.password: !file PATH` (or `!env NAME`) for a Milvus user with the role \
+                 admin, or with the privileges DescribeCollection and Flush"
             }
             FailureKind::OtherMilvus => {
-                "set `milvus.address` to the Milvus that uses this etcd; if several do, select it with `milvus.root`"
+                "set `milvus.address` to the Milvus that uses this etcd; if several Milvus instances use this etcd, \
+                 select one with `milvus.root`"
             }
-            FailureKind::Refused => "resolve this; Milvus's log has details",
-            FailureKind::TimedOut => "check that Milvus is healthy, and its setting `quotaAndLimits.flushRate`",
+            FailureKind::Refused => "fix the cause; Milvus's log has details",
+            FailureKind::TimedOut => {
+                "check that Milvus is healthy, and check Milvus's setting `quotaAndLimits.flushRate`"
+            }
             FailureKind::Stalled => {
-                "read the log of Milvus's data nodes, and check that `milvus.address` is not that of a restored copy"
+                "read the log of Milvus's data nodes, and check that `milvus.address` does not point to a restored \
+                 copy of Milvus"
             }
             FailureKind::Uncounted => {
-                "check Milvus's query nodes, and that `milvus.user` has the role admin or the privileges Query, \
-                 GetStatistics and GetLoadState (in Milvus 2.3: Load); from `milvus.max-unflushed: 80s`, no rows are \
-                 counted"
+                "check Milvus's query nodes. Check that `milvus.user` has the role admin or the privileges Query, \
+                 GetStatistics and GetLoadState (in Milvus 2.3: Load). If `milvus.max-unflushed` is 80s or more, the \
+                 backup does not count rows"
             }
         }
     }

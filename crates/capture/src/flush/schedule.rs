@@ -253,7 +253,10 @@ impl Tracked {
         // by Milvus's clock in the same keys, so that a backup that lags does not blame Milvus
         let waited_ms = self.unfinished.map_or(0, |flush| self.state.clock_ms.saturating_sub(flush.clock_ms));
         let stalled = (waited_ms > FLUSH_STALLED_AFTER_MS).then(|| {
-            let cause = format!("a checkpoint has not reached a flush of {} ago", duration_at_least(waited_ms));
+            let cause = format!(
+                "a checkpoint has not yet reached the flush that was requested {} ago",
+                duration_at_least(waited_ms)
+            );
             Failure::new(FailureKind::Stalled, cause)
         });
         let failures = [self.flushes.lasting_failure(now_ms), self.inspections.lasting_failure(now_ms), stalled];

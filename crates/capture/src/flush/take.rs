@@ -64,7 +64,7 @@ async fn take_until(
 ) -> Result<(RunSummary, FlushReport)> {
     let Some(section) = backup.config.milvus.as_ref().filter(|section| section.address.is_some()) else {
         return Err(invalid("--flush needs Milvus's bucket and address")
-            .advise("set `milvus.bucket` and `milvus.address`, or add --bucket ADDRESS --milvus-address HOST:PORT"));
+            .advise("set `milvus.bucket` and `milvus.address`, or pass --bucket ADDRESS --milvus-address HOST:PORT"));
     };
     let client = FlushClient::new(section);
     let (tail, mut commands) = commands::channel();
@@ -113,7 +113,7 @@ async fn flush_all(
         }
         if due.is_empty() && !std::mem::replace(&mut is_announced, true) {
             reporter.info(format!(
-                "waiting for the checkpoints of {}; Milvus stores that of an idle one once a minute",
+                "waiting for the checkpoints of {}; Milvus stores the checkpoint of an idle collection once a minute",
                 plural(once.remaining(), "collection")
             ));
         }
@@ -157,11 +157,11 @@ fn problem(outcome: Option<Result<Proof, Trouble>>, archived: Option<&Verdict>) 
         }
         (Some(Ok((_, revision))), Some(archived)) if archived.revision >= revision => match archived.state {
             Completeness::Complete => return None,
-            _ => format!("Milvus has flushed them, but revision {} {archived}", archived.revision),
+            _ => format!("Milvus has flushed its collections, but revision {} {archived}", archived.revision),
         },
         _ => "the command was stopped too early".into(),
     };
-    Some(FlushProblem { what, next: "resolve this, then run the same command again".into() })
+    Some(FlushProblem { what, next: "fix the cause, then run the same command again".into() })
 }
 
 #[cfg(test)]

@@ -110,17 +110,17 @@ pub(crate) async fn check_recipients(
     }
     let (keys, recipients) = (key_rings::read_state(bucket, catalog).await?, recipients.texts());
     if let Some(exposure) = keys.find_exposure(&recipients) {
-        let cause = format!("{exposure}, but it could read this backup");
+        let cause = format!("{exposure}. The removed key could read this backup");
         return Err(Error::new(ErrorKind::Config, cause).advise(advice!(
-            "replace {} in `recipients` or --recipient by its successor; `{}` shows the archive's keys",
+            "replace {} in `recipients` or --recipient with the key that succeeds it; `{}` shows the archive's keys",
             exposure.recipient.to_string(),
             command!("keys list")
         )));
     }
     for key in keys.other_readers(&recipients) {
         reporter.warn(format!(
-            "{key} is not in `recipients`, but can read this backup through a key ring; add it there, or run \
-                 `{keys}`",
+            "{key} is not in `recipients`, but can read this backup through a key ring. Add the key to `recipients`, \
+             or run `{keys}`",
             keys = command!("keys remove {}", key)
         ));
     }
@@ -132,8 +132,9 @@ pub(crate) fn check_not_in_use(catalog: &Catalog, changed: &KeysChanged) -> Resu
     let exposure = catalog.key_state().with(&changed.keys).find_exposure(catalog.sealed_to());
     let Some(exposure) = exposure.filter(|_| !is_guest(catalog.writer())) else { return Ok(()) };
     let cause = format!("the running backup still encrypts for {}, so no key was removed", exposure.recipient);
-    Err(Error::new(ErrorKind::RecordRejected, cause)
-        .advise("take that key out of its `recipients`, restart it, and run this command again"))
+    Err(Error::new(ErrorKind::RecordRejected, cause).advise(
+        "remove the key from `recipients` of the running backup, restart that backup, and run this command again",
+    ))
 }
 
 fn records(catalog: &Catalog, keys: &KeyState, recipients: &[String]) -> Vec<RecordBody> {

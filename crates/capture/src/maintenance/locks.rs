@@ -135,9 +135,12 @@ fn not_extended(error: &storage::Error) -> Error {
 }
 
 fn not_changed(files: u64) -> Error {
-    let cause = format!("the store refuses to change the locks of {}; all others were extended", plural(files, "file"));
+    let cause = format!(
+        "the object storage refuses to change the locks of {}; all other locks were extended",
+        plural(files, "file")
+    );
     Error::new(ErrorKind::Internal, cause).advise(
-        "if you have changed `object-lock.mode`, change it back, or run this daily until those locks have ended; if \
-         you have lowered `object-lock.days`, allow s3:GetObjectRetention",
+        "if you have changed `object-lock.mode`, change it back, or run this command daily until the old locks have \
+         expired. If you have lowered `object-lock.days`, allow s3:GetObjectRetention",
     )
 }

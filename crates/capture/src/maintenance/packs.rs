@@ -49,7 +49,7 @@ pub(super) fn find_contents_damage<'a>(
         Err(error) => return Some(error.cause),
     };
     let mut unlisted = objects.filter(|stored| !listed.contains(&place(stored)));
-    unlisted.next().map(|stored| format!("its table of contents lacks {}", stored.path))
+    unlisted.next().map(|stored| format!("{} is missing from the pack's table of contents", stored.path))
 }
 
 /// What identifies these objects in a pack. Their names may have another version in a replica.

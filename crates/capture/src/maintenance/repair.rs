@@ -78,10 +78,11 @@ fn check_recipients(of_catalog: &[String], configured: &[String]) -> Result<()> 
     if configured.is_empty() || is_configured {
         return Ok(());
     }
-    let cause = "no object was repaired, because the archive's catalog names other recipients than the configuration";
+    let cause = "no object was repaired, because the recipients in the archive's catalog differ from those in the \
+         configuration";
     Err(Error::new(ErrorKind::Config, cause).advise(advice!(
-        "check `{}`. If the configuration is right, take a backup, which records its recipients; then repair \
-             again",
+        "compare them with `{}`. If the configuration is correct, take a backup to record the configured recipients. \
+         Then repeat the repair",
         command!("keys list")
     )))
 }
@@ -134,7 +135,8 @@ async fn await_repairs(archive: &Archive, from: &Bucket, mut seen: Seq, damaged:
         }
     }
 
-    let failure = |object| format!("{object}: the running backup has not copied it so far; its log says why");
+    let failure =
+        |object| format!("{object}: the running backup has not copied this object yet; the backup's log shows why");
     repaired.failed = pending.into_iter().map(failure).collect();
     Ok(repaired)
 }

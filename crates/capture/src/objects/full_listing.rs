@@ -72,9 +72,10 @@ impl Mirror {
         if let Some((doubt, (count, len))) = report.as_ref().filter(|_| !self.full_listings.is_reported) {
             let delay = duration(u64::try_from((pause + took).as_millis()).unwrap_or(u64::MAX));
             let message = format!(
-                "this version of eyrie knows Milvus {}, but not this: {}. So everything below Milvus's root path is \
-                 archived, and the backup is complete. That costs {} more ({}), and a listing after each change, which \
-                 delays a point in time by up to {delay}. A newer version of eyrie may avoid that",
+                "this version of eyrie knows Milvus {}, but does not recognize the following: {}. The backup is still \
+                 complete, because it archives everything under Milvus's root path. This adds {} ({}), and a listing \
+                 of the bucket after each change. The listing delays each point in time by up to {delay}. A newer \
+                 version of eyrie may avoid this cost",
                 Release::KNOWN,
                 printable(doubt),
                 plural(*count, "object"),
@@ -93,10 +94,11 @@ impl Mirror {
         }
         let (count, len) = self.tracker.unexplained_totals().unwrap_or_default();
         let message = format!(
-            "files with the names of required objects, such as {}, lie elsewhere below Milvus's root path. So \
-             everything below it is archived, and a restore writes these objects to both places. That costs {} more \
-             ({}), and a listing after each change. If Milvus sees its local storage under another path, set \
-             milvus.settings to its configuration; otherwise a newer version of eyrie may avoid that",
+            "files with the names of required objects, such as {}, are in an unexpected place under Milvus's root \
+             path. The backup therefore archives everything under the root path, and a restore writes these objects to \
+             both places. This adds {} ({}), and a listing after each change. If Milvus sees its local storage under \
+             another path, set milvus.settings to Milvus's configuration file. Otherwise a newer version of eyrie may \
+             avoid this cost",
             printable(path),
             plural(count, "object"),
             byte_size(len),

@@ -69,7 +69,7 @@ fn describe(hole: &HoleFound) -> String {
     let revisions = match hole.to {
         Some(to) if to == hole.from => format!("revision {to}"),
         Some(to) => format!("revisions {} to {to}", hole.from),
-        None => format!("revisions from {} on", hole.from),
+        None => format!("revisions {} and later", hole.from),
     };
     let missing = MissingData::of_holes(&[(Seq::FIRST, hole)]).map(|missing| missing.to_string()).unwrap_or_default();
     format!(

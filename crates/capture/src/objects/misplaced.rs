@@ -64,8 +64,8 @@ pub(crate) async fn check_again(
         let (what, next) = (error.what(), error.next_step());
         if lost.archived {
             reporter.warn(format!(
-                "{what}. The archive has these objects. If that bucket was lost, stop Milvus, then: {restore}. \
-                     Otherwise: {next}",
+                "{what}. The archive has these objects. If Milvus's bucket was lost, stop Milvus, then run: {restore}. \
+                 Otherwise: {next}",
                 restore = command!("restore --objects-only --into-existing")
             ));
         } else if all.iter().filter(|lost| !lost.archived).count() == kept.len() && (ends || changed) {
@@ -121,7 +121,7 @@ fn check_root(milvus: &MilvusBucket, roots: &[String]) -> Result<()> {
         return Ok(());
     }
     let cause = format!(
-        "this etcd has no Milvus at `{root}`, the value of milvus.root (--milvus-root); there is one at {}",
+        "this etcd has no Milvus at `{root}`, the value of milvus.root (--milvus-root); Milvus was found at {}",
         quoted(roots)
     );
     Err(Error::new(ErrorKind::Config, cause).advise(
@@ -137,7 +137,7 @@ pub(super) async fn explain(bucket: &Bucket, references: &[References]) -> Optio
             let instead = OtherLocation::find(bucket, &sample).await;
             let setting = setting(references.objects_at());
             return Some(format!(
-                "{}: {}. Is {setting} right?",
+                "{}: {}. Is {setting} correct?",
                 sample.describe(bucket, &references.roots().root),
                 instead.describe()
             ));
@@ -150,10 +150,10 @@ fn next_for_one(milvus: &MilvusBucket, own: Option<&str>) -> String {
     let lost = "If the objects are permanently lost, remove the section `milvus` to archive only the metadata";
     match own {
         Some(own) if milvus.objects_at.is_folder() => {
-            format!("set milvus.bucket to the folder {}/{own}, which is Milvus's localStorage.path", milvus.bucket)
+            format!("set milvus.bucket to the directory {}/{own}, which is Milvus's localStorage.path", milvus.bucket)
         }
-        Some("") => "set milvus.root-path to \"\" (--bucket-root \"\"), and run again".into(),
-        Some(own) => format!("set milvus.root-path to `{own}` (--bucket-root {own}), and run again"),
+        Some("") => "set milvus.root-path to \"\" (--bucket-root \"\"), then run the same command again".into(),
+        Some(own) => format!("set milvus.root-path to `{own}` (--bucket-root {own}), then run the same command again"),
         None if milvus.objects_at.is_folder() => {
             format!("set milvus.bucket (--bucket) to Milvus's localStorage.path. {lost}")
         }
@@ -169,8 +169,9 @@ fn next_for_several(root: &str, own: Option<&str>, kept: &[References]) -> Strin
     let others = kept.iter().map(|other| &other.roots().root).filter(|other| *other != root);
     let others: Vec<&String> = others.collect();
     format!(
-        "back up each Milvus with its own configuration file and archive: in the section `milvus`, `root: {root}` with \
-         {place} (--milvus-root {root} --bucket-root {}), and in another file {} with their values",
+        "back up each Milvus with its own configuration file and archive. In the section `milvus` of this file, set \
+         `root: {root}` with {place} (--milvus-root {root} --bucket-root {}). Use a separate file with the matching \
+         values for {}",
         own.unwrap_or("PATH"),
         quoted(&others)
     )

@@ -170,14 +170,15 @@ impl Mirror {
         for root in others.into_iter().filter(|root| self.others.insert((*root).clone())) {
             let next = match milvus.root {
                 Some(_) => format!(
-                    "back it up to its own archive with `root: {root}` in the section `milvus` (--milvus-root {root})"
+                    "back up that Milvus to a separate archive, with `root: {root}` in the section `milvus` \
+                     (--milvus-root {root})"
                 ),
                 // without a configured root, all instances that exist at the start are backed up
                 None => "restart this backup".into(),
             };
             reporter.info(format!(
-                "this etcd has another Milvus at `{root}`: its keys are archived, its objects are not. To archive its \
-                 objects, too: {next}"
+                "this etcd has another Milvus at `{root}`. The keys of that Milvus are archived, but its objects are \
+                 not. To archive the objects too: {next}"
             ));
         }
     }
@@ -359,8 +360,8 @@ impl Mirror {
             Finished::ReceiptsRemoved => self.adoption = None,
             Finished::Listing(paths) => {
                 if let Err(error) = &paths {
-                    let what =
-                        "every object is read and compared, since it is not known which were written during the gap";
+                    let what = "every object is read and compared, because it is unknown which objects were \
+                                written during the gap";
                     self.messages.push(("objects", error.clone().context(what).to_string()));
                 }
                 self.tracker.compare_modified(paths.as_ref().ok());

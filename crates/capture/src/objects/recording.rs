@@ -74,9 +74,11 @@ impl Mirror {
     fn note_trouble_of_tables(&mut self) {
         let trouble = eyrie_paged::trouble();
         if let Some(cause) = trouble.as_ref().filter(|_| !self.has_table_trouble) {
-            let effect = "The backup goes on, but needs about 1 kB of memory for each object";
-            self.messages
-                .push(("objects", format!("{cause}. {effect}. Next: set `source.temp-dir` to a folder with room")));
+            let effect = "The backup continues, but needs about 1 kB of memory for each object";
+            self.messages.push((
+                "objects",
+                format!("{cause}. {effect}. Next: set `source.temp-dir` to a directory with free space"),
+            ));
         }
         self.has_table_trouble = trouble.is_some();
     }

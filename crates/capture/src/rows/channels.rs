@@ -130,7 +130,7 @@ impl Follower {
             let is_foreign = |(_, id): &(HybridTs, Vec<u8>)| compare_ids(kind, id, id).is_none();
             if channel.queue.is_none() && channel.checkpoints.iter().all(is_foreign) {
                 return Err(
-                    self.not_the_queue(kind, "does not fit Milvus's checkpoints: Milvus uses another kind of queue")
+                    self.not_the_queue(kind, "does not match Milvus's checkpoints: Milvus uses another kind of queue")
                 );
             }
 
@@ -182,7 +182,7 @@ impl Follower {
         for mark in before_restore.filter(is_same).cloned().collect::<Vec<_>>() {
             let found = self.probe(&channel.name, kind)?.find_last_read(&mark).await?;
             if found.is_some_and(|old| !old.decode().is_closing_tick()) {
-                return Err(self.not_the_queue(kind, "is the one from before the restore"));
+                return Err(self.not_the_queue(kind, "is the old queue from before the restore"));
             }
         }
 
@@ -215,8 +215,10 @@ impl Follower {
             return Ok(false);
         }
         if self.find_continuation(&channel.name, kind, &channel.id, end_time).await?.is_none() {
-            let what =
-                format!("has lost its last messages of {}, and Milvus has not written to it since", channel.name);
+            let what = format!(
+                "has lost its last messages of {}, and Milvus has not written to that channel since",
+                channel.name
+            );
             return Err(self.not_the_queue(kind, &what));
         }
         Ok(true)

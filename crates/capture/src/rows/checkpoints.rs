@@ -36,7 +36,7 @@ impl Follower {
             }
 
             let Some(newest) = find_newest_position(kind, channel) else {
-                unreadable = Some(format!("Milvus's checkpoint of {} as one of {}", mark.name, kind.setting()));
+                unreadable = Some(format!("Milvus's checkpoint of {} as a position in {}", mark.name, kind.setting()));
                 continue;
             };
             // this log says that it lacks the messages at such a checkpoint
@@ -59,8 +59,9 @@ impl Follower {
 
         let Some(what) = unreadable else { return Ok(()) };
         Err(Failure::Unproven(format!(
-            "the backup cannot read {what}. It still copies the queue, but cannot tell whether that has all writes; check \
-             that `milvus.queue` names the queue of this Milvus. If it does, upgrade Eyrie"
+            "the backup cannot read {what}. The backup still copies the queue, but cannot confirm that the copy has \
+             all writes. Check that `milvus.queue` points to the queue of this Milvus. If the setting is correct, \
+             upgrade Eyrie"
         )))
     }
 
@@ -115,7 +116,7 @@ fn find_newest_position(kind: QueueKind, channel: &PhysicalChannel) -> Option<&(
 fn describe_other_queue(read: QueueKind, used: Option<QueueKind>) -> Failure {
     let Some(used) = used else { return describe_unknown_queue().into() };
     Failure::Lost(format!(
-        "Milvus's checkpoints are in {}, and the {} that the backup has read does not lead there",
+        "Milvus's checkpoints are in {}, but the {} that the backup has read shows no switch to that queue",
         used.setting(),
         read.setting()
     ))

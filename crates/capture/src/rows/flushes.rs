@@ -38,8 +38,8 @@ impl Follower {
             return Err(Failure::Lost(cause));
         }
         Err(Failure::Unproven(format!(
-            "{cause}. Flushed rows are still archived; check that `milvus.queue` names the queue of this Milvus, and not a \
-             copy. If it does, the next insert into that collection begins a new row log"
+            "{cause}. Flushed rows are still archived. Check that `milvus.queue` points to the queue of this Milvus, \
+             and not to a copy. If the setting is correct, the next insert into that collection begins a new row log"
         )))
     }
 

@@ -135,15 +135,15 @@ enum Failure {
 impl Failure {
     fn switching(channel: &PhysicalChannel) -> Self {
         Self::Switching(format!(
-            "Milvus has not finished switching the message queue of {}; look for the cause in its log",
+            "Milvus has not finished switching the message queue of {}; check Milvus's log for the cause",
             channel.name
         ))
     }
 
     fn lost_after(mark: &ChannelMark) -> Self {
         Self::Lost(format!(
-            "the queue no longer has the messages of the channel {} after {}, which were not read yet: its retention has \
-             dropped them, or it was replaced",
+            "the queue no longer has the messages of the channel {} after {}, which the backup had not read yet: the \
+             queue's retention has deleted them, or the queue was replaced",
             mark.name, mark.complete_ms
         ))
     }

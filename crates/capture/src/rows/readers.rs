@@ -63,8 +63,8 @@ impl Follower {
 
     pub(super) fn not_the_queue(&self, kind: QueueKind, what: &str) -> Failure {
         let queue = self.located.get(&kind).unwrap_or(&self.config);
-        let next = "check that `milvus.queue` names the queue of this Milvus, and not a copy; if it does, flush its \
-                    collections";
+        let next = "check that `milvus.queue` points to the queue of this Milvus, and not to a copy. If the setting is \
+             correct, flush Milvus's collections";
         Failure::Queue(Error::new(ErrorKind::SourceConfig, format!("the queue {queue} {what}")).advise(next))
     }
 }

@@ -35,8 +35,8 @@ impl Follower {
 
         if self.log.as_ref().is_some_and(|log| log.has_unreadable) {
             self.warn_once(
-                "Milvus's queue has messages that this release cannot decode. They are archived, but a restore \
-                 leaves them out; upgrade Eyrie",
+                "Milvus's queue has messages that this release cannot decode. These messages are archived, but a \
+                 restore skips them. Upgrade Eyrie",
             );
         }
         Ok(is_confirmed)

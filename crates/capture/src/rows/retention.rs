@@ -50,8 +50,8 @@ impl QueueRetention {
             && Queue::new(&other, None)?.is_empty(&channels).await.is_ok_and(|is_empty| !is_empty)
         {
             let cause = format!(
-                "its topics are in {other}, not in {settings}: early releases of Milvus 2.6 ignore `pulsar.tenant` and \
-                 `pulsar.namespace`, so remove these from its settings"
+                "Milvus's topics are in {other}, not in {settings}: early releases of Milvus 2.6 ignore \
+                 `pulsar.tenant` and `pulsar.namespace`, so remove both from Milvus's settings"
             );
             return Err(
                 Error::new(ErrorKind::SourceConfig, cause).advise("set `namespace: public/default` in `milvus.queue`")
@@ -76,26 +76,29 @@ impl QueueRetention {
         };
         if retention.is_none() {
             return format!(
-                "{queue} has no retention: it deletes messages as soon as Milvus has read them. So the backup must never be \
-                 away, its row log can get gaps even then, and a crash of Milvus can lose the rows that it has not flushed"
+                "{queue} has no retention: it deletes messages as soon as Milvus has read them. The backup must \
+                 therefore run without interruption, and even then the row log can get gaps. A crash of Milvus can \
+                 also lose the rows that Milvus has not flushed"
             );
         }
 
         let time =
             retention.time.map(|time| format!("for {}", duration(time.as_millis().try_into().unwrap_or(u64::MAX))));
-        let bytes = retention.bytes.map(|bytes| format!("until a channel has got {} more", byte_size(bytes)));
+        let bytes = retention.bytes.map(|bytes| format!("until a channel has received another {}", byte_size(bytes)));
         match time.into_iter().chain(bytes).collect::<Vec<_>>().join(", or ") {
             limits if limits.is_empty() => {
-                format!("{queue} keeps all messages, so the backup may be away for any time")
+                format!("{queue} keeps all messages, so the backup can be down for any length of time")
             }
-            limits => format!("{queue} keeps a message {limits}, so the backup may be away that long without a gap"),
+            limits => format!(
+                "{queue} keeps a message {limits}, so the backup can be down that long without a gap in the row log"
+            ),
         }
     }
 
     /// How to make it longer.
     pub fn advise(&self) -> String {
         let command = self.queue.describe_longer_retention().unwrap_or_default();
-        let condition = if self.retention.is_ok() { "" } else { "if it is short, " };
+        let condition = if self.retention.is_ok() { "" } else { "if the retention is short, " };
         format!("{condition}raise the retention, for example with `{command}`")
     }
 }

@@ -32,9 +32,9 @@ impl Follower {
             let config = self.locate(kind)?;
             let Some(first) = self.find_first_after(&mark, kind, target.time).await? else {
                 outcome = Err(Failure::Switching(format!(
-                    "Milvus began to switch its message queue at {}, and {config} has no message since; check in Milvus's \
-                     log that the switch has ended. If its new queue is elsewhere, set `milvus.queue` to it, and restart \
-                     the backup",
+                    "Milvus began to switch its message queue at {}, and {config} has received no message since. Check \
+                     in Milvus's log that the switch has finished. If the new queue is elsewhere, set `milvus.queue` \
+                     to the new queue, and restart the backup",
                     millis_of(target.time)
                 )));
                 continue;
@@ -48,7 +48,9 @@ impl Follower {
             self.searched.remove(&mark.name);
             self.checked.remove(&mark.name);
             self.readers.retain(|(of, _), _| *of != old_kind);
-            self.backup.reporter.info(format!("Milvus has switched {} to {config}; the backup follows", mark.name));
+            self.backup
+                .reporter
+                .info(format!("Milvus has switched {} to {config}; the backup now reads the new queue", mark.name));
         }
         outcome
     }
@@ -76,7 +78,7 @@ impl Follower {
             let channel = self.positions.as_ref()?.channel(&mark.name).filter(|channel| !channel.is_switching)?;
             let used = channel.queue.filter(|used| used.kind != awaited.kind && used.time >= awaited.time)?;
             Some(format!(
-                "Milvus has switched to {}, and the rest of its earlier queue cannot be read",
+                "Milvus has switched to {}, and the rest of the old queue cannot be read",
                 used.kind?.setting()
             ))
         })

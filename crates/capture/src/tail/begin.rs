@@ -280,9 +280,9 @@ impl<'a> Run<'a> {
         if self.writer.catalog().is_rebuilt() {
             Some("the catalog was rebuilt; the earlier timelines stay as they are")
         } else if is_other {
-            Some("the source is another one, or was restored")
+            Some("the source was replaced or restored")
         } else if timeline.source.objects != source.objects {
-            Some("objects are kept, or not any more")
+            Some("the backup of Milvus's objects was turned on or off")
         } else {
             let milvus = self.backup.milvus.as_ref();
             milvus.is_some_and(|milvus| !milvus.continues(&timeline.source, &full.milvus.roots)).then_some(OTHER_MILVUS)
@@ -370,7 +370,7 @@ impl<'a> Run<'a> {
         if !catalog.is_format_2() {
             backup.reporter.warn(format!("{effect}: the archive has format 1"));
         } else if expire::has_objects_to_delete(catalog) || expire::marker::may_still_delete(backup.bucket()).await? {
-            backup.reporter.warn(format!("{effect}: an `expire` that has not ended may still delete them"));
+            backup.reporter.warn(format!("{effect}: an unfinished `expire` may still delete the shards' copies"));
         } else {
             // a run that continues an earlier one begins at an older revision than the shards have seen
             let newest = backup.source.fit_members().await?.into_iter().map(|member| member.revision).max();
@@ -383,7 +383,7 @@ impl<'a> Run<'a> {
 }
 
 /// Why a timeline begins when a Milvus appears, or when the settings select another one.
-pub(super) const OTHER_MILVUS: &str = "the objects of another Milvus are kept than before";
+pub(super) const OTHER_MILVUS: &str = "the backup now copies the objects of a different Milvus";
 
 fn describe_writer(backup: &BackupJob, source: Source) -> Opened {
     Opened { source, sealed_to: backup.seal_to.texts(), program: Some(build::name()) }
@@ -417,10 +417,10 @@ pub(crate) fn check_encryption(backup: &BackupJob, catalog: &Catalog) -> Result<
     }
     let placeholder = ["PUBLIC-KEY".to_owned()];
     let recipients = if recipients == [eyrie_archive::catalog::UNKNOWN_RECIPIENT] { &placeholder } else { recipients };
-    let cause = "the archive is encrypted, but no recipients are set, so new data would be written in clear";
+    let cause = "the archive is encrypted, but no recipients are set, so new data would be written without encryption";
     Err(Error::new(ErrorKind::Config, cause).advise(format!(
-        "add `recipients: [{}]` to the configuration, or --recipient {}; to write without encryption from now on, add \
-         `allow-unencrypted: true` to it, or --allow-unencrypted",
+        "add `recipients: [{}]` to the configuration, or pass --recipient {}. To write without encryption from now on, \
+         set `allow-unencrypted: true`, or pass --allow-unencrypted",
         recipients.join(", "),
         recipients.join(" --recipient ")
     )))

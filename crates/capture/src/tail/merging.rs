@@ -220,10 +220,11 @@ impl Run<'_> {
         if self.merges.incomplete_since.is_none_or(|since| since.elapsed() < RESTART_DELAY) {
             return Ok(());
         }
-        let cause = "objects that a lost index file listed are missing, and it is unknown which ones. Recorded data is \
-                     safe, but the revisions since that file do not count as recoverable";
+        let cause = "an index file was lost, and some of the objects that it listed are missing. It is unknown which \
+                     objects. Recorded data is safe, but the revisions since that file do not count as recoverable";
         Err(Error::new(ErrorKind::ObjectsMissing, cause).advise(
-            "run the same command again; it checks all objects that the metadata references and copies missing ones",
+            "run the same command again; the command checks all objects that the metadata references, and copies the \
+             missing objects",
         ))
     }
 }

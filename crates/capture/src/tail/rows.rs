@@ -161,7 +161,8 @@ impl Run<'_> {
         let roots = match self.mirror.as_mut().map(|mirror| mirror.tracker().references()) {
             Some([only]) => only.roots().clone(),
             _ => {
-                let cause = "the source has several Milvus; set `milvus.root` to the one that uses `milvus.queue`";
+                let cause = "the source has several Milvus instances; set `milvus.root` to the instance that uses \
+                     `milvus.queue`";
                 return self.stop_rows(RowsStopped::new(RowStop::Failing, cause)).await;
             }
         };

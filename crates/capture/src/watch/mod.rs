@@ -91,13 +91,15 @@ pub enum SourceEvent {
 
 /// The next revision is compacted.
 pub(crate) fn compacted(last: Revision) -> Error {
-    let cause = format!("history after revision {last} was compacted before it was read");
+    let cause = format!("the source's history after revision {last} was compacted before the backup had read it");
     Error::new(ErrorKind::HistoryCompacted, cause)
 }
 
 /// Revision `last` differs from the archived one, but a compaction may be the reason.
 pub(crate) fn incomparable(last: Revision) -> Error {
-    let cause = format!("history was compacted up to revision {last}, so it cannot be compared with the archived one");
+    let cause = format!(
+        "the source's history was compacted up to revision {last}, so it cannot be compared with the archived history"
+    );
     Error::new(ErrorKind::HistoryCompacted, cause)
 }
 
@@ -110,22 +112,22 @@ pub(crate) fn skipped(last: Revision, received: Revision) -> Error {
 /// The store's revision is lower than the last one received: it was restored from an older backup.
 pub(crate) fn went_back(last: Revision) -> Error {
     let cause = format!(
-        "the store's history ends before revision {last}, which was already archived: it came back empty, or with \
-         older data"
+        "the source's history ends before revision {last}, which was already archived: the source has restarted empty, \
+         or with older data"
     );
     Error::new(ErrorKind::HistoryReplaced, cause)
 }
 
 /// The store's revision is far higher than the last one received, as after a restore.
 pub(crate) fn jumped(last: Revision, now: Revision) -> Error {
-    let cause = format!("the store's revision has jumped from {last} to {now}: the store was restored");
+    let cause = format!("the source's revision has jumped from {last} to {now}: the source was restored");
     Error::new(ErrorKind::HistoryReplaced, cause)
 }
 
 /// Revision `last` has different changes now: the store was restored and written to since.
 pub(crate) fn diverged(last: Revision) -> Error {
     let cause = format!(
-        "revision {last} of the store differs from the archived one: the store was restored and has a different \
+        "revision {last} of the source differs from the archived revision: the source was restored and has a different \
          history now"
     );
     Error::new(ErrorKind::HistoryReplaced, cause)
@@ -135,7 +137,7 @@ pub(crate) fn diverged(last: Revision) -> Error {
 pub(crate) fn other_cluster(archived: u64, now: u64) -> Error {
     let cause = match archived {
         0 => "the ID of the archived cluster was lost with the archive's first record".to_owned(),
-        _ => format!("the ID of the store's cluster changed from {archived:x} to {now:x}"),
+        _ => format!("the source's cluster ID changed from {archived:x} to {now:x}"),
     };
     Error::new(ErrorKind::HistoryReplaced, cause)
 }

@@ -49,8 +49,8 @@ use super::index_changes::{find_inconsistency, find_miscount};
 use super::requests::{self, Attempts, Request, Route};
 
 /// What to do if an archive has no retention policy.
-pub const CHOOSE_POLICY: &str = "add the section `retention` to eyrie.yaml; `retention: {}` keeps every moment for 7 days, \
-                                 and snapshots for up to 90 (docs/maintenance.md)";
+pub const CHOOSE_POLICY: &str = "add the section `retention` to eyrie.yaml; `retention: {}` keeps every point in \
+     time for 7 days, and full snapshots for up to 90 days (docs/maintenance.md)";
 
 /// How far this machine's clock may be ahead of the store's; S3 itself allows 15 minutes.
 const CLOCK_AHEAD_MAX_MS: u64 = 10 * 60 * 1000;

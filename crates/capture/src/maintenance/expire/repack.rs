@@ -154,7 +154,10 @@ impl NewPack {
         if self.objects.iter().all(|stored| intact_bytes(&bytes, stored).is_some()) {
             return Ok(());
         }
-        let cause = format!("{} was read back with another content. The old packs stay in use", names::pack(id));
+        let cause = format!(
+            "the new pack {} had different content when it was read back. The old packs stay in use",
+            names::pack(id)
+        );
         Err(Error::new(ErrorKind::Internal, cause))
     }
 }

@@ -69,8 +69,8 @@ impl Found {
             Ok(content) => Ok(Some(content)),
             Err(error) if error.kind == ErrorKind::Storage(storage::ErrorKind::NoMatchingKey) => {
                 Err(error.context(path).advise(
-                    "add --identity FILE for every private key that the archive has had; if this file's key is lost, \
-                     move the file out of the archive",
+                    "pass --identity FILE for every private key that the archive has used. If the key for this file is \
+                     lost, move the file out of the archive",
                 ))
             }
             Err(error) if is_damage(&error) => {
@@ -102,7 +102,7 @@ async fn read_full(
     .map_err(invalid)?;
     let source::LiveSummary { key_count: keys, digest, .. } = source::count_and_hash(&database).map_err(invalid)?;
     if last.as_ref().map_or(1, |last| last.revision.0).max(digest.revision) != revision.0 {
-        return Err(Error::new(ErrorKind::Damaged, "it has another revision than its name"));
+        return Err(Error::new(ErrorKind::Damaged, "the revision in the file differs from the file's name"));
     }
 
     Ok(FullTaken {
@@ -155,7 +155,7 @@ async fn read_segment(
     let plain = Plain { len: content.len() as u64, sha256: Sha256::of(&content) };
     let segment = watch::describe_segment(&revisions, plain, stored);
     let Some(segment) = segment.filter(|segment| (segment.first, segment.last) == (first, last)) else {
-        return Err(Error::new(ErrorKind::Damaged, "it has other revisions than its name"));
+        return Err(Error::new(ErrorKind::Damaged, "the revisions in the file differ from the file's name"));
     };
 
     let pause =

@@ -68,7 +68,7 @@ pub async fn prepare(archive: &Archive, config: &Config) -> Result<CatalogPlan> 
     let found = files::read_all(archive).await?;
     if found.fulls.is_empty() {
         let cause = format!("{bucket} has neither a catalog nor an intact full snapshot");
-        return Err(Error::new(ErrorKind::NoArchive, cause).advise("check the address"));
+        return Err(Error::new(ErrorKind::NoArchive, cause).advise("check the archive's address"));
     }
 
     let checkpoint = read_newest_checkpoint(bucket).await?;
@@ -146,10 +146,10 @@ async fn find_last_record(bucket: &Bucket) -> Result<Seq> {
     let is_recent = |at_ms| u128::from(UnixMillis::now().since(at_ms)) < WRITER_QUIET.as_millis();
     match catalog::read_record(bucket, last).await? {
         Some(record) if is_recent(record.at_ms) && !is_dead(&record.writer) => {
-            let cause = format!("{} still writes to the archive, and has its catalog in memory", record.writer);
+            let cause = format!("{} still writes to the archive, and has the catalog in memory", record.writer);
             Err(Error::new(ErrorKind::WriterActive, cause).advise(
-                "let it run: its next checkpoint, within 512 records, has more than a rebuild can find. If it has \
-                 ended, wait a minute",
+                "keep that backup running: within 512 records it writes a checkpoint, which contains more than a \
+                 rebuild can find. If that backup has ended, wait a minute",
             ))
         }
         _ => Ok(last),
@@ -183,8 +183,8 @@ async fn list_paths(bucket: &Bucket, folder: &str) -> Result<BTreeSet<StoredPath
 
 fn has_catalog(bucket: &Bucket) -> Error {
     Error::new(ErrorKind::Request, format!("the archive in {bucket} has a catalog that can be read")).advise(advice!(
-        "run `{}` to see whether it is damaged; if it lacks backups whose files exist, stop the backup, move \
-             the folder catalog/ out of the archive, and run this command again",
+        "run `{}` to check the catalog for damage. If backups are missing from the catalog although their files exist, \
+         stop the backup, move catalog/ out of the archive, and run this command again",
         command!("verify")
     ))
 }

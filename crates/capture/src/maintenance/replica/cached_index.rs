@@ -43,7 +43,7 @@ impl CachedIndex {
 
         let read = cached.index.len() as u64;
         if read != counted {
-            return Err(unusable_index(format!("it has {read} objects, but the catalog counts {counted}")));
+            return Err(unusable_index(format!("the index lists {read} objects, but the catalog counts {counted}")));
         }
         let up_to = catalog.pieces().last().map(|(seq, _)| seq).unwrap_or_default();
         *self = Self { first, up_to, ..cached };

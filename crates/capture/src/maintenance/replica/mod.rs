@@ -172,7 +172,7 @@ impl Copier {
 
     /// Records all files that the replica has lost, so that the next round copies them again.
     async fn record_lost_files(&mut self, reporter: &Reporter) -> Result<()> {
-        self.fault.iter().for_each(|fault| reporter.warn(format!("{fault}; all its files are checked now")));
+        self.fault.iter().for_each(|fault| reporter.warn(format!("{fault}; checking all files of the replica now")));
         let replica = Archive::of_writer(&self.replica, &self.options);
         let options = verify::Options { check_depth: verify::CheckDepth::Structure, ..verify::Options::default() };
         let report = verify::verify(&replica, &options, &progress::Reporter::none()).await.map_err(about_replica)?;
@@ -242,8 +242,11 @@ impl Copier {
         let lost = || reading.catalog.lost_records().next().map(|seq| format!("catalog record {seq} is lost"));
         match damage.map(ToString::to_string).or_else(lost) {
             None => Ok(reading),
-            Some(what) => Err(Error::new(ErrorKind::CatalogDamaged, format!("the origin is damaged: {what}"))
-                .advise(concat!("run `", command_name!("verify"), "` on the origin; the replica keeps what it has"))),
+            Some(what) => {
+                Err(Error::new(ErrorKind::CatalogDamaged, format!("the original archive is damaged: {what}")).advise(
+                    concat!("run `", command_name!("verify"), "` on the original archive; the replica keeps its data"),
+                ))
+            }
         }
     }
 
@@ -289,13 +292,13 @@ impl Copier {
         // a round may need a name again that is about to be deleted
         let catalog = &reading.catalog;
         if catalog.unswept().next().is_some() && is_active(catalog) && is_guest(catalog.writer()) {
-            let cause = format!("{} is applying the retention of the replica", catalog.writer());
-            return Err(Error::new(ErrorKind::WriterActive, cause).advise("wait until it has ended"));
+            let cause = format!("{} is applying the retention policy to the replica", catalog.writer());
+            return Err(Error::new(ErrorKind::WriterActive, cause).advise("wait until that process has ended"));
         }
 
         Writer::visit(&self.replica, reading, &self.options).await.map_err(|error| match error.kind {
             ErrorKind::CatalogDamaged => about_replica(error.advise(advice!(
-                "to continue despite the damage, run `{}` with --accept-damage; to see it, run `{}`",
+                "to continue despite the damage, run `{}` with --accept-damage; to see the damage, run `{}`",
                 command_name!("copy").to_owned(),
                 command!("verify")
             ))),
@@ -355,8 +358,8 @@ fn about_replica(error: Error) -> Error {
 }
 
 fn no_replica() -> Error {
-    Error::new(ErrorKind::Request, "it holds an archive that is not a replica")
-        .advise("choose an empty bucket or folder for the replica")
+    Error::new(ErrorKind::Request, "this location contains an archive that is not a replica")
+        .advise("choose an empty bucket, prefix or directory for the replica")
 }
 
 /// A replica does not copy again what its own retention has deleted.
@@ -366,7 +369,9 @@ fn find_lost_holds(replica: &Catalog) -> Vec<(Label, String)> {
         let label = hold.held.label;
         let description = match verdict.lost.as_ref()? {
             // a snapshot that has expired without a change log leaves no trace, like a lost record
-            Cause::Expired | Cause::RecordsLost => format!("the replica no longer has the point of the hold {label}"),
+            Cause::Expired | Cause::RecordsLost => {
+                format!("the replica no longer has the point in time of the hold {label}")
+            }
             Cause::Gap { .. } | Cause::Damaged { .. } => format!("in the replica, the hold {label} {verdict}"),
         };
         Some((label, description))

@@ -49,7 +49,7 @@ pub(super) async fn transfer_pack(
 
     // an error in transit must not be written back
     if own.is_some() && read_pack(to, pack).await? != own {
-        let cause = format!("{} in {to} had another content when it was read again", names::pack(pack));
+        let cause = format!("{} in {to} had different content when it was read again", names::pack(pack));
         return Err(Error::new(ErrorKind::Internal, cause).advise("run this command again"));
     }
 
@@ -106,7 +106,7 @@ fn with_contents(
 /// Makes the pack long enough for an object.
 fn grow_for(bytes: &mut Vec<u8>, stored: &Stored) -> Result<()> {
     if end_of(stored) > PACK_FILE_LEN_MAX {
-        return Err(Error::damaged(&stored.path, "its place is beyond the largest pack"));
+        return Err(Error::damaged(&stored.path, "its position in the pack exceeds the maximum size of a pack"));
     }
     bytes.resize(bytes.len().max(end_of(stored) as usize), 0);
     Ok(())

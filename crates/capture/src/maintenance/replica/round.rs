@@ -132,7 +132,7 @@ impl Round<'_> {
         if let Err(error) = self.objects.theirs.refresh(self.origin.bucket(), self.catalog).await {
             let is_replaced = error.kind == ErrorKind::IndexDamaged
                 && !index_files(&self.origin.read_catalog().await?.catalog).starts_with(&index_files(self.catalog));
-            return if is_replaced { Ok(None) } else { Err(error.context("the origin")) };
+            return if is_replaced { Ok(None) } else { Err(error.context("the original archive")) };
         }
 
         let own = self.writer.catalog();
@@ -224,8 +224,9 @@ impl Round<'_> {
         let skipped = metadata.skipped.iter();
         self.report
             .unusable
-            .extend(skipped.map(|path| format!("{path}: it is damaged in the origin, and was left out")));
-        let describe = |path| format!("{path}: it is damaged in the origin, and the replica has only a part of it");
+            .extend(skipped.map(|path| format!("{path} is damaged in the original archive, and was not copied")));
+        let describe =
+            |path| format!("{path} is damaged in the original archive, and the replica has only a part of this file");
         self.report.lacking.extend(metadata.lacking.iter().map(describe));
         Ok(())
     }

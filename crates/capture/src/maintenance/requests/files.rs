@@ -108,9 +108,11 @@ async fn await_response(bucket: &Bucket, to: &WriterId, file: &str, limit: Durat
 /// The error that a response stands for. Its commands get the flags of this process, also those in plain text.
 fn read_failure(what: String, next: String, remedy: Value) -> Error {
     if UNKNOWN_FORMAT.iter().any(|words| what.contains(words)) {
-        let cause = format!("it is an earlier release of eyrie, which cannot continue an archive of format {FORMAT}");
+        let cause = format!(
+            "the running backup is an earlier release of eyrie, which cannot continue an archive of format {FORMAT}"
+        );
         return Error::new(ErrorKind::Request, cause)
-            .advise("upgrade or stop that backup, then run this command again");
+            .advise("upgrade or stop the running backup, then run this command again");
     }
 
     let next = serde_json::from_value::<Advice>(remedy).map_or(next, |advice| advice.to_string());

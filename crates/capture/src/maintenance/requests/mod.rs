@@ -185,7 +185,7 @@ fn no_response(catalog: &Catalog, delivery: &Delivery) -> Error {
         ACCEPT_LIMIT.as_secs()
     );
     Error::new(ErrorKind::WriterActive, cause).advise(format!(
-        "if that process is paused, resume it; if it is an earlier release of eyrie, upgrade or stop it; if it has \
+        "if that process is paused, resume it. If it runs an earlier release of eyrie, upgrade or stop it. If it has \
          ended, wait {} s. Then run this command again",
         WRITER_QUIET.as_secs().saturating_sub(silent_secs)
     ))

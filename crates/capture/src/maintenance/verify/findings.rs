@@ -113,7 +113,7 @@ impl Findings {
 
         let describe = |path: &StoredPath, what: String| {
             let owner = self.other_hashes.get(path).and_then(|hash| owners.get(hash));
-            owner.map_or(what, |owner| format!("it holds the content of {owner}"))
+            owner.map_or(what, |owner| format!("it has the content of {owner}"))
         };
         for (path, what) in &mut self.wrong {
             *what = describe(path, std::mem::take(what));

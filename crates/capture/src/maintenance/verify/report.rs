@@ -9,6 +9,7 @@ use eyrie_archive::{
     StoredPath, Verdict,
 };
 use eyrie_paged::PagedList;
+use eyrie_repository::wording::plural;
 use serde::Serialize;
 
 use super::findings::Findings;
@@ -177,7 +178,8 @@ impl Report {
 
     /// Describes the files that could not be checked; `None` if there are none.
     pub fn describe_unseen(&self) -> Option<String> {
-        self.unseen.first().map(|first| format!("{} files could not be checked; first: {first}", self.unseen_files))
+        let files = plural(self.unseen_files, "file");
+        self.unseen.first().map(|first| format!("{files} could not be checked, such as {first}"))
     }
 
     /// Damaged objects, by their names at the source; at most as many as one repair copies.
@@ -251,20 +253,24 @@ impl Report {
             .map(|one| {
                 let means = match &one {
                     Damage::RolledBack { .. } | Damage::Rewritten { .. } => {
-                        "the content of later records is unknown: all newer data may be lost. Before anything is \
-                         written, look for a copy of the bucket or for older versions of its objects"
+                        "the content of later records is unknown: all newer data may be lost. Before anything writes \
+                         to the archive, search for a copy of the bucket, or for older versions of the bucket's files"
                     }
                     Damage::Checkpoint { .. } => {
-                        "an older checkpoint is used instead; nothing is lost as long as that one exists"
+                        "an older checkpoint is used instead; nothing is lost as long as the older checkpoint exists"
                     }
                     Damage::Missing { to: Seq::FIRST, .. } | Damage::Changed { seq: Seq::FIRST, .. } => {
-                        "nothing is lost, since the first record names no file"
+                        "nothing is lost, since the first record references no file"
                     }
                     _ if one.place() < begins => {
-                        "restores begin at a later checkpoint, which has this record's content unless it was damaged \
-                         before. The finding stays until a retention policy removes that record"
+                        "restores begin at a later checkpoint, which includes this record's content, unless the record \
+                         was damaged before that checkpoint. This finding stays until a retention policy removes the \
+                         record"
                     }
-                    _ => "the content of this record is unknown: a snapshot or change log that it named cannot be used",
+                    _ => {
+                        "the content of this record is unknown: a snapshot or change log that the record referenced \
+                         cannot be used"
+                    }
                 };
                 CatalogFinding { what: one.to_string(), means: means.into() }
             })
@@ -327,15 +333,18 @@ impl Finding {
         let Loss { metadata, objects } = &self.loss;
         match (&self.is, metadata.is_empty(), objects.is_empty()) {
             (Part::Index, _, true) => {
-                "no revision needs it; retention deletes no objects until the index is rebuilt".into()
+                "no revision needs this file; retention deletes no objects until the index is rebuilt".into()
             }
             (Part::Index, ..) => format!("until the index is rebuilt, the objects of {} are unknown", ranges(objects)),
             (Part::Object(_), _, true) => "it is unknown which revisions need this object".into(),
             (Part::Object(_), ..) => format!("needed by {}", ranges(objects)),
-            (Part::Pack, ..) => "no revision needs the table of contents; a rebuild of the object index would".into(),
+            (Part::Pack, ..) => {
+                "no revision needs the table of contents; only a rebuild of the object index needs it".into()
+            }
             (Part::Rows(from, to), ..) => {
                 format!(
-                    "the writes from {from} to {to} are missing in points in time at which Milvus had not flushed them"
+                    "the writes from {from} to {to} are missing from each point in time at which Milvus had not \
+                     flushed them yet"
                 )
             }
             (_, true, _) => "no revision is lost: other files contain the same data".into(),
@@ -348,7 +357,7 @@ fn ranges(uses: &[ReferencedRange]) -> String {
     let one = |one: &ReferencedRange| match one.to {
         Some(to) if to == one.from => format!("revision {} of timeline {}", to, one.timeline),
         Some(to) => format!("revisions {} to {} of timeline {}", one.from, to, one.timeline),
-        None => format!("revisions from {} on of timeline {}", one.from, one.timeline),
+        None => format!("revisions {} and later of timeline {}", one.from, one.timeline),
     };
     uses.iter().map(one).collect::<Vec<_>>().join(", ")
 }

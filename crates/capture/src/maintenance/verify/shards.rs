@@ -96,12 +96,12 @@ fn incomplete(catalog: &Catalog, count: u32, faults: &[(Shard, &str)]) -> Error 
     let last = catalog.verifications().iter().rfind(|past| past.what.depth == Depth::Data);
     if has_no_result && let Some(last) = last {
         let cause = format!(
-            "there is nothing to finish: none of {count} shards has been run since the last verification of all \
-             data was recorded, at {}",
+            "there is nothing to finish: none of the {count} shards has run since the last verification of all data \
+             was recorded, at {}",
             last.at_ms
         );
         return Error::new(ErrorKind::Request, cause).advise(advice!(
-            "`{}` shows what can be restored. To verify again, run `{}` for each I, then this command",
+            "`{}` shows what can be restored. To verify again, run `{}` for each I, then run this command",
             command!("list"),
             command
         ));
@@ -114,7 +114,8 @@ fn incomplete(catalog: &Catalog, count: u32, faults: &[(Shard, &str)]) -> Error 
         faults.len(),
         shown.join("; ")
     );
-    Error::new(ErrorKind::Request, cause).advise(advice!("run `{}` for these, then this command again", command))
+    Error::new(ErrorKind::Request, cause)
+        .advise(advice!("run `{}` for each incomplete shard, then run this command again", command))
 }
 
 /// Withdraws the results after they were recorded, so that no later verification counts them again.
@@ -145,8 +146,8 @@ async fn read_result(bucket: &Bucket, catalog: &Catalog, shard: Shard) -> Result
     let record = catalog::read_file(bucket, &names::record(result.head.seq), RECORD_BYTES_MAX as u64).await?;
     Ok(match record {
         Some(record) if Sha256::of(&record) == result.head.sha256 => Ok(result),
-        Some(_) => Err("it has read another history of the archive"),
-        None => Err("the record of the state that it has read no longer exists"),
+        Some(_) => Err("it has read a different history of the archive"),
+        None => Err("the catalog record that the shard started from no longer exists"),
     })
 }
 

@@ -127,7 +127,8 @@ impl Mirror {
             Err(error) => {
                 let (cause, next) = (error.what(), error.next_step());
                 adoption.reporter.warn(format!(
-                    "{what}, so this backup copies all objects itself: {cause}. To use them, stop it, and {next}"
+                    "{what}, so this backup copies all objects itself: {cause}. To use the shards' copies, stop this \
+                     backup, and {next}"
                 ));
                 adoption.stage = Stage::Adopting(Box::default());
             }
@@ -267,8 +268,8 @@ fn report_shards(AdoptionSummary { count, incomplete, .. }: &AdoptionSummary, re
     let named: Vec<String> = incomplete.iter().take(SHARDS_NAMED_MAX).map(|at| format!("{at}/{count}")).collect();
     let more = if incomplete.len() > named.len() { " and more" } else { "" };
     reporter.warn(format!(
-        "{state}; not complete: {}{more}. This backup copies what they have not. If that takes too long, stop it, \
-         run those shards, and start it again",
+        "{state}; not complete: {}{more}. This backup copies the remaining objects itself. If that takes too long, \
+         stop the backup, run the incomplete shards, and start the backup again",
         named.join(", ")
     ));
 }
@@ -280,7 +281,7 @@ fn report_unusable(confirmed: &Confirmed, files: &[ReceiptFile], sealed_to: &[St
         (foreign.count() as u64, "receipt", "for other recipients"),
         (confirmed.damaged_receipts, "receipt", "with damage"),
         (confirmed.damaged_copies, "object", "with a missing or changed file in the archive"),
-        (confirmed.outdated_copies, "object", "with another time, tag or size in Milvus's bucket"),
+        (confirmed.outdated_copies, "object", "with a different time, tag or size in Milvus's bucket"),
     ];
     let reasons = reasons.iter().filter(|(count, ..)| *count > 0);
     let reasons: Vec<String> = reasons.map(|(count, noun, why)| format!("{} {why}", plural(*count, noun))).collect();
@@ -289,8 +290,8 @@ fn report_unusable(confirmed: &Confirmed, files: &[ReceiptFile], sealed_to: &[St
     }
     if has_clear {
         reporter.warn(format!(
-            "a shard has stored objects without encryption. They stay readable in the archive's bucket until \
-                 `{expire}` deletes them as orphans, while no backup is running",
+            "a shard has stored objects without encryption. These objects stay readable in the archive's bucket until \
+             `{expire}` deletes them as orphans, while no backup is running",
             expire = command!("expire")
         ));
     }

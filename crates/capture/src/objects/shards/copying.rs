@@ -129,7 +129,8 @@ impl ShardJob<'_> {
         let mut files = receipts::list(self.archive.bucket()).await?;
         if let Some(other) = files.iter().find(|file| !file.name.is_sealed_to(&sealed_to)) {
             self.reporter.warn(format!(
-                "shard {} has used other recipients. The final step adopts only copies for its own recipients",
+                "shard {} has used different recipients. The final step adopts only the copies that are encrypted for \
+                 the final step's recipients",
                 other.name.shard
             ));
         }
@@ -294,7 +295,7 @@ impl Copying<'_> {
         match check_archive(self.job.archive).await {
             Err(error) if matches!(error.kind, ErrorKind::Request | ErrorKind::WriterActive) => {
                 let cause = "a backup has begun in this archive, so this shard has stopped";
-                let next = "nothing is needed: that backup copies the remaining objects itself";
+                let next = "no action is needed: the running backup copies the remaining objects itself";
                 Err(Error::new(ErrorKind::TakenOver, cause).advise(next))
             }
             _ => Ok(()),

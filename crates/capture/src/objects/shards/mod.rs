@@ -47,14 +47,15 @@ pub(crate) async fn check_archive(opened: &Archive) -> Result<Option<Catalog>> {
         reading => reading?.whole_but_checkpoints()?,
     };
     if has_first_backup(&catalog) {
-        let cause = format!("--shard is for the first backup, and {archive} has one");
+        let cause = format!("--shard is only for the first backup, and {archive} already has a backup");
         return Err(Error::new(ErrorKind::Request, cause).advise("run this command once, without --shard"));
     }
     if !catalog.is_format_2() {
         let cause = format!("--shard needs an archive of format 2 or later, and {archive} has format 1");
         return Err(Error::new(ErrorKind::Request, cause).advise(Remedy::Migrate));
     }
-    let next = "that backup copies the objects itself. To use shards, stop it, wait a minute, and run them again";
+    let next = "the running backup copies the objects itself. To use shards, stop that backup, wait a minute, and \
+                run the shards again";
     catalog::check_inactive(&catalog).map_err(|error| error.advise(next))?;
     Ok(Some(catalog))
 }
@@ -71,10 +72,11 @@ pub(crate) async fn check_encryption(archive: &Bucket, seal_to: &Recipients) -> 
         return Ok(());
     };
     let cause = format!(
-        "shard {} has encrypted its objects, but no recipients are set, so new data would be written in clear",
+        "shard {} has encrypted its objects, but no recipients are set, so new data would be written without \
+         encryption",
         sealed.name.shard
     );
     Err(Error::new(ErrorKind::Config, cause).advise(
-        "use the same `recipients` or --recipient as that shard; to write without encryption, add --allow-unencrypted",
+        "use the same `recipients` or --recipient as that shard; to allow unencrypted data, pass --allow-unencrypted",
     ))
 }
