@@ -80,7 +80,7 @@ impl ErrorKind {
             | Self::WriterActive
             | Self::IndexDamaged
             | Self::NotRestorable => "Nothing was changed",
-            Self::UnsupportedLayout => "No full snapshot was written, because it could lack objects",
+            Self::UnsupportedLayout => "No full snapshot was written, because objects could be missing from it",
             Self::SourceConfig
             | Self::SourceUnavailable
             | Self::SourceDenied
@@ -107,31 +107,32 @@ impl ErrorKind {
             Self::SourceConfig => "correct the section `source`",
             Self::SourceUnavailable => "check that etcd is running, then run the same command again",
             Self::SourceDenied => {
-                "in the section `source`, set `user` and `password: !file PATH` (or `!env NAME`) of a user with the \
-                 role root (required for a snapshot and for watching all keys)"
+                "in the section `source`, set `user` and `password: !file PATH` (or `!env NAME`) for an etcd user with \
+                 the role root (required for a snapshot and for watching all keys)"
             }
-            Self::SourceUnusable => "resolve this (etcd's log has details), then run the same command again",
+            Self::SourceUnusable => "fix the cause (etcd's log has details), then run the same command again",
             Self::HistoryCompacted | Self::HistoryIncomplete | Self::HistoryReplaced => return Remedy::TakeSnapshot,
             Self::NoArchive => {
                 let advice = advice!(
-                    "check the address; `{}` creates a new archive. If the folder full/ is there and only catalog/ is \
-                     lost, run `{}`",
+                    "check the archive's address. To create a new archive, run `{}`. If the archive still has full/, \
+                     and only catalog/ is lost, run `{}`",
                     command!("take"),
                     command!("rebuild")
                 );
                 return advice.into();
             }
-            Self::ArchiveVanished => "check the address",
-            Self::ArchiveNewer => "use that newer version of eyrie",
+            Self::ArchiveVanished => "check the archive's address",
+            Self::ArchiveNewer => "use the newer version of eyrie",
             Self::CatalogDamaged => {
                 let advice = advice!(
-                    "run `{}`; to continue despite the damage, add --accept-damage; intact data stays usable",
+                    "run `{}` to see the damage. To continue despite the damage, pass --accept-damage; intact data \
+                     stays usable",
                     command!("verify")
                 );
                 return advice.into();
             }
-            Self::WriterActive => "wait until it has ended, or stop it",
-            Self::TakenOver => "run only one of the two",
+            Self::WriterActive => "wait until the other writer has ended, or stop that writer",
+            Self::TakenOver => "run only one of the two writers",
             Self::RecordRejected | Self::Damaged => return Remedy::Verify,
             Self::IndexDamaged => return Remedy::RepairIndex,
             Self::ObjectsMissing => return advice!("choose another point in time ({})", command!("list")).into(),
@@ -139,7 +140,7 @@ impl ErrorKind {
             Self::Unverified => {
                 "do not use this data; check the disk and memory of this machine, then restore elsewhere"
             }
-            Self::LocalFile => "resolve this, then run the same command again",
+            Self::LocalFile => "fix the cause, then run the same command again",
             Self::Internal => "run the same command again",
             Self::Storage(kind) => return kind.next_step().into(),
         };
@@ -266,10 +267,9 @@ impl From<storage::Error> for Error {
         let context = error.operation.as_ref().map(|operation| format!("cannot {operation}")).unwrap_or_default();
         let remedy: Remedy = match error.kind {
             storage::ErrorKind::NoMatchingKey | storage::ErrorKind::Identity => concat!(
-                "give the private key of a recipient, in the file that `",
+                "pass --identity FILE with the private key of a recipient. `",
                 command_name!("keygen"),
-                "` or `init` has written: with --identity, or for the agent in `agent.drill-identity` and \
-                     `console.identity`"
+                "` or `init` has written that file. For the agent, set `agent.drill-identity` and `console.identity`"
             )
             .into(),
             _ => error.next_step().into(),
@@ -370,7 +370,7 @@ mod tests {
         let newer = Error::from(eyrie_archive::index::decode_piece(b"{\"index\":99}\n").unwrap_err());
         assert_eq!(
             (newer.kind, newer.next_step().as_str()),
-            (ErrorKind::ArchiveNewer, "use that newer version of eyrie")
+            (ErrorKind::ArchiveNewer, "use the newer version of eyrie")
         );
     }
 }

@@ -55,7 +55,7 @@ impl Scratch {
             Ok(Self { path, _lock: lock, cleaner: None })
         };
         make().map_err(|cause: std::io::Error| {
-            Error::local("make a directory in", folder, format!("{cause}. Nothing was done"))
+            Error::local("create a directory in", folder, format!("{cause}. Nothing was done"))
                 .advise("choose another directory with --scratch")
         })
     }

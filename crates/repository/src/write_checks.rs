@@ -18,8 +18,8 @@ pub fn describe_write_check(check: &WriteCheck) -> String {
         _ if !check.is_of_restore() => {
             format!("Milvus's message queue has lost writes that were not flushed: at least {writes}")
         }
-        CheckState::Waiting => format!("Milvus has not yet shown that it has the {restored}"),
-        CheckState::Unknown => format!("Milvus no longer shows whether it got the {restored}"),
+        CheckState::Waiting => format!("it is not yet confirmed that Milvus has the {restored}"),
+        CheckState::Unknown => format!("it can no longer be checked whether Milvus has received the {restored}"),
         CheckState::Missing => format!("Milvus is missing {restored}, such as {writes}"),
         CheckState::Closed => format!("Milvus has the {restored}"),
     }
@@ -31,12 +31,12 @@ pub fn advise_on_write_check(check: &WriteCheck, command: impl Fn(ProposedComman
     if !check.is_of_restore() {
         let cure = match &check.point {
             Some(point) => format!(
-                "The archive has them: to get a copy of a collection as it was before the loss, run {}; to take all of Milvus \
-                 back, without later writes, run {}",
+                "The archive has these writes. To restore a copy of a collection as it was before the loss, run {}. To \
+                 restore all of Milvus, without later writes, run {}",
                 command(add_point(command!("restore --collection NAME --as NEW_NAME"), point)),
                 command(add_point(command!("recover"), point))
             ),
-            None => format!("{} shows the times to which you can go back", command(command!("history"))),
+            None => format!("{} shows the points in time that you can restore", command(command!("history"))),
         };
         return format!(
             "If Milvus has not restarted since, flush these collections now. Otherwise Milvus has lost these writes. {cure}. \
@@ -48,22 +48,22 @@ pub fn advise_on_write_check(check: &WriteCheck, command: impl Fn(ProposedComman
         Some(point) => {
             format!("run {}, which undoes all later writes", command(add_point(command!("recover"), point)))
         }
-        None => "repeat the restore from the archive that it has used".to_owned(),
+        None => "repeat the restore from the archive that the restore has used".to_owned(),
     };
     match check.state {
         CheckState::Waiting | CheckState::Closed => format!(
-            "Start Milvus on the rebuilt queue, keep the backup running, and let no client write until {} passes. If that \
-             queue is lost, {cure}",
+            "Start Milvus on the rebuilt queue, keep the backup running, and keep clients from writing until {} \
+             passes. If the rebuilt queue is lost, {cure}",
             command(command!("check"))
         ),
         CheckState::Unknown => format!(
-            "Compare Milvus's rows with the report of the restore. If they are right, run {acknowledge}. If not, stop Milvus \
-             and {cure}"
+            "Compare Milvus's rows with the report of the restore. If the rows are correct, run {acknowledge}. If not, \
+             stop Milvus and {cure}"
         ),
         CheckState::Missing => format!(
-            "Stop Milvus and {cure}. If the restore has moved an old queue aside, keep that queue: it may have the only copy of \
-             the newest writes. Milvus must then start on the rebuilt queue: check that its volume is mounted, and do not empty \
-             it. To do without these writes, run {acknowledge}"
+            "Stop Milvus and {cure}. If the restore has moved an old queue aside, keep that queue: it may have the \
+             only copy of the newest writes. Milvus must then start on the rebuilt queue: check that the queue's \
+             volume is mounted, and do not empty the queue. To accept the loss of these writes, run {acknowledge}"
         ),
     }
 }
@@ -71,11 +71,11 @@ pub fn advise_on_write_check(check: &WriteCheck, command: impl Fn(ProposedComman
 /// The warning for a restore of a timeline whose Milvus may have been missing writes.
 pub fn warn_of_missing_writes(check: &WriteCheck) -> String {
     let other = check.point.as_ref().map(|point| {
-        format!(". The point in time --timeline {} --at {} has them", point.timeline, shell_word(&point.at))
+        format!(". The point in time --timeline {} --at {} has these writes", point.timeline, shell_word(&point.at))
     });
     let what = match check.is_of_restore() {
         true => {
-            "this timeline began with a restore, and may be missing the writes which that restore had replayed".into()
+            "this timeline began with a restore, and may be missing the writes that the restore had replayed".into()
         }
         false => format!("before this point in time, {}", describe_write_check(check)),
     };

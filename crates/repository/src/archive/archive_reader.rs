@@ -284,7 +284,7 @@ pub(crate) async fn change_log_segment(
     let segment = Segment::decode(&bytes).map_err(|error| error.context(name))?;
     let (first, last) = segment.bounds();
     if (first.0, last.0) != (record.first.0, record.last.0) {
-        return Err(Error::damaged(name, "it contains other revisions"));
+        return Err(Error::damaged(name, "it contains different revisions"));
     }
     let followed_as = record.followed_as.map_or_else(|| Sha256::digest(&bytes).into(), |hash| hash.0);
     Ok((segment, followed_as))
@@ -301,7 +301,7 @@ fn is_wanted(stop: &EndBound, revised: &RevisionChanges) -> bool {
 pub fn temporary_fault(scratch: &Path, cause: &std::io::Error) -> Error {
     Error::new(ErrorKind::LocalFile, cause.to_string())
         .context(format!("cannot use a temporary file in {}", scratch.display()))
-        .advise("free disk space there, then run the same command again")
+        .advise("free disk space in that directory, then run the same command again")
 }
 
 /// A path to an open, unlinked file.

@@ -305,11 +305,13 @@ impl Writer {
             }
         }
         let cause = format!(
-            "the files of the archive in {} were deleted while it was written, so it protects nothing",
+            "the files of the archive in {} were deleted while the backup was writing, so this archive protects \
+             nothing",
             self.bucket
         );
         Err(self.stop_writing(Error::new(ErrorKind::ArchiveVanished, cause).advise(
-            "back up to a new, empty place now. In a bucket with versions, --as-of reads the archive as it was (docs/buckets.md)",
+            "back up to a new, empty location now. If the bucket has versioning, --as-of reads the archive as it was \
+             before the deletion (docs/buckets.md)",
         )))
     }
 
@@ -422,7 +424,7 @@ impl Writer {
                     | Acknowledged(_)
             );
             if has_begun && !keeps_files {
-                let cause = format!("{} expired or repaired files while this backup was silent", record.writer);
+                let cause = format!("{} expired or repaired files while this backup was inactive", record.writer);
                 return Err(self.stop_writing(Error::new(ErrorKind::Internal, cause)));
             }
         }

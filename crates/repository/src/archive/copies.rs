@@ -35,7 +35,7 @@ impl Archive {
                 match OtherCopy::open(self, config).await {
                     Ok(copy) => opened.push(copy),
                     Err(error) => {
-                        self.warn(format!("the other copy in {} does not help: {}", config.url, error.what()))
+                        self.warn(format!("the other copy in {} cannot be used: {}", config.url, error.what()))
                     }
                 }
             }

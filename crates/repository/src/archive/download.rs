@@ -18,7 +18,8 @@ use crate::limits::{PREFETCHED_FILE_LEN_MAX, PREFETCHED_LEN_MAX, UNPACK_LEN_MAX}
 use crate::{Error, Result};
 
 /// What is wrong with a file that the store has moved to an archive tier.
-pub const FROZEN: &str = "it is in an archive tier, such as Glacier, and cannot be read before it is thawed";
+pub const FROZEN: &str =
+    "it is in an archive tier, such as Glacier, and cannot be read until it is restored from that tier";
 
 /// The bucket with the first of these files in memory, as far as they are small and intact. Many are requested at once,
 /// so that a caller who reads one after another does not wait for each.
@@ -259,7 +260,7 @@ impl Check {
         }
         if !self.head.is_empty() && self.source.is_some_and(|source| is_zeroed(source.as_str(), &self.head)) {
             let cause = "Milvus's file had zeros in place of its content when it was archived";
-            return Err(Error::new(crate::ErrorKind::Damaged, cause).context(format!("{name} is of no use")));
+            return Err(Error::new(crate::ErrorKind::Damaged, cause).context(format!("{name} is unusable")));
         }
         Ok(())
     }

@@ -66,7 +66,8 @@ impl PointObjects {
     #[boxed]
     pub async fn save(&self, entry: &Entry, to: &Path) -> Result<FileHash> {
         if to.symlink_metadata().is_ok() {
-            return Err(Error::new(ErrorKind::Request, format!("{} exists", to.display())).advise("choose a new file"));
+            return Err(Error::new(ErrorKind::Request, format!("{} already exists", to.display()))
+                .advise("choose a file name that does not exist yet"));
         }
         let unfinished = to.with_file_name(format!(".eyrie-{}", ids::random_hex(4)));
         let outcome = self.write_object(entry, &unfinished).await;

@@ -51,7 +51,10 @@ impl UnusableFiles {
     pub fn advise(&self, command: impl Fn(ProposedCommand) -> String) -> String {
         let repair = command(command!("verify --repair"));
         if self.0.values().any(|fault| *fault == Fault::Frozen) {
-            format!("remove the bucket's rule that moves files to an archive tier, thaw them, and run {repair}")
+            format!(
+                "remove the bucket's rule that moves files to an archive tier, restore the files from that tier, \
+                 and run {repair}"
+            )
         } else {
             format!("find out what deletes or changes the archive's files, and run {repair}")
         }
@@ -62,7 +65,7 @@ impl fmt::Display for UnusableFiles {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "at least {} of the archive cannot be used, such as {}",
+            "at least {} in the archive cannot be used, such as {}",
             plural(self.count(), "file"),
             self.describe_first()
         )

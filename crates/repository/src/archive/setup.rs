@@ -201,8 +201,8 @@ pub fn normalize_endpoint(endpoint: &str) -> String {
 fn refuse_missing(missing: Vec<(String, String)>, mut archived: Config) -> Error {
     let (variables, titles): (Vec<String>, Vec<String>) = missing.into_iter().unzip();
     let mut next = format!(
-        "set the variables {}, or run this on a terminal without --yes to type them. If that server is lost too, first \
-         start an empty one",
+        "set {} in the environment, or run this command in a terminal without --yes and type the secrets. If a server \
+         that needs one of these secrets is lost too, first start an empty server in its place",
         variables.join(" and ")
     );
 
@@ -222,7 +222,7 @@ fn refuse_missing(missing: Vec<(String, String)>, mut archived: Config) -> Error
     }
     Error::new(
         ErrorKind::Request,
-        format!("the archive keeps no secrets, and these are missing: {}", titles.join("; ")),
+        format!("the archive does not store secrets, and these secrets are missing: {}", titles.join("; ")),
     )
     .advise(next)
 }

@@ -63,7 +63,7 @@ pub async fn check_unused(archive: &Bucket, is_shard: bool) -> Result<()> {
     if has_snapshot_file(archive).await? {
         let cause = format!("{archive} has full snapshots, but no catalog");
         return Err(Error::new(ErrorKind::CatalogDamaged, cause).advise(advice!(
-            "put the folder catalog/ back; or run `{}`; or choose an empty place for a new archive",
+            "restore the archive's catalog/ files; or run `{}`; or choose an empty location for a new archive",
             command!("rebuild")
         )));
     }
@@ -74,9 +74,10 @@ pub async fn check_unused(archive: &Bucket, is_shard: bool) -> Result<()> {
     }
     let found = futures::future::try_join_all(folders.into_iter().map(|folder| find_remains(archive, folder))).await?;
     let Some(name) = found.into_iter().flatten().next() else { return Ok(()) };
-    let cause = format!("{archive} has no catalog, but files of an archive or of a Milvus, such as {name}");
+    let cause = format!("{archive} has no catalog, but contains files of an archive or of a Milvus, such as {name}");
     Err(Error::new(ErrorKind::CatalogDamaged, cause).advise(
-        "choose an empty place for a new archive; if an interrupted `take --shard` has left these files, run that again first",
+        "choose an empty location for a new archive. If an interrupted `take --shard` has left these files, run that \
+         command again first",
     ))
 }
 

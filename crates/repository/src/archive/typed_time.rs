@@ -34,7 +34,12 @@ pub(super) enum Unclear {
 pub enum TimeError {
     #[error("`{text}` is not a point in time: use {forms}")]
     UnknownForm { text: String, forms: String },
-    #[error("clocks were changed at `{text}`: add date and UTC offset, as in {}T{}+01:00", .at.date(), .at.time())]
+    #[error(
+        "`{text}` is unclear, because the clocks were changed at that time: add the date and the UTC offset, as in \
+         {}T{}+01:00",
+        .at.date(),
+        .at.time()
+    )]
     ClocksChanged { text: String, at: NaiveDateTime },
     #[error("`{0}` is larger than any revision")]
     RevisionTooLarge(String),

@@ -18,7 +18,7 @@ pub struct AgentSection {
     pub listen: SocketAddr,
     /// Time zone of the schedules.
     pub time_zone: Zone,
-    /// Full snapshot; replaces `tail.full-every-hours`.
+    /// Takes a full snapshot. The agent uses this schedule instead of `tail.full-every-hours`.
     #[serde(deserialize_with = "full")]
     pub full: When,
     /// Checks that every file exists with its recorded length, and copies damaged objects again from the source.
@@ -33,17 +33,17 @@ pub struct AgentSection {
     /// Applies the retention policy.
     #[serde(deserialize_with = "expire")]
     pub expire: When,
-    /// Restore drill: restores the latest point in time into a temporary directory and starts a store on it. Off by
-    /// default: it needs disk space and, for an encrypted archive, the private key.
+    /// Restore drill: restores the latest point in time into a temporary directory and starts a store there. Off by
+    /// default, because a drill needs disk space and, for an encrypted archive, the private key.
     #[serde(deserialize_with = "drill")]
     pub drill: When,
-    /// Logical backup and its retention, configured in the `logical` section. Off by default.
+    /// Takes a logical backup and applies its retention, as set in the section `logical`. Off by default.
     #[serde(deserialize_with = "logical")]
     pub logical: When,
-    /// Checks Milvus's bucket against its metadata. It does not run without the section `milvus`.
+    /// Checks Milvus's bucket against Milvus's metadata. This job needs the section `milvus`.
     #[serde(deserialize_with = "bucket")]
     pub bucket: When,
-    /// Whether the job `bucket` copies damaged files back from the archive.
+    /// Whether the job `bucket` restores damaged files from the archive.
     pub heal: bool,
     /// The private key for drills and for healing: `!file /path` or `!env NAME`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -61,9 +61,9 @@ pub struct AgentSection {
     /// Percentage of objects that `verify` reads; see [`AgentSection::sampled_percent`] for the default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sample_percent: Option<u8>,
-    /// The agent reports itself unhealthy when the archive lags behind the source by more than this.
+    /// The agent reports itself unhealthy when the archive lags behind the source by more than this many seconds.
     pub healthy_lag_secs: u64,
-    /// Receivers of notifications about alarms and their ends.
+    /// Receivers of a notification when an alarm begins or ends.
     pub notify: Vec<Target>,
 }
 
@@ -90,7 +90,7 @@ pub struct ConsoleSection {
     pub enabled: bool,
     /// The console's address. Default: port 9280 on loopback, or a free port if 9280 is in use.
     pub listen: Option<SocketAddr>,
-    /// The token for reading.
+    /// The token for read-only access.
     pub read_token: Option<SecretSource>,
     /// The token for reading, and for running, pausing and cancelling jobs.
     pub admin_token: Option<SecretSource>,
@@ -98,7 +98,7 @@ pub struct ConsoleSection {
     pub cert_file: Option<PathBuf>,
     /// The private key of the certificate.
     pub key_file: Option<PathBuf>,
-    /// The private key of an encrypted archive, to show its content.
+    /// The private key of an encrypted archive, so that the console can show the archive's content.
     pub identity: Option<SecretSource>,
 }
 
@@ -166,7 +166,9 @@ impl AgentSection {
             [target.webhook.is_some(), target.webhook_from.is_some(), !target.command.is_empty()].map(usize::from)
         };
         if self.notify.iter().any(|target| ways(target).iter().sum::<usize>() != 1) {
-            return Err(invalid("each of `agent.notify` needs either `webhook`, or `webhook-from`, or `command`"));
+            return Err(invalid(
+                "each entry of `agent.notify` needs exactly one of `webhook`, `webhook-from` and `command`",
+            ));
         }
         Ok(())
     }

@@ -28,31 +28,31 @@ pub struct MilvusSection {
     /// Milvus's `minio.rootPath`; ignored for local storage.
     #[serde(default = "root_path")]
     pub root_path: String,
-    /// A file with Milvus's settings, which the archive keeps without their secrets; default: `milvus.config`.
+    /// A file with Milvus's settings. The archive keeps the settings without secrets. Default: `milvus.config`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings: Option<PathBuf>,
-    /// Milvus's release, for a point in time at which it was stopped.
+    /// Milvus's version, for a point in time at which Milvus was not running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// Small objects are stored in packs while at least this many objects wait for their copy; 0 for never.
+    /// Small objects are stored in packs while at least this many objects are waiting to be copied. 0: never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pack_from: Option<usize>,
     /// Milvus's message queue, whose messages are archived. Default: only what Milvus has flushed is archived.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queue: Option<QueueConfig>,
-    /// The agent flushes a collection whose unflushed writes reach this age. Default: it never flushes.
+    /// The agent flushes a collection whose unflushed writes reach this age. Default: the agent never flushes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_unflushed: Option<Period>,
     /// Milvus's API, for flushes and for restores of collections: `HOST:PORT`, or with TLS `https://HOST:PORT`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
-    /// A user of Milvus, if its authentication is enabled.
+    /// A Milvus user, if Milvus's authentication is enabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     /// The password of `user`: `!file /path` or `!env NAME`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<SecretSource>,
-    /// CA certificate of Milvus (PEM); default: the system's.
+    /// CA certificate of Milvus (PEM); default: the system's CA certificates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<PathBuf>,
     /// Client certificate.
@@ -159,7 +159,7 @@ impl MilvusSection {
             return Err(invalid("`milvus.max-unflushed` needs `milvus.address`, such as milvus:19530"));
         };
         if address.contains('@') {
-            return Err(invalid("`milvus.address` contains a login; use `milvus.user` and `milvus.password`"));
+            return Err(invalid("`milvus.address` contains credentials; use `milvus.user` and `milvus.password`"));
         }
         let malformed = || invalid("`milvus.address` must be HOST:PORT, or with TLS https://HOST:PORT");
         let has_tls_settings = self.ca_file.is_some() || self.cert_file.is_some() || self.server_name.is_some();
@@ -214,7 +214,7 @@ mod tests {
         assert_says!(parse("max-unflushed: 60s").unwrap_err(), "address_is_needed");
         assert_says!(parse("max-unflushed: 9s, address: milvus").unwrap_err(), "period_is_too_short", "10s");
         let login = parse("address: 'root:hunter2@milvus:19530'").unwrap_err().to_string();
-        assert_says!(login, "address_has_login");
+        assert_says!(login, "address_has_credentials");
         assert!(!login.contains("hunter2"), "{login}");
 
         for (settings, expected) in [

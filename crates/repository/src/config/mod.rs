@@ -36,10 +36,10 @@ pub struct Config {
     pub milvus: Option<MilvusSection>,
     /// The bucket of the archive.
     pub archive: BucketConfig,
-    /// The backup deletes nothing in the archive; `expire` does, with other credentials.
+    /// The backup deletes nothing in the archive. Run `expire` with separate credentials to delete.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub append_only: bool,
-    /// Further archives, to which the agent copies the archive.
+    /// Replicas: additional copies of the archive, which the agent keeps up to date.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replicas: Vec<ReplicaSection>,
     /// Public keys (`age1…`) to encrypt to. Empty: no encryption.
@@ -51,7 +51,7 @@ pub struct Config {
     /// Size and age limits of the change log.
     #[serde(default)]
     pub tail: TailSection,
-    /// The retention policy; default: the one that is stored in the archive, or else none.
+    /// The retention policy; default: the policy that is stored in the archive, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention: Option<Policy>,
     /// Logical backups, taken by the agent and shown by `list`.
@@ -75,7 +75,7 @@ pub struct SourceSection {
     /// Client URLs of etcd, preferably of all members: a list, or a comma-separated string.
     #[serde(deserialize_with = "endpoints")]
     pub endpoints: Vec<String>,
-    /// CA certificate of the servers (PEM); default: the system's.
+    /// CA certificate of the servers (PEM); default: the system's CA certificates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<PathBuf>,
     /// Client certificate.
@@ -132,9 +132,9 @@ pub struct TailSection {
     pub segment_age_ms: u64,
     /// The age at which a segment is closed while only Milvus's clock and checkpoints change.
     pub idle_age_ms: u64,
-    /// Hours between two full snapshots while the tail runs; 0: only when the change log can't be continued.
+    /// Hours between two full snapshots during continuous backup; 0: only when the change log can't be continued.
     pub full_every_hours: u64,
-    /// Read a busy source in batches from its history instead of watching it live.
+    /// Reads the changes of a busy source in batches from the source's history, instead of with a live watch.
     #[serde(alias = "strides")]
     pub batch_reads: bool,
 }

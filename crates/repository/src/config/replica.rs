@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{Config, invalid};
 use crate::Result;
 
-/// A further archive that the agent keeps up to date.
+/// An additional copy of the archive, which the agent keeps up to date.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct ReplicaSection {
@@ -18,10 +18,10 @@ pub struct ReplicaSection {
     /// The replica's retention policy; default: the policy of the archive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention: Option<Policy>,
-    /// The agent deletes nothing in the replica; `expire --replica` does, with other credentials.
+    /// The agent deletes nothing in the replica. Run `expire --replica` with separate credentials to delete.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub append_only: bool,
-    /// The pause between two copies.
+    /// The pause between two copies to the replica.
     #[serde(default = "default_interval")]
     pub every: Period,
     /// The agent raises an alarm when the replica is behind by more than this period.
@@ -46,10 +46,10 @@ impl Config {
         self.replicas.iter().find(|replica| replica.name == name).ok_or_else(|| {
             let names: Vec<&str> = self.replicas.iter().map(|replica| replica.name.as_str()).collect();
             let next = match names[..] {
-                [] => "add it to the section `replicas`, or give its address instead".to_owned(),
+                [] => "add the replica to the section `replicas`, or pass the replica's address instead".to_owned(),
                 _ => format!("use one of these names: {}", names.join(", ")),
             };
-            invalid(format!("the section `replicas` has none with the name {name}")).advise(next)
+            invalid(format!("the section `replicas` has no replica named {name}")).advise(next)
         })
     }
 
@@ -124,8 +124,10 @@ impl Config {
         let own = &replica.archive;
         let mut others = earlier.iter().map(|other| &other.archive).chain([&self.archive]);
         if others.any(|other| other.url == own.url && other.endpoint == own.endpoint) {
-            return Err(invalid("it has the address of the archive or of another replica")
-                .advise("give it an address of its own; if it is the archive now, remove it from `replicas`"));
+            return Err(invalid("its address is also the address of the archive or of another replica").advise(
+                "set a separate address for the replica. If this replica has become the archive, remove it from \
+                 `replicas`",
+            ));
         }
         if replica.max_lag <= replica.every {
             return Err(invalid("`max-lag` must be longer than `every`"));

@@ -51,7 +51,9 @@ impl When {
         match Cron::from_str(text) {
             Ok(cron) => Ok(Self { text: text.into(), cron: Some(cron) }),
             Err(error) => {
-                let cause = format!("{text:?} is not a schedule: {error}. Write for example \"0 */6 * * *\", or never");
+                let cause = format!(
+                    "{text:?} is not a schedule: {error}. Use cron syntax, such as \"0 */6 * * *\", or `never`"
+                );
                 Err(invalid(cause).caused_by(error))
             }
         }

@@ -106,9 +106,9 @@ impl Nesting {
 
         let folder = printable(self.folder.to_string_lossy().trim_end_matches('/'));
         Some(format!(
-            "Milvus 3.0.0 and 3.0.1 repeat their localStorage.path, so their rows go to {folder}/{}. If Milvus sees \
-             {folder} under another path, such as /{DEFAULT_SUBFOLDER} in a container, move these files to that path \
-             below {folder} before Milvus loads them",
+            "Milvus 3.0.0 and 3.0.1 use localStorage.path twice in a file's path, so the files with the rows go to \
+             {folder}/{}. If Milvus sees {folder} under another path, such as /{DEFAULT_SUBFOLDER} in a container, \
+             move these files to that path under {folder} before Milvus loads them",
             printable(&self.subfolder)
         ))
     }

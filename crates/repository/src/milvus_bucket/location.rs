@@ -124,20 +124,20 @@ impl OtherLocation {
     pub fn describe(&self) -> String {
         match self {
             Self { own: Some(own), .. } if own.is_empty() => {
-                "they lie at the top of the bucket, without a root path".into()
+                "the objects are at the top of the bucket, without a root path".into()
             }
-            Self { own: Some(own), .. } => format!("they lie below `{own}`"),
+            Self { own: Some(own), .. } => format!("the objects are under `{own}`"),
             Self { there: ObjectRoots { error: Some(error), .. }, .. } => {
                 format!("cannot list the bucket: {error}")
             }
             Self { there: ObjectRoots { roots, .. }, .. } if !roots.is_empty() => {
-                format!("the bucket has only objects of another Milvus, below {}", quoted(roots))
+                format!("the bucket has only objects of another Milvus, under {}", quoted(roots))
             }
             Self { there: ObjectRoots { folders, .. }, .. } if folders.is_empty() => {
-                "the bucket is empty or has no folders".into()
+                "the bucket is empty or has no prefixes".into()
             }
             Self { there: ObjectRoots { folders, .. }, .. } => {
-                format!("the bucket has no Milvus objects, only the folders {}", quoted(folders))
+                format!("the bucket has no Milvus objects, only the prefixes {}", quoted(folders))
             }
         }
     }

@@ -134,8 +134,8 @@ fn members_differ(revision: Revision, table: &str) -> Error {
          because it is unknown which member is correct"
     );
     Error::new(ErrorKind::SourceUnusable, cause).advise(
-        "find the wrong member (etcdctl endpoint hashkv --cluster), remove it and add it again with an empty data \
-         directory",
+        "find the member with the wrong data (etcdctl endpoint hashkv --cluster). Remove that member, and add it again \
+         with an empty data directory",
     )
 }
 

@@ -78,7 +78,7 @@ impl Source {
         if let Some(corrupt) = members.iter().find(|member| member.corrupt) {
             let cause = format!("the alarm CORRUPT is raised at {}. No full snapshot was written", corrupt.endpoint);
             return Err(Error::new(ErrorKind::SourceUnusable, cause)
-                .advise("etcdctl alarm list; replace that member, then etcdctl alarm disarm"));
+                .advise("run `etcdctl alarm list`, replace the corrupt member, then run `etcdctl alarm disarm`"));
         }
         if let Some(other) = members.iter().find(|member| member.cluster != members[0].cluster) {
             let cause = format!(

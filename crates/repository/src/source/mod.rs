@@ -128,7 +128,7 @@ impl Source {
         let client = config.client()?;
         let endpoints = config.endpoints.join(",");
         let client =
-            Client::new(client).await.map_err(|error| failure::of_call("log in to etcd", &endpoints, &error))?;
+            Client::new(client).await.map_err(|error| failure::of_call("authenticate the user", &endpoints, &error))?;
         let temp_dir =
             if config.temp_dir.as_os_str().is_empty() { std::env::temp_dir() } else { config.temp_dir.clone() };
         Ok(Self { client: Arc::new(client), endpoints, temp_dir })
@@ -156,7 +156,7 @@ impl Source {
     /// # Errors
     /// The login failed, or no endpoint responds.
     pub async fn log_in_again(&self) -> Result<()> {
-        self.client.log_in().await.map_err(|error| self.failed("log in to etcd", &error))
+        self.client.log_in().await.map_err(|error| self.failed("authenticate the user", &error))
     }
 
     /// The state of the source's authentication; `None` if it has no call for that, like etcd 3.4.

@@ -291,7 +291,7 @@ fn damaged(endpoint: &str, cause: &str) -> Error {
     let cause = format!("{cause}. The snapshot was discarded; the archive was not changed");
     Error::new(ErrorKind::SourceUnavailable, cause)
         .context(format!("the snapshot from {endpoint} is damaged"))
-        .advise("run the same command again; if the error returns, check that member's disk and the network")
+        .advise("run the same command again; if the error repeats, check that member's disk and the network")
 }
 
 /// A snapshot of an etcd release that can't be read.
@@ -303,7 +303,7 @@ fn unsupported(endpoint: &str, fault: &eyrie_disk::Error) -> Error {
 fn failed(doing: &str, file: impl Display, cause: impl std::error::Error + Send + Sync + 'static) -> Error {
     Error::new(ErrorKind::LocalFile, format!("{cause}. The archive was not changed"))
         .context(format!("cannot {doing} the temporary file {file}"))
-        .advise("free disk space there, or set another directory in `source.temp-dir`")
+        .advise("free disk space for the temporary file, or set another directory in `source.temp-dir`")
         .caused_by(cause)
 }
 

@@ -88,13 +88,14 @@ fn writer_active(by: &WriterId, quiet_secs: i64) -> Error {
     let (age, next) = if quiet_secs < -CLOCKS_APART_SECS {
         (
             format!("{} s ahead of this machine's clock", quiet_secs.unsigned_abs()),
-            "correct the clocks of both machines; or, if you know that this writer is dead, add --take-over".to_owned(),
+            "correct the clocks of both machines; or, if you know that this writer is dead, pass --take-over"
+                .to_owned(),
         )
     } else {
         let (quiet_secs, limit) = (quiet_secs.max(0).unsigned_abs(), WRITER_QUIET.as_secs());
         let next = format!(
-            "if this writer has ended, wait {} s more (on another machine it counts as active until then); if it is \
-             running, stop it; or, if you know that it is dead, add --take-over",
+            "if this writer has ended, wait {} s more (a writer on another machine counts as active until then). If \
+             the writer is running, stop it. If you know that the writer is dead, pass --take-over",
             limit.saturating_sub(quiet_secs)
         );
         (format!("{quiet_secs} s old"), next)

@@ -68,7 +68,8 @@ async fn list(bucket: &Bucket, prefix: &str, limit: usize) -> Result<Vec<String>
     match collect(|| bucket.list_all(prefix).take(limit).map_ok(name)).await {
         Err(error) if error.is_not_found() => Ok(Vec::new()),
         Err(error) if error.is_missing_bucket() => Err(Error::from(error).advise(
-            "check the archive's address; for a new archive, create its bucket first with the tools of its provider",
+            "check the archive's address. For a new archive, first create the bucket with your storage provider's \
+             tools",
         )),
         listed => Ok(listed?),
     }

@@ -201,23 +201,24 @@ pub(super) fn unreadable(bucket: &Bucket, cause: &eyrie_archive::Error) -> Error
     let error = Error::from(cause.clone()).context(format!("the archive in {bucket} cannot be used"));
     if cause.kind == eyrie_archive::ErrorKind::CatalogDamaged {
         return error.advise(advice!(
-            "run `{}` to see the damage; to continue despite it, run `{}`, or for a replica `{}` with that \
-                 flag; intact data stays usable",
+            "run `{}` to see the damage. To continue despite the damage, run `{}`; for a replica, run `{}` with \
+             --accept-damage. Intact data stays usable",
             command!("verify"),
             command!("take --accept-damage"),
             command_name!("copy").to_owned()
         ));
     }
     if error.kind == ErrorKind::NoArchive && bucket.is_earlier_state() {
-        return error.advise("there was no archive at that time: give --as-of a later one, or check the address");
+        return error
+            .advise("there was no archive at that time: pass a later time to --as-of, or check the archive's address");
     }
     if error.kind != ErrorKind::ArchiveVanished {
         return error;
     }
     error.advise(advice!(
-        "check the address; in a bucket with versions or Object Lock, add --as-of with a time before the loss \
-             (docs/buckets.md); if only its catalog is lost, run `{}`; if the archive was really deleted, remove {} \
-             from the folder `pins` in `state` (by default ~/.local/state/eyrie) to start a new one",
+        "check the archive's address. If the bucket has versioning or Object Lock, pass --as-of with a time before the \
+         loss (docs/buckets.md). If only the catalog is lost, run `{}`. If the archive was really deleted and you want \
+         to start a new archive, remove {} from `pins` in the directory `state` (by default ~/.local/state/eyrie)",
         command!("rebuild"),
         PinFile::name(bucket).to_string()
     ))

@@ -187,11 +187,13 @@ async fn find_last_timeline(bucket: &Bucket, catalog: &Catalog, lost_files: &[Se
 #[boxed]
 pub async fn find_omission(bucket: &Bucket, catalog: &Catalog, index: &Index) -> Result<Option<String>> {
     if let Some(seq) = catalog.lost_records().next() {
-        return Ok(Some(format!("catalog record {seq} is lost, so the object index may lack objects")));
+        return Ok(Some(format!("catalog record {seq} is lost, so objects may be missing from the object index")));
     }
     let without_record = unrecorded::find(bucket, catalog).await?;
     let files = unrecorded::read(bucket, &without_record, index).await?;
-    Ok(files.first().map(|(path, _)| format!("the record of {path} is lost, so the object index lacks its objects")))
+    Ok(files.first().map(|(path, _)| {
+        format!("the catalog record of {path} is lost, so its objects are missing from the object index")
+    }))
 }
 
 impl Reading {
@@ -210,10 +212,10 @@ impl Reading {
             text += &format!("; missing: {}", self.missing);
         }
         if self.is_count_inconclusive {
-            text += "; some of them had expired, so it cannot be told whether others are missing";
+            text += "; some objects had expired, so it is unknown whether other objects are missing";
         }
         if !self.unconfirmed.is_empty() {
-            text += &format!("; with a content that cannot be confirmed: {}", self.unconfirmed.len());
+            text += &format!("; with content that cannot be confirmed: {}", self.unconfirmed.len());
         }
         Some(format!("{text}. To see what can be restored: {list}", list = command!("list")))
     }

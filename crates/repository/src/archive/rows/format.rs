@@ -74,7 +74,10 @@ pub(super) fn decode_head(mut head: &[u8]) -> Result<Vec<RowCount>> {
         return Err(Error::new(ErrorKind::ArchiveNewer, cause));
     }
     if head.len() as u64 != u64::from(counts) * COUNT_LEN as u64 {
-        return Err(Error::new(ErrorKind::Damaged, "the head of the file has another length than it states"));
+        return Err(Error::new(
+            ErrorKind::Damaged,
+            "the length of the file's header differs from the length that the header states",
+        ));
     }
 
     let decode = |mut count: &[u8]| RowCount {
