@@ -223,7 +223,8 @@ impl WatchTask {
             } else if matches!(failure.kind, ErrorKind::SourceDenied | ErrorKind::SourceConfig) {
                 return Err(failure.into());
             }
-            self.emit(SourceEvent::ConnectionLost(error.text())).await?;
+            log::debug!("the watch of the source has ended: {}", error.wire_text());
+            self.emit(SourceEvent::ConnectionLost(failure.cause)).await?;
             self.source.client().forget().await;
             self.turn += 1;
             tokio::time::sleep(backoff.next_pause()).await;

@@ -56,7 +56,9 @@ impl Source {
         for (member, response) in members.iter().zip(futures::future::join_all(asked).await) {
             match response {
                 Ok(digest) => digests.push(digest),
-                Err(error) => not_compared.push(format!("{}: {}", member.endpoint, error.text())),
+                Err(error) => {
+                    not_compared.push(format!("{}: {}", member.endpoint, super::failure::plain_cause(&error)))
+                }
             }
         }
 

@@ -57,7 +57,7 @@ impl Source {
                 Ok(member) if members.iter().any(|other| other.id == member.id) => {}
                 Ok(member) => members.push(member),
                 Err(error) => {
-                    silent.push(format!("{}: {}", address.typed(), error.text()));
+                    silent.push(format!("{}: {}", address.typed(), failure::plain_cause(&error)));
                     last = Some(error);
                 }
             }
