@@ -28,7 +28,7 @@ pub enum Rejection {
     #[error("requests from other web sites are rejected. {}", ALLOW)]
     OtherOrigin,
     /// It is addressed to a name that another site may control.
-    #[error("requests for other hosts than localhost or a loopback address are rejected. {}", ALLOW)]
+    #[error("requests for hosts other than localhost or a loopback address are rejected. {}", ALLOW)]
     OtherHost,
 }
 

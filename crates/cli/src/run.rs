@@ -105,7 +105,7 @@ async fn prepare(
     tokio::select! {
         prepared = prepared => match prepared {
             Ok(outcome) => outcome.map_err(|why| failed(&why)),
-            Err(_) => Err(failed("the start has panicked")),
+            Err(_) => Err(failed("internal error: the startup thread panicked")),
         },
         number = next(term, int) => {
             log::info!("received signal; shutting down", "signal" = name(number));

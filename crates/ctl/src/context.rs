@@ -116,7 +116,7 @@ impl Context {
         let endpoints: Vec<String> =
             parsed.list("endpoints").iter().flat_map(|typed| eyrie_text::list(typed)).collect();
         if let Some((typed, right)) = endpoints.iter().find_map(|typed| Some((typed, eyrie_text::bracketed(typed)?))) {
-            return Err(Failure::args(format!("--endpoints: {typed}: an IPv6 address stands in brackets: {right}")));
+            return Err(Failure::args(format!("--endpoints: {typed}: an IPv6 address must be in brackets: {right}")));
         }
         let tls = Tls::read(&TlsFiles {
             cacert: parsed.text("cacert"),

@@ -298,7 +298,7 @@ pub fn refusal(path: &Path, kind: &Kind) -> Error {
         Kind::HalfDeleted { what } => wrong(&format!("contains an incomplete store: {what}"))
             .advise(format!("restore the missing files, or {RESTORE}")),
         Kind::Foreign { what } => {
-            wrong(&format!("is not a data directory of eyrie: {what}")).advise("choose another --data-dir")
+            wrong(&format!("is not a data directory of Eyrie: {what}")).advise("choose another --data-dir")
         }
     }
 }
@@ -348,7 +348,7 @@ fn inspect_nameless(path: &Path, wal_dir: Option<&Path>) -> Result<Kind, Error> 
     }
     Ok(match first_name(path, unused.as_deref())? {
         None => Kind::Empty,
-        Some(name) => Kind::Foreign { what: format!("it holds {name}") },
+        Some(name) => Kind::Foreign { what: format!("it contains {name}") },
     })
 }
 

@@ -93,11 +93,11 @@ impl ErrorKind {
             Self::LogMissing | Self::LogMismatch => format!("restore the missing *.wal files, or {RESTORE}").into(),
             Self::ForeignLog => "restore this member's own *.wal files".into(),
             Self::Poisoned => "stop this member, check the disk, then start it again".into(),
-            Self::Incomplete => "delete it, and try again on a working disk with enough space".into(),
+            Self::Incomplete => "delete the new directory, and try again on a working disk with enough space".into(),
             Self::NotImportable => "if that etcd still starts, start it, save a snapshot (etcdctl snapshot save FILE) \
-                                    and restore that one (eyrie utl snapshot restore FILE --data-dir NEW). Otherwise \
-                                    restore a backup or a snapshot of another member, or recover what is left: eyrie \
-                                    utl rescue DATA-DIR --to NEW"
+                                    and restore that snapshot (eyrie utl snapshot restore FILE --data-dir NEW). \
+                                    Otherwise restore a backup or a snapshot of another member, or recover what is \
+                                    left: eyrie utl rescue DATA-DIR --to NEW"
                 .into(),
             _ => return None,
         })

@@ -129,7 +129,9 @@ fn unreadable(text: &str) -> Error {
     let what =
         format!("this database has the storage version \"{text}\", which is not a version of etcd such as 3.6.0");
     Error::new(ErrorKind::StorageVersion, what).advise(
-        "save a new snapshot from the running etcd; one of 3.6 or later corrects this entry a few seconds after its start")
+        "save a new snapshot from the running etcd; etcd 3.6 or later corrects this entry a few seconds after its \
+         start",
+    )
 }
 
 fn newest() -> StorageVersion {

@@ -131,7 +131,7 @@ fn later_releases_are_rejected_by_name_wherever_a_file_is_opened() {
         let name = format!("written by etcd {}; Eyrie reads 3.5 to 3.7", release.strip_suffix(".0").unwrap());
         for fault in refusals(&Database::later(release)) {
             assert!(fault.contains(&name) && !fault.contains("damaged"), "{fault}");
-            assert!(!fault.contains("restore that one"), "a snapshot of it is not read either: {fault}");
+            assert!(!fault.contains("restore that snapshot"), "a snapshot of it is not read either: {fault}");
         }
     }
 }

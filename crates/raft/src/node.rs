@@ -41,10 +41,10 @@ pub struct RaftTiming {
 #[derive(Debug, thiserror::Error)]
 pub enum RaftError {
     /// The leader knows that this member has had more entries.
-    #[error("raft: the log lacks entries that this member has acknowledged")]
+    #[error("raft: the log is missing entries that this member has acknowledged")]
     LogWentBack,
     /// This member has committed entries that its leader does not have.
-    #[error("raft: the leader lacks entries that this member has committed")]
+    #[error("raft: the leader is missing entries that this member has committed")]
     AheadOfLeader,
     /// Any other inconsistency.
     #[error("raft: {0}")]

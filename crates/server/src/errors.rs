@@ -186,17 +186,19 @@ pub enum Fatal {
     Raft(#[source] RaftError),
     /// The leader knows that this member had more entries.
     #[error(
-        "this member's log lacks entries that it had acknowledged: its data directory is an old copy, or its disk has lost \
-         writes. It must not vote with it. Give it its newest directory, or replace it: etcdctl member remove ID, then \
-         etcdctl member add NAME --peer-urls=URL, and start it with an empty --data-dir and --initial-cluster-state=existing"
+        "this member's log is missing entries that the member had acknowledged: its data directory is an old copy, or \
+         its disk has lost writes. The member must not vote with this log. Start it with its newest data directory, or \
+         replace it: etcdctl member remove ID, then etcdctl member add NAME --peer-urls=URL, and start it with an \
+         empty --data-dir and --initial-cluster-state=existing"
     )]
     LogWentBack,
     /// The leader lacks entries that this member has committed.
     #[error(
-        "this member has acknowledged writes that its leader lacks: another member has started on an old copy of its data \
-         directory. Keep this directory, which may be their only copy; nothing was changed. Stop the clients. To go on with \
-         this member's data, stop the others and start it once with --force-new-cluster, which gives up what they have \
-         written since. To go on with theirs, replace this member: etcdctl member remove ID. See docs/clusters.md"
+        "this member has acknowledged writes that are missing on the leader: another member has started on an old copy \
+         of its data directory. Nothing was changed. Keep this member's data directory: it may be the only copy of \
+         those writes. Stop the clients. To continue with this member's data, stop the other members and start this \
+         member once with --force-new-cluster. That discards what the other members have written since. To continue \
+         with the other members' data, replace this member: etcdctl member remove ID. See docs/clusters.md"
     )]
     AheadOfLeader,
     /// Certificates and settings of TLS.

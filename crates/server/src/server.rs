@@ -232,7 +232,8 @@ fn log_client_urls(config: &Config) {
         }
         if config.client_tls.client_cert_auth {
             log_warn!(
-                "scheme is HTTP or unix while --client-cert-auth is enabled: clients of this URL show no certificate",
+                "scheme is HTTP or unix while --client-cert-auth is enabled: clients of this URL present no \
+                 certificate",
                 "client-url" = &address
             );
         }

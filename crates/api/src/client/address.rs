@@ -64,7 +64,7 @@ impl Address {
         };
         if port.contains(':') || (!address.starts_with('[') && host.contains(':')) {
             let right =
-                eyrie_text::bracketed(address).map(|right| format!("; an IPv6 address stands in brackets: {right}"));
+                eyrie_text::bracketed(address).map(|right| format!("; an IPv6 address must be in brackets: {right}"));
             return Err(bad(&format!("too many colons in address{}", right.unwrap_or_default())));
         }
         if port.is_empty() {
@@ -132,7 +132,7 @@ mod tests {
         assert_eq!(host_port("[::1]"), "address [::1]: missing port in address");
         assert_eq!(
             host_port("::1:2379"),
-            "address ::1:2379: too many colons in address; an IPv6 address stands in brackets: [::1]:2379"
+            "address ::1:2379: too many colons in address; an IPv6 address must be in brackets: [::1]:2379"
         );
         assert_eq!(host_port("ftp://host:1"), "address ftp://host:1: too many colons in address");
         assert_eq!(host_port("ftp://host"), "address tcp///host: unknown port");

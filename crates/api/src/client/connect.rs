@@ -34,7 +34,7 @@ pub enum ConnectError {
     Unreachable { address: Address, source: io::Error },
     #[error("{}", dial_text(.0, "i/o timeout"))]
     TimedOut(Address),
-    #[error("{0} is no name for a certificate")]
+    #[error("{0} is not a valid host name for a certificate")]
     InvalidName(String),
     #[error("authentication handshake failed: {}", handshake_text(.0))]
     Handshake(#[source] io::Error),
@@ -42,9 +42,9 @@ pub enum ConnectError {
     Transport(#[source] tonic::transport::Error),
     #[error("the connection broke: {0}")]
     Broken(#[source] io::Error),
-    #[error("that was no answer in HTTP")]
+    #[error("the response is not HTTP")]
     NotHttp,
-    #[error("no answer within {0:?}")]
+    #[error("no response within {0:?}")]
     NoResponse(Duration),
 }
 

@@ -84,12 +84,12 @@ impl CallError {
     pub fn note(&self) -> Option<&'static str> {
         match self {
             CallError::Broken(_) => Some(
-                "The connection ended before the server answered: the change may have been made, or not. Read it back \
-                 before you repeat it. (If the server wants TLS: https:// or --cacert.)",
+                "The connection ended before the server responded: the change may or may not have been made. Check the \
+                 data before you repeat the command. (If the server requires TLS, use https:// or --cacert.)",
             ),
             CallError::Status(status) if status.message().starts_with("etcdserver: request timed out") => Some(
-                "The server gave up waiting: the change may still be made. Read it back before you repeat it; if \
-                 this goes on, look at the server's disk and log.",
+                "The request timed out on the server: the change may still be made. Check the data before you repeat \
+                 the command. If this happens again, check the server's disk and log.",
             ),
             _ => None,
         }

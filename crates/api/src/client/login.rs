@@ -22,7 +22,9 @@ pub(super) async fn token(client: &Client) -> Result<Option<AsciiMetadataValue>,
     let reply = client.attempt(deadline, Call::new(request)).await.inspect_err(|error| client.failed(0, error));
     match reply.and_then(|reply| Ok(decode::<AuthenticateResponse>(reply)?)) {
         Ok(reply) => AsciiMetadataValue::try_from(reply.token).map(Some).map_err(|_| {
-            CallError::Local("the server's login token is not printable; check that the endpoint is etcd".into())
+            CallError::Local(
+                "the server's authentication token is not printable; check that the endpoint is etcd".into(),
+            )
         }),
         Err(error) if error.message() == NOT_ENABLED => Ok(None),
         Err(error) => Err(error),

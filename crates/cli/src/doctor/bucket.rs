@@ -7,7 +7,7 @@ use eyrie_repository::milvus_bucket::MilvusBucket;
 use eyrie_repository::source::{Source, SourceConfig};
 use eyrie_repository::{Error, Result};
 use eyrie_restore::live::{self, BucketReport, BucketVerdict, DamagedCollection};
-use eyrie_text::{ArchiveFlags, command};
+use eyrie_text::{ArchiveFlags, command, plural};
 
 use super::rules::{Finding, Severity};
 
@@ -50,7 +50,12 @@ impl BucketCheck {
         let report = self.result.as_ref().ok()?;
         Some(match report.verdict {
             BucketVerdict::Intact => report.lines().join("; "),
-            _ => format!("{}: {} files that revision {} needs", report.bucket, report.files_checked, report.revision),
+            _ => format!(
+                "{}: checked {} that revision {} needs",
+                report.bucket,
+                plural(report.files_checked, "file"),
+                report.revision
+            ),
         })
     }
 
@@ -75,14 +80,14 @@ impl BucketCheck {
             what,
             then: match &self.heal_flags {
                 Some(flags) => format!("These files are not lost. Move them: {}", command!("heal").on(flags)),
-                None => "These files are not lost. Use the release of Milvus that has written them.".into(),
+                None => "These files are not lost. Use the release of Milvus that wrote them.".into(),
             },
         });
         let damaged = report.damaged.iter().map(|collection| self.damaged(collection));
         let incomplete = report.unchecked.iter().map(|why| {
             let then = match report.roots.is_empty() {
                 true => "Check the endpoints or the file, and --root-path.",
-                false => "Resolve this, then run the same command again.",
+                false => "Fix this problem, then run the same command again.",
             };
             unchecked(format!("The check of Milvus's bucket is incomplete: {why}"), then.into())
         });
@@ -104,17 +109,20 @@ impl BucketCheck {
 
     fn damaged(&self, collection: &DamagedCollection) -> Finding {
         let serves = match collection.loaded && collection.cannot_load {
-            true => "If it still serves queries, it does so from memory: do not release it. ",
+            true => "If the collection still serves queries, it does so from memory: do not release the collection. ",
             false => "",
         };
         let then = match &self.heal_flags {
-            None => "Do not start Milvus on this snapshot and this bucket: its garbage collection would delete newer \
-                     files. Use a newer snapshot, or restore the objects of the same time."
+            None => "Do not start Milvus on this snapshot and this bucket: Milvus's garbage collection would delete \
+                     newer files. Use a newer snapshot, or restore the objects from the snapshot's point in time."
                 .into(),
             Some(flags) if collection.files().all(|file| file.archived == Some(true)) => {
-                format!("{serves}Copy the files back, while Milvus runs: {}", command!("heal").on(flags))
+                format!("{serves}Restore the files from the archive, while Milvus runs: {}", command!("heal").on(flags))
             }
-            Some(flags) => format!("{serves}See the smallest loss: {} --dry-run", command!("heal").on(flags)),
+            Some(flags) => format!(
+                "{serves}Preview the repair that loses the least data: {} --dry-run",
+                command!("heal").on(flags)
+            ),
         };
         Finding {
             severity: if collection.cannot_load { Severity::Critical } else { Severity::Warning },

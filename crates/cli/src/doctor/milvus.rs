@@ -82,7 +82,7 @@ pub(super) async fn metadata(client: &Client, root: &str) -> Option<Metadata> {
     let mut metadata = describe(&pairs)?;
     if !all {
         metadata.notes = vec![format!(
-            "it has {keys} keys, so only its version was read; `{show}` describes the rest",
+            "this Milvus has {keys} keys, so only its version was read; `{show}` describes the rest",
             show = command!("show")
         )];
     }

@@ -16,7 +16,7 @@ pub(super) async fn examine(config: &Config) -> Option<Finding> {
             Severity::Note,
             "queue-retention",
             retention.describe(),
-            "nothing, unless the backup may be away for longer".to_owned(),
+            "No action is needed, unless the backup may be down for longer".to_owned(),
         ),
         Err(error) => {
             let what = format!("Milvus's message queue cannot be read: {}", error.cause);

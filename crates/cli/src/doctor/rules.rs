@@ -133,7 +133,7 @@ impl Findings<'_> {
                 return self.add(Severity::Critical, "no-answer", about, what, "Check --user and --password");
             }
             Err(StatusError::LoginRequired(_)) => {
-                let what = "Authentication failed: the cluster requires a login";
+                let what = "Authentication failed: the cluster requires credentials";
                 return self.add(Severity::Critical, "no-answer", about, what, "Add --user NAME:PASSWORD");
             }
             Err(StatusError::NoResponse(why)) => {
@@ -166,8 +166,8 @@ impl Findings<'_> {
         self.of_writes(member, status);
         if status.took > RESPONSE_SLOW {
             let what = format!("A status request took {} ms", status.took.as_millis());
-            let then = "Check the load of that machine (top) and the network to it (ping); run this command on \
-                        another machine to distinguish them";
+            let then = "Check the load of the member's machine (top) and the network to it (ping). To find out which \
+                        is slow, run this command on another machine";
             self.add(Severity::Warning, "slow-answer", about, what, then);
         }
         match &member.metrics {
@@ -175,8 +175,8 @@ impl Findings<'_> {
             Err(why) => {
                 let what =
                     format!("/metrics cannot be read, so the disk, elections and the quota were not checked: {why}");
-                let then = "Allow this machine to read /metrics on the client port, or run this command on one that \
-                            can";
+                let then = "Allow this machine to read /metrics on the client port, or run this command on a machine \
+                            that can";
                 self.add(Severity::Note, "no-metrics", about, what, then);
             }
         }
@@ -186,10 +186,10 @@ impl Findings<'_> {
     fn certificate(&mut self, about: &str, days: i64) {
         let then = "Replace the files of the certificate and key; members read them again without a restart";
         if days < 0 {
-            let what = format!("The certificate expired {} days ago", -days);
+            let what = format!("The certificate expired {} ago", plural(days.unsigned_abs(), "day"));
             self.add(Severity::Critical, "certificate-expired", about, what, then);
         } else if days < CERTIFICATE_SOON_DAYS {
-            let what = format!("The certificate expires in {days} days");
+            let what = format!("The certificate expires in {}", plural(days.unsigned_abs(), "day"));
             self.add(Severity::Warning, "certificate-expires", about, what, then);
         }
     }
@@ -197,23 +197,26 @@ impl Findings<'_> {
     fn of_metrics(&mut self, about: &str, status: &MemberStatus, metrics: &Metrics, now_secs: i64) {
         let often = |histogram| metrics.below(histogram, 0.99).filter(|(_, events)| *events >= EVENTS_MIN);
         let disk = format!(
-            "Use an SSD or NVMe disk only for the store, not shared with objects, logs or other databases; check it \
-             with {}. On a slower disk, increase --heartbeat-interval and --election-timeout",
+            "Put the data directory on its own SSD or NVMe disk, without objects, logs or other databases. Test the \
+             disk with {}. On a slower disk, increase --heartbeat-interval and --election-timeout",
             self.commands.ctl("check perf", None)
         );
         if let Some((time, _)) = often("etcd_disk_wal_fsync_duration_seconds").filter(|(time, _)| *time > SYNC_SLOW) {
-            let what = format!("99th percentile of log syncs: {time:?} (recommended: up to {SYNC_SLOW:?})");
+            let what =
+                format!("The disk is slow. 99th percentile of log syncs: {time:?} (recommended: up to {SYNC_SLOW:?})");
             self.add(Severity::Warning, "slow-sync", about, what, &disk);
         }
         if let Some((time, _)) =
             often("etcd_disk_backend_commit_duration_seconds").filter(|(time, _)| *time > COMMIT_SLOW)
         {
-            let what = format!("99th percentile of database commits: {time:?} (recommended: up to {COMMIT_SLOW:?})");
+            let what = format!(
+                "The disk is slow. 99th percentile of database commits: {time:?} (recommended: up to {COMMIT_SLOW:?})"
+            );
             self.add(Severity::Warning, "slow-commit", about, what, disk);
         }
         let round_trips = metrics.below("etcd_network_peer_round_trip_time_seconds", 0.9);
         if let Some((time, _)) = round_trips.filter(|(time, all)| *all >= ROUND_TRIPS_MIN && *time > PEERS_SLOW) {
-            let what = format!("90th percentile peer round-trip time: {time:?}");
+            let what = format!("The network between members is slow. 90th percentile of round-trip times: {time:?}");
             let heartbeat_ms = time.as_millis().next_multiple_of(100);
             let then = format!(
                 "Move the members closer together, or start all of them with --heartbeat-interval={heartbeat_ms} \
@@ -268,7 +271,7 @@ impl Findings<'_> {
             return;
         }
         let what = format!(
-            "The database has {} of the {} that the quota allows",
+            "The database uses {} of the {} that the quota allows",
             byte_size(status.db_bytes),
             byte_size(quota as i64)
         );
@@ -281,7 +284,7 @@ impl Findings<'_> {
             return;
         }
         let (used, all) = (byte_size(status.db_used_bytes), byte_size(status.db_bytes));
-        let what = format!("Only {used} of the database of {all} is used");
+        let what = format!("The database is fragmented: only {used} of its {all} is in use");
         let then = format!(
             "Defragment one member at a time, because upstream etcd does not respond meanwhile: {}",
             self.commands.ctl_at(about, "defrag")
@@ -302,7 +305,7 @@ impl Findings<'_> {
             if behind > BEHIND_MAX {
                 let what = format!("The member is {behind} log entries behind the others");
                 let replace = self.commands.replace(status.member);
-                let then = format!("Check its disk, load and network. If it does not catch up, {replace}");
+                let then = format!("Check its disk, load and network. If the member does not catch up, {replace}");
                 self.add(Severity::Warning, "behind", &member.endpoint, what, then);
             }
         }
@@ -326,7 +329,7 @@ impl Findings<'_> {
         versions.dedup();
         if versions.len() > 1 {
             let what = format!("The members run different versions: {}", versions.join(", "));
-            self.add(Severity::Note, "versions", "cluster", what, "This is normal during an upgrade; complete it");
+            self.add(Severity::Note, "versions", "cluster", what, "This is normal during an upgrade. Complete it");
         }
         let clocks: Vec<(f64, &str)> = seen
             .members
@@ -370,17 +373,18 @@ impl Findings<'_> {
     fn of_writes(&mut self, member: &ObservedMember, status: &MemberStatus) {
         let about = &member.endpoint;
         if status.leader == 0 {
-            let then = "More than half of the members must be running and able to reach each other on their peer \
-                        URLs: start the others, and read this member's log. Keep its data, which is newer than any \
-                        snapshot. Only if the others are lost for good, continue with --force-new-cluster \
-                        (docs/clusters.md, \"Without a majority\")";
+            let then = "More than half of the members must be running and able to reach each other on their peer URLs: \
+                        start the other members, and read this member's log. Keep this member's data, which is newer \
+                        than any snapshot. Only if the other members are permanently lost, continue with \
+                        --force-new-cluster (docs/clusters.md, \"Without a majority\")";
             self.add(Severity::Critical, "no-leader", about, "The member has no leader; writes are unavailable", then);
         }
         if !status.has_rival
             && let Some(reason) = &member.write_trouble
         {
-            let then = "Check the free space (df -h) and the log of this member, then those of the others. If the store \
-                        has filled its disk: delete keys, compact and defragment (docs/clusters.md, \"A full disk\")";
+            let then = "Check the free space (df -h) and the log of this member, then of the other members. If the \
+                        store has filled its disk: delete keys, compact and defragment (docs/clusters.md, \"A full \
+                        disk\")";
             self.add(Severity::Critical, "cannot-write", about, format!("Writes fail on this member: {reason}"), then);
         }
     }
@@ -388,8 +392,9 @@ impl Findings<'_> {
     /// Members that share a point of failure.
     fn of_shared_failures(&mut self, seen: &Observations) {
         for absent in seen.listed.iter().filter(|member| !member.has_started) {
-            let then = "Start it, and read its log. If that says \"two foundings\", stop all clients: this cluster may \
-                        be an empty one, and that member may have your data (docs/clusters.md)";
+            let then = "Start the member, and read its log. If the log says \"two foundings\", the cluster was created \
+                        twice. Then stop all clients: this cluster may be the empty one, and that member may have your \
+                        data (docs/clusters.md)";
             self.add(Severity::Warning, "not-started", &absent.name, "The member has never run in this cluster", then);
         }
         if seen.listed.iter().filter(|member| member.has_started).count() > seen.members.len() {
@@ -400,8 +405,10 @@ impl Findings<'_> {
         }
         let voters = seen.listed.iter().filter(|member| !member.learner).count();
         if voters > 0 && voters % 2 == 0 {
-            let what =
-                format!("The cluster has {voters} voting members, which tolerate no more failures than {}", voters - 1);
+            let what = format!(
+                "The cluster has {voters} voting members, and tolerates no more failures than a cluster of {}",
+                voters - 1
+            );
             let then = "Add or remove a member: use an odd number";
             self.add(Severity::Warning, "even-members", "cluster", what, then);
         }
@@ -422,8 +429,10 @@ impl Findings<'_> {
         }
         for stores in disks.into_values().filter(|stores| stores.len() > 1) {
             let dirs: Vec<&str> = stores.iter().map(|local| local.data_dir.as_str()).collect();
-            let what =
-                format!("Stores on this machine share one disk, and so its failures and speed: {}", dirs.join(", "));
+            let what = format!(
+                "Several stores on this machine share one disk, so they fail together and slow each other down: {}",
+                dirs.join(", ")
+            );
             let then = "Use a separate disk for each store (--data-dir on another file system)";
             self.add(Severity::Warning, "one-disk", "host", what, then);
         }
@@ -434,16 +443,25 @@ impl Findings<'_> {
         match seen.metadata.as_ref().and_then(|milvus| milvus.refusal.as_ref()) {
             None => {}
             Some(UnsupportedLayout::MetadataElsewhere { root }) => {
-                let what =
-                    format!("Milvus at `{root}` has no metadata in this store: it is new, or has metastore.type: tikv");
-                self.add(Severity::Note, "milvus-elsewhere", "cluster", what, "Back up TiKV with its own tools");
+                let what = format!(
+                    "Milvus at `{root}` has no metadata in this store: this Milvus is new, or uses metastore.type: \
+                     tikv"
+                );
+                self.add(
+                    Severity::Note,
+                    "milvus-elsewhere",
+                    "cluster",
+                    what,
+                    "If Milvus uses TiKV, back up TiKV with its own tools",
+                );
             }
             Some(UnsupportedLayout::UnknownKeys { root, count, first }) => {
                 let what = format!(
-                    "Milvus at `{root}` has {count} keys that this version of eyrie does not know, the first is \
-                     `{first}`: a backup archives everything below Milvus's root path, and lists it after each change"
+                    "Milvus at `{root}` has {} that this release of Eyrie does not know (the first is `{first}`). So a \
+                     backup archives everything below Milvus's root path, and lists that path after each change",
+                    plural(*count, "key")
                 );
-                let then = "The backup is complete. A newer version of eyrie may make it smaller and quicker";
+                let then = "Backups are still complete. A newer release of Eyrie may make them smaller and faster";
                 self.add(Severity::Warning, "milvus-keys", "cluster", what, then);
             }
         }
@@ -466,7 +484,7 @@ impl Findings<'_> {
         );
         let voters = seen.listed.iter().filter(|member| !member.learner).count();
         if voters > 0 && voters < nodes {
-            let what = format!("{size}: {nodes} members are recommended, and there are {voters}");
+            let what = format!("{size}: {nodes} members are recommended, and the cluster has {voters}");
             let save = self.commands.save_snapshot(None);
             let then = format!("Use three members on three machines; until then, save snapshots often: {save}");
             self.add(Severity::Warning, "few-members", "cluster", what, then);
@@ -475,8 +493,9 @@ impl Findings<'_> {
         let small = here_cores < cores || (here_bytes >> 20) + 512 < gib << 10;
         if seen.members.iter().any(|member| member.local) && here_cores > 0 && small {
             let what = format!(
-                "{size}: {cores} cores and {gib} GiB are recommended for the store alone, and this machine has \
-                 {here_cores} and {} GiB",
+                "{size}: {} and {gib} GiB are recommended for the store alone, and this machine has {} and {} GiB",
+                plural(cores as u64, "core"),
+                plural(here_cores as u64, "core"),
                 here_bytes >> 30
             );
             self.add(
@@ -484,7 +503,7 @@ impl Findings<'_> {
                 "small-machine",
                 "host",
                 what,
-                "Move the store to a larger machine, or to its own",
+                "Move the store to a larger machine, or to a dedicated one",
             );
         }
     }

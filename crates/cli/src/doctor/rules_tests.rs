@@ -233,9 +233,12 @@ fn text_after(kind: &str, change: impl FnOnce(&mut Observations)) -> Option<Stri
 fn last_tolerated_failure_is_reported() {
     let reported = |change: fn(&mut Observations)| text_after("no-redundancy", change).unwrap_or_default();
     let stopped = reported(|seen| seen.members[0].status = Err("refused".into()));
-    assert!(stopped.contains("only 2 of its 3 voting members work") && stopped.contains("Bring back m1"), "{stopped}");
+    assert!(
+        stopped.contains("only 2 of its 3 voting members work") && stopped.contains("Start or repair m1"),
+        "{stopped}"
+    );
     assert!(stopped.contains("--endpoints=https://10.0.0.2:2379"), "{stopped}");
-    assert!(reported(|seen| seen.members[2].write_trouble = Some("DISK FULL".into())).contains("Bring back m3"));
+    assert!(reported(|seen| seen.members[2].write_trouble = Some("DISK FULL".into())).contains("Start or repair m3"));
     assert!(reported(|seen| seen.listed[1].learner = true).contains("needs all of its 2"));
 
     let unchecked = reported(|seen| {

@@ -70,7 +70,7 @@ fn jwt<'a>(options: impl Iterator<Item = &'a str>) -> Result<JwtSettings, String
         return Err("--auth-token=jwt: sign-method is missing; use for example sign-method=RS256".into());
     }
     if jwt.public_key.is_none() && jwt.private_key.is_none() {
-        return Err("--auth-token=jwt: give priv-key=FILE, or pub-key=FILE to only verify tokens".into());
+        return Err("--auth-token=jwt: set priv-key=FILE, or pub-key=FILE to only verify tokens".into());
     }
     Ok(jwt)
 }

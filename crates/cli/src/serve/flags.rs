@@ -251,19 +251,23 @@ pub(crate) const SECTIONS: &[Section] = &[
                 "auto-membership",
                 Bool,
                 "false",
-                "found, join, replace and remove members automatically, as `initial-cluster` says; a member without data waits unless it can join or all are empty (not in etcd)",
+                "create the cluster, and add, replace and remove members automatically, according to \
+                 `initial-cluster`; a member without data waits unless it can join or all members are empty (not in \
+                 etcd)",
             ),
             here(
                 "backup-config-file",
                 Text,
                 "",
-                "with `auto-membership`: the backup's eyrie.yaml; no cluster is founded while its archive has a backup or cannot be read (not in etcd)",
+                "with `auto-membership`: the backup's eyrie.yaml; no cluster is created while the archive has a backup \
+                 or cannot be read (not in etcd)",
             ),
             here(
                 "adopt-data",
                 Bool,
                 "false",
-                "convert the data of an etcd in the data directory, keep its files in `before-adoption`, and never found an empty cluster (not in etcd)",
+                "convert the data of an etcd in the data directory, keep its files in `before-adoption`, and never \
+                 create an empty cluster (not in etcd)",
             ),
             here(
                 "advertise-client-urls",

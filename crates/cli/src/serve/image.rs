@@ -65,15 +65,15 @@ fn refuse_start_script<'a>(dir: &str, variable: impl Fn(&str) -> Option<&'a str>
 
     if let Some(name) = ["ETCD_START_FROM_SNAPSHOT", "ETCD_DISASTER_RECOVERY"].into_iter().find(is_on) {
         return refuse(
-            &format!("{name} asks to restore a snapshot at the start, which this image does not do"),
-            "Restore it with `eyrie utl snapshot restore`, or turn that setting off to begin without data",
+            &format!("{name} requests the restore of a snapshot at startup, which this image does not support"),
+            "Restore the snapshot with `eyrie utl snapshot restore`, or turn that setting off to begin without data",
         );
     }
     if variable("ETCD_ROOT_PASSWORD").is_some() {
         return refuse(
-            "ETCD_ROOT_PASSWORD asks to enable authentication at the start, which this image does not do",
-            "Unset it (in the chart: auth.rbac). For a new cluster, then run `etcdctl user add root` and \
-             `etcdctl auth enable`",
+            "ETCD_ROOT_PASSWORD requests that authentication is enabled at startup, which this image does not support",
+            "Unset ETCD_ROOT_PASSWORD (in the chart: auth.rbac). For a new cluster, then run `etcdctl user add root` \
+             and `etcdctl auth enable`",
         );
     }
     if Path::new(BITNAMI_CONFIG_FILE).exists() {

@@ -119,7 +119,10 @@ fn log_note(note: &Note) {
             log::info!("feature gate is accepted and has no effect", "feature-gate" = gate, "reason" = why);
         }
         Note::OverruledKey(key) => {
-            log::warn!("ignoring a key of the configuration file: its section of TLS settings sets this", "key" = key);
+            log::warn!(
+                "ignoring a key of the configuration file: the file's section of TLS settings overrides this key",
+                "key" = key
+            );
         }
         Note::UnknownKey(key) => {
             log::warn!("ignoring an unknown key of the configuration file", "key" = key);

@@ -181,8 +181,8 @@ fn initial_cluster(
         }
         if switch(given, "auto-membership", false) {
             return Err(Stop::verify(
-                "--auto-membership needs --initial-cluster instead of --discovery-srv: DNS may omit a member that \
-                        is down, and has the data",
+                "--auto-membership needs --initial-cluster instead of --discovery-srv: DNS may omit a member that is \
+                 down but has the data",
             ));
         }
         let service = given.get("discovery-srv-name").unwrap_or_default();
@@ -246,7 +246,7 @@ fn same_peers(name: &str, named: &[String], advertised: &[String]) -> Result<(),
     }
     let prefix = format!("{name}=");
     Err(Stop::verify(format!(
-        "--initial-cluster has {} but missing from --initial-advertise-peer-urls={}; give both flags the same URLs: \
+        "--initial-cluster has {} but missing from --initial-advertise-peer-urls={}; set the same URLs in both flags: \
          --initial-cluster={}",
         list(missing, &prefix),
         list(advertised.iter().collect(), ""),

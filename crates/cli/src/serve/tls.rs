@@ -132,7 +132,7 @@ fn pair(cert_flag: &str, key_flag: &str, cert: &Option<PathBuf>, key: &Option<Pa
     }
     let shown = |file: &Option<PathBuf>| file.as_ref().map(|file| file.display().to_string()).unwrap_or_default();
     Err(Stop::verify(format!(
-        "KeyFile and CertFile must both be present[key: {}, cert: {}]: give {cert_flag} and {key_flag}",
+        "KeyFile and CertFile must both be present[key: {}, cert: {}]: set {cert_flag} and {key_flag}",
         shown(key),
         shown(cert)
     )))

@@ -9,6 +9,7 @@ use eyrie_ctl::{Format, NamedValue};
 use eyrie_disk::datadir::{DataDir, Kind};
 use eyrie_disk::etcd::{self, Converted, EtcdDir, Imported};
 use eyrie_disk::storage_version::{SUPPORTED, StorageVersion};
+use eyrie_text::plural;
 use serde_json::json;
 
 use super::progress::{file_len, while_writing};
@@ -26,8 +27,9 @@ pub(super) fn run(parsed: &Parsed) -> CommandResult {
     }
     if !parsed.changed("from") {
         return Err(Failure::error(
-            "required flag(s) \"from\" not set. Give --from DIR, the data directory of a stopped etcd, to adopt it into --data-dir; \
-             or --target-version X.Y to change the etcd in --data-dir for another release of etcd",
+            "required flag(s) \"from\" not set. To copy the data of a stopped etcd into --data-dir, pass its data \
+             directory with --from DIR. To convert etcd's data in --data-dir for another release of etcd, pass \
+             --target-version X.Y",
         ));
     }
     if parsed.changed("force") {
@@ -83,9 +85,12 @@ fn print_adopted(adopted: &Imported, from: &str, to: &str, format: Format) -> Co
         ]);
     }
     out(&format!(
-        "adopted {from} as {to}: revision {}, {} keys, {} leases; {} records of history, {} log entries applied after \
-         them. {from} is unchanged\n",
-        adopted.revision, adopted.keys, adopted.leases, adopted.records, adopted.entries
+        "adopted {from} as {to}: revision {}, {}, {}; {} of history, {} applied after them. {from} is unchanged\n",
+        adopted.revision,
+        plural(adopted.keys as u64, "key"),
+        plural(adopted.leases as u64, "lease"),
+        plural(adopted.records, "record"),
+        plural(adopted.entries as u64, "log entry")
     ));
     Ok(())
 }

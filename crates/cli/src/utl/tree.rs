@@ -50,7 +50,7 @@ static COMMANDS: [Command; 9] = [
         ..Command::new(
             "migrate",
             "",
-            "Adopts the data directory of a stopped etcd, or changes it for another release of etcd",
+            "Adopts the data directory of a stopped etcd, or converts it for another release of etcd",
         )
     },
     Command {
@@ -60,7 +60,7 @@ static COMMANDS: [Command; 9] = [
         ..Command::new(
             "rescue",
             "<data dir>... --to {output dir} [options]",
-            "Recovers what is left in damaged data directories into a new one",
+            "Recovers what is left in damaged data directories into a new directory",
         )
     },
     Command { children: &SNAPSHOT, ..Command::new("snapshot", "", "Manages etcd node snapshots") },
@@ -76,11 +76,14 @@ static BACKUP: [Flag; 5] = [
 ];
 
 static MIGRATE: [Flag; 7] = [
-    Flag::path("data-dir", "Path to the new data directory; with --target-version, that of the stopped etcd")
-        .required(),
+    Flag::path(
+        "data-dir",
+        "Path to the new data directory; with --target-version, the data directory of the stopped etcd",
+    )
+    .required(),
     Flag::bool(
         "force",
-        "Set --target-version even where that is found wrong. Not recommended: that etcd may not start",
+        "Set --target-version even if the checks for that version fail. Not recommended: that etcd may not start",
     ),
     Flag::text("from", "", "Data directory of a stopped etcd to adopt; it is left untouched"),
     Flag::path("from-wal-dir", "WAL directory of the stopped etcd (use --from if none given)"),
@@ -88,19 +91,20 @@ static MIGRATE: [Flag; 7] = [
     Flag::text(
         "target-version",
         "",
-        "Adopt nothing, but change the data directory of a stopped etcd for this release of etcd: X.Y, at least 3.5",
+        "Instead of adopting, convert a stopped etcd's data directory for this etcd release: X.Y, at least 3.5",
     ),
     Flag::path("wal-dir", "Path to the new WAL directory (use --data-dir if none given)"),
 ];
 
 static RESCUE: [Flag; 11] = [
-    Flag::text("bucket", "", "Address of Milvus's bucket: check that it has the files that the recovered keys name"),
+    Flag::text(
+        "bucket",
+        "",
+        "Address of Milvus's bucket: check that it has the files that the recovered keys reference",
+    ),
     Flag::text("bucket-root", "files", "Milvus's minio.rootPath in that bucket"),
     Flag::bool("dry-run", "Report what can be recovered, and write nothing"),
-    Flag::bool(
-        "exact-only",
-        "Recover a state that the store really had, even if newer writes are left after lost ones",
-    ),
+    Flag::bool("exact-only", "Recover only a state that the store really had: omit writes that follow a lost write"),
     Flag::path("from-wal-dir", "WAL directory of the damaged member, if it is outside its data directory"),
     Flag::text("initial-advertise-peer-urls", "http://localhost:2380", "Peer URLs of the new member"),
     Flag::text("initial-cluster", "", "All members of the new cluster (only this one if none given)"),
@@ -135,7 +139,7 @@ static SNAPSHOT: [Command; 3] = [
 static RESTORE: [Flag; 12] = [
     Flag::bool(
         "all-members",
-        "Restore all members that --initial-cluster names at once, each into a directory of its name in --data-dir",
+        "Restore all members in --initial-cluster at once, each into the subdirectory NAME of --data-dir",
     ),
     Flag::uint("bump-revision", "How much to increase the latest revision after restore"),
     Flag::path("data-dir", "Path to the output data directory"),
@@ -155,7 +159,7 @@ static RESTORE: [Flag; 12] = [
         "etcd-cluster",
         "Initial cluster token for the etcd cluster during restore bootstrap",
     ),
-    Flag::uint("initial-memory-map-size", "Has no meaning here").hidden(),
+    Flag::uint("initial-memory-map-size", "Accepted, and has no effect").hidden(),
     Flag::bool(
         "mark-compacted",
         "Mark the latest revision after restore as the point of scheduled compaction (required if --bump-revision > 0, disallowed otherwise)",

@@ -129,9 +129,11 @@ async fn receive(client: &Client, deadline: Deadline, mut file: File) -> Result<
         return Err(format!("sha256 checksum not found [bytes: {len}]"));
     }
     if hasher.finalize().as_slice() != tail {
-        return Err("the snapshot's checksum does not match its content: nothing was saved; run the command again, \
-                    and look at the member's disk if it happens twice"
-            .into());
+        return Err(
+            "the snapshot's checksum does not match its content: nothing was saved; run the command again, and check \
+             the member's disk if this happens again"
+                .into(),
+        );
     }
     file.sync_all().map_err(|error| format!("could not sync the snapshot ({error})"))?;
     Ok(len)

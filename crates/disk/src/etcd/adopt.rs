@@ -161,8 +161,9 @@ fn refuse_earlier_adoption(dir: &Path, external_log: Option<&Path>) -> Result<()
 
     let Some(other) = parts.iter().find(|path| path.exists() && !datadir::is_guard(path)) else { return Ok(()) };
     let what = format!("{} has data of etcd, and also {} of an earlier adoption", dir.display(), other.display());
-    Err(Error::new(ErrorKind::WrongDirectory, what)
-        .advise("keep the data that you want as the folder member, and move the files of the earlier adoption away"))
+    Err(Error::new(ErrorKind::WrongDirectory, what).advise(
+        "keep the data that you want in the subdirectory `member`, and move the files of the earlier adoption away",
+    ))
 }
 
 /// A store that would reject its first write must not take the place of one that works.
@@ -172,7 +173,7 @@ fn check_room(dir: &Path, needed_bytes: u64) -> Result<(), Error> {
     if missing == 0 {
         return Ok(());
     }
-    let what = format!("the disk of {} has too little room for a copy of etcd's data", dir.display());
+    let what = format!("the disk of {} has too little free space for a copy of etcd's data", dir.display());
     Err(Error::new(ErrorKind::NoSpace, what).advise(format!(
         "free at least {} more, for example with `etcdctl defrag`, or enlarge the volume; etcd still starts",
         eyrie_text::byte_size(missing)

@@ -92,16 +92,17 @@ pub fn convert(dir: &Path, wal_dir: Option<&Path>, target: StorageVersion, force
 fn unknown_schema(row: &str) -> Error {
     let what = format!("cannot detect storage schema version: missing {row} information");
     Error::new(ErrorKind::StorageVersion, what).advise(
-        "an etcd that came from 3.4 writes it with its first raft snapshot: start it with --snapshot-count=1, put a key, \
-         stop it, and repeat this")
+        "an etcd that was upgraded from 3.4 writes this information with its first raft snapshot: start etcd with \
+         --snapshot-count=1, put a key, stop etcd, and run this command again",
+    )
 }
 
 fn newer_entries(needed: StorageVersion, target: StorageVersion) -> Error {
     let what =
         format!("cannot downgrade storage, WAL contains newer entries: they need etcd {needed}. Nothing was changed");
     Error::new(ErrorKind::Conversion, what).advise(format!(
-        "start that etcd, etcdctl downgrade enable {target}, stop it when `etcdctl endpoint status -w json` shows that \
-         version, and repeat this"
+        "start that etcd, and run `etcdctl downgrade enable {target}`. When `etcdctl endpoint status -w json` shows \
+         version {target}, stop etcd and run this command again"
     ))
 }
 

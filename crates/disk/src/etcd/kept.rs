@@ -59,7 +59,8 @@ pub fn refuse_later_use_by_etcd(dir: &Path, wants_adoption: bool) -> Result<(), 
     };
 
     let what = format!(
-        "{} has two stores: Eyrie's from an earlier start, and etcd's in {folder}, which may have taken writes since",
+        "{} has two stores: Eyrie's from an earlier start, and etcd's in {folder}, which may have received writes \
+         since",
         dir.display()
     );
     let external_log = own_log.filter(|log| log.ends_with(ADOPTED_WAL));
@@ -69,18 +70,23 @@ pub fn refuse_later_use_by_etcd(dir: &Path, wants_adoption: bool) -> Result<(), 
     let own: Vec<_> = existing.map(|part| shell_word(part.as_os_str().as_bytes())).collect();
     let put_back = if folder == MEMBER { String::new() } else { format!(" && rm {MEMBER} && mv {folder} .") };
     Err(Error::new(ErrorKind::WrongDirectory, what).advise(format!(
-        "stop etcd, and choose. If clients used etcd last, run `cd {dir} && mv {} \"$(mktemp -d earlier-eyrie.XXXX)\"{put_back}`, and \
-         start with --adopt-data. If they used Eyrie last, run `cd {dir} && mv {folder} \"$(mktemp -d later-etcd.XXXX)\"`, and start again",
+        "stop etcd, and choose which store to keep. If clients used etcd last, run `cd {dir} && mv {} \"$(mktemp -d \
+         earlier-eyrie.XXXX)\"{put_back}`, and start with --adopt-data. If they used Eyrie last, run `cd {dir} && mv \
+         {folder} \"$(mktemp -d later-etcd.XXXX)\"`, and start again",
         own.join(" "),
         dir = shell_word(dir.as_os_str().as_encoded_bytes()),
     )))
 }
 
 fn cannot_tell(kept: &Path, cause: &Error) -> Error {
-    let what =
-        format!("cannot tell whether etcd has taken writes in {} since the adoption: {}", kept.display(), cause.what);
-    Error::new(ErrorKind::WrongDirectory, what)
-        .advise("make that folder readable. If no etcd has run on it, you can also move it out of the data directory")
+    let what = format!(
+        "cannot tell whether etcd has received writes in {} since the adoption: {}",
+        kept.display(),
+        cause.what
+    );
+    Error::new(ErrorKind::WrongDirectory, what).advise(
+        "make that directory readable. If no etcd has run on it, you can also move it out of the data directory",
+    )
 }
 
 /// Whether etcd runs on the kept files, or has logged more than a start since the adoption.

@@ -57,8 +57,8 @@ fn no_member(id: u64, members: &Members) -> Error {
     let why =
         if members.removed.contains(&MemberId(id)) { "was removed from" } else { "has not yet received the data of" };
     Error::new(ErrorKind::NotImportable, format!("the log belongs to member {id:x}, which {why} its cluster")).advise(
-        "use the directory of another member. To have this one in the cluster, remove it if it is listed, add it again \
-         (etcdctl member add), and start it with an empty --data-dir and --initial-cluster-state=existing",
+        "use the directory of another member. To return this member to the cluster, remove it if it is listed, add it \
+         again (etcdctl member add), and start it with an empty --data-dir and --initial-cluster-state=existing",
     )
 }
 
@@ -96,10 +96,10 @@ fn unusable_log(error: Error, dir: &Path, db_path: &Path) -> Error {
         _ => error.what,
     };
     Error::new(ErrorKind::NotImportable, what).advise(format!(
-        "if the log is in another directory, name that with --from-wal-dir. If another member of its cluster runs, \
-         restore a snapshot of that one. Otherwise recover the database and what is left of the log (eyrie utl rescue \
-         {} --to NEW), or restore the database alone, which has revision {}; later writes are lost: eyrie utl snapshot \
-         restore {} --skip-hash-check --bump-revision 1000000000 --mark-compacted --data-dir NEW",
+        "if the log is in another directory, pass that directory with --from-wal-dir. If another member of the cluster \
+         is running, restore a snapshot of that member. Otherwise recover the database and what is left of the log \
+         (eyrie utl rescue {} --to NEW), or restore the database alone, which has revision {}; later writes are lost: \
+         eyrie utl snapshot restore {} --skip-hash-check --bump-revision 1000000000 --mark-compacted --data-dir NEW",
         eyrie_text::shell_word(dir.as_os_str().as_encoded_bytes()),
         status.revision,
         eyrie_text::shell_word(db_path.as_os_str().as_encoded_bytes())

@@ -145,7 +145,7 @@ fn next_in(log: &MemberLog, index: u64, term: u64) -> Option<&LogEntry> {
 pub(super) fn check_same_store(directories: &[Directory]) -> Result<(), Error> {
     let refuse = |what: String| {
         Error::new(ErrorKind::NotRescuable, what)
-            .advise("see what each directory has with --dry-run, one at a time, and name only those of one store")
+            .advise("check one directory at a time with --dry-run, then pass only the directories of one store")
     };
     let dirs: Vec<&Directory> = directories.iter().filter(|dir| dir.has_data()).collect();
 
@@ -186,7 +186,7 @@ fn compare(one: &Directory, other: &Directory) -> Result<bool, String> {
     if let (Some(first), Some(second)) = (&one.peers, &other.peers) {
         let differs = |(member, mark)| second.founders.get(member).is_some_and(|known| known != mark);
         if first.fork != second.fork || first.founders.iter().any(differs) {
-            return Err("they were founded separately, or one continued with --force-new-cluster".into());
+            return Err("their clusters were created separately, or one continued with --force-new-cluster".into());
         }
     }
 

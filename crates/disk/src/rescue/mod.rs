@@ -106,7 +106,7 @@ impl Content for Rescue {
 }
 
 fn check_target(request: &RescueRequest, target: &Path) -> Result<(), Error> {
-    let refuse = |what: String| Error::new(ErrorKind::NotRescuable, what).advise("name a new directory with --to");
+    let refuse = |what: String| Error::new(ErrorKind::NotRescuable, what).advise("pass a new directory with --to");
 
     let absolute = std::path::absolute(target).map_err(Error::io("resolve", target))?;
     let existing = absolute.ancestors().find_map(|dir| dir.canonicalize().ok()).unwrap_or_default();

@@ -191,14 +191,14 @@ impl Planner<'_> {
             replay.uses_log = false;
             replay
                 .missing
-                .push(format!("the log contradicts {name}, and was not used: they may be of different stores"));
+                .push(format!("the log contradicts {name}, and was not used: the two may belong to different stores"));
             return Ok(replay);
         }
 
         if differences > 0 {
             replay.correct(&comparison)?;
             let why = format!(
-                "{name} differs from the log in {}, which now have the log's values",
+                "{name} differs from the log in {}; the log's values were used",
                 plural(differences as u64, "key")
             );
             replay.lose_exactness(None, why);
@@ -265,7 +265,7 @@ impl Planner<'_> {
             (None, None) => {
                 let mut replay = Replay::empty(self.format, self.log.founding())?;
                 let why = "no database is left, and the log does not begin with an empty store: keys, leases and users \
-                           that it does not mention are missing";
+                           that the log does not mention are missing";
                 replay.lose_exactness(None, why.into());
                 Ok(replay)
             }
@@ -322,7 +322,7 @@ impl Planner<'_> {
                 database.buckets.insert(*bucket, rows.unwrap_or_default());
             }
             missing.push(match copy.is_some() || older.is_some() {
-                true => format!("the {what} are those of an older state: later changes may be missing"),
+                true => format!("the {what} come from an older state: later changes may be missing"),
                 false => format!("the {what} are lost"),
             });
         }
@@ -330,7 +330,7 @@ impl Planner<'_> {
         let leases = add_lost_leases(database);
         if leases > 0 {
             missing.push(format!(
-                "{} of keys had to be recreated, with a TTL of {LOST_LEASE_TTL_SECS} s",
+                "{} that keys refer to had to be recreated, with a TTL of {LOST_LEASE_TTL_SECS} s",
                 plural(leases as u64, "lease")
             ));
         }
@@ -401,7 +401,7 @@ fn describe_gaps(database: &Database) -> Vec<String> {
         missing.push(format!("{name} has lost writes between revision {} and {end}: {effect}", first.max(1)));
     }
     if database.applied.is_none() || database.compacted().is_none() {
-        missing.push(format!("{name} has lost its position in the log, or its compaction"));
+        missing.push(format!("{name} has lost its position in the log, or its compaction revision"));
     }
     missing
 }

@@ -150,12 +150,12 @@ impl Replay {
         self.is_exact &= applied == 0;
         if lost > 0 {
             let last = self.position.0;
-            self.missing.push(format!("the log lacks {} between {first} and {last}", plural(lost, "entry")));
+            self.missing.push(format!("the log is missing {} between {first} and {last}", plural(lost, "entry")));
         }
         if skipped > 0 {
             let requests = plural(skipped as u64, "request");
             self.missing
-                .push(format!("{requests} after the damage cannot be repeated: the outcome depended on lost data"));
+                .push(format!("{requests} after the damage cannot be replayed: the outcome depended on lost data"));
         }
         Ok(())
     }

@@ -49,7 +49,7 @@ pub(super) fn judge(
     refuse_useless(outcome, live.len(), &directories, request)?;
     if unverified_keys > 0 {
         replay.missing.push(format!(
-            "etcd's database has no checksums, and nothing else confirms {}: changed bytes in these would go unnoticed",
+            "etcd's database has no checksums, and nothing else confirms {}: damage to those keys would go unnoticed",
             plural(unverified_keys as u64, "key")
         ));
     }
@@ -98,7 +98,8 @@ fn describe_later_writes(replay: &Replay, log: &ClusterLog<'_>, left_out: usize)
     }
     if left_out > 0 {
         missing.push(format!(
-            "{} in the log, not known to be committed, left out: the store may have acknowledged or discarded each",
+            "left out {} that the log does not show as committed: the store may have acknowledged or discarded each \
+             one",
             plural(left_out as u64, "request")
         ));
     }
@@ -108,8 +109,8 @@ fn describe_later_writes(replay: &Replay, log: &ClusterLog<'_>, left_out: usize)
     let (intact, needed) = (log.count_intact_ends(&voters), voters.len().div_ceil(2));
     if voters.len() > 1 && intact < needed {
         missing.push(format!(
-            "other members may have acknowledged later writes: the cluster had {} voters, and the log of {intact} is \
-             here with its end; {needed} would be certain to have all",
+            "other members may have acknowledged later writes: the cluster had {} voting members. To be certain of all \
+             writes, the rescue needs the logs of {needed} of them with an intact end, and has {intact}",
             voters.len()
         ));
     } else if intact == 0 {
@@ -144,7 +145,7 @@ fn refuse_useless(
 fn add_notes(replay: &mut Replay) {
     if replay.uncommitted_applied > 0 && replay.is_exact {
         replay.notes.push(format!(
-            "applied without a stored commit index, because a majority of the voters has them: {}",
+            "applied {} that the logs do not show as committed, but that a majority of the voting members has",
             plural(replay.uncommitted_applied as u64, "request")
         ));
     }

@@ -60,8 +60,9 @@ fn check_room(shared: &Shared) -> Result<(), TableFault> {
         return Ok(());
     }
     let what = format!(
-        "not enough space to defragment: the copy needs {need} bytes, but there is room for {room}. Nothing was changed. Writes \
-         use the free space inside the file without it; to shrink the file, delete and compact more, or enlarge the disk"
+        "not enough space to defragment: the copy needs {need} bytes, but there is room for {room}. Nothing was \
+         changed. Even without defragmentation, writes reuse the free space inside the file. To shrink the file, \
+         delete and compact more, or enlarge the disk"
     );
     Err(io_fault(&shared.path, what))
 }

@@ -82,8 +82,8 @@ impl Store {
         }
         let member = format!("{:x}", id.0);
         log_error!(
-            "a member's data is damaged: alarm CORRUPT is raised until the member is removed from the cluster; it is \
-             then rebuilt from the others. Check its disk",
+            "a member's data is damaged: alarm CORRUPT is raised until the member is removed from the cluster. The \
+             member is then rebuilt from the other members. Check its disk",
             "alarm" = "CORRUPT",
             "member-id" = &member,
             "error" = why

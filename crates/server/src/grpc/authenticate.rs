@@ -139,7 +139,10 @@ impl Authenticator {
         };
         match store.as_system().propose_without_quota(Command::Auth(change)).await? {
             (_, CommandResponse::Token { index, .. }) => Ok(format!("{letters}.{index}")),
-            _ => Err(ServeError::other(Code::Internal, "etcdserver: a login returned an unexpected response type")),
+            _ => Err(ServeError::other(
+                Code::Internal,
+                "etcdserver: an authentication request returned an unexpected response type",
+            )),
         }
     }
 }

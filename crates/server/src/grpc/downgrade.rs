@@ -21,7 +21,7 @@ pub(super) async fn downgrade(store: &Store, request: pb::DowngradeRequest) -> R
             let (version, target) = validate(store, &request.version).await?;
             if target < SUPPORTED[0] {
                 return Err(Status::unimplemented(
-                    "etcdserver: a store of Eyrie is not downgraded in place: restore a snapshot with the older etcd",
+                    "etcdserver: Eyrie cannot be downgraded in place: restore a snapshot with the older etcd",
                 ));
             }
             store.as_system().propose_without_quota(Command::downgrade(&target.stored())).await?;

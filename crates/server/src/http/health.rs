@@ -110,7 +110,7 @@ async fn checks(
     // etcd has no such check, so it is listed only if it fails
     if kind == "readyz" && one.is_none() && !query.has("exclude", "disk_space") && context.health.is_full_follower() {
         failed = true;
-        report.push_str("[-]disk_space failed: the disk of this member is full, and another member leads\n");
+        report.push_str("[-]disk_space failed: the disk of this member is full, and another member is the leader\n");
     }
     if failed {
         log::error!("Health check error", "path" = format!("/{kind}"), "output" = report);

@@ -46,7 +46,8 @@ pub(crate) fn adopt(config: &Config, check_settings: impl FnOnce() -> Result<(),
     check_new_store(config, &staged, &members)?;
     let adopted = staged.commit()?;
     log_info!(
-        "adopted etcd's data; its files are kept, but get no later writes. Delete them when you no longer need them",
+        "adopted etcd's data; etcd's files are kept, but are no longer updated. Delete them when you no longer need \
+         them",
         "kept" = &adopted.kept.display().to_string(),
         "revision" = &adopted.imported.revision,
         "keys" = &adopted.imported.keys,
@@ -54,15 +55,15 @@ pub(crate) fn adopt(config: &Config, check_settings: impl FnOnce() -> Result<(),
     );
     if let Some(log) = &adopted.external_log {
         log_warn!(
-            "the *.wal files directly in --wal-dir are etcd's, and can be deleted with its other files. Eyrie's log is in a \
-             subdirectory: never delete that",
+            "the *.wal files directly in --wal-dir are etcd's, and can be deleted with etcd's other files. Eyrie's log \
+             is in a subdirectory: never delete that subdirectory",
             "log" = &log.display().to_string()
         );
     }
     if member_count > 1 {
         log_warn!(
-            "etcd and Eyrie cannot work together: this member serves once a majority of its cluster runs Eyrie. Replace \
-             the other members now, without waiting for this one to become ready"
+            "etcd and Eyrie cannot work together: this member serves once a majority of its cluster runs Eyrie. \
+             Replace the other members now, without waiting for this member to become ready"
         );
     }
     Ok(())
@@ -91,8 +92,9 @@ fn refuse_a_lone_member(config: &Config, member_count: usize) -> Result<(), Fata
         return Ok(());
     }
     Err(Fatal::Other(format!(
-        "{} has the data of an etcd that is the only member of its cluster, but --initial-cluster lists {listed}. Nothing \
-         was changed. List only this member, and add the others later; or restore a snapshot for each member",
+        "{} has the data of an etcd that is the only member of its cluster, but --initial-cluster lists {listed} \
+         members. Nothing was changed. List only this member, and add the others later; or restore a snapshot for each \
+         member",
         config.data_dir.display()
     )))
 }

@@ -116,8 +116,9 @@ pub(super) fn warn_of_a_short_list(config: &Config, members: &[Member]) {
     let listed = initial_members(&config.initial_cluster, &config.initial_cluster_token);
     if config.auto_membership && !changes::lists_majority(members, &listed) {
         log_warn!(
-            "the members in --initial-cluster are no majority of this cluster, so it stops without the others; no data \
-             is lost. Keep or start those, and remove them while they run: etcdctl member remove ID"
+            "the members in --initial-cluster are not a majority of this cluster, so the cluster stops without the \
+             unlisted members; no data is lost. Keep the unlisted members running, or start them. Remove them while \
+             they run: etcdctl member remove ID"
         );
     }
 }

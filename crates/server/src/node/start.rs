@@ -209,12 +209,13 @@ fn guard_against_etcd(dir: &DataDir) {
     match dir.guard_against_etcd() {
         Ok(None) => {}
         Ok(Some(moved)) => log_warn!(
-            "an etcd was started on this data directory and created a store of its own, which was moved aside; what \
-             clients wrote to that etcd is only there, and a Milvus that used it may have deleted objects",
+            "an etcd was started on this data directory and created a store of its own, which was moved aside. What \
+             clients wrote to that etcd is only in the moved directory. A Milvus that used that etcd may have deleted \
+             objects",
             "etcd-data" = &moved.display().to_string()
         ),
         Err(error) => log_warn!(
-            "cannot keep etcd from starting on this data directory; it would start without Eyrie's data",
+            "cannot keep etcd from starting on this data directory; etcd would start without Eyrie's data",
             "error" = &error.to_string()
         ),
     }
@@ -225,8 +226,9 @@ fn open_wal(dir: &DataDir, identity: Identity) -> Result<(Wal, Recovered), Fatal
     if let Some(torn) = &recovered.torn {
         let (file, offset, bytes, why) = (torn.file.display().to_string(), torn.offset, torn.bytes, &torn.why);
         log_warn!(
-            "removed an unreadable end of the log. A crash leaves such an end, which was never acknowledged; without a crash, \
-             the disk has damaged it, and the last writes of this member may be lost",
+            "removed an unreadable end of the log. After a crash this is normal, and the removed part was never \
+             acknowledged. If there was no crash, the disk has damaged the log, and the last writes of this member may \
+             be lost",
             "file" = &file,
             "offset" = &offset,
             "bytes" = &bytes,

@@ -54,8 +54,8 @@ impl<'a> Commands<'a> {
             format!("--quota-backend-bytes={:.0}", 2.0 * quota)
         });
         format!(
-            "Compact the history: {compact}, then defragment one member after the other: {defragment}, which may be \
-             needed twice. If the remaining data is needed, restart the members with {quota}"
+            "Compact the history: {compact}. Then defragment one member after the other: {defragment}. You may have to \
+             defragment twice. If you need all of the remaining data, restart the members with {quota}"
         )
     }
 
@@ -79,8 +79,9 @@ impl<'a> Commands<'a> {
         let intact = voters().filter(|voter| !is_corrupt(voter.member)).count();
         if self.listed(id).is_none() || intact < super::quorum::majority(voters().count()) {
             return format!(
-                "Remove no member yet: no majority is known to have the right data. Compare them: {}, and follow \
-                 docs/clusters.md, \"A damaged member\". Restore a single member from its backup",
+                "Remove no member yet: no majority is known to have the right data. Compare the members: {}, and \
+                 follow docs/clusters.md, \"A damaged member\". If the cluster has only one member, restore it from \
+                 its backup",
                 self.ctl("endpoint hashkv --cluster", None)
             );
         }

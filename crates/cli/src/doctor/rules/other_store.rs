@@ -7,7 +7,7 @@ use crate::doctor::model::ObservedMember;
 pub(super) fn finding(member: &ObservedMember) -> Option<Finding> {
     let urls = member.metrics.as_ref().map(|metrics| metrics.other_stores.join(", ")).unwrap_or_default();
     let (severity, kind, what) = if member.status.as_ref().ok()?.has_rival {
-        let address = if urls.is_empty() { "an address that its log names" } else { &urls };
+        let address = if urls.is_empty() { "an address shown in the member's log" } else { &urls };
         let what = format!("The member does not serve, because another store runs at {address}. No data was changed");
         (Severity::Critical, "rival-store", what)
     } else if urls.is_empty() {
@@ -17,8 +17,8 @@ pub(super) fn finding(member: &ObservedMember) -> Option<Finding> {
         (Severity::Warning, "other-store", what)
     };
 
-    let then = "See which store has your data: etcdctl --endpoints=HOST:2379 get --prefix --keys-only --consistency=s \"\". \
-                Stop the members of the wrong store, and move their data directories away (docs/clusters.md, \"Two \
-                stores under one name\")";
+    let then = "Check which store has your data: etcdctl --endpoints=HOST:2379 get --prefix --keys-only \
+                --consistency=s \"\". Stop the members of the wrong store, and move their data directories away \
+                (docs/clusters.md, \"Two stores under one name\")";
     Some(Finding { severity, kind, about: member.endpoint.clone(), what, then: then.into() })
 }

@@ -29,9 +29,12 @@ pub(super) fn finding(seen: &Observations) -> Option<Finding> {
         }
         (all, _) => {
             let repair = if failed.len() == failures {
-                format!("Bring back {} first", failed.join(" and "))
+                format!("Start or repair {} first", failed.join(" and "))
             } else {
-                format!("Find the members that are not connected: {}, and bring them back first", commands.check_all())
+                format!(
+                    "Find the members that are not connected: {}, and start or repair them first",
+                    commands.check_all()
+                )
             };
             let then = format!(
                 "{repair}. Until then, do not restart, upgrade or defragment another member. Save a snapshot now: {}",

@@ -43,7 +43,7 @@ impl BucketCheck {
     pub(super) fn lines(&self) -> Vec<String> {
         match self {
             Self::Done(report) => report.lines(),
-            Self::Failed { error } => vec![format!("it was not checked: {error}")],
+            Self::Failed { error } => vec![format!("the bucket was not checked: {error}")],
         }
     }
 }

@@ -19,8 +19,9 @@ use super::lock;
 use crate::output::out;
 
 pub(super) const HELP: &str = "\
-Recovers what is left in damaged data directories of etcd or Eyrie into a new one of Eyrie. The originals are only read.
-Name the directories of all members that you have: one can supply what another has lost.
+Recovers what is left in damaged data directories of etcd or Eyrie into a new data directory of Eyrie.
+The original directories are only read. Pass the directories of all members that you have: one member may have what
+another has lost.
 
 Exit codes:
   0  complete: no acknowledged write is missing
@@ -28,7 +29,7 @@ Exit codes:
   2  unverified: nothing is known to be missing, but some keys have no checksum
   3  earlier: the exact state at a revision; later writes may be missing
   4  partial: writes are missing before others that were recovered
-  5  complete, but the bucket lacks files or could not be checked";
+  5  complete, but files are missing in the bucket, or the bucket could not be checked";
 
 /// The result, as it is printed.
 #[derive(Serialize)]
@@ -55,7 +56,7 @@ pub(super) fn run(parsed: &Parsed) -> CommandResult {
     let to = Some(parsed.text("to")).filter(|to| !to.is_empty());
     let written = !parsed.bool("dry-run");
     if written && to.is_none() {
-        return Err(Failure::args("name the new data directory with --to, or add --dry-run to see what is left"));
+        return Err(Failure::args("pass the new data directory with --to, or add --dry-run to see what is left"));
     }
     let name = parsed.text("name");
     let bootstrap = bootstrap(parsed, &name)?;

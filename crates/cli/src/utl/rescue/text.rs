@@ -35,7 +35,7 @@ pub(super) fn describe(printed: &Printed<'_>) -> String {
     }
     let mut bucket = printed.bucket.as_ref().map(BucketCheck::lines).unwrap_or_default();
     if !bucket.is_empty() && report.outcome != Outcome::Complete {
-        bucket.push("only files that the recovered keys name are checked, so this does not show lost keys".into());
+        bucket.push("this check cannot detect lost keys: it covers only files that recovered keys reference".into());
     }
     for (heading, items) in
         [("What may be missing or wrong", missing), ("Milvus's bucket", bucket), ("Notes", notes(report))]
@@ -57,28 +57,35 @@ pub(super) fn next_steps(report: &RescueReport, is_bucket_in_doubt: bool, parsed
     if report.voters > 1 {
         steps.push(
             "If a majority of the old members still works, do not use this result: replace the damaged member instead. \
-             Otherwise stop all old members for good"
+             Otherwise stop all old members permanently"
                 .to_owned(),
         );
     }
     if may_lack_writes {
-        steps.push("If you have a backup or the directory of another member, see whether it has more".into());
+        steps.push(
+            "If you have a backup or the directory of another member, check whether it contains more data".into(),
+        );
     }
     if report.uncommitted_left_out > 0 && !parsed.bool("uncommitted") {
-        steps.push("To keep the requests that were left out, repeat this with --uncommitted and another --to".into());
+        steps.push(
+            "To keep the requests that were left out, run this command again with --uncommitted and another --to"
+                .into(),
+        );
     }
     if report.outcome == Outcome::Partial && !parsed.bool("uncommitted") {
         steps.push("An older but consistent state may be left: try --exact-only --dry-run, without --to".into());
     }
     if parsed.bool("dry-run") {
         let instead = if parsed.changed("to") { "without" } else { "with --to NEW instead of" };
-        steps.push(format!("To write the new directory, repeat this {instead} --dry-run"));
+        steps.push(format!("To write the new directory, run this command again {instead} --dry-run"));
         return steps;
     }
 
     if parsed.changed("initial-cluster") {
         steps.push(
-            "Repeat this for each other new member, with its --name and peer URLs, and the same originals".into(),
+            "Run this command again for each other new member, with its --name and peer URLs, and the same original \
+             directories"
+                .into(),
         );
     }
     steps.push(format!("Start the store, adding your flags for addresses and TLS: {}", serve_command(parsed)));
@@ -91,11 +98,12 @@ pub(super) fn next_steps(report: &RescueReport, is_bucket_in_doubt: bool, parsed
         ));
     }
     if report.outcome == Outcome::Complete && !is_bucket_in_doubt {
-        steps.push("Restart Milvus. Keep the old directory until it works".into());
+        steps.push("Restart Milvus. Keep the old directory until Milvus works".into());
     } else {
         steps.push(
-            "Restart Milvus with dataCoord.enableGarbageCollection set to false: it deletes the files of segments \
-             whose keys are lost. Keep that setting and the old directory until you have checked its collections"
+            "Restart Milvus with dataCoord.enableGarbageCollection set to false. Otherwise Milvus deletes the files of \
+             segments whose keys are lost. Keep that setting and the old directory until you have checked the \
+             collections"
                 .into(),
         );
     }
@@ -146,9 +154,12 @@ fn describe_outcome(report: &RescueReport) -> String {
         ),
         (Outcome::Earlier, _) => format!("EARLIER: exact up to revision {revision}. Later writes may be missing."),
         (Outcome::Partial, Some(exact)) => format!(
-            "PARTIAL: has every write up to revision {exact}, and some later ones. The store may never have had this state."
+            "PARTIAL: contains every write up to revision {exact}, and some later ones. The store may never have had \
+             this state."
         ),
-        (Outcome::Partial, None) => "PARTIAL: exact up to no revision. The store may never have had this state.".into(),
+        (Outcome::Partial, None) => "PARTIAL: no revision is known to be exact. The store may never have had this \
+                                     state."
+            .into(),
     }
 }
 
@@ -164,7 +175,7 @@ fn notes(report: &RescueReport) -> Vec<String> {
         notes.push("leases continue when the store starts; their keys are deleted unless a client renews them".into());
     }
     notes.push(match report.auth_enabled {
-        true => "authentication is enabled: clients must log in again".into(),
+        true => "authentication is enabled: clients must authenticate again".into(),
         false => "authentication is disabled in the new store".into(),
     });
     notes

@@ -237,8 +237,8 @@ impl Directory {
 }
 
 fn detect_format(path: &Path) -> Result<StoreFormat, Error> {
-    let advice =
-        "name the directory that was given as --data-dir: etcd's contains member/, Eyrie's tables.redb and wal/";
+    let advice = "pass the directory that the server used as --data-dir. etcd's directory contains member/. Eyrie's \
+                  contains tables.redb and wal/";
     fs::read_dir(path).map_err(|cause| Error::io("read", path)(cause).advise(advice))?;
 
     let is_own = path.join(IDENTITY).is_file() || path.join(TABLES).exists() || datadir::is_guard(&path.join("member"));
@@ -302,7 +302,8 @@ fn read_file(file: &File, path: &Path, damage: &mut Vec<String>) -> Result<Vec<u
     let len = file.metadata().map_err(unreadable(path))?.len();
     let len = usize::try_from(len).unwrap_or(usize::MAX);
     if Vec::<u8>::new().try_reserve_exact(len).is_err() {
-        let what = format!("{} has {}, which do not fit into memory", path.display(), eyrie_text::byte_size(len));
+        let what =
+            format!("{} ({}) is too large for this machine's memory", path.display(), eyrie_text::byte_size(len));
         return Err(
             Error::new(ErrorKind::NotRescuable, what).advise("copy the directory to a machine with more memory")
         );

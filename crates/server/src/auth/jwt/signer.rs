@@ -48,8 +48,9 @@ impl Signer {
             // A member with such a key must still start after an upgrade.
             Err(reason) => {
                 log_warn!(
-                    "the RSA key of --auth-token cannot be used in constant time, so clients that can log in may be able \
-                     to compute it. Tokens work. Replace priv-key and pub-key on all members: openssl genrsa -out FILE 2048",
+                    "the RSA key of --auth-token cannot be used in constant time, so clients that can authenticate may \
+                     be able to compute the key. Tokens still work. Replace priv-key and pub-key on all members: \
+                     openssl genrsa -out FILE 2048",
                     "reason" = reason.to_string()
                 );
                 Self::Library(key)

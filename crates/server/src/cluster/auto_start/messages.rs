@@ -12,16 +12,17 @@ pub(super) fn describe(reason: Reason, others: &[Member], errors: &[String], arc
     match reason {
         Reason::NoLeader => "the cluster has data, but no leader that could add this member. Start the other members \
                              with their data. If a majority has lost its data, restart the member with the longest log \
-                             once with --force-new-cluster (docs/clusters.md, Without a majority); this one then joins"
+                             once with --force-new-cluster (docs/clusters.md, Without a majority). This member then \
+                             joins"
             .into(),
         Reason::TwoClusters => {
-            "the listed members run in two different clusters, or in two foundings of one. Stop those \
-                                that do not have your data, or correct --initial-cluster"
+            "the listed members run in two different clusters, or in a cluster that was created twice (two foundings). \
+             Stop the members that do not have your data, or correct --initial-cluster"
                 .into()
         }
         Reason::PeerHasData(peer) => format!(
-            "{} has data or knows of some, but runs in no cluster yet. If you are restoring, restore a majority of the \
-             members from the same backup; this one then joins",
+            "{} has data, or knows that data exists, but does not run in a cluster yet. If you are restoring, restore \
+             a majority of the members from the same backup. This member then joins",
             name(peer)
         ),
         Reason::ClusterIsDown => "the cluster has run before, and none of its members responds. Start them with their \
@@ -38,18 +39,18 @@ pub(super) fn describe(reason: Reason, others: &[Member], errors: &[String], arc
              {WITHOUT_ARCHIVE}"
         ),
         Reason::PeerUnavailable(peer) => format!(
-            "a cluster is founded only if all members in --initial-cluster respond that they are empty, and {} does not \
-             ({}). Start it, or read its log",
+            "a new cluster is created only if all members in --initial-cluster report that they are empty, and {} has \
+             not reported that ({}). Start that member, or read its log",
             name(peer),
             errors[peer]
         ),
         Reason::OtherList(peer) => format!(
-            "{} has another --initial-cluster or --initial-cluster-token. Start all members with the same",
+            "{} has a different --initial-cluster or --initial-cluster-token. Start all members with the same values",
             name(peer)
         ),
         Reason::FoundingWithout(peer) => format!(
-            "{} has begun to found the cluster with an earlier data directory of this member. This one joins when the \
-             others have finished; start them",
+            "{} has begun to create the cluster with an earlier data directory of this member. Start the other \
+             members. This member joins when they have created the cluster",
             name(peer)
         ),
     }
@@ -59,8 +60,8 @@ pub(super) fn describe(reason: Reason, others: &[Member], errors: &[String], arc
 pub(super) fn describe_refusals(refusals: &[String], own: &Member, replaces: Option<MemberId>) -> String {
     let remove = replaces.map(|id| format!("etcdctl member remove {:x}, then ", id.0)).unwrap_or_default();
     format!(
-        "the leader has not added this member yet ({}). If it runs without --auto-membership or an earlier release: \
-         {remove}etcdctl member add {} --learner --peer-urls={}; this member then joins",
+        "the leader has not added this member yet ({}). If the leader runs an earlier release, or without \
+         --auto-membership, run: {remove}etcdctl member add {} --learner --peer-urls={}; this member then joins",
         refusals.join("; "),
         own.name,
         own.peer_urls.join(",")

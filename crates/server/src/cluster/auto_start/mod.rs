@@ -71,8 +71,8 @@ fn move_obsolete_data_aside(config: &Config, dialer: &Dialer, others: &[Member])
     let now = UnixMillis::now().seconds();
     let moved = dir.move_aside(now)?.display().to_string();
     log_warn!(
-        "the cluster works without this member's old data, which was moved aside; it joins again with a new ID. Delete \
-         the old data when you no longer need it",
+        "the cluster works without this member's old data, which was moved aside. This member joins again with a new \
+         ID. Delete the old data when you no longer need it",
         "old-data" = &moved,
         "member-id-was" = &format!("{:x}", member.0)
     );

@@ -112,9 +112,10 @@ fn rejected(why: Rejection, hello: &wire::Hello) -> Status {
     let (from, to) = (hello.from, hello.to);
     let lost_data = |lost: u64, witness: u64| {
         Status::failed_precondition(format!(
-            "member {witness:x} knows member {lost:x} with another data directory, so {lost:x} may have lost votes and \
-             acknowledged writes. Give it its old --data-dir, or replace it: etcdctl member remove {lost:x}, then etcdctl \
-             member add, and start it with an empty --data-dir and --initial-cluster-state=existing"
+            "member {witness:x} has recorded a different data directory for member {lost:x}, so {lost:x} may have lost \
+             votes and acknowledged writes. Start {lost:x} with its old --data-dir, or replace it: etcdctl member \
+             remove {lost:x}, then etcdctl member add, and start it with an empty --data-dir and \
+             --initial-cluster-state=existing"
         ))
     };
     match why {
@@ -129,11 +130,11 @@ fn rejected(why: Rejection, hello: &wire::Hello) -> Status {
             "members {from:x} and {to:x} begin with different data. Restore the same snapshot for every member, or none"
         )),
         Rejection::Mismatch(Mismatch::OtherFounding) => Status::failed_precondition(format!(
-            "members {from:x} and {to:x} belong to two foundings of this cluster: one side began anew with empty or \
-             restored data directories, while the other kept its data. They are kept apart, and no data was changed. \
-             Stop the clients, and see which side has your data (etcdctl get --prefix --keys-only --consistency=s \"\"). \
-             Stop the members of the other side. If the rest is no majority, start one of them with \
-             --force-new-cluster. Then add new members (etcdctl member add)"
+            "members {from:x} and {to:x} belong to two foundings of this cluster: the cluster was created twice. One \
+             side started with empty or restored data directories, while the other side kept its data. The two sides \
+             stay separate, and no data was changed. Stop the clients, and check which side has your data (etcdctl get \
+             --prefix --keys-only --consistency=s \"\"). Stop the members of the other side. If the remaining members \
+             are not a majority, start one of them with --force-new-cluster. Then add new members (etcdctl member add)"
         )),
     }
 }

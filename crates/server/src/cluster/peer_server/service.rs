@@ -171,7 +171,9 @@ impl wire::peer_server::Peer for PeerService {
         if let Some(caller) = request.roster.as_ref().map(roster::from_wire)
             && self.shared.peers.roster.get().check(&caller, self.shared.peers.standing(request.member)).is_err()
         {
-            return Err(Status::failed_precondition("its data is of another founding of this cluster"));
+            return Err(Status::failed_precondition(
+                "the cluster was created twice (two foundings), and the member's data belongs to the other side",
+            ));
         }
         let (member, members) = match (request.joins, self.auto_membership) {
             (false, _) => self.store.replace_member(&request).await?,

@@ -48,7 +48,7 @@ pub(super) async fn keep_connected(shared: Arc<MemberState>, link: Arc<Link>) {
         }
         let (peer, error) = (format!("{:x}", link.member), why.to_string());
         if is_removal(&why) && DataDir::is_replacing(&shared.data_dir, shared.identity.member) {
-            return shared.ending.end_to_rebuild("it has asked to be replaced, and was interrupted".into());
+            return shared.ending.end_to_rebuild("it requested its own replacement, which was interrupted".into());
         }
         if is_removal(&why) {
             log_error!("the member has been permanently removed from the cluster", "told-by" = &peer);

@@ -28,7 +28,7 @@ pub(super) async fn introduce(shared: Arc<MemberState>) {
             Ok(Admission::Removed) => return shared.ending.end(removal_message()),
             Ok(Admission::RanBefore(witness)) => {
                 log_error!(
-                    "another member knows this member's ID with other data",
+                    "another member has recorded a different data directory for this member's ID",
                     "told-by" = &format!("{:x}", witness.0)
                 );
                 let member = listed.iter().find(|member| member.id == own);
@@ -55,9 +55,9 @@ pub(crate) fn lost_data_message(id: MemberId, name: &str, peer_urls: &str, dir: 
         "member {id:x} has already been bootstrapped: {name} has run in this cluster, but its data is not in {dir}. \
          Starting it without its data could lose acknowledged writes, so it has not voted. Restore its --data-dir, or \
          replace the member: etcdctl member remove {id:x}, then etcdctl member add {name} --peer-urls={peer_urls}, and \
-         start it with an empty --data-dir and --initial-cluster-state=existing. If the others have no majority without it, first restart one of them with \
-         --force-new-cluster. If you are restoring the cluster from a snapshot, do none of this: stop all old \
-         members, and restore with a new --initial-cluster-token"
+         start it with an empty --data-dir and --initial-cluster-state=existing. If the other members have no majority \
+         without this member, first restart one of them with --force-new-cluster. If you are restoring the cluster \
+         from a snapshot, do none of this: stop all old members, and restore with a new --initial-cluster-token"
     )
 }
 
@@ -100,22 +100,24 @@ fn describe(obstacle: &Obstacle) -> String {
     match obstacle {
         Obstacle::TooFewFounders => "a majority of the members in --initial-cluster; start them".into(),
         Obstacle::TooFewVoters { answered, needed } => format!(
-            "{needed} of the other voting members, of which {answered} respond: fewer cannot rule out that this member \
-             has run before and lost its data. Start the others. If they are lost for good, use --force-new-cluster on \
-             one that has the data"
+            "{needed} of the other voting members, of which {answered} respond. With fewer, Eyrie cannot rule out that \
+             this member has run before and lost its data. Start the other members. If they are permanently lost, use \
+             --force-new-cluster on a member that has the data"
         ),
         Obstacle::OtherCluster(member, cluster) => format!(
-            "member {:x} to leave cluster {:x} (cluster ID mismatch): no cluster is founded while a listed peer belongs \
-             to another one. Stop that member, or correct --initial-cluster and --initial-cluster-token",
+            "member {:x} to leave cluster {:x} (cluster ID mismatch): no cluster is created while a listed peer \
+             belongs to another cluster. Stop that member, or correct --initial-cluster and --initial-cluster-token",
             member.0, cluster.0
         ),
         Obstacle::OtherData(member) => format!(
-            "member {:x} to be stopped, or this one: they begin with different data. Restore the same snapshot for every \
-             member, or none",
+            "member {:x} or this member to be stopped: they begin with different data. Restore the same snapshot for \
+             every member, or none",
             member.0
         ),
         Obstacle::TwoFoundings => {
-            "one of two foundings of this cluster to be stopped; the logs of the other members name them".into()
+            "one side of this cluster to be stopped: the cluster was created twice (two foundings). The logs of the \
+             other members show the two sides"
+                .into()
         }
     }
 }

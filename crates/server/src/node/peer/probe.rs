@@ -17,7 +17,7 @@ const OFFER_HEADER: &str = "eyrie-would-found";
 /// The response of a member without data to every call of a peer.
 pub(crate) fn no_data_status(offer: Option<ClusterId>) -> Status {
     let Some(cluster) = offer else {
-        return Status::unavailable("it has no data, and is not ready to found a cluster");
+        return Status::unavailable("it has no data, and is not ready to create a cluster");
     };
     let mut status = Status::unavailable("it has no data");
     status.metadata_mut().insert(OFFER_HEADER, MetadataValue::from(cluster.0));

@@ -165,7 +165,9 @@ impl<'a> RivalCheck<'a> {
         let was_seen = shared.rival.replace(rival.is_some(), shared.clock.now());
         match rival {
             Some(rival) if !was_seen => log_rival(shared, rival),
-            None if was_seen => log_info!("the other store no longer serves at an address of this cluster; serving"),
+            None if was_seen => {
+                log_info!("the other store no longer serves at an address of this cluster; this member serves now")
+            }
             _ => {}
         }
         if rival.is_none() {
@@ -190,7 +192,8 @@ fn store_rival(shared: &MemberState, rival: Option<ClusterId>) {
     tokio::task::spawn_blocking(move || {
         if let Err(error) = roster.set_rival(rival) {
             log_warn!(
-                "cannot store for which other store this member holds back. Before you restart this member, stop the wrong store",
+                "cannot record on disk which other store blocks this member. Before you restart this member, stop the \
+                 wrong store",
                 "error" = &error.to_string()
             );
         }
@@ -211,11 +214,11 @@ fn list_addresses(shared: &MemberState) -> BTreeMap<String, Contact> {
 
 fn log_rival(shared: &MemberState, rival: &OtherStore) {
     log_error!(
-        "another store runs at an address of this cluster, so this member does not serve; no data was changed. See \
-         which one has your data: etcdctl --endpoints=ONE_MEMBER get --prefix --keys-only --consistency=s \"\". Stop \
-         the members of the wrong one, and move their data directories away. This member serves within ten \
-         minutes after the other store has stopped, or at its restart. If the address no longer belongs to this cluster, run etcdctl member remove or \
-         etcdctl member update",
+        "another store runs at an address of this cluster, so this member does not serve; no data was changed. Check \
+         which store has your data: etcdctl --endpoints=ONE_MEMBER get --prefix --keys-only --consistency=s \"\". Stop \
+         the members of the wrong store, and move their data directories away. This member serves within ten minutes \
+         after the other store has stopped, or when you restart this member. If the address no longer belongs to this \
+         cluster, run etcdctl member remove or etcdctl member update",
         "peer-url" = &rival.url,
         "its-cluster-id" = &format!("{:x}", rival.cluster.0),
         "cluster-id" = &format!("{:x}", shared.identity.cluster.0)
@@ -224,8 +227,8 @@ fn log_rival(shared: &MemberState, rival: &OtherStore) {
 
 fn log_other_store(store: &OtherStore) {
     log_warn!(
-        "a member of another store shares an address with this cluster. This member goes on, and no data was changed. \
-         If the other one is left over, stop it, and move its data directory away",
+        "a member of another store shares an address with this cluster. This member continues to serve, and no data \
+         was changed. If the other member is no longer needed, stop it, and move its data directory away",
         "peer-url" = &store.url,
         "its-cluster-id" = &format!("{:x}", store.cluster.0),
         "has-quorum" = &(store.availability != Availability::NoQuorum).to_string()

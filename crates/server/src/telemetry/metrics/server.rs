@@ -43,7 +43,7 @@ metric_group! {
         /// Comparisons of the members' digests that found no difference.
         pub digests_compared: IntCounter = counter(
             "eyrie_digests_compared_total",
-            "Comparisons of the members' digests by this leader in which all held the same.",
+            "Corruption checks by this leader in which all members had the same digest.",
         );
         /// Slow read index requests.
         pub slow_read_indexes: IntCounter = counter(
