@@ -22,7 +22,7 @@ use eyrie_object_storage::bucket::{BucketConfig, BucketUrl};
 use eyrie_repository::ErrorKind;
 use eyrie_repository::config::{Config, MilvusSection};
 use eyrie_repository::source::SourceConfig;
-use eyrie_text::{ArchiveFlags, byte_size};
+use eyrie_text::{ArchiveFlags, byte_size, plural};
 
 pub(crate) use self::alarms::source_check;
 use self::bucket::{BucketCheck, Metadata};
@@ -234,7 +234,10 @@ impl Args {
 }
 
 fn text(seen: &Observations, bucket: Option<&BucketCheck>, found: &[Finding]) -> String {
-    let mut text = String::from("Checked:\n");
+    // Equal findings of several members are printed once.
+    let groups: Vec<&[Finding]> =
+        found.chunk_by(|a, b| (a.severity, &a.what, &a.then) == (b.severity, &b.what, &b.then)).collect();
+    let mut text = format!("{}\n\nChecked:\n", summary(&groups));
     for member in &seen.members {
         let state = match &member.status {
             Ok(status) => state(status),
@@ -251,11 +254,7 @@ fn text(seen: &Observations, bucket: Option<&BucketCheck>, found: &[Finding]) ->
         None if seen.metadata.is_some() => text.push_str("Not checked: Milvus's bucket; add --bucket ADDRESS\n"),
         None => {}
     }
-    if found.is_empty() {
-        text.push_str("\nNo problems found.\n");
-    }
-    // Equal findings of several members are printed once.
-    for alike in found.chunk_by(|a, b| (a.severity, &a.what, &a.then) == (b.severity, &b.what, &b.then)) {
+    for alike in groups {
         let Finding { severity, what, then, .. } = &alike[0];
         let about = alike.iter().map(|finding| finding.about.as_str()).collect::<Vec<_>>().join(", ");
         let severity = match severity {
@@ -266,6 +265,17 @@ fn text(seen: &Observations, bucket: Option<&BucketCheck>, found: &[Finding]) ->
         text.push_str(&format!("\n{severity}  {about}\n  {what}.\n  → {then}\n"));
     }
     text + &bucket.map(BucketCheck::files).unwrap_or_default()
+}
+
+/// The first line: how many findings of each severity follow.
+fn summary(groups: &[&[Finding]]) -> String {
+    let nouns = [(Severity::Critical, "critical problem"), (Severity::Warning, "warning"), (Severity::Note, "note")];
+    let describe = |(severity, noun): (Severity, &str)| {
+        let count = groups.iter().filter(|alike| alike[0].severity == severity).count();
+        (count > 0).then(|| plural(count as u64, noun))
+    };
+    let counts: Vec<String> = nouns.into_iter().filter_map(describe).collect();
+    if counts.is_empty() { "No problems found.".into() } else { format!("Found {}.", counts.join(", ")) }
 }
 
 fn state(status: &MemberStatus) -> String {
@@ -293,4 +303,30 @@ fn json(seen: &Observations, bucket: Option<&BucketCheck>, found: &[Finding]) ->
     let page =
         serde_json::json!({ "endpoints": endpoints, "milvus": seen.metadata, "bucket": bucket, "findings": found });
     format!("{page}\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn report_begins_with_the_number_of_printed_findings() {
+        let finding = |severity, about: &str, what: &str| Finding {
+            severity,
+            kind: "test",
+            about: about.into(),
+            what: what.into(),
+            then: "Fix it".into(),
+        };
+        let found = [
+            finding(Severity::Critical, "m1", "Down"),
+            finding(Severity::Warning, "m2", "Slow"),
+            finding(Severity::Warning, "m3", "Slow"),
+            finding(Severity::Warning, "m3", "Full"),
+        ];
+        let seen = Observations::default();
+
+        assert_eq!(text(&seen, None, &found).lines().next(), Some("Found 1 critical problem, 2 warnings."));
+        assert_eq!(text(&seen, None, &[]).lines().next(), Some("No problems found."));
+    }
 }
