@@ -12,21 +12,21 @@ const SHOWN_KEYS_MAX: usize = 10;
 
 pub(super) fn describe(printed: &Printed<'_>) -> String {
     let report = printed.report;
-    let mut lines = Vec::new();
-    for dir in &report.directories {
-        lines.push(describe_directory(dir));
-        lines.extend(dir.damage.iter().map(|damage| format!("  damage: {damage}")));
-    }
+    let mut lines = vec![describe_outcome(report)];
 
     let content = [(report.keys, "key"), (report.leases, "lease"), (report.users, "user"), (report.roles, "role")];
     let content = content.map(|(number, noun)| plural(number as u64, noun)).join(", ");
-    lines.push(String::new());
     let to = printed.to.unwrap_or("a new directory");
     lines.push(match printed.written {
         true => format!("Wrote {to}: {content}. Nothing else was changed."),
         false => format!("Would write {to}: {content}. Nothing was changed."),
     });
-    lines.push(describe_outcome(report));
+
+    lines.push(String::new());
+    for dir in &report.directories {
+        lines.push(describe_directory(dir));
+        lines.extend(dir.damage.iter().map(|damage| format!("  damage: {damage}")));
+    }
 
     let mut missing = report.missing.clone();
     if !report.doubtful_keys.is_empty() {
@@ -179,4 +179,45 @@ fn notes(report: &RescueReport) -> Vec<String> {
         false => "authentication is disabled in the new store".into(),
     });
     notes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn report_begins_with_the_outcome() {
+        let directory = DirectoryReport {
+            path: "old".into(),
+            format: StoreFormat::Etcd,
+            cluster_id: None,
+            member_id: None,
+            database_revision: Some(41),
+            log_entries: None,
+            damage: vec!["the log is missing".into()],
+        };
+        let report = RescueReport {
+            outcome: Outcome::Earlier,
+            exact_revision: Some(41),
+            recovered_revision: 41,
+            revision: 41,
+            keys: 40,
+            unverified_keys: 0,
+            leases: 0,
+            users: 0,
+            roles: 0,
+            auth_enabled: false,
+            voters: 1,
+            uncommitted_applied: 0,
+            uncommitted_left_out: 0,
+            missing: Vec::new(),
+            doubtful_keys: Vec::new(),
+            notes: Vec::new(),
+            directories: vec![directory],
+        };
+
+        let text = describe(&Printed { report: &report, to: Some("new"), written: true, bucket: None, next: vec![] });
+        let first_words: Vec<&str> = text.lines().filter_map(|line| line.split_whitespace().next()).take(4).collect();
+        assert_eq!(first_words, ["EARLIER:", "Wrote", "Read", "damage:"], "{text}");
+    }
 }
