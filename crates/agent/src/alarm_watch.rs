@@ -56,7 +56,7 @@ impl AlarmWatch {
                 self.notices.send(change.event, change.severity, change.text, Some((change.kind, change.subject)));
             }
             if let Err(why) = state_file::write(&self.path, &tracker) {
-                self.reporter.warn(format!("{why}; notices may be repeated after a restart"));
+                self.reporter.warn(format!("{why}; notifications may be repeated after a restart"));
             }
         }
     }

@@ -107,7 +107,7 @@ fn describe(report: &BucketReport, config: &Config) -> String {
             hidden.name = format!("collection {id}");
         }
         for file in hidden.segments.iter_mut().flat_map(|segment| &mut segment.files) {
-            file.snapshots.fill(format!("that `{heal}` names", heal = command!("heal --dry-run")));
+            file.snapshots.fill(format!("that `{heal}` lists", heal = command!("heal --dry-run")));
         }
         hidden.to_string()
     };

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use eyrie_basics::UnixMillis;
 use eyrie_object_storage::progress;
 use eyrie_repository::progress::Event;
+use eyrie_text::plural;
 use serde::Serialize;
 use tokio::sync::watch;
 
@@ -66,7 +67,7 @@ pub struct LogLine {
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the message describes each variant")]
 pub enum CancelError {
-    #[error("its deletions are recorded already, so it must complete them")]
+    #[error("this job cannot be cancelled: it must complete the deletions that it has recorded")]
     MustComplete,
     #[error("this job is not running")]
     NotRunning,
@@ -171,8 +172,9 @@ impl JobControl {
                 return self.change(|jobs| jobs.log(true, message));
             }
             Event::FullTaken { revision, keys, .. } => {
-                return self
-                    .change(|jobs| jobs.log(false, &format!("full snapshot of revision {revision}: {keys} keys")));
+                return self.change(|jobs| {
+                    jobs.log(false, &format!("full snapshot of revision {revision}: {}", plural(keys, "key")))
+                });
             }
             Event::FullReading { bytes, of } => ("reading the full snapshot", bytes, of, "bytes"),
             Event::FullStoring { bytes, of } => ("storing the full snapshot", bytes, of, "bytes"),

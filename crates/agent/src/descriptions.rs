@@ -15,14 +15,14 @@ impl Job {
     /// What it does, in one sentence.
     pub fn description(self) -> &'static str {
         match self {
-            Self::Full => "Takes a full snapshot of the store.",
+            Self::Full => "Takes a full snapshot of the metadata store.",
             Self::Reconcile => "Checks that the archive has every file, and copies missing objects again.",
             Self::Verify => "Reads the archived metadata and a sample of the objects.",
             Self::VerifyData => "Reads every byte of the archive.",
             Self::Expire => "Deletes what the retention policy no longer keeps.",
             Self::Drill => "Tests a restore in a temporary directory.",
             Self::Logical => "Takes a logical backup through Milvus, and deletes old ones.",
-            Self::Bucket => "Checks that Milvus's bucket has every file that its metadata names.",
+            Self::Bucket => "Checks that Milvus's bucket has every file that Milvus's metadata references.",
         }
     }
 }

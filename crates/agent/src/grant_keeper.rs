@@ -79,7 +79,9 @@ pub(crate) async fn keep_grants(
         if keeper.watched != stored
             && let Err(why) = state_file::write(&path, &keeper.watched)
         {
-            reporter.warn(format!("{why}; grants that Milvus deletes during a restart of the agent will go unnoticed"));
+            reporter.warn(format!(
+                "{why}; if Milvus deletes grants while the agent restarts, the agent will not detect that"
+            ));
         }
     }
 }
@@ -175,16 +177,16 @@ impl Keeper<'_> {
             };
 
             let what = format!(
-                "Milvus has deleted the grants on {name} with the remains of a dropped collection of that name"
+                "Milvus has deleted the grants on {name} while it cleaned up a dropped collection of the same name"
             );
             if left.is_empty() {
-                self.reporter.info(format!("{what}; they were given again"));
+                self.reporter.info(format!("{what}; the agent has restored the grants"));
                 continue;
             }
-            self.reporter.warn(format!("{what}. Left to do: {}", left.join("; ")));
+            self.reporter.warn(format!("{what}. Do this yourself: {}", left.join("; ")));
             let text = format!(
-                "Milvus has deleted the grants on the collection with the ID {} by mistake, so its users will lose access. \
-                 Give them again; the agent's log lists them.",
+                "Milvus has deleted the grants on the collection with the ID {} by mistake, so its users will lose \
+                 access. Grant the privileges again; the agent's log lists them.",
                 swept.collection_id
             );
             self.notices.send("grants-lost", Severity::Critical, text, None);

@@ -18,7 +18,7 @@ use eyrie_object_storage::progress::Reporter;
 use eyrie_repository::archive::state_file;
 use eyrie_repository::config::{AgentSection, Config, When};
 use eyrie_repository::{Archive, progress};
-use eyrie_text::command;
+use eyrie_text::{command, plural};
 
 use crate::AgentHandle;
 use crate::bucket::{self, BucketOutcome};
@@ -178,9 +178,9 @@ impl JobReport {
 
 fn damage(report: &Report) -> String {
     format!(
-        "found {} damaged files and {} catalog errors; first: {}. Next: {verify}",
-        report.damaged_files,
-        report.catalog.len(),
+        "found {} and {}; first: {}. Next: {verify}",
+        plural(report.damaged_files, "damaged file"),
+        plural(report.catalog.len() as u64, "catalog error"),
         first_damage(report),
         verify = command!("verify")
     )

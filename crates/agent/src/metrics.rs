@@ -79,14 +79,19 @@ impl Metrics {
         let metrics = Self {
             up: metric!(IntGauge, "up", "1 while continuous backup is running"),
             healthy: metric!(IntGauge, "healthy", "1 while /healthz succeeds"),
-            alarms: metric!(IntGaugeVec, "alarm", "1 while an alarm lasts", "alarm", "level"),
+            alarms: metric!(IntGaugeVec, "alarm", "1 while the alarm is active", "alarm", "level"),
             rpo_secs: metric!(GaugeVec, "rpo_seconds", "Period that a restore would lose, NaN: unknown", "of"),
             rows_safe_until: metric!(
                 Gauge,
                 "rows_safe_until_timestamp_seconds",
                 "Later inserts and deletes may be only in Milvus's message queue, NaN: unknown"
             ),
-            newest_point: metric!(IntGaugeVec, "newest_point", "1 for the verdict on the newest point", "verdict"),
+            newest_point: metric!(
+                IntGaugeVec,
+                "newest_point",
+                "1 for the state of the newest point in time",
+                "verdict"
+            ),
             // the label is `task` because Prometheus reserves `job` and would rename it to `exported_job`
             last_success: metric!(
                 IntGaugeVec,

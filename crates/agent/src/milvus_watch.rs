@@ -63,7 +63,8 @@ impl Followed {
             None if self.reported.is_some() => return self.moved.clone().map(|(how, _)| how),
             None => (of_file?, self.of_file.as_ref()?),
         };
-        let describe = |one: &Difference| format!("its `{}` is {}, and the agent's is {}", one.key, one.own, one.other);
+        let describe =
+            |one: &Difference| format!("Milvus's `{}` is {}, but the agent's is {}", one.key, one.own, one.other);
         let mut moves = now.find_moves(earlier, &self.agent);
         if self.follows_switches && is_other_queue(&now, &self.agent) {
             moves.retain(|one| !one.key.starts_with("milvus.queue."));
@@ -98,15 +99,18 @@ pub(crate) async fn watch(config: &Config, status: &Status, reporter: &Reporter)
         // a Milvus that has just lost its store ends within seconds
         let has_no_session = runs_without_session(config, section).await;
         let is_elsewhere = std::mem::replace(&mut had_no_session, has_no_session) && has_no_session;
-        let moved =
-            changed.or_else(|| is_elsewhere.then(|| "it runs, but has no session in the agent's store".to_owned()));
+        let moved = changed.or_else(|| {
+            is_elsewhere.then(|| "Milvus is running, but has no session in the etcd that the agent backs up".to_owned())
+        });
 
         status.note(|facts| facts.milvus_move.clone_from(&moved));
         followed.moved = moved.map(|how| (how, UnixMillis::now()));
         if followed != stored {
             stored = followed.clone();
             if let Err(why) = state_file::write(&find_path(config), &stored) {
-                reporter.warn(format!("{why}; a move of Milvus may go unnoticed"));
+                reporter.warn(format!(
+                    "{why}; the agent may not detect that Milvus moves to another etcd, bucket or queue"
+                ));
             }
         }
         tokio::time::sleep(MILVUS_WATCH_PAUSE).await;

@@ -250,10 +250,10 @@ impl Supervisor {
             _ => false,
         };
         if after.result == JobResult::Failed && !has_alarm {
-            let message = format!("{}: {}", job.name(), after.detail.as_deref().unwrap_or_default());
+            let message = format!("the job {} failed: {}", job.name(), after.detail.as_deref().unwrap_or_default());
             self.notices.send_of_job("job-failed", Severity::Warning, message, job.name());
         } else if after.result == JobResult::Ok && was_notified {
-            let message = format!("{} succeeds again", job.name());
+            let message = format!("the job {} succeeds again", job.name());
             self.notices.send_of_job("job-recovered", Severity::Info, message, job.name());
         }
     }
@@ -280,7 +280,8 @@ impl Supervisor {
                 let drill = format!("restore drill of revision {}", drilled.revision);
                 if drilled.ok {
                     self.reporter.info(format!(
-                        "{drill} succeeded: {}; RPO of metadata {rpo:.1} s, RTO {rto:.1} s",
+                        "{drill} succeeded: {}; a restore would lose {rpo:.1} s of metadata changes (RPO); the \
+                         restored metadata store responded after {rto:.1} s (RTO)",
                         drilled.detail
                     ));
                 } else {
@@ -292,7 +293,7 @@ impl Supervisor {
                 if let Some(found) = &outcome.healed {
                     let files = plural(outcome.files_healed, "file");
                     let message =
-                        format!("copied {files} from the archive back to Milvus's bucket. Before that, {found}");
+                        format!("copied {files} from the archive back to Milvus's bucket. The damage was: {found}");
                     self.warn("bucket-healed", Severity::Warning, message);
                 }
             }
@@ -301,12 +302,12 @@ impl Supervisor {
                 status.metrics.expired_files.inc_by(outcome.deleted);
                 status.locked(outcome.left.len() as u64);
                 if outcome.deleted > 0 {
-                    self.reporter.info(format!("retention deleted {} files", outcome.deleted));
+                    self.reporter.info(format!("retention deleted {}", plural(outcome.deleted, "file")));
                 }
                 if let Some(left) = outcome.left.first() {
                     self.reporter.warn(format!(
-                        "{} files are locked and were not deleted; first: {}: {}",
-                        outcome.left.len(),
+                        "retention could not delete {}; first: {}: {}",
+                        plural(outcome.left.len() as u64, "locked file"),
                         left.stored.path,
                         left.why
                     ));

@@ -16,12 +16,12 @@ use crate::{doctor, output};
 
 /// Serve the web console for an archive and its source, without an agent
 ///
-/// It only reads, unless an administrator starts an action. `eyrie up` and `eyrie agent` serve the same console,
-/// with their jobs. See docs/console.md.
+/// The console changes nothing unless an administrator starts an action. `eyrie up` and `eyrie agent` serve the same
+/// console, and also show their jobs there. See docs/console.md.
 #[derive(Parser)]
 #[command(name = "eyrie console", disable_version_flag = true)]
 pub(super) struct Arguments {
-    /// Configuration file [default: $EYRIE_CONFIG, or the one that `backup init` has written]
+    /// Configuration file [default: $EYRIE_CONFIG, or the file that `backup init` wrote]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Address to listen on [default: console.listen, or 127.0.0.1:9280]

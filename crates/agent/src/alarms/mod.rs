@@ -208,22 +208,24 @@ impl AlarmKind {
     fn notices(self) -> Option<NoticeTexts> {
         use Severity::{Critical, Warning};
         let (event, severity, resolution) = match self {
-            Self::ArchiveEmptied => ("archive-emptied", Critical, "The archive's catalog is there again."),
+            Self::ArchiveEmptied => ("archive-emptied", Critical, "The archive has its catalog again."),
             Self::ArchiveUnreachable => ("archive-unreachable", Critical, "The archive can be read again."),
-            Self::MilvusMoved => ("milvus-moved", Critical, "The agent follows what Milvus uses again."),
+            Self::MilvusMoved => {
+                ("milvus-moved", Critical, "The agent and Milvus use the same etcd, bucket and queue again.")
+            }
             Self::Damaged => {
                 ("archive-damaged", Critical, "No known damage affects the newest point in time any more.")
             }
             Self::HistoryDamaged => ("archive-damaged", Critical, "The damaged files were repaired, or have expired."),
             Self::BucketDamaged => ("bucket-damaged", Critical, "Milvus's bucket has all needed files again."),
             Self::ObjectsMissing => {
-                ("objects-missing", Critical, "The newest point in time lacks no objects any more.")
+                ("objects-missing", Critical, "The newest point in time is no longer missing objects.")
             }
             Self::Stopped => ("tail-broke", Warning, "Continuous backup is running again."),
             Self::SourceUnreachable => ("source-unreachable", Critical, "The source responds again."),
             Self::NeverBackedUp => ("never-backed-up", Critical, "A point in time can be restored now."),
             Self::Behind => ("backup-behind", Critical, "The backup is no longer behind."),
-            Self::DrillFailed => ("drill-failed", Critical, "A test of a restore has succeeded."),
+            Self::DrillFailed => ("drill-failed", Critical, "A drill (test restore) has succeeded."),
             Self::ClusterCritical => ("cluster-critical", Critical, "This finding about the source no longer applies."),
             Self::JobsLate => ("jobs-late", Critical, "Scheduled jobs run again."),
             Self::JobFailed => ("job-failed", Warning, "The job no longer fails."),
@@ -231,10 +233,12 @@ impl AlarmKind {
                 let severity = if self == Self::SourceEmptied { Critical } else { Warning };
                 ("source-lost-data", severity, "The loss was undone or acknowledged, or has expired.")
             }
-            Self::CollectionUnnamed => ("source-lost-data", Critical, "The key is back, or its loss was acknowledged."),
+            Self::CollectionUnnamed => {
+                ("source-lost-data", Critical, "The collection's key is in etcd again, or its loss was acknowledged.")
+            }
             Self::RowsStoredWrongly => ("source-lost-data", Critical, "The wrong rows were undone or acknowledged."),
             Self::RestoreIncomplete | Self::WritesLost => {
-                ("source-lost-data", Critical, "The store was replaced, or the loss was acknowledged.")
+                ("source-lost-data", Critical, "The metadata store was replaced, or the loss was acknowledged.")
             }
             Self::RestoreUnverified => ("restore-unverified", Warning, "The check of the restore has ended."),
             Self::QueueNotArchived => ("queue-not-archived", Warning, "The message queue is archived again."),

@@ -149,12 +149,12 @@ pub(super) fn failed_drill(last: Option<&Past<Drilled>>) -> Option<Problem> {
 pub const MOVED_ADVICE: &str = concat!(
     "Run `",
     command_name!("init"),
-    "` with --replace; or write Milvus's new addresses into the agent's configuration, and restart it"
+    "` with --replace. Or write Milvus's new addresses into the agent's configuration, and restart the agent"
 );
 
 /// What to do about [`Problem::Unnamed`]. It introduces the command `backup acknowledge`.
-pub const UNNAMED_ADVICE: &str = "Do not restart Milvus: first copy the rows to a new collection with a client. Then, or if \
-                                  they are not needed, run";
+pub const UNNAMED_ADVICE: &str = "Do not restart Milvus yet. If you need the rows, first copy them to a new collection with a Milvus client. Then \
+     run";
 
 impl WrongRows {
     /// All reasons.
@@ -198,16 +198,17 @@ impl WrongSegments {
     fn advise(&self, command: impl Fn(ProposedCommand) -> String) -> String {
         let first = match self.are_skipped {
             true => {
-                "Do not restart Milvus. Flush that collection, which can end this. If it does not, stop the clients"
+                "Do not restart Milvus. Flush that collection, which can fix the problem. If the problem remains, \
+                 stop Milvus's clients"
             }
             false => "Stop Milvus's clients",
         };
         let undo = match &self.before {
             Some(flags) => format!(
-                "The newest point in time before the fault lacks all later writes; to see it, and to go back, run {}",
+                "To review and restore the newest point in time before the fault, which loses all later writes, run {}",
                 command(command!("recover").and(flags.split(' ')))
             ),
-            None => format!("{} shows the times to which you can go back", command(command!("history"))),
+            None => format!("{} shows the points in time that you can restore", command(command!("history"))),
         };
         format!("{first}. {undo}. To keep the rows as they are, run {}", command(command!("acknowledge")))
     }
@@ -219,7 +220,7 @@ impl fmt::Display for WrongRows {
             Self::Restore(check) | Self::Queue(check) => f.write_str(&describe_write_check(check)),
             Self::Segments(WrongSegments { first, others: 0, .. }) => write!(f, "{first}"),
             Self::Segments(WrongSegments { first, others, .. }) => {
-                write!(f, "{first}; it has also stored {} wrongly", plural(*others, "other segment"))
+                write!(f, "{first}; Milvus has also stored {} incorrectly", plural(*others, "other segment"))
             }
         }
     }
@@ -239,25 +240,30 @@ impl fmt::Display for Problem {
                 let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
                 write!(
                     f,
-                    "etcd no longer names a collection that Milvus has still written to (ID {}), so the next start of \
-                     Milvus loses it, and a restore lacks its later rows",
+                    "Milvus has kept writing to a collection (ID {}) whose key was deleted from etcd. The next start \
+                     of Milvus loses this collection, and a restore would be missing its later rows",
                     ids.join(", ")
                 )
             }
             Self::WrongRows(wrong) => wrong.fmt(f),
             Self::RestoreNotFollowed => {
-                f.write_str("the store was restored, and has not been backed up or verified since")
+                f.write_str("the metadata store was restored, and has not been backed up or verified since")
             }
-            Self::StoreNotRestored => {
-                f.write_str("Milvus was restored, but the running store does not have the receipt of that restore")
-            }
+            Self::StoreNotRestored => f.write_str(
+                "Milvus was restored, but the running metadata store is not the restored one (the restore's receipt \
+                 is missing)",
+            ),
             Self::DrillFailed { revision, detail } => {
-                write!(f, "the last test of a restore failed (revision {revision}: {})", detail.trim_end_matches('.'))
+                write!(
+                    f,
+                    "the last drill (test restore) failed at revision {revision}: {}",
+                    detail.trim_end_matches('.')
+                )
             }
             Self::NeverBackedUp => f.write_str("no revision of the current timeline can be restored completely"),
             Self::Behind { age_ms, limit_ms } => write!(
                 f,
-                "the newest restorable point in time is {} old, more than {} (--max-age)",
+                "the newest restorable point in time is {} old; the limit is {} (--max-age)",
                 duration(*age_ms),
                 duration(*limit_ms)
             ),

@@ -140,17 +140,17 @@ impl ReplicaFacts {
             (_, protection) => {
                 let loss = match protection.and_then(|known| known.metadata_rpo_ms(facts.now)) {
                     Some(rpo_ms) => format!("would lose at least the last {}", duration(rpo_ms)),
-                    None => "would not give the current timeline".into(),
+                    None => "cannot recover the current timeline".into(),
                 };
                 format!(
-                    "The replica {name} is {} behind the archive. A restore from it {loss}.",
+                    "The replica {name} is {} behind the archive. A restore from the replica {loss}.",
                     duration(self.behind_ms)
                 )
             }
         };
         let advice = match &self.failure {
             Some(failure) => format!("Cause: {}", failure.text),
-            None => "A copy is running. If this lasts, check the speed of its bucket.".into(),
+            None => "A copy is running. If this alarm continues, check the speed of the replica's bucket.".into(),
         };
         Some(Alarm { is_expected: !is_overdue, ..Alarm::new(AlarmKind::ReplicaBehind, sentence, advice) })
     }
@@ -160,8 +160,8 @@ impl ReplicaFacts {
         let name = &self.name;
         let sentence = format!("The replica {name} is damaged ({}).", plural(self.damaged_files.max(1), "file"));
         let advice = format!(
-            "First: {first}. The agent repairs files that the archive has intact. To see what is affected, run \
-                 `{verify}` with `--replica {name}`.",
+            "First problem: {first}. The agent repairs each file that is intact in the archive. To see what is \
+             affected, run `{verify}` with `--replica {name}`.",
             verify = command!("verify")
         );
         Some(Alarm::new(AlarmKind::ReplicaDamaged, sentence, advice))
@@ -170,11 +170,12 @@ impl ReplicaFacts {
     fn incomplete(&self) -> Option<Alarm> {
         let first = self.lacking.first()?;
         let name = &self.name;
-        let sentence = format!("The replica {name} cannot restore points in time that it should have.");
+        let sentence =
+            format!("The replica {name} is missing data, so some points in time cannot be restored from it.");
         let advice = format!(
-            "First: {first}. For a damaged file, run `{verify}`; the agent then copies it. For a hold, create a \
-                 new replica, or release the hold. To see what the replica has, run `{list}` with `--replica \
-                 {name}`.",
+            "First problem: {first}. If a file of the archive is damaged, run `{verify}`; the agent then copies the \
+             repaired file. If the data of a hold is missing, create a new replica, or release the hold. To see what \
+             the replica contains, run `{list}` with `--replica {name}`.",
             verify = command!("verify --read-data --repair"),
             list = command!("list")
         );

@@ -92,8 +92,8 @@ impl Rules<'_> {
                 AlarmKind::ArchiveEmptied,
                 "The archive was emptied, or its disk is not mounted. Nothing can be restored from it.",
                 format!(
-                    "Cause: {cause}. Put its files back; if they are lost, set `archive` to a new address and restart \
-                     the backup."
+                    "Cause: {cause}. Mount the disk, or put the archive's files back. If the files are lost, set \
+                     `archive` to a new address and restart the backup."
                 ),
             ),
             ArchiveFailure::Unreachable(cause) => Alarm::new(
@@ -121,7 +121,7 @@ impl Rules<'_> {
             None => "Some points in time may be lost.",
         };
         let sentence = format!("The archive is damaged ({}). {effect}", plural(damage.files, "file"));
-        let advice = format!("First: {}. See what is affected, and what can be repaired:", damage.example);
+        let advice = format!("First problem: {}. See what is affected, and what can be repaired:", damage.example);
         Some(Alarm::new(AlarmKind::Damaged, sentence, advice).with_command("backup verify --read-data"))
     }
 
@@ -135,11 +135,12 @@ impl Rules<'_> {
             }
         };
         let files = plural(damage.files, "damaged file");
-        let sentence = format!("The archive has {files}, which the newest point in time does not need.{lost}");
+        let sentence = format!("The archive has {files}. The newest point in time is not affected.{lost}");
         let advice = format!(
-            "First: {}. This warning ends when the files are repaired or retention deletes them: the change log after {} \
-             (`retention.tail`), other files with their last full snapshot. Without a replica, only objects that Milvus's bucket \
-             still has can be repaired, which `reconcile` does. See what can be restored:",
+            "First problem: {}. This warning ends when the files are repaired or expire. The change log expires after \
+             {} (`retention.tail`); other files expire with the last full snapshot that needs them. The job \
+             `reconcile` repairs objects that are still in Milvus's bucket. Other files can be repaired only from a \
+             replica. See what can be restored:",
             damage.example,
             duration(self.facts.tail_kept_ms)
         );
@@ -155,12 +156,12 @@ impl Rules<'_> {
 
         let restorable = self.health.protection.as_ref()?.restorable.as_ref();
         let safe = match restorable {
-            Some(point) => format!("Revision {} is the newest complete one. {}", point.revision, self.loss()),
+            Some(point) => format!("Revision {} is the newest complete revision. {}", point.revision, self.loss()),
             None => "No point in time of this timeline is complete.".into(),
         };
         let sentence = format!("The newest point in time, revision {}, {newest}. {safe}", newest.revision);
-        let advice = "The backup copies missing objects when they are in Milvus's bucket again. All else is still archived, and a \
-             restore with --partial has it. See what can be restored:";
+        let advice = "The backup copies missing objects when they are in Milvus's bucket again. Everything else is \
+                      still archived, and you can restore it with --partial. See what can be restored:";
         Some(Alarm::new(AlarmKind::ObjectsMissing, sentence, advice).with_command("backup list"))
     }
 
@@ -176,7 +177,7 @@ impl Rules<'_> {
             _ if !facts.is_archive_checked => Some(Alarm::new(
                 AlarmKind::Stopped,
                 "The archive has not been read yet.",
-                "If this lasts, read the log.",
+                "If this alarm continues, read the log.",
             )),
             Phase::Running if facts.is_catching_up && facts.phase_ms < facts.lag_limit_ms => {
                 self.starting().map(|alarm| Alarm { is_expected: true, ..alarm })
@@ -201,7 +202,7 @@ impl Rules<'_> {
             return None;
         }
         let sentence = format!("The backup is starting, and has not caught up with the source yet. {}", self.loss());
-        Some(Alarm::new(AlarmKind::Stopped, sentence, "If this lasts, read the agent's log."))
+        Some(Alarm::new(AlarmKind::Stopped, sentence, "If this alarm continues, read the agent's log."))
     }
 
     fn source_unreachable(&self) -> Option<Alarm> {
@@ -225,7 +226,7 @@ impl Rules<'_> {
         };
 
         let cause = facts.trouble.as_deref().or(checked).map(|cause| format!(" Cause: {cause}")).unwrap_or_default();
-        let advice = format!("Check that etcd is running; the backup continues when it responds.{cause}");
+        let advice = format!("Check that etcd is running; the backup continues when etcd responds.{cause}");
         let sentence = format!("{sentence} {}", self.loss());
         Some(Alarm { is_expected, ..Alarm::new(AlarmKind::SourceUnreachable, sentence, advice) })
     }
@@ -282,8 +283,8 @@ impl Rules<'_> {
             (_, Some(last)) if last.result == JobResult::Failed && !last.is_retried => last.detail.clone()?,
             _ => return None,
         };
-        let advice = format!("Cause: {}. When that is resolved, repeat the test:", cause.trim_end_matches('.'));
-        let alarm = Alarm::new(AlarmKind::DrillFailed, "The last test of a restore failed.", advice);
+        let advice = format!("Cause: {}. Fix the cause, then repeat the drill:", cause.trim_end_matches('.'));
+        let alarm = Alarm::new(AlarmKind::DrillFailed, "The last drill (test restore) failed.", advice);
         Some(alarm.with_command("backup drill"))
     }
 
@@ -308,21 +309,21 @@ impl Rules<'_> {
         let queue = &self.facts.queue;
         let advice = match queue.running {
             Some(job) => format!(
-                "The job {} is running, and made its last progress {} ago. Wait for it, or restart the agent.",
+                "The job {} is running, and made its last progress {} ago. Wait for that job, or restart the agent.",
                 job.name(),
                 duration(queue.idle_ms)
             ),
             None => "Restart the agent.".into(),
         };
-        Some(Alarm::new(AlarmKind::JobsLate, format!("Scheduled jobs do not run: {}.", names.join(", ")), advice))
+        Some(Alarm::new(AlarmKind::JobsLate, format!("Scheduled jobs are overdue: {}.", names.join(", ")), advice))
     }
 
     fn source_lost_data(&self) -> Option<Alarm> {
         let protection = self.health.protection.as_ref()?;
         let loss = problems::unaccepted_loss(protection, self.facts.is_loss_accepted)?;
         let advice = format!(
-            "To go back, restore with `--timeline {} --at {}`. If the loss is intended, run `{acknowledge}`. \
-                 See what can be restored:",
+            "To recover the lost data, restore with `--timeline {} --at {}`. If the loss is intended, run \
+             `{acknowledge}`. See what can be restored:",
             loss.timeline,
             format_at(loss.at()),
             acknowledge = command!("acknowledge")
@@ -379,8 +380,8 @@ impl Rules<'_> {
         let protection = self.health.protection.as_ref()?;
         let log = protection.row_log.as_ref()?;
         let is_behind = log.until_ms.is_some() && protection.rows_behind_ms > Some(self.facts.lag_limit_ms);
-        let behind =
-            is_behind.then(|| "the backup reads or stores its messages more slowly than Milvus writes them".into());
+        let behind = is_behind
+            .then(|| "the backup reads or stores the queue's messages more slowly than Milvus writes them".into());
         let cause = protection.row_log_problem().or(behind)?;
 
         let sentence = format!("The newest writes in Milvus's message queue are not archived. {}", self.loss());
@@ -393,7 +394,7 @@ impl Rules<'_> {
             return None;
         }
         let trouble = self.facts.flush_trouble.as_ref()?;
-        let sentence = format!("A restore may lose more than `milvus.max-unflushed`: {}.", trouble.effect());
+        let sentence = format!("A restore may lose more than `milvus.max-unflushed` allows: {}.", trouble.effect());
         let advice = format!("Cause: {}. Next: {}.", trouble.cause(), trouble.next_step());
         Some(Alarm::new(AlarmKind::FlushFailed, sentence, advice))
     }
@@ -406,7 +407,8 @@ impl Rules<'_> {
                 "Milvus has not flushed for longer than usual. A restore would lose the last inserts and deletes of {}.",
                 unflushed_collections(&unflushed[..overdue])
             );
-            let advice = "Flush these collections in Milvus; if that does not help, read the log of its data nodes.";
+            let advice = "Flush these collections in Milvus. If that does not help, read the logs of Milvus's data \
+                          nodes.";
             Alarm::new(AlarmKind::RowsBehind, sentence, advice)
         })
     }
@@ -426,18 +428,24 @@ impl Rules<'_> {
     /// A sentence on what a restore would lose, rows first.
     fn loss(&self) -> String {
         let Some(metadata) = self.health.metadata_rpo_ms.map(duration) else {
-            return "No complete backup of its current state is known.".into();
+            return "No complete backup of the source's current state is known.".into();
         };
         match self.health.rows_rpo_ms.map(duration) {
             Some(rows) if self.health.has_rows => {
                 let queue = self.health.protection.as_ref().and_then(|known| known.describe_queue());
                 let queue = queue.map(|queue| format!("; {queue}")).unwrap_or_default();
-                format!("Rows of up to {rows} and metadata changes of the last {metadata} would be lost{queue}.")
+                format!(
+                    "A restore would lose up to {rows} of inserts and deletes, and the last {metadata} of metadata \
+                     changes{queue}."
+                )
             }
             None if self.health.has_rows => {
-                format!("Rows of an unknown period and metadata changes of the last {metadata} would be lost.")
+                format!(
+                    "A restore would lose an unknown period of inserts and deletes, and the last {metadata} of \
+                     metadata changes."
+                )
             }
-            _ => format!("Changes of the last {metadata} would be lost."),
+            _ => format!("A restore would lose the changes of the last {metadata}."),
         }
     }
 }

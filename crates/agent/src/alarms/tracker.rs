@@ -85,7 +85,7 @@ impl OpenAlarm {
 
     fn end(&self, health: &Health) -> Option<AlarmChange> {
         let texts = self.kind.notices()?;
-        let others = health.alarms.first().map(|other| format!(" Another alarm continues: {}", other.sentence));
+        let others = health.alarms.first().map(|other| format!(" Another alarm is still active: {}", other.sentence));
         let text = format!("{} (The alarm was: {}){}", texts.resolution, self.sentence, others.unwrap_or_default());
         Some(AlarmChange {
             kind: self.kind,

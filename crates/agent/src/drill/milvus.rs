@@ -17,6 +17,7 @@ use eyrie_milvus_backup::client::search::{self, Searched};
 use eyrie_object_storage::bucket::Secret;
 use eyrie_restore::open::{Access, Addresses, Opened};
 use eyrie_restore::whole::ReplayedCollection;
+use eyrie_text::plural;
 use serde::Serialize;
 
 use super::store::{Group, Store};
@@ -58,7 +59,7 @@ impl Drill<'_> {
         opened: &Opened,
         store: &Store,
     ) -> Result<(RunningMilvus, Listener, Access), AgentError> {
-        let failed = |cause: std::io::Error| AgentError::other(cause).context("cannot start the command of --milvus");
+        let failed = |cause: std::io::Error| AgentError::other(cause).context("cannot start the --milvus command");
         let listener = Listener::bind((Ipv4Addr::LOCALHOST, 0).into(), None).await.map_err(AgentError::other)?;
         let secret_key = opened.state().secret_key.clone();
         let access = Access { bucket: "drill".into(), access_key: "drill".into(), secret_key };
@@ -87,7 +88,7 @@ impl Drill<'_> {
     ) -> Result<(), AgentError> {
         let (address, limit) = (running.address, self.request.command_limit);
         let connect = async || search::connect(address, command.login.clone()).await.map_err(AgentError::Milvus);
-        let milvus = running.retry(limit, connect).await.map_err(|why| why.context("Milvus does not answer"))?;
+        let milvus = running.retry(limit, connect).await.map_err(|why| why.context("Milvus does not respond"))?;
         report.answered_ms = Some(millis(self.began.elapsed()));
         for database in &expected.databases {
             let exists = |one: &&CollectionDescription| one.state == CollectionState::Created && !one.name.is_empty();
@@ -127,12 +128,16 @@ impl RunningMilvus {
             }
             if let Some(status) = self.process.ended() {
                 let output = self.process.last_lines();
-                let why = format!("the command of --milvus must keep running, but ended with {status}:\n{output}");
+                let why = format!("the --milvus command must keep running, but it ended with {status}:\n{output}");
                 return Err(AgentError::Unfinished(why));
             }
             tokio::time::sleep(DRILL_MILVUS_POLL).await;
         }
-        let why = format!("{last} (after {} s, the --command-limit):\n{}", limit.as_secs(), self.process.last_lines());
+        let why = format!(
+            "{last} (timed out after {} s; see --command-limit):\n{}",
+            limit.as_secs(),
+            self.process.last_lines()
+        );
         Err(AgentError::Unfinished(why))
     }
 }
@@ -154,10 +159,10 @@ async fn check(
         let source = if replayed.inserts > 0 { "metadata and the row log have" } else { "metadata has" };
         let (least, most) = possible.into_inner();
         let has = if least == most { most.to_string() } else { format!("{least} to {most}") };
-        return Err(AgentError::Mismatch(format!("Milvus counts {rows} rows, but the {source} {has}")));
+        return Err(AgentError::Mismatch(format!("Milvus counts {}, but the {source} {has}", plural(rows, "row"))));
     }
     if rows > 0 && searched.results == Some(0) {
-        return Err(AgentError::Mismatch(format!("a search in its {rows} rows has no result")));
+        return Err(AgentError::Mismatch(format!("a search in {} returned no result", plural(rows, "row"))));
     }
     if searched.loaded {
         compare_keys(milvus, name, replayed, searched.rows_expire).await?;
@@ -195,7 +200,7 @@ pub(crate) async fn compare_keys(
         let found = count(expression).await?;
         if found < keys {
             return Err(AgentError::Mismatch(format!(
-                "Milvus has only {found} of {keys} rows that the row log inserts"
+                "Milvus has only {found} of {keys} sampled rows that were inserted according to the row log"
             )));
         }
     }
@@ -203,7 +208,7 @@ pub(crate) async fn compare_keys(
         let found = count(expression).await?;
         if found > 0 {
             return Err(AgentError::Mismatch(format!(
-                "Milvus still has {found} of {keys} rows that the row log deletes"
+                "Milvus still has {found} of {keys} sampled rows that were deleted according to the row log"
             )));
         }
     }

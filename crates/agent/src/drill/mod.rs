@@ -167,7 +167,7 @@ impl Drill<'_> {
         };
         let prepared = request.prepare(&archive, &directory, self.reporter).await?;
         let objects = self.begin(&prepared.restore, report).await;
-        let no_milvus = || AgentError::Mismatch("this point in time has no Milvus".into());
+        let no_milvus = || AgentError::Mismatch("this point in time has no Milvus metadata".into());
         let expected = prepared.restore.plan().milvus.first().cloned().ok_or_else(no_milvus)?;
         self.reporter.step("counting the rows in the archive");
         let counts = collection::count_restored_rows(&archive, prepared.restore.plan()).await?;
@@ -262,14 +262,16 @@ impl Drill<'_> {
         report: &mut DrillReport,
     ) -> Result<Store, AgentError> {
         report.restore_ms = Some(millis(self.began.elapsed()));
-        self.reporter.step("starting a store on the restored data");
+        self.reporter.step("starting a temporary metadata store on the restored data");
         let store = Store::open(&self.request.program, &data_dir, self.scratch).await?;
         report.rto_ms = Some(millis(self.began.elapsed()));
-        self.reporter.step("comparing the store's data");
+        self.reporter.step("checking the restored keys");
         let served = Digest::read(&store.source, restored.final_revision).await?;
         if served.as_ref() != Some(&restored.restored_digest) {
             let found = served.as_ref().map_or("nothing".into(), ToString::to_string);
-            report.wrong.push(format!("the store has {found}, expected {}", restored.restored_digest));
+            report
+                .wrong
+                .push(format!("the restored metadata store has {found}, but should have {}", restored.restored_digest));
         }
         report.digest = served;
         Ok(store)

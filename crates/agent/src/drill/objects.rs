@@ -14,6 +14,7 @@ use eyrie_repository::archive::relocation::CurrentIndex;
 use eyrie_repository::limits::{CHECKED_BY_LISTING_MIN, LISTED_PER_REQUEST};
 use eyrie_repository::{Archive, Error, HeldFiles, Result};
 use eyrie_restore::whole::PreparedRestore;
+use eyrie_text::plural;
 use futures::{StreamExt, TryStreamExt};
 
 use super::{Drill, DrillReport};
@@ -84,7 +85,7 @@ impl Drill<'_> {
             damage.into_iter().for_each(|what| self.note_damage(&entry, what, report));
         }
         if failed > NAMED_MAX {
-            report.wrong.push(format!("{} more objects have failed their check", failed - NAMED_MAX));
+            report.wrong.push(format!("{} failed the check", plural((failed - NAMED_MAX) as u64, "more object")));
         }
     }
 

@@ -43,13 +43,13 @@ impl Store {
         let since = Instant::now();
         let problem = loop {
             if let Some(status) = process.ended() {
-                break format!("the store exited during startup ({status})");
+                break format!("the temporary metadata store exited during startup ({status})");
             }
             if source.read_any().await.is_ok() {
                 return Ok(Self { process, source, address });
             }
             if since.elapsed() > DRILL_START_LIMIT {
-                break format!("the store did not respond within {} s", DRILL_START_LIMIT.as_secs());
+                break format!("the temporary metadata store did not respond within {} s", DRILL_START_LIMIT.as_secs());
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         };

@@ -138,7 +138,7 @@ pub async fn send_test_notice(config: &Config) -> Vec<(String, Result<(), AgentE
 async fn deliver_all(target: Target, mut waiting: mpsc::Receiver<Notice>, status: Arc<Status>, reporter: Reporter) {
     while let Some(notice) = waiting.recv().await {
         if let Err(why) = deliver(&target, &notice).await {
-            reporter.warn(format!("cannot deliver the notice {} to {}: {why}", notice.event, describe(&target)));
+            reporter.warn(format!("cannot deliver the notification {} to {}: {why}", notice.event, describe(&target)));
             status.metrics.notices_failed.inc();
         }
     }
@@ -178,8 +178,8 @@ async fn deliver(target: &Target, notice: &Notice) -> Result<(), AgentError> {
 }
 
 async fn post(address: &str, plain: &[u8], notice: &Notice) -> Result<(), AgentError> {
-    let mut url =
-        reqwest::Url::parse(address.trim()).map_err(|_| AgentError::Config("its address is not a URL".into()))?;
+    let mut url = reqwest::Url::parse(address.trim())
+        .map_err(|_| AgentError::Config("the webhook's address is not a URL".into()))?;
     let service = Service::of(&url);
     let body = match service {
         Some(service) => service.prepare(&mut url, notice, UnixMillis::now().unsigned())?.to_string().into_bytes(),
@@ -207,11 +207,13 @@ async fn post(address: &str, plain: &[u8], notice: &Notice) -> Result<(), AgentE
     };
     let detail = match refusal {
         Some(why) => format!(", with the error: {why}"),
-        None if status.is_redirection() => ", which drops the notice; name the new address".to_owned(),
+        None if status.is_redirection() => {
+            "; this redirect would drop the notification, so configure the new address".to_owned()
+        }
         None if status.is_success() => return Ok(()),
         None => String::new(),
     };
-    Err(AgentError::Rejected(format!("it returned {status}{detail}")))
+    Err(AgentError::Rejected(format!("the webhook returned {status}{detail}")))
 }
 
 /// After any other redirect, the request would be repeated without its body.

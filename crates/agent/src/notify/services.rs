@@ -100,7 +100,8 @@ impl Service {
 fn prepare_event(url: &mut Url, notice: &Notice, text: &str) -> Result<Value, AgentError> {
     let of_query = url.query_pairs().find(|(name, _)| name == "routing_key").map(|(_, key)| key.into_owned());
     let of_path = url.path().strip_prefix("/integration/").and_then(|rest| rest.split('/').next()).map(str::to_owned);
-    let no_key = || AgentError::Config("its address lacks the integration key: add ?routing_key=KEY".into());
+    let no_key =
+        || AgentError::Config("the PagerDuty address is missing the integration key: add ?routing_key=KEY".into());
     let key = of_query.or(of_path).ok_or_else(no_key)?;
     url.set_path("/v2/enqueue");
     url.set_query(None);

@@ -21,7 +21,8 @@ const ENDED: i32 = 1;
 
 /// Back up Milvus continuously
 ///
-/// Archives every change, mirrors objects, and takes full snapshots, verifies, repairs and expires on schedule.
+/// Archives every change and copies Milvus's objects. On a schedule, the agent also takes full snapshots, verifies and
+/// repairs the archive, and deletes expired data.
 /// Metrics, health and status are served at `agent.listen`: /metrics, /healthz, /readyz, /status.
 /// The web console is at `console.listen`, by default 127.0.0.1:9280.
 #[derive(Parser)]
@@ -29,13 +30,13 @@ const ENDED: i32 = 1;
     name = "eyrie agent",
     disable_version_flag = true,
     after_help = "\
-Only one agent can write to an archive at a time; a second one exits, or waits with --standby.
+Only one agent can write to an archive at a time; a second agent exits, or waits with --standby.
 Exit code: 0 stopped by SIGTERM or Ctrl-C, 1 stopped by an error that needs an operator, 2 nothing was done.
-With --test-notice: 0 all receivers accepted it, 1 one did not, 2 there is none.
-See docs/agent.md for settings, alarms, metrics and notices."
+With --test-notice: 0 all receivers accepted the notification, 1 a receiver did not, 2 no receiver is configured.
+See docs/agent.md for settings, alarms, metrics and notifications."
 )]
 pub(super) struct Arguments {
-    /// Configuration file [default: $EYRIE_CONFIG, or the one that `backup init` has written]
+    /// Configuration file [default: $EYRIE_CONFIG, or the file that `backup init` wrote]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// If another agent is active, wait until it stops
@@ -47,7 +48,7 @@ pub(super) struct Arguments {
     /// Continue even if the catalog is damaged
     #[arg(long)]
     accept_damage: bool,
-    /// Only send a test notice to each receiver of `agent.notify`; a running agent is not disturbed
+    /// Send a test notification to each receiver in `agent.notify`, then exit; a running agent is not affected
     #[arg(long, conflicts_with_all = ["standby", "take_over", "accept_damage"])]
     test_notice: bool,
     #[command(flatten)]
@@ -82,7 +83,7 @@ fn serve(arguments: Arguments) -> Exit {
         Some(Ok(started)) => log::print(Level::Info, &console::announcement(&started)),
         // a console that nobody has asked for must not stop the backup
         Some(Err(error)) if config.console == ConsoleSection::default() => {
-            log::print(Level::Warning, &format!("no console: {error}"))
+            log::print(Level::Warning, &format!("the agent continues without a console: {error}"))
         }
         Some(Err(error)) => return Err(refused(&error)),
         None => {}
@@ -112,7 +113,7 @@ async fn test_notice(config: &Config, format: Output) -> i32 {
     let results = send_test_notice(config).await;
     if results.is_empty() {
         return refused(
-            &"`agent.notify` has no receiver. Nothing was sent.\n  Next: add one; docs/agent.md has examples.",
+            &"`agent.notify` has no receiver. Nothing was sent.\n  Next: add a receiver; docs/agent.md has examples.",
         );
     }
 
@@ -121,10 +122,10 @@ async fn test_notice(config: &Config, format: Output) -> i32 {
             (Output::Json, _) => progress::json(
                 &serde_json::json!({"event": "test_notice", "receiver": receiver, "error": result.as_ref().err().map(ToString::to_string)}),
             ),
-            (Output::Text, Ok(())) => output::line(&format!("The test notice was delivered to {receiver}.")),
+            (Output::Text, Ok(())) => output::line(&format!("The test notification was delivered to {receiver}.")),
             (Output::Text, Err(why)) => eprintln!(
-                "Error: the test notice was not delivered to {receiver}: {why}.\n  Next: correct the receiver or \
-                 `agent.notify`, then run the same command again."
+                "Error: the test notification was not delivered to {receiver}: {why}.\n  Next: correct the receiver \
+                 or `agent.notify`, then run the same command again."
             ),
         }
     }
