@@ -50,7 +50,7 @@ paths:
         default: {$ref: "#/components/responses/Problem"}
   /point:
     get:
-      summary: What a moment contains, what has changed since, and the commands to go back to it
+      summary: What a point in time contains, what has changed since, and the commands that restore it
       parameters:
         - $ref: "#/components/parameters/at"
         - $ref: "#/components/parameters/timeline"
@@ -81,7 +81,7 @@ paths:
         default: {$ref: "#/components/responses/Problem"}
   /keys:
     get:
-      summary: What follows a prefix up to the next slash; with `find`, the keys that contain it
+      summary: The keys and prefixes one level below a prefix; with `find`, the keys that contain that text
       parameters:
         - $ref: "#/components/parameters/at"
         - $ref: "#/components/parameters/timeline"
@@ -179,8 +179,8 @@ paths:
     post:
       summary: Starts a plan, or cancels its run; needs the admin token
       description: >-
-        A plan starts once, within 15 minutes, and only while no other action runs. It is then made again; if it differs,
-        the run ends as `refused`, without a change.
+        A plan can be started once, within 15 minutes, and only while no other action runs. The action is then planned
+        again. If the new plan differs, the run ends as `refused`, and changes nothing.
       security: [{token: []}]
       parameters:
         - {name: verb, in: path, required: true, schema: {enum: [run, cancel]}}
@@ -213,22 +213,22 @@ components:
     collection: {name: collection, in: query, schema: {type: string}, description: "The ID of a collection"}
     offset: {name: offset, in: query, schema: {type: integer}, description: "Entries to skip; a page has 100"}
     prefix: {name: prefix, in: query, schema: {type: string}, description: "The beginning of the keys"}
-    prefix_hex: {name: prefix_hex, in: query, schema: {type: string}, description: "The same in hexadecimal"}
+    prefix_hex: {name: prefix_hex, in: query, schema: {type: string}, description: "`prefix` in hexadecimal"}
     key: {name: key, in: query, schema: {type: string}, description: "A key"}
-    key_hex: {name: key_hex, in: query, schema: {type: string}, description: "The same in hexadecimal"}
+    key_hex: {name: key_hex, in: query, schema: {type: string}, description: "`key` in hexadecimal"}
     since: {name: since, in: query, schema: {type: string}, description: "A revision, a time, or a period such as `1d`"}
     until: {name: until, in: query, schema: {type: string}, description: "A revision or a time"}
     minutes: {name: minutes, in: query, schema: {type: integer}, description: "Length of a pause, 60 by default and 1440 at most"}
-    findings: {name: findings, in: query, schema: {type: boolean}, description: "With false, the last sample without a new diagnosis"}
-    period: {name: period, in: query, schema: {enum: [hour, day, month, year]}, description: "By default the shortest with all samples, at most a month"}
+    findings: {name: findings, in: query, schema: {type: boolean}, description: "If false, returns the last sample and runs no new diagnosis"}
+    period: {name: period, in: query, schema: {enum: [hour, day, month, year]}, description: "By default the shortest period that has all samples, at most a month"}
     action: {name: action, in: query, required: true, schema: {$ref: "#/components/schemas/ActionName"}}
     name: {name: name, in: query, schema: {type: string}, description: "For `take-back` and `undo`: the collection, as database.name"}
-    restore_at: {name: at, in: query, schema: {type: string}, description: "Its point in time, as `at` of `/point`; by default the one before its last drop"}
-    revision: {name: revision, in: query, schema: {type: integer}, description: "Instead of `at`: a revision, with the writes up to the next one"}
-    as: {name: as, in: query, schema: {type: string}, description: "Another name for it"}
+    restore_at: {name: at, in: query, schema: {type: string}, description: "The point in time to restore, as `at` of `/point`; by default just before the collection's last drop"}
+    revision: {name: revision, in: query, schema: {type: integer}, description: "Instead of `at`: a revision, with the writes up to the next revision"}
+    as: {name: as, in: query, schema: {type: string}, description: "A new name for the restored collection"}
     replace: {name: replace, in: query, schema: {type: boolean}, description: "Replaces an existing collection, which is kept under another name"}
-    undo_from: {name: from, in: query, schema: {type: string}, description: "For `undo`: the first time of the period"}
-    undo_to: {name: to, in: query, schema: {type: string}, description: "Its last time; without a fraction, the whole second is included"}
+    undo_from: {name: from, in: query, schema: {type: string}, description: "For `undo`: the start of the period"}
+    undo_to: {name: to, in: query, schema: {type: string}, description: "For `undo`: the end of the period; a time without a fraction includes that entire second"}
     inserts: {name: inserts, in: query, schema: {type: boolean}, description: "Also removes the rows that were added in the period"}
     plan: {name: plan, in: query, required: true, schema: {type: string}, description: "The ID of a plan"}
   schemas:
@@ -245,15 +245,15 @@ components:
         now_ms: {type: integer, description: The server's clock}
         role: {enum: [reader, admin]}
         protection: {$ref: "#/components/schemas/Protection"}
-        alarms: {type: array, items: {$ref: "#/components/schemas/Protection"}, description: "The worst first, which is also `protection`"}
-        rpo_ms: {type: [integer, "null"], description: "`rows_rpo_ms`, or without that `metadata_rpo_ms`"}
+        alarms: {type: array, items: {$ref: "#/components/schemas/Protection"}, description: "The worst alarm comes first, and is also in `protection`"}
+        rpo_ms: {type: [integer, "null"], description: "`rows_rpo_ms`, or `metadata_rpo_ms` if that is null"}
         rows_rpo_ms: {type: [integer, "null"], description: Period of inserts and deletes that a restore would lose; null if not known}
-        metadata_rpo_ms: {type: [integer, "null"], description: The same for the metadata; null if nothing can be restored}
+        metadata_rpo_ms: {type: [integer, "null"], description: Period of metadata changes that a restore would lose; null if nothing can be restored}
         has_rows: {type: boolean, description: Whether the archive has the objects of a Milvus}
         unflushed: {type: array, items: {$ref: "#/components/schemas/Unflushed"}}
         queue_note: {type: [string, "null"], description: Since when deletes may be only in Milvus's message queue}
         recoverable_revision: {type: [integer, "null"]}
-        oldest_ms: {type: [integer, "null"], description: The oldest moment}
+        oldest_ms: {type: [integer, "null"], description: The oldest point in time}
         verification: {oneOf: [{$ref: "#/components/schemas/Verification"}, {type: "null"}]}
         drill: {oneOf: [{$ref: "#/components/schemas/Drill"}, {type: "null"}]}
         archive: {oneOf: [{$ref: "#/components/schemas/Storage"}, {type: "null"}]}
@@ -292,7 +292,7 @@ components:
       properties:
         name: {type: string}
         address: {type: string}
-        behind_ms: {type: [integer, "null"], description: It has everything that the archive had this long ago}
+        behind_ms: {type: [integer, "null"], description: The replica has everything that the archive had this long ago}
         recoverable_revision: {type: [integer, "null"]}
         rows_rpo_ms: {type: [integer, "null"]}
         metadata_rpo_ms: {type: [integer, "null"]}
@@ -314,14 +314,14 @@ components:
       properties:
         at_ms: {type: integer}
         ok: {type: boolean}
-        rto_ms: {type: [integer, "null"], description: Time until the restored store served; null if it did not}
+        rto_ms: {type: [integer, "null"], description: Time until the restored metadata store responded; null if it did not}
     Storage:
       type: object
       required: [address, encrypted, keys, objects, stored_bytes]
       properties:
         address: {type: string}
-        encrypted: {type: boolean, description: Whether all of the newest point in time is encrypted}
-        keys: {type: [string, "null"], description: "The keys that it needs, and what of it is not encrypted"}
+        encrypted: {type: boolean, description: Whether all data of the newest point in time is encrypted}
+        keys: {type: [string, "null"], description: "The private keys that a restore needs, and which data is not encrypted"}
         objects: {type: integer}
         stored_bytes: {type: integer}
     ClusterSummary:
@@ -364,7 +364,7 @@ components:
       type: object
       required: [at_ms, count]
       properties:
-        at_ms: {type: integer, description: The first in its column}
+        at_ms: {type: integer, description: The time of the first entry in this column}
         count: {type: integer}
     Events:
       type: object
@@ -382,8 +382,8 @@ components:
         timeline: {type: integer}
         revision: {type: integer}
         at_ms: {type: integer}
-        before_revision: {type: [integer, "null"], description: The revision to go back to}
-        before_time: {type: string, description: "For inserts and deletes of the row log: the time to go back to"}
+        before_revision: {type: [integer, "null"], description: The revision just before the event}
+        before_time: {type: string, description: "For inserts and deletes of the row log: the time just before the event"}
         kind: {type: string}
         action: {type: string}
         text: {type: string}
@@ -402,7 +402,7 @@ components:
         revision: {type: integer}
         at: {type: string, description: "With `timeline`, selects this point again, with the same rows"}
         verdict: {enum: [complete, metadata_only, objects_pending, objects_missing, lost]}
-        keys: {type: string, description: "The keys that it needs, and what of it is not encrypted"}
+        keys: {type: string, description: "The private keys that a restore needs, and which data is not encrypted"}
         cautions: {type: array, items: {type: string}, description: "An uncertain time, and unflushed rows"}
         collection: {type: [string, "null"], description: "The requested collection as database.name, if it exists then"}
         has_objects: {type: boolean}
@@ -440,7 +440,7 @@ components:
       properties:
         collections: {type: integer}
         rows: {type: integer}
-        bytes: {type: [integer, "null"], description: Null if Milvus's metadata lacks sizes}
+        bytes: {type: [integer, "null"], description: Null if Milvus's metadata has no sizes}
     Collections:
       type: object
       required: [read, roots, databases, totals, collections, more]
@@ -529,7 +529,7 @@ components:
         text: {type: string}
         hex: {type: string}
         bytes: {type: integer}
-        cut: {type: boolean, description: Whether only the beginning is here}
+        cut: {type: boolean, description: Whether the value is truncated}
     KeyChanges:
       type: object
       required: [count, changes]
@@ -541,7 +541,7 @@ components:
       required: [read, exact, key, value, note]
       properties:
         read: {$ref: "#/components/schemas/ReadAt"}
-        exact: {type: boolean, description: False if it happened earlier}
+        exact: {type: boolean, description: False if the change happened before this revision}
         key: {oneOf: [{$ref: "#/components/schemas/KeyName"}, {type: "null"}]}
         value: {oneOf: [{$ref: "#/components/schemas/Value"}, {type: "null"}]}
         note: {type: [string, "null"], description: Describes a gap or a restore}
@@ -595,7 +595,7 @@ components:
       required: [name, description, schedule, schedule_text, last, next_ms, late, requested, paused_until_ms, can_run, can_cancel, running]
       properties:
         name: {enum: [full, reconcile, verify, verify-data, expire, drill, logical, bucket]}
-        description: {type: string, description: What it does}
+        description: {type: string, description: What the job does}
         schedule: {type: string}
         schedule_text: {type: string, description: The schedule in words}
         last: {$ref: "#/components/schemas/JobResult"}
@@ -603,7 +603,7 @@ components:
         late: {type: boolean}
         requested: {type: boolean}
         paused_until_ms: {type: [integer, "null"]}
-        can_run: {type: boolean, description: Whether it has the settings that it needs}
+        can_run: {type: boolean, description: Whether the job has the settings that it needs}
         can_cancel: {type: boolean}
         running: {oneOf: [{$ref: "#/components/schemas/JobProgress"}, {type: "null"}]}
     JobResult:
@@ -659,7 +659,7 @@ components:
         metadata_rpo_ms: {type: [integer, "null"], description: The largest sample}
         stored_bytes: {type: [integer, "null"], description: The last sample}
         growth_bytes: {type: [integer, "null"], description: The change of the stored size while it was measured}
-        partial: {type: boolean, description: "A part of it was not measured, or a figure was unknown"}
+        partial: {type: boolean, description: "A part of the interval was not measured, or a figure was unknown"}
     ActionName: {enum: [take-back, heal, drill, undo]}
     ActionsSummary:
       type: object
@@ -678,7 +678,7 @@ components:
       required: [name, needs]
       properties:
         name: {$ref: "#/components/schemas/ActionName"}
-        needs: {type: [string, "null"], description: What to set before it can be planned}
+        needs: {type: [string, "null"], description: What to set before the action can be planned}
     Offer:
       type: object
       required: [id, plan]
@@ -697,7 +697,7 @@ components:
       type: object
       required: [id, plan, state, began_ms, ended_ms, step, done_bytes, total_bytes, warnings, result]
       properties:
-        id: {type: string, description: That of its plan}
+        id: {type: string, description: The ID of the run's plan}
         plan: {$ref: "#/components/schemas/Plan"}
         state: {enum: [running, stopping, succeeded, incomplete, failed, refused, cancelled, interrupted]}
         began_ms: {type: integer}

@@ -68,11 +68,11 @@ impl Access {
             return Err(Problem::new(
                 StatusCode::FORBIDDEN,
                 "requests from other sites are rejected",
-                "open the console itself",
+                "open the console's address directly in the browser",
             ));
         }
-        let next = "use `console.read-token` or `console.admin-token`; without them, the content of the file \
-                    console-token, whose path is printed at the start";
+        let next = "sign in with the value of `console.read-token` or `console.admin-token`. If neither is set, use \
+                    the token in the file console-token; Eyrie prints that file's path when it starts";
         let role = match header("authorization") {
             // another name may be one that a foreign site has pointed to this host
             None if self.is_open && is_loopback(host) => Role::Reader,
@@ -87,7 +87,11 @@ impl Access {
             }
         };
         if !method.is_safe() && role != Role::Admin {
-            return Err(Problem::new(StatusCode::FORBIDDEN, "this needs the admin token", "sign in with it"));
+            return Err(Problem::new(
+                StatusCode::FORBIDDEN,
+                "this request needs the admin token",
+                "sign in with the admin token",
+            ));
         }
         Ok(role)
     }
@@ -103,7 +107,7 @@ fn hash_of(source: &SecretSource) -> Result<Sha256> {
     let token = source.resolve()?;
     if token.reveal().len() < TOKEN_LEN_MIN || !token.reveal().bytes().all(|byte| matches!(byte, b' '..=b'~')) {
         let cause = format!("the console's token ({source}) must have at least {TOKEN_LEN_MIN} characters, all ASCII");
-        return Err(Error::new(ErrorKind::Config, cause).advise("make one with `openssl rand -hex 16`"));
+        return Err(Error::new(ErrorKind::Config, cause).advise("generate a token with `openssl rand -hex 16`"));
     }
     Ok(Sha256::of(token.reveal().as_bytes()))
 }

@@ -74,11 +74,11 @@ impl Commands {
         let root = collection.map(|one| format!(" --milvus-root={}", shell_word(&one.root))).unwrap_or_default();
         let open =
             format!("{}{root} --keep {past} --listen-etcd 127.0.0.1:0 --listen-s3 127.0.0.1:0", at("backup open"));
-        let mut steps = vec![("open", "Serve this moment beside the live system, within seconds", open)];
+        let mut steps = vec![("open", "Open this point in time beside the live system; this takes seconds", open)];
         if has_objects {
             let start =
                 format!("(set -a; . {past}/milvus.env; PROXY_PORT=19630 METRICS_PORT=9191 milvus run standalone)");
-            steps.push(("milvus", "Start a second Milvus on it, in another terminal", start));
+            steps.push(("milvus", "In another terminal, start a second Milvus on the opened point in time", start));
             steps.extend(collection.map(|one| {
                 let name = shell_word(format!("{}.{}", one.database, one.name));
                 let (purpose, target) = self.live_milvus();
@@ -98,7 +98,7 @@ impl Commands {
             .unwrap_or_default();
         let restore = format!("{} --data-dir {restored}/store{objects}{queue}", at("backup restore"));
         steps.push(("plan", "See what a restore would do", format!("{restore} --dry-run")));
-        steps.push(("restore", "Restore into new places; it prints the next steps", restore));
+        steps.push(("restore", "Restore into new locations; the command prints the next steps", restore));
         steps.into_iter().map(|(id, purpose, command)| Step { id, purpose, command }).collect()
     }
 
@@ -106,7 +106,8 @@ impl Commands {
     fn live_milvus(&self) -> (&'static str, String) {
         match &self.milvus_bucket {
             Some(BucketUrl::File(folder)) => (
-                "Copy this collection into the live Milvus on localhost:19530; for another, add --to-config FILE",
+                "Copy this collection into the live Milvus on localhost:19530; for another Milvus, add --to-config \
+                 FILE",
                 format!("--to-set milvus.storage.provider=local --to-set milvus.storage.rootPath={}", quoted(folder)),
             ),
             _ => (

@@ -56,7 +56,7 @@ impl Banner {
 
         let sentence = format!("{summary} {}", reach(ranges, now_ms, health.metadata_rpo_ms.unwrap_or_default()));
         let advice =
-            (!has_drill).then(|| "No test of a restore is recorded yet. Run a drill in the console, or:".into());
+            (!has_drill).then(|| "No drill (test restore) is recorded yet. Run a drill in the console, or:".into());
         Self { level: "ok", state: state.into(), sentence, advice, command: (!has_drill).then_some("backup drill") }
     }
 
@@ -68,7 +68,8 @@ impl Banner {
             recent.first().filter(|first| first.from_ms.since(catalog.opened_at_ms()) > ROWS_CURRENT_MS)
         {
             let period = duration_at_least(now_ms.abs_diff(first.from_ms.0));
-            self.sentence += &format!(" Moments before the last {period} may lack rows that were not flushed.");
+            self.sentence +=
+                &format!(" Points in time before the last {period} may be missing rows that were not flushed.");
         }
         self
     }
@@ -90,7 +91,7 @@ fn reach(ranges: &[Range], now_ms: i64, rpo_ms: u64) -> String {
     };
 
     let period = duration_at_least(now_ms.abs_diff(since));
-    format!("You can go back to any moment of the last {period}, up to {} ago{except}.", duration(rpo_ms))
+    format!("You can restore any point in time of the last {period}, up to {} ago{except}.", duration(rpo_ms))
 }
 
 #[cfg(test)]
@@ -114,7 +115,7 @@ mod tests {
         let ranges = ends.map(|(to, state)| range(std::mem::replace(&mut from, to), to, state));
         assert_eq!(
             reach(&ranges, 9 * DAY, 2000),
-            "You can go back to any moment of the last 7 days, up to 2 seconds ago, except 14 minutes in 1 gap."
+            "You can restore any point in time of the last 7 days, up to 2 seconds ago, except 14 minutes in 1 gap."
         );
     }
 }

@@ -134,7 +134,7 @@ async fn listen(section: &ConsoleSection) -> Result<Listener> {
     listener.map_err(|cause| {
         Error::new(ErrorKind::Config, cause.to_string())
             .context("the console cannot start")
-            .advise("correct its address or files")
+            .advise("correct the console's listen address, certificate or key file")
             .caused_by(cause)
     })
 }

@@ -8,10 +8,10 @@ import { announce, ask, badge, button, failure, field, note, p, prose, row } fro
 
 /** The title of each action's dialog, and the button that starts it. */
 const WORDS = {
-  "take-back": ["Take back a collection", "Take it back"],
+  "take-back": ["Restore a collection", "Restore the collection"],
   heal: ["Heal Milvus's bucket", "Copy the files back"],
   drill: ["Run a drill", "Start the drill"],
-  undo: ["Undo deletes and overwrites", "Undo them"],
+  undo: ["Undo deletes and overwrites", "Undo the writes"],
 };
 /** @type {Record<Api["Run"]["state"], string>} */
 const LEVELS = {
@@ -102,12 +102,12 @@ export function plan(action, params = {}, options = []) {
 export function takeBack(name, point) {
   const replace = h("input", { type: "checkbox", name: "replace", value: "true" });
   plan("take-back", { name, ...point }, [
-    field("Under another name (--as)", "as"),
+    field("New name (--as)", "as"),
     h(
       "label",
       { class: "check" },
       replace,
-      "Replace an existing collection, and keep that under another name (--replace)",
+      "Replace an existing collection, and keep the old collection under another name (--replace)",
     ),
   ]);
 }
@@ -127,7 +127,7 @@ function undo(name, at_ms) {
     h("label", {}, label, h("input", { name, value: new Date(ms).toISOString(), required: true }));
   const inserts = h("input", { type: "checkbox", name: "inserts", value: "true" });
   plan("undo", { name }, [
-    note("The period is the second of this event. Widen it if the mistake took longer."),
+    note("The period covers the one second of this event. Widen the period if the mistake took longer."),
     timeField("From (--from)", "from", at_ms),
     timeField("To (--to)", "to", at_ms - (at_ms % 1000) + 999),
     h("label", { class: "check" }, inserts, "Also remove the rows that were added (--inserts)"),
@@ -151,7 +151,7 @@ export function buttons({ actions }) {
 /** The progress or the result of a run. @param {Api["Run"]} run @param {boolean} isAdmin */
 export function report(run, isAdmin) {
   const { id, plan, state, began_ms, ended_ms, step, done_bytes, total_bytes } = run;
-  const question = "It stops now, and its work may be incomplete. The same action completes the rest.";
+  const question = "The action stops now, and its work may be incomplete. To complete it, start the action again.";
   const cancel = () => ask("Cancel the action", p(question), () => api.post("/actions/cancel", { plan: id }));
   const amount = total_bytes ? { value: done_bytes, max: total_bytes } : {};
   return h(
@@ -162,12 +162,12 @@ export function report(run, isAdmin) {
     (state === "running" || state === "stopping") && [
       p("Now: ", prose(step), total_bytes > 0 && `, ${bytes(done_bytes)} of ${bytes(total_bytes)}`),
       h("progress", { "aria-label": `Progress: ${plan.title}`, ...amount }),
-      note(`Running for ${duration(now() - began_ms)}. You can close this page; the action goes on.`),
+      note(`Running for ${duration(now() - began_ms)}. You can close this page; the action continues.`),
       isAdmin && state === "running" && row(button("Cancel the action", cancel)),
     ],
     run.result.map((line) => h("p", { class: "lines" }, prose(line))),
     run.warnings.map(warning),
-    h("details", {}, h("summary", {}, "Its plan"), h("div", { class: "stack" }, sentences(plan))),
+    h("details", {}, h("summary", {}, "Plan of this action"), h("div", { class: "stack" }, sentences(plan))),
   );
 }
 

@@ -4,7 +4,7 @@ import { h, svg } from "./dom.js";
 import { DAY, HOUR, MINUTE, SECOND, offset, time } from "./format.js";
 
 export const STATES = {
-  recoverable: "any moment",
+  recoverable: "any point in time",
   metadata_only: "metadata only",
   gap: "gap",
   expired: "snapshots only",
@@ -85,7 +85,7 @@ export function trendLegend() {
     "p",
     { class: "row legend muted" },
     entry("unknown", "unknown: not measured, or nothing could be restored", "M1 1h14v12H1z"),
-    entry("partial", "measured only in part", "M1 9h14v4H1z"),
+    entry("partial", "only partly measured", "M1 9h14v4H1z"),
   );
 }
 

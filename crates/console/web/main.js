@@ -71,7 +71,8 @@ function received(latest) {
   format.clock.ahead = latest.now_ms - Date.now();
   const { protection } = latest;
   const skew =
-    Math.abs(format.clock.ahead) > 5000 && "This browser's clock differs from the server's, which counts here.";
+    Math.abs(format.clock.ahead) > 5000 &&
+    "This browser's clock differs from the server's. This page uses the server's clock.";
   const hasAdvice = protection.level !== "ok";
   showStatus(protection.level, LEVELS[protection.level], protection.sentence, [
     hasAdvice && protection.advice && adviceOf(protection.advice),
@@ -102,8 +103,8 @@ function failed(error) {
   showStatus(
     "muted",
     "? Unknown",
-    `Eyrie has not answered${since}. This page may be out of date.`,
-    p("Check that it is running."),
+    `Eyrie has not responded${since}. This page may be out of date.`,
+    p("Check that Eyrie is running."),
   );
 }
 

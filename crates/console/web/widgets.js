@@ -24,7 +24,7 @@ export const button = (text, click, label) => h("button", { type: "button", clic
 /** @param {string} label @param {string} name @param {string} [placeholder] */
 export const field = (label, name, placeholder) =>
   h("label", {}, label, h("input", { name, placeholder, autocapitalize: "off", spellcheck: "false" }));
-export const momentField = () => field("Moment", "at", "revision, 2h ago");
+export const momentField = () => field("Point in time", "at", "revision, 2h ago");
 
 /** A message of Eyrie, with its names as code instead of in backticks. Not for keys and values. @param {string} text */
 export const prose = (text) => text.split(format.QUOTED).map((part, at) => (at % 2 ? h("code", {}, part) : part));
@@ -267,7 +267,7 @@ export function ask(title, content, act) {
 export function askForToken() {
   const input = h("input", { type: "password", required: true, autocomplete: "current-password" });
   const where =
-    "Tokens are set in the section console of eyrie.yaml. Otherwise, Eyrie prints the file with the admin token when it starts.";
+    "Use a token from the section console of eyrie.yaml. If none is set, use the token in the file console-token; Eyrie prints its path when it starts.";
   ask("Sign in", [h("label", {}, "Token", input), note(where)], () =>
     api.signIn(input.value.trim()).then(() => location.reload()),
   );

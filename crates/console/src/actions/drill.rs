@@ -39,7 +39,9 @@ pub(super) async fn prepare(
             && (newest.timeline, newest.revision) != (timeline, revision)
     });
     let warnings = [
-        loss.map(|_| "This is the last revision before the source lost most of its data, not the newest one.".into()),
+        loss.map(|_| {
+            "This is the last revision before the source lost most of its data, not the newest revision.".into()
+        }),
         is_newest_damaged.then(|| "The newest revision cannot be restored completely, and is not tested.".into()),
         (verdict.state != Completeness::Complete).then(|| format!("Revision {revision} {verdict}.")),
     ];
@@ -74,10 +76,12 @@ fn resolve(catalog: &Catalog, request: &DrillRequest) -> Option<(TimelineId, Rev
 /// The text of the command is left out: it may have a secret.
 fn describe(request: &DrillRequest, timeline: TimelineId, revision: Revision, has_objects: bool) -> Vec<String> {
     let scratch = request.scratch.display();
-    let objects = format!("Checks that the archive has every object of it, and reads up to {DRILL_OBJECTS_READ}.");
+    let objects = format!(
+        "Checks that the archive has every object of this revision, and reads up to {DRILL_OBJECTS_READ} objects."
+    );
     let lines = [
         Some(format!("Restores revision {revision} of timeline {timeline} into a temporary directory in {scratch}.")),
-        Some("Starts a store on it, and compares its keys with the archived ones.".into()),
+        Some("Starts a temporary metadata store on the restored data, and compares its keys with the archive.".into()),
         has_objects.then_some(objects),
         request.command.as_ref().map(|_| "Runs `agent.drill-command` against that store.".into()),
         request.compare_with.as_ref().map(|_| "Compares some loaded collections with the running Milvus.".into()),
@@ -92,10 +96,16 @@ fn summarize(report: &DrillReport, not_recorded: Option<Error>) -> Outcome {
         Some(drilled) if report.ok => {
             let state = if not_recorded.is_some() { RunState::Incomplete } else { RunState::Succeeded };
             let rto_secs = drilled.rto_ms as f64 / 1000.0;
-            (state, format!("The restored store served after {rto_secs:.1} s (RTO). Checked: {}.", drilled.detail))
+            (
+                state,
+                format!(
+                    "The restored metadata store responded after {rto_secs:.1} s (RTO). Details: {}.",
+                    drilled.detail
+                ),
+            )
         }
-        Some(drilled) => (RunState::Failed, format!("The restore does not work: {}", drilled.detail)),
-        None => (RunState::Failed, format!("The restore does not work: {}", report.wrong.join("; "))),
+        Some(drilled) => (RunState::Failed, format!("The test restore failed: {}", drilled.detail)),
+        None => (RunState::Failed, format!("The test restore failed: {}", report.wrong.join("; "))),
     };
 
     let not_recorded = not_recorded.map(|error| format!("The result was not recorded: {error}"));

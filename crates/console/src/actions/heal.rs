@@ -24,8 +24,8 @@ pub(super) async fn prepare(shared: &Arc<Shared>, reporter: &Reporter) -> Result
     if !planned.losses.is_empty() {
         let command = shared.commands.line("backup heal", None);
         warnings.push(format!(
-            "Some damage has no copy in the archive, and stays. To accept a loss, stop Milvus, and run `{command}` \
-             with the flag that is named for it."
+            "Some damaged files have no copy in the archive, and cannot be repaired. To accept a loss, stop Milvus, \
+             and run `{command}` with the flag that this plan shows for that loss."
         ));
     }
     let title = match planned.copies.len() + planned.moves.len() {
@@ -59,7 +59,7 @@ fn shorten(mut lines: Vec<String>) -> Vec<String> {
     if lines.len() > ACTION_LINES_MAX {
         let left_out = ACTION_LINES_MAX / 2..lines.len() - ACTION_LINES_MAX / 2;
         let note = format!(
-            "… and {}; `{heal}` has all.",
+            "… and {}; `{heal}` prints all lines.",
             plural(left_out.len() as u64, "more line"),
             heal = command!("heal --dry-run")
         );

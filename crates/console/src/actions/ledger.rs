@@ -92,8 +92,11 @@ impl Outcome {
 
     /// The end of a run at an unknown point of its work.
     pub(super) fn unfinished(state: RunState, why: &str) -> Self {
-        let what = format!("{why}, so its work may be incomplete. Archived data is safe.");
-        Self::new(state, [what, "Next: plan it again; that completes the rest.".into()])
+        let what = format!("{why}, so the work may be incomplete. Archived data is safe.");
+        Self::new(
+            state,
+            [what, "Next: plan and start the action again; the new run completes the remaining work.".into()],
+        )
     }
 }
 
@@ -101,7 +104,7 @@ impl Ledger {
     /// The ledger with the runs of an earlier process.
     pub(super) fn after_restart(mut runs: VecDeque<ActionRun>) -> Self {
         for run in runs.iter_mut().filter(|run| run.is_active()) {
-            let outcome = Outcome::unfinished(RunState::Interrupted, "Eyrie was stopped meanwhile");
+            let outcome = Outcome::unfinished(RunState::Interrupted, "Eyrie was stopped during this action");
             run.state = outcome.state;
             run.result = outcome.lines;
         }
@@ -137,7 +140,7 @@ impl Ledger {
             state: RunState::Running,
             began_ms: now_ms,
             ended_ms: None,
-            step: "checking that the plan still holds".into(),
+            step: "checking that the plan is still valid".into(),
             done_bytes: 0,
             total_bytes: 0,
             warnings: Vec::new(),

@@ -128,7 +128,9 @@ impl Actions {
         let file = self.file.lock();
         let runs = self.ledger.borrow().runs.clone();
         if let Err(why) = state_file::write_durably(&file, &runs) {
-            self.change(|ledger| ledger.warn(id, &format!("{why}; a restart forgets this action")));
+            self.change(|ledger| {
+                ledger.warn(id, &format!("{why}; after a restart, the console will not list this action"))
+            });
         }
     }
 }
@@ -167,9 +169,9 @@ fn run_to_end(shared: &Arc<Shared>, shown: &ShownPlan) {
     let run = async {
         tokio::select! {
             outcome = AssertUnwindSafe(run_if_unchanged(shared, shown)).catch_unwind() => {
-                outcome.unwrap_or_else(|_| Outcome::unfinished(RunState::Failed, "It stopped unexpectedly"))
+                outcome.unwrap_or_else(|_| Outcome::unfinished(RunState::Failed, "The action stopped unexpectedly"))
             }
-            _ = ledger.wait_for(Ledger::is_cancelled) => Outcome::unfinished(RunState::Cancelled, "It was cancelled"),
+            _ = ledger.wait_for(Ledger::is_cancelled) => Outcome::unfinished(RunState::Cancelled, "The action was cancelled"),
         }
     };
     let outcome = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
@@ -190,13 +192,13 @@ async fn run_if_unchanged(shared: &Arc<Shared>, shown: &ShownPlan) -> Outcome {
     let id = shown.id.clone();
     let reporter = Reporter::new(move |event| owner.actions.change(|ledger| ledger.observe(&id, event)));
     let refuse = |why: String| {
-        let lines = ["Nothing was changed, because the plan no longer holds.".into(), why];
-        Outcome::new(RunState::Refused, lines.into_iter().chain(["Next: plan it again.".into()]))
+        let lines = ["Nothing was changed, because the plan is no longer valid.".into(), why];
+        Outcome::new(RunState::Refused, lines.into_iter().chain(["Next: plan the action again.".into()]))
     };
 
     let prepared = match prepare(shared, shown.request.clone(), &reporter).await {
         Ok(prepared) => prepared,
-        Err(error) => return refuse(format!("It cannot be planned now: {}.", error.what())),
+        Err(error) => return refuse(format!("The action cannot be planned now: {}.", error.what())),
     };
     // The counts of an undo change with each write of the application, which only takes keys out of it.
     let has_same_words = prepared.plan == shown.plan || prepared.plan.action == ActionKind::Undo;
@@ -204,7 +206,7 @@ async fn run_if_unchanged(shared: &Arc<Shared>, shown: &ShownPlan) -> Outcome {
         Some(work) if has_same_words && prepared.details == shown.details => {
             work.await.unwrap_or_else(|error| Outcome::new(RunState::Failed, [error.to_string()]))
         }
-        Some(_) => refuse("It would now do something else than was shown.".into()),
+        Some(_) => refuse("The action would now differ from the plan that you confirmed.".into()),
         None => refuse(prepared.plan.lines.join(" ")),
     }
 }

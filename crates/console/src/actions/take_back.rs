@@ -41,7 +41,7 @@ pub(super) async fn prepare(shared: &Shared, wanted: TakeBack, reporter: &Report
     let planned = prepared.plan();
     let plan = ActionPlan {
         action: ActionKind::TakeBack,
-        title: format!("Take back {}", wanted.name),
+        title: format!("Restore {}", wanted.name),
         lines: describe(planned),
         warnings: planned.warnings.lines(),
     };
@@ -74,8 +74,11 @@ fn describe(plan: &CollectionPlan) -> Vec<String> {
             TargetAction::AddPartition => format!("Adds a partition to {target}"),
             TargetAction::Resume => format!("Completes an interrupted restore of {target}"),
         };
-        let check =
-            if *load { "Loads it, counts its rows and searches it." } else { "Counts its rows. It stays released." };
+        let check = if *load {
+            "Loads the collection, counts its rows and runs a search."
+        } else {
+            "Counts the rows. The collection is not loaded."
+        };
 
         let contents = collection.to_string();
         let contents = contents.lines().map(|line| line.trim().to_owned());

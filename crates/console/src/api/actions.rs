@@ -34,7 +34,7 @@ pub(super) async fn act(Path(verb): Path<String>, call: Call) -> RouteResult {
         jobs.requested.contains(&Job::Drill) || jobs.running.as_ref().is_some_and(|run| run.job == Job::Drill)
     });
     match verb.as_str() {
-        "run" if has_drill_job => Err(Refusal::Busy("the job drill".into())),
+        "run" if has_drill_job => Err(Refusal::Busy("the agent's drill job".into())),
         "run" => actions::start(&call.shared, call.text("plan")),
         "cancel" => call.shared.actions.cancel(call.text("plan")),
         _ => return Err(Problem::not_found("there is no such verb", "see /api/v1/openapi.json")),
@@ -74,10 +74,13 @@ fn undo(call: &Call) -> Result<Undo, Problem> {
 impl From<Refusal> for Problem {
     fn from(refusal: Refusal) -> Self {
         let (error, next) = match refusal {
-            Refusal::Busy(title) => {
-                (format!("nothing was started, because another action runs: {title}"), "wait for it, or cancel it")
+            Refusal::Busy(title) => (
+                format!("nothing was started, because another action is running: {title}"),
+                "wait for that action, or cancel it",
+            ),
+            Refusal::NoPlan => {
+                ("nothing was started: this plan has expired, or was already used".into(), "plan the action again")
             }
-            Refusal::NoPlan => ("nothing was started: this plan has expired, or was used".into(), "plan it again"),
             Refusal::NotRunning => ("this action is not running".into(), "see its result"),
         };
         Self::new(StatusCode::CONFLICT, error, next)

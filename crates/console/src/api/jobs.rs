@@ -84,8 +84,8 @@ fn agent(call: &Call) -> Result<&AgentHandle, Problem> {
 /// What to set before a job can succeed. Without it, a run would only leave a failure on record.
 fn missing_setting(job: Job, config: &Config) -> Option<&'static str> {
     match job {
-        Job::Logical if config.logical.is_none() => Some("add the section `logical`"),
-        Job::Bucket if config.milvus.is_none() => Some("add the section `milvus`"),
+        Job::Logical if config.logical.is_none() => Some("add the section `logical` to the configuration"),
+        Job::Bucket if config.milvus.is_none() => Some("add the section `milvus` to the configuration"),
         Job::Drill if !config.recipients.is_empty() && config.agent.drill_identity.is_none() => {
             Some("set `agent.drill-identity`")
         }

@@ -29,8 +29,9 @@ pub(super) async fn collections(call: Call) -> RouteResult {
 pub(super) async fn collection(call: Call) -> RouteResult {
     let (read, milvus) = call.moment().await?.milvus().await?;
     let found = milvus.collections().into_iter().find(|one| one.id == call.text("collection"));
-    let one = found
-        .ok_or_else(|| Problem::not_found("this collection does not exist at that moment", "choose another moment"))?;
+    let one = found.ok_or_else(|| {
+        Problem::not_found("this collection does not exist at that point in time", "choose another point in time")
+    })?;
     Ok(Json(json!({
         "read": read,
         "collection": figures(&one),

@@ -199,7 +199,7 @@ impl Problem {
     }
 
     fn invalid(error: impl Display) -> Self {
-        Self::new(StatusCode::BAD_REQUEST, error, "correct it")
+        Self::new(StatusCode::BAD_REQUEST, error, "correct the request")
     }
 
     /// The problem of an error whose advice is for this request, not for a page that only reads.
@@ -218,11 +218,11 @@ impl From<Error> for Problem {
         let own = error.next_step();
         let (status, next) = match error.kind {
             ErrorKind::Request => (StatusCode::BAD_REQUEST, own.as_str()),
-            ErrorKind::NotRestorable => (StatusCode::NOT_FOUND, "choose another moment"),
+            ErrorKind::NotRestorable => (StatusCode::NOT_FOUND, "choose another point in time"),
             ErrorKind::Storage(storage::ErrorKind::NoMatchingKey) => (
                 StatusCode::SERVICE_UNAVAILABLE,
-                "to see the content of the past, sign in if the agent has the private key; otherwise run `eyrie console \
-                 --identity FILE`, or set `console.identity`",
+                "reading archived data needs the private key. If the agent has the key, sign in. Otherwise run `eyrie \
+                 console --identity FILE`, or set `console.identity`",
             ),
             _ => (StatusCode::SERVICE_UNAVAILABLE, own.as_str()),
         };

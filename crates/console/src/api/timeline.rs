@@ -108,8 +108,8 @@ fn cautions(line: &Timeline, at: PointInTime, verdict: &Verdict) -> Vec<String> 
         && let Some(outage) = line.outage_at(time)
     {
         cautions.push(format!(
-            "This time is uncertain: the backup did not follow the source from {} to {}. The state then was one of the \
-             revisions {} to {}.",
+            "This time is uncertain: the backup was not watching the source from {} to {}. At the chosen time, the \
+             source was at one of the revisions {} to {}.",
             outage.from_ms, outage.to_ms, outage.after, outage.until
         ));
     }

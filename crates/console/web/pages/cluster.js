@@ -7,7 +7,7 @@ import { h } from "../dom.js";
 import { HOUR, SECOND, bytes, count, now, time } from "../format.js";
 import { advice, badge, button, card, link, note, p, prose, region, row, table, timeColumn } from "../widgets.js";
 
-const DURATIONS = { request: "Requests", sync: "Syncs of the log", commit: "Commits of the database" };
+const DURATIONS = { request: "Requests", sync: "Log syncs (fsync)", commit: "Database commits" };
 
 /** @param {Api["Overview"]} overview @returns {Page} */
 export function open(overview) {
@@ -55,7 +55,7 @@ function members({ members, alarms }) {
     "Members",
     p(
       `Responding: ${responding} of ${count(members.length, "member")}. `,
-      leader ? `The leader is ${leader.name}. ` : "None of them leads. ",
+      leader ? `The leader is ${leader.name}. ` : "There is no leader. ",
       alarms.length
         ? alarms.map((alarm) => [badge("critical", "alarm"), ` ${alarm}. `])
         : responding > 0 && "No alarms.",
@@ -81,7 +81,7 @@ function latencies({ members, samples }) {
   const charts = Object.entries(DURATIONS).map(([of, title]) => {
     const own = samples.filter((sample) => sample.member === name && sample.of === of);
     const last = own.at(-1);
-    const text = last ? `Last: p50 ${last.p50_ms} ms, p99 ${last.p99_ms} ms` : "None were measured yet.";
+    const text = last ? `Last: p50 ${last.p50_ms} ms, p99 ${last.p99_ms} ms` : "Nothing was measured yet.";
     return h(
       "div",
       { class: "stack" },
@@ -105,7 +105,7 @@ function latencies({ members, samples }) {
   return (
     name &&
     card(
-      `The last hour of ${name}`,
+      `Latency of ${name} in the last hour`,
       note("Thick line: 99th percentile. Thin line: median."),
       h("div", { class: "columns" }, charts),
     )

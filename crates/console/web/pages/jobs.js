@@ -26,9 +26,10 @@ const LEVELS = { ok: "ok", failed: "critical", damaged: "critical", never: "mute
 const LABELS = { run: "Run", cancel: "Cancel", pause: "Pause", resume: "Resume" };
 /** What an action does, for those that ask first. @type {Record<string, string>} */
 const QUESTIONS = {
-  pause: "It will not start for one hour. The continuous backup goes on.",
-  cancel: "It stops now, and runs again at its next scheduled time.",
-  "run expire": "This deletes what the retention policy no longer keeps. `eyrie backup expire --dry-run` lists it.",
+  pause: "The job will not start for one hour. The continuous backup keeps running.",
+  cancel: "The job stops now, and runs again at its next scheduled time.",
+  "run expire":
+    "This deletes what the retention policy no longer keeps. `eyrie backup expire --dry-run` lists what would be deleted.",
 };
 
 /** @param {Api["Overview"]} overview @returns {Page} */
@@ -92,7 +93,7 @@ function actionCard(found, isAdmin) {
   return card(
     "Actions",
     isAdmin
-      ? [note("Each action shows its plan first. One runs at a time."), actions.buttons(found)]
+      ? [note("Each action shows its plan first. Only one action runs at a time."), actions.buttons(found)]
       : row(button("Enter the admin token", askForToken), note("to start actions, and to run, pause or cancel jobs.")),
     newest,
     earlier.length > 0 &&
@@ -121,7 +122,7 @@ function page({ following, objects_waiting, time_zone, jobs, log }, buttons) {
       table("Jobs", jobs, [
         { title: "Job", value: (job) => job.name, show: (job) => [h("strong", {}, job.name), note(job.description)] },
         { title: "State", value: (job) => job.last.result, show: state },
-        { title: "Next", kind: "short", value: next },
+        { title: "Next run", kind: "short", value: next },
         {
           title: time_zone === "utc" ? "Schedule (UTC)" : "Schedule (agent's time)",
           value: (job) => job.schedule_text,
@@ -136,10 +137,10 @@ function page({ following, objects_waiting, time_zone, jobs, log }, buttons) {
         log,
         [
           timeColumn((one) => one.at_ms),
-          { title: "During", kind: "short", value: (one) => one.job },
+          { title: "Running job", kind: "short", value: (one) => one.job },
           { title: "Message", value: (one) => plain(one.text), show: line },
         ],
-        "Nothing since the agent started.",
+        "No messages since the agent started.",
       ),
     ),
   ];

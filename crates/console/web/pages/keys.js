@@ -23,7 +23,7 @@ import {
 } from "../widgets.js";
 
 const FORMATS = {
-  milvus: "message of Milvus, known fields",
+  milvus: "Milvus message (only known fields are decoded)",
   json: "JSON",
   text: "text",
   hex: "binary",
@@ -59,7 +59,9 @@ export function open() {
     changes.show([wanted, since], async (signal) =>
       key || since
         ? history(await api.get("/key-changes", wanted, signal), !!key)
-        : note("Choose a key, or a beginning for all changes below this prefix, including deleted keys."),
+        : note(
+            "Choose a key to see its changes. Or fill in Since to see all changes below this prefix, including deleted keys.",
+          ),
     );
   }
   const right = h("div", { class: "stack" }, value.element, card("Changes", period.element, changes.element));
@@ -77,7 +79,7 @@ function entries({ read, prefix, count: keys, partial, entries, more }) {
   return [
     p(
       `${partial ? "More than " : ""}${count(keys, "key")} ${moment(read)}. `,
-      partial && "Some are missing here: choose a longer prefix. ",
+      partial && "Not all keys are listed; choose a longer prefix. ",
       prefix.hex && link(below(prefix.hex.slice(0, -2).match(/^(..)*2f/)?.[0] ?? ""), "One level up"),
     ),
     table(
@@ -88,7 +90,7 @@ function entries({ read, prefix, count: keys, partial, entries, more }) {
         { title: "Keys", kind: "number", value: (entry) => entry.count },
         sizeColumn(),
       ],
-      "None matches at this moment. Deleted keys are under Changes.",
+      "No key matches at this point in time. Deleted keys are listed under Changes.",
     ),
     pager(more),
   ];
@@ -97,13 +99,13 @@ function entries({ read, prefix, count: keys, partial, entries, more }) {
 /** @param {Api["Key"]} found */
 function valueOf({ read, key, value }) {
   const title = h("code", {}, key.text);
-  if (!value) return card(title, p(`It does not exist ${moment(read)}.`));
+  if (!value) return card(title, p(`This key does not exist ${moment(read)}.`));
   const content = h("pre", { class: "scroll", tabindex: 0, role: "group", "aria-label": "Value" }, decoded(value));
   return card(
     title,
     note(
       `${bytes(value.bytes)}, ${FORMATS[value.format]}, ${moment(read)}.`,
-      value.cut && " Only its beginning is shown.",
+      value.cut && " Only the beginning of the value is shown.",
     ),
     value.format !== "hidden" &&
       row(
@@ -162,7 +164,7 @@ function difference(...values) {
 
 /** @param {Api["Value"]} value */
 function decoded({ format, text }) {
-  if (format === "hidden") return "This value may be a secret. The command eyrie ctl get shows it.";
+  if (format === "hidden") return "This value is hidden because it may be a secret. To see it, run eyrie ctl get.";
   return format === "hex" ? spaced(text) : format === "text" ? text : indented(text);
 }
 

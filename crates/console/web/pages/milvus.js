@@ -42,7 +42,7 @@ export function open(overview) {
       eventTable(
         "Dropped collections",
         await api.get("/events", { kind: "collection.dropped", find }, signal),
-        "None in the archived history.",
+        "No dropped collection in the archived history.",
         isAdmin ? [{ title: "Action", show: takeBackButton }] : [],
       ),
     );
@@ -57,7 +57,10 @@ export function open(overview) {
         "div",
         { class: "columns" },
         parts,
-        card("Its history", eventTable("History", events, "No archived event.", isAdmin ? [undoColumn] : [])),
+        card(
+          "History of this collection",
+          eventTable("History", events, "No archived event.", isAdmin ? [undoColumn] : []),
+        ),
       );
     });
   }
@@ -68,8 +71,8 @@ export function open(overview) {
       card(
         "Dropped collections",
         isAdmin
-          ? note("To take back an earlier state of a collection that still exists, choose an event of its history.")
-          : row(button("Enter the admin token", askForToken), note("to take one back.")),
+          ? note("To restore an earlier state of a collection that still exists, choose an event in its history.")
+          : row(button("Enter the admin token", askForToken), note("to restore a collection.")),
         dropped.element,
       ),
     ],
@@ -90,16 +93,12 @@ export function open(overview) {
 /** @param {Api["Event"]} event */
 function takeBackButton({ collection, before_revision: revision, timeline }) {
   if (!collection || revision === null) return null;
-  return button(
-    "Take back",
-    () => takeBack(collection.name, { at: revision, timeline }),
-    `Take back ${collection.name}`,
-  );
+  return button("Restore", () => takeBack(collection.name, { at: revision, timeline }), `Restore ${collection.name}`);
 }
 
 /** @param {Api["Collections"]} found */
 function collections({ read, roots, databases, totals, collections, more }) {
-  if (!roots.length) return note(`The store has no Milvus ${moment(read)}.`);
+  if (!roots.length) return note(`There is no Milvus metadata ${moment(read)}.`);
   return [
     p(
       `${count(totals.collections, "collection")} with ${count(totals.rows, "flushed row")} (${bytes(totals.bytes)}) ${moment(read)}.`,

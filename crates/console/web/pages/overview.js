@@ -10,7 +10,7 @@ import { button, card, command, link, note, p, prose, region, row } from "../wid
 import { trends } from "./trends.js";
 
 const UNFLUSHED_SHOWN = 5;
-const DEPTHS = { structure: "all files looked up", sample: "a sample read", data: "every byte read" };
+const DEPTHS = { structure: "checked that all files exist", sample: "read a sample", data: "read every byte" };
 
 /** @param {Api["Overview"]} first @returns {Page} */
 export function open(first) {
@@ -50,7 +50,7 @@ export function open(first) {
       new ResizeObserver(draw).observe(picture);
       return data.ranges.length
         ? [picture, chart.legend()]
-        : note("The first moment appears when the first full snapshot is complete.");
+        : note("The first point in time appears when the first full snapshot is complete.");
     });
   }
   return {
@@ -92,7 +92,7 @@ function replicaFigure({ name, address, behind_ms, recoverable_revision, verifie
   return figure(
     `Replica ${name}`,
     behind_ms === null ? null : [`${duration(behind_ms)} behind`, failure ?? `${reach} in ${address}; ${verified}`],
-    failure ?? "this process has not copied to it",
+    failure ?? "this process has not copied to the replica",
     has_alarm,
   );
 }
@@ -116,7 +116,7 @@ function figures(overview) {
     ),
     figure(
       "Restore tested",
-      drill && [ago(drill.at_ms), drill.ok ? `it worked; RTO ${duration(drill.rto_ms ?? 0)}` : "it failed"],
+      drill && [ago(drill.at_ms), drill.ok ? `succeeded; restore time (RTO) ${duration(drill.rto_ms ?? 0)}` : "failed"],
       "never",
       drill?.ok === false,
     ),
@@ -133,7 +133,7 @@ function figures(overview) {
       "Stored",
       archive && [
         bytes(archive.stored_bytes),
-        `${count(archive.objects, "object")} in ${archive.address}${archive.keys ? `; the newest point ${archive.keys}` : ""}`,
+        `${count(archive.objects, "object")} in ${archive.address}${archive.keys ? `; the newest point in time ${archive.keys}` : ""}`,
       ],
       "the archive has not been read",
     ),
@@ -147,7 +147,7 @@ function figures(overview) {
           [cluster.leader ? `leader: ${cluster.leader}` : "no leader", ...cluster.alarms].join("; "),
         ),
       ],
-      "waiting for its answer",
+      "waiting for a response",
       !!cluster && (cluster.responding < cluster.members || !cluster.leader || cluster.alarms.length > 0),
     ),
     figure(

@@ -20,7 +20,7 @@ export function point(
     missing ??
     (!has_objects &&
       content?.has_milvus &&
-      "the archive has no objects, and an old store with a newer bucket loses rows");
+      "the archive has no objects, and restoring old metadata beside a newer bucket loses rows");
   return card(
     `Revision ${revision}`,
     p(
@@ -28,7 +28,7 @@ export function point(
       content && time(content.at_ms),
     ),
     cautions.map((text) => p(badge("warning", "!"), prose(` ${text}`))),
-    note(`It ${keys}.`),
+    note(`This point in time ${keys}.`),
     unreadable && problem(unreadable),
     content &&
       p(
@@ -36,21 +36,21 @@ export function point(
           link(address.to("milvus", there), count(content.totals.collections, "collection")),
           `, ${count(content.totals.rows, "row")}, ${bytes(content.totals.bytes)}. `,
         ],
-        link(address.to("keys", there), "Its keys"),
+        link(address.to("keys", there), "Keys at this point in time"),
         ", and ",
         link(address.to("keys", { since: revision + 1, timeline }), "their changes since"),
         ".",
       ),
     content?.has_milvus && differences(content),
-    h("h3", {}, steps.some((step) => step.id === "move") ? "Take back this collection" : "Look at it"),
+    h("h3", {}, steps.some((step) => step.id === "move") ? "Restore this collection" : "Inspect this point in time"),
     isAdmin &&
       has_objects &&
       collection !== null && [
-        row(button("Take back", () => takeBack(collection, there), `Take back ${collection}`)),
-        note("It shows its plan first. Or, through a second Milvus:"),
+        row(button("Restore", () => takeBack(collection, there), `Restore ${collection}`)),
+        note("You see the plan before anything changes. Or restore through a second Milvus:"),
       ],
     commands("open", "milvus", "move"),
-    h("h3", {}, "Take back everything"),
+    h("h3", {}, "Restore everything"),
     commands("plan", "restore"),
   );
 }
@@ -70,7 +70,7 @@ function differences({ differences, difference_count, compared_with }) {
       {},
       compared_with.timeline === null ? "Changed since then" : `Changed until revision ${compared_with.revision}`,
     ),
-    differences.length ? list(differences.slice(0, DIFFERENCES_SHOWN)) : note("Nothing in Milvus."),
+    differences.length ? list(differences.slice(0, DIFFERENCES_SHOWN)) : note("Nothing has changed in Milvus."),
     more > 0 && h("details", {}, h("summary", {}, `${more} more`), list(differences.slice(DIFFERENCES_SHOWN))),
   ];
 }

@@ -42,7 +42,7 @@ const KINDS = [
   "restore",
 ];
 const HELP =
-  "Click to choose a moment, drag to move, scroll to zoom. Keys: ← → events, Shift+← → move, + − zoom, Home, End, Esc.";
+  "Click to choose a point in time, drag to move, scroll to zoom. Keyboard: ← → events, Shift+← → move, + − zoom, Home, End, Esc.";
 
 /** @param {Api["Overview"]} overview @returns {Page} */
 export function open(overview) {
@@ -53,7 +53,7 @@ export function open(overview) {
   const form = filters([
     field("Find", "find", "a name"),
     choice("Kind", "kind", { "": "all", ...Object.fromEntries(KINDS.map((kind) => [kind, kind])) }),
-    field("Moment", "at", "revision, 2h ago"),
+    field("Point in time", "at", "revision, 2h ago"),
   ]);
   const news = h("button", { hidden: true, click: () => showEvents(++reloads) });
   /** @type {Api["Events"] | undefined} */
@@ -88,7 +88,7 @@ export function open(overview) {
         eventTable(
           "Events",
           listed,
-          "No event of Milvus matches. The page Keys has the changes of other keys.",
+          "No Milvus event matches. The Keys page shows the changes of other keys.",
           isAdmin ? [undoColumn] : [],
         ),
         pager(listed.more),
@@ -126,8 +126,8 @@ export function open(overview) {
         view.chosen = Date.parse(at?.includes("T") ? at : "") || undefined;
         if (!at)
           return card(
-            "No moment is chosen",
-            note("Choose an event to see the moment just before it, or click in the chart."),
+            "No point in time is chosen",
+            note("Choose an event to see the point in time just before it, or click in the chart."),
           );
         const found = await api.get("/point", { at, timeline, collection }, signal);
         view.chosen ??= found.content?.at_ms;
@@ -296,9 +296,9 @@ function rangeList(data, { from_ms, to_ms }) {
           title: "State",
           value: (range) => chart.STATES[range.state] + (range.cause ? `: ${plain(range.cause)}` : ""),
         },
-        { title: "Revisions at its ends", value: (range) => range.revisions.join(" "), show: ends },
+        { title: "Start and end revision", value: (range) => range.revisions.join(" "), show: ends },
       ],
-      "Nothing of this period can be restored.",
+      "Nothing in this period can be restored.",
     ),
   );
 }

@@ -27,7 +27,7 @@ export function trends(data, hasRows) {
       "div",
       { class: "columns" },
       picture(
-        `RPO, the worst of each ${INTERVALS[period]}`,
+        `What you would lose (RPO), the worst of each ${INTERVALS[period]}`,
         withRows
           ? `Worst measured: rows (thick line) ${worst("rows_rpo_ms")}, metadata ${worst("metadata_rpo_ms")}`
           : `Worst measured: ${worst("metadata_rpo_ms")}`,
@@ -44,14 +44,18 @@ export function trends(data, hasRows) {
       ),
       picture(
         `Growth in each ${INTERVALS[period]}`,
-        `While it was measured: ${summary("growth_bytes", (values) => change(values.reduce((sum, one) => sum + one)))}`,
+        `Total while measured: ${summary("growth_bytes", (values) => change(values.reduce((sum, one) => sum + one)))}`,
         data,
         ["growth_bytes"],
         change,
       ),
     ),
     chart.trendLegend(),
-    not_saved && problem({ error: `a restart loses this history: ${not_saved}`, next: "make `state` writable" }),
+    not_saved &&
+      problem({
+        error: `this history is not saved, so a restart would lose it: ${not_saved}`,
+        next: "make the `state` directory writable",
+      }),
     h("details", {}, h("summary", {}, "As a table"), asTable(intervals, withRows)),
   ];
 }
@@ -82,7 +86,7 @@ function asTable(intervals, withRows) {
       column("RPO of metadata", "metadata_rpo_ms", duration),
       column("Stored", "stored_bytes", bytes),
       column("Growth", "growth_bytes", change),
-      { title: "Measured", kind: "short", value: (one) => (one.partial ? "in part" : "throughout") },
+      { title: "Measured", kind: "short", value: (one) => (one.partial ? "partly" : "completely") },
     ],
     "Nothing was measured in this period.",
   );
