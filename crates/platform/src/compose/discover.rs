@@ -100,7 +100,7 @@ pub(crate) fn project_of(
     let standalone_count = milvus.iter().filter(|service| role(service).as_deref() == Some("standalone")).count();
     let Some(front) = milvus.first() else {
         return Err(Error::new(ErrorKind::NotFound, "no service of this project has the command `milvus run`")
-            .advise("name the Compose file that starts Milvus, or Milvus's container with --container"));
+            .advise("pass the Compose file that starts Milvus, or pass Milvus's container with --container"));
     };
     if standalone_count > 0 && milvus.iter().filter_map(role).filter(|role| serves_data(role)).count() > 1 {
         return Err(Error::unsupported("this project has more than one Milvus")
@@ -179,10 +179,12 @@ fn settings_file(
         Some(source) => read(&source),
         None if service.container.as_ref().is_some_and(Container::is_running) => Ok(service.read_file(&path)),
         None => {
-            let cause =
-                format!("Milvus's {path} is in the volume {}, and no container runs on it", text(&mount["source"]));
+            let cause = format!(
+                "Milvus's {path} is in the volume {}, which can be read only while Milvus's container is running",
+                text(&mount["source"])
+            );
             Err(Error::unsupported(cause)
-                .advise("start Milvus's container, or mount its configuration from a file of the host"))
+                .advise("start Milvus's container, or mount its configuration from a file on the host"))
         }
     }
 }

@@ -24,7 +24,7 @@ impl InnerStore {
         // a copy into a container belongs to root
         if compose.is_single || user.is_some_and(|user| !["root", "0"].contains(&user)) {
             return Err(Error::unsupported(format!(
-                "its data directory, {data_dir}, is on no named volume or folder of the host"
+                "etcd's data directory, {data_dir}, is not on a named volume or in a mounted folder of the host"
             )));
         }
         let copy = compose.folder().join(format!("eyrie-data-of-{}", service.name));

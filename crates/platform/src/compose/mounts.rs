@@ -19,9 +19,10 @@ pub(super) fn check(service: &Service) -> Result<()> {
     };
 
     let cause = format!("the container of the service {} has {difference}", eyrie_text::printable(&service.name));
-    Err(Error::unsupported(cause)
-        .safe("Nothing was changed")
-        .advise("set the variables with which the project was started. If the files are right, remove that container"))
+    Err(Error::unsupported(cause).safe("Nothing was changed").advise(
+        "set the environment variables that the project was started with. If the Compose files are correct, remove \
+         that container",
+    ))
 }
 
 fn find_difference(configured: &Value, actual: &Value) -> Option<String> {
@@ -33,7 +34,7 @@ fn find_difference(configured: &Value, actual: &Value) -> Option<String> {
             ("bind", "volume") | ("volume", "bind") => false,
             _ => true,
         };
-        let difference = format!("{} at {target}, but these files name {source}", text(&mount["Source"]));
+        let difference = format!("{} at {target}, but the Compose files specify {source}", text(&mount["Source"]));
         (!is_same).then(|| eyrie_text::printable(&difference).to_string())
     })
 }

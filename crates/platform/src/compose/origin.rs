@@ -59,7 +59,10 @@ impl Compose {
                 ErrorKind::NotFound,
                 format!("there is no container {}", eyrie_text::printable(name)),
             )
-            .advise("`docker ps --all` lists their names. If Milvus's was removed, start it again as before"));
+            .advise(
+                "list the containers with `docker ps --all`. If Milvus's container was removed, start it again as \
+                 before",
+            ));
         };
         if let Some(first) = container.list_paths("project.config_files").first() {
             return Self::choose(std::slice::from_ref(first), all, Some(container.label("project")));
@@ -107,7 +110,7 @@ impl Compose {
         if let Some(other) = found.iter().find(|one| one.label("project") != found[0].label("project")) {
             let names = eyrie_text::printable(format!("{} and {}", found[0].label("project"), other.label("project")));
             return Err(Error::unsupported(format!("the projects {names} both have a Milvus from this file"))
-                .advise("name one in the variable COMPOSE_PROJECT_NAME"));
+                .advise("set the environment variable COMPOSE_PROJECT_NAME to one of these projects"));
         }
 
         let mut origin = match (found.first(), remembered) {
@@ -180,7 +183,7 @@ impl Origin {
         let Some(lost) = self.files.iter().find(is_lost) else { return Ok(()) };
         let cause = format!("the project was started with {}, which does not exist", folder.join(lost).display());
         Err(Error::new(ErrorKind::NotFound, cause)
-            .advise("put that file back; if it is no longer needed, create it with the one line `services: {}`"))
+            .advise("restore that file. If the file is no longer needed, create it with the one line `services: {}`"))
     }
 }
 

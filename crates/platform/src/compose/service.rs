@@ -66,7 +66,8 @@ impl Service {
         self.container.as_ref().and_then(|container| container.find_published(port)).ok_or_else(|| {
             let name = eyrie_text::shell_word(&self.name);
             Error::unsupported(format!("no other container can reach the port {port} of {name}")).advise(format!(
-                "give it a network: `docker network create milvus; docker network connect milvus {name}`"
+                "connect the container to a network: `docker network create milvus; docker network connect milvus \
+                 {name}`"
             ))
         })
     }

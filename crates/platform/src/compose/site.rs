@@ -60,7 +60,7 @@ impl ComposeSite {
     pub fn open(mut compose: Compose) -> Result<Self> {
         let project = discover(&mut compose, &Overrides::default())?;
         let Some(agent) = project.agent.clone() else {
-            let cause = format!("{} has no backup agent, whose settings name the archive", project.name);
+            let cause = format!("{} has no backup agent, so the archive's address is unknown", project.name);
             return Err(Error::new(ErrorKind::NotFound, cause).advise(concat!(
                 "run `",
                 command_name!("init"),
@@ -71,16 +71,21 @@ impl ComposeSite {
         if matches!(lock.try_lock(), Err(std::fs::TryLockError::WouldBlock)) {
             return Err(Error::new(
                 ErrorKind::Failed,
-                concat!("another `", command_name!("recover"), "` works on this project"),
+                concat!("another `", command_name!("recover"), "` is running on this project"),
             )
-            .advise("let it finish"));
+            .advise("wait until that command has finished"));
         }
 
         let front = &project.milvus[0];
         if front.container.as_ref().is_some_and(Container::is_removed_at_stop) {
-            return Err(Error::unsupported("Milvus's container was started with --rm, so a stop would remove it")
-                .safe("Nothing was changed")
-                .advise("check that its data is on volumes, start it again without --rm, and run this again"));
+            return Err(Error::unsupported(
+                "Milvus's container was started with --rm, so stopping the container would remove it",
+            )
+            .safe("Nothing was changed")
+            .advise(
+                "check that Milvus's data is on volumes, start the container again without --rm, and run this command \
+                 again",
+            ));
         }
         let store = read_store(&compose, &project, &agent);
         let members = store.as_ref().map(|(_, members)| members.clone()).unwrap_or_default();
@@ -198,7 +203,7 @@ impl ComposeSite {
 
         let output = output?;
         Reply::find(&output.stdout).ok_or_else(|| {
-            Error::new(ErrorKind::Failed, format!("the worker has no result: {}", output.error_summary()))
+            Error::new(ErrorKind::Failed, format!("the worker returned no result: {}", output.error_summary()))
                 .advise("check that the agent's image has this release of eyrie; then run this command again")
         })
     }
@@ -247,8 +252,9 @@ impl Site for ComposeSite {
         let path = self.compose.folder().join(JOURNAL_FILE);
         match std::fs::read(&path) {
             Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(|error| {
-                local("read the unfinished recovery in", &path, error)
-                    .advise("use the release of eyrie that began it; or delete that file, and add --at latest")
+                local("read the unfinished recovery in", &path, error).advise(
+                    "use the release of eyrie that started the recovery; or delete that file, and add --at latest",
+                )
             }),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(local("read", &path, error)),
@@ -279,7 +285,8 @@ impl Site for ComposeSite {
     }
 
     fn advise_pause(&self, _: Part) -> String {
-        "pause what has started it, such as a unit of systemd, Portainer or Watchtower, and run this command again"
+        "pause the program that starts the container, such as systemd, Portainer or Watchtower, and run this command \
+         again"
             .into()
     }
 
@@ -336,7 +343,7 @@ impl Site for ComposeSite {
     }
 
     fn run_workers(&mut self, _: &[Order], _: Progress<'_>) -> Result<Vec<Reply>> {
-        Err(Error::unsupported(ONE_MACHINE).advise("add --start-over, and leave out --workers"))
+        Err(Error::unsupported(ONE_MACHINE).advise("add --start-over, and remove --workers"))
     }
 
     fn run_worker(&mut self, access: Access, _: Option<&str>, order: &Order, progress: Progress<'_>) -> Result<Reply> {
@@ -371,15 +378,17 @@ fn check_files(compose: &Compose, project: &Project) -> Result<Option<String>> {
     let new = of_files.as_ref().unwrap_or(project);
     let moved = Locations::of(&project.settings).compare(&Locations::of(&new.settings)).into_iter().next();
     let cause = match moved {
-        Some(moved) => format!("Milvus has {} as its `{}`, and these files name {}", moved.own, moved.key, moved.other),
+        Some(moved) => {
+            format!("Milvus has {} as its `{}`, but the Compose files specify {}", moved.own, moved.key, moved.other)
+        }
         None if (project.record.requires_login || project.settings.requires_login) && !new.settings.requires_login => {
-            "Milvus required a login, and these files would start it without one".to_owned()
+            "Milvus required authentication, but the Compose files would start Milvus without authentication".to_owned()
         }
         None => return Ok(new.version.clone()),
     };
     Err(Error::unsupported(cause).safe("Nothing was changed").advise(concat!(
-        "set the variables with which the project was started. If the change is intended, start Milvus so, and run \
-         `",
+        "set the environment variables that the project was started with. If the change is intended, start Milvus \
+         with the new settings, and run `",
         command_name!("init"),
         "` again"
     )))
@@ -398,13 +407,13 @@ fn read_store(compose: &Compose, project: &Project, agent: &Service) -> Result<(
         let image = text(&service.definition["image"]).to_owned();
         let process = StoreProcess { image, command: service.command(), variables: service.variables() };
         if process.listed_count() > project.store.len() {
-            return Err(Error::unsupported("Milvus's etcd.endpoints does not name all of its members"));
+            return Err(Error::unsupported("Milvus's etcd.endpoints does not list all etcd members"));
         }
         format = process.format(text(&agent.definition["image"]));
         found.push((process.member(format)?, service));
     }
     if found.is_empty() {
-        return Err(Error::unsupported("it is not a service of this project"));
+        return Err(Error::unsupported("etcd is not a service of this Compose project"));
     }
 
     let locate = |(member, service): &(Member, &Service)| match service.shared_mount(&member.data_dir) {

@@ -121,8 +121,8 @@ impl Site for ComposeSite {
         vec![
             place,
             match self.compose.origin() {
-                Some(_) => format!("From now on, start the project with it: {up}"),
-                None => format!("Docker starts it after a reboot. To start it by hand: {up}"),
+                Some(_) => format!("From now on, start the project together with the agent: {up}"),
+                None => format!("Docker starts the agent after a reboot. To start the agent manually: {up}"),
             },
         ]
     }
@@ -148,7 +148,7 @@ impl Site for ComposeSite {
         Ok(if has("running") {
             AgentState::Running
         } else if has("restarting") {
-            AgentState::Failing("its container keeps ending".to_owned())
+            AgentState::Failing("its container keeps restarting".to_owned())
         } else {
             AgentState::Stopped
         })

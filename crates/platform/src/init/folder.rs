@@ -61,5 +61,5 @@ pub(super) fn write(path: &Path, text: &str) -> Result<()> {
 }
 
 pub(super) fn failed(verb: &str, path: &Path, error: std::io::Error) -> Error {
-    Error::of_file(verb, path, error).advise("resolve this, then run the same command again")
+    Error::of_file(verb, path, error).advise("fix the cause, then run the same command again")
 }

@@ -69,9 +69,11 @@ impl HostSite {
         let mut milvus = Milvus::new(config.display().to_string(), settings, overrides).reach_files(&files, choices)?;
         milvus.host = Some("127.0.0.1".to_owned());
         if let Some(path) = milvus.paths.iter().find(|path| Path::new(path).is_relative()) {
-            let cause =
-                format!("Milvus's configuration has the relative path {path}, and its working directory is unknown");
-            return Err(Error::unsupported(cause).advise("write the absolute path there, or state it with --set"));
+            let cause = format!(
+                "Milvus's configuration has the relative path {path}, and Milvus's working directory is unknown"
+            );
+            return Err(Error::unsupported(cause)
+                .advise("write the absolute path into Milvus's configuration, or pass the absolute path with --set"));
         }
         Ok(Self { program, folder, milvus, layout })
     }
@@ -83,12 +85,12 @@ impl HostSite {
         let is_service = group.lines().any(|line| line.ends_with(".service") && line.contains("eyrie"));
         if is_service || Tool::new("sh").run(&["-c", "kill \"$0\"", &id.to_string()]).is_err() {
             return Err(Error::unsupported("the agent is running with the old configuration").advise(format!(
-                "stop it (`kill {id}`, or with systemctl), then repeat this with --continue-archive"
+                "stop the agent (`kill {id}`, or with systemctl), then run this command again with --continue-archive"
             )));
         }
         wait_until(AGENT_STOP_LIMIT, || {
             Ok(find_agent(&self.layout.config)
-                .map_or(Ok(()), |id| Err(format!("the agent, process {id}, has not ended"))))
+                .map_or(Ok(()), |id| Err(format!("the agent, process {id}, has not exited"))))
         })
     }
 }
@@ -109,8 +111,8 @@ impl Site for HostSite {
         let config = shell_word(self.layout.config.as_os_str().as_bytes());
         vec![
             format!("The agent {process}has its files in {}.", self.folder.display()),
-            format!("It starts after a reboot only if you enable it: sudo systemctl enable {unit}"),
-            format!("SIGTERM stops it. To start it again: eyrie agent --config {config}"),
+            format!("To start the agent after a reboot, you must enable its service: sudo systemctl enable {unit}"),
+            format!("To stop the agent, send it SIGTERM. To start it again: eyrie agent --config {config}"),
         ]
     }
 

@@ -38,7 +38,7 @@ impl KubernetesSite {
             release.agent.iter().find(|agent| agent.kind != "Deployment" || agent.name != manifests.name)
         {
             let cause = format!("{name} already has an agent, the {} {}", other.kind, other.name);
-            return Err(Error::unsupported(cause).advise("keep using it, or delete it first"));
+            return Err(Error::unsupported(cause).advise("keep using that agent, or delete it first"));
         }
 
         // The class of a claim cannot be changed; and not every cluster has a default one.
@@ -80,12 +80,13 @@ impl KubernetesSite {
                 }
             };
             let next = if why.contains("Image") {
-                "copy Eyrie's image (docs/install.md) to a registry that the nodes can reach, and name it with --image"
+                "copy Eyrie's image (docs/install.md) to a registry that the nodes can reach, and pass the copy's \
+                 name with --image"
             } else {
-                "check that Milvus is running. If no second pod may mount its volume, add --no-queue"
+                "check that Milvus is running. If a second pod cannot mount Milvus's volume, add --no-queue"
             };
             return Err(
-                Error::new(ErrorKind::Failed, format!("a pod like the agent's does not start: {why}")).advise(next)
+                Error::new(ErrorKind::Failed, format!("the test pod for the agent does not start: {why}")).advise(next)
             );
         }
     }

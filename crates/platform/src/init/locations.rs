@@ -96,8 +96,8 @@ impl Locations {
             error.advise(concat!(
                 "if Milvus has moved, run `",
                 command_name!("init"),
-                "` with --replace. If you have changed the agent's eyrie.yaml, \
-                 run `init` without that flag, which tests the change and accepts it"
+                "` with --replace. If you have changed the agent's eyrie.yaml, run `init` without --replace, which \
+                 tests the change and accepts it"
             ))
         })
     }
@@ -119,7 +119,8 @@ impl Locations {
             self.compare(&installed).into_iter().partition(|one| has_moved(&one.key));
         refuse(&moves).map_err(|error| {
             error.advise(
-                "add --replace. If the agent is right and Milvus's settings are misread, also state them with --set",
+                "add --replace. If the agent's settings are correct and Eyrie has misread Milvus's settings, also \
+                 pass the correct values with --set",
             )
         })?;
         Ok(edits)
@@ -154,7 +155,8 @@ fn refuse(differences: &[Difference]) -> Result<()> {
     if differences.is_empty() {
         return Ok(());
     }
-    let describe = |one: &Difference| format!("its `{}` is {}, and Milvus uses {}", one.key, one.other, one.own);
+    let describe =
+        |one: &Difference| format!("the agent's `{}` is {}, but Milvus uses {}", one.key, one.other, one.own);
     let differences: Vec<String> = differences.iter().map(describe).collect();
     let cause = format!("the agent does NOT back up the data of this Milvus: {}", differences.join("; "));
     Err(Error::unsupported(cause))

@@ -70,14 +70,13 @@ impl Manifests {
         }
         if choices.archive_folder.is_some() {
             return Err(Error::unsupported("in Kubernetes, the archive must be a bucket, not a folder")
-                .advise("pass --archive s3://BUCKET/FOLDER"));
+                .advise("pass --archive s3://BUCKET/PREFIX"));
         }
 
         if choices.workers.is_some() && matches!(release.settings.storage, Storage::Local { .. }) {
-            let cause = "several workers cannot copy the objects: Milvus has them on a volume, which one node has";
-            return Err(
-                Error::unsupported(cause).advise("leave out --workers; the agent copies many objects at a time")
-            );
+            let cause =
+                "several workers cannot copy the objects: the objects are on a volume that only one node can mount";
+            return Err(Error::unsupported(cause).advise("remove --workers; the agent copies many objects at a time"));
         }
 
         let (front, namespace) = (release.milvus[0].clone(), objects.namespace());
@@ -284,7 +283,7 @@ pub(super) fn pod_state(pod: &Value) -> AgentState {
         return AgentState::Running;
     }
     if state["terminated"].is_object() {
-        return AgentState::Failing(format!("it has ended with the exit code {}", state["terminated"]["exitCode"]));
+        return AgentState::Failing(format!("its container exited with code {}", state["terminated"]["exitCode"]));
     }
     if waiting.is_object() && !STARTING.contains(&text(&waiting["reason"])) {
         return AgentState::Failing(format!("{}: {}", text(&waiting["reason"]), text(&waiting["message"])));

@@ -162,5 +162,5 @@ impl std::fmt::Debug for Copies {
 
 fn unreachable(path: &str) -> Error {
     let cause = format!("the backup must read Milvus's {path}, which is not on a volume that can be shared");
-    Error::unsupported(cause).advise("move it to a volume, then run the same command again")
+    Error::unsupported(cause).advise("move that path to a volume, then run the same command again")
 }

@@ -166,9 +166,10 @@ fn not_found(namespace: &str, release: &str, workloads: &[Workload]) -> Error {
     let others: BTreeSet<&str> =
         workloads.iter().filter(|other| is_milvus(other, workloads)).map(|other| other.label(INSTANCE_LABEL)).collect();
     let next = if others.is_empty() {
-        "list all with `helm list --all-namespaces`, or with `kubectl get milvus --all-namespaces`".to_owned()
+        "list all installations with `helm list --all-namespaces`, or with `kubectl get milvus --all-namespaces`"
+            .to_owned()
     } else {
-        format!("use one of those in that namespace: {}", Vec::from_iter(others).join(", "))
+        format!("use one of the releases in that namespace: {}", Vec::from_iter(others).join(", "))
     };
     Error::new(ErrorKind::NotFound, format!("there is no Milvus named {release} in the namespace {namespace}"))
         .advise(next)

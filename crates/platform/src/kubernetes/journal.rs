@@ -83,7 +83,7 @@ impl StoredJournal {
         let advice = concat!(
             "if another `",
             command_name!("recover"),
-            "` runs, let it finish; otherwise run this command again"
+            "` is running, wait until it has finished; otherwise run this command again"
         );
         let head = self.split(maps, journal).map_err(|error| error.advise(advice))?;
         let data = match head.parts.is_empty() {
@@ -205,7 +205,7 @@ impl StoredJournal {
     fn unreadable(&self, cause: &dyn std::fmt::Display) -> Error {
         let cause = format!("cannot read the unfinished recovery in the ConfigMap {}: {cause}", self.name());
         Error::unsupported(cause)
-            .advise("use the release of eyrie that began it; or delete that ConfigMap, and add --at latest")
+            .advise("use the release of eyrie that started the recovery; or delete that ConfigMap, and add --at latest")
     }
 }
 

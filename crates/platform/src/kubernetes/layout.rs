@@ -31,17 +31,17 @@ pub(super) fn read_store(
 
     if let Some(data_dir) = &release.settings.etcd.embedded_dir {
         let mount = persistent_mount(&release.milvus[0], data_dir)
-            .ok_or_else(|| Error::unsupported("its data directory is on no volume"))?;
+            .ok_or_else(|| Error::unsupported("etcd's data directory is not on a persistent volume"))?;
         members.push(Member::embedded(data_dir));
         volumes.push(MemberVolume { mount, new_claim: None });
     } else {
         let set = release
             .store
             .as_ref()
-            .ok_or_else(|| Error::unsupported("it is not a StatefulSet in Milvus's namespace"))?;
+            .ok_or_else(|| Error::unsupported("etcd is not a StatefulSet in Milvus's namespace"))?;
         if set.object["spec"]["persistentVolumeClaimRetentionPolicy"]["whenScaled"] == "Delete" {
             return Err(Error::unsupported(
-                "stopping it would delete its claims (persistentVolumeClaimRetentionPolicy)",
+                "stopping etcd would delete its PVCs (persistentVolumeClaimRetentionPolicy)",
             ));
         }
         let first = read_process(objects, set, 0)?;
@@ -53,7 +53,8 @@ pub(super) fn read_store(
         if count < first.listed_count() {
             // the other volumes may have newer data, and would serve it again later
             return Err(Error::unsupported(format!(
-                "it is scaled to {count}, but its initial cluster has {} members. Scale it back, or correct that list",
+                "etcd's StatefulSet is scaled to {count}, but its initial cluster lists {} members. Scale the \
+                 StatefulSet back up, or correct that list",
                 first.listed_count()
             )));
         }
@@ -61,7 +62,7 @@ pub(super) fn read_store(
             let member = read_process(objects, set, ordinal)?.member(format)?;
             volumes.push(
                 member_volume(set, ordinal, &member.data_dir)
-                    .ok_or_else(|| Error::unsupported("its data is not on a claim of its StatefulSet"))?,
+                    .ok_or_else(|| Error::unsupported("etcd's data is not on a PVC of its StatefulSet"))?,
             );
             members.push(member);
         }

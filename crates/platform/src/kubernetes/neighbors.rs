@@ -27,7 +27,9 @@ pub(super) fn find(kubectl: &Kubectl, release: &Release, named: Option<&str>) ->
         let name = named.parse::<ReleaseName>().map_err(Error::unsupported)?;
         let there = kubectl.in_namespace(&name.namespace);
         let other = discover(&there, &name.name).map_err(|error| match error.kind {
-            ErrorKind::NotFound => error.advise("correct --beside; or leave it out, if the old Milvus is gone"),
+            ErrorKind::NotFound => {
+                error.advise("correct --beside; or remove that flag if the old Milvus no longer exists")
+            }
             _ => error,
         })?;
         let theirs = other.agent.as_ref().map(|agent| archives_of(&there, agent)).unwrap_or_default();
@@ -147,7 +149,7 @@ fn shared_queue(own: Placed<'_>, other: Placed<'_>) -> Option<String> {
 fn shared_volume(own: Placed<'_>, other: Placed<'_>) -> Option<String> {
     let volumes = |placed: Placed<'_>| -> Vec<String> {
         let name = |volume: Value| match claim_of(&volume) {
-            Some(claim) => format!("the claim {}/{claim}", placed.namespace),
+            Some(claim) => format!("the PVC {}/{claim}", placed.namespace),
             None if volume["nfs"].is_object() => {
                 format!("the folder {}:{}", text(&volume["nfs"]["server"]), text(&volume["nfs"]["path"]))
             }

@@ -45,7 +45,7 @@ impl KubernetesSite {
         let release = discover(&kubectl, name)?;
         let full_name = format!("{}/{name}", kubectl.namespace());
         let Some(agent) = release.agent.clone() else {
-            let cause = format!("{full_name} has no backup agent, whose settings name the archive");
+            let cause = format!("{full_name} has no backup agent, so the archive's address is unknown");
             return Err(Error::new(ErrorKind::NotFound, cause).advise(format!(
                 "run `{}` with the existing archive",
                 command!("init --kubernetes {} --archive ADDRESS", full_name)
@@ -76,7 +76,7 @@ impl KubernetesSite {
             queue: layout::queue_layout(&release),
             replicas,
             one_worker_because: matches!(release.settings.storage, Storage::Local { .. })
-                .then_some("Milvus has them on a volume, which one node has"),
+                .then_some("the objects are on a volume that only one node can mount"),
             status_command: kubectl.tool().command_line(&["get", "pods"]),
         };
         let milvus_mounts = layout::milvus_mounts(&release);
@@ -120,7 +120,7 @@ impl KubernetesSite {
         let exists = wait_until(self.timeout, || {
             Ok(match self.kubectl.get("persistentvolumeclaim", name)? {
                 Some(found) if !found["metadata"]["deletionTimestamp"].is_null() => {
-                    Err(format!("the claim {name} is still being deleted"))
+                    Err(format!("the PVC {name} is still being deleted"))
                 }
                 found => Ok(found.is_some()),
             })
@@ -132,8 +132,8 @@ impl KubernetesSite {
         let claims = self.usable_claims()?;
         let mut of_milvus = self.milvus_mounts.iter().filter_map(|mount| claim_of(mount.volume.as_ref()?));
         if let Some(missing) = of_milvus.find(|claim| !claims.iter().any(|usable| usable == claim)) {
-            return Err(Error::new(ErrorKind::NotFound, format!("Milvus's claim {missing} was deleted"))
-                .advise("create it again, for example with `helm upgrade`, and run this command again"));
+            return Err(Error::new(ErrorKind::NotFound, format!("Milvus's PVC {missing} was deleted"))
+                .advise("create the PVC again, for example with `helm upgrade`, and run this command again"));
         }
 
         // Other claims may be bound to another zone than the volume that the worker needs.

@@ -97,7 +97,8 @@ pub(super) fn await_stop(kubectl: &Kubectl, workloads: &[Workload], may_kill: bo
     });
     stopped.map_err(|error| {
         error.or_advise(
-            "end their processes on their node; if that is lost, delete the node. Then run this command again",
+            "kill the processes of these pods on their node. If the node is lost, delete the node. Then run this \
+             command again",
         )
     })
 }
@@ -120,12 +121,12 @@ pub(super) fn advise_pause(namespace: &str, workload: &Workload) -> String {
     };
     let unknown = || {
         format!(
-            "pause what manages it: `argocd app set NAME --sync-policy none`, `flux suspend`, or KEDA's annotation \
-             autoscaling.keda.sh/paused-replicas=0. `kubectl --namespace={namespace} get {} --show-managed-fields -o yaml` \
-             names the manager of its replicas",
+            "pause the controller that manages the workload: `argocd app set NAME --sync-policy none`, `flux \
+             suspend`, or KEDA's annotation autoscaling.keda.sh/paused-replicas=0. `kubectl --namespace={namespace} \
+             get {} --show-managed-fields -o yaml` shows which controller sets the replicas",
             key_of(workload)
         )
     };
     let pause = flux("helm", "helmrelease").or_else(|| flux("kustomize", "kustomization")).or_else(argo);
-    format!("{}; run this command again, and resume it afterwards", pause.unwrap_or_else(unknown))
+    format!("{}. Then run this command again, and resume the controller afterwards", pause.unwrap_or_else(unknown))
 }

@@ -160,7 +160,8 @@ impl Workers<'_> {
     fn not_started(&self, missing: &str) -> Error {
         let events = self.kubectl.tool().command_line(&["get", "events"]);
         Error::new(ErrorKind::Timeout, format!("after {} s, {missing}", WORKER_START_LIMIT.as_secs())).advise(format!(
-            "see why with `{events}`. Delete the claim of a member whose volume is lost. Then run this command again"
+            "see why with `{events}`. If a member's volume is lost, delete that member's PVC. Then run this command \
+             again"
         ))
     }
 }
@@ -177,7 +178,7 @@ fn converse(kubectl: &Kubectl, pod: &str, order: &Order, log: &(dyn Fn(&str) + S
     if order.task.has_private_reply() {
         let args = [&["exec", "--stdin", &container, pod, "--"], &WORKER_COMMAND[..]].concat();
         let ended = kubectl.tool().stream(&args, input.as_bytes(), show)?;
-        let cause = || format!("the worker {pod} has no result: {}", ended.error_summary());
+        let cause = || format!("the worker {pod} returned no result: {}", ended.error_summary());
         return Reply::find(&ended.stdout).ok_or_else(|| Error::new(ErrorKind::Failed, cause()));
     }
 
@@ -205,7 +206,7 @@ fn converse(kubectl: &Kubectl, pod: &str, order: &Order, log: &(dyn Fn(&str) + S
     let logged = read_log("--tail=-1").unwrap_or_default();
     Reply::find(&logged).ok_or_else(|| {
         let last = crate::Output { stderr: logged, ..crate::Output::default() }.error_summary();
-        Error::new(ErrorKind::Failed, format!("the worker {pod} has no result ({ended}): {last}")).advise(
+        Error::new(ErrorKind::Failed, format!("the worker {pod} returned no result ({ended}): {last}")).advise(
             "check that the agent's image has this release of eyrie, and enough memory; then run this command again",
         )
     })

@@ -242,8 +242,10 @@ fn read_entries(
         if reference["optional"] == true {
             return Ok(BTreeMap::new());
         }
-        let cause =
-            format!("the {kind} {name}, which has settings of a pod, does not exist in {}", objects.namespace());
+        let cause = format!(
+            "the {kind} {name}, which a pod reads its settings from, does not exist in {}",
+            objects.namespace()
+        );
         return Err(Error::new(ErrorKind::NotFound, cause).advise("install it again, for example with `helm upgrade`"));
     };
 

@@ -23,8 +23,8 @@ impl Overrides {
             let Some(known) = FOLLOWED.iter().find(|known| normalize(known) == normalize(name)) else {
                 // without `=`, the rest may be a value
                 let name = eyrie_text::printable(name.split([':', ' ']).next().unwrap_or_default());
-                return Err(Error::unsupported(format!("--set names {name}, which Eyrie does not read")).advise(
-                    "write NAME=VALUE with a setting of Milvus, such as minio.rootPath=files (docs/milvus-settings.md)",
+                return Err(Error::unsupported(format!("--set {name}: Eyrie does not use this setting")).advise(
+                    "write NAME=VALUE with a Milvus setting, such as minio.rootPath=files (docs/milvus-settings.md)",
                 ));
             };
             Ok(((*known).to_owned(), value.map(str::to_owned)))

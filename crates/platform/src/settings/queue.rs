@@ -133,7 +133,7 @@ impl Layers {
         });
         let has_key = tls.as_ref().is_some_and(|tls| tls.key_file.is_some());
         if has_key && of_tls("key.password", "kafka.ssl.tlsKeyPassword").is_some() {
-            return Queue::Other("Kafka with a private key that has a password, kafka.ssl.tlsKeyPassword".to_owned());
+            return Queue::Other("Kafka with a password-protected private key (kafka.ssl.tlsKeyPassword)".to_owned());
         }
 
         let mechanism = self.get_filled("kafka.consumer.sasl.mechanism");
@@ -141,7 +141,7 @@ impl Layers {
             mechanism.or(option("sasl.mechanisms", "kafka.saslMechanisms")).unwrap_or("PLAIN").to_uppercase();
         let uses_sasl = protocol.starts_with("SASL");
         if uses_sasl && !["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"].contains(&mechanism.as_str()) {
-            return Queue::Other(format!("Kafka with the login `{mechanism}`"));
+            return Queue::Other(format!("Kafka with the SASL mechanism `{mechanism}`"));
         }
         let login = || Login {
             name: option("sasl.username", "kafka.saslUsername").unwrap_or_default().to_owned(),
@@ -157,7 +157,10 @@ impl Layers {
 
     fn resolve_pulsar(&self) -> Queue {
         let Some(login) = self.resolve_pulsar_login() else {
-            return Queue::Other(format!("Pulsar with the login `{}`", self.get_or("pulsar.authPlugin", "")));
+            return Queue::Other(format!(
+                "Pulsar with the authentication plugin `{}`",
+                self.get_or("pulsar.authPlugin", "")
+            ));
         };
         let address = self.get_or("pulsar.address", "localhost");
         let (scheme, hosts) = address.split_once("://").unwrap_or(("pulsar", &address));
@@ -214,7 +217,7 @@ impl Layers {
         match self.get_filled("woodpecker.storage.type").unwrap_or("minio") {
             "minio" | "default" => Queue::Woodpecker,
             "service" if self.get("common.storageType") == Some("local") => {
-                Queue::Other("Woodpecker in its mode `service` beside local storage".to_owned())
+                Queue::Other("Woodpecker in the mode `service` with local storage".to_owned())
             }
             "service" => Queue::Woodpecker,
             "local" => {
@@ -225,7 +228,7 @@ impl Layers {
                 let path: PathBuf = Path::new(&path).components().collect();
                 Queue::LocalWoodpecker { path: path.display().to_string() }
             }
-            other => Queue::Other(format!("Woodpecker in its mode `{other}`")),
+            other => Queue::Other(format!("Woodpecker in the mode `{other}`")),
         }
     }
 }

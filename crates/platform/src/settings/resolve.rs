@@ -18,7 +18,7 @@ impl Layers {
         if store != "etcd" {
             let cause =
                 format!("this Milvus keeps its metadata in {store} (metastore.type), and Eyrie backs up only etcd");
-            return Err(Error::unsupported(cause).advise("use `eyrie milvus-backup` for it"));
+            return Err(Error::unsupported(cause).advise("back up this Milvus with `eyrie milvus-backup`"));
         }
 
         let (storage, queue) = (self.resolve_storage()?, self.resolve_queue(mode));

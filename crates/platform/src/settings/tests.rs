@@ -87,7 +87,7 @@ fn kafka_has_its_login_and_its_certificates() {
     assert_eq!(kafka.tls.unwrap().ca_file.as_deref(), Some("/ca"));
     assert_eq!(kafka.sasl, Some(("SCRAM-SHA-512".into(), Login { name: "u".into(), secret: Secret::new("p") })));
 
-    assert_eq!(read("saslMechanisms: GSSAPI"), Queue::Other("Kafka with the login `GSSAPI`".into()));
+    assert_eq!(read("saslMechanisms: GSSAPI"), Queue::Other("Kafka with the SASL mechanism `GSSAPI`".into()));
     assert!(matches!(read("ssl: {enabled: true, tlsKey: /k, tlsKeyPassword: x}"), Queue::Other(_)));
 }
 
@@ -175,7 +175,10 @@ fn pulsar_has_its_address_namespace_and_login() {
 
     let Queue::Pulsar(plain) = read("pulsar: {address: p, port: 7000}") else { panic!("not Pulsar") };
     assert_eq!((&*plain.brokers[0], plain.admin.as_deref()), ("p:7000", Some("http://p:80")));
-    assert_eq!(read("pulsar: {authPlugin: athenz}"), Queue::Other("Pulsar with the login `athenz`".into()));
+    assert_eq!(
+        read("pulsar: {authPlugin: athenz}"),
+        Queue::Other("Pulsar with the authentication plugin `athenz`".into())
+    );
 }
 
 #[test]
