@@ -12,7 +12,7 @@ services:
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
     environment:
-      # Scratch files need room for the metadata: a volume, not memory.
+      # Temporary files need as much space as the metadata, so use a volume, not memory.
       TMPDIR: /var/cache/eyrie
       MILVUS_ACCESS_KEY: ${MILVUS_ACCESS_KEY:?MinIO's access key}
       MILVUS_SECRET_KEY: ${MILVUS_SECRET_KEY:?MinIO's secret key}

@@ -1,4 +1,4 @@
-# What the agent of compose.yaml does; all settings: docs/backup.md and docs/agent.md. No secret stands here, so everybody may read it.
+# Settings of the agent in compose.yaml. All settings: docs/backup.md and docs/agent.md. This file contains no secrets.
 source:
   endpoints: [http://etcd:2379]
 milvus:
@@ -15,9 +15,9 @@ archive:
   region: eu-central-1
   access-key: !env ARCHIVE_ACCESS_KEY
   secret-key: !env ARCHIVE_SECRET_KEY
-# The public key that `eyrie backup keygen` prints. Without it, whoever reads the bucket reads everything.
+# The public key that `eyrie backup keygen` prints. Without this key, the archive is not encrypted.
 # recipients: [age1...]
-# every moment for 7 days, and snapshots for up to 90; without this section, nothing expires
+# Keeps every point in time for 7 days, and snapshots for up to 90 days. Without this section, nothing expires.
 retention: {tail: 7d}
 state: /var/lib/eyrie
 agent:

@@ -1,6 +1,6 @@
 # The agent. One replica: only one agent writes to an archive. When a node is lost, the pod that replaces it starts to write after
-# the first has been silent for a minute.
-# First the secrets: kubectl create secret generic eyrie-backup --from-literal=milvus-access-key=… --from-literal=milvus-secret-key=…
+# the old pod has been inactive for a minute.
+# Create the Secret first: kubectl create secret generic eyrie-backup --from-literal=milvus-access-key=… --from-literal=milvus-secret-key=…
 #   --from-literal=archive-access-key=… --from-literal=archive-secret-key=…
 apiVersion: v1
 kind: ConfigMap
@@ -25,7 +25,7 @@ data:
       secret-key: !file /etc/eyrie-secrets/archive-secret-key
     # the public key of `eyrie backup keygen`
     # recipients: [age1...]
-    # every moment for 7 days, and snapshots for up to 90; without this section, nothing expires
+    # Keeps every point in time for 7 days, and snapshots for up to 90 days. Without this section, nothing expires.
     retention: {tail: 7d}
     state: /var/lib/eyrie
     agent:
@@ -66,7 +66,7 @@ spec:
             - {name: metrics, containerPort: 9180}
           env:
             - {name: TMPDIR, value: /var/cache/eyrie}
-          # An unreachable source is no reason for a restart; an agent that does not answer is.
+          # An unreachable source is no reason for a restart; an agent that does not respond is.
           livenessProbe:
             tcpSocket: {port: metrics}
             periodSeconds: 20
@@ -90,7 +90,7 @@ spec:
       volumes:
         - name: config
           configMap: {name: eyrie-agent}
-        # Readable for the group alone, which is that of fsGroup.
+        # Readable only by the group in fsGroup.
         - name: secrets
           secret: {secretName: eyrie-backup, defaultMode: 0440}
         - name: scratch

@@ -1,6 +1,6 @@
-# Without the agent: each run archives what happened since the last one. Objects that Milvus deleted in between are missing, and
-# `eyrie backup list` says so. For every second of history run the agent (kubernetes-agent.yaml) instead of this, not beside it.
-# The secret is that of kubernetes-agent.yaml.
+# Without the agent: each run archives what happened since the last run. Objects that Milvus deleted in between are missing, and
+# `eyrie backup list` says so. To keep every point in time, use the agent (kubernetes-agent.yaml) instead. Do not run both.
+# Create the Secret as described in kubernetes-agent.yaml.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -24,7 +24,7 @@ data:
       secret-key: !file /etc/eyrie-secrets/archive-secret-key
     # the public key of `eyrie backup keygen`
     # recipients: [age1...]
-    # every moment for 7 days, and snapshots for up to 90; without this section, nothing expires
+    # Keeps every point in time for 7 days, and snapshots for up to 90 days. Without this section, nothing expires.
     retention: {tail: 7d}
     state: /var/lib/eyrie
 ---
@@ -79,18 +79,18 @@ spec:
           volumes:
             - name: config
               configMap: {name: eyrie-backup}
-            # Readable for the group alone, which is that of fsGroup.
+            # Readable only by the group in fsGroup.
             - name: secrets
               secret: {secretName: eyrie-backup, defaultMode: 0440}
             - name: scratch
               emptyDir: {}
             - name: tmp
               emptyDir: {}
-            # The newest record of the archive that was seen.
+            # Holds the pin, which identifies the newest known record of the archive.
             - name: state
               persistentVolumeClaim: {claimName: eyrie-backup-state}
 ---
-# Verification: the job fails where something is damaged
+# Verification: the job fails if the archive is damaged
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -133,14 +133,14 @@ spec:
           volumes:
             - name: config
               configMap: {name: eyrie-backup}
-            # Readable for the group alone, which is that of fsGroup.
+            # Readable only by the group in fsGroup.
             - name: secrets
               secret: {secretName: eyrie-backup, defaultMode: 0440}
             - name: scratch
               emptyDir: {}
             - name: tmp
               emptyDir: {}
-            # The newest record of the archive that was seen.
+            # Holds the pin, which identifies the newest known record of the archive.
             - name: state
               persistentVolumeClaim: {claimName: eyrie-backup-state}
 ---
@@ -187,13 +187,13 @@ spec:
           volumes:
             - name: config
               configMap: {name: eyrie-backup}
-            # Readable for the group alone, which is that of fsGroup.
+            # Readable only by the group in fsGroup.
             - name: secrets
               secret: {secretName: eyrie-backup, defaultMode: 0440}
             - name: scratch
               emptyDir: {}
             - name: tmp
               emptyDir: {}
-            # The newest record of the archive that was seen.
+            # Holds the pin, which identifies the newest known record of the archive.
             - name: state
               persistentVolumeClaim: {claimName: eyrie-backup-state}

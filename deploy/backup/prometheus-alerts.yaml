@@ -8,20 +8,20 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: No backup agent is running
-          description: Changes since then are not archived. Start the agent; it continues where the archive ends.
+          description: New changes are not archived. Start the agent; it continues where the archive ends.
       - alert: EyrieBackupNotFollowing
         expr: eyrie_backup_up == 0
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: The backup agent does not follow the source
-          description: The agent's /status and its log say why. The source keeps its history only until it is compacted.
+          summary: The continuous backup is not running
+          description: The agent's /status and its log show the cause. Changes that etcd compacts in the meantime cannot be archived.
       - alert: EyrieBackupArchiveEmptied
         expr: eyrie_backup_alarm{alarm="archive_emptied"} == 1
         labels: {severity: critical}
         annotations:
           summary: The archive was emptied, or its disk is not mounted
-          description: Nothing can be restored from it. The agent's /healthz says what to do.
+          description: Nothing can be restored from the archive. The agent's /healthz says what to do.
       - alert: EyrieBackupArchiveUnreachable
         expr: eyrie_backup_alarm{alarm="archive_unreachable"} == 1
         for: 2m
@@ -33,15 +33,15 @@ groups:
         expr: eyrie_backup_alarm{alarm="objects_missing"} == 1
         labels: {severity: critical}
         annotations:
-          summary: The newest point in time lacks objects
-          description: The agent's /healthz names their collections, and the newest complete revision.
+          summary: The newest point in time is missing objects
+          description: The agent's /healthz lists the affected collections, and the newest complete revision.
       - alert: EyrieBackupSourceUnreachable
         expr: eyrie_backup_alarm{alarm="source_unreachable"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: The source of the backup does not respond
-          description: Check that etcd is running; the backup continues when it responds.
+          description: Check that etcd is running; the backup continues when etcd responds.
       - alert: EyrieBackupNothingRestorable
         expr: eyrie_backup_alarm{alarm="never_backed_up"} == 1
         # as long as the agent waits after a restore
@@ -49,7 +49,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: No point in time can be restored yet
-          description: A first backup takes as long as the copy of all objects. The agent's /healthz counts the remaining ones.
+          description: A first backup takes as long as the copy of all objects. The agent's /healthz shows how many objects remain.
       - alert: EyrieBackupClusterCritical
         expr: eyrie_backup_alarm{alarm="cluster_critical"} == 1
         for: 1m
@@ -61,50 +61,50 @@ groups:
         expr: eyrie_backup_alarm{alarm="jobs_late"} == 1
         labels: {severity: critical}
         annotations:
-          summary: Scheduled jobs of the backup do not run
-          description: The agent's /healthz names them, and the job that holds them up.
+          summary: Scheduled backup jobs are overdue
+          description: The agent's /healthz lists the overdue jobs, and the job that blocks them.
       - alert: EyrieBackupBucketDamaged
         expr: eyrie_backup_alarm{alarm="bucket_damaged"} == 1
         labels: {severity: critical}
         annotations:
-          summary: Milvus's bucket lacks files that collections need
-          description: The agent's /healthz names the collections. eyrie backup heal --dry-run shows what can be repaired.
+          summary: Milvus's bucket is missing files that collections need
+          description: The agent's /healthz lists the collections. eyrie backup heal --dry-run shows what can be repaired.
       - alert: EyrieBackupSourceEmptied
         expr: eyrie_backup_alarm{alarm="source_emptied"} == 1
         labels: {severity: critical}
         annotations:
-          summary: The source came back without most of its collections or keys
-          description: Stop Milvus before it deletes their objects. The agent's /healthz names the point in time to restore.
+          summary: The source (etcd) is running again, but without most of its collections or keys
+          description: Stop Milvus before it deletes the objects of the missing collections. The agent's /healthz names the point in time to restore.
       - alert: EyrieBackupCollectionUnnamed
         expr: eyrie_backup_alarm{alarm="collection_unnamed"} == 1
         labels: {severity: critical}
         annotations:
           summary: Milvus serves a collection whose key was deleted from etcd
-          description: Do not restart Milvus. Copy the rows to a new collection first; the agent's /healthz has its ID.
+          description: Do not restart Milvus. Copy the rows to a new collection first; the agent's /healthz shows the collection's ID.
       - alert: EyrieBackupMilvusMoved
         expr: eyrie_backup_alarm{alarm="milvus_moved"} == 1
         labels: {severity: critical}
         annotations:
-          summary: Milvus uses another store, bucket or queue than its backup
-          description: Its new data is not backed up. Run `eyrie backup init` with --replace.
+          summary: Milvus has moved to an etcd, bucket or queue that is not backed up
+          description: Milvus's new data is not backed up. Run `eyrie backup init` with --replace.
       - alert: EyrieBackupRowsStoredWrongly
         expr: eyrie_backup_alarm{alarm="rows_stored_wrongly"} == 1
         labels: {severity: critical}
         annotations:
           summary: Milvus has stored rows twice, or has skipped a flush
-          description: Stop its clients. The agent's /healthz names the point in time to go back to.
+          description: Stop Milvus's clients. The agent's /healthz names the point in time to restore.
       - alert: EyrieBackupWritesLost
         expr: eyrie_backup_alarm{alarm="restore_incomplete"} == 1 or eyrie_backup_alarm{alarm="writes_lost"} == 1
         labels: {severity: critical}
         annotations:
           summary: Milvus is missing writes that the archive has
-          description: Run `eyrie backup check`. It names the writes, and the command that restores them.
+          description: Run `eyrie backup check`. It shows the missing writes, and the command that restores them.
       - alert: EyrieBackupRestoreUnverified
         expr: eyrie_backup_alarm{alarm="restore_unverified"} == 1
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: Milvus is not known to have the writes that its restore has replayed
+          summary: It is not confirmed that the restored Milvus has the replayed writes
           description: Start Milvus if it is stopped. `eyrie backup check` says what else to do.
       - alert: EyrieBackupSourceLostData
         expr: eyrie_backup_alarm{alarm="source_lost_data"} == 1
@@ -125,14 +125,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A restore may lose more rows than milvus.max-unflushed allows
-          description: The agent's /healthz names the collections and the cause.
+          description: The agent's /healthz lists the collections and the cause.
       - alert: EyrieBackupRowsBehind
         expr: eyrie_backup_alarm{alarm="rows_behind"} == 1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: Milvus has not flushed rows for more than 15 minutes
-          description: A restore would lose them. The agent's /healthz names the collections.
+          description: A restore would lose these rows. The agent's /healthz lists the collections.
       - alert: EyrieBackupReplicaBehind
         expr: eyrie_backup_alarm{alarm="replica_behind"} == 1
         for: 15m
@@ -174,8 +174,8 @@ groups:
         expr: increase(eyrie_backup_holes_total[1h]) > 0
         labels: {severity: critical}
         annotations:
-          summary: Objects were gone before they could be copied
-          description: Some revisions cannot be restored completely. `eyrie backup list` names them.
+          summary: Objects disappeared from Milvus's bucket before they could be copied
+          description: Some revisions cannot be restored completely. `eyrie backup list` shows these revisions.
       - alert: EyrieBackupHistoryBroke
         expr: increase(eyrie_backup_failures_total{what="history"}[1h]) > 0
         labels: {severity: critical}
@@ -204,7 +204,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} files of the archive are damaged"
-          description: "`eyrie backup verify` names them and what they cost; `eyrie backup list` says what can still be restored."
+          description: "`eyrie backup verify` lists the files and what is lost; `eyrie backup list` says what can still be restored."
       - alert: EyrieBackupJobFails
         expr: increase(eyrie_backup_job_runs_total{result="failed"}[6h]) > 3
         labels: {severity: warning}
@@ -216,10 +216,10 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The last restore drill failed
-          description: What cannot be restored in a drill cannot be restored at all. The agent's log says what differed.
+          description: A real restore would fail in the same way. The agent's log says what differed.
       - alert: EyrieBackupNoticesLost
         expr: increase(eyrie_backup_notices_failed_total[1h]) > 0
         labels: {severity: warning}
         annotations:
-          summary: Notices of the backup could not be delivered
+          summary: Notifications of the backup agent could not be delivered
           description: Check `agent.notify` in eyrie.yaml.

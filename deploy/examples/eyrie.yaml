@@ -2,9 +2,9 @@
 # The variables for `!env` go to /etc/eyrie/agent.env.
 source:
   endpoints: [http://127.0.0.1:2379]
-# For a first try. An archive belongs on other hardware: s3://backups/milvus
+# A local folder, for a first try. In production, put the archive on other hardware: s3://backups/milvus
 archive: /var/lib/eyrie/archive
-# Every moment for 7 days, and snapshots for up to 90. Without this section, nothing expires.
+# Keeps every point in time for 7 days, and snapshots for up to 90 days. Without this section, nothing expires.
 retention: {tail: 7d}
 # The public key that `eyrie backup keygen` prints.
 # recipients: [age1...]

@@ -1,4 +1,4 @@
-# The image of the store and of the backup. It stands where etcd's stood: etcd, etcdctl and etcdutl on the path, data in /etcd-data.
+# The image of the store and of the backup. It replaces etcd's image: etcd, etcdctl and etcdutl on the path, data in /etcd-data.
 # docker build -f deploy/store/Dockerfile --build-arg EYRIE_COMMIT=$(git rev-parse HEAD) -t eyrie .
 FROM rust:1.95-bookworm AS build
 WORKDIR /src

@@ -1,4 +1,4 @@
-# Three members on one host, as one tries it out; for production each on a host of its own, with these same variables.
+# Three members on one host, for trying Eyrie out. In production, run each member on its own host, with the same variables.
 # Build the image first, in the root of the repository: docker build -f deploy/store/Dockerfile -t eyrie .
 # Then: docker compose -f deploy/store/compose.yaml up -d
 x-store: &store
@@ -18,7 +18,7 @@ x-settings: &settings
   ETCD_INITIAL_CLUSTER_TOKEN: etcd-cluster
   ETCD_INITIAL_CLUSTER: etcd-0=http://etcd-0:2380,etcd-1=http://etcd-1:2380,etcd-2=http://etcd-2:2380
   ETCD_INITIAL_CLUSTER_STATE: new
-  # A member without data joins the others, or founds the cluster if all are empty.
+  # A member without data joins the others, or creates a new cluster if all are empty.
   ETCD_AUTO_MEMBERSHIP: "true"
   ETCD_AUTO_COMPACTION_MODE: revision
   ETCD_AUTO_COMPACTION_RETENTION: "1000"

@@ -29,7 +29,7 @@ kind: PodDisruptionBudget
 metadata:
   name: eyrie
 spec:
-  # A quorum stays, whatever is drained.
+  # Keeps a majority of the members running while nodes are drained.
   maxUnavailable: 1
   selector:
     matchLabels: {app: eyrie}
@@ -42,7 +42,7 @@ metadata:
 spec:
   serviceName: eyrie
   replicas: 3
-  # Founders need each other: one after the other would wait for ever.
+  # The first members need each other: started one at a time, they would wait forever.
   podManagementPolicy: Parallel
   updateStrategy: {type: RollingUpdate}
   selector:

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: eyrie
-description: A store that takes etcd's place, alone or as a cluster, and a backup agent that keeps a Milvus recoverable
+description: A store that replaces etcd, as one member or as a cluster, and a backup agent that keeps a Milvus recoverable
 type: application
 version: 0.3.0
 appVersion: "0.3.0"

@@ -7,9 +7,9 @@ imagePullSecrets: []
 
 store:
   enabled: true
-  # 1, 3, 5 or 7 members. An upgrade can raise it, or lower it to more than half (docs/clusters.md, Automatic membership).
+  # 1, 3, 5 or 7 members. An upgrade can raise it, or lower it if a majority remains (docs/clusters.md, Automatic membership).
   members: 3
-  # With backup.enabled: members without data found no cluster while the archive has a backup or cannot be read. For that, their
+  # With backup.enabled: members without data create no new cluster while the archive has a backup or cannot be read. Their
   # pods get the backup's configuration, secret, variables and service account. The archive must be a bucket, not a folder.
   checkArchive: true
   # true: zero replicas. The volumes and the number of members stay.
@@ -17,14 +17,14 @@ store:
   quotaBackendBytes: 4294967296
   # Revisions of history that are kept.
   autoCompactionRetention: 1000
-  # Variables (docs/configuration.md). They replace those that the chart sets; an empty one is the same as none.
+  # Variables (docs/configuration.md). They replace those that the chart sets; an empty value counts as unset.
   env: {}
   # ETCD_LOG_LEVEL: warn
   # ETCD_AUTH_TOKEN: {valueFrom: {secretKeyRef: {name: …, key: …}}}
   tls:
-    # Secrets with tls.crt, tls.key and ca.crt; with one, clients (or members) connect by https and show a certificate.
-    # Both certificates must be for server and client authentication, and valid for *.<name>, where <name> is that of the
-    # StatefulSet. The one for clients must also be valid for <name>-client, and for any other name that your clients use.
+    # Secrets with tls.crt, tls.key and ca.crt; if set, clients (or members) connect by https and present a certificate.
+    # Both certificates must be for server and client authentication, and valid for *.<name>, where <name> is the name of the
+    # StatefulSet. The client Secret's certificate must also be valid for <name>-client, and for any other name that your clients use.
     # Set peerSecret before the first start: the members store each other's URLs.
     clientSecret: ""
     peerSecret: ""
@@ -35,7 +35,7 @@ store:
   resources:
     requests: {cpu: 500m, memory: 512Mi}
     limits: {memory: 4Gi}
-  # true: never two members on one node. false: only where there is no other way.
+  # true: never two members on one node. false: members share a node only if necessary.
   separateNodes: false
   nodeSelector: {}
   tolerations: []
@@ -73,7 +73,7 @@ backup:
       region: eu-central-1
       access-key: !file /etc/eyrie-secrets/archive-access-key
       secret-key: !file /etc/eyrie-secrets/archive-secret-key
-    # every moment for 7 days, and snapshots for up to 90; without this section, nothing expires
+    # Keeps every point in time for 7 days, and snapshots for up to 90 days. Without this section, nothing expires.
     retention: {tail: 7d}
     state: /var/lib/eyrie
     agent:
@@ -83,7 +83,7 @@ backup:
   # The volume of a standalone Milvus in this namespace, for `milvus.queue` with rocksmq (docs/rows.md), and for local storage.
   # It is mounted read-only, so the agent runs on the node of Milvus's pod.
   milvusVolume:
-    # Its claim, such as my-release-milvus. Empty: nothing is mounted.
+    # The name of Milvus's PVC, such as my-release-milvus. Empty: nothing is mounted.
     claim: ""
     # As in Milvus's pod.
     mountPath: /var/lib/milvus
@@ -92,19 +92,19 @@ backup:
     podLabels: {app.kubernetes.io/name: milvus, component: standalone}
   # Variables, as store.env.
   env: {}
-  # A secret that exists; each key of it is a file in /etc/eyrie-secrets. Empty: one is made of `secrets`.
+  # An existing Secret; each of its keys becomes a file in /etc/eyrie-secrets. Empty: the chart creates a Secret from `secrets`.
   existingSecret: ""
   secrets: {}
   # milvus-access-key: …
   # milvus-secret-key: …
   # archive-access-key: …
   # archive-secret-key: …
-  # For buckets that are opened by the pod's identity instead of keys.
+  # For buckets that authenticate the pod by its identity instead of access keys.
   serviceAccountName: ""
   persistence:
     size: 1Gi
     storageClass: ""
-  # Scratch files: room for the metadata twice.
+  # Temporary files, which need twice the size of the metadata.
   scratchSize: 8Gi
   resources:
     requests: {cpu: 100m, memory: 256Mi}

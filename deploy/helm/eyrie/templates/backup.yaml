@@ -72,7 +72,7 @@ spec:
       labels:
         {{- include "eyrie.podLabels" $of | nindent 8 }}
       annotations:
-        # Other settings, another pod.
+        # A change of the settings replaces the pod.
         checksum/config: {{ sha256sum $config }}
     spec:
       terminationGracePeriodSeconds: 90
@@ -113,7 +113,7 @@ spec:
             {{- include "eyrie.env" (dict "defaults" "[{name: TMPDIR, value: /var/cache/eyrie}]" "given" $backup.env) | trim | nindent 12 }}
           ports:
             - {name: metrics, containerPort: 9180}
-          # An unreachable source is no reason for a restart; an agent that does not answer is.
+          # An unreachable source is no reason for a restart; an agent that does not respond is.
           livenessProbe:
             tcpSocket: {port: metrics}
             periodSeconds: 20

@@ -13,7 +13,7 @@
 {{- if ne (include "eyrie.hasAutoMembership" .) "true" }}
 {{- fail (printf "%s, which run without ETCD_AUTO_MEMBERSHIP. Upgrade with the same store.members first, and change it when all pods are ready" $change) }}
 {{- else if le (mul $members 2) $running }}
-{{- fail (printf "%s: those that stay would be no majority, and could not remove the others. See docs/clusters.md, Automatic membership" $change) }}
+{{- fail (printf "%s: the remaining members would not be a majority, and could not remove the others. See docs/clusters.md, Automatic membership" $change) }}
 {{- end }}
 {{- end }}
 {{- end }}
@@ -57,7 +57,7 @@ metadata:
   labels:
     {{- include "eyrie.labels" $of | nindent 4 }}
 spec:
-  # A majority stays, whatever is drained.
+  # Keeps a majority of the members running while nodes are drained.
   maxUnavailable: 1
   selector:
     matchLabels:
@@ -77,7 +77,7 @@ metadata:
 spec:
   serviceName: {{ $name }}
   replicas: {{ if $isStopped }}0{{ else }}{{ $members }}{{ end }}
-  # The first members need each other: one after the other would wait for ever.
+  # The first members need each other: started one at a time, they would wait forever.
   podManagementPolicy: Parallel
   updateStrategy: {type: RollingUpdate}
   selector:
