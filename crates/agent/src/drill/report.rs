@@ -9,8 +9,8 @@ use eyrie_repository::findings::Warning;
 use eyrie_repository::wording::duration;
 use eyrie_restore::collection::compare::{ComparisonReport, describe_unresolved};
 use eyrie_restore::render::Findings;
-use eyrie_restore::whole::{Digest, RowsPlan, Rpo};
-use eyrie_text::remove_typed_flags;
+use eyrie_restore::whole::{Digest, RowsPlan, Rpo, UnflushedCollection};
+use eyrie_text::{byte_size, plural, printable, remove_typed_flags};
 use serde::Serialize;
 
 use super::MilvusReport;
@@ -124,7 +124,8 @@ impl DrillReport {
 
     /// The result of a successful drill on one line.
     fn summary(&self) -> String {
-        let rows = self.rows_rpo_ms.map(|rows_ms| format!("RPO of rows {}", duration(rows_ms)));
+        let rows =
+            self.rows_rpo_ms.map(|rows_ms| format!("a restore may lose {} of inserts and deletes", duration(rows_ms)));
         let window = self.rpo.as_ref().and_then(|rpo| rpo.queue_window);
         let rows = rows.map(|rows| window.map_or(rows.clone(), |window| format!("{rows} ({window})")));
         let warnings = (!self.warnings.is_empty()).then(|| format!("warnings: {}", self.warnings.len()));
@@ -152,20 +153,21 @@ impl DrillReport {
         let command = if self.command.is_some() { "; the command succeeded" } else { "" };
         let searched = |milvus: &MilvusReport| {
             let searched = milvus.collections.iter().filter(|one| one.results.is_some()).count();
-            format!("; {searched} of {} collections searched in Milvus", milvus.collections.len())
+            format!("; {searched} of {} searched in Milvus", plural(milvus.collections.len() as u64, "collection"))
         };
         let milvus = self.milvus.as_ref().map(searched).unwrap_or_default();
-        format!("{keys}; {} objects, {} of them read{milvus}{command}", self.objects, self.objects_read)
+        format!("{keys}; {}, {} of them read{milvus}{command}", plural(self.objects, "object"), self.objects_read)
     }
 }
 
 /// Keeps the record small.
 const DETAIL_CHARS_MAX: usize = 2000;
+/// Collections that a list names; the others are counted.
+const COLLECTIONS_NAMED: usize = 10;
 
 impl fmt::Display for DrillReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let secs = |ms: Option<u64>| ms.map_or("-".into(), |ms| format!("{:.1} s", ms as f64 / 1000.0));
-        write!(f, "{}", self.warnings)?;
         let verdict = match (self.ok, self.lacks_key) {
             (true, _) if self.comparison.as_ref().is_some_and(ComparisonReport::has_compared_none) => {
                 "The drill succeeded, but NO COLLECTION WAS COMPARED with the running Milvus."
@@ -176,43 +178,85 @@ impl fmt::Display for DrillReport {
         };
         writeln!(f, "{verdict}")?;
         self.wrong.iter().try_for_each(|wrong| writeln!(f, "  {wrong}"))?;
+        write!(f, "{}", self.warnings)?;
+
         if let (Some(revision), Some(at)) = (self.revision, self.at_ms) {
-            writeln!(f, "  restored: revision {revision} ({at}), {} bytes of metadata read", self.metadata_bytes)?;
+            writeln!(f, "  Tested revision {revision} of {at} ({} of metadata).", byte_size(self.metadata_bytes))?;
         }
-        if let Some(rpo) = &self.rpo {
-            write!(f, "{rpo}")?;
-        }
-        self.rows.iter().try_for_each(|rows| write!(f, "{rows}"))?;
+        self.rpo.iter().try_for_each(|rpo| write_rpo(f, rpo))?;
+        self.rows.iter().try_for_each(|rows| write_rows(f, rows))?;
         if self.rto_ms.is_none() {
             return Ok(());
         }
-        writeln!(
-            f,
-            "  RTO {}: from the first byte read until the store served requests (restore: {})",
-            secs(self.rto_ms),
-            secs(self.restore_ms)
-        )?;
+
+        let (rto, restore) = (secs(self.rto_ms), secs(self.restore_ms));
+        writeln!(f, "  The restored metadata store responded after {rto} (RTO), of which the restore took {restore}.")?;
         if self.digest.is_some() {
-            writeln!(f, "  checked: {}", self.checked())?;
+            writeln!(f, "  Checked: {}.", self.checked())?;
         }
         self.comparison.iter().try_for_each(|comparison| write!(f, "{comparison}"))?;
         if let Some(unresolved) = self.find_unresolved() {
             writeln!(f, "  `check` still fails: {unresolved}")?;
         }
         if let Some(milvus) = self.milvus.as_ref().filter(|milvus| milvus.answered_ms.is_some()) {
-            writeln!(f, "  Milvus answered after {}", secs(milvus.answered_ms))?;
+            writeln!(f, "  Milvus responded after {}", secs(milvus.answered_ms))?;
             for one in &milvus.collections {
                 let search = match one.results {
-                    Some(results) => format!("a search has {results} results"),
+                    Some(results) => format!("a search returned {}", plural(results as u64, "result")),
                     None if one.loaded => "loaded, but not searched: it has no dense vectors".into(),
                     None => "not loaded or searched: a vector field has no index".into(),
                 };
-                writeln!(f, "    {}: {} rows, {search}", one.collection, one.rows)?;
+                writeln!(f, "    {}: {}, {search}", one.collection, plural(one.rows, "row"))?;
             }
         }
         if let Some(command) = &self.command {
-            write!(f, "  the command took {}:\n{}", secs(Some(command.took_ms)), command.output)?;
+            write!(f, "  The command took {}:\n{}", secs(Some(command.took_ms)), command.output)?;
         }
         Ok(())
+    }
+}
+
+fn write_rpo(f: &mut fmt::Formatter<'_>, rpo: &Rpo) -> fmt::Result {
+    if let Some(rows_ms) = rpo.rows_ms {
+        writeln!(f, "  A restore may lose the last {} of inserts and deletes (RPO).", duration(rows_ms))?;
+        let describe = |one: &UnflushedCollection| {
+            format!("{}: the last {} not flushed", printable(&one.collection), duration(one.behind_ms))
+        };
+        write_collections(f, &rpo.unflushed, describe)?;
+        rpo.queue_window.iter().try_for_each(|window| writeln!(f, "    In any collection, {window}."))?;
+    }
+    writeln!(f, "  A restore would lose the last {} of metadata changes (RPO).", duration(rpo.metadata_ms))
+}
+
+/// The path of the queue is left out: it is temporary.
+fn write_rows(f: &mut fmt::Formatter<'_>, rows: &RowsPlan) -> fmt::Result {
+    writeln!(f, "  The row log has the unflushed writes up to {} ({}).", rows.until_ms, byte_size(rows.bytes))?;
+    write_collections(f, &rows.collections, |one| {
+        let (inserts, deletes) = (plural(one.rows.inserts, "insert"), plural(one.rows.deletes, "delete"));
+        format!("{}: {inserts}, {deletes}", printable(&one.collection))
+    })
+}
+
+fn write_collections<T>(f: &mut fmt::Formatter<'_>, all: &[T], describe: impl Fn(&T) -> String) -> fmt::Result {
+    all.iter().take(COLLECTIONS_NAMED).try_for_each(|one| writeln!(f, "    {}", describe(one)))?;
+    match all.len().saturating_sub(COLLECTIONS_NAMED) {
+        0 => Ok(()),
+        more => writeln!(f, "    and {}", plural(more as u64, "more collection")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_verdict_comes_before_the_warnings_and_the_possible_loss() {
+        let rpo = Rpo { rows_ms: Some(4000), metadata_ms: 2000, unflushed: Vec::new(), queue_window: None };
+        let mut report = DrillReport { ok: true, rpo: Some(rpo), ..DrillReport::default() };
+        report.warnings.push(Warning::OnlyMetadata);
+
+        let text = report.to_string();
+        assert!(text.starts_with("The drill succeeded.\nWARNING"), "{text}");
+        assert!(text.contains(&duration(4000)) && text.contains(&duration(2000)), "{text}");
     }
 }
