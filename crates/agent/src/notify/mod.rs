@@ -187,7 +187,7 @@ async fn post(address: &str, plain: &[u8], notice: &Notice) -> Result<(), AgentE
     };
 
     // the client's errors contain the URL, which may be a secret
-    let failed = |error: reqwest::Error| AgentError::other(cause(error));
+    let failed = |error: reqwest::Error| AgentError::other(describe_failure(error));
     // an error means that a provider is already installed
     let _ = rustls::crypto::ring::default_provider().install_default();
     let builder = || reqwest::Client::builder().timeout(NOTICE_LIMIT).redirect(keeping_body());
@@ -214,6 +214,20 @@ async fn post(address: &str, plain: &[u8], notice: &Notice) -> Result<(), AgentE
         None => String::new(),
     };
     Err(AgentError::Rejected(format!("the webhook returned {status}{detail}")))
+}
+
+/// The common failures as one plain cause; any other with its chain of causes.
+fn describe_failure(error: reqwest::Error) -> String {
+    let is_refused = std::iter::successors(std::error::Error::source(&error), |&inner| inner.source())
+        .filter_map(|inner| inner.downcast_ref::<std::io::Error>())
+        .any(|inner| inner.kind() == std::io::ErrorKind::ConnectionRefused);
+    if is_refused {
+        "the connection was refused".to_owned()
+    } else if error.is_timeout() {
+        "the request timed out".to_owned()
+    } else {
+        cause(error)
+    }
 }
 
 /// After any other redirect, the request would be repeated without its body.
@@ -252,4 +266,21 @@ async fn command(command: &[String], body: &[u8], notice: &Notice) -> Result<(),
         }
     };
     tokio::task::spawn_blocking(run).await.map_err(AgentError::other)?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_stopped_receiver_is_reported_without_a_chain_of_causes() {
+        // holds the port, but does not listen
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let address = format!("http://{}", socket.local_addr().unwrap());
+
+        let notice = Notice::new("test", Severity::Info, String::new(), String::new());
+        let why = post(&address, b"{}", &notice).await.unwrap_err().to_string();
+        assert!(why.contains("refused") && !why.contains(':'), "{why}");
+    }
 }
