@@ -49,11 +49,12 @@ impl Commands {
     pub(crate) fn line(&self, words: &str, keys: Option<&KeysNeeded>) -> String {
         let reads_content =
             ["backup drill", "backup heal", "backup open", "backup restore"].iter().any(|verb| words.starts_with(verb));
-        let identity = if reads_content && keys.is_some_and(KeysNeeded::is_encrypted) {
-            format!(" --identity {}", self.identity)
-        } else {
-            String::new()
-        };
+        self.line_with_key(words, reads_content && keys.is_some_and(KeysNeeded::is_encrypted))
+    }
+
+    /// The same, if the caller knows whether the command needs the private key.
+    pub(crate) fn line_with_key(&self, words: &str, needs_key: bool) -> String {
+        let identity = if needs_key { format!(" --identity {}", self.identity) } else { String::new() };
         format!("{} {words} --config {}{identity}", self.program, self.config)
     }
 

@@ -12,6 +12,7 @@ use eyrie_text::command;
 
 use super::ledger::{Outcome, RunState};
 use super::{ActionKind, ActionPlan, ActionRequest, PreparedAction, hash_of};
+use crate::commands::Commands;
 use crate::limits::ACTION_LINES_MAX;
 use crate::server::Shared;
 
@@ -22,11 +23,7 @@ pub(super) async fn prepare(shared: &Arc<Shared>, reporter: &Reporter) -> Result
 
     let mut warnings = Vec::new();
     if !planned.losses.is_empty() {
-        let command = shared.commands.line("backup heal", None);
-        warnings.push(format!(
-            "Some damaged files have no copy in the archive, and cannot be repaired. To accept a loss, stop Milvus, \
-             and run `{command}` with the flag that this plan shows for that loss."
-        ));
+        warnings.push(warn_of_losses(&shared.commands, !identities.is_empty()));
     }
     let title = match planned.copies.len() + planned.moves.len() {
         0 => "No file can be copied back".into(),
@@ -54,6 +51,15 @@ pub(super) async fn prepare(shared: &Arc<Shared>, reporter: &Reporter) -> Result
     Ok(PreparedAction { plan, pinned: ActionRequest::Heal, details, work: has_work.then(|| Box::pin(work) as _) })
 }
 
+/// The command reads the archive as this plan did, so it needs the same private key.
+fn warn_of_losses(commands: &Commands, needs_key: bool) -> String {
+    let command = commands.line_with_key("backup heal", needs_key);
+    format!(
+        "Some damaged files have no copy in the archive, and cannot be repaired. To accept a loss, stop Milvus, \
+             and run `{command}` with the flag that this plan shows for that loss."
+    )
+}
+
 /// A bucket may have thousands of damaged segments. The last lines, which have the conclusion, stay.
 fn shorten(mut lines: Vec<String>) -> Vec<String> {
     if lines.len() > ACTION_LINES_MAX {
@@ -66,4 +72,24 @@ fn shorten(mut lines: Vec<String>) -> Vec<String> {
         lines.splice(left_out, [note]);
     }
     lines
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use eyrie_object_storage::bucket::SecretSource;
+    use eyrie_repository::config::Config;
+
+    use super::*;
+
+    #[test]
+    fn the_command_that_accepts_a_loss_has_the_private_key() {
+        let mut config = Config::default();
+        config.console.identity = Some(SecretSource::File("/key".into()));
+        let commands = Commands::new("eyrie", Path::new("/eyrie.yaml"), &config);
+
+        assert!(warn_of_losses(&commands, true).contains("`eyrie backup heal --config /eyrie.yaml --identity /key`"));
+        assert!(!warn_of_losses(&commands, false).contains("--identity"));
+    }
 }
