@@ -153,8 +153,8 @@ pub const MOVED_ADVICE: &str = concat!(
 );
 
 /// What to do about [`Problem::Unnamed`]. It introduces the command `backup acknowledge`.
-pub const UNNAMED_ADVICE: &str = "Do not restart Milvus yet. If you need the rows, first copy them to a new collection with a Milvus client. Then \
-     run";
+pub const UNNAMED_ADVICE: &str =
+    "Do not restart Milvus yet. If you need the rows, first copy them to a new collection with a client. Then run";
 
 impl WrongRows {
     /// All reasons.

@@ -163,7 +163,7 @@ impl DrillReport {
 /// Keeps the record small.
 const DETAIL_CHARS_MAX: usize = 2000;
 /// Collections that a list names; the others are counted.
-const COLLECTIONS_NAMED: usize = 10;
+const COLLECTIONS_NAMED: usize = 12;
 
 impl fmt::Display for DrillReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -220,7 +220,7 @@ fn write_rpo(f: &mut fmt::Formatter<'_>, rpo: &Rpo) -> fmt::Result {
     if let Some(rows_ms) = rpo.rows_ms {
         writeln!(f, "  A restore may lose the last {} of inserts and deletes (RPO).", duration(rows_ms))?;
         let describe = |one: &UnflushedCollection| {
-            format!("{}: the last {} not flushed", printable(&one.collection), duration(one.behind_ms))
+            format!("{}: {} of writes not flushed", printable(&one.collection), duration(one.behind_ms))
         };
         write_collections(f, &rpo.unflushed, describe)?;
         rpo.queue_window.iter().try_for_each(|window| writeln!(f, "    In any collection, {window}."))?;

@@ -56,7 +56,7 @@ fn warn_of_losses(commands: &Commands, needs_key: bool) -> String {
     let command = commands.line_with_key("backup heal", needs_key);
     format!(
         "Some damaged files have no copy in the archive, and cannot be repaired. To accept a loss, stop Milvus, \
-             and run `{command}` with the flag that this plan shows for that loss."
+         and run `{command}` with the flag that this plan shows for that loss."
     )
 }
 

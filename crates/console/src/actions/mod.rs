@@ -171,7 +171,9 @@ fn run_to_end(shared: &Arc<Shared>, shown: &ShownPlan) {
             outcome = AssertUnwindSafe(run_if_unchanged(shared, shown)).catch_unwind() => {
                 outcome.unwrap_or_else(|_| Outcome::unfinished(RunState::Failed, "The action stopped unexpectedly"))
             }
-            _ = ledger.wait_for(Ledger::is_cancelled) => Outcome::unfinished(RunState::Cancelled, "The action was cancelled"),
+            _ = ledger.wait_for(Ledger::is_cancelled) => {
+                Outcome::unfinished(RunState::Cancelled, "The action was cancelled")
+            }
         }
     };
     let outcome = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
