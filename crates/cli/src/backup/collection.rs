@@ -42,13 +42,13 @@ pub(super) struct MilvusFlags {
     /// Restore the collection or the database under this name; a partition becomes a collection of this name
     #[arg(long = "as", value_name = "NAME", requires = "selection")]
     pub(super) new_name: Option<String>,
-    /// Replace an existing collection after the new one is verified; it is kept under another name
+    /// Replace an existing collection after the new one is verified; the old collection is kept under another name
     #[arg(long, requires = "selection")]
     pub(super) replace: bool,
-    /// The running Milvus [default: milvus.address]
+    /// Address of the running Milvus [default: milvus.address]
     #[arg(long, hide_short_help = true, value_name = "HOST:PORT", requires = "selection")]
     pub(super) milvus_address: Option<String>,
-    /// Milvus's localStorage.path, if it sees the folder milvus.bucket under another path, as in a container
+    /// Milvus's localStorage.path, if Milvus sees the folder milvus.bucket under another path, as in a container
     #[arg(long, hide_short_help = true, value_name = "PATH", requires = "selection")]
     pub(super) milvus_local_path: Option<PathBuf>,
 }

@@ -27,10 +27,10 @@ pub(super) struct Diff {
     settings: Settings,
     #[command(flatten)]
     moment: Moment,
-    /// The other side: a point in time as for --at, or `live` for the source [default: latest; live for --at latest]
+    /// Point in time to compare with, or `live` for the running etcd [default: latest; live for --at latest]
     #[arg(long, value_name = "MOMENT", value_parser = parse_side)]
     to: Option<Side>,
-    /// Timeline of --to [default: the current one, or that of its time]
+    /// Timeline of --to [default: the current timeline, or the timeline at that time]
     #[arg(long, value_name = "N")]
     to_timeline: Option<u32>,
     /// Compare the etcd keys with this prefix instead

@@ -23,7 +23,8 @@ Common tasks:
 
 Restore it with `eyrie milvus-backup restore -n NAME`. The backup is not encrypted.
 
-Exit code: 0 all rows are exported, 1 only a part is, or it failed (the same command continues), 2 nothing was written.")]
+Exit code: 0 all rows are exported, 1 the export is partial or failed (the same command continues it),
+2 nothing was written.")]
 pub(super) struct Export {
     #[command(flatten)]
     settings: Settings,
@@ -31,10 +32,10 @@ pub(super) struct Export {
     point: Moment<RestorePoint>,
     #[command(flatten)]
     selection: SelectionFlags,
-    /// Folder of backups: the bucket of milvus-backup with its root path, or a local folder
+    /// Where to write the backup: the bucket of milvus-backup with its root path, or a local folder
     #[arg(long, value_name = "ADDRESS")]
     to: String,
-    /// Storage settings of that bucket (YAML) [default: those in section milvus]
+    /// Storage settings for --to (YAML) [default: the settings in the section milvus]
     #[arg(long, value_name = "FILE")]
     to_config: Option<PathBuf>,
     /// Name of the backup
@@ -97,7 +98,7 @@ fn conclusion(plan: &ExportPlan) -> String {
     let collections = plural(plan.collections.len() as u64, "collection");
     let ExportPlan { name, to, .. } = plan;
     format!(
-        "{verb} {collections} as the backup {name} in {to}.\nTo restore it, set backup.storage in backup.yaml to that \
-         place, and run `eyrie milvus-backup restore -n {name} --rebuild_index`.\n"
+        "{verb} {collections} as the backup {name} in {to}.\nTo restore it, set backup.storage in backup.yaml to \
+         that location, and run:\n  eyrie milvus-backup restore -n {name} --rebuild_index\n"
     )
 }

@@ -23,22 +23,22 @@ pub(super) struct Heal {
     /// Only this collection
     #[arg(long, value_name = "[DATABASE.]NAME")]
     collection: Option<String>,
-    /// Also read Milvus's files, and replace those that differ from the archive's
+    /// Also read Milvus's files, and replace those that differ from the archived copy
     #[arg(long)]
     read_data: bool,
     /// Have Milvus rebuild indexes whose files have no copy; Milvus must be stopped
     #[arg(long)]
     rebuild_indexes: bool,
-    /// Do without lost statistics that merged ones replace; Milvus must be stopped
+    /// Stop using lost statistics files that merged statistics replace; Milvus must be stopped
     #[arg(long)]
     forget_statistics: bool,
-    /// Drop this segment, whose files have no copy, with its rows; may be repeated; Milvus must be stopped
+    /// Drop this segment and its rows, if its files have no copy; may be repeated; Milvus must be stopped
     #[arg(long, value_name = "ID", value_delimiter = ',')]
     give_up_segment: Vec<i64>,
-    /// New file for the keys' earlier values [default: in the state directory]
+    /// New file in which to save the metadata keys before they are changed [default: in the state directory]
     #[arg(long, value_name = "FILE")]
     undo_file: Option<PathBuf>,
-    /// Put back the keys that were saved in this file; Milvus must be stopped
+    /// Restore the metadata keys that were saved in this file; Milvus must be stopped
     #[arg(
         long,
         value_name = "FILE",
@@ -105,8 +105,10 @@ impl Heal {
             self.output.print_text("Nothing was changed.\n");
         } else {
             prepared.run().await?;
-            let next =
-                format!("Undone. These files are needed again; see which are missing: {} --dry-run", self.command());
+            let next = format!(
+                "Undone. Milvus needs the damaged files again. To see which are missing:\n  {} --dry-run",
+                self.command()
+            );
             self.print("undone", plan, vec![next]);
         }
         Ok(if plan.superseded.is_empty() { DONE } else { FAILED })
@@ -121,7 +123,7 @@ impl Heal {
         if report.healed {
             lines.push(match report.undo_file {
                 Some(_) => "Next: start Milvus.".into(),
-                None => "Next: load the collections whose loading has failed.".into(),
+                None => "Next: load the collections that failed to load.".into(),
             });
         } else if report.left.is_empty() && report.warnings.is_empty() {
             lines.push(format!("Next: {} --dry-run", self.command()));
@@ -137,7 +139,7 @@ impl Heal {
         let flags: BTreeSet<String> = losses.iter().filter_map(PlannedLoss::flag).collect();
         let collection = self.collection.iter().map(|name| format!("--collection {}", shell_word(name)));
         let flags: Vec<String> = collection.chain(self.read_data.then(|| "--read-data".into())).chain(flags).collect();
-        vec![format!("Next: if no other copy exists, stop Milvus, then: {} {}", self.command(), flags.join(" "))]
+        vec![format!("Next: if no other copy exists, stop Milvus, then run: {} {}", self.command(), flags.join(" "))]
     }
 
     fn command(&self) -> String {

@@ -80,13 +80,13 @@ fn contents_text(
 ) -> String {
     let totals = catalog.totals();
     let mut page = format!(
-        "Revision {}: {} keys; {} objects in the mirror ({})\n",
+        "Revision {}: {}; {} in the archive ({})\n",
         space.revision,
-        space.pairs.len(),
-        totals.objects,
+        plural(space.pairs.len() as u64, "key"),
+        plural(totals.objects, "object"),
         byte_size(totals.bytes)
     );
-    page += &format!("It {verdict}.\nIt {}.\n", verdict.keys);
+    page += &format!("This revision {verdict}.\nIt {}.\n", verdict.keys);
     if described.is_empty() {
         page += "No Milvus was found in these keys.\n";
     }
@@ -98,7 +98,7 @@ fn contents_text(
         page += &format!("  in this archive: {}\n", archived_text(line, &one.installation));
     }
     if installed.other_keys > 0 && !described.is_empty() {
-        page += &format!("\n{} keys of other programs\n", installed.other_keys);
+        page += &format!("\n{} of other programs\n", plural(installed.other_keys, "key"));
     }
     page
 }
@@ -145,23 +145,23 @@ pub(super) fn archived_text(line: &Timeline, one: &Installation) -> String {
 
 fn words(milvus: &Description, has_row_log: bool) -> String {
     let mut page = format!(
-        "\nMilvus {} at `{}`: {} rows in {}, {} of logs\n",
+        "\nMilvus {} at `{}`: {} in {}, {} of binlogs\n",
         milvus.generation,
         milvus.root,
-        milvus.rows,
+        plural(milvus.rows.unsigned_abs(), "row"),
         plural(milvus.segments.live, "segment"),
         byte_size(milvus.log_bytes)
     );
-    page.extend(milvus.channel_prefix().map(|prefix| format!("  its channels have the prefix `{prefix}`\n")));
+    page.extend(milvus.channel_prefix().map(|prefix| format!("  channel name prefix: `{prefix}`\n")));
     milvus.notes().iter().for_each(|note| page += &format!("  {note}\n"));
     for database in &milvus.databases {
         page += &format!("  database {}\n", database.name);
         for one in &database.collections {
             let loaded = if one.loaded { ", loaded" } else { "" };
             page += &format!(
-                "    collection {}: {} rows, {}, {} ({} growing), {}{loaded}\n",
+                "    collection {}: {}, {}, {} ({} growing), {}{loaded}\n",
                 one.name,
-                one.rows,
+                plural(one.rows.unsigned_abs(), "row"),
                 plural(one.partitions.len() as u64, "partition"),
                 plural(one.segments.live, "segment"),
                 one.segments.growing,

@@ -28,7 +28,7 @@ Common tasks:
   List its keys:      eyrie backup undo --config eyrie.yaml --collection birds --from 10:42:07 --to 10:42:09 --dry-run
   Undo it:            eyrie backup undo --config eyrie.yaml --collection birds --from 10:42:07 --to 10:42:09
 
-A row that was written or deleted after the period stays as it is. The backup must run, with milvus.queue.
+A row that was written or deleted after the period stays as it is. The backup must be running, with milvus.queue set.
 After an interruption, the same command continues.")]
 pub(super) struct Undo {
     #[command(flatten)]
@@ -36,13 +36,13 @@ pub(super) struct Undo {
     /// The collection: NAME or DATABASE.NAME
     #[arg(long, value_name = "NAME")]
     collection: String,
-    /// The first time of the period, such as 10:42:07, '2026-11-22 10:42' or '15m ago'
+    /// Start of the period, such as 10:42:07, '2026-11-22 10:42' or '15m ago'
     #[arg(long, value_name = "TIME", value_parser = parse_start)]
     from: UnixMillis,
-    /// Its last time, or now; the whole last minute or second is included
+    /// End of the period, or `now`; all of the last minute or second is included
     #[arg(long, value_name = "TIME", value_parser = parse_end)]
     to: UnixMillis,
-    /// Take back only requests with at least N rows in a shard; history proposes this where it is needed
+    /// Undo only requests with at least N rows in a shard; `history` suggests this flag when it is needed
     #[arg(
         long,
         value_name = "N",
@@ -55,13 +55,13 @@ pub(super) struct Undo {
     /// Also remove the rows that were added in the period
     #[arg(long)]
     inserts: bool,
-    /// Take back the undo whose writes have this period, and nothing else; its report has this command
+    /// Revert only the earlier undo that wrote during this period; the report of that undo shows the exact command
     #[arg(long, hide_short_help = true)]
     of_undo: bool,
-    /// If Milvus generates the keys: accept new ones, and map the old ones to them in this CSV file
+    /// If Milvus generates the primary keys: accept new keys, and write each old and new key to this CSV file
     #[arg(long, value_name = "FILE")]
     new_keys: Option<PathBuf>,
-    /// Show the plan with its keys, and change nothing
+    /// Show the plan and the affected primary keys, and change nothing
     #[arg(long)]
     pub(super) dry_run: bool,
     /// Do not ask for confirmation
@@ -70,7 +70,7 @@ pub(super) struct Undo {
     /// File with a private key, if the archive is encrypted; may be repeated
     #[arg(long, value_name = "FILE")]
     identity: Vec<PathBuf>,
-    /// The running Milvus [default: milvus.address]
+    /// Address of the running Milvus [default: milvus.address]
     #[arg(long, value_name = "HOST:PORT", hide_short_help = true)]
     milvus_address: Option<String>,
     /// Directory for temporary files, which hold the rows to write
@@ -165,7 +165,7 @@ impl Undo {
         if self.yes {
             return Ok(());
         }
-        let refuse = |cause| Err(invalid(cause).advise("to run this plan, add --yes"));
+        let refuse = |cause| Err(invalid(cause).advise("to run this plan, pass --yes"));
         if self.output == Output::Json {
             return refuse("the plan needs a confirmation");
         }

@@ -22,7 +22,7 @@ const LINES_SHOWN: usize = 20;
 pub(super) struct Usage {
     #[command(flatten)]
     settings: Settings,
-    /// Show all collections and folders, not only the largest
+    /// Show all collections and prefixes, not only the largest
     #[arg(long)]
     all: bool,
     #[command(flatten)]
@@ -55,13 +55,19 @@ impl Usage {
         );
         page += &row(usage.in_use, "in use");
         page += &row(usage.dropped, "dropped or compacted; Milvus deletes them after dataCoord.gc.dropTolerance");
-        page +=
-            &row(usage.unreferenced, "named by no metadata; Milvus deletes them after dataCoord.gc.missingTolerance");
-        page += &row(usage.recent, "named by no metadata yet, written in the last hour");
-        page += &row(other, "outside of Milvus's folders of data");
+        page += &row(
+            usage.unreferenced,
+            "not referenced by metadata; Milvus deletes them after dataCoord.gc.missingTolerance",
+        );
+        page += &row(usage.recent, "not referenced by metadata yet, written in the last hour");
+        page += &row(other, "outside Milvus's data prefixes");
         page += &match report.unfinished_uploads {
             Some(uploads) => {
-                format!("Besides: {} in {}\n", byte_size(uploads.bytes), plural(uploads.objects, "unfinished upload"))
+                format!(
+                    "In addition: {} in {}\n",
+                    byte_size(uploads.bytes),
+                    plural(uploads.objects, "unfinished upload")
+                )
             }
             None => "Unfinished uploads are not counted.\n".into(),
         };
@@ -70,8 +76,8 @@ impl Usage {
         page += &self.list("In use, by kind of file", &kinds);
         page += &self.list("In use, by database", &usage.databases);
         page += &self.section("Collections", usage.collections.iter().map(collection).collect());
-        page += &self.list("Named by no metadata", &usage.unreferenced_folders);
-        page += &self.list("Outside of Milvus's folders of data", &usage.other);
+        page += &self.list("Not referenced by metadata", &usage.unreferenced_folders);
+        page += &self.list("Outside Milvus's data prefixes", &usage.other);
 
         page += "\nNothing was deleted. Earlier versions of objects, if the bucket keeps them, are not counted.\n";
         report.warnings.iter().for_each(|warning| page += &format!("Warning: {warning}.\n"));

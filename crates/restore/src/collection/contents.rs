@@ -150,7 +150,7 @@ impl Reader<'_> {
     fn report_loss(&mut self, collection: &CollectionAtPoint, removed: &Removed) -> Result<()> {
         let missing = removed.missing.first().map(|first| {
             let count = plural(removed.missing.len() as u64, "binlog");
-            format!("the archive lacks an intact copy of {count}, such as {first}")
+            format!("the archive has no intact copy of {count}, such as {first}")
         });
         let causes: Vec<String> = missing.into_iter().chain(removed.faults.first().cloned()).collect();
         let (name, revision) = (collection.archived.name(), collection.revision);
@@ -204,11 +204,13 @@ impl Reader<'_> {
             self.notes.push(format!("{name}: import {job} was running or not committed, so its rows are left out"));
         }
         if verdict.l0_deletes > 0 {
-            self.notes.push(format!("{name}: {} of L0 segments included", plural(verdict.l0_deletes, "delete")));
+            self.notes.push(format!("{name}: includes {} from L0 segments", plural(verdict.l0_deletes, "delete")));
         }
         if verdict.compacted_segments > 0 {
             let segments = plural(verdict.compacted_segments, "segment");
-            self.notes.push(format!("{name} was being compacted: {segments} left out, whose rows are in others"));
+            self.notes.push(format!(
+                "{name} was being compacted: {segments} left out, because other segments have the same rows"
+            ));
         }
     }
 }
@@ -245,7 +247,7 @@ impl Contents {
 
     /// The binlog with this path below the folder of a backup.
     pub(super) fn find_binlog(&self, path: &str) -> Result<Binlog> {
-        self.binlogs.get(path).cloned().ok_or_else(|| invalid("a log is missing"))
+        self.binlogs.get(path).cloned().ok_or_else(|| invalid("a binlog is missing"))
     }
 
     /// The binlogs that are objects of the archive.

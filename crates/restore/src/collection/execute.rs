@@ -71,7 +71,7 @@ impl PreparedCollections {
         reporter: &'r Reporter,
     ) -> Result<(StagedRestore<'r>, StagedOutcome)> {
         let begun = StagedRestore::begin(&self.milvus, job, reporter).await;
-        let mut restore = begun.map_err(|error| failure(&error, "This run has imported nothing"))?;
+        let mut restore = begun.map_err(|error| failure(&error, "This run imported nothing"))?;
 
         if let Some(folder) = restore.staging_folder() {
             reporter.step(format!("{}: copying binlogs to Milvus's bucket", job.target));
@@ -120,14 +120,15 @@ fn describe(job: &StagedCollection, contents: &Contents, outcome: StagedOutcome)
 fn failure(error: &logical::Error, left: &str) -> Error {
     let next = match error.kind {
         logical::ErrorKind::Damaged => {
-            "check that `milvus.bucket` and `milvus.root-path` name the storage of the Milvus at `milvus.address`; if \
-             Milvus sees a local folder under another path, add --milvus-local-path PATH. Then run the command again"
+            "check that `milvus.bucket` and `milvus.root-path` point to the storage of the Milvus at \
+             `milvus.address`. If Milvus sees a local folder under another path, pass --milvus-local-path PATH. Then \
+             run the command again"
         }
-        logical::ErrorKind::Denied => "grant this to `milvus.user`, then run the same command again",
+        logical::ErrorKind::Denied => "grant the missing privilege to `milvus.user`, then run the same command again",
         logical::ErrorKind::Exists => {
-            "wait for a restore that is running; then run the same command again, which says what is possible"
+            "if another restore is running, wait until it ends. Then run the same command again to see your options"
         }
-        _ => "resolve this (Milvus's log has details), then run the same command again",
+        _ => "fix the cause (Milvus's log has details), then run the same command again",
     };
     Error::new(ErrorKind::Unverified, format!("{}. {left}", error.line())).advise(next).caused_by(error.clone())
 }

@@ -15,6 +15,7 @@ use eyrie_object_storage::progress::Reporter;
 use eyrie_repository::config::Config;
 use eyrie_repository::findings::{CollectionWarning, Warning};
 use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_text::plural;
 use serde::Serialize;
 
 use super::contents::Contents;
@@ -96,10 +97,11 @@ async fn plan_export(
     let wanted = request.selection.as_ref().map(Wanted::of).transpose()?.unwrap_or_default();
     let to = request.to.url.to_string();
     if request.at == RestorePoint::BeforeDrop && request.selection.is_none() {
-        return Err(invalid("--at before-drop needs what was dropped".into()).advise("add --collection or --database"));
+        return Err(invalid("--at before-drop needs the name of the dropped collection or database".into())
+            .advise("pass --collection or --database"));
     }
     if request.to.url.join(name.as_str()).overlaps(&config.archive.url) {
-        return Err(invalid(format!("{to} is in the archive")).advise("choose another --to"));
+        return Err(invalid(format!("{to} overlaps the archive")).advise("choose another --to"));
     }
     if BackupWriter::exists(&request.to, &name).await.map_err(refusal)? {
         return Err(invalid(format!("the backup {name} already exists in {to}")).advise("choose another --name"));
@@ -192,8 +194,9 @@ impl PreparedExport {
         let described = incomplete.map(|Contents { at_point, verdict, .. }| {
             let name = at_point.archived.name();
             let unflushed = if verdict.is_row_log_damaged { ", and the writes in a damaged row log" } else { "" };
-            let why =
-                format!("it lacks {} rows and {} deletes{unflushed}", verdict.missing_rows, verdict.missing_deletes);
+            let rows = plural(verdict.missing_rows, "row");
+            let deletes = plural(verdict.missing_deletes, "delete");
+            let why = format!("it is missing {rows} and {deletes}{unflushed}");
             FailedCollection { database: name.database, name: name.name, why }
         });
         described.collect()

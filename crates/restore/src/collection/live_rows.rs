@@ -115,7 +115,7 @@ impl Counter<'_> {
     async fn read_segment(&self, segment: &SegmentBackup) -> Result<SegmentRows> {
         let batches = list_batches(segment, |path| self.contents.find_binlog(path))?;
         let first = batches.first().and_then(|batch| batch.unread.values().next());
-        let until = self.limit_of(first.ok_or_else(|| invalid("a segment has no logs"))?);
+        let until = self.limit_of(first.ok_or_else(|| invalid("a segment has no binlogs"))?);
 
         let mut logs = Vec::new();
         for mut batch in batches {

@@ -150,7 +150,7 @@ impl LogFile {
         let mut rows = 0;
         for event in Log::read(&bytes).map_err(undecodable)?.events {
             let footer = Parquet::read(event.payload).map_err(undecodable)?;
-            footer.physical().ok_or_else(|| invalid("a log has an unknown type"))?;
+            footer.physical().ok_or_else(|| invalid("a binlog has an unknown type"))?;
             for chunk in footer.chunks(0) {
                 let encoded = bytes.slice_ref(&event.payload[chunk.bytes.start as usize..chunk.bytes.end as usize]);
                 decode_chunk(&footer, &chunk, encoded, &mut |column, first| take(column, rows + first))?;
@@ -203,7 +203,7 @@ pub(super) fn assemble(layout: &RowLayout, logs: &[LogFile], count: u64, positio
             layout.append_field(index, (&column, first), positions, &mut rows).map_err(undecodable)
         };
         if log.read_field(field, &|chunk| has_position(chunk, positions), &mut append)? != count {
-            return Err(invalid("the logs of its fields differ in their number of rows"));
+            return Err(invalid("the binlogs of the segment's fields have different numbers of rows"));
         }
     }
     Ok(rows)

@@ -77,7 +77,8 @@ impl<'k> Instance<'k> {
             all.partition(|(stored, _)| stored.collections().any(|(_, name)| wanted.has(&name)));
         if with.len() > 1 {
             let roots: Vec<&str> = with.iter().map(|(_, layout)| layout.roots.root.as_str()).collect();
-            let cause = format!("several Milvus in this archive have such a collection: {}", roots.join(", "));
+            let cause =
+                format!("several Milvus instances in this archive have a matching collection: {}", roots.join(", "));
             return Err(Error::new(ErrorKind::Request, cause).advise("select one with --milvus-root PATH"));
         }
 

@@ -250,7 +250,7 @@ impl<'a> Reader<'a> {
         }
         self.mention_earlier(&drops, &collections);
         if collections.is_empty() {
-            let cause = format!("the archive knows of no dropped {}, and of no truncate", self.wanted.describe());
+            let cause = format!("the archive has no record of a dropped or truncated {}", self.wanted.describe());
             return Err(Error::new(ErrorKind::NotRestorable, cause).advise(Remedy::SeeDrops));
         }
         Ok(collections)
@@ -316,7 +316,7 @@ impl<'a> Reader<'a> {
         } else {
             let name = name_part(&drop.name, partition.as_deref());
             let change = if drop.is_truncate { "truncate" } else { "drop" };
-            self.notes.push(format!("the backup received the {change} of {name} at {at_ms}"));
+            self.notes.push(format!("the backup recorded the {change} of {name} at {at_ms}"));
         }
         Ok(collection)
     }
@@ -403,7 +403,8 @@ impl<'a> Reader<'a> {
                 let note = match is_truncate {
                     true => format!("{name} was also truncated earlier, at {at_ms}"),
                     false => format!(
-                        "an earlier collection {name} was dropped at {at_ms}; the last one of this name is used"
+                        "an earlier collection {name} was dropped at {at_ms}; the most recent collection with this \
+                         name is used"
                     ),
                 };
                 self.notes.extend(smaller.insert(name).then_some(note));
@@ -495,7 +496,7 @@ impl<'a> Reader<'a> {
         let mut cause = format!("revision {} ({}) has no {}", keys.revision, keys.at_ms, self.wanted.describe());
         names.sort();
         if (1..=NAMES_SHOWN_MAX).contains(&names.len()) {
-            cause += &format!(", only {}", eyrie_text::printable(names.join(", ")));
+            cause += &format!(". It has only: {}", eyrie_text::printable(names.join(", ")));
         }
         let remedy = Remedy::SeeHistory { has_selection: self.wanted.database.is_some() };
         Error::new(ErrorKind::NotRestorable, cause).advise(remedy)

@@ -88,7 +88,8 @@ async fn plan_all(
     let mut found = planner.leave_out_existing(found).await?;
     if let Err(error) = planner.adopt_later_settings(&mut found).await {
         let text = format!(
-            "grants and replicas may be those of the point in time, since later ones cannot be read: {}",
+            "the latest grants and replica settings cannot be read, so those of the selected point in time may be \
+             used instead: {}",
             error.what()
         );
         planner.reader.warnings.push(Warning::Reported(text));
@@ -113,8 +114,11 @@ async fn plan_all(
 
 async fn connect(config: &Config, request: &CollectionRequest) -> Result<RunningMilvus> {
     let Some(section) = &config.milvus else {
-        return Err(Error::new(ErrorKind::Config, "Milvus imports from its own bucket, but that is not configured")
-            .advise("add the section `milvus` with `bucket` and `address`; or add --bucket and --milvus-address"));
+        return Err(Error::new(
+            ErrorKind::Config,
+            "Milvus's bucket is not configured, but Milvus must import the rows from there",
+        )
+        .advise("add the section `milvus` with `bucket` and `address`, or pass --bucket and --milvus-address"));
     };
     require_address(config)?;
     let local_path = request.local_path.as_deref();
@@ -127,12 +131,13 @@ async fn connect(config: &Config, request: &CollectionRequest) -> Result<Running
 pub(super) fn require_address(config: &Config) -> Result<&MilvusSection> {
     config.milvus.as_ref().filter(|section| section.address.is_some()).ok_or_else(|| {
         Error::new(ErrorKind::Config, "the address of Milvus is not configured")
-            .advise("set `milvus.address`, or add --milvus-address HOST:PORT")
+            .advise("set `milvus.address`, or pass --milvus-address HOST:PORT")
     })
 }
 
 pub(super) fn refuse_connection(error: eyrie_milvus_backup::Error) -> Error {
-    refusal(error).advise("check that Milvus is running, and the section `milvus`: address, user and TLS")
+    refusal(error)
+        .advise("check that Milvus is running. Then check the address, user and TLS settings in the section `milvus`")
 }
 
 fn target_name(request: &CollectionRequest, source: &CollectionName) -> Result<CollectionName> {
@@ -238,8 +243,8 @@ impl Planner<'_> {
         planned.grants = job.source.grants.iter().map(ToString::to_string).collect();
         if !planned.grants.is_empty() && self.milvus.deletes_grants_twice() {
             self.reader.notes.push(format!(
-                "hours after a drop, Milvus deletes the grants on the name {} once more. Keep the agent running, with \
-         `milvus.address`: it gives them back",
+                "some hours after a drop, Milvus deletes the grants on the name {} again. Keep the agent running \
+                 with `milvus.address` set: the agent then restores the grants",
                 job.target
             ));
         }
@@ -267,7 +272,7 @@ impl Planner<'_> {
             return Err(Error::new(ErrorKind::Request, cause).advise(Remedy::RenameOrReplace(self.other_name())));
         }
         if !contents.verdict.is_complete() {
-            let cause = format!("{target} is not replaced by an incomplete collection");
+            let cause = format!("{target} cannot be replaced, because the collection in the archive is incomplete");
             return Err(Error::new(ErrorKind::Request, cause).advise(Remedy::RestoreBeside(self.other_name())));
         }
 
@@ -276,9 +281,7 @@ impl Planner<'_> {
             self.reader.warn(target, CollectionWarning::SnapshotsStay);
         }
         for field in self.milvus.adapt_replacement(job).await.map_err(refusal)? {
-            self.reader
-                .notes
-                .push(format!("{field} had no index at this point in time, and gets the one that it has now"));
+            self.reader.notes.push(format!("{field} had no index at this point in time, so it gets its current index"));
         }
         Ok(is_loaded)
     }
@@ -301,8 +304,7 @@ impl Planner<'_> {
             DEFAULT_PARTITION => PartitionSwap::WithCollection,
             _ => PartitionSwap::AfterDrop,
         };
-        let cause =
-            format!("{} already has a partition {partition}, and Milvus cannot exchange partitions", job.target);
+        let cause = format!("{} already has a partition {partition}, and Milvus cannot swap partitions", job.target);
         Error::new(ErrorKind::Request, cause).advise(Remedy::PlacePartition {
             point,
             other_name: self.other_name(),

@@ -118,8 +118,8 @@ impl<'a> SegmentReader<'a> {
 
 fn describe_fault(_: &SegmentBackup, fault: Fault) -> Error {
     match fault {
-        Fault::MissingField(field) => invalid(format!("it lacks the field {field}")),
-        Fault::UnknownKeyType => invalid("its keys have an unknown type"),
-        Fault::UnmatchedTimes => invalid("the logs of its keys and times do not match"),
+        Fault::MissingField(field) => invalid(format!("the field {field} is missing")),
+        Fault::UnknownKeyType => invalid("the primary keys have an unknown type"),
+        Fault::UnmatchedTimes => invalid("the binlogs of the primary keys and of the timestamps do not match"),
     }
 }

@@ -82,7 +82,7 @@ impl TemporaryLog {
 }
 
 pub(super) fn advise_on_scratch(error: Error) -> Error {
-    error.advise("make room for the rows there, or choose another directory with --scratch")
+    error.advise("free disk space in that directory, or choose another directory with --scratch")
 }
 
 fn describe_failed_write(folder: &Path, cause: io::Error) -> Error {

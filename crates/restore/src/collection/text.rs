@@ -59,7 +59,7 @@ pub(super) fn check_name(name: &str, flag: &str) -> Result<String> {
         return Ok(name.to_owned());
     }
     Err(Error::new(ErrorKind::Request, format!("{flag}: `{}` is not a valid name in Milvus", printable(name)))
-        .advise(format!("use at most {NAME_LEN_MAX} letters, digits and underscores, and no digit first")))
+        .advise(format!("use at most {NAME_LEN_MAX} letters, digits and underscores; do not start with a digit")))
 }
 
 /// An error of the logical restore, before anything was changed.
@@ -82,7 +82,10 @@ impl fmt::Display for CollectionPlan {
             }
             match collection.load {
                 true => writeln!(f, "  loads, counts and searches the rows")?,
-                false => writeln!(f, "  counts the rows; they were not loaded, and stay so")?,
+                false => writeln!(
+                    f,
+                    "  counts the rows; they were not loaded at that point in time, and are not loaded now"
+                )?,
             }
         }
         write_list(f, "Notes:", &self.notes)
@@ -144,7 +147,7 @@ impl fmt::Display for RestoredCollection {
                 if self.left_to_do.is_empty() { "not loaded, so not searched" } else { "not searched" }.to_owned()
             }
             (true, None) => "loaded; it has no dense vectors to search".to_owned(),
-            (true, Some(results)) => format!("a search has {}", plural(results as u64, "result")),
+            (true, Some(results)) => format!("a test search returned {}", plural(results as u64, "result")),
         };
         let rows = plural(self.rows, "row");
         writeln!(f, "{verb} {partition}{} from revision {}: {rows}, {searched}.", self.target, self.revision)?;
@@ -155,7 +158,7 @@ impl fmt::Display for RestoredCollection {
         if let Some(replaced) = &self.replaced {
             writeln!(
                 f,
-                "  The replaced collection is now {replaced}, and released. Drop it when you no longer need it."
+                "  The replaced collection was renamed to {replaced} and released. Drop it when you no longer need it."
             )?;
         }
         Ok(())

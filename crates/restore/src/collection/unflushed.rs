@@ -398,7 +398,8 @@ impl<'a> Conversion<'a> {
     }
 
     fn store(&mut self, logs: Vec<NewLog>) -> Result<()> {
-        let advice = "make room for the unflushed rows there, or name another directory in TMPDIR or `source.temp-dir`";
+        let advice = "free disk space in that directory for the unflushed rows, or set TMPDIR or `source.temp-dir` \
+                      to another directory";
         for NewLog { collection, path: name, bytes } in logs {
             let file = match self.file.take() {
                 Some(file) => file,

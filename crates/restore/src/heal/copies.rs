@@ -174,11 +174,13 @@ impl HealRequest {
 impl fmt::Display for NoCopy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::NoArchive => "no archive was named, or there is none at its address",
+            Self::NoArchive => "no archive is configured, or no archive exists at the configured address",
             Self::NotArchived => "it was never archived",
-            Self::OtherSize => "the archive's copy is incomplete, or has a wrong size",
+            Self::OtherSize => "the archive's copy is incomplete, or has the wrong size",
             Self::Damaged => "the archive's copy is damaged",
-            Self::Unproven => "the archive has the name, but no revision shows that it is the same content",
+            Self::Unproven => {
+                "the archive has a file with this name, but no revision confirms that the content is the same"
+            }
         })
     }
 }

@@ -111,7 +111,7 @@ impl Copier<'_> {
             let kept =
                 format!("{}{REPLACED}/{}/{}", self.milvus.objects_at.prefix(), UnixMillis::now().unsigned(), copy.path);
             bucket.copy_from(bucket, &copy.path, &kept, CopyCheck::Length).await?;
-            reporter.info(format!("the present content of {} is kept as {kept}", copy.path));
+            reporter.info(format!("the current content of {} is kept as {kept}", copy.path));
         }
 
         // never a copy within the store: Milvus could read that before it is verified
@@ -166,7 +166,10 @@ impl Copier<'_> {
             Ok(())
         };
         adopt().map_err(|cause| {
-            format!("{path} has another owner than {} ({cause}): give it to the user that runs Milvus", root.display())
+            format!(
+                "{path} has a different owner than {} ({cause}): change the file's owner to the user that runs Milvus",
+                root.display()
+            )
         })
     }
 }
@@ -206,7 +209,7 @@ pub(super) async fn add_changed(
         damaged.extend(instance.group_damage(files));
     }
     if skipped > 0 {
-        reporter.warn(format!("files that are not archived were not read: {skipped}"));
+        reporter.warn(format!("files that were not compared, because they are not in the archive: {skipped}"));
     }
     Ok(damaged)
 }

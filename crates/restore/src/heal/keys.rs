@@ -41,11 +41,14 @@ pub(super) fn plan_changes(checked: &Checked, losses: &[PlannedLoss], now_ms: u6
                 Some((checked.keys.pairs.get(name.as_bytes())?, key, name))
             });
             let Some((value, key, name)) = found else {
-                return Err(Error::new(ErrorKind::Request, format!("the key that names {} was not found", file.path))
-                    .advise(advice!(
-                        "restore its collection instead, with `{}`",
-                        command!("restore --collection NAME --replace")
-                    )));
+                return Err(Error::new(
+                    ErrorKind::Request,
+                    format!("the metadata key that references {} was not found", file.path),
+                )
+                .advise(advice!(
+                    "restore its collection instead, with `{}`",
+                    command!("restore --collection NAME --replace")
+                )));
             };
 
             let (before, after, sessions) = (value.to_vec(), value.to_vec(), sessions.clone());
@@ -61,7 +64,7 @@ pub(super) fn plan_changes(checked: &Checked, losses: &[PlannedLoss], now_ms: u6
 pub(super) async fn apply(config: &Config, stopped_at: Revision, changes: &[KeyChange]) -> Result<()> {
     let failed = |error: eyrie_api::client::CallError| {
         Error::new(ErrorKind::SourceUnusable, error.message())
-            .context("cannot change Milvus's keys; some may be changed")
+            .context("cannot change Milvus's keys; some keys may already be changed")
             .advise("keep Milvus stopped, and run the same command again")
     };
     let client = Client::new(config.source()?.client()?).await.map_err(failed)?;
@@ -70,8 +73,10 @@ pub(super) async fn apply(config: &Config, stopped_at: Revision, changes: &[KeyC
         let call = client.call(Some(Instant::now() + ASK_LIMIT), Repeat::Write, transaction(stopped_at, some));
         if !call.await.map_err(failed)?.succeeded {
             let changed = number * KEYS_CHANGED_AT_ONCE;
-            let cause =
-                format!("Milvus was started, or its keys were changed; {changed} of {} are written", changes.len());
+            let cause = format!(
+                "Milvus was started, or its keys were changed; keys written so far: {changed} of {}",
+                changes.len()
+            );
             return Err(
                 Error::new(ErrorKind::SourceUnusable, cause).advise("stop Milvus, then run the same command again")
             );
@@ -82,7 +87,7 @@ pub(super) async fn apply(config: &Config, stopped_at: Revision, changes: &[KeyC
 
 /// The refusal to change keys of a running Milvus.
 pub(super) fn milvus_runs() -> Error {
-    Error::new(ErrorKind::Request, "Milvus is running, and would neither notice nor keep a change of its metadata").advise(
+    Error::new(ErrorKind::Request, "Milvus is running, so it would not detect or keep a change to its metadata").advise(
         "stop all processes of Milvus, wait until their sessions have expired (common.session.ttl), then run the same \
          command again",
     )

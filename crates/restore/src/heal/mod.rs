@@ -91,7 +91,10 @@ pub async fn prepare(
     check_collection(&request, &checked)?;
     if request.read_data {
         let Some(archived) = &archived else {
-            return Err(Error::new(ErrorKind::NoArchive, "--read-data needs an archive, which has the files' hashes"));
+            return Err(Error::new(
+                ErrorKind::NoArchive,
+                "--read-data needs an archive to compare the files' hashes with",
+            ));
         };
         damaged = files::add_changed(&checked, &checked.milvus, archived, &request, reporter).await?;
     }
@@ -101,13 +104,16 @@ pub async fn prepare(
     }
     damaged.retain(|collection| request.includes(&collection.name));
 
-    reporter.step("looking for copies");
+    reporter.step("searching the archive for copies");
     let finder = CopyFinder { source: &source, archived: archived.as_ref(), checked: &checked };
     let copies = finder.find(&damaged, &request).await?;
     let mut plan = HealPlan::of(&checked, &damaged, &copies, &request);
     plan.moves = moves::plan(&checked, find_nesting(config, &checked).as_ref(), &request)?;
     if request.read_data && !plan.moves.is_empty() {
-        plan.unchecked.push("the content of files that move is not read; run the same command again".into());
+        plan.unchecked.push(
+            "the content of the files to be moved is not read in this run; run the same command again afterwards"
+                .into(),
+        );
     }
     plan.check_request(&request)?;
     let changes = keys::plan_changes(&checked, &plan.losses, UnixMillis::now().unsigned())?;

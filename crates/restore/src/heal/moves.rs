@@ -45,7 +45,7 @@ pub(super) fn plan(checked: &Checked, nesting: Option<&Nesting>, request: &HealR
         let cause = "Milvus's folder has several subfolders for the rows of Milvus 3.0.0 and 3.0.1, and it is not known \
                      which of them Milvus reads. Nothing was changed";
         return Err(Error::new(ErrorKind::Config, cause)
-            .advise("set milvus.settings to Milvus's present configuration; then try again"));
+            .advise("set milvus.settings to Milvus's current configuration, then try again"));
     }
     if !moves.is_empty() && nesting.and_then(Nesting::describe_doubt).is_some() {
         let cause = "Milvus 3.0.0 and 3.0.1 read their rows in a subfolder that repeats localStorage.path, and that \

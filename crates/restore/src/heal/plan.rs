@@ -121,7 +121,7 @@ impl HealPlan {
         let mut lines: Vec<String> = self.doubt_about_settings.iter().map(|doubt| format!("{doubt}.")).collect();
         for moves in self.moves.chunk_by(|one, next| one.collection == next.collection) {
             let (PlannedMove { collection, from, to }, files) = (&moves[0], plural(moves.len() as u64, "file"));
-            lines.push(format!("{collection}: move {files} to where Milvus looks, such as {from} to {to}."));
+            lines.push(format!("{collection}: move {files} to where Milvus reads them, for example {from} to {to}."));
         }
         for copies in self.copies.chunk_by(|one, next| one.collection == next.collection) {
             let (files, bytes) = (copies.len() as u64, copies.iter().map(|copy| copy.bytes).sum::<u64>());
@@ -134,8 +134,8 @@ impl HealPlan {
         }
         if self.copies.iter().any(|copy| copy.lists_files) {
             lines.push(
-                "Then copy the missing files that the restored manifests and snapshots list. They are not counted \
-                 above, and only then is it known whether the archive has them all."
+                "Then copy the missing files that the restored manifests and snapshots list. Those files are not \
+                 counted above. Whether the archive has all of them is known only at that step."
                     .into(),
             );
         }
@@ -143,7 +143,10 @@ impl HealPlan {
 
         if !self.keys.is_empty() {
             let running = if self.milvus_running { " Milvus is running, and must be stopped first." } else { "" };
-            lines.push(format!("Save and change {} of Milvus.{running}", plural(self.keys.len() as u64, "key")));
+            lines.push(format!(
+                "Save and then change {} in Milvus's metadata.{running}",
+                plural(self.keys.len() as u64, "key")
+            ));
         }
         lines.extend(self.unchecked.iter().map(|why| format!("The check is incomplete: {why}.")));
         if lines.is_empty() {
@@ -158,12 +161,12 @@ impl HealPlan {
             if !self.losses.iter().any(|loss| loss.remedy == Remedy::GiveUpSegment && loss.segment == Some(*id)) {
                 let has_copies = self.copies.iter().any(|copy| copy.segment == Some(*id));
                 let why = match self.losses.iter().find(|loss| loss.segment == Some(*id)).and_then(PlannedLoss::flag) {
-                    Some(flag) => format!("all its rows can be read, and {flag} loses none"),
-                    None if has_copies => "the archive has its damaged files".into(),
+                    Some(flag) => format!("all its rows can be read, and {flag} loses no rows"),
+                    None if has_copies => "the archive has copies of its damaged files".into(),
                     None if !self.moves.is_empty() => "none of its files is lost".into(),
-                    None => "no damage of it was found".into(),
+                    None => "no damage was found in it".into(),
                 };
-                return Err(Error::new(ErrorKind::Request, format!("segment {id} is not given up: {why}"))
+                return Err(Error::new(ErrorKind::Request, format!("refusing to drop segment {id}: {why}"))
                     .advise(format!("run the command without --give-up-segment {id}")));
             }
         }
@@ -193,7 +196,7 @@ impl HealPlan {
     fn add_doubts(&mut self, collection: &DamagedCollection, segment: &DamagedSegment, copies: &FoundCopies) {
         for file in segment.files.iter().filter(|file| is_in_doubt(file, copies)) {
             self.unchecked.push(format!(
-                "{} of {} differs from the archive's copy, and nothing shows which of them is right",
+                "{} of {} differs from the archive's copy, and it is not known which version is correct",
                 file.path, collection.name
             ));
         }
@@ -278,14 +281,15 @@ impl PlannedLoss {
             Remedy::RebuildIndex => format!("Milvus rebuilds the index of {segment}; no row is lost"),
             Remedy::ForgetStatistics => format!("{segment} keeps only its merged statistics; no row is lost"),
             Remedy::GiveUpSegment if self.deletes > 0 => {
-                format!("{segment} is given up; the rows of its {} reappear", count(self.deletes, "delete"))
+                format!("{segment} is dropped; the rows removed by its {} reappear", count(self.deletes, "delete"))
             }
             Remedy::GiveUpSegment => {
-                let unflushed = if self.growing { " and those that it has not flushed" } else { "" };
-                format!("{segment} is given up, with its {}{unflushed}", count(self.rows, "row"))
+                let unflushed = if self.growing { " and its unflushed rows" } else { "" };
+                format!("{segment} is dropped, with its {}{unflushed}", count(self.rows, "row"))
             }
             Remedy::None => advise_on_snapshots(self.files.iter()).unwrap_or_else(|| {
-                "No remedy is known: create what it belongs to again in Milvus, or restore an earlier point in time"
+                "No repair is known: in Milvus, recreate the item that the file belongs to, or restore an earlier \
+                 point in time"
                     .into()
             }),
         }

@@ -107,10 +107,13 @@ impl PreparedUndo {
 impl UndoPlan {
     /// The plan in sentences.
     pub fn lines(&self) -> Vec<String> {
-        let mut lines = vec![format!("Put back the saved values of {}.", plural(self.keys.len() as u64, "key"))];
+        let mut lines = vec![format!("Restore the saved values of {}.", plural(self.keys.len() as u64, "key"))];
         lines.extend(self.unchanged.iter().map(|key| format!("{key} has its saved value already.")));
         lines.extend(self.superseded.iter().map(|key| {
-            format!("{key} cannot be put back: Milvus has changed or deleted it since, or this is another store.")
+            format!(
+                "{key} cannot be restored: Milvus has since changed or deleted the key, or this is a different \
+                 metadata store."
+            )
         }));
         if self.milvus_running && !self.keys.is_empty() {
             lines.push("Milvus is running, and must be stopped first.".into());
@@ -135,7 +138,7 @@ pub(super) fn save(config: &Config, path: Option<&Path>, changes: &[KeyChange]) 
     };
     write().map_err(|cause| {
         Error::local("save the keys in", &path, format!("{cause}; no key was changed"))
-            .advise("name a new file with --undo-file")
+            .advise("pass a new file to --undo-file")
     })?;
     Ok(path)
 }
@@ -144,12 +147,12 @@ fn read(path: &Path) -> Result<Vec<KeyChange>> {
     let invalid = |why: String| {
         Error::new(ErrorKind::Request, why)
             .context(format!("cannot use {}", path.display()))
-            .advise(advice!("pass the file that `{}` has named", command!("heal")))
+            .advise(advice!("pass the undo file whose path `{}` printed", command!("heal")))
     };
     let bytes = std::fs::read(path).map_err(|cause| invalid(cause.to_string()))?;
     let file: UndoFile = serde_json::from_slice(&bytes).map_err(|_| invalid("it is not an undo file".into()))?;
     if file.eyrie_heal != UNDO_FORMAT {
-        return Err(invalid("a newer version of eyrie has written it".into()));
+        return Err(invalid("it was written by a newer version of eyrie".into()));
     }
     if file.sha256 != hash(&file.keys) {
         return Err(invalid("it is damaged".into()));

@@ -6,7 +6,7 @@ use eyrie_milvus::history::{Deployments, MilvusEvent};
 use eyrie_milvus::{Layout, LossImpact, ObjectRoot, References, find_root};
 use eyrie_paged::PagedMap;
 use eyrie_repository::archive::archive_reader::KeySpace;
-use eyrie_text::{byte_size, printable};
+use eyrie_text::{byte_size, plural, printable};
 use serde::Serialize;
 
 use crate::limits::DIFFERENT_KEYS_SHOWN;
@@ -135,7 +135,7 @@ impl fmt::Display for Differences {
         if added + removed > 0 {
             let size = |count: u64, bytes: u64| match bytes {
                 0 if count > 0 => "size not known".to_owned(),
-                _ => format!("{} of logs", byte_size(bytes)),
+                _ => format!("{} of binlogs", byte_size(bytes)),
             };
             let added_size = size(added, added_bytes);
             let removed_size = size(removed, removed_bytes);
@@ -145,8 +145,8 @@ impl fmt::Display for Differences {
             [("added", &self.keys.added), ("changed", &self.keys.changed), ("removed", &self.keys.removed)]
         {
             keys.iter().take(DIFFERENT_KEYS_SHOWN).try_for_each(|key| writeln!(f, "  key {how}: {key}"))?;
-            if keys.len() > DIFFERENT_KEYS_SHOWN {
-                writeln!(f, "  {} more keys {how}; -w json lists all", keys.len() - DIFFERENT_KEYS_SHOWN)?;
+            if let more @ 1.. = keys.len().saturating_sub(DIFFERENT_KEYS_SHOWN) {
+                writeln!(f, "  {} {how}; -w json lists all keys", plural(more as u64, "more key"))?;
             }
         }
         Ok(())

@@ -109,7 +109,7 @@ impl Bounds {
             && std::mem::discriminant(&since) == std::mem::discriminant(&until)
             && since > until
         {
-            return Err(Error::new(ErrorKind::Request, "--since is later than --until").advise("swap them"));
+            return Err(Error::new(ErrorKind::Request, "--since is later than --until").advise("swap the two values"));
         }
         Ok(Self { since, until })
     }

@@ -97,8 +97,8 @@ impl LocalView {
 fn describe_other_subfolder(nesting: &Nesting, known: &str) -> Option<String> {
     (nesting.subfolder() != known).then(|| {
         format!(
-            "Milvus's rows are in the subfolder {}, but by its localStorage.path it reads them in {}: rename that \
-             subfolder, or correct milvus.settings",
+            "Milvus's rows are in the subfolder {}, but according to localStorage.path, Milvus reads them in {}: \
+             rename the first subfolder, or correct milvus.settings",
             printable(nesting.subfolder()),
             printable(known)
         )
@@ -116,8 +116,8 @@ fn describe_unknown_layout(
         let is_downgraded = instances.iter().any(|one| one.is_running() && is_nesting(&one.layout));
         return is_downgraded.then(|| {
             format!(
-                "Milvus 3.0.0 or 3.0.1 runs on a folder whose files a later release has moved: start that \
-                     release again, or delete {} and run {heal}",
+                "Milvus 3.0.0 or 3.0.1 is running on a folder whose files were moved by a later release: start the \
+                 later release again, or delete {} and run {heal}",
                 folder.join(MIGRATION_LOCK).display(),
                 heal = command!("heal")
             )
@@ -126,8 +126,8 @@ fn describe_unknown_layout(
 
     let nested = subfolders.iter().find(|one| !one.is_empty() && folder.join(one).join(INSERT_LOGS).is_dir())?;
     Some(format!(
-        "rows are in the subfolder {}, where Milvus 3.0.0 and 3.0.1 keep them, and it is not known whether this Milvus \
-         reads them there: load a collection, and if that fails, move the content of the subfolder up to {}",
+        "rows are in the subfolder {}, where Milvus 3.0.0 and 3.0.1 keep them. It is not known whether this Milvus \
+         reads them there. Load a collection; if that fails, move the content of the subfolder up to {}",
         printable(nested),
         folder.display()
     ))

@@ -89,7 +89,7 @@ pub(super) fn read_snapshot(path: &Path) -> Result<KeySpace> {
     let invalid = |fault: eyrie_disk::Error| {
         Error::new(ErrorKind::LocalFile, fault.what)
             .context(format!("cannot read {}", path.display()))
-            .advise("pass a file that `etcdctl snapshot save` has written")
+            .advise("pass a file written by `etcdctl snapshot save`")
     };
     let len = std::fs::metadata(path).map_err(|cause| Error::local("read", path, cause))?.len();
     let file = SnapshotFile::open_for_restore(path, len.is_multiple_of(SNAPSHOT_BLOCK_LEN)).map_err(invalid)?;

@@ -78,7 +78,7 @@ pub async fn check_snapshot(file: &Path, milvus: &MilvusBucket) -> Result<Bucket
 /// Opens the source and Milvus's bucket.
 pub(crate) async fn connect(config: &Config) -> Result<(Source, MilvusBucket)> {
     let Some(section) = &config.milvus else {
-        return Err(Error::new(ErrorKind::Config, "Milvus's bucket is not known")
+        return Err(Error::new(ErrorKind::Config, "Milvus's bucket is not configured")
             .advise("add the section `milvus` to the configuration, or pass --bucket ADDRESS"));
     };
     let milvus = MilvusBucket::open(section)?;

@@ -126,7 +126,7 @@ impl BucketReport {
     pub fn describe_misplaced(&self) -> Option<String> {
         let first = self.misplaced.first()?;
         Some(format!(
-            "this release of Milvus does not look where another one has put {}, such as {}",
+            "another release of Milvus has put {} where this release does not read, such as {}",
             plural(self.misplaced.len() as u64, "missing file"),
             eyrie_text::printable(&first.found_at)
         ))
@@ -137,14 +137,14 @@ impl BucketReport {
         if self.verdict == BucketVerdict::Intact {
             let unknown = match self.sizes_unknown {
                 0 => String::new(),
-                count => format!("; the right size of {count} is not known"),
+                count => format!("; the expected size of {} is not known", plural(count, "file")),
             };
             let files = plural(self.files_checked, "file");
             let elsewhere = match self.files_elsewhere {
                 0 => String::new(),
                 count => format!("; not checked: {} in Milvus's working directory", plural(count, "index file")),
             };
-            return vec![format!("{} has all that Milvus needs: {files}{unknown}{elsewhere}", self.bucket)];
+            return vec![format!("{} has every file that Milvus needs: {files}{unknown}{elsewhere}", self.bucket)];
         }
         let damaged = self.damaged.iter().map(ToString::to_string);
         let unchecked = self.unchecked.iter().map(|why| format!("the check of the bucket is incomplete: {why}"));
@@ -160,5 +160,5 @@ impl BucketReport {
 /// Says that the settings select no instance.
 pub(super) fn no_milvus(milvus: &MilvusBucket) -> String {
     let at = milvus.root.as_ref().map(|root| format!(" at {}", eyrie_text::printable(root))).unwrap_or_default();
-    format!("the store has no metadata of a Milvus{at}")
+    format!("the metadata store contains no Milvus metadata{at}")
 }

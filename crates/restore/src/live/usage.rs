@@ -47,7 +47,9 @@ pub async fn usage(config: &Config, reporter: &Reporter) -> Result<UsageReport> 
     let keys = SourceKeys::read(&source).await?;
     let instances = MetadataReader::new(&milvus).read(keys.iter()).await?;
     if instances.is_empty() {
-        return Err(Error::new(ErrorKind::Request, no_milvus(&milvus)).advise("check the endpoints, and --milvus-root"));
+        return Err(
+            Error::new(ErrorKind::Request, no_milvus(&milvus)).advise("check the etcd endpoints and --milvus-root")
+        );
     }
 
     reporter.step("listing the bucket");

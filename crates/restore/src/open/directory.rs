@@ -131,7 +131,7 @@ impl OpenedDirectory {
         let refused = |why: &str| Error::new(ErrorKind::Request, format!("{} {why}", path.display()));
         let lock = atomic::create_dir(path).and_then(|()| File::open(path)).map_err(failed)?;
         lock.try_lock().map_err(|error| match error {
-            TryLockError::WouldBlock => refused("is open in another process").advise("stop that one first"),
+            TryLockError::WouldBlock => refused("is open in another process").advise("stop that process first"),
             TryLockError::Error(cause) => failed(cause),
         })?;
         let directory = Self { path: std::path::absolute(path).map_err(failed)?, _lock: lock, _temporary: None };

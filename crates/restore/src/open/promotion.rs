@@ -37,7 +37,7 @@ impl Opened {
         let is_new = self.state.promoted_to.as_ref() != Some(&address);
         if let Some(other) = self.state.promoted_to.as_ref().filter(|_| is_new && self.bucket.has_exports()) {
             let cause = format!("{} is being promoted to {other}", self.path().display());
-            return Err(Error::new(ErrorKind::Request, cause).advise("give that address to --promote"));
+            return Err(Error::new(ErrorKind::Request, cause).advise("pass that address to --promote"));
         }
         let listed = to.list("").take(if is_new { 1 } else { usize::MAX }).map_ok(|one| (one.key, one.stat.len));
         let present: PagedMap<String, u64> = match listed.try_collect().await {
@@ -46,14 +46,18 @@ impl Opened {
             listed => listed?,
         };
         if let Some(example) = present.keys().next().filter(|_| is_new) {
-            let cause = format!("{address} is not empty: it has {example}");
-            return Err(Error::new(ErrorKind::Request, cause).advise("give an empty bucket to --promote"));
+            let cause = format!("{address} is not empty: it contains {example}");
+            return Err(Error::new(ErrorKind::Request, cause).advise("pass an empty bucket to --promote"));
         }
         if let Some(foreign) = present.keys().find(|key| !self.bucket.has_had(key)) {
-            let cause =
-                format!("{address} has {foreign}, which was not copied from here: it is probably in use already");
+            let cause = format!(
+                "{address} contains {foreign}, which was not copied from here: the bucket is probably already in use"
+            );
             let store = self.store();
-            let next = format!("use it with `eyrie serve --data-dir {}`; or remove foreign objects", store.display());
+            let next = format!(
+                "use the bucket with `eyrie serve --data-dir {}`, or remove the objects that were not copied from here",
+                store.display()
+            );
             return Err(Error::new(ErrorKind::Request, cause).advise(next));
         }
         self.state.promoted_to = Some(address);

@@ -52,10 +52,10 @@ impl Drops {
         let moment = if self.has_row_log && is_last { "before-drop".to_owned() } else { before.to_string() };
         eprintln!("\nTo undo the last {change} in the running Milvus:\n  {}", self.write_command(last, event, &moment));
         if event.action == Action::Truncated {
-            eprintln!("The present collection, with the rows written since, is kept under another name.");
+            eprintln!("The current collection, with the rows written since the truncate, is kept under another name.");
         }
         if !self.has_row_log {
-            eprintln!("The archive has no row log, so rows that Milvus had not flushed do not come back.");
+            eprintln!("The archive has no row log, so rows that Milvus had not flushed are not restored.");
         }
 
         let earlier: Vec<String> =

@@ -61,7 +61,7 @@ impl Highlights {
         page.extend(self.unusual.iter().map(|line| format!("  {line}")));
         page.extend(deletes.map(|WriteRun { before_ms, collection, rows, .. }| {
             let (time, rows, collection) = (local_time(before_ms), plural(rows, "row"), printable(collection));
-            format!("  {time}  the largest run of deletes follows: {rows} in `{collection}`\n")
+            format!("  {time}  the largest series of deletes starts after this time: {rows} in `{collection}`\n")
         }));
         page + "\nAll events:\n" + &self.into_lines()
     }

@@ -36,7 +36,7 @@ Common tasks:
   Watch what happens:         eyrie backup history --config eyrie.yaml --since latest --follow
   Keys with their values:     eyrie backup history --config eyrie.yaml --prefix /registry/
 
-Times are those at which the backup received a change. With milvus.queue, inserts and deletes have their own times.")]
+Each time is when the backup received the change. With milvus.queue, inserts and deletes show when they were written.")]
 pub(super) struct History {
     #[command(flatten)]
     settings: Settings,
@@ -55,7 +55,7 @@ pub(super) struct History {
     /// Only these kinds (collection, index, rows, user, gap, ...), actions (dropped, ...), or both (index.dropped)
     #[arg(long, value_name = "KIND,...", value_delimiter = ',')]
     kind: Vec<KindFilter>,
-    /// Leave out inserts, deletes and flushes of fewer rows
+    /// Hide inserts, deletes and flushes of fewer than N rows
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
     min_rows: u64,
     /// Show the values of this etcd key instead
@@ -64,7 +64,7 @@ pub(super) struct History {
     /// Show the changes of all etcd keys with this prefix instead
     #[arg(long, value_name = "PREFIX", group = "subject")]
     prefix: Option<OsString>,
-    /// Go on with new changes as they are archived, until Ctrl-C
+    /// Keep printing new changes as they are archived, until Ctrl-C
     #[arg(long, short, conflicts_with = "until")]
     follow: bool,
     /// File with a private key, if the archive is encrypted; may be repeated
@@ -133,7 +133,7 @@ impl History {
         if query.keys.is_none() && !history.has_milvus() && !catalog.current().source.objects {
             if printer.count == 0 && self.collection.is_none() {
                 eprintln!(
-                    "The archive has no Milvus. These are the changes of all keys; --prefix and --key select some."
+                    "The archive has no Milvus. Showing the changes of all keys; use --prefix or --key to filter them."
                 );
                 query.keys = Some(KeySelection::Prefix(Vec::new().into()));
                 history = history::History::new(archive.clone(), query, catalog)?;
@@ -195,12 +195,13 @@ impl History {
         command.extend(min_rows.map(|rows| format!(" --min-rows {rows}")));
 
         let scope = if may_include_others {
-            "That may include other deletes and overwrites of this period"
+            "This may also undo other deletes and overwrites of the same period"
         } else {
-            "Smaller requests around that run stay"
+            "Smaller requests around that series are not undone"
         };
         eprintln!(
-            "\nTo undo the largest run of {} ({} in `{}`), and keep later writes:\n  {command}\n{scope}. It shows its plan first.",
+            "\nTo undo the largest series of {} ({} in `{}`), and keep later writes:\n  {command}\n{scope}. The \
+             command shows its plan first.",
             if run.is_upsert { "upserts" } else { "deletes" },
             plural(rows, "row"),
             eyrie_text::printable(&name),
@@ -208,8 +209,8 @@ impl History {
         if doubtful_rows > 0 {
             let [from, to] = [UnixMillis(run.before_ms.0 + 1), run.until_ms].map(write_time);
             eprintln!(
-                "Milvus splits requests, so up to {} more may belong to that run. For all requests of these seconds, the period \
-                 is {from} to {to}, without --min-rows.",
+                "Milvus splits requests, so up to {} more may belong to that series. To undo all requests of these \
+                 seconds, pass --from {from} --to {to}, without --min-rows.",
                 plural(doubtful_rows, "row")
             );
         }
@@ -238,16 +239,19 @@ impl History {
             printer.runs.as_ref().and_then(WriteRuns::largest_delete)
         {
             eprintln!(
-                "\nTo start a Milvus on the state before the largest run of deletes in `{}`:\n  {} --at {} \
+                "\nTo start a Milvus on the state before the largest series of deletes in `{}`:\n  {} --at {} \
                  --timeline {timeline} --listen-etcd 127.0.0.1:0 --listen-s3 127.0.0.1:0",
                 eyrie_text::printable(collection),
                 command!("open").on(&self.settings.flags(&self.identity)),
                 localize_times(&before_ms.to_string()),
             );
-            eprintln!("That state also lacks the other writes of the same second, even those just before the deletes.");
+            eprintln!(
+                "The other writes of the same second are also missing from that state, even those just before the \
+                 deletes."
+            );
             if self.min_rows > 0 {
                 eprintln!(
-                    "The run may have begun earlier, with smaller deletes: look at that time without --min-rows."
+                    "The series may have started earlier, with smaller deletes: check that time without --min-rows."
                 );
             }
         }

@@ -3,7 +3,7 @@
 use std::os::unix::ffi::OsStrExt;
 
 use eyrie_restore::open::{Access, Addresses, CheckedObjects, Opened};
-use eyrie_text::{byte_size, printable, shell_word};
+use eyrie_text::{byte_size, plural, printable, shell_word};
 use serde_json::{Value, json};
 
 use super::Open;
@@ -23,47 +23,58 @@ pub(super) fn opened(flags: &Open, opened: &Opened, at: &Addresses, access: &Acc
     let mut text = format!("Revision {revision} of timeline {timeline} ({time}) is open.\n\n  etcd      {etcd}\n");
     if let Some(root_path) = &state.root_path {
         text += &format!("  S3        {s3}, bucket {}, root path `{root_path}`\n", access.bucket);
-        text += &format!("  keys      {} and {}\n", access.access_key, secret_key.unwrap_or("your secret key"));
+        text += &format!(
+            "  keys      access key {}, secret key {}\n",
+            access.access_key,
+            secret_key.unwrap_or("as you provided it")
+        );
         let size = bytes.map_or("not checked yet".into(), byte_size);
         text += &format!("  objects   {objects} ({size}), read from the archive on demand\n");
     }
     if let Some(until_ms) = state.rows_until_ms {
         text +=
-            &format!("  rows      up to {}; Milvus replays those that it had not flushed\n", until_ms.to_readable());
+            &format!("  rows      up to {}; Milvus replays the rows that it had not flushed\n", until_ms.to_readable());
     }
     let start = if state.lacks_objects {
-        format!("{LACKS_OBJECTS}\nFor the others, run Milvus")
+        format!("{LACKS_OBJECTS}\nTo use the other collections, start Milvus")
     } else {
         "Start Milvus".into()
     };
     text += &match (state.milvus.first(), &state.root_path) {
         (None, _) => String::new(),
         (Some(_), None) => {
-            "\nThe archive has no objects, so no Milvus can run on it. Never give a Milvus this store and \
-                            the live bucket:\nit would delete newer objects.\n"
+            "\nThe archive has no objects, so no Milvus can run on it. Never start a Milvus with this store and the \
+             live bucket:\nMilvus would delete newer objects.\n"
                 .into()
         }
         (Some(milvus), Some(_)) => format!(
-            "\n{start} {} with these settings; beside another Milvus, also set PROXY_PORT and METRICS_PORT:\n\n  \
-             (set -a; . {}; milvus run standalone)\n\nThe same as a file for Milvus: {}\n",
+            "\n{start} {} with this command. If another Milvus runs on this host, also set PROXY_PORT and \
+             METRICS_PORT:\n\n  (set -a; . {}; milvus run standalone)\n\nThe same settings as a Milvus configuration \
+             file: {}\n",
             milvus.version,
             file(opened, "milvus.env"),
             file(opened, "user.yaml")
         ),
     };
     if let Some(milvus) = state.milvus.first().filter(|milvus| matches!(&*milvus.queue, "kafka" | "pulsar")) {
-        text += &format!("Set the address of an empty {} there first, never that of the source.\n", milvus.queue);
+        text += &format!(
+            "First set the address of an empty {} in these settings. Never use the source's message queue.\n",
+            milvus.queue
+        );
     }
     if let [first, _, ..] = &state.milvus[..] {
-        text += &format!("They are for the Milvus at `{}`; --milvus-root selects another.\n", printable(&first.root));
+        text += &format!(
+            "These settings are for the Milvus at `{}`; --milvus-root selects another instance.\n",
+            printable(&first.root)
+        );
     }
     if bytes.is_none() {
-        text += "\nWhether the archive has all objects is being checked; the result follows here.";
+        text += "\nChecking whether the archive has all objects; the result will be printed here.";
     }
     text += "\nThe archive and the source are not changed. ";
     text += match flags.keep {
-        Some(_) => "Ctrl-C stops; the same command continues.",
-        None => "Ctrl-C stops and discards all writes; --keep DIR keeps them.",
+        Some(_) => "Press Ctrl-C to stop; run the same command to continue later.",
+        None => "Ctrl-C stops and discards all writes; start with --keep DIR to keep them.",
     };
     let event = json!({
         "event": "opened", "revision": revision, "timeline": timeline, "at_ms": state.at_ms, "etcd": etcd, "s3": s3,
@@ -82,7 +93,11 @@ pub(super) fn checked(flags: &Open, checked: &CheckedObjects) {
             "\n{LACKS_OBJECTS}\n  {}\n  Next: use only the other collections, or open another point in time",
             warnings.join("\n  ")
         ),
-        false => format!("\nChecked: the archive's index has all {objects} objects ({}).", byte_size(*bytes)),
+        false => format!(
+            "\nChecked: the archive's object index lists every object: {} ({}).",
+            plural(*objects, "object"),
+            byte_size(*bytes)
+        ),
     };
     let event = json!({
         "event": "checked", "objects": objects, "bytes": bytes, "lacks_objects": lacks_objects, "warnings": warnings,
@@ -109,19 +124,20 @@ pub(super) fn closed(flags: &Open, opened: &Opened, left: Option<(u64, u64)>) {
             file(opened, "store")
         ),
         Some((0, _)) => format!(
-            "Stopped. {bucket} has all objects and changes.\nNext:\n  1. eyrie serve --data-dir {}\n  2. start Milvus on \
-             that store and that bucket, with minio.rootPath `{}` and the message queue that it used here\n  3. set both \
-             in eyrie.yaml, and start the backup",
+            "Stopped. {bucket} has all objects and changes.\nNext:\n  1. eyrie serve --data-dir {}\n  2. start \
+             Milvus on that store and that bucket, with minio.rootPath `{}` and the message queue that it used \
+             here\n  3. set the store and the bucket in eyrie.yaml, and start the backup",
             file(opened, "store"),
             opened.state().root_path.as_deref().unwrap_or_default()
         ),
         Some((objects, bytes)) => format!(
-            "Stopped. {bucket} still lacks {objects} objects ({}), so do not use it yet. All writes are kept in \
+            "Stopped. {bucket} is still missing {} ({}), so do not use it yet. All writes are kept in \
              {directory}.\n  Next: run the same command again to continue.",
+            plural(objects, "object"),
             byte_size(bytes)
         ),
         None if flags.keep.is_some() => {
-            format!("Stopped. All writes are kept in {directory}; the same command continues.")
+            format!("Stopped. All writes are kept in {directory}; run the same command to continue.")
         }
         None => "Stopped. All writes were discarded.".into(),
     };

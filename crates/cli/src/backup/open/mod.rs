@@ -25,7 +25,7 @@ const SECRET_KEY: &str = "EYRIE_SECRET_KEY";
 #[derive(clap::Args)]
 #[command(after_help = "\
 Common tasks (docs/time-travel.md):
-  Look at the past:           eyrie backup open --config eyrie.yaml --at 10:42:06
+  Inspect an earlier state:   eyrie backup open --config eyrie.yaml --at 10:42:06
   Beside a running etcd:      … --listen-etcd 127.0.0.1:12379 --listen-s3 127.0.0.1:19000
   Continue it later:          … --keep DIR
   Make it the new system:     … --keep DIR --promote s3://new-bucket
@@ -39,13 +39,13 @@ pub(super) struct Open {
     /// Keep the store and all written objects in this directory, or continue with it [default: a temporary one]
     #[arg(long, value_name = "DIR")]
     keep: Option<PathBuf>,
-    /// Copy all objects and changes into this empty bucket meanwhile, until the archive is no longer needed
+    /// While serving, copy all objects and changes into this empty bucket, until the archive is no longer needed
     #[arg(long, value_name = "ADDRESS", requires = "keep")]
     promote: Option<String>,
-    /// Storage settings of that bucket (YAML) [default: those in section milvus]
+    /// Storage settings for --promote (YAML) [default: the settings in the section milvus]
     #[arg(long, value_name = "FILE", requires = "keep")]
     promote_config: Option<PathBuf>,
-    /// Address of the store; port 0 chooses a free one
+    /// Address of the etcd endpoint; port 0 chooses a free one
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:2379")]
     listen_etcd: SocketAddr,
     /// Address of the S3 endpoint; port 0 chooses a free one
@@ -57,7 +57,7 @@ pub(super) struct Open {
     /// Access key ID of the S3 endpoint
     #[arg(long, value_name = "ID", default_value = "eyrie")]
     access_key: String,
-    /// File with its secret access key [default: the variable EYRIE_SECRET_KEY, or a random one]
+    /// File with the secret access key [default: the variable EYRIE_SECRET_KEY, or a random one]
     #[arg(long, value_name = "FILE")]
     secret_key_file: Option<PathBuf>,
     /// Certificate of the S3 endpoint, for TLS
@@ -66,10 +66,10 @@ pub(super) struct Open {
     /// Private key of that certificate
     #[arg(long, value_name = "FILE", requires = "cert_file")]
     key_file: Option<PathBuf>,
-    /// Answer requests from pages of other web sites, and for other host names than localhost
+    /// Accept requests from pages of other web sites, and for host names other than localhost
     #[arg(long)]
     allow_other_sites: bool,
-    /// Disk space for objects that were read from the archive; 0 keeps none
+    /// Disk space for caching objects that were read from the archive; 0 disables the cache
     #[arg(long, value_name = "SIZE", default_value = "2G", value_parser = crate::arguments::size)]
     cache_size: u64,
     /// Prepare Milvus's keys for an empty message queue of the source's type, instead of rocksmq
@@ -170,8 +170,9 @@ impl Open {
         }
         let rows = state.rows_until_ms.map(|until| format!(", with the rows of {until}")).unwrap_or_default();
         let cause =
-            format!("the directory of --keep has revision {} of timeline {}{rows}", state.revision, state.timeline);
-        Err(invalid(cause).advise("leave out --at and --timeline to continue with it, or choose a new directory"))
+            format!("the --keep directory contains revision {} of timeline {}{rows}", state.revision, state.timeline);
+        Err(invalid(cause)
+            .advise("remove --at and --timeline to continue with that directory, or choose a new directory"))
     }
 
     /// Refuses to write into the archive or the source's bucket.
@@ -183,7 +184,7 @@ impl Open {
             .find(|(_, url)| url.absolute().overlaps(&written.absolute()))
         {
             Some((name, url)) => {
-                Err(invalid(format!("{written} and {name} {url} overlap")).advise("choose another place"))
+                Err(invalid(format!("{written} and {name} {url} overlap")).advise("choose another location"))
             }
             None => Ok(()),
         }

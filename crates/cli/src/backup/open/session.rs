@@ -99,7 +99,8 @@ async fn check_objects(flags: &Open, opened: &Opened, request: OpenRequest, repo
         Ok(Some(checked)) => messages::checked(flags, &checked),
         Ok(None) => {}
         Err(error) => reporter.warn(format!(
-            "it is not known whether the archive has all objects; they are served, and checked at the next start: {error}"
+            "it is not known whether the archive has all objects; objects are still served, and the check is \
+             repeated at the next start: {error}"
         )),
     }
 }
@@ -125,25 +126,25 @@ async fn listen(flags: &Open) -> Result<(TcpListener, SocketAddr, Listener)> {
     let bound = TcpListener::bind(flags.listen_etcd).and_then(|socket| Ok((socket.local_addr()?, socket)));
     let (etcd, reserved) = bound.map_err(|cause| {
         invalid(format!("cannot listen on {}: {cause}", flags.listen_etcd))
-            .advise("add --listen-etcd 127.0.0.1:0 --listen-s3 127.0.0.1:0 to use free ports")
+            .advise("pass --listen-etcd 127.0.0.1:0 --listen-s3 127.0.0.1:0 to use free ports")
     })?;
     let tls = flags.cert_file.as_deref().zip(flags.key_file.as_deref());
     let listener = Listener::bind(flags.listen_s3, tls).await.map_err(|cause| match tls {
         Some(_) => invalid(cause.to_string()).advise("check --listen-s3, --cert-file and --key-file"),
-        None => invalid(cause.to_string()).advise("add --listen-s3 127.0.0.1:0 to use a free port"),
+        None => invalid(cause.to_string()).advise("pass --listen-s3 127.0.0.1:0 to use a free port"),
     })?;
     Ok((reserved, etcd, listener.allow_other_sites(flags.allow_other_sites)))
 }
 
 fn warn_about_address(etcd: SocketAddr, config: &Config, reporter: &Reporter) {
     if !etcd.ip().is_loopback() {
-        reporter.warn(format!("the store on {etcd} has no TLS, and asks for a password only if the source did"));
+        reporter.warn(format!("the store on {etcd} has no TLS, and requires authentication only if the source did"));
     }
     let names = [reachable(etcd).to_string(), format!("localhost:{}", etcd.port())];
     if config.source.endpoints.iter().any(|endpoint| names.iter().any(|name| endpoint.ends_with(name))) {
         reporter.warn(format!(
-            "{etcd} is the address of the source. Its Milvus and its backup must stay stopped, or they will use this \
-             store; --listen-etcd sets another address"
+            "{etcd} is the address of the source. Keep the source's Milvus and its backup stopped, or they will use \
+             this store. To use another address, pass --listen-etcd"
         ));
     }
 }
@@ -159,7 +160,7 @@ fn start_store(opened: &Opened, address: SocketAddr, sites: Sites) -> Result<Ser
 async fn finish(flags: &Open, opened: &Opened, promotion: Option<Promotion>, reporter: &Reporter) -> Result<()> {
     let left = promotion.as_ref().map(Promotion::only_in_archive);
     if let (Some(promotion), Some((0, _))) = (promotion, left) {
-        let context = "the new bucket lacks changes that are only in the directory of --keep, so do not use it yet";
+        let context = "do not use the new bucket yet: it is missing changes that are only in the --keep directory";
         promotion.copy_pending(reporter).await.map_err(|error| error.context(context))?;
     }
     messages::closed(flags, opened, left);

@@ -183,7 +183,7 @@ impl<'a> BinlogReader<'a> {
 fn describe_fault(segment: &SegmentBackup, fault: Fault) -> Error {
     let id = segment.segment_id;
     obstacle(match fault {
-        Fault::MissingField(field) => format!("segment {id} lacks the field {field}"),
+        Fault::MissingField(field) => format!("the field {field} is missing from segment {id}"),
         Fault::UnknownKeyType | Fault::UnmatchedTimes => format!("the keys and times of segment {id} do not match"),
     })
 }

@@ -96,7 +96,7 @@ async fn connect(config: &Config, catalog: &Catalog) -> Result<Milvus> {
     let section = config.milvus.as_ref().filter(|section| section.address.is_some());
     let section = section.ok_or_else(|| obstacle("`milvus.address` is not set"))?;
     if catalog.current().rows.is_empty() {
-        return Err(obstacle("the archive has no row log, which `milvus.queue` turns on"));
+        return Err(obstacle("the archive has no row log (set `milvus.queue` to enable it)"));
     }
 
     // `is_backup_running` looks for another process, but the agent is itself the backup.

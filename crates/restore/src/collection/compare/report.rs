@@ -151,8 +151,8 @@ pub fn describe_unresolved(ids: &BTreeSet<i64>) -> Option<String> {
     let others = if ids.len() > 1 { format!(" and {} more", ids.len() - 1) } else { String::new() };
     Some(format!(
         "an earlier drill found that the archive differs from the running Milvus in the collection with ID \
-             {}{others}, and this drill has not compared that again. Run `{drill}` while the backup runs and the \
-             collection is loaded",
+         {}{others}, and this drill has not compared that collection again. Run `{drill}` while the backup is \
+         running and the collection is loaded",
         ids.first()?,
         drill = command!("drill")
     ))
@@ -211,7 +211,7 @@ impl fmt::Display for ComparedRows {
         let sample = list_counts([
             (judgement.only_in_archive, "only in the archive"),
             (judgement.only_in_milvus, "only in Milvus"),
-            (judgement.different_rows, "with other values"),
+            (judgement.different_rows, "with different values"),
             (judgement.equal_rows, "equal"),
             (judgement.equal_deletes, "absent from both"),
             (judgement.undecided_keys, "not compared"),
@@ -229,9 +229,9 @@ fn list_counts<const N: usize>(counts: [(u64, &str); N]) -> String {
 fn advise_on_difference() -> String {
     format!(
         "A restore would not return the rows that Milvus serves. Nothing was changed. Flush the collection in \
-         Milvus, so that the backup gets its rows from Milvus's files, and run `{drill}` a minute later. If they \
-         still differ, do not release the collection or restart Milvus before you have saved its rows with a query, \
-         and run `eyrie doctor`",
+         Milvus, so that the backup gets its rows from Milvus's files, and run `{drill}` a minute later. If the \
+         archive still differs, do not release the collection or restart Milvus until you have saved the rows with a \
+         query. Also run `eyrie doctor`",
         drill = command!("drill")
     )
 }

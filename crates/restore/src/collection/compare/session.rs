@@ -134,15 +134,15 @@ pub(super) fn conclude(
     } else if !judgement.differs() && judgement.is_counted {
         "all of its rows were written during the queries, or may have expired"
     } else if !judgement.differs() {
-        "`agent.drill-compare-bytes` allows neither a count nor a sample of its rows"
+        "`agent.drill-compare-bytes` is too small to count or sample its rows"
     } else if circumstances.has_changed {
         "its schema, its partitions, its load state or an import changed during the comparison"
     } else if is_unexplained {
         return ComparisonOutcome::Different(ComparedRows { judgement, partitions });
     } else if judgement.has_more_in_archive() {
-        "the archive has rows that Milvus does not serve, which may be those of a recent import"
+        "the archive has rows that Milvus does not serve; they may come from a recent import"
     } else {
-        "Milvus serves more rows than the archive has, which may be expired ones"
+        "Milvus serves more rows than the archive has; the extra rows may have expired"
     };
     ComparisonOutcome::NotCompared { reason: reason.into() }
 }
@@ -152,7 +152,7 @@ pub(super) async fn ask<T>(call: impl Future<Output = eyrie_milvus_backup::Resul
     match tokio::time::timeout(COMPARISON_CALL_LIMIT, call).await {
         Ok(Ok(response)) => Ok(response),
         Ok(Err(error)) if error.kind == eyrie_milvus_backup::ErrorKind::Denied => {
-            Err(obstacle(format!("{}; `milvus.user` must name a user who may query", error.line())))
+            Err(obstacle(format!("{}; set `milvus.user` to a user with permission to query", error.line())))
         }
         Ok(Err(error)) => Err(obstacle(error.line())),
         Err(_) => Err(obstacle(format!("Milvus has not responded within {} s", COMPARISON_CALL_LIMIT.as_secs()))),
@@ -177,7 +177,7 @@ async fn check_comparable(target: &QueryTarget<'_>, backup: &CollectionBackup) -
         return Err(obstacle("each of its rows has its own time to live"));
     }
     if ask(collection_id(target.milvus, &target.name)).await?.0 != backup.collection_id {
-        return Err(obstacle("Milvus has another collection of this name"));
+        return Err(obstacle("Milvus has a different collection with this name"));
     }
     if !ask(target.is_loaded()).await? {
         return Err(obstacle("it is not loaded"));

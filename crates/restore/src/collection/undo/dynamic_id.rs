@@ -28,9 +28,9 @@ pub(super) async fn complete_schema(
     let instance = instance.filter(|instance| instance.stored.collections().any(|(known, _)| known == collection.id));
     let stored = instance.map(|instance| instance.describe(collection.id, &Wanted::default())).transpose()?;
     let id = stored.and_then(|stored| find_id(&stored.archived.backup, max_field_id)).ok_or_else(|| {
-        let cause = format!("the archive does not have the present fields of {} yet", collection.name);
+        let cause = format!("the archive does not have the current fields of {} yet", collection.name);
         Error::new(ErrorKind::Request, cause).advise(advice!(
-            "see with `{}` that the backup of this Milvus runs, then run the same command again",
+            "run `{}` to confirm that the backup of this Milvus is running, then run the same command again",
             command!("check")
         ))
     })?;

@@ -180,10 +180,11 @@ impl Writer<'_> {
         if (now.id, &now.schema.fields) != (collection.id, &collection.schema.fields) {
             return Err(Error::new(
                 ErrorKind::Unverified,
-                format!("{} was replaced, or has other fields now", now.name),
+                format!("{} was replaced, or its fields have changed", now.name),
             )
             .advise(
-                "wait until that change is complete, and see that --collection names the collection with the mistake",
+                "wait until that change is complete, and check that --collection is the collection in which the \
+                 mistake happened",
             ));
         }
         ledger.rules.partitions = now.partitions.keys().copied().collect();
@@ -306,9 +307,9 @@ impl Writer<'_> {
             return Ok(());
         }
         let name = &collection.name;
-        let cause = format!("another collection has got the name {name}, and may have received the last request");
+        let cause = format!("another collection now has the name {name}, and may have received the last request");
         Err(Error::new(ErrorKind::Unverified, cause).advise(advice!(
-            "look for that write with `{}`, and undo it; give the first collection its name back",
+            "find that write with `{}`, and undo it. Rename the original collection to its old name",
             command!("history --collection {} --kind rows", name)
         )))
     }
@@ -363,7 +364,7 @@ impl Writer<'_> {
 
     fn record_copies(&mut self, batch: &Batch, new_keys: Vec<PrimaryKey>) -> Result<()> {
         if new_keys.len() != batch.steps.len() {
-            return Err(Error::new(ErrorKind::Unverified, "Milvus has not returned a key for each row")
+            return Err(Error::new(ErrorKind::Unverified, "Milvus did not return a primary key for each row")
                 .advise("see Milvus's log"));
         }
         let copies = &mut self.session.ledger.copies;
@@ -444,7 +445,7 @@ impl Writer<'_> {
                     self.session.log.mark.until_ms
                 );
                 return Err(Error::new(ErrorKind::Unverified, cause).advise(advice!(
-                    "see that the backup of this very Milvus runs, and that `{}` finds it current",
+                    "check that the backup of this Milvus is running, and that `{}` reports it as up to date",
                     command!("check")
                 )));
             }
@@ -477,7 +478,7 @@ impl Writer<'_> {
         let keys: BTreeSet<KeyIndex> = self.group_keys().into_values().flatten().collect();
         let example = keys.first().map(|index| eyrie_text::printable(self.session.ledger.keys[*index].to_string()));
         let cause = format!(
-            "after {UNDO_ROUNDS_MAX} rounds, the row log still has other values than wanted for {}, such as {}",
+            "after {UNDO_ROUNDS_MAX} rounds, the row log still does not show the expected values for {}, such as {}",
             plural(keys.len() as u64, "key"),
             example.unwrap_or_default()
         );
@@ -487,7 +488,8 @@ impl Writer<'_> {
 
 fn describe_local_journal(error: &Error) -> String {
     format!(
-        "the archive lacks the journal of this undo, so run further undos of this collection on this machine: {}",
+        "the journal of this undo could not be saved in the archive, so run further undos of this collection on this \
+         machine: {}",
         error.what()
     )
 }
@@ -498,7 +500,7 @@ fn fail(error: logical::Error) -> Error {
         logical::ErrorKind::Unavailable => "check that Milvus is running and healthy",
         logical::ErrorKind::RateLimited => "raise Milvus's rate limits (quotaAndLimits)",
         logical::ErrorKind::Refused if error.denies_writes() => {
-            "Milvus denies writes (quota exceeded, or denied manually): allow writes"
+            "Milvus denies writes (quota exceeded, or denied manually): allow writes again"
         }
         logical::ErrorKind::Refused => "fix the reported cause (Milvus's log has details)",
         _ => error.next_step(),
@@ -508,8 +510,8 @@ fn fail(error: logical::Error) -> Error {
 
 /// No error may claim that nothing was changed once rows may have been written.
 fn describe_interruption(error: Error, copy: Remedy) -> Error {
-    let state =
-        "The undo is not complete: only some rows may be back, and it may have overtaken writes of its last seconds";
+    let state = "The undo is not complete: some rows may not be restored yet, and the undo may have overwritten the \
+                 application's writes of the last few seconds";
     let interrupted = Error::new(ErrorKind::Unverified, format!("{}. {state}", error.what()));
     match error.kind {
         // a gap stays

@@ -50,7 +50,8 @@ impl Session {
         }
 
         let cause = format!(
-            "the model of {} has given {} other vectors than before the period. All other fields are back; `{}` takes this undo back",
+            "the embedding model of {} computed different vectors for {} than before the period. All other fields \
+             are restored. To revert this undo, run `{}`",
             self.collection.name,
             plural(changed, "row"),
             report.reversal.as_deref().unwrap_or_default()

@@ -48,7 +48,7 @@ async fn search(archive: &Archive, log: &RowLogReader, roots: &Roots, id: Collec
                 cause.get_or_insert(format!("an import into the collection was active at {}", entry.at.at_ms));
             }
             if change.value.as_ref().and_then(|value| find_backfill_target(roots, &change.key, value)) == Some(id) {
-                cause.get_or_insert(format!("a backfill has changed rows of the collection at {}", entry.at.at_ms));
+                cause.get_or_insert(format!("a backfill changed rows of the collection at {}", entry.at.at_ms));
             }
         }
         _ => {}

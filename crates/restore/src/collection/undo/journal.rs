@@ -141,8 +141,11 @@ impl Journal {
         let lock = lock.map_err(|cause| fail("create", &lock_path, cause))?;
         // some network file systems have no locks
         if matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) || self.read_running(&name)?.0 != self.content {
-            return Err(Error::new(ErrorKind::Request, "another undo of this collection is running, or has just run")
-                .advise("wait until it has ended, then run this command again"));
+            return Err(Error::new(
+                ErrorKind::Request,
+                "another undo of this collection is running, or has just finished",
+            )
+            .advise("wait until that undo has ended, then run this command again"));
         }
 
         let opened = atomic::write(&path, &self.content).and_then(|()| File::options().append(true).open(&path));
@@ -216,10 +219,13 @@ impl Journal {
         for mut content in [local, self.shared.get(name).cloned().unwrap_or_default()] {
             content.truncate(content.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1));
             let recorded = parse(&content).ok_or_else(|| {
-                let cause =
-                    format!("cannot read {}: it is damaged, or a newer release has written it", self.locate(name));
+                let cause = format!(
+                    "cannot read {}: the file is damaged, or was written by a newer release of Eyrie",
+                    self.locate(name)
+                );
                 Error::new(ErrorKind::LocalFile, cause).advise(
-                    "use that release; or delete the file, and lose the repair of writes that raced with that undo",
+                    "use the newer release, or delete the file. Without the file, application writes that the \
+                     earlier undo overwrote cannot be repaired",
                 )
             })?;
             copies.push((content, recorded));
@@ -305,7 +311,7 @@ fn parse(content: &[u8]) -> Option<Recorded> {
 
 fn fail(doing: &str, path: &Path, cause: io::Error) -> Error {
     Error::local(doing, path, cause)
-        .advise("make this directory writable, or name another in `state` or STATE_DIRECTORY")
+        .advise("make this directory writable, or set `state` or STATE_DIRECTORY to another directory")
 }
 
 #[cfg(test)]

@@ -36,8 +36,11 @@ impl KeyMap {
         let is_map = bytes.is_empty() || lines.next() == Some(HEADER);
         let pairs = lines.map(|line| line.split_once(',').and_then(|(old, new)| parse_key(old).zip(parse_key(new))));
         let pairs = pairs.collect::<Option<_>>().filter(|_| is_map).ok_or_else(|| {
-            Error::new(ErrorKind::Request, format!("{} exists, and is not a map of keys", path.display()))
-                .advise("name a new file in --new-keys")
+            Error::new(
+                ErrorKind::Request,
+                format!("{} exists, but is not a CSV file of old and new keys", path.display()),
+            )
+            .advise("pass a new file to --new-keys")
         })?;
         Ok((Self { path: path.to_owned() }, pairs))
     }
@@ -46,7 +49,7 @@ impl KeyMap {
     pub(super) fn append<'k>(&self, pairs: impl Iterator<Item = (&'k PrimaryKey, &'k PrimaryKey)>) -> Result<()> {
         let lines: String = pairs.map(|(old, new)| format!("{old},{new}\n")).collect();
         let appended = self.append_lines(&lines);
-        appended.map_err(|cause| Error::local("write", &self.path, cause).advise("name another file in --new-keys"))
+        appended.map_err(|cause| Error::local("write", &self.path, cause).advise("pass another file to --new-keys"))
     }
 
     fn append_lines(&self, lines: &str) -> io::Result<()> {

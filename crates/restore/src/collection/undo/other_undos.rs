@@ -56,8 +56,8 @@ pub(super) fn refuse_unfinished(journal: &Journal, request: &UndoRequest) -> Res
     // two interrupted undos must not wait for each other
     let (Some((undo, places)), false) = (other, journal.is_resumed()) else { return Ok(()) };
     Err(Error::new(ErrorKind::Request, "another undo of this collection is running, or was interrupted").advise(format!(
-        "finish it first: run its command again, with {}. You can take it back afterwards. If it cannot finish, delete \
-         {places}; its writes then count as the application's",
+        "finish that undo first: run its command again, with {}. You can revert it afterwards. If it cannot finish, \
+         delete {places}; its writes then count as writes of the application",
         write_flags(undo.period),
 
     )))
@@ -72,12 +72,13 @@ pub(super) fn refuse_redo(finished: &[Recorded], request: &UndoRequest) -> Resul
     let Some(undo) = finished.iter().filter(is_cut).min_by_key(|undo| undo.period) else { return Ok(()) };
 
     let cause = format!(
-        "this period has the writes of the finished undo with {}, so it could bring that mistake back",
+        "this period contains the writes of the finished undo with {}, so undoing this period could repeat the \
+         original mistake",
         write_flags(undo.period)
     );
     Err(Error::new(ErrorKind::Request, cause).advise(format!(
-        "for the same mistake, nothing is left to do. For a further one, choose a period without those writes, or \
-         add --min-rows. To take that undo back, use {} --of-undo",
+        "if you mean the same mistake, nothing is left to do. For another mistake, choose a period without those \
+         writes, or pass --min-rows. To revert the finished undo, pass {} --of-undo",
         write_flags(find_written(undo))
     )))
 }
@@ -87,7 +88,7 @@ pub(super) fn refuse_moved_rows(finished: &[Recorded], request: &UndoRequest) ->
     let period = (request.from_ms, request.to_ms);
     let refuse = |undo: &Recorded, advice: String| {
         let cause = format!(
-            "Milvus generates the keys, so the undo with {} may have given rows of this period new ones",
+            "Milvus generates the primary keys, so the undo with {} may have given new keys to rows of this period",
             write_flags(undo.period)
         );
         Err(Error::new(ErrorKind::Request, cause).advise(advice))
@@ -102,8 +103,9 @@ pub(super) fn refuse_moved_rows(finished: &[Recorded], request: &UndoRequest) ->
             return refuse(
                 undo,
                 format!(
-                    "undo each mistake by its own period; leave out that one, and its writes from {first_ms} to {last_ms}. If it \
-                     has kept the keys, set `allow_insert_auto_id` again instead"
+                    "undo each mistake with its own period. Exclude the period of the earlier undo, and its writes \
+                     from {first_ms} to {last_ms}. If the earlier undo kept the old keys, set `allow_insert_auto_id` \
+                     again instead"
                 ),
             );
         }
@@ -117,7 +119,7 @@ pub(super) fn refuse_moved_rows(finished: &[Recorded], request: &UndoRequest) ->
             std::iter::successors(Some(undo), |undo| find_reversal(undo)).take(finished.len()).collect();
         if let Some(last) = chain.last().filter(|_| chain.len().is_multiple_of(2)) {
             let command = request.renderer.write_reversal(find_written(last), true);
-            return refuse(last, format!("take that one back instead, with `{command}`"));
+            return refuse(last, format!("revert that undo instead, with `{command}`"));
         }
     }
     Ok(())

@@ -136,7 +136,10 @@ impl PreparedUndo {
         if !self.plan.has_new_keys || request.key_map.is_some() {
             return Ok(());
         }
-        let cause = format!("Milvus generates the keys of {}, and cannot give a row its old key back", collection.name);
+        let cause = format!(
+            "Milvus generates the primary keys of {}, and cannot restore a row with its old key",
+            collection.name
+        );
         let remedy = Remedy::AllowNewKeys { may_keep_keys: milvus.version() >= ACCEPTS_KEYS_SINCE };
         Err(request.renderer.complete(Error::new(ErrorKind::Request, cause).advise(remedy)))
     }
@@ -192,8 +195,8 @@ impl<'a> Start<'a> {
         let collection = rows::describe(&milvus, &name).await.map_err(|error| match error.kind {
             eyrie_milvus_backup::ErrorKind::NotFound => {
                 Error::new(ErrorKind::Request, format!("Milvus has no collection {name}")).advise(advice!(
-                    "use its present name, as DATABASE.NAME if its database is not `default`; after a drop, run \
-                         `{}`",
+                    "pass the collection's current name, as DATABASE.NAME if its database is not `default`. If the \
+                     collection was dropped, run `{}`",
                     command!("restore --collection {} --at before-drop", name)
                 ))
             }
@@ -287,12 +290,13 @@ impl<'a> Start<'a> {
     fn refuse_newer_collection(&self, keys: &KeySpace) -> Error {
         let LiveCollection { name, id, .. } = &self.collection;
         let cause = format!(
-            "the archive does not have {name} (ID {id}) at {}, before the period: it was created or restored later, or \
-             this is another Milvus",
+            "the archive does not have {name} (ID {id}) at {}, before the period: the collection was created or \
+             restored later, or this is a different Milvus",
             keys.at_ms
         );
         Error::new(ErrorKind::Request, cause).advise(advice!(
-            "choose a period after its creation, which `{}` shows; for rows of an earlier collection, use `{}`",
+            "choose a period after the collection was created; `{}` shows when that was. For rows of an earlier \
+             collection, use `{}`",
             command!("history --collection {}", name),
             command!("restore --collection {} --at TIME --as NAME", name)
         ))
@@ -389,7 +393,8 @@ impl Session {
                 if let Some(name) = ledger.layout.find_hidden_name(&ledger.rows.read(row)?) {
                     let key = eyrie_text::printable(ledger.keys[index].to_string());
                     let cause = format!(
-                        "the row {key} had a dynamic field {name}, and Milvus rejects that since a field of this name was added"
+                        "the row {key} had a dynamic field {name}, which Milvus now rejects, because a field with \
+                         this name was added to the schema"
                     );
                     return Err(Error::new(ErrorKind::NotRestorable, cause));
                 }
@@ -482,7 +487,7 @@ pub(super) fn find_ttl_ms(collection: &LiveCollection) -> Option<u64> {
 
 fn offer_other_period() -> Advice {
     advice!(
-        "correct --from and --to: a time without a date is local, and within the last 24 hours. `{}` shows when \
+        "correct --from and --to: a time without a date means local time within the last 24 hours. `{}` shows when \
          rows were written",
         command!("history --kind rows")
     )

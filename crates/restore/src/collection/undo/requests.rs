@@ -37,11 +37,13 @@ pub(super) async fn select_requests(
         return Ok(Some(requests));
     }
     if request.is_reversal {
-        let cause =
-            format!("the archive and {} have no journal of an undo with this period", journal.folder().display());
+        let cause = format!(
+            "no journal of an undo with this period was found in the archive or in {}",
+            journal.folder().display()
+        );
         return Err(Error::new(ErrorKind::Request, cause).advise(
-            "run this where that undo ran, as the same user; or, to take back all writes of the period, also the \
-             application's, use --inserts instead of --of-undo",
+            "run this command on the machine where that undo ran, as the same user. Or, to undo all writes of the \
+             period, including the application's, pass --inserts instead of --of-undo",
         ));
     }
 
@@ -56,17 +58,20 @@ pub(super) async fn select_requests(
     }
     if journal.is_resumed() {
         return Err(Error::new(ErrorKind::Request, "an undo of all requests of this period was interrupted")
-            .advise("finish it first, without --min-rows. You can take it back afterwards"));
+            .advise("finish that undo first: run it without --min-rows. You can revert it afterwards"));
     }
 
     // An undo writes large requests, also for a mistake of small ones.
     let mut sizes = read_sizes(log, (request.from_ms, request.to_ms)).await?;
     sizes.retain(|time, _| finished.iter().all(|undo| !undo.times.contains(time)));
     if let Some(largest) = sizes.values().map(|size| size.rows()).max().filter(|rows| *rows < request.min_rows) {
-        let cause =
-            format!("--min-rows leaves out every request of this period: the largest has {}", plural(largest, "row"));
+        let cause = format!(
+            "--min-rows excludes every request of this period: the largest request has {}",
+            plural(largest, "row")
+        );
         return Err(Error::new(ErrorKind::Request, cause).advise(
-            "lower it, or leave it out. Milvus splits a request by shard, and a delete by a filter also by segment",
+            "lower or remove --min-rows. Milvus splits each request by shard, and splits a delete with a filter also \
+             by segment",
         ));
     }
     Ok(Some(sizes.into_iter().filter(|(_, size)| size.rows() >= request.min_rows).map(|(time, _)| time).collect()))

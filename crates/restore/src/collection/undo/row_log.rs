@@ -125,7 +125,7 @@ impl RowLogReader {
                 let cause =
                     format!("the row log ends at {}, so later writes are not known{reason}", self.mark.until_ms);
                 let before = format!(
-                    "start the backup if it is stopped, and see that `{check}` finds it current",
+                    "start the backup if it is stopped, and check that `{check}` reports it as up to date",
                     check = command!("check")
                 );
                 return Err(Error::new(ErrorKind::Request, cause).advise(Remedy::RepeatUndo(before)));
@@ -256,7 +256,10 @@ impl RowLogReader {
             match message.body {
                 Body::Insert(rows) | Body::Delete(rows) if rows.path.collection == shard.collection => {
                     if !request.is_whole {
-                        return Err(gap(&format!("a request at {} lacks its beginning", millis_of(request.time))));
+                        return Err(gap(&format!(
+                            "the beginning of a request at {} is missing",
+                            millis_of(request.time)
+                        )));
                     }
                     visit(number, &message)?;
                 }
@@ -276,14 +279,17 @@ impl RowLogReader {
         let (timeline, revision) = self.point;
         let line = catalog.current();
         if line.id != timeline {
-            return Err(gap(&format!("the source was restored or replaced since, which began timeline {}", line.id)));
+            return Err(gap(&format!(
+                "the source has since been restored or replaced, which started timeline {}",
+                line.id
+            )));
         }
         let Some(reach) = catalog.row_reach(line, revision, Some(from_ms), to_ms) else {
             return Err(match (line.rows.logs.first(), &line.rows.stopped) {
-                (Some(log), _) => gap(&format!("it begins only at {}", log.start.began_ms)),
+                (Some(log), _) => gap(&format!("the row log starts only at {}", log.start.began_ms)),
                 (None, Some(stopped)) => gap(&stopped.cause),
                 (None, None) => {
-                    Error::new(ErrorKind::NotRestorable, "the archive has no row log, which `milvus.queue` turns on")
+                    Error::new(ErrorKind::NotRestorable, "the archive has no row log (set `milvus.queue` to enable it)")
                 }
             });
         };
@@ -295,8 +301,8 @@ impl RowLogReader {
         let causes = [
             reach.gap.as_ref().map(ToString::to_string),
             log.lost.clone(),
-            successor.map(|next| format!("it has ended, and another has begun at {}", next.start.began_ms)),
-            log.gap_after(checkpoint_ms).map(|until_ms| format!("it lacks writes before {until_ms}")),
+            successor.map(|next| format!("the row log ended, and a new row log started at {}", next.start.began_ms)),
+            log.gap_after(checkpoint_ms).map(|until_ms| format!("writes before {until_ms} are missing")),
             (!line.rows.is_enabled()).then(|| "`milvus.queue` was turned off".to_owned()),
             unread.map(|shard| format!("the channel {} was not read", shard.physical)),
         ];
@@ -310,7 +316,8 @@ impl RowLogReader {
 }
 
 pub(super) fn gap(cause: &str) -> Error {
-    let what = "the row log does not have every write between the period and now, so an undo could destroy later ones";
+    let what =
+        "the row log does not have every write between the period and now, so an undo could destroy later writes";
     Error::new(ErrorKind::NotRestorable, cause).context(what)
 }
 

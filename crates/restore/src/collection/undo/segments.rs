@@ -46,7 +46,9 @@ pub(super) async fn read_earlier_rows(
 ) -> Result<u64> {
     let fields = collection.archived.backup.schema.clone().unwrap_or_default().list_stored_fields();
     if fields.iter().any(|field| field.is_dynamic && ledger.layout.field_ids().all(|id| id != field.field_id)) {
-        return Err(invalid("the dynamic field of the collection was disabled since").advise(offer_restore_beside()));
+        return Err(
+            invalid("the dynamic field of the collection has since been disabled").advise(offer_restore_beside())
+        );
     }
 
     let index = reader.read_index().await?;
@@ -138,13 +140,15 @@ impl Search<'_> {
         let unaligned = segment.list_unaligned_groups();
         let find_group = |field: i64| segment.folder.as_ref()?.group_of(field);
         if self.ledger.layout.field_ids().filter_map(find_group).any(|group| unaligned.contains(&group)) {
-            return Err(invalid("the files of its fields end at different rows").advise(offer_restore_beside()));
+            return Err(
+                invalid("the files of the segment's fields end at different rows").advise(offer_restore_beside())
+            );
         }
 
         let aligned = segment.binlogs.iter().filter(|group| !unaligned.contains(&group.field_id));
         let counts: BTreeSet<usize> = aligned.map(|group| group.binlogs.len()).filter(|count| *count > 0).collect();
         if counts.len() > 1 {
-            return Err(invalid("its fields differ in their number of logs"));
+            return Err(invalid("the segment's fields have different numbers of binlogs"));
         }
 
         let contents = self.contents;
@@ -202,7 +206,7 @@ impl Search<'_> {
             let Some(log) = logs.iter_mut().find(|log| log.has(field)) else { continue };
             let store = TemporaryFile::create(self.scratch)?;
             for (name, rows) in log.list_long_texts(field, positions)? {
-                let unlisted = || invalid(format!("a row has its text in {name}, which the manifest omits"));
+                let unlisted = || invalid(format!("a row has its text in {name}, which the manifest does not list"));
                 let listed = folder.find_long_texts(field, &name).ok_or_else(unlisted)?;
                 let binlog = self.contents.find_binlog(&layout::long_text_file(segment, FieldId(field), listed))?;
                 let file = binlog.read(self.reader.archive).await?;
@@ -220,7 +224,7 @@ fn describe(segment: &SegmentBackup) -> String {
 /// What works where an undo cannot read the earlier rows.
 fn offer_restore_beside() -> Advice {
     advice!(
-        "restore the earlier rows beside the collection: `{}`",
+        "restore the earlier rows into a separate collection: `{}`",
         command!("restore --collection NAME --at TIME --as OTHER_NAME")
     )
 }

@@ -59,7 +59,8 @@ impl SharedJournals {
         let lock = if self.is_replica { None } else { Some(self.archive.undo_files().lock(&name, describe).await) };
         if let Some(Err(Unclaimed::Taken(error))) = lock {
             return Err(Error::new(ErrorKind::Request, error.what).advise(format!(
-                "wait until it has ended, then run this command again. If it was killed, wait a minute, or delete {FOLDER}/{name} in the archive"
+                "wait until that undo has ended, then run this command again. If it was killed, wait a minute, or \
+                 delete {FOLDER}/{name} in the archive"
             )));
         }
 
@@ -79,7 +80,7 @@ impl SharedJournals {
 
     pub(super) async fn store(&self, name: &str, content: Vec<u8>) -> Result<()> {
         if self.is_replica {
-            return Err(Error::new(ErrorKind::Request, "a replica is not changed"));
+            return Err(Error::new(ErrorKind::Request, "a replica is read-only"));
         }
         self.archive.undo_files().write(name, content).await
     }

@@ -15,19 +15,23 @@ use crate::render::write_list;
 /// What a plan says of the rows with this fate, after their number.
 pub fn describe_fate(fate: Fate, rows: u64) -> &'static str {
     let (one, several) = match fate {
-        Fate::Restore => ("gets its earlier values back", "get their earlier values back"),
-        Fate::Remove => ("is new, and is removed", "are new, and are removed"),
-        Fate::KeepNew => ("is new, and stays; --inserts removes it", "are new, and stay; --inserts removes them"),
+        Fate::Restore => ("row gets its earlier values back", "rows get their earlier values back"),
+        Fate::Remove => ("row is new, and will be removed", "rows are new, and will be removed"),
+        Fate::KeepNew => {
+            ("row is new, and stays; --inserts removes it", "rows are new, and stay; --inserts removes them")
+        }
         Fate::WrittenLater => {
-            ("was written again later, and stays as it is", "were written again later, and stay as they are")
+            ("row was written again later, and stays as it is", "rows were written again later, and stay as they are")
         }
-        Fate::DeletedLater => ("was deleted later, and stays deleted", "were deleted later, and stay deleted"),
-        Fate::PartitionDropped => {
-            ("was in a partition that was dropped since", "were in a partition that was dropped since")
-        }
-        Fate::Expired => {
-            ("would have expired by now, and stays as it is", "would have expired by now, and stay as they are")
-        }
+        Fate::DeletedLater => ("row was deleted later, and stays deleted", "rows were deleted later, and stay deleted"),
+        Fate::PartitionDropped => (
+            "row was in a partition that has since been dropped",
+            "rows were in a partition that has since been dropped",
+        ),
+        Fate::Expired => (
+            "row would have expired by now, and stays as it is",
+            "rows would have expired by now, and stay as they are",
+        ),
     };
     if rows == 1 { one } else { several }
 }
@@ -37,16 +41,17 @@ pub(super) fn explain(plan: &mut UndoPlan, session: &Session) {
     let restores = plan.to_write > 0 && plan.rows.contains_key(&Fate::Restore);
     let ledger = &session.ledger;
     if plan.has_new_keys {
-        plan.warnings
-            .push("Milvus generates the keys of this collection, so the rows can come back only under new keys".into());
+        plan.warnings.push(
+            "Milvus generates the primary keys of this collection, so the rows can be restored only with new keys"
+                .into(),
+        );
     }
     if restores && session.keys != KeySource::Client && plan.inserted > 0 {
         plan.warnings.extend(warn_of_upserts(session));
     }
     plan.warnings.extend(warn_of_hidden_rows(session));
     if let Some(ttl_ms) = find_ttl_ms(&session.collection).filter(|_| restores) {
-        plan.warnings
-            .push(format!("the collection's TTL of {} begins again for the rows that come back", duration(ttl_ms)));
+        plan.warnings.push(format!("the collection's TTL of {} starts again for the restored rows", duration(ttl_ms)));
     }
     for name in list_models(session).filter(|_| restores && ledger.layout.has_computed_fields()) {
         plan.warnings.push(format!("Milvus calls the model of the function {} again for each row", printable(name)));
@@ -57,13 +62,13 @@ pub(super) fn explain(plan: &mut UndoPlan, session: &Session) {
     }
     plan.notes.extend(describe_selection(plan, session));
     if restores && plan.deleted > 0 && ledger.has_later_deletes() {
-        let text = "the collection has later deletes. One by a filter has not reached the rows that were missing: run it \
-                    again after the undo";
+        let text = "the collection had more deletes after the period. A delete with a filter did not affect the rows \
+                    that were missing at that time: run any such delete again after the undo";
         plan.notes.push(text.into());
     }
     if ledger.histories.iter().any(|one| one.judge(&ledger.rules) == Some((Effect::Overwritten, Fate::WrittenLater))) {
-        let text = "some overwritten rows were written again. After a partial upsert, their other fields are still wrong; \
-                    --dry-run lists the keys";
+        let text = "some overwritten rows were written again later. If that write was a partial upsert, their other \
+                    fields are still wrong; --dry-run lists the keys";
         plan.notes.push(text.into());
     }
     let period = &ledger.rules.period;
@@ -73,13 +78,13 @@ pub(super) fn explain(plan: &mut UndoPlan, session: &Session) {
         .values()
         .any(|one| one.period != *period && one.contains(period.start()) && one.contains(period.end()))
     {
-        let text = "a wider period was undone before. If that was too wide, and is not taken back yet, first run the \
-                    command at the end of its report";
+        let text = "an earlier undo covered a wider period. If that period was too wide, and you have not reverted \
+                    that undo yet, first run the command at the end of its report";
         plan.notes.push(text.into());
     }
     if ledger.keys.is_empty() && !session.request.is_reversal {
-        let text = "check the period and the database above. A time without an offset is local, and a collection of \
-                    another database is DATABASE.NAME";
+        let text = "check the period and the database above. A time without an offset is local time. For a \
+                    collection in another database, pass DATABASE.NAME";
         plan.notes.push(text.into());
     }
 
@@ -89,7 +94,7 @@ pub(super) fn explain(plan: &mut UndoPlan, session: &Session) {
     } else if planned > plan.to_write {
         let how = if session.keys == KeySource::Milvus { ", or a later insert has the same values" } else { "" };
         let rows = plural(planned - plan.to_write, "row");
-        plan.notes.push(format!("nothing is left to do for {rows}: an earlier undo has done it{how}"));
+        plan.notes.push(format!("nothing is left to do for {rows}: an earlier undo has already done the work{how}"));
     }
 }
 
@@ -99,24 +104,27 @@ fn describe_selection(plan: &UndoPlan, session: &Session) -> Vec<String> {
     let mut notes = Vec::new();
     match &rules.requests {
         Some(requests) if requests.iter().any(|time| rules.earlier_undos.contains_key(time)) => {
-            notes.push("this is the period of an earlier undo; only its own writes are taken back".into());
+            notes.push("this is the period of an earlier undo; only the writes of that undo are reverted".into());
         }
         Some(_) if session.ledger.keys_left_out > 0 => notes.push(format!(
-            "smaller requests of this period stay, which delete or overwrite {}. Milvus splits a request by shard, and a \
-             delete by a filter also by segment: if the mistake had more rows than this plan, lower --min-rows",
+            "smaller requests of this period are not undone; they deleted or overwrote {}. Milvus splits each \
+             request by shard, and splits a delete with a filter also by segment. If the mistake affected more rows \
+             than this plan shows, lower --min-rows",
             plural(session.ledger.keys_left_out, "row")
         )),
         _ => {}
     }
 
     if plan.unchanged > 0 && plan.rows.is_empty() {
-        let text = "these requests are taken back without a write. If an earlier run of the same script has changed the rows, \
-                    undo its period next";
+        let text = "undoing these requests needs no write. If an earlier run of the same script changed the rows, \
+                    undo the period of that run next";
         notes.push(text.into());
     }
     if !plan.rows.is_empty() && plan.rows.keys().all(|fate| matches!(fate, Fate::WrittenLater | Fate::DeletedLater)) {
         notes.push(
-            "no row comes back. If the later writes were a mistake too, undo them first, and then this period".into(),
+            "no row will be restored. If the later writes were a mistake too, undo them first, and then undo this \
+             period"
+                .into(),
         );
     }
     notes
@@ -129,8 +137,8 @@ fn warn_of_hidden_rows(session: &Session) -> Option<String> {
     let hiding = kept.filter(|index| ledger.histories[*index].had_row(&ledger.rules)).count() as u64;
     (hiding > 0).then(|| {
         format!(
-            "for {}, the period has added a row beside an earlier one in another partition. Queries return the new row, \
-             unless you add --inserts",
+            "for {}, a row was added during the period while an earlier row existed in another partition. Queries \
+             return the new row, unless you pass --inserts",
             plural(hiding, "key")
         )
     })
@@ -147,16 +155,17 @@ fn warn_of_upserts(session: &Session) -> Vec<String> {
     let replaced = list_added(Fate::DeletedLater).count() as u64;
     let moved = list_added(Fate::DeletedLater).filter(|history| is_undone(history.newest_time())).count() as u64;
 
-    let of_kept = "an upsert into this collection deletes a key and adds a new one. If the period has upserts, their rows \
-                   stay beside the earlier ones, unless you add --inserts";
+    let of_kept = "an upsert into this collection deletes a key and adds a new key. If the period contains upserts, \
+                   both the upserted rows and the earlier rows will exist, unless you pass --inserts";
     let of_replaced = format!(
-        "the application has deleted or upserted {} that the period had added. If an upsert had added such a row, the \
-         row before it comes back nevertheless, also beside a newer one under another key. Then delete the unwanted row",
+        "the application has deleted or upserted {} added during the period. If such a row came from an upsert, the \
+         undo still restores the earlier row, even if a newer version exists under another key. In that case, delete \
+         the unwanted row",
         plural(replaced, "row")
     );
     let of_moved = format!(
-        "of those, another undo has restored {} under new keys. They are counted as deleted, but still exist: delete them \
-         by that undo's map of keys",
+        "of those rows, another undo has restored {} with new keys. They are counted as deleted, but still exist. To \
+         delete them, find their new keys in the --new-keys file of that undo",
         plural(moved, "row")
     );
     let warnings = [(kept, of_kept.to_owned()), (replaced, of_replaced), (moved, of_moved)];
@@ -191,7 +200,7 @@ impl fmt::Display for UndoPlan {
             None if self.unchanged > 0 => {
                 writeln!(
                     f,
-                    "The requests of that period name {}, and have changed nothing.",
+                    "The requests of that period refer to {}, but changed nothing.",
                     plural(self.unchanged, "key")
                 )?;
             }
@@ -208,29 +217,32 @@ impl fmt::Display for UndoReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "Undone in {}, and checked in the row log. This took {}.",
+            "Undone in {}, and verified in the row log. This took {}.",
             self.collection,
             duration(self.took_ms)
         )?;
         write_counts(f, &self.rows, |fate, rows| match (fate, rows) {
-            (Fate::Restore, 1) => "has its earlier values back",
-            (Fate::Restore, _) => "have their earlier values back",
-            (Fate::Remove, 1) => "was new, and is removed",
-            (Fate::Remove, _) => "were new, and are removed",
+            (Fate::Restore, 1) => "row has its earlier values back",
+            (Fate::Restore, _) => "rows have their earlier values back",
+            (Fate::Remove, 1) => "row was new, and has been removed",
+            (Fate::Remove, _) => "rows were new, and have been removed",
             _ => describe_fate(fate, rows),
         })?;
         if self.repaired > 0 {
             let rows = plural(self.repaired, "row");
-            writeln!(f, "The undo had overtaken the application's write to {rows}, and has repeated that write.")?;
+            writeln!(
+                f,
+                "The undo overwrote a concurrent write of the application to {rows}, and has repeated that write."
+            )?;
         }
         if let Some(path) = &self.key_map {
             writeln!(
                 f,
-                "The rows have new keys. {} maps the old ones to them.",
+                "The rows have new keys. {} maps the old keys to the new keys.",
                 printable(path.display().to_string())
             )?;
         }
-        self.reversal.iter().try_for_each(|command| writeln!(f, "To take this undo back:\n  {command}"))
+        self.reversal.iter().try_for_each(|command| writeln!(f, "To revert this undo:\n  {command}"))
     }
 }
 
