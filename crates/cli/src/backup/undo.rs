@@ -4,10 +4,11 @@ use std::io::IsTerminal;
 use std::path::PathBuf;
 
 use eyrie_basics::UnixMillis;
+use eyrie_milvus::undo::Fate;
 use eyrie_repository::archive::typed_time::{localize_times, parse_end, parse_start};
 use eyrie_repository::config::Config;
 use eyrie_repository::{Archive, Error, ErrorKind, Result};
-use eyrie_restore::collection::undo::{PreparedUndo, UndoRequest, describe_fate, prepare};
+use eyrie_restore::collection::undo::{PreparedUndo, UndoPlan, UndoRequest, describe_fate, prepare};
 use eyrie_restore::render::Operation;
 use eyrie_text::printable;
 use serde_json::json;
@@ -143,14 +144,8 @@ impl Undo {
             return progress::json(&event);
         }
 
-        for (fate, rows) in plan.rows.iter().filter(|_| self.dry_run) {
-            out(&format!("{rows} {}:\n", describe_fate(*fate, *rows)));
-            for keys in prepared.list_keys(*fate).collect::<Vec<_>>().chunks(KEYS_PER_WRITE) {
-                out(&keys.iter().map(|key| format!("  {}\n", printable(key.to_string()))).collect::<String>());
-            }
-            out("\n");
-        }
-        out(&localize_times(&plan.to_string()));
+        let fates = plan.rows.keys().filter(|_| self.dry_run);
+        write_plan(plan, fates.map(|fate| (*fate, prepared.list_keys(*fate).collect::<Vec<_>>())), out);
     }
 
     /// Prints an error in the time zone of the plan, and returns the exit code.
@@ -178,5 +173,50 @@ impl Undo {
         }
         let is_yes = read.is_ok() && ["y", "yes"].iter().any(|yes| typed.trim().eq_ignore_ascii_case(yes));
         if is_yes { Ok(()) } else { refuse("the plan was not confirmed") }
+    }
+}
+
+/// Writes the summary of a plan, and then these keys.
+fn write_plan<K: ToString>(plan: &UndoPlan, keys: impl Iterator<Item = (Fate, Vec<K>)>, mut write: impl FnMut(&str)) {
+    write(&localize_times(&plan.to_string()));
+    for (fate, keys) in keys {
+        let rows = keys.len() as u64;
+        write(&format!("\n{rows} {}:\n", describe_fate(fate, rows)));
+        for some in keys.chunks(KEYS_PER_WRITE) {
+            write(&some.iter().map(|key| format!("  {}\n", printable(key.to_string()))).collect::<String>());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_summary_of_a_plan_precedes_all_its_keys() {
+        let plan = UndoPlan {
+            collection: "default.birds".into(),
+            milvus: "milvus:19530".into(),
+            from_ms: UnixMillis(1000),
+            to_ms: UnixMillis(1999),
+            deleted: 2,
+            overwritten: 0,
+            inserted: 0,
+            rows: [(Fate::Restore, 2)].into(),
+            unchanged: 0,
+            to_write: 2,
+            is_resumed: false,
+            has_new_keys: false,
+            segments: 1,
+            segments_read: 1,
+            warnings: Vec::new(),
+            notes: Vec::new(),
+        };
+        let mut text = String::new();
+
+        write_plan(&plan, std::iter::once((Fate::Restore, vec![7, 8])), |part| text.push_str(part));
+
+        assert!(text.starts_with(&localize_times(&plan.to_string())), "{text}");
+        assert!(text.ends_with(":\n  7\n  8\n"), "{text}");
     }
 }
