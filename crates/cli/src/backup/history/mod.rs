@@ -218,10 +218,10 @@ impl History {
 
     async fn conclude(&self, archive: &Archive, reading: &Reading, printer: &Printer) {
         if printer.count == 0 {
-            eprintln!(
-                "No change matches. The history begins at the oldest full snapshot; see `{list}`.",
-                list = command!("list")
-            );
+            let catalog = &reading.catalog;
+            let fulls = catalog.fulls().into_iter().filter(|(_, full)| !catalog.is_damaged(&full.taken.stored.path));
+            let began_ms = fulls.map(|(_, full)| full.taken.taken_at_ms).min();
+            eprintln!("{}", describe_empty(&self.query(), began_ms));
             if self.collection.is_some() {
                 eprintln!("--collection takes the name that a collection had at the time, not an alias.");
             }
@@ -304,6 +304,40 @@ impl Printer {
     fn print_held(&mut self) {
         if let Some(highlights) = self.highlights.take() {
             out(&highlights.into_page(self.runs.as_ref().and_then(WriteRuns::largest_delete)));
+        }
+    }
+}
+
+/// Explains a history without entries. `began_ms` is the time of the oldest intact full snapshot.
+fn describe_empty(query: &HistoryQuery, began_ms: Option<UnixMillis>) -> String {
+    let Some(began) = began_ms.map(local_time) else {
+        return format!("There is no history: the archive has no intact full snapshot. See `{}`.", command!("list"));
+    };
+    let has_period = query.since.is_some() || query.until.is_some() || query.timeline.is_some();
+    let has_subject = query.root.is_some() || query.collection.is_some() || query.keys.is_some();
+    if has_period || has_subject || !query.kinds.is_empty() || query.min_rows > 0 {
+        return format!("No change matches. The history begins at {began}, with the oldest full snapshot.");
+    }
+    format!(
+        "The archive shows no change since {began}, the time of its oldest full snapshot.\n\
+         If you expected changes, check that the backup is running:\n  {}",
+        command!("check")
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_empty_history_says_when_it_begins_and_mentions_a_match_only_with_a_filter() {
+        let began_ms = UnixMillis(1_700_000_000_000);
+        let filter = HistoryQuery { min_rows: 5, ..HistoryQuery::default() };
+
+        for (query, is_filtered) in [(HistoryQuery::default(), false), (filter, true)] {
+            let text = describe_empty(&query, Some(began_ms));
+            assert!(text.contains(&local_time(began_ms)), "{text}");
+            assert_eq!(text.contains("matches"), is_filtered, "{text}");
         }
     }
 }
