@@ -89,6 +89,8 @@ impl HistoryEntry {
                 Some(Readable { text, .. }) => format!("{when}put {} = {text}", printable(&change.key)),
                 None => format!("{when}deleted {}", printable(&change.key)),
             },
+            // a timeline also begins when the source was lost or replaced, so only its cause may speak of a restore
+            EntryContent::Interruption { kind: "restore", detail, .. } => detail.clone(),
             EntryContent::Interruption { kind, detail, .. } => format!("{kind}: {detail}"),
         };
         Self { at, before_revision, before_ms: None, exact, text: printable(text), what }

@@ -86,6 +86,15 @@ async fn a_lost_file_among_those_read_ahead_is_reported_at_its_time() {
     assert_eq!(found, [(["gap", "found"], lost.oldest_ms, Revision(8))]);
 }
 
+#[test]
+fn a_new_timeline_is_called_a_restore_only_by_its_cause() {
+    let at = Position { timeline: LINE, revision: Revision(1), at_ms: BEGAN_MS };
+    let detail = "timeline 2 begins: the source is empty";
+    let what = EntryContent::Interruption { kind: "restore", action: "found", detail: detail.into() };
+
+    assert_eq!(HistoryEntry::new(at, None, false, what).text, detail);
+}
+
 async fn read_history(archive: &Archive, reading: &Reading) -> (History, Vec<HistoryEntry>) {
     let mut history = History::new(archive.clone(), HistoryQuery::default(), &reading.catalog).unwrap();
     let mut entries = Vec::new();

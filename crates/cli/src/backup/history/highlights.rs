@@ -56,7 +56,7 @@ impl Highlights {
 
         let mut page = "Unusual:\n".to_owned();
         if self.unusual_count > self.unusual.len() {
-            page += &format!("  {} earlier drops, gaps or restores\n", self.unusual_count - self.unusual.len());
+            page += &format!("  {} earlier drops, gaps or new timelines\n", self.unusual_count - self.unusual.len());
         }
         page.extend(self.unusual.iter().map(|line| format!("  {line}")));
         page.extend(deletes.map(|WriteRun { before_ms, collection, rows, .. }| {
