@@ -32,7 +32,8 @@ impl PreparedCollections {
 
     async fn restore_all(&self, reporter: &Reporter) -> Result<CollectionReport> {
         let warnings = Arc::new(Mutex::new(self.plan.warnings.clone()));
-        let reporter = &recording(reporter, warnings.clone());
+        let names = self.jobs.iter().map(|(job, _)| (job.temporary().name, job.target.name.clone())).collect();
+        let reporter = &recording(reporter, warnings.clone(), names);
         if let Some((job, _)) = self.jobs.first() {
             self.milvus.create_database(job).await.map_err(|error| failure(&error, "No collection was changed"))?;
         }
@@ -90,15 +91,21 @@ impl PreparedCollections {
     }
 }
 
-/// Passes all events on, and keeps the warnings.
-fn recording(reporter: &Reporter, warnings: Arc<Mutex<Findings<Warning>>>) -> Reporter {
+/// Passes all events on, and keeps the warnings. `names` is as for [`use_target_names`].
+fn recording(reporter: &Reporter, warnings: Arc<Mutex<Findings<Warning>>>, names: Vec<(String, String)>) -> Reporter {
     let reporter = reporter.clone();
-    Reporter::new(move |event: Event| {
-        if let Event::Warning(warning) = &event {
+    Reporter::new(move |mut event: Event| {
+        if let Event::Warning(warning) = &mut event {
+            *warning = use_target_names(warning, &names);
             warnings.lock().unwrap_or_else(PoisonError::into_inner).push(Warning::Reported(warning.clone()));
         }
         reporter.report(event);
     })
+}
+
+/// Replaces each temporary name by the name that its collection has after the restore.
+fn use_target_names(warning: &str, names: &[(String, String)]) -> String {
+    names.iter().fold(warning.to_owned(), |text, (temporary, target)| text.replace(temporary.as_str(), target))
 }
 
 fn describe(job: &StagedCollection, contents: &Contents, outcome: StagedOutcome) -> RestoredCollection {
@@ -145,4 +152,16 @@ fn first_failure(failures: Vec<Error>, restored: &[RestoredCollection]) -> Optio
         first.cause = format!("{}. Restored and verified: {}", first.cause, names.join(", "));
     }
     Some(first)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_warning_has_the_name_that_the_user_has_chosen() {
+        let names = [("faq_restoring_58509a80".to_owned(), "faq".to_owned())];
+
+        assert_eq!(use_target_names("the TTL of zoo.faq_restoring_58509a80", &names), "the TTL of zoo.faq");
+    }
 }
