@@ -27,7 +27,7 @@ pub(super) struct Diff {
     settings: Settings,
     #[command(flatten)]
     moment: Moment,
-    /// Point in time to compare with, or `live` for the running etcd [default: latest; live for --at latest]
+    /// Point in time to compare with, or `live` for the running store [default: latest; live for --at latest]
     #[arg(long, value_name = "MOMENT", value_parser = parse_side)]
     to: Option<Side>,
     /// Timeline of --to [default: the current timeline, or the timeline at that time]

@@ -105,11 +105,9 @@ impl Heal {
             self.output.print_text("Nothing was changed.\n");
         } else {
             prepared.run().await?;
-            let next = format!(
-                "Undone. Milvus needs the damaged files again. To see which are missing:\n  {} --dry-run",
-                self.command()
-            );
-            self.print("undone", plan, vec![next]);
+            let next = format!("  {} --dry-run", self.command());
+            let result = "Undone. Milvus needs the damaged files again. To see which are missing:";
+            self.print("undone", plan, vec![result.into(), next]);
         }
         Ok(if plan.superseded.is_empty() { DONE } else { FAILED })
     }

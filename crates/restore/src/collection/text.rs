@@ -82,10 +82,7 @@ impl fmt::Display for CollectionPlan {
             }
             match collection.load {
                 true => writeln!(f, "  loads, counts and searches the rows")?,
-                false => writeln!(
-                    f,
-                    "  counts the rows; they were not loaded at that point in time, and are not loaded now"
-                )?,
+                false => writeln!(f, "  counts the rows; they were not loaded then, so they stay unloaded")?,
             }
         }
         write_list(f, "Notes:", &self.notes)

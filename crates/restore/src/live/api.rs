@@ -74,6 +74,9 @@ impl RunningMilvus<'_> {
     async fn connect(&self) -> Result<(), String> {
         let (host, port) = self.0.host_and_port().ok_or("`milvus.address` is not set")?;
         match timeout(MILVUS_PROBE_LIMIT, TcpStream::connect(format!("{host}:{port}"))).await {
+            Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => {
+                Err(format!("{host}:{port}: connection refused"))
+            }
             Ok(connected) => connected.map(drop).map_err(|error| format!("{host}:{port}: {error}")),
             Err(_) => Err(format!("{host}:{port}: no response")),
         }

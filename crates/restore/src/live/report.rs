@@ -126,7 +126,7 @@ impl BucketReport {
     pub fn describe_misplaced(&self) -> Option<String> {
         let first = self.misplaced.first()?;
         Some(format!(
-            "another release of Milvus has put {} where this release does not read, such as {}",
+            "another release of Milvus has put {} in a location that this release does not read, such as {}",
             plural(self.misplaced.len() as u64, "missing file"),
             eyrie_text::printable(&first.found_at)
         ))

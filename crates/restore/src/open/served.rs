@@ -188,9 +188,7 @@ impl IndexedPoint {
 
 /// Only the metadata tells whether a content that was archived for other revisions is needed.
 fn undecided(key: &str) -> Error {
-    let cause = format!(
-        "{key} is archived for another point in time, and it is not known yet whether the opened point in time needs \
-         it"
-    );
+    let cause =
+        format!("{key} is archived for another point in time, and it is not known yet whether the open one needs it");
     Error::new(ErrorKind::ObjectsMissing, cause).advise("retry the request after the check of the objects has finished")
 }
