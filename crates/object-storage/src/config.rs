@@ -40,10 +40,11 @@ pub struct BucketConfig {
     /// Endpoint of the store. Defaults to `AWS_ENDPOINT_URL`, then to the cloud provider's endpoint.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<String>,
-    /// Region. Defaults to `AWS_REGION`, then to `us-east-1`.
+    /// Region. Defaults to the region in the endpoint's name, then to `AWS_REGION`, then to the one that the store names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
-    /// Whether the bucket is part of the path (`https://host/bucket`). Defaults to true if an endpoint is set.
+    /// Whether the bucket is part of the path (`https://host/bucket`). Defaults to true if an endpoint is set, except
+    /// Alibaba's and Tencent's, or if the bucket's name has a dot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path_style: Option<bool>,
     /// Access key (S3) or account name (Azure).

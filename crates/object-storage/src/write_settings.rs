@@ -19,9 +19,10 @@ const DAY_MS: i64 = 24 * 3600 * 1000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ObjectLock {
-    /// Who can end it early.
+    /// Who can end a lock early: users with `s3:BypassGovernanceRetention` in governance mode, and no user in compliance
+    /// mode.
     pub mode: LockMode,
-    /// Its length from the time of the write.
+    /// The length of a lock, from the time of the write.
     pub days: u32,
 }
 

@@ -21,7 +21,7 @@ use crate::store_error::StoreError;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields, default)]
 pub struct RetryConfig {
-    /// Number of attempts, including the first. Throttled attempts don't count: only `total_secs` limits them.
+    /// Number of attempts, including the first. Throttled attempts don't count: only `total-secs` limits them.
     pub attempts: u32,
     /// Maximum total duration of all attempts in seconds. With the default, [long copies](super::outlast_throttling)
     /// wait longer for a store that throttles.
