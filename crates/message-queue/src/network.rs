@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use eyrie_api::backoff::Backoff;
-use eyrie_object_storage::bucket::{Secret, SecretSource};
+use eyrie_object_storage::bucket::{Secret, SecretSource, plain_cause};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use rustls::ClientConfig;
@@ -219,6 +219,6 @@ async fn finish_within<T>(name: &str, limit: Duration, work: impl Future<Output 
             Some(_) => ErrorKind::Denied,
             None => ErrorKind::Unavailable,
         };
-        Error::new(kind, format!("{name}: {error}"))
+        Error::new(kind, format!("{name}: {}", plain_cause(&error)))
     })
 }

@@ -156,7 +156,12 @@ pub struct Error {
     /// Overrides the advice of `kind`.
     next: Option<&'static str>,
     pub(crate) is_frozen: bool,
+    pub(crate) original: Option<Box<OriginalCause>>,
 }
+
+/// The text of a server or a library that a plain cause has replaced.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct OriginalCause(pub(crate) String);
 
 /// An operation on a bucket or one of its objects.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -172,7 +177,7 @@ pub struct Operation {
 impl Error {
     /// Creates an error that concerns no bucket.
     pub fn new(kind: ErrorKind, cause: impl Into<String>) -> Self {
-        Self { kind, operation: None, cause: cause.into(), next: None, is_frozen: false }
+        Self { kind, operation: None, cause: cause.into(), next: None, is_frozen: false, original: None }
     }
 
     /// Sets the failed operation.
@@ -233,7 +238,19 @@ impl fmt::Display for Error {
     }
 }
 
-impl std::error::Error for Error {}
+impl std::error::Error for Error {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        self.original.as_deref().map(|original| original as _)
+    }
+}
+
+impl fmt::Display for OriginalCause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for OriginalCause {}
 
 /// Formats as `read s3://bucket/name`.
 impl fmt::Display for Operation {

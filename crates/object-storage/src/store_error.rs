@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::error::{Error, ErrorKind};
+use crate::error::{Error, ErrorKind, OriginalCause};
 
 /// Advice for an object that is frozen.
 const THAW: &str = "have the store restore the object from its archive tier (Glacier) first, then run again";
@@ -62,6 +62,7 @@ pub(crate) struct StoreError {
     pub(crate) is_frozen: bool,
     /// Overrides the advice of `kind`.
     pub(crate) advice: Option<&'static str>,
+    pub(crate) original: Option<Box<OriginalCause>>,
 }
 
 impl StoreError {
@@ -75,6 +76,7 @@ impl StoreError {
             is_throttled: false,
             is_frozen: false,
             advice: None,
+            original: None,
         }
     }
 
@@ -108,6 +110,11 @@ impl StoreError {
         Self { cause: format!("{context}: {}", self.cause), ..self }
     }
 
+    /// Replaces the cause by a plain one. The original becomes the source of the error.
+    pub(crate) fn explained_as(self, plain: String) -> Self {
+        Self { original: Some(Box::new(OriginalCause(self.cause))), cause: plain, ..self }
+    }
+
     /// Sets specific advice.
     pub(crate) fn advising(self, advice: &'static str) -> Self {
         Self { advice: Some(advice), ..self }
@@ -117,6 +124,7 @@ impl StoreError {
     pub(crate) fn at(self, bucket: &str, action: Action, key: &str) -> Error {
         let mut error = Error::new(self.kind, self.cause).of(action, bucket, key).advise(self.advice);
         error.is_frozen = self.is_frozen;
+        error.original = self.original;
         error
     }
 }

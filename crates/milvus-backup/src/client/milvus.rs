@@ -7,11 +7,12 @@ use async_recursion::async_recursion as boxed;
 use base64::Engine;
 use bytes::Bytes;
 use eyrie_api::backoff::Backoff;
-use eyrie_api::client::{Address, Config, Tls as ClientTls, TlsFiles, dial};
+use eyrie_api::client::{Address, Config, ConnectError, Tls as ClientTls, TlsFiles, dial};
 use eyrie_api::milvus as pb;
 use eyrie_api::unary::{self, Call, Unary};
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::logical::CollectionName;
+use eyrie_object_storage::bucket::plain_cause;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::Channel;
@@ -95,9 +96,15 @@ impl Milvus {
     #[boxed]
     pub async fn connect(settings: &MilvusSettings) -> Result<Milvus> {
         let place = format!("{}:{}", settings.address, settings.port);
-        let unreachable = |why: eyrie_api::client::ConnectError| {
+        let unreachable = |error: ConnectError| {
+            let why = match &error {
+                ConnectError::Unreachable { source, .. } => plain_cause(source),
+                ConnectError::TimedOut(_) => "no response in time".to_owned(),
+                other => other.to_string(),
+            };
             Error::new(ErrorKind::Unavailable, format!("cannot connect to Milvus at {place}: {why}"))
                 .advise("check milvus.address and milvus.port (v2: milvus.grpc), and that Milvus is running")
+                .caused_by(error)
         };
         let channel = dial(&address(settings), &config(settings)?).await.map_err(unreachable)?;
         let mut milvus = Milvus {

@@ -1,6 +1,7 @@
 //! HTTP clients for buckets: trusted certificates and error classification.
 
 use std::error::Error;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -72,29 +73,49 @@ pub(crate) fn broken(server: &str, error: reqwest::Error) -> StoreError {
     // The URL may be signed, which makes it a secret while the signature is valid.
     let error = error.without_url();
     let cause = format!("{server}: {}", chain(&error));
-    match is_untrusted(&error) {
+    let fault = match is_untrusted(&error) {
         true => StoreError::config(cause).advising(UNTRUSTED),
         false => StoreError::transient(cause),
-    }
+    };
+    fault.explained_as(format!("{server}: {}", plain_cause(&error)))
+}
+
+/// The error itself, and then its causes.
+fn list_causes<'e>(error: &'e (dyn Error + 'static)) -> impl Iterator<Item = &'e (dyn Error + 'static)> {
+    std::iter::successors(Some(error), |&error| {
+        // An `io::Error` returns the source of its inner error as its own, which would skip the inner error.
+        let held = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
+        held.map(|held| held as &(dyn Error + 'static)).or_else(|| error.source())
+    })
 }
 
 /// Whether the error is a rejected server certificate.
 fn is_untrusted(error: &(dyn Error + 'static)) -> bool {
-    let mut next = Some(error);
-    while let Some(error) = next {
-        if matches!(error.downcast_ref(), Some(rustls::Error::InvalidCertificate(_))) {
-            return true;
-        }
-        // An `io::Error` returns the source of its inner error as its own, which would skip the inner error.
-        let held = error.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref);
-        next = held.map(|held| held as &(dyn Error + 'static)).or_else(|| error.source());
-    }
-    false
+    list_causes(error).any(|cause| matches!(cause.downcast_ref(), Some(rustls::Error::InvalidCertificate(_))))
 }
 
-/// Formats an error with all its causes, but without the URL, which may be signed.
+/// The [`plain_cause`] of a failed request, without the URL, which may be signed.
 pub fn cause(error: reqwest::Error) -> String {
-    chain(&error.without_url())
+    plain_cause(&error.without_url())
+}
+
+/// The one cause that a user can act on, without the layers of libraries above it and the number of an OS error.
+pub fn plain_cause(error: &(dyn Error + 'static)) -> String {
+    let root = list_causes(error).last().unwrap_or(error);
+    let text = root.to_string();
+    if root.downcast_ref::<io::Error>().is_some_and(|root| root.kind() == io::ErrorKind::ConnectionRefused) {
+        return "the server is not running, or the address is wrong (connection refused)".to_owned();
+    }
+    // The resolver's errors have no kind.
+    if let Some(why) = text.strip_prefix("failed to lookup address information: ") {
+        return format!("the host name cannot be resolved ({why})");
+    }
+
+    match root.downcast_ref::<rustls::Error>() {
+        Some(rustls::Error::InvalidCertificate(_)) => format!("the server's certificate is not trusted ({text})"),
+        Some(rustls::Error::InvalidMessage(_)) => format!("the server's response is not valid TLS ({text})"),
+        _ => text.split(" (os error").next().unwrap_or_default().to_owned(),
+    }
 }
 
 /// Formats an error with all its causes.
@@ -116,6 +137,7 @@ mod tests {
     use super::*;
     use crate::ErrorKind;
     use crate::bucket::{Bucket, BucketUrl, RetryConfig, Secret, SecretSource};
+    use crate::store_error::Action;
     use crate::testing::self_signed::self_signed;
 
     #[tokio::test]
@@ -134,6 +156,20 @@ mod tests {
         assert_eq!(Bucket::open(&config).unwrap().read("a").await.unwrap(), "birds");
         let error = Bucket::open(&BucketConfig { ca_file: None, ..config }).unwrap().read("a").await.unwrap_err();
         assert!(error.kind == ErrorKind::Config && error.to_string().contains("`ca-file`"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn a_refused_connection_has_one_plain_cause_and_its_chain_as_the_source() {
+        // A socket that does not listen refuses connections, and keeps its port from other tests.
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let url = format!("http://{}", socket.local_addr().unwrap());
+        let refused = local_client().unwrap().get(url).send().await.unwrap_err();
+
+        let error = broken("minio", refused).at("s3://birds", Action::Read, "a");
+
+        assert!(error.cause.ends_with("(connection refused)") && error.cause.matches(':').count() == 1, "{error}");
+        assert!(error.source().unwrap().to_string().contains("os error"), "{error:?}");
     }
 
     #[tokio::test]

@@ -18,7 +18,7 @@ use opendal_http_transport_reqwest::ReqwestTransport;
 use tokio::sync::mpsc;
 
 use super::azure::{FROZEN, SharedKey};
-use super::http::{chain, client};
+use super::http::{chain, client, plain_cause};
 use super::remote_names::{CONTAINER, Cloud, ExactNames, NO_GENERATION, passed, passed_prefix, true_name};
 use super::remote_traffic::Counting;
 use super::s3::no_address;
@@ -361,8 +361,19 @@ fn is_behind_the_end(error: &opendal::Error) -> bool {
     error.kind() == opendal::ErrorKind::RangeNotSatisfied || says("InvalidRange") || says("end is less than start")
 }
 
-/// Classifies an error by the store's code, else by its status. Message text is not used where it may contain names.
+/// Converts an error of the library. A request that got no response gets a plain cause.
 fn fault(error: &opendal::Error) -> StoreError {
+    let fault = classify(error);
+    let is_unsent = fault.kind == ErrorKind::Unavailable && error.message() == "send http request";
+    let text = error.to_string();
+    match (std::error::Error::source(error), server_of(&text)) {
+        (Some(source), Some(server)) if is_unsent => fault.explained_as(format!("{server}: {}", plain_cause(source))),
+        _ => fault,
+    }
+}
+
+/// Classifies an error by the store's code, else by its status. Message text is not used where it may contain names.
+fn classify(error: &opendal::Error) -> StoreError {
     let ErrorMessage { code, text, lacks_credentials } = ErrorMessage::of(error);
     if lacks_credentials {
         // The credentials service may have failed temporarily.
@@ -507,7 +518,7 @@ mod tests {
         let away = opendal::Error::new(opendal::ErrorKind::Unexpected, "send http request")
             .with_context("url", "http://db.example:9000/bucket?X-Amz-Signature=secret")
             .set_source(std::io::Error::other("connection refused"));
-        assert_eq!(fault(&away).cause, "http://db.example:9000: send http request: connection refused");
+        assert_eq!(fault(&away).cause, "http://db.example:9000: connection refused");
         let nobody = opendal::Error::new(opendal::ErrorKind::Unexpected, "signing http request")
             .set_source(std::io::Error::other("failed to load signing credential"));
         assert_eq!((fault(&nobody).kind, &*fault(&nobody).cause), (ErrorKind::Denied, NO_CREDENTIALS));

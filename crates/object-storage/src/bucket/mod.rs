@@ -56,7 +56,7 @@ pub use self::retry::RetryConfig;
 pub use self::throttling::{outlast_throttling, report_throttling};
 pub use self::traffic::{CountedTraffic, Traffic};
 pub use self::write::{Created, Written};
-pub use crate::backends::http::cause;
+pub use crate::backends::http::{cause, plain_cause};
 use crate::backends::memory::Memory;
 pub use crate::config::BucketConfig;
 use crate::error::Operation;

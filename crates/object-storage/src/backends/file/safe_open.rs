@@ -11,6 +11,7 @@ use rustix::io::Errno;
 
 use super::{spelling, stat_of};
 use crate::ErrorKind;
+use crate::backends::http::plain_cause;
 use crate::key::{Key, TEMPORARY_PREFIX};
 use crate::object_store::Stat;
 use crate::owner::Owner;
@@ -308,9 +309,9 @@ pub(super) fn errno_fault(errno: Errno) -> StoreError {
         Errno::NOSPC | Errno::DQUOT => ErrorKind::Full,
         Errno::NAMETOOLONG | Errno::LOOP | Errno::NOTDIR | Errno::ISDIR | Errno::ROFS => ErrorKind::Config,
         Errno::INTR | Errno::AGAIN | Errno::MFILE | Errno::NFILE | Errno::STALE | Errno::TIMEDOUT => {
-            return StoreError::transient(errno.to_string());
+            return StoreError::transient(plain_cause(&errno));
         }
         _ => ErrorKind::Unavailable,
     };
-    StoreError::permanent(kind, errno.to_string())
+    StoreError::permanent(kind, plain_cause(&errno))
 }

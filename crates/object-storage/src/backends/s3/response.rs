@@ -71,10 +71,10 @@ impl ErrorResponse {
 
     fn cause(&self) -> String {
         match (self.code.is_empty(), self.message.is_empty()) {
-            (true, true) => format!("status {}", self.status),
-            (true, false) => format!("status {}: {}", self.status, self.message),
+            (true, true) => format!("HTTP status {}", self.status),
+            (true, false) => format!("HTTP status {}: {}", self.status, self.message),
             (false, true) => self.code.clone(),
-            (false, false) => format!("{}: {}", self.code, self.message),
+            (false, false) => format!("{} ({})", self.message.trim_end_matches('.'), self.code),
         }
     }
 
@@ -85,8 +85,21 @@ impl ErrorResponse {
         self.status == 429 || is_busy(&self.code) && !may_be_down
     }
 
-    /// Classifies the error by its code, else by its status. Message text is not used where it may contain names.
+    /// Converts the response. Common codes get a plain cause, which ends with the code, as users search for that.
     pub(super) fn fault(&self) -> StoreError {
+        let plain = match &*self.code {
+            "NoSuchBucket" => "the bucket does not exist",
+            "NoSuchKey" => "the object does not exist",
+            "InvalidAccessKeyId" => "the object store does not know this access key",
+            "SignatureDoesNotMatch" => "the secret key is probably wrong",
+            "RequestTimeTooSkewed" => "the clocks of this machine and of the object store differ too much",
+            _ => return self.classify(),
+        };
+        self.classify().explained_as(format!("{plain} ({})", self.code))
+    }
+
+    /// Classifies the error by its code, else by its status. Message text is not used where it may contain names.
+    fn classify(&self) -> StoreError {
         let cause = self.cause();
         if self.is_lock() {
             return StoreError::permanent(ErrorKind::Locked, cause);
@@ -138,15 +151,15 @@ fn is_busy(code: &str) -> bool {
 /// Returns the kind for an error code, and specific advice if the kind's is insufficient.
 fn kind_of(code: &str) -> Option<(ErrorKind, Option<&'static str>)> {
     const CLOCK: &str = "set this machine's clock (`timedatectl` shows whether it is synchronized), then run again";
+    const KEYS: &str = "check the access key and the secret key for this bucket, then run again";
     Some(match code {
         "NoSuchBucket" | "InvalidBucketName" | "AllAccessDisabled" => (ErrorKind::Config, None),
         "ExpiredToken" | "ExpiredTokenException" | "TokenRefreshRequired" | "InvalidToken" | "RequestExpired" => {
             (ErrorKind::Expired, None)
         }
         "RequestTimeTooSkewed" => (ErrorKind::Config, Some(CLOCK)),
-        "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "AuthorizationHeaderMalformed" | "AccountProblem" => {
-            (ErrorKind::Denied, None)
-        }
+        "InvalidAccessKeyId" | "SignatureDoesNotMatch" => (ErrorKind::Denied, Some(KEYS)),
+        "AuthorizationHeaderMalformed" | "AccountProblem" => (ErrorKind::Denied, None),
         "ObjectLocked" | "FileImmutable" | "ObjectLockedByRetention" => (ErrorKind::Locked, None),
         "QuotaExceeded"
         | "XMinioStorageFull"
@@ -309,6 +322,14 @@ mod tests {
         assert_says!(clock.advice.unwrap(), "set_the_clock");
         let glacier = refusal(403, "InvalidObjectState", "not valid for the object's storage class").fault();
         assert!(glacier.advice.unwrap().contains("Glacier"));
+    }
+
+    #[test]
+    fn a_wrong_key_is_named_and_other_messages_are_kept() {
+        let wrong = refusal(403, "SignatureDoesNotMatch", "The signature we calculated does not match.").fault();
+        assert!(wrong.cause.contains("secret key") && wrong.cause.ends_with("(SignatureDoesNotMatch)"), "{wrong:?}");
+        assert!(wrong.advice.is_some() && wrong.original.unwrap().0.contains("we calculated"));
+        assert_eq!(refusal(403, "AccessDenied", "No s3:PutObject.").fault().cause, "No s3:PutObject (AccessDenied)");
     }
 
     #[test]
