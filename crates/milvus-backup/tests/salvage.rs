@@ -374,6 +374,21 @@ async fn damage_is_named_and_its_inputs_step_in() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_forgotten_import_makes_the_new_collection_unusable() {
+    let mut world = world(false).await;
+    history(&world.maker).await;
+    world.fake_milvus.has_version("v2.6.20");
+    world.settings.milvus.rest = world.fake_milvus.serve_rest().await;
+    world.clients.milvus = Milvus::connect(&world.settings.milvus).await.unwrap();
+    world.fake_milvus.forget_imports_at_once();
+
+    let failure = world.restore(&world.wanted().await).await.unwrap_err();
+
+    assert_says!(failure.next_step(), "do_not_use");
+    assert_says!(failure.next_step(), "drop_it");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn what_is_wrong_is_refused_before_anything_is_made() {
     let world = world(false).await;
     history(&world.maker).await;

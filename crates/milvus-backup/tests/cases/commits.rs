@@ -92,6 +92,20 @@ async fn an_import_that_milvus_has_forgotten_is_not_repeated() {
 }
 
 #[tokio::test]
+async fn a_forgotten_import_into_an_existing_collection_is_repeated_in_a_new_one() {
+    let world = world_of_version("v3.0.0").await;
+    world.fake_milvus.add_segments("birds", &[Segment { logs: vec![rows(1..3)], deletes: Vec::new() }]).await;
+    world.created_as("one", Format::Binlog).await;
+    world.fake_milvus.add("birds", &[]).await;
+    world.fake_milvus.forget_imports_at_once();
+
+    let options = Options { skip_create_collection: true, ..Options::default() };
+    let failed = world.restore("one", &options).await.unwrap().failed;
+
+    assert!(failed[0].1.next_step().ends_with("without --skip_create_collection"), "{failed:?}");
+}
+
+#[tokio::test]
 async fn a_restore_commits_its_imports_where_milvus_does_not() {
     let world = world_of_version("v3.0.0").await;
     world.fake_milvus.add("birds", &[(4, 0)]).await;

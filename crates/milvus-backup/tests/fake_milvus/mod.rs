@@ -105,6 +105,7 @@ struct State {
     /// The imports that wait for their commit.
     uncommitted: Vec<i64>,
     withholds_import_states: bool,
+    forgets_imports_at_once: bool,
     /// Binlogs in a segment's folder that do not belong to it.
     uncounted: Vec<String>,
     /// Collection IDs by alias.

@@ -58,6 +58,11 @@ impl FakeMilvus {
         }
     }
 
+    /// Forgets each import before it reports its state.
+    pub(crate) fn forget_imports_at_once(&self) {
+        self.state.lock().unwrap().forgets_imports_at_once = true;
+    }
+
     /// Lists an import that waits for its commit.
     pub(crate) fn leave_uncommitted(&self, job: i64) {
         self.state.lock().unwrap().uncommitted.push(job);
@@ -159,6 +164,10 @@ async fn state(State(fake_milvus): State<FakeMilvus>, body: String) -> String {
     let job: i64 = body["jobId"].as_str().unwrap().parse().unwrap();
     if fake_milvus.state.lock().unwrap().withholds_import_states {
         return json!({ "code": 1, "message": "service not ready" }).to_string();
+    }
+    let forgets_at_once = fake_milvus.state.lock().unwrap().forgets_imports_at_once;
+    if forgets_at_once {
+        fake_milvus.forget_imports();
     }
     let is_uncommitted = fake_milvus.state.lock().unwrap().uncommitted.contains(&job);
     let data = match &fake_milvus.state.lock().unwrap().imports[&job] {

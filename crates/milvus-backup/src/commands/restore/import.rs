@@ -105,11 +105,11 @@ impl Run<'_> {
             "Milvus has no record of the import of {}; it is unknown whether the rows were imported",
             named(segments)
         );
-        let error = Error::new(ErrorKind::Refused, what);
-        match self.origin {
-            Origin::Folders => error,
-            _ => error.advise(advise_after_unknown_import(item, journal)),
-        }
+        Error::new(ErrorKind::Refused, what).advise(match self.origin {
+            Origin::Backup(..) => advise_after_unknown_import(item, journal),
+            // Salvage adds how to start again.
+            Origin::Folders => "do not use the new collection".to_owned(),
+        })
     }
 
     /// Advice after a failure: restores of a backup can be resumed, salvaged rows can't.
@@ -168,9 +168,14 @@ pub(super) fn named(segments: &[i64]) -> String {
     }
 }
 
-/// How to restore a collection from the beginning. A replacement would lose the rows that it had before the restore.
+/// Whether the target may have rows from before the restore, which a replacement would lose.
+fn has_own_rows(item: &Item, journal: &Journal) -> bool {
+    item.action == Action::Fill || journal.head().is_some_and(|head| head.before > 0)
+}
+
+/// How to restore a collection from the beginning.
 pub(super) fn advise_new_start(item: &Item, journal: &Journal) -> &'static str {
-    if item.action == Action::Fill || journal.head().is_some_and(|head| head.before > 0) {
+    if has_own_rows(item, journal) {
         "restore into a new collection, with -s and without --skip_create_collection"
     } else {
         "restore again with --drop_exist_collection"
@@ -179,5 +184,6 @@ pub(super) fn advise_new_start(item: &Item, journal: &Journal) -> &'static str {
 
 /// The same after an import whose outcome is unknown.
 pub(super) fn advise_after_unknown_import(item: &Item, journal: &Journal) -> String {
-    format!("{}, which restores this collection from the beginning", advise_new_start(item, journal))
+    let effect = if has_own_rows(item, journal) { "" } else { ", which restores this collection from the beginning" };
+    format!("{}{effect}", advise_new_start(item, journal))
 }
