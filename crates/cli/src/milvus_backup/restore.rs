@@ -170,7 +170,7 @@ fn finished(context: &Context, restored: &Restored, indexed: bool) {
                 let state = if why.kind == ErrorKind::Unfinished { "NOT ready" } else { "NOT restored" };
                 page += &format!("{name} {state}: {}\n", why.line());
             }
-            if !indexed && !restored.done.is_empty() {
+            if !indexed && !restored.is_export && !restored.done.is_empty() {
                 page +=
                     "Indexes were not built (use --rebuild_index); a collection without an index cannot be loaded.\n";
             }

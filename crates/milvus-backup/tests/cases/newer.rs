@@ -58,6 +58,7 @@ async fn milvus_exports_and_takes_back_what_it_exported() {
     assert_eq!(found.faults, Vec::<String>::new());
     let restored = world.restore("one", &suffix("_r")).await.unwrap();
     assert!(restored.failed.is_empty(), "{:?}", restored.failed);
+    assert!(restored.is_export);
     assert_eq!((world.fake_milvus.rows()["birds_r"], world.fake_milvus.rows()["eggs_r"]), (17, 3));
 
     // Like a backup that milvus-backup wrote, in another location.

@@ -85,6 +85,8 @@ pub struct Restored {
     pub done: Vec<(CollectionName, u64)>,
     /// Failed collections.
     pub failed: Vec<(CollectionName, Error)>,
+    /// Whether Milvus has exported the collections, so that it restores their indexes too.
+    pub is_export: bool,
 }
 
 /// State shared by all collections of a run.
@@ -224,7 +226,7 @@ pub async fn restore(
         (item.target.clone(), run.collection(item).await.and_then(|(rows, left)| left.check(rows)))
     });
     let all: Vec<_> = all.buffered(settings.concurrency.restore_collections).collect().await;
-    let mut restored = Restored::default();
+    let mut restored = Restored { is_export: items.iter().any(|one| one.as_exported.is_some()), ..Restored::default() };
     for (target, result) in all {
         match result {
             Ok(rows) => restored.done.push((target, rows)),
