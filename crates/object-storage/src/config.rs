@@ -37,10 +37,11 @@ use crate::{Result, limits};
 pub struct BucketConfig {
     /// Address of the bucket.
     pub url: BucketUrl,
-    /// Endpoint of the store. Defaults to `AWS_ENDPOINT_URL`, then to the cloud provider's endpoint.
+    /// Endpoint of the object store. Defaults to `AWS_ENDPOINT_URL`, then to the cloud provider's endpoint.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<String>,
-    /// Region. Defaults to the region in the endpoint's name, then to `AWS_REGION`, then to the one that the store names.
+    /// Region. Defaults to the region in the endpoint's name, then to `AWS_REGION`, then to the region that the object
+    /// store reports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
     /// Whether the bucket is part of the path (`https://host/bucket`). Defaults to true if an endpoint is set, except
@@ -83,7 +84,7 @@ pub struct BucketConfig {
     /// The server-side encryption of new objects (S3).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub server_side_encryption: Option<ServerSideEncryption>,
-    /// The key of `server-side-encryption: kms`; default: that of the store.
+    /// The key of `server-side-encryption: kms`; default: the object store's default key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kms_key: Option<String>,
     /// The format in which an archive is created here; default: the newest. Only for the bucket of an archive.
@@ -110,7 +111,7 @@ impl<'de> Deserialize<'de> for BucketConfig {
             type Value = BucketConfig;
 
             fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                f.write_str("an address such as s3://bucket/folder, or settings with `url: ADDRESS`")
+                f.write_str("an address such as s3://bucket/prefix, or settings with `url: ADDRESS`")
             }
 
             fn visit_str<E: serde::de::Error>(self, address: &str) -> Result<BucketConfig, E> {
@@ -206,7 +207,7 @@ impl BucketConfig {
             )));
         }
         if self.as_of.is_some() && !matches!(self.url, BucketUrl::S3 { .. }) {
-            return Err(StoreError::config("--as-of needs a bucket of S3 that keeps versions"));
+            return Err(StoreError::config("--as-of needs an S3 bucket with versioning"));
         }
         WriteSettings::of(self).check(&self.url)?;
         match &self.endpoint {

@@ -94,27 +94,27 @@ impl ErrorKind {
     pub fn next_step(self) -> &'static str {
         match self {
             Self::NotFound => "check the name, and that no other program deletes objects here",
-            Self::Conflict => "find the other writer",
+            Self::Conflict => "find the other process that writes to this location",
             Self::Denied => "grant this permission to the credentials, or use other credentials",
             Self::Expired => "renew the credentials, then run the command again",
             Self::Locked => "wait until the object lock expires, or remove the lock",
             Self::Full => "free up space or raise the quota, then run the command again",
-            Self::Unavailable => "check that the store is reachable, then run the command again",
+            Self::Unavailable => "check that the object store or the disk is reachable, then run the command again",
             Self::Damaged => "do not use this copy; get the object from another copy, or verify the archive",
             Self::Unconditional => {
-                "use a store that supports conditional writes: a folder, AWS S3, MinIO since RELEASE.2024-05-07, Ceph, \
-                 GCS or Azure"
+                "use an object store that supports conditional writes: a folder, AWS S3, MinIO since \
+                 RELEASE.2024-05-07, Ceph, GCS or Azure"
             }
             Self::Config => "correct the address, the name or the settings",
             Self::EmptySource => {
-                "check the source's address; if it is meant to be empty, add --remove-all-if-source-is-empty"
+                "check the source's address; if the source is meant to be empty, pass --remove-all-if-source-is-empty"
             }
             Self::Recipient => {
                 concat!("use a public key (age1…) printed by `", command_name!("keygen"), "` or `age-keygen`")
             }
             Self::Identity => {
                 concat!(
-                    "give a file with the private key from `",
+                    "use the file with the private key from `",
                     command_name!("init"),
                     "` or `",
                     command_name!("keygen"),
@@ -122,7 +122,7 @@ impl ErrorKind {
                 )
             }
             Self::KeyFile => "choose another file in a writable folder",
-            Self::NoMatchingKey => "give the identity file of one of its recipients",
+            Self::NoMatchingKey => "use the private key (identity file) of one of the data's recipients",
             Self::Undecodable => "do not use the decrypted data; use another copy",
             Self::Encryption => "run the command again",
         }

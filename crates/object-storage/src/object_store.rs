@@ -196,7 +196,7 @@ pub(crate) trait ObjectStore: Send + Sync + 'static {
     }
     /// Creates the bucket itself.
     async fn create_bucket(&self) -> Result<(), StoreError> {
-        Err(StoreError::config("this store has no buckets to create"))
+        Err(StoreError::config("this kind of storage has no buckets to create"))
     }
     /// Returns why the store can't hold this name, if known. A write may reveal further restrictions.
     fn cannot_hold(&self, _key: &Key) -> Option<&'static str> {

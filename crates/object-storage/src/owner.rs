@@ -152,7 +152,10 @@ fn open_target(path: &Path) -> io::Result<File> {
     let flags = if entry.is_symlink() { NO_LINK.difference(OFlags::NOFOLLOW) } else { NO_LINK };
     let target = File::from(rustix::fs::open(path, flags, Mode::empty())?);
     if entry.uid() != 0 && entry.uid() != target.metadata()?.uid() {
-        return Err(io::Error::other(format!("user {} has linked it to the files of another user", entry.uid())));
+        return Err(io::Error::other(format!(
+            "user {} has linked this path to the files of another user",
+            entry.uid()
+        )));
     }
     Ok(target)
 }

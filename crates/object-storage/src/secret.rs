@@ -131,10 +131,10 @@ impl fmt::Display for SecretSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::File(path) if looks_like_secret(&path.to_string_lossy()) && !path.exists() => f.write_str(
-                "file *** (its name looks like the secret itself: give the path of a file that contains it)",
+                "file *** (its name looks like the secret itself: use the path of a file that contains the secret)",
             ),
             Self::Env(name) if !is_variable_name(name) && std::env::var_os(name).is_none() => {
-                f.write_str("variable *** (its name looks like the secret itself: give the name of a variable)")
+                f.write_str("variable *** (its name looks like the secret itself: use the name of a variable)")
             }
             Self::File(path) => write!(f, "file {}", path.display()),
             Self::Env(name) => write!(f, "variable {name}"),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::error::{Error, ErrorKind, OriginalCause};
 
 /// Advice for an object that is frozen.
-const THAW: &str = "have the store restore the object from its archive tier (Glacier) first, then run again";
+const THAW: &str = "restore the object from its archive tier (Glacier) with the provider's tools, then run again";
 
 /// The operation that failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

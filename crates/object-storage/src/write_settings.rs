@@ -19,8 +19,8 @@ const DAY_MS: i64 = 24 * 3600 * 1000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ObjectLock {
-    /// Who can end a lock early: users with `s3:BypassGovernanceRetention` in governance mode, and no user in compliance
-    /// mode.
+    /// Who can end a lock early: users with `s3:BypassGovernanceRetention` in governance mode, and no user in
+    /// compliance mode.
     pub mode: LockMode,
     /// The length of a lock, from the time of the write.
     pub days: u32,
@@ -36,11 +36,11 @@ pub enum LockMode {
     Compliance,
 }
 
-/// Who has the keys with which the store encrypts.
+/// Who has the keys with which the object store encrypts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ServerSideEncryption {
-    /// The store (SSE-S3).
+    /// The object store (SSE-S3).
     S3,
     /// A key management service (SSE-KMS).
     Kms,
@@ -100,7 +100,7 @@ impl WriteSettings {
         match &self.storage_class {
             Some(class) if OFFLINE_CLASSES.iter().any(|offline| offline.eq_ignore_ascii_case(class)) => {
                 Err(StoreError::config(format!(
-                    "objects of `storage-class: {class}` cannot be read at once; use GLACIER_IR"
+                    "objects of `storage-class: {class}` cannot be read immediately; use GLACIER_IR"
                 )))
             }
             _ => Ok(()),

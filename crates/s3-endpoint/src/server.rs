@@ -122,7 +122,7 @@ impl S3Access for Guard {
         }
         match context.s3_path().get_bucket_name() {
             Some(name) if name != only => {
-                (self.warn)(format!("a client asked for the bucket `{name}`, but the only one is `{only}`"));
+                (self.warn)(format!("a client requested the bucket `{name}`, but the only bucket is `{only}`"));
                 Err(s3_error!(NoSuchBucket, "The only bucket is {only}."))
             }
             _ => Ok(()),

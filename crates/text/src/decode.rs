@@ -35,7 +35,11 @@ fn decoded(bytes: &[u8]) -> Result<String, Flaw> {
 fn utf16(bytes: &[u8], order: fn([u8; 2]) -> u16) -> Result<String, Flaw> {
     let (pairs, rest) = bytes.as_chunks::<2>();
     if !rest.is_empty() {
-        return Err(Flaw::new(None, "the file is in UTF-16 and ends within a character", "copy or save it again"));
+        return Err(Flaw::new(
+            None,
+            "the file is in UTF-16 and ends in the middle of a character",
+            "copy or save it again",
+        ));
     }
     let mut text = String::with_capacity(pairs.len());
     for unit in char::decode_utf16(pairs.iter().map(|pair| order(*pair))) {
@@ -142,7 +146,7 @@ mod tests {
         assert!(why(&[0; 40]).contains("power failure"));
         assert!(why(b"\x1f\x8b\x08\x00abc\xff").contains("not text"));
         assert!(why(b"name: a\0b").contains("not text"));
-        assert!(why(&[0xff, 0xfe, 97, 0, 98]).contains("ends within a character"));
+        assert!(why(&[0xff, 0xfe, 97, 0, 98]).contains("ends in the middle of a character"));
         let broken = [&[0xff, 0xfe][..], &utf16_bytes("a\nb", u16::to_le_bytes), &[0, 0xd8, 97, 0]].concat();
         assert!(why(&broken).starts_with("line 2: "));
     }

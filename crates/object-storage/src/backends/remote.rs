@@ -293,7 +293,9 @@ impl ObjectStore for Remote {
 
     async fn create_bucket(&self) -> Result<(), StoreError> {
         if !matches!(self.store, StoreId::Other { scheme: "az", .. }) {
-            return Err(StoreError::config("Google creates a bucket only for a named project"));
+            return Err(StoreError::config(
+                "Eyrie cannot create a bucket in Google Cloud Storage, because that requires a project",
+            ));
         }
         match self.once.write(CONTAINER, Bytes::new()).await {
             Err(error) if ErrorMessage::of(&error).code != "ContainerAlreadyExists" => Err(fault(&error)),

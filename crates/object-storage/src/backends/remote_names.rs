@@ -204,7 +204,7 @@ impl Cloud {
         match self {
             _ if !SharedKey::has_signed(parts) => Ok(()),
             Self::Azure(Some(key)) => key.sign(parts).map_err(invalid),
-            _ => Err(Error::new(ErrorKind::ConfigInvalid, "this name can be used only where `secret-key` is set")),
+            _ => Err(Error::new(ErrorKind::ConfigInvalid, "this object name can be used only if `secret-key` is set")),
         }
     }
 

@@ -179,7 +179,7 @@ impl Bucket {
         match self.stat(key).await? {
             Some(stat) if stat.len == len => Ok(stat),
             Some(stat) => Err(damaged(format!("the copy has {} bytes, but the source has {len}", stat.len))),
-            None => Err(damaged("the store reported success, but the copy does not exist".into())),
+            None => Err(damaged("the object store reported success, but the copy does not exist".into())),
         }
     }
 }

@@ -399,7 +399,7 @@ impl Bucket {
         }
         if name.len() == self.prefix.len() {
             // An empty marker of the prefix itself is ignored; an object with data under that name has no name here.
-            let why = "the object has the name of the folder itself, so it has no name inside the folder".to_owned();
+            let why = "the object's name is the prefix itself, so the object has no name below the prefix".to_owned();
             return stat.filter(|stat| stat.len > 0).map(|_| Listed::Unsupported { name, why });
         }
         let below = name[self.prefix.len()..].to_owned();

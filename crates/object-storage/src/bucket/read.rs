@@ -129,7 +129,7 @@ impl Resume {
             Some(bytes) if bytes.is_empty() => Err(StoreError::transient("the response contains an empty chunk")),
             Some(bytes) if bytes.len() as u64 > left => Err(StoreError::permanent(
                 ErrorKind::Damaged,
-                "the response is longer than the size reported by the store",
+                "the response is longer than the size reported by the object store",
             )),
             Some(bytes) => Ok(bytes),
         }

@@ -24,7 +24,7 @@ pub struct RetryConfig {
     /// Number of attempts, including the first. Throttled attempts don't count: only `total-secs` limits them.
     pub attempts: u32,
     /// Maximum total duration of all attempts in seconds. With the default, [long copies](super::outlast_throttling)
-    /// wait longer for a store that throttles.
+    /// wait longer for an object store that throttles.
     pub total_secs: u64,
     /// Pause before the second attempt in milliseconds.
     pub pause_first_millis: u64,

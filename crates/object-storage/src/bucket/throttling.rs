@@ -130,8 +130,8 @@ impl Throttling {
     fn warn(&self, fault: &StoreError, lasted: Duration) {
         let Some(reporter) = REPORTER.lock().clone() else { return };
         reporter.warn(format!(
-            "{} has been throttling requests for {} s ({}). They are slowed down and retried; completed work is kept. \
-             If this lasts, lower `parallel` or set `requests-per-sec` for this bucket",
+            "{} has been throttling requests for {} s ({}). Requests are slowed down and retried; completed work is \
+             kept. If this lasts, lower `parallel` or set `requests-per-sec` for this bucket",
             self.address,
             lasted.as_secs(),
             fault.cause

@@ -98,8 +98,9 @@ impl Bucket {
                 Ok(true) => return Ok(Created::Same),
                 Ok(false) => return Ok(Created::Conflict),
                 Err(error) if error.is_not_found() => {
-                    let fault =
-                        StoreError::transient("the store reports that the name exists, but the object does not exist");
+                    let fault = StoreError::transient(
+                        "the object store reports that the name exists, but the object does not exist",
+                    );
                     budget.again(fault).await.map_err(|fault| self.error(fault, Action::Create, key))?;
                 }
                 Err(error) => return Err(error),

@@ -28,8 +28,10 @@ pub(super) fn find_keys(text: &str) -> Result<Vec<Identity>> {
         }
     }
 
-    let why = if text.contains("age1") { "no private key found, only a public key" } else { "no private key found" };
-    Err(invalid_identity(why))
+    Err(invalid_identity(match text.contains("age1") {
+        true => "This is the public key. The private key begins with AGE-SECRET-KEY-",
+        false => "no private key found",
+    }))
 }
 
 fn scan(text: &str) -> Result<Vec<Identity>, &'static str> {
@@ -39,7 +41,7 @@ fn scan(text: &str) -> Result<Vec<Identity>, &'static str> {
 
     let is_key = |rest: &&str| rest.get(..RECOGNIZED_LEN).is_some_and(|start| !start.contains(['1', 'B', 'I', 'O']));
     let parse = |rest: &str| {
-        let body = rest.get(..BODY_LEN).ok_or("the private key is cut off: a complete one has 74 characters")?;
+        let body = rest.get(..BODY_LEN).ok_or("the private key is cut off: a complete key has 74 characters")?;
         format!("{PREFIX}{body}").parse::<Identity>().map_err(|_| "the private key has a wrong or missing character")
     };
     letters.split(PREFIX_LETTERS).skip(1).filter(is_key).map(parse).collect()

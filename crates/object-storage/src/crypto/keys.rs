@@ -28,13 +28,19 @@ impl Recipient {
         let text = text.trim();
         if text.to_ascii_uppercase().starts_with("AGE-SECRET-KEY-") {
             // The text is not included, because it is a secret.
-            return Err(invalid_recipient("this is a private key, but a public key is required"));
+            return Err(invalid_recipient(
+                "this is a private key, but a public key is required. The public key begins with age1",
+            ));
         }
 
         // Any other text may be a password or a private key of another kind.
         let is_public = ["age1", "ssh-", "/", "./"].iter().any(|start| text.starts_with(start));
         let shown: String = if is_public { text.chars().take(80).collect() } else { "***".into() };
-        text.parse().map(Self).map_err(|why| invalid_recipient(format!("`{shown}` is not a valid public key ({why})")))
+        text.parse().map(Self).map_err(|_| {
+            invalid_recipient(format!(
+                "`{shown}` is not a valid public key. A public key begins with age1 and has 62 characters"
+            ))
+        })
     }
 }
 

@@ -38,7 +38,7 @@ where
     E: From<Error> + Send + 'static,
 {
     if encoding.age && keys.is_empty() {
-        let what = "this data is encrypted and no private key was given";
+        let what = "this data is encrypted, and no private key was provided";
         return Err(Error::new(ErrorKind::NoMatchingKey, what).into());
     }
     let (stored_sender, stored_blocks) = mpsc::channel(SEAL_BLOCKS_AHEAD);
@@ -158,7 +158,10 @@ fn of_age(error: &DecryptError, given: usize) -> Error {
     match error {
         DecryptError::NoMatchingKeys => Error::new(
             ErrorKind::NoMatchingKey,
-            format!("none of the {given} given keys can decrypt this data: it was encrypted for other keys"),
+            match given {
+                1 => "the private key cannot decrypt this data: the data was encrypted for other keys".to_owned(),
+                _ => format!("none of the {given} private keys can decrypt this data: it was encrypted for other keys"),
+            },
         ),
         DecryptError::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof => damaged("the header is truncated"),
         error => damaged(error),

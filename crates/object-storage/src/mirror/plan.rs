@@ -151,7 +151,7 @@ pub fn plan(source: Vec<Entry>, target: Vec<Entry>, remove: bool, even_if_empty:
     // An empty bucket may still contain folder markers.
     if remove && source.iter().all(Entry::is_folder_marker) && !target.is_empty() && !even_if_empty {
         let cause = format!(
-            "the source is empty: nothing removed. All {} objects of the target would be deleted",
+            "the source is empty: nothing removed. All objects of the target ({}) would be deleted",
             target.len()
         );
         return Err(Error::new(ErrorKind::EmptySource, cause));

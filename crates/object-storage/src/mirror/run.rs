@@ -141,8 +141,9 @@ pub async fn mirror(
                 }
             },
             _ => {
-                report
-                    .stop(format!("the newest records of the backup in {outdated} were not copied: it keeps changing"));
+                report.stop(format!(
+                    "the newest records of the backup in {outdated} were not copied, because the backup keeps changing"
+                ));
                 break;
             }
         }
@@ -245,7 +246,7 @@ impl Run<'_> {
         let mut missing = self.copy_all(&files, self.parallel, report).await;
         missing.failed.extend(plan.gaps.iter().filter(|gap| gap.side == Side::Source).map(|gap| gap.name.as_str()));
         if !missing.vanished.is_empty() && !self.has_source().await {
-            report.stop("SRC became empty or unreadable during the copy: check that it is mounted".into());
+            report.stop("SRC became empty or unreadable during the copy: check that SRC is mounted".into());
             return None;
         }
 
@@ -319,7 +320,10 @@ impl Run<'_> {
 
         report.moved_bytes += self.moved.load(Ordering::Relaxed) - before;
         if skipped > 0 {
-            report.stop(format!("{skipped} more objects were skipped because they would fail for the same reason"));
+            report.stop(format!(
+                "skipped {}, which would fail for the same reason",
+                eyrie_text::plural(skipped, "more object")
+            ));
         }
         missing
     }
@@ -377,7 +381,7 @@ impl Run<'_> {
         match found.await {
             Ok(false) => StepResult::Vanished,
             Ok(true) => {
-                error.cause.push_str("; but the store lists this object");
+                error.cause.push_str("; but the object store lists this object");
                 StepResult::Failed(failure(key, &error))
             }
             Err(error) => StepResult::Failed(failure(key, &error)),
@@ -389,7 +393,10 @@ impl Run<'_> {
             return;
         }
         if !report.is_complete() {
-            report.stop(format!("{} objects were not removed because some copies failed", plan.removals.len()));
+            report.stop(format!(
+                "{} not removed, because some copies failed",
+                eyrie_text::plural(plan.removals.len() as u64, "object")
+            ));
             return;
         }
         let steps = futures::stream::iter(&plan.removals)
@@ -412,7 +419,7 @@ impl Run<'_> {
             Err(error) if error.kind == ErrorKind::Denied => Ok(()),
             Err(error) => Err(error),
             Ok(Some(_)) => {
-                let cause = "the store confirmed the deletion, but the object still exists";
+                let cause = "the object store confirmed the deletion, but the object still exists";
                 let error = Error::new(ErrorKind::Unavailable, cause);
                 Err(error.of(Action::Delete, &self.target.to_string(), key))
             }
@@ -434,9 +441,10 @@ fn held_back(steps: &[&CopyStep], source: &str, target: &str) -> String {
     let folder = if is_archive { "catalog" } else { "meta" };
     let [from, to] = [source, target].map(|root| eyrie_text::shell_word(format!("{root}{folder}")));
     format!(
-        "{} files of {folder}/ were not copied, because they would name files that DST lacks. If those files are lost, \
-         copy the rest with the same storage settings and `eyrie mirror --checksum {from} {to}`, then verify the backup in DST",
-        steps.len()
+        "{} of {folder}/ not copied, because files that they reference are missing in DST. If the missing files are \
+         lost, copy the rest with the same storage settings and `eyrie mirror --checksum {from} {to}`, then verify the \
+         backup in DST",
+        eyrie_text::plural(steps.len() as u64, "file")
     )
 }
 

@@ -100,7 +100,9 @@ impl Survey<'_> {
 
             let (why, next) = match Record::parse(&replacement) {
                 _ if existing == replacement => continue,
-                None => ("it is damaged in SRC", "to repair it, copy that one file from DST to SRC; then run again"),
+                None => {
+                    ("the record is damaged in SRC", "to repair SRC, copy this record from DST to SRC; then run again")
+                }
                 Some(other) if other.archive != record.archive => ("SRC is another archive", NEW_LOCATION),
                 Some(_) if record.adds_data => ("a backup has been continued in DST", NEW_LOCATION),
                 Some(_) => continue,
@@ -217,8 +219,8 @@ fn source_is_behind(record: &str) -> Error {
          older copy, so nothing is removed"
     );
     Error::new(ErrorKind::EmptySource, cause).advise(Some(
-        "check SRC, and that all its disks are mounted; to delete from DST what SRC lacks anyway, add \
-         --remove-all-if-source-is-empty",
+        "check SRC, and that all its disks are mounted; to delete the objects from DST although SRC is incomplete, \
+         pass --remove-all-if-source-is-empty",
     ))
 }
 

@@ -164,8 +164,9 @@ impl Temporary {
             Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => {
                 match fs::linkat(folder, self.name.as_str(), folder, name.as_str(), AtFlags::empty()) {
                     Err(Errno::PERM | Errno::NOSYS | Errno::OPNOTSUPP) => {
-                        let cause = "this file system has neither hard links nor a rename that refuses to replace, so two \
-                                     writers could overwrite each other; use another one, or the bucket behind this mount";
+                        let cause = "two writers could overwrite each other, because this file system supports neither \
+                            hard links nor a rename without replacing; use another file system, or the bucket behind \
+                            this mount";
                         return Err(StoreError::config(cause));
                     }
                     linked => linked,

@@ -222,7 +222,7 @@ impl Client {
         let mut text = Vec::new();
         while let Some(piece) = response.chunk().await.map_err(|error| broken(&self.server(), error))? {
             if text.len() + piece.len() > RESPONSE_BYTES_MAX {
-                return Err(StoreError::permanent(ErrorKind::Damaged, "the store's response is too long"));
+                return Err(StoreError::permanent(ErrorKind::Damaged, "the object store's response is too long"));
             }
             self.0.link.count_received(piece.len());
             text.extend_from_slice(&piece);

@@ -87,7 +87,7 @@ impl EarlierState {
             return Ok(());
         }
         let cause = "this bucket has never kept versions, so it has no earlier state";
-        Err(StoreError::config(cause).advising("leave out --as-of; a replica may have what this bucket has lost"))
+        Err(StoreError::config(cause).advising("omit --as-of; a replica may have what this bucket has lost"))
     }
 
     /// The ID of the version that was current; `None` if the object did not exist.
@@ -115,7 +115,7 @@ impl EarlierState {
             call.query.extend(Some(("version-id-marker", id.as_str())).filter(|_| !id.is_empty()));
         }
         let request = || async {
-            let unreadable = |error: StoreError| error.context("the store's list of versions cannot be read");
+            let unreadable = |error: StoreError| error.context("the object store's list of versions cannot be read");
             parse_page(&self.client.text(&call).await?).map_err(unreadable)
         };
         let (versions, next) = self.attempts.run(request).await?;
@@ -210,9 +210,8 @@ impl ObjectStore for EarlierState {
 }
 
 fn refuse_change() -> StoreError {
-    let advice =
-        concat!("leave out --as-of; or first copy that state to a new archive, with `", command_name!("copy"), "`");
-    StoreError::config("an earlier state of a bucket can only be read").advising(advice)
+    let advice = concat!("omit --as-of; or first copy that state to a new archive, with `", command_name!("copy"), "`");
+    StoreError::config("an earlier state of a bucket is read-only").advising(advice)
 }
 
 /// The versions on a page, and the name and the version after which the next one begins.

@@ -27,7 +27,8 @@ use crate::store_error::StoreError;
 /// Error if no credentials are found.
 const NO_CREDENTIALS: &str = "no credentials found: neither `access-key` and `secret-key` in the configuration, nor AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the environment, nor an identity of this machine";
 
-const GIVE_CREDENTIALS: &str = "set `access-key` and `secret-key`, or those variables, then run again";
+const GIVE_CREDENTIALS: &str =
+    "set `access-key` and `secret-key`, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, then run again";
 
 /// The identity that signs the requests to a bucket.
 pub(super) struct Identity {
@@ -224,7 +225,7 @@ impl Machine {
 
 /// Converts the error of a credentials service.
 fn failed(what: &str, error: &reqsign_core::Error) -> StoreError {
-    let cause = format!("{what} gave no credentials: {}", chain(error));
+    let cause = format!("{what} returned no credentials: {}", chain(error));
     match error.kind() {
         reqsign_core::ErrorKind::Unexpected | reqsign_core::ErrorKind::RateLimited => StoreError::transient(cause),
         _ if error.is_retryable() => StoreError::transient(cause),
@@ -244,7 +245,7 @@ impl CommandExecute for Shell {
         let run = command.args(["-c", &line]).kill_on_drop(true).output();
         let output = match tokio::time::timeout(CREDENTIALS_PROCESS_LIMIT, run).await {
             Ok(output) => output.map_err(|error| reqsign_core::Error::config_invalid(error.to_string()))?,
-            Err(_) => return Err(reqsign_core::Error::config_invalid("it did not end in time")),
+            Err(_) => return Err(reqsign_core::Error::config_invalid("the program did not finish in time")),
         };
         if !output.status.success() {
             let said = String::from_utf8_lossy(&output.stderr);

@@ -238,7 +238,7 @@ pub(super) fn value(text: &str, root: &str, name: &str) -> Result<String, StoreE
         }
     });
     let value = read.and_then(|()| found.ok_or_else(|| StoreError::transient(format!("{name} is missing"))));
-    value.map_err(|error| error.context("the store's response cannot be read"))
+    value.map_err(|error| error.context("the object store's response cannot be read"))
 }
 
 /// Reads an object's metadata from the headers.
@@ -247,7 +247,7 @@ pub(super) fn stat(headers: &HeaderMap) -> Result<Stat, StoreError> {
     // In responses to range requests, the total length follows the slash.
     let whole = header("content-range").and_then(|range| range.rsplit_once('/')).map(|(_, len)| len);
     let len = whole.or_else(|| header("content-length")).and_then(|len| len.parse().ok());
-    let len = len.ok_or_else(|| StoreError::transient("the store did not report the object's size"))?;
+    let len = len.ok_or_else(|| StoreError::transient("the object store did not report the object's size"))?;
     let modified = header("last-modified").and_then(|at| time(Timestamp::parse_rfc2822(at)));
 
     let is_archived =

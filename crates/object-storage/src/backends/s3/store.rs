@@ -140,7 +140,7 @@ pub(super) async fn read_version(
 
     let (stat, server) = (stat(response.headers())?, client.server());
     if !has_range(response.status().as_u16(), response.headers(), range.within(stat.len), stat.len) {
-        return Err(StoreError::config("the store does not support range requests"));
+        return Err(StoreError::config("the object store does not support range requests"));
     }
     let bytes = response.bytes_stream().map_err(move |error| broken(&server, error));
     Ok(Some(ObjectReader { stat, bytes: bytes.try_filter(|piece| std::future::ready(!piece.is_empty())).boxed() }))
@@ -326,7 +326,7 @@ impl ObjectStore for S3 {
 }
 
 pub(super) fn repeated_page() -> StoreError {
-    StoreError::permanent(ErrorKind::Damaged, "the store's listing repeats the same page")
+    StoreError::permanent(ErrorKind::Damaged, "the object store's listing repeats the same page")
 }
 
 /// Requests one listing page. `option` is a further parameter.
@@ -347,5 +347,5 @@ async fn page(
         }
         other => other?,
     };
-    Page::read(&text).map_err(|error| error.context("the store's listing cannot be read"))
+    Page::read(&text).map_err(|error| error.context("the object store's listing cannot be read"))
 }

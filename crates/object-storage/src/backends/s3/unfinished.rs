@@ -104,5 +104,5 @@ async fn parts_page(
 }
 
 fn unreadable(error: StoreError) -> StoreError {
-    error.context("the store's list of uploads cannot be read")
+    error.context("the object store's list of uploads cannot be read")
 }

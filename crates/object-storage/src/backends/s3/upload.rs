@@ -113,7 +113,7 @@ impl Upload {
                     if self.is_there().await? {
                         return Ok(());
                     }
-                    let cause = "the store has lost the parts of this object";
+                    let cause = "the object store has lost the parts of this object";
                     Err(StoreError::permanent(ErrorKind::Unavailable, cause))
                 }
                 done => done.map(drop).map_err(StoreError::from),
@@ -178,7 +178,7 @@ async fn send(client: &Client, key: &str, id: &str, number: usize, part: Bytes) 
 
 fn entity_tag(response: &Response) -> Result<String, StoreError> {
     let mark = response.headers().get("etag").and_then(|mark| mark.to_str().ok()).map(str::to_owned);
-    mark.ok_or_else(|| StoreError::transient("the store did not confirm a part with its ETag"))
+    mark.ok_or_else(|| StoreError::transient("the object store did not confirm a part with its ETag"))
 }
 
 #[async_trait]

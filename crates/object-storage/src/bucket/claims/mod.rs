@@ -237,9 +237,9 @@ fn age(clock: Option<(SystemTime, Instant)>, modified: Option<SystemTime>, now: 
 
 fn stale() -> StoreError {
     let cause = format!(
-        "this store does not support conditional writes, and its listings do not show a new object after {} s, so two writers \
-         could overwrite each other. Nothing was written. Supported stores: a folder, AWS S3, MinIO since \
-         RELEASE.2024-05-07, Ceph, GCS, Azure",
+        "this object store does not support conditional writes, and its listings do not show a new object after {} s, \
+         so two writers could overwrite each other. Nothing was written. Supported stores: a folder, AWS S3, MinIO \
+         since RELEASE.2024-05-07, Ceph, GCS, Azure",
         LISTING_LAG_MAX.as_secs()
     );
     StoreError::permanent(ErrorKind::Unconditional, cause)
