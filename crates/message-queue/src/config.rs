@@ -206,7 +206,7 @@ impl FromStr for QueueConfig {
             _ => {
                 let forms = "rocksmq:///PATH, kafka://HOST:PORT,HOST:PORT, pulsar://HOST:PORT[/TENANT/NAMESPACE], \
                              woodpecker or woodpecker:///PATH";
-                return Err(Error::config(format!("a queue is {forms}")));
+                return Err(Error::config(format!("the queue's address must be one of {forms}")));
             }
         };
         config.check()?;

@@ -38,8 +38,10 @@ impl ErrorKind {
     pub fn next_step(self) -> &'static str {
         match self {
             Self::Config => "correct `milvus.queue` in eyrie.yaml, or the queue's address",
-            Self::Unavailable => "check `milvus.queue`, that the queue is reachable, and that its volume is mounted",
-            Self::Withheld => "start Milvus if it does not run, and flush its collections",
+            Self::Unavailable => {
+                "check the setting `milvus.queue`; check that the queue is reachable and that its volume is mounted"
+            }
+            Self::Withheld => "start Milvus if it is not running, and flush its collections",
             Self::Denied => "check the queue's credentials, or the permissions of its files",
             Self::Damaged => "check Milvus's log and the queue's storage; if Milvus runs, flush its collections",
             Self::NotEmpty => "stop Milvus and try again, or restore to another queue",
@@ -54,7 +56,9 @@ impl Error {
 
     /// An ID that is not one of the `expected` queue.
     pub(crate) fn foreign_id(id: &[u8], expected: &str) -> Self {
-        Self::config(format!("Milvus uses another kind of queue: its position {id:02x?} is not one of {expected}"))
+        Self::config(format!(
+            "Milvus uses another kind of queue: the position {id:02x?} is not a position of {expected}"
+        ))
     }
 
     pub(crate) fn config(cause: impl Into<String>) -> Self {

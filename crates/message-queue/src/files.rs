@@ -50,7 +50,10 @@ pub(crate) fn sync(folder: &Path) -> Result<()> {
 
 pub(crate) fn refuse_existing(path: &Path) -> Result<()> {
     if exists(path)? {
-        return Err(Error::not_empty(format!("the old queue cannot be moved to {}, which exists", path.display())));
+        return Err(Error::not_empty(format!(
+            "the old queue cannot be moved to {}, because that path already exists",
+            path.display()
+        )));
     }
     Ok(())
 }

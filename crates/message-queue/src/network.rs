@@ -32,7 +32,7 @@ pub struct BrokerTls {
     /// The client's certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cert_file: Option<PathBuf>,
-    /// The private key of that certificate, without a password.
+    /// The private key of the client's certificate, without a password.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_file: Option<PathBuf>,
 }
@@ -82,7 +82,7 @@ impl BrokerTls {
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&read(cert)?).collect();
         let chain = chain.map_err(|error| invalid(cert, error.to_string()))?;
         let private_key = PrivateKeyDer::from_pem_slice(&read(key)?)
-            .map_err(|_| invalid(key, "it has no private key without a password".to_owned()))?;
+            .map_err(|_| invalid(key, "the file contains no unencrypted private key".to_owned()))?;
 
         let identity = CertifiedKey::from_der(chain, private_key, config.crypto_provider());
         let identity = identity.map_err(|error| invalid(cert, error.to_string()))?;
@@ -136,7 +136,10 @@ impl Socket {
         self.fill(size_of::<u32>(), limit).await?;
         let len = self.received.get_u32() as usize;
         if len > limits::RECORD_BYTES_MAX {
-            return Err(Error::config(format!("{} speaks another protocol: check its port, and `tls`", self.name)));
+            return Err(Error::config(format!(
+                "{} uses another protocol: check the port and the setting `tls`",
+                self.name
+            )));
         }
 
         self.fill(len, limit).await?;
@@ -174,7 +177,7 @@ impl Retries {
 /// Runs the attempts at once, so that a silent broker delays nothing, and returns the first that succeeds.
 pub(crate) async fn race<T>(attempts: impl Iterator<Item = impl Future<Output = Result<T>>>) -> Result<T> {
     let mut attempts: FuturesUnordered<_> = attempts.collect();
-    let mut failure = Error::config("no broker is named");
+    let mut failure = Error::config("no broker is configured");
     let mut is_first = true;
     while let Some(outcome) = attempts.next().await {
         match outcome {

@@ -253,5 +253,5 @@ pub(crate) async fn read_after(
 }
 
 pub(crate) fn other_messages(channel: &Channel) -> Error {
-    Error::not_empty(format!("the channel {} has other messages than those to restore", channel.name))
+    Error::not_empty(format!("the channel {} contains messages that do not belong to this restore", channel.name))
 }

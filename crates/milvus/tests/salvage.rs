@@ -262,7 +262,7 @@ mod schemas {
             (|s| s.fields[0].primary_key = false, "0 fields are marked as primary_key"),
             (|s| s.fields.swap(0, 1), "has id 101, but the next id is 100"),
             (|s| drop(s.fields.pop()), "the bucket has binlogs of field 102 (JSON)"),
-            (|s| s.fields[2].id = 103, "no logs of a field 103"),
+            (|s| s.fields[2].id = 103, "no binlogs of a field 103"),
             (|s| drop(s.partitions.pop()), "partition 12 of the bucket is listed 0 times"),
             (|s| s.fields[0].partition_key = true, "num_partitions must be set"),
             (|s| s.num_partitions = Some(2), "no field is marked as partition_key"),

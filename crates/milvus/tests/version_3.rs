@@ -132,7 +132,7 @@ fn a_missing_file_costs_the_rows_or_the_deletes_and_is_named() {
 #[test]
 fn rows_that_the_manifest_lacks_or_has_in_another_format_are_faults() {
     let (_, removed) = collection(&SegmentInfo { num_of_rows: 9, ..info() }, &files());
-    assert_eq!(removed.faults, ["segment 200 has 9 rows, but its binlogs only 6"]);
+    assert_eq!(removed.faults, ["segment 200 has 9 rows, but its binlogs contain only 6"]);
 
     let (_, removed) = collection(&info(), &vortex_files());
     assert_eq!(removed.faults, ["segment 200 cannot be read: its rows have the format `vortex`, and not Parquet"]);

@@ -13,11 +13,11 @@ pub struct KafkaConfig {
     pub brokers: Vec<String>,
     /// Present if the brokers expect TLS.
     pub tls: Option<BrokerTls>,
-    /// Present if the brokers expect a login.
+    /// Present if the brokers require authentication.
     pub sasl: Option<KafkaSasl>,
 }
 
-/// A login to Kafka.
+/// Credentials for Kafka.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct KafkaSasl {
@@ -30,7 +30,7 @@ pub struct KafkaSasl {
     pub password: SecretSource,
 }
 
-/// How a password is proved.
+/// The SASL mechanism that authenticates the user.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SaslMechanism {
     /// The password is sent as it is.

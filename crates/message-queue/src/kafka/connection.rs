@@ -64,8 +64,10 @@ impl Connection {
 
     pub(super) async fn call<R: Request + Sync>(&mut self, request: &R, limit: Duration) -> Result<R::Response> {
         let name = self.socket.name.clone();
-        let unsupported = |cause: String| Error::config(format!("{name} does not take request {}: {cause}", R::KEY));
-        let version = self.version::<R>().ok_or_else(|| unsupported("no version fits".into()))?;
+        let unsupported = |cause: String| Error::config(format!("{name} does not accept request {}: {cause}", R::KEY));
+        let version = self
+            .version::<R>()
+            .ok_or_else(|| unsupported("the broker and Eyrie have no protocol version in common".into()))?;
         self.last_request = self.last_request.wrapping_add(1);
         let header = RequestHeader::default()
             .with_request_api_key(R::KEY)
@@ -85,20 +87,21 @@ impl Connection {
         let invalid = |cause: String| Error::unavailable(format!("{name} has sent an invalid response: {cause}"));
         let header = ResponseHeader::decode(&mut frame, R::Response::header_version(version));
         if header.map_err(|error| invalid(error.to_string()))?.correlation_id != self.last_request {
-            return Err(invalid("it is for another request".into()));
+            return Err(invalid("the response is for another request".into()));
         }
         R::Response::decode(&mut frame, version).map_err(|error| invalid(error.to_string()))
     }
 
     async fn log_in(&mut self, sasl: &KafkaSasl, password: &str) -> Result<()> {
         let name = self.socket.name.clone();
-        let denied = |cause: String| Error::denied(format!("the login to {name} as {} failed: {cause}", sasl.username));
+        let denied =
+            |cause: String| Error::denied(format!("authentication to {name} as {} failed: {cause}", sasl.username));
         let mechanism = sasl.mechanism.name();
         let handshake = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(mechanism));
         let response = self.call(&handshake, limits::BROKER_REQUEST_TIMEOUT).await?;
         if response.error_code != 0 {
             let offered: Vec<&str> = response.mechanisms.iter().map(StrBytes::as_str).collect();
-            return Err(denied(format!("it does not offer {mechanism}, but [{}]", offered.join(", "))));
+            return Err(denied(format!("the broker does not support {mechanism}, only [{}]", offered.join(", "))));
         }
 
         let config = SASLConfig::with_credentials(None, sasl.username.clone(), password.to_owned());

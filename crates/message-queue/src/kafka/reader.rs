@@ -114,7 +114,9 @@ impl Reader {
             let partition = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
             let Some(partition) = partition else {
                 if pause.is_zero() || max_bytes == 0 {
-                    return Err(Error::unavailable(format!("{name} returns nothing; raise `consumer_byte_rate`")));
+                    return Err(Error::unavailable(format!(
+                        "{name} returns no messages; raise Kafka's quota `consumer_byte_rate`"
+                    )));
                 }
                 max_bytes /= 2;
                 continue;

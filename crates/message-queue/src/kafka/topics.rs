@@ -74,7 +74,10 @@ impl TopicPlan {
         let validated = match plan.missing.first() {
             Some(name) if !can_create => {
                 let topic = cluster.name_topic(name);
-                Err(Error::config(format!("create {topic} and the others by hand; before Kafka 2.4, Eyrie cannot")))
+                Err(Error::config(format!(
+                    "Eyrie cannot create topics in a Kafka older than 2.4; create {topic} and the other missing topics \
+                     manually"
+                )))
             }
             _ => plan.request_creation(cluster, &plan.missing, Mode::Validate).await,
         };
@@ -122,8 +125,9 @@ impl TopicPlan {
         }
 
         Err(Error::config(format!(
-            "{} takes messages of {limit} bytes, and the restore has one of {needed}. Raise that limit with `kafka-configs.sh \
-             --bootstrap-server {} --alter --topic {topic} --add-config max.message.bytes={needed}`",
+            "{} accepts messages of up to {limit} bytes, but the restore has a message of {needed} bytes. Raise that \
+             limit with `kafka-configs.sh --bootstrap-server {} --alter --topic {topic} --add-config \
+             max.message.bytes={needed}`",
             cluster.name_topic(topic),
             cluster.config.brokers.join(",")
         )))
@@ -164,7 +168,7 @@ pub(super) async fn check_creatable(cluster: &mut Cluster, names: &[String]) -> 
         return Ok(());
     }
     if cluster.find_version::<CreateTopicsRequest>().await? < Some(CREATION_WITH_DEFAULTS) {
-        return Err(Error::config("before Kafka 2.4, Eyrie could not create them again"));
+        return Err(Error::config("Eyrie cannot recreate the topics in a Kafka older than 2.4"));
     }
     TopicPlan::default().request_creation(cluster, names, Mode::Validate).await
 }
@@ -205,11 +209,11 @@ fn to_retention(time_ms: Option<i64>, bytes: Option<i64>) -> Result<Retention> {
 
 fn check_rights(topic: &MetadataResponseTopic, name: &str) -> Result<()> {
     if topic.error_code == ResponseError::TopicAuthorizationFailed.code() {
-        return Err(Error::denied(format!("the user lacks the right Describe for {name}")));
+        return Err(Error::denied(format!("the Kafka user needs the permission Describe for {name}")));
     }
     let granted = topic.topic_authorized_operations;
     match RIGHTS.iter().find(|(_, bit)| granted != i32::MIN && granted & bit == 0) {
-        Some((right, _)) => Err(Error::denied(format!("the user lacks the right {right} for {name}"))),
+        Some((right, _)) => Err(Error::denied(format!("the Kafka user needs the permission {right} for {name}"))),
         None => Ok(()),
     }
 }
@@ -222,7 +226,7 @@ async fn read_topic_settings(cluster: &mut Cluster, topic: &str) -> Result<Setti
 /// Those of the first broker that responds.
 async fn read_broker_settings(cluster: &mut Cluster) -> Result<Settings> {
     let metadata = cluster.describe(&[]).await?;
-    let mut failure = Error::unavailable("Kafka names no broker");
+    let mut failure = Error::unavailable("Kafka lists no broker");
     for id in metadata.brokers.iter().map(|broker| broker.node_id).collect::<Vec<_>>() {
         let Some(address) = find_address(&metadata, id) else { continue };
         match cluster.call_at(&address, &request_settings(BROKER, id.to_string())).await {

@@ -108,7 +108,7 @@ impl Writer {
         }
         check(partition.error_code, &name)?;
         if partition.base_offset != first {
-            return Err(Error::not_empty(format!("{name} has got other messages during the restore")));
+            return Err(Error::not_empty(format!("{name} received messages from another producer during the restore")));
         }
         Ok(())
     }

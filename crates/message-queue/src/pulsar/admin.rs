@@ -83,8 +83,7 @@ impl<'c> Admin<'c> {
     /// The names of the namespace's topics, without the namespace.
     pub(super) async fn list_topics(&self) -> Result<Vec<String>> {
         let listed = self.call(Method::GET, &format!("persistent/{}", self.config.namespace), None).await?;
-        let names =
-            listed.as_array().ok_or_else(|| Error::config("Pulsar's administration does not list its topics"))?;
+        let names = listed.as_array().ok_or_else(|| Error::config("Pulsar's admin API does not list its topics"))?;
         Ok(names.iter().filter_map(|name| name.as_str()?.rsplit('/').next().map(str::to_owned)).collect())
     }
 
@@ -111,7 +110,7 @@ impl<'c> Admin<'c> {
 
     /// Returns the response, which is null if it is empty, or if what was to be created exists.
     async fn call(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value> {
-        let subject = format!("Pulsar's administration at {} (`admin` in `milvus.queue`)", self.config.admin_url());
+        let subject = format!("Pulsar's admin API at {} (`admin` in `milvus.queue`)", self.config.admin_url());
         let unreachable = |_| Error::unavailable(format!("{subject} does not respond"));
         let mut url = format!("{}/admin/v2/{path}", self.config.admin_url());
 
@@ -148,7 +147,7 @@ impl<'c> Admin<'c> {
             let cause = format!("{subject} returned {status} for {path} {}", eyrie_text::printable(reason));
             return Err(Error::new(kind, cause.trim_end()));
         }
-        Err(Error::unavailable(format!("{subject} redirects without end")))
+        Err(Error::unavailable(format!("{subject} redirects too many times")))
     }
 }
 

@@ -14,9 +14,9 @@ pub struct PulsarConfig {
     pub brokers: Vec<String>,
     /// `tenant/namespace`; Milvus's `pulsar.tenant` and `pulsar.namespace`.
     pub namespace: String,
-    /// The URL of the administration, if it is not at Pulsar's default port of the first broker.
+    /// The URL of the admin API, if it is not at Pulsar's default port of the first broker.
     pub admin: Option<String>,
-    /// Present if the brokers expect TLS. A client's certificate is also its login.
+    /// Present if the brokers expect TLS. A client certificate also authenticates the client.
     pub tls: Option<BrokerTls>,
     /// Present if the brokers expect a token. It is read again for each connection.
     pub token: Option<SecretSource>,
@@ -48,7 +48,9 @@ impl PulsarConfig {
         }
         let is_url = |url: &String| (url.starts_with("http://") || url.starts_with("https://")) && !url.contains('@');
         if !self.admin.iter().all(is_url) {
-            return Err(Error::config("Pulsar's `admin` must be a URL without a login, such as http://pulsar:8080"));
+            return Err(Error::config(
+                "Pulsar's `admin` must be a URL without credentials, such as http://pulsar:8080",
+            ));
         }
         self.tls.iter().try_for_each(BrokerTls::check)
     }

@@ -63,7 +63,7 @@ impl Connection {
                 if url.is_empty() && found.proxy_through_service_url() { found.broker_service_url() } else { url };
             let Some((_, address)) = url.split_once("://") else {
                 return Err(Error::config(format!(
-                    "{} names no broker for {topic}; check `tls`",
+                    "{} returned no broker for {topic}; check `tls`",
                     connection.socket.name
                 )));
             };
@@ -78,7 +78,7 @@ impl Connection {
             }
             is_authoritative = found.authoritative();
         }
-        Err(Error::unavailable(format!("no broker of {config} takes {topic}")))
+        Err(Error::unavailable(format!("no broker of {config} serves {topic}")))
     }
 
     /// Returns the ID for the next request.
@@ -185,9 +185,9 @@ impl Connection {
 
         let response = connection.receive(limits::BROKER_REQUEST_TIMEOUT).await?.command;
         if let Some(refusal) = Refusal::find(&response) {
-            return Err(connection.explain(&refusal, "the login"));
+            return Err(connection.explain(&refusal, "the credentials"));
         }
-        let connected = response.connected.ok_or_else(|| connection.fail("has not confirmed the login"))?;
+        let connected = response.connected.ok_or_else(|| connection.fail("has not confirmed the authentication"))?;
         if let Some(limit) = connected.max_message_size.and_then(|limit| limit.try_into().ok()) {
             connection.message_bytes_max = limit;
         }
@@ -203,7 +203,7 @@ impl Connection {
         };
         let response = self.call(BaseCommand { lookup_topic: Some(lookup), ..command(Type::Lookup) }).await?;
         let response = response.map_err(|refusal| self.explain(&refusal, topic))?;
-        response.lookup_topic_response.ok_or_else(|| self.fail("has not answered a lookup"))
+        response.lookup_topic_response.ok_or_else(|| self.fail("has not responded to a topic lookup"))
     }
 }
 

@@ -55,7 +55,7 @@ pub(super) fn decode(position: Position, mut entry: Bytes) -> Result<Vec<Deliver
 fn decompress(metadata: &MessageMetadata, body: Bytes) -> Result<Bytes> {
     let len = metadata.uncompressed_size() as usize;
     if len > limits::RECORD_BYTES_MAX {
-        return Err(Error::damaged(format!("it claims to have {len} bytes")));
+        return Err(Error::damaged(format!("it declares a length of {len} bytes")));
     }
 
     let plain = match CompressionType::try_from(metadata.compression.unwrap_or(0)).map_err(damaged)? {
@@ -93,7 +93,7 @@ fn split_sized(bytes: &mut Bytes) -> Result<Bytes> {
 }
 
 fn truncated() -> Error {
-    Error::damaged("it is shorter than it claims")
+    Error::damaged("it is shorter than its declared length")
 }
 
 fn damaged(cause: impl std::fmt::Display) -> Error {

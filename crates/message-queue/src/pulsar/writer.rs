@@ -290,8 +290,8 @@ fn check_size(connection: &Connection, topic: &str, bytes: usize) -> Result<()> 
     let limit = connection.message_bytes_max;
     if bytes > limit {
         return Err(Error::config(format!(
-            "Pulsar takes messages of {limit} bytes, and the restore has one of {bytes} for {topic}. Raise `maxMessageSize` in \
-             the broker's settings, and `nettyMaxFrameSizeBytes` in BookKeeper's"
+            "Pulsar accepts messages of up to {limit} bytes, but the restore has a message of {bytes} bytes for \
+             {topic}. Raise `maxMessageSize` in the broker's settings, and `nettyMaxFrameSizeBytes` in BookKeeper's"
         )));
     }
     Ok(())

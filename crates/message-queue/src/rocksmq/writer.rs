@@ -90,7 +90,10 @@ impl NewQueue {
 
         let messages = NewDatabase::create(path)?;
         if !written_topics(path)?.is_some_and(|written| written.is_subset(&topics)) {
-            return Err(Error::not_empty(format!("{} has other messages than those to restore", path.display())));
+            return Err(Error::not_empty(format!(
+                "{} contains messages that do not belong to this restore",
+                path.display()
+            )));
         }
 
         let metadata = NewDatabase::create(&folder::metadata_path(path))?;

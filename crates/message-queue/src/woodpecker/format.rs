@@ -352,7 +352,7 @@ fn check_version(version: u16) -> Result<Option<String>> {
     Ok((!FORMATS.map(version_of).contains(&version)).then(|| {
         format!(
             "Woodpecker's files have version {version}, which this release does not know. Their messages are archived, \
-             but a restore writes an older version; test one with `{}`",
+             but a restore writes an older version; test a restore with `{}`",
             command!("drill --milvus COMMAND")
         )
     }))

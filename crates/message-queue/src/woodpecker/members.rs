@@ -49,7 +49,8 @@ impl Servers {
     pub(super) async fn list_members(&mut self, known: &[String]) -> Result<Vec<String>> {
         let mut members: BTreeSet<String> = known.iter().cloned().collect();
         let mut outcome = Err(Error::unavailable(
-            "Woodpecker runs as a service, but neither the archived keys nor Milvus's archived settings name its servers",
+            "Woodpecker runs as a service, but neither the archived keys nor Milvus's archived settings list its \
+             servers",
         ));
 
         for server in known {

@@ -368,7 +368,7 @@ impl Servers {
         let Some(last) = entries.last().map(|entry| entry.number) else { return Ok(Fetched::Nothing) };
         if !entries.iter().zip(next.entry..).all(|(entry, number)| entry.number == number) {
             self.bookmarks.retain(|known| known.server != server);
-            return Err(describe_failure(server, "it has returned other entries than those requested"));
+            return Err(describe_failure(server, "the server did not return the requested entries"));
         }
 
         if let Some(state) = state {
@@ -434,7 +434,7 @@ impl GrpcLogStore {
         let channel = match self.channels.remove(server) {
             Some(channel) => channel,
             None => Endpoint::from_shared(format!("http://{server}"))
-                .map_err(|_| describe_failure(server, "that is not an address"))?
+                .map_err(|_| describe_failure(server, "the address is not valid"))?
                 .connect_timeout(limits::WOODPECKER_CONNECT_TIMEOUT)
                 .connect_lazy(),
         };
@@ -442,7 +442,7 @@ impl GrpcLogStore {
         let sent = unary::send(channel.clone(), tonic::Request::new(Call::new(request)), limits::RECORD_BYTES_MAX);
         let response = tokio::time::timeout(limits::WOODPECKER_RESPONSE_TIMEOUT, sent)
             .await
-            .map_err(|_| describe_failure(server, "it does not respond"))?
+            .map_err(|_| describe_failure(server, "the server does not respond"))?
             .map_err(|status| describe_failure(server, status.message()))?;
 
         // after a failure, the name is resolved again

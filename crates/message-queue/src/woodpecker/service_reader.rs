@@ -224,8 +224,9 @@ impl ServiceReader {
         let stop = self.read_segment(scan, id, &segment).await?;
         let number = scan.next.segment;
         if stop == Stop::Absent && !scan.log.list(number).await?.is_empty() {
-            let cause =
-                format!("segment {number} of Woodpecker's log {id} is on no server, and unfinished in the bucket");
+            let cause = format!(
+                "segment {number} of Woodpecker's log {id} is not on any server, and is unfinished in the bucket"
+            );
             return Err(Error::unavailable(cause));
         }
         Ok(stop)
@@ -396,7 +397,7 @@ fn guess_segment(segments: &Segments) -> WoodpeckerSegment {
 
 fn describe_unfinished(id: u64, segment: i64) -> Error {
     Error::unavailable(format!(
-        "Milvus has not completed segment {segment} of Woodpecker's log {id}, but begun a later one"
+        "Milvus has not completed segment {segment} of Woodpecker's log {id}, but has begun a later segment"
     ))
 }
 

@@ -25,7 +25,7 @@ pub const MIGRATION_LOCK: &str = ".milvus-local-layout.lock";
 pub const STATISTICS_FAULT: &str = "Milvus 3.0.0 cannot load text indexes and JSON statistics from local storage";
 /// What its user can do.
 pub const STATISTICS_REMEDY: &str =
-    "To prevent that, give Milvus `common.enabledJSONShredding: false`, and use no text match (docs/support.md)";
+    "To prevent that, set `common.enabledJSONShredding: false` in Milvus, and do not use text match (docs/support.md)";
 
 /// The folders of the files that may be nested.
 const NESTED_FOLDERS: [&str; 5] = ["insert_log", "text_log", "json_stats", "index_files", "index_v1"];

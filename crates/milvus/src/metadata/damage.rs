@@ -270,7 +270,7 @@ impl fmt::Display for DamagedFile {
             (Fault::WrongSize, Some(found), Some(expected)) if found != expected => {
                 write!(f, "{found} bytes instead of {expected}")
             }
-            (Fault::WrongSize, Some(found @ 1..), _) => write!(f, "its {found} bytes are cut off, or zeros"),
+            (Fault::WrongSize, Some(found @ 1..), _) => write!(f, "truncated or filled with zeros ({found} bytes)"),
             (Fault::WrongSize, ..) => f.write_str("empty"),
             (Fault::OtherContent, ..) => f.write_str("differs from the archived content"),
         }

@@ -65,7 +65,7 @@ impl Manifest {
         let number = str::from_utf8(&content).ok().and_then(|name| name.strip_prefix("MANIFEST-")?.strip_suffix('\n'));
         match number {
             Some(number) if number.parse::<u64>().is_ok() => Ok(folder.join(format!("MANIFEST-{number}"))),
-            _ => Err(Error::damaged(format!("{} does not name a manifest", path.display()))),
+            _ => Err(Error::damaged(format!("{} does not reference a manifest", path.display()))),
         }
     }
 

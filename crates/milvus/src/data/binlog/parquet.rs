@@ -157,7 +157,7 @@ impl Parquet {
     /// # Errors
     /// It has no such field, or as [`Parquet::read_column`].
     pub fn read_field(&self, field: i64, file: &[u8]) -> Result<Column, Error> {
-        self.read_column(self.position_of(field).ok_or(Error::binlog("the column group lacks a field"))?, file)
+        self.read_column(self.position_of(field).ok_or(Error::binlog("a field is missing in the column group"))?, file)
     }
 
     /// The IDs of the fields in all column groups that were written with this file, if it lists them.

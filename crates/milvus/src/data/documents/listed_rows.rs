@@ -102,7 +102,7 @@ pub(crate) fn list_rows(path: &str, bytes: &[u8]) -> Result<ListedRows, Error> {
     // An entry without deletes has no file.
     for log in manifest.delta_logs.iter().filter(|log| log.num_entries > 0) {
         if log.kind != BY_KEY {
-            return Err(Error::document("it has deletes that do not name primary keys"));
+            return Err(Error::document("it has deletes that do not list primary keys"));
         }
         rows.deletes.push(list(Listed::Deletes, &log.path, log.num_entries)?);
     }

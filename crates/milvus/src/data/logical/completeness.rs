@@ -36,7 +36,7 @@ impl fmt::Display for IncompleteSegment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { collection, segment_id, fields, .. } = self;
         let noun = if fields.len() == 1 { "field" } else { "fields" };
-        write!(f, "segment {segment_id} of {collection} lacks binlogs of the {noun} {}", fields.join(", "))
+        write!(f, "segment {segment_id} of {collection} is missing binlogs of the {noun} {}", fields.join(", "))
     }
 }
 

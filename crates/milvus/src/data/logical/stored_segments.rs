@@ -239,9 +239,9 @@ pub fn remove_incomplete(
             // The binlogs can be read, so they stay although the segment counts further rows.
             let SegmentBackup { segment_id, num_of_rows, .. } = *segment;
             if let Some(logged) = logged_rows(&segment.binlogs).filter(|logged| *logged < num_of_rows) {
-                removed
-                    .faults
-                    .push(format!("segment {segment_id} has {num_of_rows} rows, but its binlogs only {logged}"));
+                removed.faults.push(format!(
+                    "segment {segment_id} has {num_of_rows} rows, but its binlogs contain only {logged}"
+                ));
                 removed.rows += num_of_rows.abs_diff(logged);
                 segment.num_of_rows = logged;
             }
@@ -429,7 +429,7 @@ mod tests {
             |name: &ObjectName| matches!(name, ObjectName::Log(.., LogId(2 | 3 | 50))).then(|| (String::new(), 7));
         let removed = remove_incomplete(&mut collection, "2.4", &find);
         assert_eq!((removed.missing.len(), removed.rows, removed.deletes), (3, 15, 7));
-        assert_eq!(removed.faults, ["segment 3 has 15 rows, but its binlogs only 10"]);
+        assert_eq!(removed.faults, ["segment 3 has 15 rows, but its binlogs contain only 10"]);
         let kept: Vec<_> = collection.segments().map(|segment| (segment.segment_id, segment.is_l0)).collect();
         assert_eq!((kept, collection.size), (vec![(2, false), (3, false), (5, true)], 21));
     }

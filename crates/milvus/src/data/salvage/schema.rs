@@ -299,7 +299,8 @@ fn field_lines(page: &mut String, seen: &ObservedSchema, field: &Field) {
         }
         true => writeln!(
             page,
-            "    name: {}           # GUESS: the last field is JSON; give a name and drop `dynamic` if it was yours\n    dynamic: true",
+            "    name: {}           # GUESS: the last field is JSON; if you defined it, set its name and remove \
+             `dynamic`\n    dynamic: true",
             field.name
         ),
         false => writeln!(page, "    name: {}       # GUESS", field.name),
@@ -321,25 +322,25 @@ fn field_lines(page: &mut String, seen: &ObservedSchema, field: &Field) {
         let how = match (seen.key, seen.key_len_max) {
             (Some(_), Some(longest)) => format!("certain: it has statistics; its longest value has {longest} bytes"),
             (Some(_), None) => "certain: it has statistics".into(),
-            (None, _) => "GUESS: there are no statistics; it is the first that can be one".into(),
+            (None, _) => "GUESS: there are no statistics; this is the first field that can be a primary key".into(),
         };
         let _ = writeln!(page, "    primary_key: true     # {how}");
         if field.auto_id {
-            *page += "    auto_id: true         # GUESS: its values are the row ids that Milvus gave\n";
+            *page += "    auto_id: true         # GUESS: its values are the row ids that Milvus assigned\n";
         }
     }
     if let Some(dim) = field.dim {
         let _ = writeln!(page, "    dim: {dim}               # {dim_note}");
     }
     if let Some(len) = field.max_length {
-        let _ = writeln!(page, "    max_length: {len}     # GUESS: the most that there is");
+        let _ = writeln!(page, "    max_length: {len}     # GUESS: the largest allowed value");
     }
     if !field.params.is_empty() {
         let params = serde_json::to_string(&field.params).unwrap_or_default();
         let _ = writeln!(page, "    params: {params} # GUESS: add analyzer_params unless it had the standard analyzer");
     }
     if let Some(most) = field.max_capacity {
-        let _ = writeln!(page, "    max_capacity: {most}   # GUESS: the most that there is");
+        let _ = writeln!(page, "    max_capacity: {most}   # GUESS: the largest allowed value");
         let (element, note) = match field.element_type.as_deref() {
             Some(element) => (element, "GUESS: it may be another type of vector"),
             None => ("FILL_IN", "not in the bucket: Bool, Int8 … Int64, Float, Double or VarChar (with max_length)"),

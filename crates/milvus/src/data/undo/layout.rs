@@ -213,7 +213,7 @@ impl RowLayout {
     pub fn append_default(&self, index: usize, newest_field: i64, rows: &mut [Vec<u8>]) -> Result<(), Error> {
         let Field { schema, column, default, .. } = &self.fields[index];
         if column.read_default()?.is_none() || newest_field > schema.field_id {
-            return Err(invalid(format!("a segment lacks the field {}", schema.name)));
+            return Err(invalid(format!("a segment is missing the field {}", schema.name)));
         }
         rows.iter_mut().for_each(|row| append_value(row, default.as_deref()));
         Ok(())

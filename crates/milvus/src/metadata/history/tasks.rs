@@ -45,7 +45,7 @@ impl CountDoubt {
             (false, false) => return,
             (true, false) => "unflushed rows are not counted",
             (false, true) => "deleted rows are counted too",
-            (true, true) => "unflushed rows are not counted, but deleted ones are",
+            (true, true) => "unflushed rows are not counted, but deleted rows are",
         };
         event.detail = detail.to_owned();
         event.is_uncounted = !counts_deleted;

@@ -130,7 +130,9 @@ impl ChangeReason {
             ChangeReason::Connection => "settings of the source's storage, queue or ports were omitted",
             ChangeReason::Session => "sessions of stopped processes were omitted",
             ChangeReason::Replication => {
-                "the replication between clusters was removed. This Milvus neither feeds a standby nor follows a primary, and accepts writes. An earlier standby may have later rows; for a new one, set up replication again"
+                "the replication between clusters was removed. This Milvus does not replicate to a standby or from a \
+                 primary, and accepts writes. An earlier standby may have later rows; for a new standby, set up \
+                 replication again"
             }
             ChangeReason::ObjectsGone => "dropped segments and deleted indexes with missing objects were omitted",
             ChangeReason::Rebuild => "indexes and statistics without files were reset; Milvus builds them again",
@@ -157,8 +159,10 @@ impl ChangeReason {
                 "segments without data in the object storage, or of unfinished imports, are now marked as dropped"
             }
             ChangeReason::SegmentFlush => "growing segments keep their stored rows; Milvus flushes them when it starts",
-            ChangeReason::DeletesReplayed => "segments of deletes are dropped: Milvus gets these from the new queue",
-            ChangeReason::LogCounter => "the counter of Woodpecker was raised, so that new logs get new folders in wp/",
+            ChangeReason::DeletesReplayed => {
+                "segments of deletes are dropped: Milvus reads the deletes from the new queue"
+            }
+            ChangeReason::LogCounter => "the counter of Woodpecker was raised, so that new logs get new paths in wp/",
             ChangeReason::MovedRoot => "moved to the new root path",
             ChangeReason::OneNode => "keys of resource groups and replicas were adapted to one query node",
             ChangeReason::MovedObjects => "values with object paths now point to the new location",
@@ -206,9 +210,9 @@ impl TransformReport {
         });
         let uncommitted = self.uncommitted_imports.iter().map(|(job, import)| {
             format!(
-                "import {job} into {} was not committed, and its rows stay hidden. To get them, commit it once Milvus \
-                 runs: POST {{\"jobId\":\"{job}\"}} to /v2/vectordb/jobs/import/commit; to discard them, to \
-                 /v2/vectordb/jobs/import/abort",
+                "import {job} into {} was not committed, and its rows stay hidden. To show the rows, commit the import \
+                 once Milvus runs: POST {{\"jobId\":\"{job}\"}} to /v2/vectordb/jobs/import/commit; to discard the \
+                 rows, send the same request to /v2/vectordb/jobs/import/abort",
                 import.collection
             )
         });

@@ -57,7 +57,7 @@ impl Schema {
                 (_, None)
                     if (field.nullable || field.dynamic && *id == expected)
                         && seen.fields.keys().all(|older| older < id) => {}
-                (_, None) => wrong.push(format!("field {name}: the bucket has no logs of a field {id}")),
+                (_, None) => wrong.push(format!("field {name}: the bucket has no binlogs of a field {id}")),
                 (Some(number), Some(logs)) if !logs.possible_types().contains(&number) => {
                     let said = &field.kind;
                     let found = logs.possible_types().into_iter().map(type_name).collect::<Vec<_>>().join(" or ");
@@ -88,8 +88,7 @@ impl Schema {
                     wrong.push(format!("the primary key {} is {}; it must be Int64 or VarChar", key.name, key.kind));
                 }
                 if let Some(found) = seen.key.filter(|found| *found != key.id) {
-                    wrong
-                        .push(format!("the primary key is field {found}, because it has statistics, not {}", key.name));
+                    wrong.push(format!("the primary key is field {found} (it has statistics), not {}", key.name));
                 }
                 if let (Some(longest), Some(most)) = (seen.key_len_max, key.max_length)
                     && longest as u64 > most

@@ -110,7 +110,7 @@ impl Schema {
             }
             for field in input.iter().chain(output).filter(|name| self.fields.iter().all(|field| field.name != **name))
             {
-                wrong.push(format!("function {name} names the field {field}, which is not in the schema"));
+                wrong.push(format!("function {name} references the field {field}, which is not in the schema"));
             }
         }
     }
