@@ -11,7 +11,7 @@ use eyrie_object_storage::Error as StorageError;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl, RateLimiter};
 use eyrie_object_storage::mirror::{self, Event, Gap, MirrorPlan, Options, Report, Round, Side};
 use eyrie_object_storage::progress::Reporter;
-use eyrie_text::{byte_size, printable};
+use eyrie_text::{byte_size, plural, printable};
 use serde_json::json;
 
 use crate::output::out;
@@ -28,8 +28,8 @@ const REFUSED: i32 = 2;
 
 /// Synchronize one bucket or folder to another
 ///
-/// Copies objects that are missing or different in DST, verifies each copy, and changes nothing else. The command can be
-/// repeated at any time, also after an interruption: objects that were already copied are not transferred again.
+/// Copies objects that are missing or different in DST, verifies each copy, and changes nothing else. The command can
+/// be repeated at any time, also after an interruption: objects that were already copied are not transferred again.
 #[derive(Parser)]
 #[command(
     name = "eyrie mirror",
@@ -39,7 +39,7 @@ Addresses:
   /folder or file:///folder      s3://bucket/prefix (AWS, MinIO, Ceph ...)
   gs://bucket/prefix             az://container/prefix
 
-S3 keys come from AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN, or from a file given with
+S3 credentials come from AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN, or from a file passed with
 --source-config or --target-config (YAML: endpoint, region, access-key: !file PATH, secret-key: !env NAME, ca-file ...).
 
 Common tasks:
@@ -73,7 +73,7 @@ pub(super) struct Arguments {
     /// Delete objects that only DST has, after all copies succeeded; the list is printed first
     #[arg(long)]
     remove: bool,
-    /// With --remove, delete in DST even if SRC is empty, or lacks the newest record of an archive
+    /// With --remove, delete in DST even if SRC is empty, or is missing the newest record of an archive
     #[arg(long, requires = "remove")]
     remove_all_if_source_is_empty: bool,
     /// Print what would be done and why, and change nothing
@@ -112,8 +112,8 @@ pub(crate) enum Refusal {
     #[error("invalid settings in {}: {source}", .path.display())]
     SettingsFile { path: PathBuf, source: BoxedError },
     #[error(
-        "{0} and {1} overlap: the mirror would copy its own copies.\n  Next: give two locations of which neither is \
-         inside the other."
+        "{0} and {1} overlap: the mirror would copy its own copies.\n  Next: pass two separate locations; neither may \
+         be inside the other."
     )]
     Overlap(BucketUrl, BucketUrl),
     #[error("cannot start: {0}")]
@@ -366,9 +366,9 @@ fn dry(plan: &MirrorPlan) -> String {
         text.push_str(&removals(plan));
         text.push('\n');
     }
-    let (copies, bytes) = (plan.copies.len(), byte_size(plan.copy_bytes()));
+    let (copies, bytes) = (plural(plan.copies.len() as u64, "object"), byte_size(plan.copy_bytes()));
     text.push_str(&format!(
-        "Would copy {copies} objects ({bytes}) and remove {}; {} are the same",
+        "Would copy {copies} ({bytes}) and remove {}; {} are the same",
         plan.removals.len(),
         plan.same
     ));
@@ -391,7 +391,7 @@ fn left_out(gaps: &[Gap]) -> u64 {
 }
 
 fn summary(report: &Report) -> String {
-    let mut text = format!("Copied {} objects ({})", report.copied, byte_size(report.copied_bytes));
+    let mut text = format!("Copied {} ({})", plural(report.copied, "object"), byte_size(report.copied_bytes));
     if report.moved_bytes < report.copied_bytes {
         text.push_str(&format!(", of which {} through this machine", byte_size(report.moved_bytes)));
     }

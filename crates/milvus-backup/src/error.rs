@@ -80,14 +80,16 @@ impl ErrorKind {
             Self::Request => "correct the command line or the request",
             Self::Config => "correct the configuration; docs/milvus-backup.md lists all keys",
             Self::NotFound => "check the name",
-            Self::Exists => "wait until it finishes, or stop that process",
+            Self::Exists => "wait until the other process finishes, or stop that process",
             Self::Denied => "check milvus.user and milvus.password, and the user's privileges",
             Self::Unavailable => "check that Milvus is running and healthy, then run again",
             Self::Unsupported => "upgrade Milvus to use this feature",
             Self::RateLimited => "raise Milvus's rate limits (quotaAndLimits), then run again",
             Self::Refused => "fix the reported cause (Milvus's log has details), then run again",
             Self::Store => "run the same command again",
-            Self::Unfinished => "do this yourself; or fix the reported cause, and run the same command again",
+            Self::Unfinished => {
+                "do the remaining steps manually; or fix the reported cause, and run the same command again"
+            }
             Self::Damaged => "restore the file from another copy of this backup, or take another backup",
         }
     }
@@ -204,7 +206,9 @@ impl From<storage::Error> for Error {
             safe => format!("{}. {safe}", error.what()),
         };
         let next = match error.kind {
-            storage::ErrorKind::NoMatchingKey => "specify the identity file of one of its recipients with --identity",
+            storage::ErrorKind::NoMatchingKey => {
+                "pass --identity with the private key of one of the backup's recipients"
+            }
             _ => error.next_step(),
         };
 

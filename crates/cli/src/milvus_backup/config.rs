@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use eyrie_milvus_backup::config::Read;
+use eyrie_text::plural;
 use serde_json::{Map, Value, json};
 
 use super::{DONE, report_failure};
@@ -66,7 +67,7 @@ impl Config {
             }
             What::Migrate { strict: true, .. } if !read.warnings.is_empty() => {
                 let count = read.warnings.len();
-                report_failure(output, &format!("{count} keys are unknown or invalid; nothing was written."), "config")
+                report_failure(output, &format!("unknown or invalid keys: {count}; nothing was written."), "config")
             }
             What::Migrate { file: None, .. } => {
                 crate::output::file_content(&page(&read.given, false, output));
@@ -74,7 +75,7 @@ impl Config {
             }
             What::Migrate { file: Some(path), force, .. } => {
                 if path.exists() && !force {
-                    let why = format!("{} already exists; use --force to overwrite it.", path.display());
+                    let why = format!("{} already exists; pass --force to overwrite it.", path.display());
                     return report_failure(output, &why, "config");
                 }
                 if let Err(error) = write(path, &page(&read.given, false, Output::Text)) {
@@ -84,7 +85,9 @@ impl Config {
                     Output::Json => progress::json(&json!({
                         "event": "migrated", "file": path.display().to_string(), "values": read.given.len(),
                     })),
-                    Output::Text => eprintln!("Wrote {} with {} values.", path.display(), read.given.len()),
+                    Output::Text => {
+                        eprintln!("Wrote {} with {}.", path.display(), plural(read.given.len() as u64, "value"))
+                    }
                 }
                 DONE
             }

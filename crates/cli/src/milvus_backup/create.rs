@@ -5,7 +5,7 @@ use eyrie_milvus::logical::{CollectionName, Filter, bound_live_rows};
 use eyrie_milvus_backup::create::{self, Created, Options, Strategy};
 use eyrie_milvus_backup::{Clients, Error, ErrorKind, Milvus};
 use eyrie_object_storage::crypto::Recipients;
-use eyrie_text::{byte_size, plural_range};
+use eyrie_text::{byte_size, plural, plural_range};
 use serde_json::json;
 
 use super::{Context, DONE, FAILED, list};
@@ -16,7 +16,7 @@ use crate::progress::{Output, Progress, json};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 #[value(rename_all = "snake_case")]
 enum Strategies {
-    /// Flush all collections at once if Milvus supports it (2.6.11), else each before it is copied
+    /// Flush all collections at once if Milvus supports it (2.6.11); otherwise flush each collection before its copy
     Auto,
     /// Same as `auto`
     BulkFlush,
@@ -46,7 +46,7 @@ enum Purpose {
     Secondary,
     /// Long-term storage: binlogs, which every later Milvus can restore, with users and roles
     Archive,
-    /// Restore to another Milvus soon, with users and roles
+    /// Short-term copy for a restore to another Milvus, with users and roles
     Clone,
 }
 
@@ -64,7 +64,7 @@ pub(super) struct Create {
     /// Format of the backup
     #[arg(long, value_enum, default_value = "auto")]
     format: Format,
-    /// Purpose of the backup; sets the required options and overrides them if given
+    /// Purpose of the backup; sets the options that this purpose requires, even if you pass other values
     #[arg(long = "for", value_enum, value_name = "PURPOSE")]
     purpose: Option<Purpose>,
     /// Include extra index information; with milvus.etcd.endpoints, all index metadata in Milvus's etcd
@@ -88,8 +88,8 @@ pub(super) struct Create {
     /// Same as --strategy meta_only (0.5)
     #[arg(long = "meta_only")]
     meta_only: bool,
-    /// Reference binlogs of the newest backup instead of copying them: faster and smaller, but only Eyrie can restore the backup,
-    /// and the older backup cannot be deleted before this one
+    /// Reference binlogs of the newest backup instead of copying them. This is faster and smaller, but only Eyrie can
+    /// restore the new backup, and the older backup cannot be deleted before the new one
     #[arg(long)]
     incremental: bool,
     /// Encrypt the backup with age for this public key (age1..., or file:PATH); may be repeated. Restoring needs Eyrie and the
@@ -157,7 +157,7 @@ pub(super) fn filter(
 ) -> Result<Filter, Error> {
     let given = [filter.is_some(), !collections.is_empty() || !databases.is_empty(), json.is_some()];
     if given.into_iter().filter(|given| *given).count() > 1 {
-        return Err(Error::new(ErrorKind::Request, "--filter, -c/-d and -a cannot be combined; give only one of them"));
+        return Err(Error::new(ErrorKind::Request, "--filter, -c/-d and -a cannot be combined; pass only one of them"));
     }
     if let Some(json) = json {
         return Filter::parse_json(json).map_err(Error::invalid);
@@ -181,10 +181,11 @@ async fn planned(context: &Context, options: &Options) -> Result<i32, Error> {
             json(&json!({ "event": "plan", "name": plan.name.as_str(), "collections": collections }));
         }
         Output::Text => {
-            let mut page = format!("{} would contain {} collections:\n", plan.name, plan.collections.len());
+            let mut page =
+                format!("{} would contain {}:\n", plan.name, plural(plan.collections.len() as u64, "collection"));
             for (name, rows) in &plan.collections {
                 page += &match rows {
-                    Some(rows) => format!("  {name}  {rows} rows in the bucket now, with deleted ones\n"),
+                    Some(rows) => format!("  {name}  {rows} rows in the bucket now, including deleted rows\n"),
                     None => format!("  {name}\n"),
                 };
             }
@@ -212,10 +213,11 @@ fn finished(context: &Context, created: &Created) {
                 false => plural_range(&(rows_min..=rows.unsigned_abs()), "row"),
             };
             let mut page = format!(
-                "Created backup {}: {} collections, {what}, {}; {objects} objects copied",
+                "Created backup {}: {}, {what}, {}; {} copied",
                 created.name,
-                info.collection_backups.len(),
+                plural(info.collection_backups.len() as u64, "collection"),
                 byte_size(info.size),
+                plural(objects, "object"),
             );
             if created.kept > 0 {
                 page += &format!(", {} already present", created.kept);
@@ -227,8 +229,10 @@ fn finished(context: &Context, created: &Created) {
             for failed in &created.failed {
                 page += &format!("MISSING {}.{}: {}\n", failed.database, failed.name, failed.why);
             }
-            page +=
-                &format!("To restore it under new names: restore -n {} -s _restored --rebuild_index\n", created.name);
+            page += &format!(
+                "To restore the backup under new names: restore -n {} -s _restored --rebuild_index\n",
+                created.name
+            );
             let success = format!("create backup success\n{}", context.write_duration());
             context.print_result(&page, if created.failed.is_empty() { &success } else { "" });
         }

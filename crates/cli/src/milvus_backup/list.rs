@@ -3,7 +3,7 @@
 use eyrie_milvus::logical::BackupName;
 use eyrie_milvus_backup::Error;
 use eyrie_milvus_backup::store::{Listed, State, Store};
-use eyrie_text::byte_size;
+use eyrie_text::{byte_size, plural};
 use serde_json::json;
 
 use super::{Context, DONE, Delete};
@@ -63,7 +63,7 @@ pub(crate) fn page(listed: &[Listed]) -> String {
             State::Partial(missing) => format!("  MISSING {}", missing.join(", ")),
             State::Running(writer) => format!("  in progress by {writer}"),
             State::Incomplete => {
-                format!("  unfinished: continue with create -n {}, or remove it with delete", one.name)
+                format!("  unfinished: continue with `create -n {}`, or remove the backup with `delete`", one.name)
             }
             State::Damaged(why) => format!("  {why}"),
         };
@@ -75,7 +75,7 @@ pub(crate) fn page(listed: &[Listed]) -> String {
                 (Some(writer), _) => format!("  restore to {} in progress by {writer}\n", restore.target),
                 (None, true) => {
                     format!(
-                        "  restored to {} in {}, but other collections of that run were not\n",
+                        "  restored to {} in {}, but other collections of that run were not restored\n",
                         restore.target, restore.milvus
                     )
                 }
@@ -135,9 +135,10 @@ pub(super) async fn delete(context: &Context, delete: &Delete) -> Result<i32, Er
     deleted?;
     match context.output {
         Output::Json => json(&json!({ "event": "deleted", "name": name.as_str(), "objects": keys.len() })),
-        Output::Text => {
-            context.print_result(&format!("{name} deleted: {} objects\n", keys.len()), "delete backup done\n")
-        }
+        Output::Text => context.print_result(
+            &format!("{name} deleted: {}\n", plural(keys.len() as u64, "object")),
+            "delete backup done\n",
+        ),
     }
     Ok(DONE)
 }

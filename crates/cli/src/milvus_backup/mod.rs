@@ -19,6 +19,7 @@ use clap::{Parser, Subcommand};
 use eyrie_milvus_backup::config::{ConfigSources, Read, Settings, read};
 use eyrie_milvus_backup::store::Store;
 use eyrie_milvus_backup::{Error, check, verify};
+use eyrie_text::plural;
 use serde_json::json;
 
 use crate::output::out;
@@ -276,7 +277,7 @@ impl Context {
                 };
                 let how = match found.recorded {
                     0 => how,
-                    recorded => format!("{how}; recorded {recorded} checksums"),
+                    recorded => format!("{how}; recorded {}", plural(recorded, "checksum")),
                 };
                 let verdict = if found.faults.is_empty() { "intact" } else { "DAMAGED" };
                 let how = match found.unopened {
@@ -285,7 +286,7 @@ impl Context {
                     ),
                     false => how,
                 };
-                page += &format!("{name} is {verdict}: {} objects were checked, {how}.\n", found.objects);
+                page += &format!("{name} is {verdict}: checked {}, {how}.\n", plural(found.objects, "object"));
                 out(&page);
             }
         }

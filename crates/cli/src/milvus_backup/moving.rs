@@ -8,6 +8,7 @@ use eyrie_milvus_backup::copy::{self, Compared, MovePlan, Moved, Options};
 use eyrie_milvus_backup::create::{self, Strategy};
 use eyrie_milvus_backup::store::State;
 use eyrie_milvus_backup::{Error, ErrorKind, restore};
+use eyrie_text::plural;
 use serde_json::json;
 
 use super::create::filter;
@@ -68,7 +69,7 @@ impl Move {
         if self.to_config.is_none() && self.to_set.is_empty() {
             return Err(Error::new(
                 ErrorKind::Request,
-                "no target was given; add --to-config FILE or --to-set KEY=VALUE",
+                "no target is set; pass --to-config FILE or --to-set KEY=VALUE",
             ));
         }
         let read = self.target();
@@ -176,7 +177,8 @@ fn finished(output: Output, moved: &Moved) {
             let mut page = String::new();
             for (name, rows) in &restored.done {
                 let compared = moved.compared.iter().find(|one| one.target == *name);
-                page += &format!("{name} copied: {rows} rows{}\n", compared.map(verdict).unwrap_or_default());
+                page +=
+                    &format!("{name} copied: {}{}\n", plural(*rows, "row"), compared.map(verdict).unwrap_or_default());
             }
             for (name, why) in &restored.failed {
                 page += &format!("{name} NOT copied: {}\n", why.line());
@@ -201,11 +203,11 @@ fn verdict(one: &Compared) -> String {
             format!("; a query returns {found} on both sides")
         }
         (Some((before, after)), Some(found)) if before == after => {
-            format!("; but a query returns {found}, and {after} in the source: do NOT use this copy")
+            format!("; but a query returns {found} in the target and {after} in the source: do NOT use this copy")
         }
         (Some((before, after)), Some(found)) => {
             format!("; a query returns {found}; the source changed during the copy: {before} before, {after} after")
         }
-        _ => "; not loaded on both sides, so compared by binlogs".into(),
+        _ => "; compared by binlogs, because the collection is not loaded on both sides".into(),
     }
 }

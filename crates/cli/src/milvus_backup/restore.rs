@@ -16,7 +16,7 @@ pub(super) struct Restore {
     /// Name of the backup
     #[arg(short, long, value_name = "NAME")]
     name: String,
-    /// Collections by their new names, comma-separated: name, database.name, database.*
+    /// Collections to restore, by their new names, comma-separated: name, database.name, database.*
     #[arg(long, value_name = "LIST")]
     filter: Option<String>,
     /// Suffix for the name of each collection
@@ -73,7 +73,7 @@ impl Restore {
         let old = filter(None, &self.collections, &self.databases, self.database_collections.as_deref())?;
         let new = filter(self.filter.as_deref(), &[], &[], None)?;
         if !old.is_empty() && !new.is_empty() {
-            let what = "--filter cannot be combined with -c, -d or -a; give only one of them";
+            let what = "--filter cannot be combined with -c, -d or -a; pass only one of them";
             return Err(Error::new(ErrorKind::Request, what));
         }
         let options = Options {
@@ -164,7 +164,7 @@ fn finished(context: &Context, restored: &Restored, indexed: bool) {
         Output::Text => {
             let mut page = String::new();
             for (name, rows) in &restored.done {
-                page += &format!("{name} restored: {rows} rows, counted by Milvus\n");
+                page += &format!("{name} restored: {}, counted by Milvus\n", plural(*rows, "row"));
             }
             for (name, why) in &restored.failed {
                 let state = if why.kind == ErrorKind::Unfinished { "NOT ready" } else { "NOT restored" };
@@ -172,7 +172,7 @@ fn finished(context: &Context, restored: &Restored, indexed: bool) {
             }
             if !indexed && !restored.is_export && !restored.done.is_empty() {
                 page +=
-                    "Indexes were not built (use --rebuild_index); a collection without an index cannot be loaded.\n";
+                    "Indexes were not built (pass --rebuild_index); a collection without an index cannot be loaded.\n";
             }
             let success = context.write_duration();
             context.print_result(&page, if restored.failed.is_empty() { &success } else { "" });

@@ -33,10 +33,11 @@ If only the bucket is left:
 
 Before you start Milvus on that bucket, copy the bucket (eyrie mirror): Milvus's garbage collection deletes unknown objects.")]
 pub(super) struct Salvage {
-    /// Bucket to read [default: milvus.storage]: s3://bucket with the address and keys of milvus.storage, or file:///folder
+    /// Bucket to read [default: milvus.storage]: s3://bucket with the address and credentials of milvus.storage,
+    /// or file:///folder
     #[arg(long, global = true, value_name = "URL")]
     bucket: Option<String>,
-    /// Milvus's minio.rootPath in the bucket [default: that of milvus.storage; detected if --bucket is given]
+    /// Milvus's minio.rootPath in the bucket [default: the root path of milvus.storage; detected if --bucket is given]
     #[arg(long, global = true, value_name = "PATH")]
     root_path: Option<String>,
     /// Memory for keys and timestamps, in MiB; larger data is read in several passes [default: 1024]
@@ -149,7 +150,7 @@ async fn schema(context: &Context, source: &Source, pick: Pick, file: Option<&Pa
     };
     let failed = |error: std::io::Error| {
         Error::new(ErrorKind::Request, format!("{}: {error}", file.display()))
-            .advise("give the name of a file that does not exist yet")
+            .advise("pass the name of a file that does not exist yet")
     };
     let mut target = std::fs::File::create_new(file).map_err(failed)?;
     std::io::Write::write_all(&mut target, text.as_bytes()).map_err(failed)?;
@@ -192,14 +193,14 @@ impl Restore {
         }
         if context.output == Output::Text {
             eprintln!(
-                "Note: the bucket does not show a truncate or a dropped partition. If their files are still there, their rows \
-                 come back; --segments leaves them out."
+                "Note: salvage cannot detect a truncate or a dropped partition. If the files of the removed rows are \
+                 still in the bucket, those rows are restored too. To exclude them, select segments with --segments."
             );
         }
         if source.is(&context.settings.storage) {
             eprintln!(
-                "Warning: the running Milvus uses this bucket. In some hours, its garbage collection will delete binlogs that are \
-                 not in its metadata. Copy the bucket now (eyrie mirror), before anything else."
+                "Warning: the running Milvus uses this bucket. Within hours, its garbage collection will delete \
+                 binlogs that are not in its metadata. Copy the bucket now (eyrie mirror), before anything else."
             );
         }
         let clients = Clients::open(&context.settings).await?;
@@ -213,9 +214,11 @@ impl Restore {
                 "event": "salvaged", "name": wanted.name.to_string(), "rows": done.rows, "imports": done.imports,
             })),
             Output::Text => out(&format!(
-                "{} restored: {} rows in {} imports, without duplicates, counted by Milvus; the stored keys match the \
-                 selected ones.\nIndexes were not built; a collection without an index cannot be loaded.\n",
-                wanted.name, done.rows, done.imports
+                "{} restored: {} in {}, without duplicates, counted by Milvus; the stored keys match the selected \
+                 keys.\nIndexes were not built; a collection without an index cannot be loaded.\n",
+                wanted.name,
+                plural(done.rows, "row"),
+                plural(done.imports, "import")
             )),
         }
         Ok(DONE)
@@ -224,6 +227,7 @@ impl Restore {
 
 fn planned_page(output: Output, plan: &SalvagePlan, wanted: &Wanted) {
     let way = |way: ImportMethod| match way {
+        ImportMethod::InPlace if output == Output::Text => "in place".to_owned(),
         ImportMethod::InPlace => "where it lies".to_owned(),
         ImportMethod::Copied => "as a copy".to_owned(),
         ImportMethod::Written(of) => format!("rewritten, of {of} rows in its logs"),
@@ -261,13 +265,16 @@ fn segments(ids: &[SegmentId]) -> String {
 fn reason(segment: &FoundSegment) -> String {
     match &segment.verdict {
         Verdict::Live if segment.alone < segment.own => {
-            format!("{} of its rows stand in others, too, and are taken from here", segment.own - segment.alone)
+            format!(
+                "{} of its rows are also in other segments, and are taken from this segment",
+                segment.own - segment.alone
+            )
         }
         Verdict::Live => String::new(),
         Verdict::Partly(by) => format!("{} of its rows are taken from {}", segment.alive - segment.own, segments(by)),
-        Verdict::LeftBehind(by) => format!("by a compaction: all its living rows are in {}", segments(by)),
+        Verdict::LeftBehind(by) => format!("by a compaction: all its live rows are in {}", segments(by)),
         Verdict::Emptied => "all its rows were deleted".into(),
-        Verdict::Deletes => "holds deletes, and no rows".into(),
+        Verdict::Deletes => "contains only deletes, no rows".into(),
         Verdict::Damaged(why) => why.join("; "),
         Verdict::NotChosen => String::new(),
     }
@@ -344,14 +351,16 @@ fn page(found: &FoundCollection) -> String {
         page += &format!("  Guess      field {}; it may also be {}\n", describe((id, field)), others.join(", "));
     }
     let names = if seen.names.is_empty() { "names" } else { "names of partitions" };
-    page += &format!("  Missing    {names}, indexes, maximum text lengths: salvage schema writes a file to complete\n");
+    page += &format!(
+        "  Missing    {names}, indexes, maximum text lengths: `salvage schema` writes a file for you to complete\n"
+    );
     let deletes: u64 = found.segments.iter().map(|one| one.deletes).sum();
     page += &match deletes {
         0 => "  Deletes    none found: if delete logs are lost, deleted rows reappear\n".to_owned(),
         count => format!("  Deletes    {count} found and applied\n"),
     };
     for why in &found.bad_deletes {
-        page += &format!("  DAMAGED    {why}: rows deleted by it would reappear\n");
+        page += &format!("  DAMAGED    {why}: the rows that this log deleted would reappear\n");
     }
     if found.foreign > 0 {
         page += &format!("  Ignored    {} objects with names that Milvus does not use\n", found.foreign);

@@ -96,7 +96,7 @@ fn planned(output: Output, plan: &StandbyPlan) {
             }
             for one in &plan.collections {
                 page += &format!(
-                    "would create {} with the id {}: {} rows with deleted ones, {}, {}, {}{}\n",
+                    "would create {} with the id {}: {} rows including deleted rows, {}, {}, {}{}\n",
                     one.name,
                     one.id,
                     one.rows,
@@ -107,7 +107,10 @@ fn planned(output: Output, plan: &StandbyPlan) {
                 );
             }
             if let Some(users) = plan.users {
-                page += &format!("would add missing roles, grants and users; the backup has {users} users\n");
+                page += &format!(
+                    "would add missing roles, grants and users; the backup has {}\n",
+                    plural(users as u64, "user")
+                );
             }
             plan.warnings.iter().for_each(|warning| page += &format!("Warning: {warning}\n"));
             out(&page);
@@ -124,7 +127,7 @@ fn finished(output: Output, filled: &Filled) {
         Output::Text => {
             let mut page = String::new();
             for (name, rows) in &filled.collections {
-                page += &format!("{name} restored: {rows} rows, counted by Milvus\n");
+                page += &format!("{name} restored: {}, counted by Milvus\n", plural(*rows, "row"));
             }
             page += "The secondary is complete up to the flush of the backup. Start replication (CDC) now.\n";
             out(&page);

@@ -14,7 +14,7 @@ pub(super) struct Server {
     /// Port to listen on
     #[arg(short, long, env = "SERVER_PORT", default_value_t = 8080)]
     port: u16,
-    /// Address to listen on; any other than a loopback address requires a token
+    /// Address to listen on; an address that is not loopback requires a token
     #[arg(long, default_value = "127.0.0.1", value_name = "ADDRESS")]
     address: IpAddr,
     /// File with a token that clients must send as `Authorization: Bearer TOKEN`
@@ -29,7 +29,7 @@ pub(super) struct Server {
     /// Allow access without a token, as milvus-backup does
     #[arg(long)]
     insecure_no_token: bool,
-    /// Without a token, answer requests from pages of other web sites, and for other host names than localhost
+    /// Without a token, accept requests from pages of other web sites, and for host names other than localhost
     #[arg(long)]
     allow_other_sites: bool,
 }
@@ -41,20 +41,21 @@ impl Server {
         let token = token.map_err(|error| wrong(error.cause))?;
         if token.is_none() && !self.address.is_loopback() && !self.insecure_no_token {
             let what = format!("without a token, anyone who can reach {} could delete every backup", self.address);
-            let next = "give --token-file FILE, or --insecure-no-token if only trusted clients can reach the address";
+            let next = "pass --token-file FILE, or --insecure-no-token if only trusted clients can reach the address";
             return Err(Error::new(ErrorKind::Request, what).advise(next));
         }
         let certificate = self.tls_cert.as_deref().zip(self.tls_key.as_deref());
         if token.is_some() && certificate.is_none() && !self.address.is_loopback() {
             eprintln!(
-                "Warning: without --tls-cert the token is sent unencrypted. Give --tls-cert and --tls-key, or use a TLS proxy."
+                "Warning: without --tls-cert the token is sent unencrypted. Pass --tls-cert and --tls-key, or use a \
+                 TLS proxy."
             );
         }
         let address = SocketAddr::new(self.address, self.port);
         let listener = Listener::bind(address, certificate).await.map_err(|why| {
             let is_address = matches!(why, ListenError::Address { .. });
             wrong(why.to_string()).advise(if is_address {
-                "give another port with -p"
+                "choose another port with -p"
             } else {
                 "use PEM files for --tls-cert and --tls-key"
             })

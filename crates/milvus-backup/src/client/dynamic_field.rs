@@ -15,7 +15,7 @@ use crate::{Error, ErrorKind, Result};
 pub(crate) async fn read_id(milvus: &MilvusSettings, name: &CollectionName, collection_id: i64) -> Result<i64> {
     // `eyrie.yaml` has no address for that API.
     if milvus.management.is_empty() {
-        let what = format!("fields of {name} were dropped, so Milvus does not tell the ID of its dynamic field");
+        let what = format!("fields of {name} were dropped, so Milvus does not report the ID of its dynamic field");
         let next = format!("restore into a new collection: `{}`", command!("restore --collection NAME --as NEW_NAME"));
         return Err(Error::new(ErrorKind::Unsupported, what).advise(next));
     }
@@ -24,11 +24,11 @@ pub(crate) async fn read_id(milvus: &MilvusSettings, name: &CollectionName, coll
     let described = management::get(milvus, &path).await;
     let id = described.and_then(|described| {
         find_id(&described, collection_id)
-            .ok_or_else(|| Error::new(ErrorKind::NotFound, "it describes another collection"))
+            .ok_or_else(|| Error::new(ErrorKind::NotFound, "the response describes another collection"))
     });
     id.map_err(|error| {
         let what = format!(
-            "fields of {name} were dropped, so only Milvus's management API tells which binlogs have its dynamic \
+            "fields of {name} were dropped, so only Milvus's management API reports which binlogs contain the dynamic \
              field. The request to {} failed: {}",
             milvus.management, error.what
         );

@@ -17,7 +17,9 @@ pub(crate) async fn list_hidden_segments(milvus: &MilvusSettings, collection_id:
     let listed = get(milvus, &format!("_dc/segments?in=dc&collection_id={collection_id}")).await?;
     let segments = listed.as_array().ok_or_else(|| unavailable("the response is not a list"))?;
     if segments.is_empty() {
-        return Err(unavailable("it does not know the collection, so it may be that of another Milvus"));
+        return Err(unavailable(
+            "the management API does not know the collection, so the API may belong to another Milvus",
+        ));
     }
 
     let hidden = segments.iter().filter(|segment| segment["is_importing"] == true);
@@ -27,7 +29,7 @@ pub(crate) async fn list_hidden_segments(milvus: &MilvusSettings, collection_id:
 /// Requests a path below `/api/v1`.
 pub(super) async fn get(milvus: &MilvusSettings, path: &str) -> Result<Value> {
     if milvus.management.is_empty() {
-        return Err(unavailable("it has no address"));
+        return Err(unavailable("the address of the management API is not set"));
     }
     let url = format!("{}/api/v1/{path}", milvus.management);
     let mut request = http::client(milvus.ca.as_ref(), MILVUS_CALL_LIMIT)?.get(url);

@@ -96,13 +96,13 @@ pub(crate) async fn restore(milvus: &Milvus, wanted: &RbacMeta, reporter: &Repor
     if !lost.is_empty() {
         let names: Vec<&str> = lost.iter().map(|user| user.user.as_str()).collect();
         reporter.warn(format!(
-            "users not created, because the backup has no password that this Milvus accepts: {}. Create them with new \
-             passwords, then restore again with --rbac to assign their roles",
+            "users not created, because the backup has no password that this Milvus accepts: {}. Create these users \
+             with new passwords, then restore again with --rbac to assign their roles",
             names.join(", ")
         ));
     }
     reporter.info(format!(
-        "adding {} users, {} roles and {} grants; existing ones are kept",
+        "adding what is missing (users: {}, roles: {}, grants: {}); existing ones are kept",
         missing.users.len(),
         missing.roles.len(),
         missing.grants.len()
@@ -165,7 +165,7 @@ async fn restore_grants(milvus: &Milvus, grants: Vec<Grant>) -> Result<()> {
         return Ok(());
     }
     let what = format!("these grants are missing: {}", refusals.join("; "));
-    Err(Error::new(ErrorKind::Refused, what).advise("make the grants that you need manually"))
+    Err(Error::new(ErrorKind::Refused, what).advise("grant the privileges that you need manually"))
 }
 
 async fn restore_in_bulk(milvus: &Milvus, rbac: &RbacMeta) -> Result<()> {

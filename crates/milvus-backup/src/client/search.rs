@@ -96,7 +96,7 @@ async fn inspect(milvus: &Milvus, name: &CollectionName, loaded: bool) -> Result
     let rows_expire = milvus.collection(name).await?.properties.iter().any(|one| one.key == TTL && one.value != "0");
     let (rows, results) = if loaded {
         let rows = milvus.count_loaded(name, &[]).await?;
-        let rows = rows.ok_or_else(|| Error::new(ErrorKind::Unavailable, "it is not loaded"))?;
+        let rows = rows.ok_or_else(|| Error::new(ErrorKind::Unavailable, "the collection is not loaded"))?;
         (rows, search_vectors(milvus, name).await?)
     } else {
         (milvus.count_stored(name).await?, None)

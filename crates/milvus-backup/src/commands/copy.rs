@@ -216,7 +216,7 @@ pub fn check(from: &Settings, to: &Settings, options: &Options) -> Result<()> {
     if same && options.restore.renames == Renames::default() {
         let what = format!("source and target are the same Milvus, {}:{}", to.milvus.address, to.milvus.port);
         return Err(Error::new(ErrorKind::Request, what)
-            .advise("specify the target's configuration with --to-config, or a name suffix with -s"));
+            .advise("pass the target's configuration with --to-config, or a name suffix with -s"));
     }
     Ok(())
 }

@@ -117,7 +117,8 @@ impl Exported {
                     "{} files of {source} are missing or damaged: {first}; nothing was changed",
                     self.faults.len()
                 );
-                let next = "run verify to list all of them; other collections can be restored with --filter";
+                let next =
+                    "run `verify -n NAME` to list all of these files; other collections can be restored with --filter";
                 Err(Error::new(ErrorKind::Damaged, what).advise(next))
             }
         }

@@ -207,15 +207,17 @@ impl Store {
             return Err(match listed.map(|listed| listed.state) {
                 None => Error::new(ErrorKind::NotFound, format!("there is no backup {name} in {}", self.bucket))
                     .advise(
-                        "run list to see the existing backups; check backup.storage (v1: minio.backupBucketName, \
-                     minio.backupRootPath)",
+                        "run `list` to see the existing backups; check backup.storage (v1: minio.backupBucketName, \
+                         minio.backupRootPath)",
                     ),
                 Some(State::Running(writer)) => {
                     Error::new(ErrorKind::Exists, format!("the backup {name} is being written by {writer}"))
                 }
                 Some(_) => {
                     Error::new(ErrorKind::Damaged, format!("the backup {name} is incomplete: meta/{BACKUP} is missing"))
-                        .advise(format!("run create -n {name} to resume it, or delete -n {name} to remove it"))
+                        .advise(format!(
+                            "run `create -n {name}` to resume the backup, or `delete -n {name}` to remove it"
+                        ))
                 }
             });
         };
@@ -320,8 +322,11 @@ impl Store {
         if needing.is_empty() {
             return Ok(());
         }
-        let what = format!("the backup {name} contains binlogs of {}; nothing was deleted", needing.join(", "));
-        Err(Error::new(ErrorKind::Exists, what).advise("delete those backups first, or keep this one"))
+        let what = format!(
+            "the backup {name} contains binlogs that other backups need ({}); nothing was deleted",
+            needing.join(", ")
+        );
+        Err(Error::new(ErrorKind::Exists, what).advise("delete those backups first, or keep this backup"))
     }
 
     /// The objects to delete for a backup, in deletion order: the completion marker first.
@@ -333,7 +338,7 @@ impl Store {
         match self.look(name.clone()).await?.map(|listed| listed.state) {
             None => {
                 let what = format!("there is no backup {name} in {}", self.bucket);
-                return Err(Error::new(ErrorKind::NotFound, what).advise("run list to see the existing backups"));
+                return Err(Error::new(ErrorKind::NotFound, what).advise("run `list` to see the existing backups"));
             }
             Some(State::Running(writer)) => {
                 let what = format!("the backup {name} is being written by {writer}");

@@ -213,8 +213,8 @@ impl Tasks {
         let Some(mut record) = read_record::<Record>(&self.bucket, key).await? else { return Ok(None) };
         if record.state_code == EXECUTING && record.server != self.server && !self.lives(&record.server).await? {
             record.state_code = FAILED;
-            record.error = "the server stopped before the task was complete; start it again: existing data is not \
-                            copied again"
+            record.error = "the server stopped before the task was complete; start the task again: existing data is \
+                not copied again"
                 .into();
             record.end_time = UnixMillis::now().unsigned();
             self.bucket.put(key, bytes(&record)).await?;

@@ -316,14 +316,14 @@ impl ArchivedCollection {
         let collection = self.name();
         if self.backup.schema.iter().flat_map(|schema| &schema.fields).any(|field| field.is_partition_key) {
             let what = format!("{collection} has a partition key, so Milvus manages its partitions");
-            return Err(Error::new(ErrorKind::Request, what).advise("select the whole collection"));
+            return Err(Error::new(ErrorKind::Request, what).advise("select the complete collection, not a partition"));
         }
         let partitions = &mut self.backup.partition_backups;
         let Some(mut partition) = partitions.iter().find(|one| one.partition_name == name).cloned() else {
             let names: Vec<&str> = partitions.iter().map(|one| one.partition_name.as_str()).collect();
             let what = format!("{collection} has no partition {name} at this point in time, only {}", names.join(", "));
             return Err(Error::new(ErrorKind::NotFound, what)
-                .advise("check the name, or choose a point in time before its drop"));
+                .advise("check the name, or choose a point in time before the partition was dropped"));
         };
 
         // In an existing collection, these deletes must not reach the other partitions.
@@ -342,12 +342,12 @@ impl ArchivedCollection {
         } else if self.database.properties.iter().any(is_encrypted) {
             "Milvus encrypts the binlogs of its database"
         } else if self.backup.segments().any(is_unreadable) {
-            "it has segments with a manifest in another form than that of Milvus 3.0"
+            "it has segments whose manifest is not in the format of Milvus 3.0"
         } else {
             return Ok(());
         };
         Err(Error::new(ErrorKind::Unsupported, format!("Milvus cannot import {} from the archive: {why}", self.name()))
-            .advise("copy it from a second Milvus, as docs/runbooks/collection-dropped.md describes"))
+            .advise("copy the collection from a second Milvus, as docs/runbooks/collection-dropped.md describes"))
     }
 }
 

@@ -134,8 +134,8 @@ impl Run<'_> {
     async fn drop_snapshot(&self, snapshot: &Snapshot) {
         if let Err(failure) = self.dropped(snapshot).await {
             self.reporter.warn(format!(
-                "cannot drop the snapshot {} of {} ({}); drop it manually: until then, Milvus keeps all files that \
-                 the collection has now",
+                "cannot drop the snapshot {} of {} ({}); drop the snapshot manually: until then, Milvus keeps all \
+                 files that the collection has now",
                 snapshot.name,
                 snapshot.collection,
                 failure.line()

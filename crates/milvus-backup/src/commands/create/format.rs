@@ -62,7 +62,8 @@ fn why_unavailable(milvus: &Milvus, settings: &Settings, options: &Options) -> O
         Some(format!("Milvus {} is older than {EXPORTS}", milvus.version_text()))
     } else if !is_reachable(&settings.storage, &settings.backup) {
         Some(
-            "Milvus can export only within one object store, and the backup storage is not in that of milvus.storage"
+            "Milvus can export only within one object store, and the backup storage and milvus.storage are in \
+             different object stores"
                 .to_owned(),
         )
     } else if options.incremental {

@@ -41,12 +41,12 @@ impl Run<'_> {
             self.reporter.warn(match &hidden {
                 Ok(_) => format!(
                     "import {job} into {name} is not committed, so the backup leaves out its hidden rows. If you need \
-                     them, take another backup after its commit"
+                     these rows, take another backup after the import is committed"
                 ),
                 Err(error) => format!(
-                    "import {job} into {name} is not committed, but the backup may have its rows, and a restore shows \
-                     them. Only Milvus's management API tells them apart, and the request failed: {}. Set \
-                     backup.gcPause.address (v2: milvus.management.endpoint), and take the backup again",
+                    "import {job} into {name} is not committed, but the backup may have its rows, and a restore makes \
+                     them visible. Only Milvus's management API can identify these rows, and the request to it failed: \
+                     {}. Set backup.gcPause.address (v2: milvus.management.endpoint), and take the backup again",
                     error.what
                 ),
             });
@@ -64,9 +64,9 @@ impl Run<'_> {
         }
 
         let text = format!(
-            "{name}: if keys were deleted or upserted while an import of the same keys was running, a restore may \
-             lack those imported rows. To prevent that, back up with --backup_index_extra, which reads the times of \
-             commits from etcd"
+            "{name}: if keys were deleted or upserted while an import of the same keys was running, those imported \
+             rows may be missing after a restore. To prevent that, back up with --backup_index_extra, which reads the \
+             times of commits from etcd"
         );
         // Milvus forgets an import after some hours, so there may have been one in any case.
         if self.list_imports(name).await.iter().any(|(_, state)| state == COMPLETED) {
@@ -87,7 +87,7 @@ impl Run<'_> {
             Err(failure) => {
                 self.imports_unlisted.call_once(|| {
                     self.reporter.warn(format!(
-                        "cannot list Milvus's imports: {}; if one is not committed, the backup may have its rows",
+                        "cannot list Milvus's imports: {}; if an import is not committed, the backup may have its rows",
                         failure.line()
                     ));
                 });

@@ -172,7 +172,7 @@ pub(super) fn unless_needed<T>(read: Result<T>, options: &Options, reporter: &Re
     match read {
         Err(failure) if !options.for_standby => {
             reporter.warn(format!(
-                "this backup cannot be restored to a new standby cluster: {}. To change that: {}",
+                "this backup cannot be restored to a new standby cluster: {}. To make that possible: {}",
                 failure.what,
                 failure.next_step()
             ));

@@ -56,8 +56,9 @@ impl Run<'_> {
                 Err(failure) => {
                     self.unlisted.call_once(|| {
                         self.reporter.warn(format!(
-                            "{}; cannot determine which binlogs belong to each segment, so all binlogs in its folder \
-                             are copied. If a restore fails later, set milvus.rest.endpoint and take the backup again",
+                            "{}; cannot determine which binlogs belong to each segment, so all binlogs under the \
+                             segment's prefix are copied. If a restore fails later, set milvus.rest.endpoint and take \
+                             the backup again",
                             failure.line()
                         ));
                     });

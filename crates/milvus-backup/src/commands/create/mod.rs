@@ -199,7 +199,8 @@ pub async fn create(clients: &Clients, settings: &Settings, options: &Options, r
     let earlier = there(&target).await?;
     let count = earlier.len();
     if count > 0 && !is_export {
-        reporter.info(format!("an earlier run copied {count} objects of {name}; intact ones are not copied again"));
+        reporter
+            .info(format!("an earlier run copied objects of {name} ({count}); intact objects are not copied again"));
     }
     let run = Run {
         name: &name,

@@ -33,7 +33,7 @@ impl Run<'_> {
 
             if began.elapsed() > FLUSH_LIMIT {
                 let seconds = FLUSH_LIMIT.as_secs();
-                let what = format!("for {seconds} s, Milvus was always flushing or compacting a segment of {name}");
+                let what = format!("Milvus did not stop flushing or compacting segments of {name} within {seconds} s");
                 let next = "check Milvus's data nodes, then run again; or back up everything with eyrie backup";
                 return Err(Error::new(ErrorKind::Unavailable, what).advise(next));
             }

@@ -109,7 +109,9 @@ impl Run<'_> {
         let mut deltas = self.logs(LogKind::Delta, &path, &place).await?;
         let left = named.map(|named| named.keep(&place, &mut inserts, &mut deltas)).transpose()?;
         if let Some(left) = left.filter(|left| *left > 0) {
-            self.reporter.info(format!("{place}: skipping {left} binlogs in its folder that do not belong to it"));
+            self.reporter.info(format!(
+                "{place}: skipping binlogs under the segment's prefix that do not belong to the segment ({left})"
+            ));
         }
         if inserts.is_empty() && !is_l0(info) {
             if info.num_rows == 0 && deltas.is_empty() {
@@ -165,8 +167,8 @@ impl Run<'_> {
         let Some(incomplete) = check_segment(backup, segment, self.milvus.version_text()) else { return Ok(()) };
         let folder = format!("insert_log/{}/{}/{}/", segment.collection_id, segment.partition_id, segment.segment_id);
         Err(Error::new(ErrorKind::NotFound, format!("{incomplete} in {}", self.source)).advise(format!(
-            "keep the earlier backups of {name}, and do not release it: Milvus cannot load this segment again. Copy \
-             the missing files of {folder} back from another copy of the bucket, then run again"
+            "keep the earlier backups of {name}, and do not release the collection: Milvus cannot load this segment \
+             again. Copy the missing files of {folder} back from another copy of the bucket, then run again"
         )))
     }
 
@@ -181,9 +183,8 @@ impl Run<'_> {
                 // Leaving it out could lose rows, or bring deleted ones back.
                 Listed::Unsupported { name, why } => {
                     let what = format!("{name} of {place} in {} cannot be read: {why}", self.source);
-                    return Err(
-                        Error::new(ErrorKind::Store, what).advise("replace it by a regular file, then run again")
-                    );
+                    return Err(Error::new(ErrorKind::Store, what)
+                        .advise("replace this entry with a regular file, then run again"));
                 }
             };
             match ObjectName::parse_log(&entry.key) {

@@ -34,7 +34,9 @@ impl Run<'_> {
                     self.reporter.warn(format!("the alias {alias} was not assigned to {target}: {}", failure.line()));
                 }
                 Err(failure) => {
-                    return Err(failure.context(format!("{target} has its rows, but not its alias {alias}")));
+                    return Err(
+                        failure.context(format!("the rows of {target} are restored, but its alias {alias} is not"))
+                    );
                 }
             }
         }
@@ -64,7 +66,8 @@ impl Run<'_> {
         };
 
         if owner != self.milvus.collection(target).await?.collection_id {
-            self.reporter.info(format!("the alias {alias} was not assigned to {target}: another collection has it"));
+            self.reporter
+                .info(format!("the alias {alias} was not assigned to {target}: another collection has this alias"));
         }
         Ok(())
     }

@@ -169,7 +169,7 @@ impl SegmentWriter<'_> {
                 Some(id) if found.contains(id) => {}
                 // Only the newest fields can have been added after the segment was written.
                 Some(id) if found.iter().any(|newer| newer > id) => {
-                    return Err(self.describe_damage(format!("it lacks the field {}", field.name)));
+                    return Err(self.describe_damage(format!("the field {} is missing", field.name)));
                 }
                 _ => self.write_field(field, &rows, &mut |count| field.fill_older_rows(count)).await?,
             }

@@ -39,13 +39,14 @@ impl Run<'_> {
 
 fn describe_doubt(item: &Item, search: &DynamicIdSearch) -> Error {
     let what = format!(
-        "fields of {} were dropped, and the backup does not tell which of the field IDs {:?} has its dynamic values; \
-         nothing was changed",
+        "fields of {} were dropped, and the backup does not record which of the field IDs {:?} contains the dynamic \
+         values; nothing was changed",
         item.source,
         search.list_possible()
     );
     Error::new(ErrorKind::Unsupported, what).advise(
-        "back up the collection again with `eyrie milvus-backup create`, which records that ID. If it is lost, add the \
-         ID to the backup as \"Dropped fields\" in docs/milvus-backup.md describes. --filter restores the others",
+        "back up the collection again with `eyrie milvus-backup create`, which records that ID. If the collection is \
+         lost, add the ID to the backup as \"Dropped fields\" in docs/milvus-backup.md describes. Pass --filter to \
+         restore the other collections",
     )
 }

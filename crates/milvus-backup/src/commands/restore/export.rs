@@ -56,7 +56,8 @@ pub(super) fn check(milvus: &Milvus, settings: &Settings, info: &BackupInfo, opt
         return not(why, "upgrade Milvus, or take a backup for older versions with create --format binlog");
     }
     if !is_reachable(&settings.storage, &settings.backup) {
-        let why = "Milvus reads it directly, but cannot reach the backup storage from its own storage".to_owned();
+        let why =
+            "Milvus reads such a backup directly, but cannot reach the backup storage from its own storage".to_owned();
         return not(why, "copy the backup to Milvus's object store (eyrie mirror), and set backup.storage to the copy");
     }
     let unknown = [
@@ -155,7 +156,7 @@ impl Run<'_> {
             Some(ExportedRows { count: rows, may_shrink: true }) if (1..*rows).contains(&found) => {
                 self.reporter.warn(format!(
                     "Milvus counts {found} rows in {target}, but {rows} were exported, including deleted and expired \
-                     ones; a compaction may have removed those"
+                     rows; a compaction may have removed the deleted and expired rows"
                 ));
                 journal.change(|head| head.is_bounded = true).await?;
                 Ok(found)

@@ -56,7 +56,7 @@ impl<'r> Filling<'r> {
             let request = pb::CreateDatabaseRequest { db_name: database.clone(), ..Default::default() };
             self.run.milvus.create_database(request).await?;
         }
-        let none = || Error::new(ErrorKind::Request, "no schema was given").advise("specify it with --schema");
+        let none = || Error::new(ErrorKind::Request, "no schema was provided").advise("pass --schema FILE");
         self.run.create(self.item, self.item.collection.schema.as_ref().ok_or_else(none)?).await?;
         self.run.partitions(self.item).await?;
 

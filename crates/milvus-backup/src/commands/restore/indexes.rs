@@ -70,7 +70,7 @@ impl Run<'_> {
         let index_name = index.index_name.clone();
         let request = request!(item.target, AlterIndexRequest { index_name, extra_params: properties });
         let altered = self.milvus.alter_index(request).await;
-        altered.map(drop).map_err(|failure| failure.context("the index lacks its properties"))
+        altered.map(drop).map_err(|failure| failure.context("cannot set the properties of the index"))
     }
 
     fn index_params(&self, item: &Item, index: &IndexInfo) -> Vec<pb::KeyValuePair> {

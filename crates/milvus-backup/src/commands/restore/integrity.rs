@@ -103,6 +103,6 @@ fn refuse(name: &BackupName, summary: &str, faults: &[String]) -> Result<()> {
     let what = format!("{} {summary}: {first}; nothing was changed", faults.len());
     Err(Error::new(ErrorKind::Damaged, what).advise(format!(
         "run `eyrie milvus-backup verify -n {name}` to list all of them; restore the affected collections from another \
-         backup, and the others from this one with --filter"
+         backup, and the other collections from this backup with --filter"
     )))
 }

@@ -57,7 +57,7 @@ pub(super) fn check(milvus: &Milvus, items: &[Item]) -> Result<Vec<String>> {
     if version >= COMMITS_IMPORTS {
         known.extend(items.iter().filter(|item| restarts_ttl(item)).map(|item| {
             format!(
-                "Milvus {} counts the TTL of imported rows from their import, so it begins again for the rows of {}",
+                "Milvus {} counts the TTL of imported rows from their import, so the TTL restarts for the rows of {}",
                 milvus.version_text(),
                 item.source
             )

@@ -25,7 +25,10 @@ impl LeftToDo {
         if self.0.is_empty() {
             return Ok(rows);
         }
-        Err(Error::new(ErrorKind::Unfinished, format!("it has all {rows} rows. Left to do: {}", self.0.join("; "))))
+        Err(Error::new(
+            ErrorKind::Unfinished,
+            format!("all rows ({rows}) are restored. Left to do: {}", self.0.join("; ")),
+        ))
     }
 
     /// Fails if a collection that is to replace a live one still needs a step.
@@ -33,7 +36,10 @@ impl LeftToDo {
         if self.0.is_empty() {
             return Ok(());
         }
-        let what = format!("{temporary} has all rows, but replaces nothing before this is done: {}", self.0.join("; "));
+        let what = format!(
+            "{temporary} has all rows, but does not replace the existing collection until these steps are done: {}",
+            self.0.join("; ")
+        );
         Err(Error::new(ErrorKind::Refused, what))
     }
 }

@@ -95,7 +95,8 @@ impl Run<'_> {
                 self.request_load(target, partitions, LoadSettings { resource_groups, ..plain }).await?;
                 let why = failure.line();
                 self.reporter.warn(format!(
-                    "{target} is loaded with 1 replica in the default resource group, and not as before: {why}"
+                    "{target} is loaded with 1 replica in the default resource group, because its earlier load \
+                     settings failed: {why}"
                 ));
             }
             requested => requested?,

@@ -296,7 +296,7 @@ async fn decided(
             (false, false, _) => Action::Create,
             (true, false, false) => {
                 let left = journal.head().map(|head| match head.wrong {
-                    _ if is_replacing => format!(" (an interrupted restore was replacing it by {})", head.target),
+                    _ if is_replacing => format!(" (an interrupted restore was replacing it with {})", head.target),
                     Some(why) => format!(" (left by a failed restore: {why})"),
                     None => " (possibly left by an interrupted restore)".to_owned(),
                 });
@@ -318,7 +318,8 @@ async fn decided(
             "Milvus has no collection {}, and --skip_create_collection is set; nothing was changed",
             missing.join(", ")
         );
-        return Err(Error::new(ErrorKind::NotFound, what).advise("create them first, or omit --skip_create_collection"));
+        return Err(Error::new(ErrorKind::NotFound, what)
+            .advise("create the collections first, or omit --skip_create_collection"));
     }
     Ok((items, journals))
 }
@@ -338,7 +339,7 @@ pub(crate) async fn free(milvus: &Milvus, targets: &[CollectionName], options: &
 fn are_taken(taken: &[String]) -> Error {
     Error::new(ErrorKind::Exists, format!("Milvus already has {}; nothing was changed", taken.join(", "))).advise(
         "add a suffix with -s or choose other names with --rename, replace the collections with \
-         --drop_exist_collection, or add the rows to them with --skip_create_collection",
+         --drop_exist_collection, or add the rows to the existing collections with --skip_create_collection",
     )
 }
 

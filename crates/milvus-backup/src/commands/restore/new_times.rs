@@ -64,8 +64,8 @@ impl Run<'_> {
         let target = &item.target;
         if item.key.is_some() {
             self.reporter.warn(format!(
-                "Milvus has encrypted the rows, so they keep their times, and deletes in {target} since the backup \
-                 apply to them. If there were any, restore into a new collection"
+                "deletes in {target} since the backup also apply to the restored rows: Milvus has encrypted the rows, \
+                 so they keep their timestamps. If rows were deleted since the backup, restore into a new collection"
             ));
             return Ok(head);
         }
@@ -95,11 +95,13 @@ impl Run<'_> {
 
         let target = &item.target;
         if ttl_secs.is_some() {
-            self.reporter.warn(format!("the TTL of {target} begins again for the rows that come back"));
+            self.reporter.warn(format!("the TTL of {target} restarts for the restored rows"));
         }
         if expired > 0 {
             let rows = plural(expired, "stored row");
-            self.reporter.warn(format!("left out as older than that TTL: {rows}. Without {TTL}, a restore keeps them"));
+            self.reporter.warn(format!(
+                "{rows} left out as older than the TTL of {target}. If {TTL} is not set, a restore keeps such rows"
+            ));
         }
         let present = self.find_present_rows(item, journal).await?;
         let omits_present = self.milvus.version() >= COMMITS_IMPORTS;
@@ -118,7 +120,7 @@ impl Run<'_> {
         if loaded_rows.is_none() {
             self.reporter.warn(format!(
                 "{target} is not loaded, so its keys are not compared. If a restored row has the key of a newer row, a \
-                 query by that key returns the restored one"
+                 query by that key returns the restored row"
             ));
         }
         let mut present = BTreeMap::new();
@@ -146,15 +148,15 @@ impl Run<'_> {
 
         if elsewhere > 0 {
             self.reporter.warn(format!(
-                "other partitions of {target} have the keys of {}. Both rows are kept, and a query by key alone returns \
-                 the restored one. If that is outdated, delete it in its partition",
+                "other partitions of {target} have the keys of {}. Both rows are kept, and a query by key alone \
+                 returns the restored row. If the restored row is outdated, delete it in its partition",
                 plural(elsewhere, "stored row")
             ));
         }
         if count > 0 {
             self.reporter.warn(format!(
-                "{target} already has the keys of {}. For these keys, what was written since stays in force. To see \
-                 the earlier rows, restore under another name",
+                "{target} already has the keys of {}. For these keys, the later writes still apply. To see the earlier \
+                 rows, restore under another name",
                 plural(count, "stored row")
             ));
         }

@@ -128,7 +128,7 @@ pub fn items(info: &BackupInfo, options: &Options) -> Result<Vec<Item>> {
             }
             if !targets.insert(target.clone()) {
                 let what = format!("two collections of the backup would both be restored as {target}");
-                return Err(Error::new(ErrorKind::Request, what).advise("give them different names with --rename"));
+                return Err(Error::new(ErrorKind::Request, what).advise("choose different names with --rename"));
             }
             if collection.schema.is_none() && !is_exported {
                 let what = format!("the backup has no schema for {source}");
@@ -163,12 +163,13 @@ pub fn items(info: &BackupInfo, options: &Options) -> Result<Vec<Item>> {
     let missing: Vec<String> = new.chain(old).map(|name| name.to_string()).chain(databases).collect();
     if !missing.is_empty() {
         let what = format!("the backup {} has no {}", info.name, missing.join(", "));
-        let next = "--filter takes names after renaming, -c takes names in the backup; run get to list its collections";
+        let next = "pass the new names to --filter, or the names in the backup to -c; `get -n NAME` lists the backup's \
+            collections";
         return Err(Error::new(ErrorKind::NotFound, what).advise(next));
     }
     if items.is_empty() && !options.rbac {
         let what = format!("the backup {} has no collection that matches the filters", info.name);
-        return Err(Error::new(ErrorKind::NotFound, what).advise("run get to list its collections"));
+        return Err(Error::new(ErrorKind::NotFound, what).advise("run `get -n NAME` to list the backup's collections"));
     }
     Ok(items)
 }

@@ -98,12 +98,12 @@ impl Run<'_> {
         if !failure.kind.is_passing() && remove.await.is_ok() {
             return failure.context(unchanged);
         }
-        failure.context(format!("{unchanged}, and the same command uses or removes {}", beside.target))
+        failure.context(format!("{unchanged}, and running the same command again reuses or removes {}", beside.target))
     }
 
     /// Gives the verified collection the target name, and a collection that has this name another one.
     async fn swap_names(&self, temporary: &CollectionName, target: &CollectionName) -> Result<()> {
-        self.reporter.step(format!("{target}: replacing the existing collection by the verified one"));
+        self.reporter.step(format!("{target}: replacing the existing collection with the verified collection"));
         let explain = |failure: Error| failure.context(format!("nothing was dropped, and {temporary} has the rows"));
         if self.milvus.find_id(target).await?.is_none() {
             return self.milvus.rename_collection(temporary, &target.name).await.map_err(explain);
@@ -122,8 +122,8 @@ impl Run<'_> {
         grants::finish_swap(self.milvus, replaced, target).await?;
         if journal.head().is_some_and(|head| head.is_bounded) {
             self.reporter.warn(format!(
-                "the rows of {target} could not be counted exactly, so the collection that it replaces is kept as \
-                 {replaced}. Compare them, then drop it"
+                "the rows of {target} could not be counted exactly, so the replaced collection is kept as {replaced}. \
+                 Compare the two collections, then drop {replaced}"
             ));
             return release(self.milvus, replaced).await;
         }

@@ -16,8 +16,8 @@ use crate::commands::restore::TTL;
 /// The text is in none of these formats.
 pub fn read_schema(text: &str, collection: i64) -> Result<Schema> {
     let wrong = |why: String| {
-        let next = "start with the output of `salvage schema --collection ID`, or with that of `get -n NAME` for an \
-                    old backup";
+        let next = "start with the output of `salvage schema --collection ID`, or with the output of `get -n NAME` for \
+            an old backup";
         Error::new(ErrorKind::Request, format!("cannot read the schema: {why}")).advise(next)
     };
     let value: Value = yaml::parse_data(text).map_err(|error| wrong(error.to_string()))?;

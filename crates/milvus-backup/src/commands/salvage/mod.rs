@@ -215,11 +215,13 @@ impl FoundCollection {
 
         let mut text = format!(
             "these segments may be from imports: {}. If Milvus 3.0 wrote them, the bucket does not show whether an \
-             import was committed: the rows of an aborted one come back, unless --segments leaves them out",
+             import was committed: the rows of an aborted import are restored too, unless you exclude its segments \
+             with --segments",
             ids.join(", ")
         );
         if segments().any(|segment| segment.deleted > 0) {
-            text += ". Their deleted rows are left out even if the delete preceded the commit, which Milvus ignores";
+            text += ". Deleted rows of these segments are left out even if the delete preceded the commit, although \
+                Milvus ignores such a delete";
         }
         Some(text)
     }
@@ -329,5 +331,5 @@ impl FoundSegment {
 fn nothing(collection: i64, source: &Source) -> Error {
     let what = format!("there are no binlogs of collection {collection} in {source}");
     Error::new(ErrorKind::NotFound, what)
-        .advise("run salvage list to see the existing collections; check --bucket and --root-path")
+        .advise("run `salvage list` to see the existing collections; check --bucket and --root-path")
 }

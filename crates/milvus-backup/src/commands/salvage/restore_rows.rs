@@ -125,12 +125,12 @@ pub async fn plan(source: &Source, settings: &Settings, wanted: &Wanted, reporte
             problems.join("\n  - ")
         );
         return Err(Error::new(ErrorKind::Request, what)
-            .advise("correct the file; run salvage schema to see the schema found in the binlogs"));
+            .advise("correct the file; run `salvage schema` to see the schema found in the binlogs"));
     }
     for field in wanted.schema.fields_without_function(&found.seen) {
         reporter.warn(format!(
-            "a BM25 function has filled the field {field}, but the schema has none for it: the new collection will \
-             have no full-text search. `salvage schema` shows how to add it"
+            "a BM25 function has filled the field {field}, but the schema has no such function: the new collection \
+             will have no full-text search. `salvage schema` shows how to add the function"
         ));
     }
     known(&found, wanted)?;
@@ -167,7 +167,7 @@ fn known(found: &FoundCollection, wanted: &Wanted) -> Result<()> {
         return Ok(());
     }
     let what = format!("collection {} has no segment {}; nothing was changed", wanted.collection, missing.join(", "));
-    Err(Error::new(ErrorKind::NotFound, what).advise("run salvage list to see its segments"))
+    Err(Error::new(ErrorKind::NotFound, what).advise("run `salvage list` to see its segments"))
 }
 
 /// Describes the damage that was accepted; an error if it was not.
@@ -184,9 +184,9 @@ fn damage(found: &FoundCollection, wanted: &Wanted) -> Result<Vec<String>> {
         wanted.collection,
         all.join("\n  - ")
     );
-    let next = "restore these objects from another copy of the bucket; or skip them with --accept-damage: rows of \
-                such segments are then missing unless another segment has them, and rows removed by such deletes \
-                reappear";
+    let next = "restore these objects from another copy of the bucket; or pass --accept-damage to skip them. Rows of a \
+        skipped segment are then missing unless another segment contains them, and rows that a skipped delete had \
+        removed reappear";
     Err(Error::new(ErrorKind::Damaged, what).advise(next))
 }
 
@@ -251,8 +251,9 @@ fn map_fields(schema: &Schema, created: Vec<FieldSchema>, plan: &SalvagePlan) ->
         let has_own_logs =
             |segment: &FoundSegment| !segment.logs.is_grouped() && segment.logs.inserts.contains_key(&id);
         if id != field.field_id && plan.found.segments.iter().any(has_own_logs) {
-            let what = format!("Milvus has given the field {} another ID than its binlogs have", field.name);
-            return Err(Error::new(ErrorKind::Refused, what).advise("correct the schema's file"));
+            let what =
+                format!("Milvus has assigned the field {} an ID that differs from the ID in its binlogs", field.name);
+            return Err(Error::new(ErrorKind::Refused, what).advise("correct the schema file"));
         }
         fields.insert(id, field);
     }

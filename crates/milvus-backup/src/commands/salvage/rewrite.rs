@@ -153,7 +153,7 @@ pub(super) async fn check_first_rows(source: &Bucket, segment: &FoundSegment, sc
 
 fn wrong_schema(segment: &FoundSegment, problem: &str) -> Error {
     let what = format!("the schema does not match segment {}: {problem}", segment.path.segment);
-    Error::new(ErrorKind::Request, what).advise("correct the schema's file")
+    Error::new(ErrorKind::Request, what).advise("correct the schema file")
 }
 
 fn into_error(unread: Unread) -> Error {

@@ -107,11 +107,11 @@ fn find_missing(collection: &CollectionBackup) -> Option<String> {
     let name = format!("{}.{}", collection.database(), collection.collection_name);
     let Some(schema) = &collection.schema else { return Some(format!("it has no schema for {name}")) };
     if schema.enable_dynamic_field && !schema.fields.iter().any(|field| field.is_dynamic) {
-        return Some(format!("it lacks the hidden field of {name} for dynamic fields"));
+        return Some(format!("the hidden field of {name} for dynamic fields is missing"));
     }
     if collection.virtual_channel_names.is_empty() || collection.collection_id == 0 {
-        return Some(format!("it lacks the id or the channels of {name}"));
+        return Some(format!("the id or the channels of {name} are missing"));
     }
     let bare = collection.index_infos.iter().find(|index| index.field_id == 0 || index.index_params.is_empty())?;
-    Some(format!("it lacks the attributes of index {} of {name}", bare.index_name))
+    Some(format!("the attributes of index {} of {name} are missing", bare.index_name))
 }

@@ -321,7 +321,7 @@ fn items(milvus: &Milvus, settings: &Settings, info: &BackupInfo, flushed: &Flus
     let options = restore_plan::Options { rbac: true, ..restore_plan::Options::default() };
     let mut items = restore_plan::items(info, &options)?;
     items.iter_mut().for_each(|item| item.ends = flushed.ends(&item.collection));
-    check_unconverted(milvus, settings, items.iter(), "a secondary must get them as they are")?;
+    check_unconverted(milvus, settings, items.iter(), "a secondary needs the segments without conversion")?;
     Ok(items)
 }
 

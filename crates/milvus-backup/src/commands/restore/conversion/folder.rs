@@ -132,7 +132,7 @@ impl<'f> FolderWriter<'f> {
         column.fill(|position, text| match texts.get(text) {
             _ if !is_live(position) => Ok(Vec::new()),
             Some(text) => Ok(text.clone()),
-            None => Err(writer.describe_damage(format!("{} lacks a long text", text.file))),
+            None => Err(writer.describe_damage(format!("a long text is missing in {}", text.file))),
         })
     }
 
@@ -141,7 +141,7 @@ impl<'f> FolderWriter<'f> {
         let (writer, folder) = (self.writer, self.folder);
         let open = |id: i64| match folder.group_of(id) {
             Some(group) => Ok((id, GroupReader::new(writer, group))),
-            None => Err(writer.describe_damage(format!("it lacks the input of the field {}", field.name))),
+            None => Err(writer.describe_damage(format!("the input of the field {} is missing", field.name))),
         };
         let (text_id, mut text_reader) = open(terms.text_id)?;
         let mut selector = terms.selector_id.map(open).transpose()?;
@@ -193,7 +193,9 @@ impl GroupReader {
             self.current = Bytes::new();
             self.current = writer.run.read_log_up_to(&path, CONVERTED_FILE_LEN_MAX).await?;
             if Parquet::read(&self.current).map_err(damaged)?.rows != rows {
-                return Err(writer.describe_damage(format!("{path} has other rows than its manifest says")));
+                return Err(
+                    writer.describe_damage(format!("{path} does not have the number of rows that its manifest lists"))
+                );
             }
             self.end += rows;
         }
@@ -201,7 +203,7 @@ impl GroupReader {
         let reader = match self.fields.entry(field) {
             Entry::Occupied(open) => open.into_mut(),
             Entry::Vacant(place) => {
-                let lacking = || writer.describe_damage(format!("a file lacks the field {field}"));
+                let lacking = || writer.describe_damage(format!("the field {field} is missing in a file"));
                 place.insert(FieldReader::open(&self.current, field).map_err(damaged)?.ok_or_else(lacking)?)
             }
         };

@@ -69,7 +69,8 @@ impl<'r> LongTextReader<'r> {
             return Ok(());
         }
         let writer = self.writer;
-        let unlisted = || writer.describe_damage(format!("a row has its text in {name}, which the manifest omits"));
+        let unlisted =
+            || writer.describe_damage(format!("a row has its text in {name}, which the manifest does not list"));
         let file = self.folder.find_long_texts(field, name).ok_or_else(unlisted)?;
         let path = layout::long_text_file(writer.segment, FieldId(field), file);
         let len = file.log_size.unsigned_abs();

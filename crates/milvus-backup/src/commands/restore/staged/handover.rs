@@ -22,7 +22,7 @@ impl StagedRestore<'_> {
     pub(super) async fn take_target_name(&mut self, verified: &Verified, left: &LeftToDo) -> Result<()> {
         let (milvus, job) = (&self.milvus.clients.milvus, self.job);
         let (target, temporary) = (&job.target, job.temporary());
-        self.reporter.step(format!("{target}: giving the verified collection its name"));
+        self.reporter.step(format!("{target}: renaming the verified collection to this name"));
         let Some(collection_id) = milvus.find_id(target).await? else {
             return milvus.rename_collection(&temporary, &target.name).await;
         };
@@ -66,7 +66,7 @@ impl StagedRestore<'_> {
                 aliases.insert(alias.clone());
             } else {
                 let owner = owner.schema.unwrap_or_default().name;
-                self.reporter.warn(format!("the alias {alias} still leads to {owner}, not to {target}"));
+                self.reporter.warn(format!("the alias {alias} still points to {owner}, not to {target}"));
             }
         }
         aliases.extend(milvus.collection(target).await?.aliases);

@@ -128,10 +128,10 @@ impl<'r> StagedRestore<'r> {
         outcome.aliases = self.move_aliases(&verified, outcome.replaced.as_ref()).await?;
         if let Some(replaced) = &outcome.replaced {
             let moved = grants::finish_swap(milvus, replaced, target).await;
-            left.record(&format!("move the grants on {replaced} to it"), moved)?;
+            left.record(&format!("move the grants on {replaced} to {target}"), moved)?;
             self.release_replaced(replaced).await?;
         }
-        left.record("check that it can be searched", self.check_target_name(&verified).await)?;
+        left.record("check that the collection can be searched", self.check_target_name(&verified).await)?;
         Ok(StagedOutcome { left_to_do: left.0, ..outcome })
     }
 
@@ -158,8 +158,8 @@ impl<'r> StagedRestore<'r> {
                 let _ = delete_all(&self.folder, "binlogs/").await;
             }
             return format!(
-                "The partition {partition} of {target} may be incomplete; to begin again, release and drop it. The \
-                 other partitions were not changed"
+                "The partition {partition} of {target} may be incomplete; to start again, release and drop this \
+                 partition. The other partitions were not changed"
             );
         }
         if self.state == TargetState::Renamed {
@@ -172,7 +172,10 @@ impl<'r> StagedRestore<'r> {
         if !kind.is_passing() && !is_imported && self.drop_temporary().await.is_ok() && self.clean().await.is_ok() {
             return format!("{existing}, and the temporary files were removed");
         }
-        format!("{existing}. The same command uses or removes the collection {temporary} and the files in {folder}")
+        format!(
+            "{existing}. Running the same command again reuses or removes the collection {temporary} and the files in \
+             {folder}"
+        )
     }
 
     /// A run of the logical restore on the staged binlogs.
@@ -204,7 +207,7 @@ impl<'r> StagedRestore<'r> {
         self.item.action = match &resumed {
             Some(head) if head.wrong.is_some() => {
                 return Err(Error::new(ErrorKind::Damaged, head.wrong.clone().unwrap_or_default())
-                    .context("an earlier run has left the partition with wrong rows; release and drop it"));
+                    .context("an earlier run has left the partition with wrong rows; release and drop the partition"));
             }
             Some(head) if head.rows.is_some() => Action::Keep,
             _ if self.adds_partition() => Action::Fill,
@@ -246,7 +249,7 @@ impl<'r> StagedRestore<'r> {
             }
         });
         deleted?;
-        let verified = left.record("load it, and check that it can be searched", verified)?;
+        let verified = left.record("load the collection, and check that it can be searched", verified)?;
         Ok((verified.unwrap_or_else(|| super::verify::imported(&journal)), left))
     }
 

@@ -165,7 +165,8 @@ impl RunningMilvus {
         {
             let existing = schema::schema(milvus.collection(target).await?.schema.unwrap_or_default());
             if let Some(difference) = schema::difference(archived, &existing) {
-                let what = format!("{target} has another schema in Milvus than at this point in time: {difference}");
+                let what =
+                    format!("{target} has a different schema in Milvus than at this point in time: {difference}");
                 let next = "restore the partition as a collection of its own, under another name";
                 return Err(Error::new(ErrorKind::Refused, what).advise(next));
             }
@@ -183,7 +184,7 @@ impl RunningMilvus {
         let (milvus, target) = (&self.clients.milvus, job.target.clone());
         let explain = |failure: Error| {
             let next =
-                "give `milvus.user` the privileges SelectOwnership and ManageOwnership, or restore under another name";
+                "grant `milvus.user` the privileges SelectOwnership and ManageOwnership, or restore under another name";
             failure.context(format!("cannot read the grants on {target}, which its replacement needs")).advise(next)
         };
         // An application may have created the collection again, after a drop has deleted the grants.

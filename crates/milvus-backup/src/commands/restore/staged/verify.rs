@@ -48,8 +48,8 @@ impl StagedRestore<'_> {
             let rows = milvus.count_loaded(target, &partitions).await?.unwrap_or(verified.rows);
             if rows > verified.rows {
                 self.reporter.warn(format!(
-                    "a query finds {rows} rows in {partition}, but {} were imported. That is right only if an \
-                     application has written to it meanwhile",
+                    "a query finds {rows} rows in {partition}, but {} were imported. This is correct only if an \
+                     application has written to the partition meanwhile",
                     verified.rows
                 ));
             }
