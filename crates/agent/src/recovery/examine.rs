@@ -95,7 +95,7 @@ impl Worker {
 
         let checked = match live.is_running {
             true => check_collections(&self.config, &collections, Duration::ZERO, &self.reporter).await,
-            false => Err(AgentError::Mismatch("none of its processes runs".into())),
+            false => Err(AgentError::Mismatch("no process of Milvus is running".into())),
         };
         live.problem = checked.as_ref().err().map(ToString::to_string);
         for (collection, result) in live.collections.iter_mut().zip(checked.unwrap_or_default()) {
@@ -136,7 +136,7 @@ impl Worker {
         if archived.is_ok() {
             archived = await_backup(&self.config, store.revision(), true, Duration::ZERO).await;
         }
-        live.unchecked.extend(archived.err().map(|why| format!("the backup is not current: {why}")));
+        live.unchecked.extend(archived.err().map(|why| format!("the backup is not up to date: {why}")));
     }
 
     async fn examine_bucket(&self, live: &mut Live) {
@@ -149,7 +149,7 @@ impl Worker {
                 let lacks_copies = report.files().any(|file| file.archived == Some(false));
                 let mut lines: Vec<String> = report.damaged.iter().map(ToString::to_string).collect();
                 if report.files().any(|file| file.class == ObjectClass::Document) {
-                    lines.push("The files that a lost manifest or snapshot lists are not counted".into());
+                    lines.push("Files that only a lost manifest or snapshot lists are not counted".into());
                 }
                 lines.extend(advise_on_snapshots(report.files().filter(|file| file.archived == Some(false))));
                 live.damage = Some(Damage { lines, lacks_copies });
@@ -161,9 +161,7 @@ impl Worker {
 
     async fn preview(&self, point: &StoredPointChoice, state: &ArchiveState) -> Result<Preview> {
         // Also a rollback needs the bucket, and must not stop Milvus without it.
-        is_missing(&open_bucket(&self.config)?)
-            .await
-            .map_err(|error| error.context("cannot examine Milvus's bucket"))?;
+        is_missing(&open_bucket(&self.config)?).await.map_err(|error| error.context("cannot check Milvus's bucket"))?;
 
         let mut recovered = self.choose_point(point, state)?;
 
@@ -306,9 +304,9 @@ fn refuse_rejecting_store(error: &Error, signs: &SignsOfLife) -> Result<()> {
 
     // in a rehearsal, the advice below would stop production
     signs.check_no_follower(Some(error.cause.as_str()))?;
-    Err(invalid(format!("the store runs but cannot be read, so Milvus may be running too: {}", error.what())).advise(
+    Err(invalid(format!("etcd is running but cannot be read, so Milvus may be running too: {}", error.what())).advise(
         "correct the user, password or certificates in the section `source` of the configuration, or stop Milvus and \
-         that store; then run this command again",
+         that etcd. Then run this command again",
     ))
 }
 
@@ -316,7 +314,7 @@ fn refuse_rejecting_store(error: &Error, signs: &SignsOfLife) -> Result<()> {
 fn find_setback(store: Option<&LiveStore>, state: &ArchiveState) -> Option<Loss> {
     let (timeline, what) = match (store.map(LiveStore::revision), state.newest_revision) {
         (Some(now), Some(archived)) if now < archived => {
-            (state.current, format!("it is at revision {now}, and the archive has revision {archived}"))
+            (state.current, format!("etcd is at revision {now}, but the archive has revision {archived}"))
         }
         _ => state.replaced.clone()?,
     };

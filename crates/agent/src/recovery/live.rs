@@ -350,8 +350,8 @@ pub(super) async fn read_catalog(config: &Config) -> Result<Catalog> {
 
 pub(super) fn open_bucket(config: &Config) -> Result<MilvusBucket> {
     let Some(section) = &config.milvus else {
-        return Err(Error::new(ErrorKind::Config, "the agent's configuration does not name Milvus's bucket")
-            .advise("add the section `milvus` to it"));
+        return Err(Error::new(ErrorKind::Config, "Milvus's bucket is not set in the agent's configuration")
+            .advise("add the section `milvus` to the configuration"));
     };
     MilvusBucket::open(section)
 }

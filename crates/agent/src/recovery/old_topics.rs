@@ -58,7 +58,7 @@ impl OldTopics {
         prove_stopped(config, &[Part::Milvus]).await?;
         match self.select(&read_catalog(config).await?).clear(Duration::ZERO, reporter).await {
             Some(why) => Err(invalid(format!("Milvus needs an empty message queue, but {why}"))
-                .advise("delete its topics yourself (docs/recover.md), and run this again")),
+                .advise("delete Milvus's topics yourself (docs/recover.md), and run this command again")),
             None => Ok(()),
         }
     }
@@ -73,6 +73,6 @@ impl OldTopics {
 impl std::fmt::Display for OldTopics {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let (prefix, queue) = (eyrie_text::printable(&self.prefix), &self.queue);
-        write!(f, "First, Milvus's topics {prefix}-* in {queue} are deleted; the archive has all their writes.")
+        write!(f, "The restore first deletes Milvus's topics {prefix}-* in {queue}. The archive has all their writes.")
     }
 }

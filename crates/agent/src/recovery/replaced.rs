@@ -16,7 +16,7 @@ pub(super) async fn keep(milvus: &MilvusBucket, label: &str, names: impl Iterato
         }
         match bucket.copy_from(bucket, &name, &kept, CopyCheck::Length).await {
             Err(error) if !error.is_not_found() => Err(Error::from(error)
-                .context(format!("cannot keep a copy of {name}, which differs from the archive's"))
+                .context(format!("cannot keep a copy of {name}, which differs from the archived object"))
                 .advise("run the same command again. If that object is unreadable, delete it first")),
             _ => Ok(()),
         }

@@ -36,7 +36,8 @@ impl Replay {
     /// Also reads the plain JSON that journals of release 0.2.0 have.
     pub(super) fn unpack(stored: &Value) -> Result<Self> {
         unpack(stored).map_err(|cause| {
-            Error::new(ErrorKind::Request, format!("the journal is damaged: {cause}")).advise("add --start-over")
+            Error::new(ErrorKind::Request, format!("the recovery's journal is damaged: {cause}"))
+                .advise("pass --start-over")
         })
     }
 }

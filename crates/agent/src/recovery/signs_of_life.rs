@@ -93,7 +93,7 @@ pub async fn check_store_is_reached_or_lost(
     signs.check_no_follower(failure.as_deref())?;
 
     let (Some(why), false) = (failure, is_rollback) else { return Ok(pending) };
-    signs.check_no_listener(&why, "add --at latest once that store is stopped too")?;
+    signs.check_no_listener(&why, "that etcd, then run this command again with --at latest")?;
     SignsOfLife { data_dir: find_data_dir(&state, archive).await, ..signs }.check_no_data(&why)?;
     Ok(pending)
 }
@@ -150,7 +150,10 @@ pub(super) async fn find_follower(
             return Ok(None);
         }
         if !std::mem::replace(&mut is_announced, true) {
-            reporter.info("the store was archived a moment ago; checking for up to a minute whether that goes on");
+            reporter.info(
+                "the backup reached etcd less than a minute ago; waiting up to a minute to see whether the backup \
+                 still reaches etcd",
+            );
         }
         tokio::time::sleep(RECOVERY_POLL).await;
     }
@@ -181,9 +184,9 @@ async fn does_clock_advance(config: &Config, root: &str, store: LiveStore) -> Re
 fn refuse_running_milvus() -> Error {
     invalid("Milvus is running, and this restore would use a bucket of the same name, or replace its message queue")
         .advise(advice!(
-            "to rehearse, run `{}` or `{}`. For a second Milvus, the only targets are --data-dir, a new queue in \
-             --to-queue, and an empty bucket of another name in --to-bucket. To replace the running Milvus, stop \
-             it, and run this again",
+            "to test a restore, run `{}` or `{}`. To restore a second Milvus, pass only new targets: --data-dir, a \
+             new queue in --to-queue, and an empty bucket with another name in --to-bucket. To replace the running \
+             Milvus, stop it and run this command again",
             command!("drill"),
             command_name!("open").to_owned()
         ))

@@ -26,11 +26,11 @@ pub(super) async fn prove_stopped(config: &Config, parts: &[Part]) -> Result<()>
 
     let (name, address) = match tokio::join!(does_milvus_respond, does_store_respond) {
         (true, _) => ("Milvus", config.milvus.as_ref().and_then(|section| section.address.clone()).unwrap_or_default()),
-        (_, true) => ("the store", config.source.endpoints.join(",")),
+        (_, true) => ("etcd", config.source.endpoints.join(",")),
         (false, false) => return Ok(()),
     };
     Err(invalid(format!("{name} was stopped, but still responds at {address}, so this step has written nothing"))
         .advise(
-            "find out what serves that address, and stop it if it belongs to this Milvus; then run this command again",
+            "find out what serves that address, and stop it if it belongs to this Milvus. Then run this command again",
         ))
 }

@@ -40,7 +40,7 @@ impl Topics<'_> {
     pub(super) async fn clear(&self, limit: Duration, reporter: &Reporter) -> Option<String> {
         match self.delete_if_archived(limit, reporter).await {
             Ok(obstacle) => obstacle,
-            Err(error) => Some(format!("its topics cannot be deleted from here: {}", error.cause)),
+            Err(error) => Some(format!("this command cannot delete the topics: {}", error.cause)),
         }
     }
 
@@ -80,13 +80,16 @@ impl Topics<'_> {
         // a restore ends at the last time tick
         let unfinished = self.archived.filter(|log| self.is_newest && log.newest_ms > log.complete_ms);
         if let Some(log) = unfinished.filter(|_| !names.is_empty()) {
-            return Ok(Err(format!("it has writes after {} that the archive cannot restore", log.complete_ms)));
+            return Ok(Err(format!(
+                "the queue contains writes after {} that the archive cannot restore",
+                log.complete_ms
+            )));
         }
 
         for name in names.iter().filter(|name| self.has_number(name, ROW_TOPIC)) {
             if let Some(time) = self.find_unarchived_write(queue, name).await? {
                 return Ok(Err(format!(
-                    "the topic {name} has a write of {} that the archive may lack",
+                    "the topic {name} contains a write from {} that may not be in the archive",
                     millis_of(time)
                 )));
             }

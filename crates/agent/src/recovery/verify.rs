@@ -84,7 +84,7 @@ impl Expected {
             return Err(AgentError::Mismatch(why));
         }
         if searched.rows > 0 && searched.results == Some(0) {
-            return Err(AgentError::Mismatch(format!("a search in its {} rows has no result", searched.rows)));
+            return Err(AgentError::Mismatch(format!("a search in its {} rows returns no result", searched.rows)));
         }
         if searched.loaded {
             crate::drill::compare_keys(milvus, &self.name, &self.replayed, searched.rows_expire).await?;
@@ -109,9 +109,9 @@ pub(super) async fn check_collections(
     let settings = require_section(config)?.connection().map_err(AgentError::Unreadable)?;
     let connect = async || match search::connect_ready(&settings).await {
         Err(error) if error.kind == eyrie_milvus_backup::ErrorKind::Denied => Ok(Err(AgentError::Rejected(format!(
-            "its rows cannot be checked without a login ({}). A restored Milvus has the passwords of its point \
-                 in time: give one to `{init} --milvus-user`, or set `milvus.user` and `milvus.password` in the \
-                 agent's eyrie.yaml",
+            "the rows cannot be checked without valid Milvus credentials ({}). A restored Milvus has the passwords \
+             of its point in time. Pass a user of that time to `{init} --milvus-user`, or set `milvus.user` and \
+             `milvus.password` in the agent's eyrie.yaml",
             error.what,
             init = command_name!("init")
         )))),
@@ -148,7 +148,10 @@ pub(super) async fn await_store(config: &Config, revision: Revision, limit: Dura
     };
     let found = retry(&Cell::new(Instant::now()), limit, read).await?;
     if found.0 < revision.0 {
-        let why = format!("it is at revision {}, but was restored with {revision}, so it uses other data", found.0);
+        let why = format!(
+            "etcd is at revision {}, but the restored data begins at revision {revision}, so etcd uses other data",
+            found.0
+        );
         return Err(AgentError::Mismatch(why));
     }
     Ok(())
@@ -167,12 +170,12 @@ pub(super) async fn compare_store(
 ) -> eyrie_repository::Result<()> {
     let source = connect(config).await?;
     if Digest::read(&source, revision).await?.is_none_or(|served| served.blake3 != digest) {
-        return Err(invalid("it has the keys of another snapshot"));
+        return Err(invalid("etcd has the keys of another snapshot"));
     }
 
     let (prefix, mut is_changed) = (format!("{}/", root.trim_end_matches('/')), false);
     source.pairs_now(prefix.as_bytes(), |pair| is_changed |= pair.mod_revision > revision.0).await?;
-    if is_changed { Err(invalid("a Milvus has run on it since it was restored")) } else { Ok(()) }
+    if is_changed { Err(invalid("a Milvus has used this etcd since the restore")) } else { Ok(()) }
 }
 
 /// Waits until the current timeline can be restored at this revision or a later one; with `needs_rows`, also until its
@@ -222,7 +225,8 @@ pub(super) async fn archive_rows(config: &Config, root: &str, limit: Duration) -
 
     let check = async || {
         let until_ms = read_catalog(config).await.map_err(AgentError::Unreadable)?.protection().rows_until_ms;
-        let unproven = || AgentError::Unfinished("no checkpoint of Milvus proves that its flush has ended".into());
+        let unproven =
+            || AgentError::Unfinished("Milvus's checkpoints do not show yet that the flush has finished".into());
         if until_ms >= Some(began_ms) { Ok(()) } else { Err(unproven()) }
     };
     retry(began, limit, check).await

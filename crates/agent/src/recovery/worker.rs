@@ -138,7 +138,9 @@ impl Worker {
 
     /// Returns why the topics were not deleted, if they were not.
     async fn clear_queue(&self, point: &StoredPointChoice, prefix: &str) -> Result<Option<String>> {
-        let Some(config) = self.point(point)?.queue() else { return Ok(Some("the agent knows no queue".to_owned())) };
+        let Some(config) = self.point(point)?.queue() else {
+            return Ok(Some("no queue is set in the agent's configuration".to_owned()));
+        };
         let catalog = read_catalog(&self.config).await?;
         // with --partial, the row log may be damaged
         let timeline = point.timeline.map(TimelineId).filter(|_| !point.is_partial);
@@ -153,7 +155,7 @@ impl Worker {
         if !report.healed {
             let cause = format!("the archive cannot repair Milvus's bucket: {}", report.lines().join(" "));
             return Err(Error::new(ErrorKind::ObjectsMissing, cause)
-                .advise("to go back to the newest complete point in time, add --start-over --at latest"));
+                .advise("to roll back to the newest complete point in time, pass --start-over --at latest"));
         }
         Ok(Written { objects_copied: report.files_copied, kept_objects, ..Written::default() })
     }
@@ -199,8 +201,8 @@ impl Worker {
         }
         let revision = LiveStore::read(&self.config, &self.order.root).await?.revision();
         match await_backup(&self.config, revision, true, self.timeout()).await {
-            Ok(()) => verified.passed.push(format!("the backup continues, and has revision {revision}")),
-            Err(why) => verified.failed.push(format!("the backup does not continue: {why}")),
+            Ok(()) => verified.passed.push(format!("the backup is running, and has archived revision {revision}")),
+            Err(why) => verified.failed.push(format!("the backup has not resumed: {why}")),
         }
         let wrong = find_wrong_rows(&read_catalog(&self.config).await?);
         verified.failed.extend(wrong.map(|wrong| format!("{}. {}", wrong.what, wrong.next)));
@@ -250,9 +252,9 @@ fn describe(expected: &Expected, searched: &eyrie_milvus_backup::client::search:
         deletes => format!("{} to {}", expected.rows.saturating_sub(deletes), expected.rows),
     };
     let is_known = (expected.rows.saturating_sub(expected.deletes)..=expected.rows).contains(&searched.rows);
-    let newer = if is_known { "" } else { ", and unflushed or later writes" };
+    let newer = if is_known { "" } else { ", plus unflushed or later writes" };
     let search = match searched.results {
-        Some(count) => format!("a search has {}", plural(count as u64, "result")),
+        Some(count) => format!("a search returns {}", plural(count as u64, "result")),
         None if searched.loaded => "it has no dense vectors to search".to_owned(),
         None => "it is not loaded, so only flushed rows were counted".to_owned(),
     };

@@ -48,20 +48,20 @@ Common tasks (docs/runbooks has a page for each):
   List what can be restored:  eyrie backup list --config eyrie.yaml
   Preview the restore:        eyrie backup restore --config eyrie.yaml --data-dir NEW --dry-run
   A collection was dropped:   eyrie backup restore --config eyrie.yaml --collection birds --at before-drop
-  Its earlier state, beside:  eyrie backup restore --config eyrie.yaml --collection birds --at 10:42:06 --as birds_before
+  An earlier copy of it:      eyrie backup restore --config eyrie.yaml --collection birds --at 10:42:06 --as birds_before
   etcd is lost:               eyrie backup restore --config eyrie.yaml --metadata-only --data-dir NEW
   The bucket is lost:         eyrie backup restore --config eyrie.yaml --objects-only --into-existing
   Everything is lost:         eyrie backup restore --config eyrie.yaml --data-dir NEW
   State at a given time:      … --at 2026-11-22T12:00:00Z
   A cluster of three:         … --data-dir NEW --initial-cluster a=http://10.0.0.1:2380,b=http://10.0.0.2:2380,c=…
-  For etcd, also Milvus's:    … --data-dir NEW --data-dir-format etcd
+  For etcd, also embedded:    … --data-dir NEW --data-dir-format etcd
   For etcd's tools:           … --to etcd-snapshot FILE --for-milvus --into-existing
   Another message queue:      … --to-queue rocksmq:///var/lib/milvus/rdb_data
   Objects are missing:        … --partial
   On several machines:        … --at 4711 --shard 2/8 on each, then once without --shard
   For an older Milvus:        … --for-milvus 2.6
 
-Without --at, the newest point in time is restored; if the store came back empty, the last one before that.
+Without --at, the newest point in time is restored. If etcd restarted empty, the last point in time before that is used.
 
 Exit code: 0 restored and verified, 1 failed (run the same command again to continue), 2 nothing was changed.")]
 #[command(group = clap::ArgGroup::new("selection").conflicts_with_all(OF_FULL_RESTORE))]
@@ -97,7 +97,7 @@ struct MetadataFlags {
     /// New data directory; with several members in --initial-cluster and no --name, the parent folder of their directories
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// Which server the data directory is for: eyrie, or etcd (also the one inside Milvus) [default: eyrie]
+    /// Which server the data directory is for: eyrie, or etcd (including the etcd embedded in Milvus) [default: eyrie]
     #[arg(long, hide_short_help = true, value_name = "SERVER", requires = "data_dir")]
     data_dir_format: Option<DataDirFormat>,
     /// Directory for the write-ahead log, if not in the data directory
@@ -109,7 +109,7 @@ struct MetadataFlags {
     /// All members of the new cluster: name=peer-URL,…
     #[arg(long, hide_short_help = true, value_name = "LIST")]
     initial_cluster: Option<String>,
-    /// Token of the new cluster, from which its ids are computed [default: a new one for this archive]
+    /// Token of the new cluster, from which its IDs are computed [default: a new token for this archive]
     #[arg(long, hide_short_help = true, value_name = "WORD")]
     initial_cluster_token: Option<String>,
     /// Peer URLs of the member [default: those in --initial-cluster]
@@ -128,15 +128,16 @@ struct MetadataFlags {
     /// New etcd.rootPath of Milvus
     #[arg(long, hide_short_help = true, value_name = "PATH")]
     to_root_path: Option<String>,
-    /// Let Milvus replay its old message queue; for an intact one that the archive cannot rebuild
+    /// Let Milvus replay its old message queue; use this for an intact queue that the archive cannot rebuild
     #[arg(long, hide_short_help = true, conflicts_with = "QueueFlags")]
     keep_queue: bool,
-    /// If several Milvus shared the etcd, restore the keys of all, including those whose objects are not in the archive. These can load
-    /// only what their own bucket still has. To restore only one: --milvus-root PATH
+    /// If several Milvus instances shared the etcd, restore the keys of every instance, even if its objects are not in
+    /// the archive. Such an instance can load only what its own bucket still has. To restore only one instance, pass
+    /// --milvus-root PATH
     #[arg(long, hide_short_help = true, conflicts_with = "milvus_root")]
     all_milvus: bool,
-    /// Increase the revision by this number, so that no client has seen a higher one [default: 1000000000 above the archive's
-    /// newest revision; 0 for a snapshot without --for-milvus]
+    /// Increase the revision by this number, so that no client has seen a higher revision [default: 1000000000 above the
+    /// archive's newest revision; 0 for a snapshot without --for-milvus]
     #[arg(long, hide_short_help = true, value_name = "N")]
     bump_revision: Option<u64>,
 }
@@ -148,22 +149,23 @@ struct ObjectFlags {
     /// Restore no objects, because Milvus's bucket is intact; the bucket is checked if it is configured
     #[arg(long, conflicts_with = "objects_only")]
     metadata_only: bool,
-    /// Restore no metadata
+    /// Restore only the objects, and no metadata
     #[arg(long, hide_short_help = true, conflicts_with_all = ["data_dir", "to", "for_milvus", "QueueFlags"])]
     objects_only: bool,
     /// New bucket of Milvus, or folder for local storage [default: the bucket in section milvus]
     #[arg(long, value_name = "ADDRESS")]
     to_bucket: Option<String>,
-    /// Storage settings of the new bucket (YAML) [default: those in section milvus]
+    /// Storage settings of the new bucket (YAML) [default: the settings in section milvus]
     #[arg(long, hide_short_help = true, value_name = "FILE", requires = "to_bucket")]
     to_bucket_config: Option<PathBuf>,
     /// Milvus's minio.rootPath in the new bucket [default: unchanged]
     #[arg(long, hide_short_help = true, value_name = "PATH", requires = "to_bucket")]
     to_bucket_root: Option<String>,
-    /// Restore into a bucket in use: add missing objects, replace damaged ones, leave all others
+    /// Restore into a bucket in use: add missing objects, replace damaged objects, and keep all other objects
     #[arg(long)]
     into_existing: bool,
-    /// Restore only this share of the objects, from 1/N to N/N, of a fixed --at. The same command without it is the last step
+    /// Restore only this part of the objects, from 1/N to N/N; needs a fixed --at. After all parts, run the same
+    /// command without --shard
     #[arg(long, hide_short_help = true, value_name = "I/N", conflicts_with = "metadata_only")]
     shard: Option<Shard>,
     /// Continue even if objects are missing or damaged, or keys are of an unknown kind
@@ -179,8 +181,8 @@ struct QueueFlags {
     /// pulsar://HOST:PORT[/TENANT/NAMESPACE], woodpecker or woodpecker:///PATH [default: milvus.queue]
     #[arg(long, value_name = "ADDRESS")]
     to_queue: Option<QueueConfig>,
-    /// Replace the queue in --to-queue or milvus.queue, and keep its files; Milvus must be stopped [default: if the store is lost,
-    /// and its newest point in time is restored]
+    /// Replace the queue in --to-queue or milvus.queue, and keep its files; Milvus must be stopped [default: on if
+    /// etcd is lost and its newest point in time is restored]
     #[arg(long, hide_short_help = true)]
     move_queue_aside: bool,
     /// Has no effect: the messages of every release are replayed
@@ -310,17 +312,17 @@ impl Restore {
         let needs_queue =
             line.rows.logs.last().is_some_and(|log| log.start.queue != QueueConfig::Woodpecker.type_name());
         let missing = [
-            (!has_target).then_some("the metadata: add --data-dir NEW, --to etcd-snapshot FILE or --objects-only"),
-            (!has_bucket && line.source.objects).then_some("the objects: add --to-bucket ADDRESS, or --metadata-only"),
-            (!has_queue && needs_queue).then_some("the unflushed writes: add --to-queue ADDRESS, or --empty-queue"),
+            (!has_target).then_some("the metadata: pass --data-dir NEW, --to etcd-snapshot FILE or --objects-only"),
+            (!has_bucket && line.source.objects).then_some("the objects: pass --to-bucket ADDRESS, or --metadata-only"),
+            (!has_queue && needs_queue).then_some("the unflushed writes: pass --to-queue ADDRESS, or --empty-queue"),
         ];
         let missing: Vec<&str> = missing.into_iter().flatten().collect();
         if missing.len() < 2 {
             return Ok(());
         }
         Err(invalid("several targets are missing").advise(format!(
-            "name a target for\n    {}\n  Or let `{recover}` with the same --archive restore everything to \
-                 where it was",
+            "choose a target for\n    {}\n  Or, to restore everything to its original place, run `{recover}` with \
+             the same --archive",
             missing.join("\n    "),
             recover = command_name!("recover")
         )))
@@ -343,7 +345,8 @@ impl Restore {
 
     fn request(&self, config: &Config, token: &str) -> Result<Request> {
         let RestorePoint::At(at) = self.moment.at() else {
-            return Err(invalid("--at before-drop needs what was dropped").advise("add --collection or --database"));
+            return Err(invalid("--at before-drop needs the name of the dropped collection or database")
+                .advise("pass --collection or --database"));
         };
         let flags = &self.metadata;
         let metadata = match (self.objects.objects_only, &flags.data_dir, &flags.to[..]) {
@@ -356,7 +359,7 @@ impl Restore {
             (false, None, _) if self.objects.shard.is_some() => None,
             (false, None, _) => {
                 return Err(invalid("no target for the metadata was given")
-                    .advise("add --data-dir NEW, --to etcd-snapshot FILE or --objects-only"));
+                    .advise("pass --data-dir NEW, --to etcd-snapshot FILE or --objects-only"));
             }
         };
         let to_snapshot = matches!(metadata, Some(MetadataTarget::Snapshot(_)));
@@ -459,7 +462,7 @@ fn may_replace_objects(request: &Request) -> bool {
 }
 
 fn no_target_bucket() -> Error {
-    invalid("no target bucket was given").advise("add --to-bucket ADDRESS")
+    invalid("no target bucket was given").advise("pass --to-bucket ADDRESS")
 }
 
 impl ObjectFlags {
@@ -486,7 +489,7 @@ impl ObjectFlags {
         let (to, url) = self.target(config)?;
         if url.overlaps(&config.archive.url) {
             let cause = format!("{url} and the archive {} overlap", config.archive.url);
-            return Err(invalid(cause).advise("choose another bucket or folder"));
+            return Err(invalid(cause).advise("choose another bucket, prefix or folder"));
         }
         Ok(if self.metadata_only { ObjectMode::Check(to) } else { ObjectMode::Restore(to) })
     }

@@ -119,7 +119,8 @@ async fn plan_and_run(
         // the same command would fail again; the error names another
         Err(error) if error.kind == ErrorKind::Damaged => Err(error).or_fail(output),
         Err(error) => {
-            let next = "Unfinished data is marked as unfinished. Run the same command again to continue.";
+            let next = "The restore is unfinished, and its incomplete data is marked as such. Run the same command \
+                again to continue.";
             Err(format!("{}\n{next}", describe_error(&error))).or_fail(output)
         }
     }

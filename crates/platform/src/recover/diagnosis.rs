@@ -44,8 +44,8 @@ impl Case<'_> {
             self.check_no_follower()?;
         }
         match (&self.findings.live, &self.options.choice.at) {
-            (Err(why), Some(_)) => self.restore(format!("the store does not respond ({why})")),
-            (Ok(_), Some(_)) => self.restore("--at asks for a rollback".to_owned()),
+            (Err(why), Some(_)) => self.restore(format!("etcd does not respond ({why})")),
+            (Ok(_), Some(_)) => self.restore("--at requests a rollback".to_owned()),
             (Err(why), None) => self.diagnose_silent_store(why),
             (Ok(live), None) => self.diagnose_serving_store(live),
         }
@@ -60,13 +60,15 @@ impl Case<'_> {
     fn diagnose_copy(&self, old: &str) -> Result<Diagnosis> {
         let name = &self.layout.name;
         let used = match &self.findings.live {
-            Ok(live) if !live.collections.is_empty() => "its store has collections",
-            _ if self.findings.is_bucket_used => "its bucket has rows below its root path",
-            _ => return self.restore(format!("--beside asks for a copy of {old}")),
+            Ok(live) if !live.collections.is_empty() => "its etcd has collections",
+            _ if self.findings.is_bucket_used => "its bucket has rows under its root path",
+            _ => return self.restore(format!("--beside requests a copy of {old}")),
         };
         Err(refusal(format!("--beside needs a new and empty Milvus, but {name} is not: {used}")).advise(format!(
-            "if this command has restored it before, keep it. If it may use the bucket or the etcd of {old}, stop {name} \
-             NOW. Install it again with empty ones, and run `{}` for it with --replace", command_name!("init")
+            "if an earlier run of this command has restored {name}, keep it. If {name} may use the bucket or the \
+             etcd of {old}, stop {name} NOW. Reinstall it with an empty bucket and an empty etcd, and run `{}` for \
+             it with --replace",
+            command_name!("init")
         )))
     }
 
@@ -81,29 +83,30 @@ impl Case<'_> {
 
         let store = self.layout.store.as_ref().map_err(|obstacle| {
             let cause = obstacle.cause();
-            refusal(format!("the store does not respond ({why}), and whether it has data cannot be seen: {cause}"))
-                .advise(format!("start it. If its data is lost, run {}", self.options.command(&["--at", "latest"])))
+            refusal(format!(
+                "etcd does not respond ({why}), and this command cannot check whether etcd still has its data: \
+                 {cause}"
+            ))
+            .advise(format!("start etcd. If its data is lost, run {}", self.options.command(&["--at", "latest"])))
         })?;
         if store.members.is_empty() {
             // a dry run shows what moving the directory aside would lead to, and its plan says so
             if !self.options.is_dry_run {
                 self.findings.signs_of_life.check_no_data(why)?;
             }
-            return self.restore(format!("the store does not respond ({why})"));
+            return self.restore(format!("etcd does not respond ({why})"));
         }
         let count = format!("{} of {}", self.members_with_data, plural(store.members.len() as u64, "data directory"));
         if has_lost_volumes(store) {
-            return self.restore(format!("the store does not respond, and there is data in {count}"));
+            return self.restore(format!("etcd does not respond, and there is data in {count}"));
         }
 
-        Err(refusal(format!(
-            "the store does not respond ({why}), but there is data in {count}, so nothing may be lost"
-        ))
-        .advise(format!(
-            "start it, or see why it does not run: `{}`. If its data is damaged, run {}",
-            self.layout.status_command,
-            self.options.command(&["--at", "latest"])
-        )))
+        Err(refusal(format!("etcd does not respond ({why}), but there is data in {count}, so you may need no restore"))
+            .advise(format!(
+                "start etcd. To see why it is not running, run `{}`. If its data is damaged, run {}",
+                self.layout.status_command,
+                self.options.command(&["--at", "latest"])
+            )))
     }
 
     fn diagnose_serving_store(&self, live: &Live) -> Result<Diagnosis> {
@@ -111,11 +114,13 @@ impl Case<'_> {
         let latest = self.options.command(&["--at", "latest"]);
         if live.collections.is_empty() && archive.collection_count > 0 {
             let had = plural(archive.collection_count, "collection");
-            return self.restore(format!("the store has no collection, and the archive has {had}"));
+            return self.restore(format!("etcd has no collections, while the archive has {had}"));
         }
         if live.has_other_collections && archive.loss.is_none() {
-            return Err(refusal("the store has collections, but none of those in the archive")
-                .advise(format!("if it was emptied and Milvus has been used since, replace them: {latest}")));
+            return Err(refusal("etcd has collections, but none of the archived collections").advise(format!(
+                "if etcd was emptied and Milvus has been used since, replace the current collections with the \
+                 archived collections: {latest}"
+            )));
         }
 
         if live.lacks_queue {
@@ -125,18 +130,20 @@ impl Case<'_> {
             let writes =
                 if live.has_row_log { "with the writes that the archive has" } else { "WITHOUT its unflushed writes" };
             return Err(refusal(format!("the files of the message queue cannot be used: {damage}")).advise(format!(
-                "if Milvus still works, flush its collections. If it does not, this gives it a new queue, {writes}: {latest}"
+                "if Milvus still works, flush its collections. Otherwise, give Milvus a new queue, {writes}: {latest}"
             )));
         }
         if let Some(damage) = &live.damage {
             if !damage.lacks_copies {
                 return Ok(Diagnosis::Objects(damage.lines.clone()));
             }
-            let cause =
-                format!("Milvus's bucket lacks files, and the archive lacks some of them: {}", damage.lines.join(". "));
+            let cause = format!(
+                "files are missing from Milvus's bucket, and some of them are not in the archive either: {}",
+                damage.lines.join(". ")
+            );
             return Err(refusal(cause).advise(format!(
-                "to go back to the newest complete point in time, run {latest}; to give up the segments of these files \
-                 instead, run {}. With --dry-run, both show what is lost",
+                "to roll back to the newest complete point in time, run {latest}. To give up the segments of these \
+                 files instead, run {}. With --dry-run, both commands show what is lost",
                 self.command_of_agent(&command!("heal"))
             )));
         }
@@ -166,7 +173,8 @@ impl Case<'_> {
             None => self.options.command(&["--at", "latest"]),
         };
         Err(refusal(
-            "the message queue is lost, with the writes that Milvus had not flushed; a rollback could lose later ones",
+            "the message queue is lost, including the writes that Milvus had not flushed. A rollback could lose \
+             later writes",
         )
         .advise(format!("to see what the archive has, and then to roll back, run {earlier}")))
     }
@@ -175,8 +183,8 @@ impl Case<'_> {
     fn confirm_intact(&self, live: &Live) -> Result<()> {
         let archive = &self.findings.archive;
         if let (Some(loss), false) = (&archive.loss, archive.is_clean_up) {
-            return Err(refusal(format!("the store works, but has lost data: {}", loss.what)).advise(format!(
-                "to roll all of Milvus back, run {}; to take back single collections, see `{} --help`. If it was \
+            return Err(refusal(format!("etcd is running, but has lost data: {}", loss.what)).advise(format!(
+                "to roll back all of Milvus, run {}. To restore single collections, see `{} --help`. If the loss was \
                  intended, run {}",
                 self.command_before(loss),
                 command_name!("restore"),
@@ -184,19 +192,21 @@ impl Case<'_> {
             )));
         }
         if let Some(loss) = &archive.setback {
-            return Err(refusal(format!("the store works, but has got older or other data: {}", loss.what)).advise(
-                format!(
-                    "unless that was intended, stop Milvus NOW, since it deletes the files that it no longer knows; to get \
-                     the former data back, and undo all later writes, run {}",
+            return Err(refusal(format!("etcd is running, but now has older or different data: {}", loss.what))
+                .advise(format!(
+                    "unless that was intended, stop Milvus NOW, because Milvus deletes the files that its metadata \
+                     no longer references. To restore the previous data, and undo all later writes, run {}",
                     self.command_before(loss)
-                ),
-            ));
+                )));
         }
         if let Some(loss) = &archive.queue_loss {
-            let cause =
-                format!("the store and the bucket work, but the queue lost messages after {}: {}", loss.at, loss.what);
+            let cause = format!(
+                "etcd and the bucket work, but the message queue lost messages after {}: {}",
+                loss.at, loss.what
+            );
             return Err(refusal(cause).advise(format!(
-                "check the rows that were written shortly before; to get them back, and undo all later writes, run {}",
+                "check the rows that were written shortly before that time. To restore these rows, and undo all \
+                 later writes, run {}",
                 self.command_before(loss)
             )));
         }
@@ -210,14 +220,15 @@ impl Case<'_> {
         if !doubts.is_empty() {
             let status = &self.layout.status_command;
             return Err(refusal(format!("no loss was found, but {}", doubts.join("; "))).advise(format!(
-                "start what is stopped, or see why it fails: `{status}`; then run this command again"
+                "start the stopped component, or run `{status}` to see why it fails. Then run this command again"
             )));
         }
 
         // a rollback would undo the writes to the collections that are left
         let Some(loss) = &archive.loss else { return Ok(()) };
         Err(refusal(format!("Milvus works, but most collections were dropped: {}", loss.what)).advise(format!(
-            "to take them back while it runs, run {}. If it was intended, run {}. To undo all later writes too, run {}",
+            "to restore the collections into the running Milvus, run {}. If the drops were intended, run {}. To \
+             restore the collections and also undo all later writes, run {}",
             self.command_of_agent(&command!("restore --database default --at before-drop")),
             self.command_of_agent(&command!("acknowledge")),
             self.command_before(loss)
@@ -229,22 +240,24 @@ impl Case<'_> {
         let because = |error: Error| error.safe(format!("A restore is needed, because {reason}. Nothing was changed"));
         if let (Err(obstacle), true) = (&self.layout.store, self.layout.is_embedded) {
             return Err(because(unsupported_store(obstacle.cause()))
-                .advise("start Milvus with that folder on a volume, and run this again"));
+                .advise("start Milvus with that folder on a volume, and run this command again"));
         }
         let preview = match &self.findings.preview {
             Some(Ok(preview)) => preview,
             Some(Err(failure)) => return Err(because(failure.clone().into())),
-            None => return Err(because(refusal("the archive was not read").advise("add --at latest"))),
+            None => return Err(because(refusal("the archive was not read").advise("pass --at latest"))),
         };
 
         if let (Some(own), Some(archived)) = (&self.layout.version, &preview.version)
             && is_older(own, archived)
         {
             let archived = printable(archived);
-            let cause = format!("this Milvus has release {own}, and may not read the data that {archived} has written");
+            let cause = format!(
+                "this Milvus has release {own}, and may be unable to read the data that Milvus {archived} wrote"
+            );
             return Err(because(refusal(cause)).advise(format!(
-                "give it the image of {archived} or a later one, and run this again; or choose a time before the upgrade \
-                 with --at. If the image's tag is not Milvus's release, tag it anew"
+                "give Milvus the image of {archived} or of a later release, and run this command again. Or pass a \
+                 time before the upgrade to --at. If the image's tag is not Milvus's release number, retag the image"
             )));
         }
         if let [archived] = &preview.roots[..]
@@ -252,7 +265,7 @@ impl Case<'_> {
         {
             let (archived, own) = (printable(archived), printable(&self.layout.root));
             return Err(refusal(format!(
-                "the archive has the Milvus at the root path {archived}, and this one uses {own}"
+                "the archived Milvus uses the root path {archived}, but this Milvus uses {own}"
             ))
             .advise(format!(
                 "if that is the right archive, set etcd.rootPath to {archived} in Milvus and in the agent"
@@ -263,21 +276,22 @@ impl Case<'_> {
         let live = self.findings.live.as_ref().ok();
         let mut roots = preview.roots.iter().chain(live.into_iter().flat_map(|live| &live.roots));
         if let Some(other) = roots.find(|root| **root != self.layout.root) {
-            let cause =
-                format!("it also serves the Milvus at the root path {}, which would keep running", printable(other));
+            let cause = format!(
+                "the same etcd also serves the Milvus at the root path {}, which would keep running",
+                printable(other)
+            );
             return Err(because(unsupported_store(&cause)));
         }
         if preview.roots.is_empty() {
-            return Err(
-                refusal("this point in time has no Milvus").advise("choose another one with --timeline and --at")
-            );
+            return Err(refusal("this point in time has no Milvus")
+                .advise("choose another point in time with --timeline and --at"));
         }
 
         if self.options.choice.keeps_queue && !self.can_keep_queue() {
             return Err(refusal(
-                "the queue cannot be kept: it is newer than this point in time, or ends with Milvus's pod",
+                "the queue cannot be kept: it is newer than this point in time, or is deleted with Milvus's pod",
             )
-            .advise("leave out --keep-queue, and replace the queue as the command then says"));
+            .advise("omit --keep-queue. The command then says how to replace the queue"));
         }
         Ok(Diagnosis::Restore(reason, preview.clone()))
     }
@@ -293,10 +307,11 @@ impl Case<'_> {
 
         let (archived, own) = (printable(archived), printable(own));
         let cause = format!(
-            "Woodpecker's keys are restored at the prefix `{archived}`, and this Milvus uses `{own}`. It would \
+            "Woodpecker's keys are restored at the prefix `{archived}`, but this Milvus uses `{own}`. Milvus would \
              start without its unflushed writes"
         );
-        Err(refusal(cause).advise(format!("set woodpecker.meta.prefix to `{archived}` in Milvus, and run this again")))
+        Err(refusal(cause)
+            .advise(format!("set woodpecker.meta.prefix to `{archived}` in Milvus, and run this command again")))
     }
 
     /// Whether Milvus replays its present queue.
@@ -359,6 +374,6 @@ pub(super) fn refusal(cause: impl Into<String>) -> Error {
 }
 
 pub(super) fn unsupported_store(cause: &str) -> Error {
-    refusal(format!("this command cannot replace the data of Milvus's store: {cause}"))
-        .advise("restore it by hand, as in docs/runbooks/etcd-lost.md")
+    refusal(format!("this command cannot replace the data of Milvus's etcd: {cause}"))
+        .advise("restore etcd manually, as described in docs/runbooks/etcd-lost.md")
 }

@@ -19,11 +19,11 @@ impl Recovery<'_> {
             return Err(refusal("a recovery of this Milvus is unfinished").advise(concat!(
                 "finish it with `",
                 command_name!("recover"),
-                "`, or leave out --workers"
+                "`, or omit --workers"
             )));
         }
         if self.site.is_started(Part::Agent)? {
-            return Err(refusal("the agent is running, and copies the objects itself").advise("leave out --workers"));
+            return Err(refusal("the agent is running, and copies the objects itself").advise("omit --workers"));
         }
         self.site.end_workers()?;
 

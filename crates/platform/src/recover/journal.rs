@@ -133,7 +133,7 @@ impl Journal {
                 let losses = [&archive.loss, &archive.setback, &archive.queue_loss].into_iter().flatten();
                 journal
                     .warnings
-                    .extend(losses.map(|loss| format!("this does not undo an earlier loss: {}", loss.what)));
+                    .extend(losses.map(|loss| format!("this recovery does not undo an earlier loss: {}", loss.what)));
             }
             Diagnosis::Restore(reason, preview) => journal.plan_restore(case, reason, preview),
         }
@@ -193,7 +193,10 @@ impl Journal {
     /// # Errors
     /// The journal is damaged, or only copies objects.
     pub fn require_point(&self) -> Result<StoredPointChoice> {
-        let missing = || Error::new(ErrorKind::Failed, "the journal names no point in time").advise("add --start-over");
+        let missing = || {
+            Error::new(ErrorKind::Failed, "the recovery's journal contains no point in time")
+                .advise("pass --start-over")
+        };
         self.point.clone().ok_or_else(missing)
     }
 
@@ -247,25 +250,25 @@ impl Journal {
             printable(&self.site),
             printable(&layout.name)
         );
-        Err(Error::unsupported(cause).advise("finish that one first, or move its eyrie-recovery.json aside"))
+        Err(Error::unsupported(cause).advise("finish that recovery first, or move its eyrie-recovery.json aside"))
     }
 
     /// Checks that a command may continue this recovery.
     pub(super) fn check_continuable(&self, options: &Options, is_milvus_started: bool) -> Result<()> {
         let refuse = |cause: &str| {
             Err(Error::unsupported(format!("a recovery is unfinished, and {cause}"))
-                .advise("to give it up, and to examine Milvus again, add --start-over"))
+                .advise("to abandon that recovery and check Milvus again, pass --start-over"))
         };
         // until data is replaced, a rollback must be asked for each time
         let has_written = self.has_written();
         if options.choice != self.choice && (options.choice != Choice::default() || !has_written) {
-            return refuse("it was begun with other flags; repeat the command that began it");
+            return refuse("it was started with other flags. To continue it, repeat the original command");
         }
 
         // Milvus may have accepted writes that the plan knows nothing of.
         let was_stopped = self.steps.iter().take(self.done).any(|step| *step == Step::Stop(Part::Milvus));
         if is_milvus_started && was_stopped && !self.has_reached(&Step::Start(Part::Milvus)) {
-            return refuse("Milvus has been running since it was planned");
+            return refuse("Milvus has been running since the recovery was planned");
         }
         let is_awaited = self.has_paused && options.is_queue_empty;
         let is_old_plan = options.now_secs.saturating_sub(self.continued_secs) > PLAN_VALID_SECS;

@@ -31,7 +31,7 @@ impl StoreProcess {
     /// The member, or why its settings are not known.
     pub(crate) fn member(&self, format: StoreFormat) -> Result<Member> {
         if let Some(name) = ["config-file", "wal-dir"].into_iter().find(|name| self.setting(name).is_some()) {
-            return Err(Error::unsupported(format!("its members use --{name}")));
+            return Err(Error::unsupported(format!("etcd's members use --{name}")));
         }
 
         let name = self.setting("name").unwrap_or_else(|| "default".to_owned());
@@ -46,10 +46,11 @@ impl StoreProcess {
             StoreFormat::Etcd => self.is_of_bitnami().then(|| BITNAMI_DATA_DIR.to_owned()),
         };
         let data_dir = self.setting("data-dir").or(default_dir).filter(|path| path.starts_with('/'));
-        let data_dir = data_dir.ok_or_else(|| Error::unsupported("its members name no absolute data directory"))?;
+        let data_dir = data_dir
+            .ok_or_else(|| Error::unsupported("the settings of etcd's members have no absolute data directory"))?;
 
         if [&name, &peer_urls, &data_dir].iter().any(|value| value.contains(['$', '`', '"', '\''])) {
-            return Err(Error::unsupported("a script computes the names or addresses of its members"));
+            return Err(Error::unsupported("a script computes the names or addresses of etcd's members"));
         }
         Ok(Member { name, peer_urls, data_dir })
     }
@@ -101,7 +102,7 @@ pub(crate) fn cluster_of(members: &[Member]) -> Result<String> {
     let names: BTreeSet<&str> = members.iter().map(|member| member.name.as_str()).collect();
     let urls: BTreeSet<&str> = members.iter().map(|member| member.peer_urls.as_str()).collect();
     if names.len() != members.len() || urls.len() != members.len() {
-        return Err(Error::unsupported("the settings of its members do not show a name and a peer URL for each"));
+        return Err(Error::unsupported("the settings of etcd's members do not show a name and a peer URL for each"));
     }
 
     let entries =

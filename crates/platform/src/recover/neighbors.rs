@@ -28,7 +28,7 @@ pub(super) fn check(own: &str, neighbors: &[Neighbor], options: &Options) -> Res
     let beside = options.choice.beside.as_deref();
     if beside == Some(own) {
         return Err(refusal("--beside names the Milvus that would be restored")
-            .advise("name the new release in --kubernetes, and the old one in --beside"));
+            .advise("pass the new release to --kubernetes, and the old release to --beside"));
     }
 
     for neighbor in neighbors {
@@ -36,12 +36,15 @@ pub(super) fn check(own: &str, neighbors: &[Neighbor], options: &Options) -> Res
         if !neighbor.shared.is_empty() && (is_named || neighbor.is_started) {
             let shared = printable(neighbor.shared.join(", and "));
             return Err(refusal(format!("{own} and {name} both use {shared}, so each would destroy the other's data"))
-                .advise(concat!("stop the newer of the two NOW. Install it again with a bucket, an etcd and a queue of its own, and \
-                 run `", command_name!("init"), "` for it with --replace")));
+                .advise(concat!(
+                    "stop the newer Milvus NOW. Reinstall it with its own bucket, etcd and queue, and run `",
+                    command_name!("init"),
+                    "` for it with --replace"
+                )));
         }
         if let Some(archive) = &neighbor.other_archive {
             let cause =
-                format!("the archive of {name} is {}, and the agent of {own} names another one", printable(archive));
+                format!("the archive of {name} is {}, but the agent of {own} uses another archive", printable(archive));
             return Err(refusal(cause).advise(concat!(
                 "correct --beside; or run `",
                 command_name!("init"),
@@ -49,30 +52,34 @@ pub(super) fn check(own: &str, neighbors: &[Neighbor], options: &Options) -> Res
             )));
         }
         if let Some(prefix) = neighbor.other_topic_prefix.as_ref().filter(|_| is_named) {
-            return Err(refusal(format!("the collections of {name} name topics that {own} would not use"))
+            return Err(refusal(format!("the collections of {name} reference topics that {own} would not use"))
                 .advise(format!("set msgChannel.chanNamePrefix.cluster of {own} to {}", printable(prefix))));
         }
     }
 
     let writer = neighbors.iter().find_map(|neighbor| Some((&neighbor.name, neighbor.stop_agent.as_ref()?)));
     match writer {
-        Some((name, stop)) if beside.is_none() => {
-            Err(refusal(format!("the agent of {} uses this archive, and only one agent may", printable(name))).advise(
-                format!(
-                    "to restore a second Milvus and leave that one as it is, run {}. To move the backup here, run \
-                     `{stop}`, and this command again",
-                    options.command(&["--beside", name])
-                ),
-            ))
-        }
+        Some((name, stop)) if beside.is_none() => Err(refusal(format!(
+            "the agent of {} uses this archive, and only one agent may write to an archive",
+            printable(name)
+        ))
+        .advise(format!(
+            "to restore a second Milvus and leave the first Milvus unchanged, run {}. To move the backup to this \
+             Milvus, run `{stop}`, and then this command again",
+            options.command(&["--beside", name])
+        ))),
         _ => Ok(()),
     }
 }
 
 /// The refusal for an archive that grows while this Milvus's agent is stopped.
 pub(super) fn unknown_writer(writer: &str) -> Error {
-    refusal(format!("another agent, {}, is writing to this archive, and only one agent may", printable(writer))).advise(
-        "to move the backup here, stop that agent for good. To restore a second Milvus in the same Kubernetes, name the \
-         first one with --beside NAMESPACE/RELEASE",
+    refusal(format!(
+        "another agent, {}, is writing to this archive, and only one agent may write to an archive",
+        printable(writer)
+    ))
+    .advise(
+        "to move the backup to this Milvus, stop that agent permanently. To restore a second Milvus in the same \
+         Kubernetes cluster, pass the first Milvus as --beside NAMESPACE/RELEASE",
     )
 }

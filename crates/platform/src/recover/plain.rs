@@ -54,8 +54,13 @@ impl<'a> Host<'a> {
         if let Diagnosis::Restore(reason, _) = &diagnosis {
             case.check_no_follower()?;
             if does_milvus_respond || findings.live.as_ref().is_ok_and(|live| live.is_running) {
-                return Err(refusal(format!("a restore is needed, because {reason}, but Milvus is running"))
-                    .advise("stop Milvus, wait until its sessions have ended (up to a minute), and run this again"));
+                return Err(refusal(format!(
+                    "Milvus is running, so the restore cannot start. A restore is needed, because {reason}"
+                ))
+                .advise(
+                    "stop Milvus, wait until its sessions in etcd have expired (up to a minute), and run this \
+                     command again",
+                ));
             }
         }
 

@@ -24,14 +24,14 @@ impl SignsOfLife {
     /// A backup follows the store.
     pub fn check_no_follower(&self, failure: Option<&str>) -> Result<()> {
         let Some(follower) = self.follower.as_ref().map(printable) else { return Ok(()) };
-        let why =
-            failure.map_or("another store responds".to_owned(), |why| format!("the store cannot be read ({why})"));
-        let cause =
-            format!("Milvus's store is not lost: the backup {follower} is archiving it right now. From here, {why}");
+        let why = failure.map_or("a different etcd responds".to_owned(), |why| format!("etcd cannot be read ({why})"));
+        let cause = format!(
+            "Milvus's etcd is not lost: the agent {follower} is backing it up right now. From this machine, {why}"
+        );
         Err(refusal(cause).advise(format!(
-            "do not start a second Milvus on the same bucket or queue: each deletes the other's data. To rehearse, \
-             run `{}` or `{}`, or `{}` with a new bucket in --to-bucket and a new queue in --to-queue. To replace the \
-             running Milvus, stop Milvus and its backup first",
+            "do not start a second Milvus on the same bucket or queue: each Milvus deletes the other's data. To test \
+             a restore, run `{}` or `{}`, or `{}` with a new bucket in --to-bucket and a new queue in --to-queue. To \
+             replace the running Milvus, stop Milvus and its backup first",
             command!("drill"),
             command_name!("open"),
             command!("restore")
@@ -44,9 +44,12 @@ impl SignsOfLife {
     /// The store may be intact.
     pub fn check_no_listener(&self, why: &str, rollback: &str) -> Result<()> {
         let Some(listener) = self.listener.as_ref().map(printable) else { return Ok(()) };
-        Err(refusal(format!("a server is at {listener}, so Milvus's store may be intact, but the store cannot be read ({why})")).advise(format!(
-            "check the endpoints, certificates and password in the section `source`, and that most members of the store \
-             run. If their data is lost or damaged, stop Milvus and {rollback}"
+        Err(refusal(format!(
+            "Milvus's etcd may be intact: there is a server at {listener}, but it cannot be read ({why})"
+        ))
+        .advise(format!(
+            "check the endpoints, certificates and password in the section `source`, and check that a majority of \
+             etcd's members is running. If their data is lost or damaged, stop Milvus and {rollback}"
         )))
     }
 
@@ -57,12 +60,12 @@ impl SignsOfLife {
     pub fn check_no_data(&self, why: &str) -> Result<()> {
         let Some(dir) = &self.data_dir else { return Ok(()) };
         let cause = format!(
-            "the store does not respond ({why}), but there is data in {}, so nothing may be lost",
+            "etcd does not respond ({why}), but there is data in {}, so you may need no restore",
             printable(dir)
         );
         Err(refusal(cause).advise(format!(
-            "start the store. If its data is damaged, or is not Milvus's any more, run `mv {dir} {dir}.old-$(date +%s)`, and \
-             then this command again; or add --at latest",
+            "start etcd. If that data is damaged, or no longer belongs to Milvus, run `mv {dir} {dir}.old-$(date \
+             +%s)`, and then this command again. Or pass --at latest",
             dir = shell_word(dir)
         )))
     }

@@ -40,8 +40,8 @@ impl Report {
             None if journal.choice.beside.is_some() => Some(format!("uninstall {}", journal.site)),
             None if journal.moved.is_empty() => None,
             None => Some(
-                "stop Milvus, the agent and the store, and put these files back in place of the new ones; after several \
-                 attempts, those whose names have no further number"
+                "stop Milvus, the agent and etcd, and put the previous files back in place of the new files. If \
+                 there were several attempts, use the files whose names have no additional number"
                     .into(),
             ),
         };
@@ -72,7 +72,8 @@ impl fmt::Display for Report {
         if !self.ok {
             writeln!(
                 f,
-                "\nNext: read the logs of Milvus and of the agent. Without --at, this command examines Milvus again."
+                "\nNext: read the logs of Milvus and of the agent. To check Milvus again, run this command without \
+                 --at."
             )?;
         }
         Ok(())
@@ -106,30 +107,34 @@ impl fmt::Display for Step {
         let name = |part: &Part| match part {
             Part::Milvus => "Milvus",
             Part::Agent => "the backup agent",
-            Part::Store => "the store",
+            Part::Store => "etcd",
         };
         match self {
-            Self::ArchiveRows => f.write_str("flush Milvus and archive its rows, so that this can be undone"),
+            Self::ArchiveRows => f.write_str("flush Milvus and archive its rows, so that the recovery can be undone"),
             Self::Stop(part) => write!(f, "stop {}", name(part)),
             Self::Start(part) => write!(f, "start {}", name(part)),
             Self::AwaitEmptyQueue(instruction) => write!(f, "wait for you to {instruction}"),
             Self::ClearQueue(_) => {
                 f.write_str("delete Milvus's topics if the archive has all their writes, or else wait for you")
             }
-            Self::SaveSnapshot => f.write_str("save the metadata as a snapshot of etcd in this folder"),
+            Self::SaveSnapshot => f.write_str("save the metadata as an etcd snapshot in the current folder"),
             Self::AwaitOwnRestore => f.write_str("wait for you to restore that snapshot into etcd"),
             Self::CopyShares { workers, .. } => write!(f, "copy objects with {workers} workers"),
             Self::Heal => f.write_str("copy the missing objects from the archive"),
             Self::RestoreData => f.write_str("restore missing objects, and prepare the message queue"),
-            Self::RestoreMember(name) => write!(f, "restore the member {name}, and move its present data aside"),
-            Self::AwaitStore => f.write_str("check that the store serves the restored data"),
+            Self::RestoreMember(name) => write!(f, "restore the member {name}, and move its current data aside"),
+            Self::AwaitStore => f.write_str("check that etcd serves the restored data"),
             Self::Verify => f.write_str("count the rows, search, and check the backup if its agent was started"),
         }
     }
 }
 
 pub(super) fn summarize_damage(lines: &[String]) -> Vec<String> {
-    let mut summary = vec!["Lost: objects. The metadata and the message queue stay as they are.".to_owned()];
+    let mut summary = vec![
+        "Objects in Milvus's bucket are lost. Only these objects will be restored; the metadata and the message \
+         queue stay unchanged."
+            .to_owned(),
+    ];
     summary.extend(shorten(lines.iter().map(|line| format!("  {line}")).collect()));
     summary
 }
@@ -142,30 +147,30 @@ pub(super) fn summarize_restore(
 ) -> Vec<String> {
     let needed = format!("{} ({})", plural(preview.object_count, "object"), byte_size(preview.object_bytes));
     let objects = if preview.is_in_bucket {
-        "the bucket has all of them; the archive lacks some, and gets them afterwards".to_owned()
+        "the bucket has all objects; some are not in the archive yet, and will be archived afterwards".to_owned()
     } else if preview.has_objects {
         format!("the bucket has all {needed}")
     } else {
-        format!("the bucket lacks some or all of {needed}; they come from the archive")
+        format!("the bucket is missing some or all of {needed}; they will be copied from the archive")
     };
     let queue = match (&case.layout.queue, &preview.rows_until) {
         _ if case.keeps_queue(preview) => "kept; Milvus replays it".to_owned(),
         (QueueLayout::Rocksmq(_), Some(until)) => format!("moved aside, and rebuilt with all writes up to {until}"),
         (_, Some(until)) => format!("rebuilt with all writes up to {until}"),
-        (QueueLayout::Rocksmq(_), None) => "moved aside; Milvus gets an empty one".to_owned(),
-        (_, None) => "Milvus gets an empty one".to_owned(),
+        (QueueLayout::Rocksmq(_), None) => "moved aside; Milvus gets an empty queue".to_owned(),
+        (_, None) => "Milvus gets an empty queue".to_owned(),
     };
     let store = match &case.layout.store {
         Ok(store) => {
             format!("{} of {}", plural(store.members.len() as u64, "member"), format.unwrap_or(StoreFormat::Etcd))
         }
-        Err(obstacle) => format!("you restore it from a snapshot, since {}", obstacle.cause()),
+        Err(obstacle) => format!("you restore etcd from a snapshot yourself, because {}", obstacle.cause()),
     };
 
     let mut summary = vec![
-        format!("{} is restored, because {reason}.", case.layout.name),
+        format!("{} will be restored, because {reason}.", case.layout.name),
         format!("  point in time  {}, revision {} of timeline {}", preview.time, preview.revision, preview.timeline),
-        format!("  store          {store}"),
+        format!("  metadata       {store}"),
         format!("  objects        {objects}"),
         format!("  message queue  {queue}"),
     ];
@@ -195,7 +200,7 @@ pub(super) fn list_undone(case: &Case<'_>, preview: &Preview) -> Vec<String> {
     let compare = |now: &Collection| match restored.get(&now.id).copied() {
         Some(then) if then.rows.saturating_sub(then.deletes) >= now.rows.saturating_sub(now.deletes) => None,
         Some(then) => Some(format!("{} has {} now, and goes back to {}", printable(&now.name), rows(now), rows(then))),
-        None => Some(format!("{} with its {} did not exist then", printable(&now.name), rows(now))),
+        None => Some(format!("{} with its {} did not exist at this point in time", printable(&now.name), rows(now))),
     };
     // a kept queue brings the later writes back
     let live = case.findings.live.iter().filter(|_| !case.keeps_queue(preview)).flat_map(|live| &live.collections);
@@ -206,14 +211,15 @@ pub(super) fn list_warnings(case: &Case<'_>, preview: &Preview) -> Vec<String> {
     let mut warnings = Vec::new();
     if case.findings.live.as_ref().is_ok_and(|live| !live.is_archived && !live.collections.is_empty()) {
         warnings.push(
-            "the archive does not have the present state of Milvus. It is kept only in the files that are moved aside, and \
-             only until Milvus deletes the objects that it no longer knows"
+            "the archive does not have the current state of Milvus. That state is kept only in the files that are \
+             moved aside, and only until Milvus deletes the objects that its metadata no longer references"
                 .to_owned(),
         );
     }
     if let Some(loss) = case.findings.archive.setback.as_ref().filter(|loss| loss.timeline < preview.timeline) {
         warnings.push(format!(
-            "this point in time is from after the store got older or other data ({}). The former data is in --timeline {}",
+            "this point in time is after etcd received older or different data ({}). To restore the previous data, \
+             pass --timeline {}",
             loss.what, loss.timeline
         ));
     }
@@ -223,25 +229,28 @@ pub(super) fn list_warnings(case: &Case<'_>, preview: &Preview) -> Vec<String> {
     }
     if let Some(dir) = case.findings.signs_of_life.data_dir.as_ref().map(printable) {
         warnings.push(format!(
-            "the store's directory {dir} still has data, so nothing may be lost. Try to start the store. This plan runs only \
-             after you have moved that directory aside"
+            "etcd's data directory {dir} still has data, so you may need no restore. Try to start etcd. This plan \
+             runs only after you have moved that directory aside"
         ));
     }
     if case.members_with_data > 0 {
-        warnings.push("a member still has data, which may be newer than the archive's. It is moved aside".to_owned());
+        warnings.push(
+            "a member still has data, which may be newer than the archive. The recovery moves that data aside"
+                .to_owned(),
+        );
     }
 
     let (Some(old), name) = (&case.options.choice.beside, &case.layout.name) else { return warnings };
     warnings.push(format!(
-        "{name} has NO BACKUP: the archive stays that of {old}, so its own agent stays stopped. To protect it, run \
-         `{}` for it with another --archive and --replace; or stop the agent of {old} for good, and run `init` \
-         with this archive and --continue-archive",
+        "{name} has NO BACKUP: the archive still belongs to {old}, so the agent of {name} stays stopped. To protect \
+         {name}, run `{}` for it with another --archive and --replace. Or stop the agent of {old} permanently, and \
+         run `init` with this archive and --continue-archive",
         command_name!("init")
     ));
     if matches!(case.layout.queue, QueueLayout::External(_)) {
         warnings.push(format!(
-            "the queues of {name} and {old} were compared only by their addresses. Before you empty one, make sure that it \
-             is not that of {old}"
+            "the queues of {name} and {old} were compared only by their addresses. Before you empty a queue, make \
+             sure that {old} does not use it"
         ));
     }
     warnings
@@ -254,8 +263,8 @@ pub(super) fn offer_queue(options: &Options, flags: &[&str]) -> String {
     let timeline = timeline.iter().flat_map(|timeline| ["--timeline", timeline.as_str()]);
     let flags: Vec<&str> = flags.iter().copied().chain(timeline).chain(at).chain(["--keep-queue"]).collect();
     format!(
-        "It may have the only copy of the last ten minutes of writes. If it is intact, and the backup ran until the store \
-         was lost, keep it: {}",
+        "The queue may have the only copy of the last ten minutes of writes. If the queue is intact and the backup \
+         ran until etcd was lost, keep it: {}",
         options.command(&flags)
     )
 }

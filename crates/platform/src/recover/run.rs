@@ -56,7 +56,7 @@ impl Recovery<'_> {
         neighbors::check(&self.site.layout().name, &found, self.options)?;
         self.check_workers(self.site.layout().one_worker_because)?;
 
-        self.announce("examining the store, the bucket, the queue and the archive");
+        self.announce("checking etcd, the bucket, the queue and the archive");
         let is_interrupted = |journal: &Journal| journal.is_half_restored() && !journal.is_abandoned(self.options);
         let is_half_restored = !is_milvus_started && unfinished.as_ref().is_some_and(is_interrupted);
         let mut options = self.options.clone();
@@ -69,7 +69,7 @@ impl Recovery<'_> {
         }
         let point = requested_point(self.site.layout(), &options);
         let findings: Findings = self.ask(Access::ReadMilvus, None, Task::Examine(point))?;
-        self.check_workers(findings.archive.folder.as_ref().map(|_| "the archive is a folder, which one node has"))?;
+        self.check_workers(findings.archive.folder.as_ref().map(|_| "the archive is a folder on a single node"))?;
         self.check_writer(&findings)?;
         let is_doubtful = findings.live.is_err() && options.absolute_at.is_none();
         let members_with_data = if is_doubtful { self.count_members_with_data()? } else { 0 };
@@ -165,7 +165,7 @@ impl Recovery<'_> {
     fn check_workers(&self, obstacle: Option<&str>) -> Result<()> {
         match (self.options.choice.workers, obstacle) {
             (Some(_), Some(why)) => Err(refusal(format!("several workers cannot copy the objects: {why}"))
-                .advise("leave out --workers; one worker copies many objects at a time")),
+                .advise("omit --workers; a single worker copies many objects at a time")),
             _ => Ok(()),
         }
     }
@@ -222,7 +222,10 @@ impl Recovery<'_> {
         let empty = format!("{instruction}; then run this command again with --queue-is-empty");
         let next = match journal.may_keep_queue {
             true => {
-                format!("decide about it. {}. Otherwise {empty}", report::offer_queue(self.options, &["--start-over"]))
+                format!(
+                    "decide whether to keep the queue. {}. Otherwise, {empty}",
+                    report::offer_queue(self.options, &["--start-over"])
+                )
             }
             false => empty,
         };
@@ -234,8 +237,11 @@ impl Recovery<'_> {
         let problem: Option<String> =
             self.ask(Access::Archive, journal.archive_folder.as_deref(), Task::ArchiveRows)?;
         journal.warnings.push(match problem {
-            Some(why) => format!("the undo may lack the writes that Milvus had not flushed: {why}"),
-            None => "the undo may lack writes that clients made after this command had begun".to_owned(),
+            Some(why) => {
+                format!("an undo of this recovery may not restore the writes that Milvus had not flushed: {why}")
+            }
+            None => "an undo of this recovery may not restore writes that clients made after this command started"
+                .to_owned(),
         });
         Ok(())
     }
@@ -244,7 +250,7 @@ impl Recovery<'_> {
         let Ok(store) = self.site.layout().store.clone() else { return Ok(0) };
         let mut count = 0;
         for (index, member) in store.members.iter().enumerate() {
-            self.announce(format!("looking for the data of the member {}", member.name));
+            self.announce(format!("checking whether the member {} has data", member.name));
             let task = Task::InspectMember { data_dir: store.member_in_worker(index).data_dir };
             count +=
                 usize::from(self.site.has_volume(index)? && self.ask::<bool>(Access::ReadMember(index), None, task)?);
@@ -275,7 +281,7 @@ impl Recovery<'_> {
         journal.moved.extend(written.moved.iter().map(|path| format!("Milvus: {path}")));
         journal
             .moved
-            .extend(written.kept_objects.map(|folder| format!("objects that differed from the archive's: {folder}")));
+            .extend(written.kept_objects.map(|folder| format!("objects that differed from the archive: {folder}")));
         if let (Some(Restored { time, rows_until, .. }), Some(point)) = (&journal.restored, &journal.point) {
             // the archive may have grown until the agent was stopped
             journal.lost = report::list_losses(point, (time, rows_until.as_deref()), &written.lost);
@@ -290,7 +296,7 @@ impl Recovery<'_> {
         let planned = journal.steps.iter().filter(|step| matches!(step, Step::RestoreMember(_))).count();
         let index = store.members.iter().position(|member| member.name == name);
         let Some(index) = index.filter(|_| planned == store.members.len()) else {
-            return Err(self.outdated("the members of the store have changed"));
+            return Err(self.outdated("the members of etcd have changed"));
         };
 
         let task = Task::RestoreMember {
@@ -313,7 +319,7 @@ impl Recovery<'_> {
         let task = Task::WriteSnapshot { point: journal.require_point()?, replay: journal.replay.clone() };
         let snapshot: Snapshot = self.ask_while_stopped(journal, Access::Archive, task)?;
         if !journal.restored.as_ref().is_some_and(|planned| snapshot.metadata.has_keys_of(planned)) {
-            return Err(self.outdated("the archive has changed, so the snapshot would not fit the objects"));
+            return Err(self.outdated("the archive has changed, so the snapshot would not match the objects"));
         }
         let path = own_store::save(&snapshot, &self.options.snapshot_folder, &journal.label())?;
         journal.snapshot = Some(path.display().to_string());
@@ -335,12 +341,12 @@ impl Recovery<'_> {
         let revision = journal.restored.as_ref().map_or(i64::MAX, |restored| restored.final_revision);
         self.ask::<()>(Access::Archive, None, Task::AwaitStore { revision, digest: None }).map_err(|error| {
             let next = format!(
-                "see why with `{}`, and run this command again. If the store is not {}, run {}",
+                "run `{}` to see why, and run this command again. If the metadata store is not {}, run {}",
                 self.site.layout().status_command,
                 journal.format.map(|format| format.to_string()).unwrap_or_default(),
                 self.options.command(&["--start-over", "--store", "SERVER"])
             );
-            let cause = format!("the store does not serve the restored data: {}", error.cause());
+            let cause = format!("etcd does not serve the restored data: {}", error.cause());
             Error::new(error.kind, cause).advise(next)
         })
     }

@@ -217,9 +217,9 @@ impl QueueLayout {
         Self::External(match &settings.queue {
             Queue::Kafka(_) => format!("delete the topics in Kafka {topics}"),
             Queue::Pulsar(_) => format!("delete the topics in Pulsar {topics}"),
-            Queue::Woodpecker => "move away the folder wp below Milvus's root path in its bucket".to_owned(),
-            Queue::LocalWoodpecker { path } => format!("move away the folder {path} on Milvus's volume"),
-            Queue::Rocksmq { .. } => "remove Milvus's container, which has the queue".to_owned(),
+            Queue::Woodpecker => "move aside the prefix wp/ under Milvus's root path in its bucket".to_owned(),
+            Queue::LocalWoodpecker { path } => format!("move aside the folder {path} on Milvus's volume"),
+            Queue::Rocksmq { .. } => "remove Milvus's container, which contains the queue".to_owned(),
             Queue::Other(kind) => format!("empty Milvus's queue, {kind}"),
         })
     }

@@ -65,7 +65,7 @@ impl fmt::Display for IncompleteCollection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let examples: Vec<String> =
             self.examples.iter().map(|(path, fault)| format!("{} ({fault})", printable(path))).collect();
-        write!(f, "{} lacks {}: {}", printable(&self.name), plural(self.count, "object"), examples.join(", "))?;
+        write!(f, "{} is missing {}: {}", printable(&self.name), plural(self.count, "object"), examples.join(", "))?;
         match self.count - examples.len() as u64 {
             0 => {}
             more => write!(f, " and {more} more")?,
@@ -73,6 +73,6 @@ impl fmt::Display for IncompleteCollection {
 
         let counts = [(self.rows, "row"), (self.deletes, "delete")].into_iter().filter(|(count, _)| *count > 0);
         let counts: Vec<String> = counts.map(|(count, unit)| plural(count, unit)).collect();
-        if counts.is_empty() { Ok(()) } else { write!(f, ", of segments with {}", counts.join(" and ")) }
+        if counts.is_empty() { Ok(()) } else { write!(f, "; the affected segments contain {}", counts.join(" and ")) }
     }
 }

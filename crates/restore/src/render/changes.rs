@@ -12,44 +12,49 @@ impl Finding for ChangeWarning {
         let is_commit = matches!(self.change.kind, BroadcastKind::CommitImport(_));
         match self.outcome {
             ChangeOutcome::TakenBack(revision) => format!(
-                "{change} was in progress, and is left out: what it changes is restored as it was before, at revision \
-                 {revision}. Repeat it if it was intended"
+                "{change} was in progress, and is not restored. What it changes is restored as it was before, at \
+                 revision {revision}. Repeat the change if you intended it"
             ),
             ChangeOutcome::HalfDone => format!(
-                "{change} was in progress, and the archive does not have the state before it. It may be HALF DONE: repeat \
-                 it before clients write, or choose a later point in time"
+                "{change} was in progress, and the archive does not have the state before it. The change may be HALF \
+                 DONE: repeat it before clients write, or choose a later point in time"
             ),
             ChangeOutcome::Overtaken(revision) => format!(
-                "{change} was still in progress while Milvus flushed more rows. Those are restored, so the change may be HALF \
-                 DONE. The state before it is at revision {revision}"
+                "{change} was still in progress while Milvus flushed more rows. These rows are restored, so the \
+                 change may be HALF DONE. The state before the change is revision {revision}"
             ),
-            ChangeOutcome::Unconfirmed => format!("{change} was in progress: check whether it must be repeated"),
+            ChangeOutcome::Unconfirmed => format!("{change} was in progress: check whether you must repeat it"),
             ChangeOutcome::Applied(at_ms) if is_commit => {
-                format!("{change} at {at_ms} follows the revision, and is replayed: its rows are restored")
+                format!(
+                    "{change} at {at_ms} is later than the restored revision, but is replayed: the imported rows are \
+                     restored"
+                )
             }
             ChangeOutcome::LeftOut(at_ms, _) if is_commit => format!(
-                "{change} at {at_ms} follows the revision, so its rows are NOT RESTORED. Commit that import if Milvus \
-                 lists it as Uncommitted; otherwise import its files again"
+                "{change} at {at_ms} is later than the restored revision, so the imported rows are NOT RESTORED. If \
+                 Milvus lists that import as Uncommitted, commit it. Otherwise, import its files again"
             ),
             ChangeOutcome::Applied(at_ms) => {
                 let is_partition = matches!(self.change.kind, BroadcastKind::DropPartition(_));
                 let rest = if is_partition { ". Drop the partition again if it still exists" } else { "" };
                 format!(
-                    "{change} at {at_ms} is replayed, with the writes after it. The rows that it has removed are not \
-                     restored; an earlier time in --at has them{rest}"
+                    "{change} at {at_ms} is replayed, with the writes after it. The rows that it removed are not \
+                     restored. To restore them, pass an earlier time to --at{rest}"
                 )
             }
             ChangeOutcome::LeftOut(at_ms, 0) => {
                 format!(
-                    "{change} at {at_ms} is not restored, because it follows the revision. Repeat it if it was intended"
+                    "{change} at {at_ms} is not restored, because it is later than the restored revision. Repeat the \
+                     change if you intended it"
                 )
             }
             ChangeOutcome::LeftOut(at_ms, _) => format!(
-                "{change} at {at_ms} cannot be replayed, so that collection ends before it, without its later writes"
+                "{change} at {at_ms} cannot be replayed, so that collection is restored as it was just before, \
+                 without its later writes"
             ),
             ChangeOutcome::InKeptQueue(at_ms) => format!(
-                "the kept message queue has {change} at {at_ms}, which the archive lacks. Milvus will leave it HALF DONE: \
-                 repeat it before clients write, or restore to a new queue with --to-queue"
+                "the kept message queue contains {change} at {at_ms}, which is not in the archive. Milvus will leave \
+                 the change HALF DONE. Repeat it before clients write, or restore to a new queue with --to-queue"
             ),
         }
     }

@@ -15,8 +15,9 @@ impl Renderer {
         // Long because it is a table.
         match warning {
             Warning::KeyDeleted { partition, at_ms } => format!(
-                "{} was not dropped: its key was deleted from etcd at {at_ms}. Milvus serves such a collection until its next \
-                 start, and the rows written meanwhile are not restored. `eyrie milvus-backup salvage` finds them in its bucket",
+                "{} was not dropped: its key was deleted from etcd at {at_ms}. Milvus serves such a collection until \
+                 its next start, and the rows written since the deletion are not restored. `eyrie milvus-backup \
+                 salvage` finds these rows in Milvus's bucket",
                 name_part(name, partition.as_deref())
             ),
             Warning::DroppedInGap { partition, from_ms, to_ms } => format!(
@@ -25,35 +26,37 @@ impl Renderer {
                 name_part(name, partition.as_deref())
             ),
             Warning::DropNotArchived { partition, until_ms } => format!(
-                "the archive does not have the drop of {} yet, so its newest point in time is used, of {until_ms}. Later \
-                 changes are not restored; if no backup is running, {} archives them while etcd still has them",
+                "the archive does not have the drop of {} yet, so the archive's newest point in time ({until_ms}) is \
+                 used. Later changes are not restored. If no backup is running, run {} to archive them while etcd \
+                 still has them",
                 name_part(name, partition.as_deref()),
                 self.typed.other("take", &[])
             ),
             Warning::TruncateMayBeOld(at_ms) => format!(
-                "the last archived truncate of {name} is used, of {at_ms}, but no backup is running. If there was a later \
-                 one, run {} first",
+                "the last archived truncate of {name} ({at_ms}) is used, but no backup is running. If there was a \
+                 later truncate, run {} first",
                 self.typed.other("take", &[])
             ),
             Warning::EarlierWasLarger { dropped_ms, rows, point, database } => format!(
-                "an earlier collection {name}, dropped or truncated at {dropped_ms}, had more rows: {rows}. For that one, run {}",
+                "an earlier collection {name}, dropped or truncated at {dropped_ms}, had more rows: {rows}. To \
+                 restore that collection, run {}",
                 self.select_only(name, database.as_deref()).at(*point)
             ),
             Warning::Incomplete { revision, causes, rows, deletes } => {
                 describe_missing_binlogs(name, *revision, causes, (*rows, *deletes))
             }
             Warning::Expires(ttl_ms) => format!(
-                "{name} has a TTL, which is restored too: its rows expire after {}. To keep them, set its property \
-                 collection.ttl.seconds to 0 right after the restore",
+                "{name} has a TTL, which is restored too: its rows expire after {}. To keep the rows, set the \
+                 collection's property collection.ttl.seconds to 0 right after the restore",
                 duration(*ttl_ms)
             ),
             Warning::ExpiresByField(field) => {
                 format!("the rows of {name} expire at the times in its field {}", printable(field))
             }
             Warning::RepeatedKeys(count) => format!(
-                "{name} has primary keys that were inserted more than once: at least {} with the key of \
-                     another. All are restored, but without their order, so a query may return the older row of \
-                     such a key. A restore of all of Milvus, or `{open}`, keeps the order",
+                "{name} has primary keys that were inserted more than once: at least {} with the same key as another \
+                 row. All rows are restored, but not their order, so a query may return the older row for such a \
+                 key. A restore of all of Milvus, or `{open}`, keeps the order",
                 plural(*count, "row"),
                 open = command_name!("open")
             ),
@@ -62,42 +65,46 @@ impl Renderer {
                  message queue, and may be missing",
                 duration(*period_ms)
             ),
-            Warning::Unread => format!("{name}: {ONLY_FLUSHED}: the row log does not have its messages"),
+            Warning::Unread => {
+                format!("{name}: {ONLY_FLUSHED}, because the row log has no messages of this collection")
+            }
             Warning::Unconvertible(fault) => format!(
-                "{name}: {ONLY_FLUSHED}: {}. A second Milvus replays the others; see docs/runbooks/collection-dropped.md",
+                "{name}: {ONLY_FLUSHED}: {}. To restore the unflushed writes, replay them in a second Milvus: see \
+                 docs/runbooks/collection-dropped.md",
                 printable(fault)
             ),
             Warning::LaterSchema { rows, revision } => {
                 format!(
-                    "{name}: left out: {} of partitions or fields that revision {revision} lacks",
+                    "{name}: the restore leaves out {} whose partitions or fields do not exist at revision {revision}",
                     plural(*rows, "row")
                 )
             }
             Warning::SnapshotRestoreUnfinished => format!(
-                "{name} is incomplete at this point in time: Milvus had not finished restoring a snapshot into it, so \
-                 rows or deletes are missing. If it has finished later, choose that time with --at"
+                "{name} is incomplete at this point in time: Milvus had not finished restoring a snapshot into it, \
+                 so rows or deletes are missing. If Milvus finished later, pass that time to --at"
             ),
             Warning::AlreadyRestored => {
-                format!("an interrupted run has restored {name} already; its rows stay as they are now")
+                format!("an interrupted run has already restored {name}; its rows stay as they are now")
             }
             Warning::Replaced(rows) => format!(
-                "the existing {name} has {}, and may have unflushed ones. It is kept under another name; what was \
-                 written to it after this point in time is only there",
+                "the existing {name} has {}, and may have unflushed rows. The existing collection is kept under \
+                 another name. Writes after this point in time are only in that collection",
                 plural(*rows, "flushed row")
             ),
             Warning::SnapshotsStay => format!(
-                "if Milvus has snapshots of the existing {name}, they stay with the replaced collection, and dropping \
-                 that deletes them. Before you drop it, check with list_snapshots, and restore those that you need"
+                "if Milvus has snapshots of the existing {name}, they stay with the replaced collection, and are \
+                 deleted when you drop it. Before you drop it, check with list_snapshots, and restore the snapshots \
+                 that you need"
             ),
 
             Warning::LacksTermVectors => format!(
-                "{name}: only `eyrie milvus-backup restore` can restore it, because Milvus must analyze the texts of its \
-                 unflushed rows"
+                "{name}: only `eyrie milvus-backup restore` can restore this export, because Milvus must analyze the \
+                 texts of its unflushed rows"
             ),
 
             Warning::NeedsConversion => format!(
-                "{name}: only `eyrie milvus-backup restore` can restore it, because its segments of storage version 3 \
-                 must be converted for Milvus's import"
+                "{name}: only `eyrie milvus-backup restore` can restore this export, because its segments of storage \
+                 version 3 must be converted for Milvus's import"
             ),
         }
     }
@@ -121,8 +128,8 @@ pub(crate) fn describe_missing_binlogs(
 ) -> String {
     let effect = match (rows, deletes) {
         (_, 0) => plural(rows, "row"),
-        (0, _) => format!("{}, whose rows come back", plural(deletes, "delete")),
-        _ => format!("{}, and {}, whose rows come back", plural(rows, "row"), plural(deletes, "delete")),
+        (0, _) => format!("{}, whose deleted rows reappear", plural(deletes, "delete")),
+        _ => format!("{}, and {}, whose deleted rows reappear", plural(rows, "row"), plural(deletes, "delete")),
     };
-    format!("{name} is incomplete at revision {revision}: {}. It lacks {effect}", causes.join("; "))
+    format!("{name} is incomplete at revision {revision}: {}. Missing: {effect}", causes.join("; "))
 }

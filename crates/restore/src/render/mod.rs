@@ -24,7 +24,7 @@ use self::command_line::CommandLine;
 pub(crate) use self::warnings::{describe_newest, describe_unknown_metadata};
 
 /// When the message queue may be kept.
-pub(crate) const KEEP_QUEUE_CONDITION: &str = "the queue is intact, and the backup ran until the store was lost";
+pub(crate) const KEEP_QUEUE_CONDITION: &str = "the queue is intact and the backup ran until etcd was lost";
 
 /// The command that has asked for a restore. Each has other flags.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -39,40 +39,44 @@ impl Finding for Remedy {
             Self::ChooseSideOfLoss { before, is_partial, may_restore_collections } => {
                 renderer.offer_sides_of_loss(&renderer.repeat_at(*before, *is_partial), *may_restore_collections)
             }
-            Self::ChooseRevision { complete, point } => format!("for revision {complete}, run {}", typed.at(*point)),
+            Self::ChooseRevision { complete, point } => {
+                format!("to restore revision {complete}, run {}", typed.at(*point))
+            }
             Self::AvoidMissingObjects { may_use_bucket, partial, complete, instances } => {
                 renderer.avoid_missing_objects(*may_use_bucket, *partial, *complete, instances)
             }
             Self::RestoreAroundGap { is_bucket_used } => renderer.offer_sides_of_gap(*is_bucket_used),
             Self::RecordIndexDamage => renderer.offer_index_rebuild(),
             Self::FixPoint(point) => {
-                format!("give all shards and the last step the same point, as in {}", typed.at(*point))
+                format!("pass the same point in time to all shards and to the last step, as in {}", typed.at(*point))
             }
             Self::RecordMetadataDamage => format!(
-                "run {}, which records the damage; then `latest` is the newest intact point in time",
+                "run {}, which records the damage. After that, `latest` means the newest intact point in time",
                 renderer.verify(&[])
             ),
             Self::SkipDamagedObjects(_) if renderer.is_drill() => format!("run {}", renderer.verify(&[])),
             Self::SkipDamagedObjects(point) => {
-                format!("for everything except damaged objects, run {}", renderer.repeat_at(*point, true))
+                format!("to restore everything except the damaged objects, run {}", renderer.repeat_at(*point, true))
             }
             Self::SkipLostObjects(partial) => match renderer.repeat_in_part(*partial) {
-                Some(partial) => format!("for everything except these objects, run {partial}"),
+                Some(partial) => format!("to restore everything except these objects, run {partial}"),
                 None => "choose another point in time with --at".into(),
             },
             Self::SkipUnknownObjects(partial) => format!(
                 "choose a point in time that this version of eyrie has archived{}",
-                renderer.offer_part("; or, for all keys and the objects that known keys reference", *partial)
+                renderer.offer_part("; or, to restore all keys and the objects that known keys reference", *partial)
             ),
             Self::UseUnverifiedObjects(partial) => format!(
-                "if Milvus's bucket still exists, `{verify}` compares them with it{}",
-                renderer.offer_part("; to use them without verification", *partial),
+                "if Milvus's bucket still exists, run `{verify}` to compare the objects with that bucket{}",
+                renderer.offer_part(". To restore the objects without verification", *partial),
                 verify = command!("verify --repair")
             ),
             Self::SkipDamagedRows if renderer.is_drill() => {
                 format!("run {}, which records the damage", renderer.verify(&[]))
             }
-            Self::SkipDamagedRows => format!("for the writes in the other files, run {}", typed.with(&["--partial"])),
+            Self::SkipDamagedRows => {
+                format!("to restore the writes in the other files, run {}", typed.with(&["--partial"]))
+            }
             Self::RestoreVerbatim => renderer.offer_verbatim(),
             Self::UseExistingBucket => renderer.offer_existing_bucket(),
             Self::RestoreObjectsToo { point, archived, setting } => renderer.offer_objects(*point, *archived, *setting),
@@ -81,33 +85,34 @@ impl Finding for Remedy {
                 renderer.free_queue(queue, topics, *may_keep, *has_later_writes)
             }
             Self::ReplaceQueue { is_broker: false } => {
-                format!("for a new queue, run {}", typed.without(&["--keep-queue"]).with(&["--move-queue-aside"]))
+                format!("to rebuild the queue, run {}", typed.without(&["--keep-queue"]).with(&["--move-queue-aside"]))
             }
             Self::ReplaceQueue { is_broker: true } => format!(
-                "leave its topics as they are, and name another broker with --to-queue; or, to change to Woodpecker, run {}",
+                "leave the old topics as they are, and pass another broker to --to-queue. Or, to switch to \
+                 Woodpecker, run {}",
                 typed.without(&["--keep-queue"]).with(&["--to-queue", "woodpecker"])
             ),
             Self::RebuildQueue => format!(
-                "put the original queue back; or, to rebuild it from the archive, run {}",
+                "put the original queue back. Or, to rebuild the queue from the archive, run {}",
                 typed.without(&["--keep-queue"])
             ),
 
             Self::SeeDrops => renderer.offer_drops(),
             Self::SeeHistory { has_selection } => renderer.offer_history(*has_selection),
             Self::AddIdentity => format!(
-                "add --identity FILE with a private key of the archive; {} names the recipients",
+                "pass --identity FILE with a private key of the archive. {} lists the archive's public keys",
                 typed.other("list", &[])
             ),
             Self::RecordBinlogDamage => format!(
-                "run {}, which records the damage; then the same command says what is missing",
+                "run {}, which records the damage. Then run this command again to see what is missing",
                 renderer.verify(&["--identity"])
             ),
             Self::SkipMissingBinlogs(lack) => renderer.skip_missing_binlogs(lack.as_ref()),
             Self::SkipDamagedWrites => {
-                format!("for the writes in all other files, run {}", renderer.repeat_collection_in_part())
+                format!("to restore the writes in all other files, run {}", renderer.repeat_collection_in_part())
             }
             Self::RestoreBeside(name) => {
-                format!("to restore beside it, run {}", typed.without(&["--replace"]).with(&["--as", name]))
+                format!("to restore under another name, run {}", typed.without(&["--replace"]).with(&["--as", name]))
             }
             Self::RenameOrReplace(name) => renderer.rename_or_replace(name),
             Self::PlacePartition { point, other_name, swap } => renderer.place_partition(*point, other_name, *swap),
@@ -177,7 +182,7 @@ impl Renderer {
     /// A further sentence, or nothing.
     pub(super) fn offer_newer(&self, partial: Option<PartialRestore>) -> String {
         let purpose =
-            |partial: PartialRestore| format!(". For revision {} with the objects that exist", partial.revision);
+            |partial: PartialRestore| format!(". To restore revision {} with the objects that exist", partial.revision);
         partial.map(|partial| self.offer_part(&purpose(partial), partial)).unwrap_or_default()
     }
 
@@ -187,15 +192,18 @@ impl Renderer {
 
     fn offer_sides_of_loss(&self, before: &CommandLine, may_restore_collections: bool) -> String {
         let mut next = format!(
-            "for the point before the loss, run {before}. If the loss was intended, run {}; {} ends this question",
+            "to restore the point in time before the loss, run {before}. If the loss was intended, run {}; after {}, \
+             Eyrie stops asking",
             self.typed.with(&["--at", "latest"]),
             self.typed.other("acknowledge", &[])
         );
         if may_restore_collections && self.is_restore() {
             let database = self.typed.other("restore", &["--identity"]).with(&["--database", "default"]);
             let database = database.with(&["--at", "before-drop"]);
-            next +=
-                &format!(". If Milvus still runs, {database} restores the dropped collections of a database into it");
+            next += &format!(
+                ". If Milvus is still running, {database} restores the dropped collections of one database into that \
+                 Milvus"
+            );
         }
         next
     }
@@ -203,8 +211,8 @@ impl Renderer {
     fn offer_sides_of_gap(&self, is_bucket_used: bool) -> String {
         let typed = self.typed.with_if(is_bucket_used && self.is_restore(), &["--into-existing"]);
         format!(
-            "to restore all other collections to the newest second, and what exists of the incomplete ones, run {}; to take \
-             all collections back to the last complete point in time, run {}",
+            "to restore the complete collections up to the newest second, and what is left of the incomplete \
+             collections, run {}. To restore all collections to the last complete point in time instead, run {}",
             typed.with(&["--partial"]),
             typed.with(&["--at", "latest"])
         )
@@ -212,7 +220,7 @@ impl Renderer {
 
     fn offer_index_rebuild(&self) -> String {
         format!(
-            "no row is lost. Run {}, which records the damage; then {} has Milvus rebuild that index",
+            "no row is lost. Run {}, which records the damage; then run {}, and Milvus rebuilds that index",
             self.verify(&["--identity"]),
             self.typed.with_if(self.is_restore(), &["--into-existing"])
         )
@@ -231,16 +239,16 @@ impl Renderer {
             choices.push(format!("if Milvus's bucket is intact, run {metadata_only}"));
         }
         if let Some(partial) = self.repeat_in_part(partial) {
-            choices.push(format!("for everything except the missing objects, run {partial}"));
+            choices.push(format!("to restore everything except the missing objects, run {partial}"));
         }
         choices.push(match complete {
-            Some(point) => format!("for the newest complete point in time, run {}", self.typed.at(point)),
+            Some(point) => format!("to restore the newest complete point in time, run {}", self.typed.at(point)),
             None => format!("to see what the archive has, run {}", self.typed.other("list", &[])),
         });
         if instances.len() > 1 {
             let roots = quoted(instances);
             choices.push(format!(
-                "or restore a single Milvus whose objects are complete: --milvus-root with one of {roots}"
+                "or restore a single Milvus whose objects are complete: pass --milvus-root with one of {roots}"
             ));
         }
         choices.join("; ")
@@ -262,8 +270,8 @@ impl Renderer {
             return "choose an empty bucket".into();
         }
         format!(
-            "to add missing objects to this bucket and replace different ones, run {}; or choose an empty bucket with \
-             --to-bucket",
+            "to add missing objects to this bucket and replace objects that differ, run {}. Or choose an empty \
+             bucket with --to-bucket",
             self.typed.with(&["--into-existing"])
         )
     }
@@ -277,10 +285,10 @@ impl Renderer {
                 same.with(&["--partial"])
             ),
             ArchivedShare::Part => format!(
-                "the archive lacks objects, too; to restore those that it has, run {}",
+                "the archive is missing objects too. To restore the objects that it has, run {}",
                 with_objects.with(&["--partial"])
             ),
-            ArchivedShare::All => format!("to restore the objects, too, run {with_objects}"),
+            ArchivedShare::All => format!("to restore the objects too, run {with_objects}"),
         };
         match setting {
             Some(setting) => format!("correct {setting}; or, if the objects are lost: {next}"),
@@ -300,31 +308,36 @@ impl Renderer {
         let mut choices = Vec::new();
         if has_later_writes {
             choices.push(
-                "to keep these writes, start the store of the earlier restore, its Milvus and the backup".to_owned(),
+                "to keep these writes, start the etcd and the Milvus of the earlier restore, and then the backup"
+                    .to_owned(),
             );
         }
         if may_keep {
             let keep = self.typed.without(&QUEUE_FLAGS).with(&["--keep-queue"]);
-            choices.push(format!("to keep it, with the writes that the archive lacks, stop Milvus and run {keep}"));
+            choices.push(format!(
+                "to keep the queue, with the writes that are not in the archive, stop Milvus and run {keep}"
+            ));
         }
         choices.push(match queue.describe_deletion("NAME") {
             Some(command) => format!(
-                "to replace it, stop Milvus, delete only {} (`{command}`), and run this again",
+                "to replace the queue, stop Milvus, delete only the topics {} (`{command}`), and run this command \
+                 again",
                 eyrie_text::printable(topics.join(", "))
             ),
             None => {
                 let restore = if self.is_restore() { self.typed.clone() } else { self.as_restore() };
-                format!("to replace it, stop Milvus and run {}", restore.with(&["--move-queue-aside"]))
+                format!("to replace the queue, stop Milvus and run {}", restore.with(&["--move-queue-aside"]))
             }
         });
 
         if self.is_restore() {
             if queue.kind().is_broker() && !self.typed.has("--to-queue") {
                 let named = self.typed.with(&["--to-queue", &queue.to_string()]);
-                choices.push(format!("if the restore of another member has just rebuilt it, run {named}"));
+                choices.push(format!("if the restore of another member has just rebuilt the queue, run {named}"));
             }
-            choices
-                .push("for a second Milvus, name a new queue with --to-queue, and give it a bucket of its own".into());
+            choices.push(
+                "for a second Milvus, pass a new queue to --to-queue, and give that Milvus its own bucket".into(),
+            );
         }
         choices.join("; ")
     }
@@ -340,18 +353,18 @@ impl Renderer {
 impl Renderer {
     fn offer_drops(&self) -> String {
         let history = self.typed.other("history", &["--identity"]).with(&["--kind", "dropped"]);
-        format!("run {history} to see what was dropped; or name a point in time with --at")
+        format!("run {history} to see what was dropped, or pass a point in time to --at")
     }
 
     fn offer_history(&self, has_selection: bool) -> String {
         let history = self.typed.other("history", &["--identity"]);
         if has_selection {
             format!(
-                "if it was dropped, run {}; {history} shows what happened",
+                "if it was dropped, run {}. {history} shows what happened",
                 self.typed.with(&["--at", "before-drop"])
             )
         } else {
-            format!("choose another point in time with --at; {history} shows what happened")
+            format!("choose another point in time with --at. {history} shows what happened")
         }
     }
 
@@ -364,14 +377,15 @@ impl Renderer {
                     self.typed.other("take", &[])
                 )
             }
-            _ => format!("choose another point in time; {} shows them", self.typed.other("list", &[])),
+            _ => format!("choose another point in time from {}", self.typed.other("list", &[])),
         };
-        format!("{first}. For the rows that exist, run {}", self.repeat_collection_in_part())
+        format!("{first}. To restore the rows that exist, run {}", self.repeat_collection_in_part())
     }
 
     fn rename_or_replace(&self, name: &str) -> String {
         format!(
-            "to restore under another name, run {}. To replace, and keep the existing rows under another name, run {}",
+            "to restore under another name, run {}. To replace the existing collection, and keep its rows under \
+             another name, run {}",
             self.typed.with(&["--as", name]),
             self.typed.with(&["--replace"])
         )
@@ -382,14 +396,14 @@ impl Renderer {
         let then = match swap {
             PartitionSwap::Never => String::new(),
             PartitionSwap::AfterDrop => format!(
-                ". If that has the rows that you want in place of the present ones, release and drop the partition, which \
-                 deletes these, and run {in_place}"
+                ". If that collection has the rows that you want, release and drop the partition, which deletes its \
+                 current rows. Then run {in_place}"
             ),
             PartitionSwap::WithCollection => format!(
                 ". This partition cannot be dropped; to replace the collection with all partitions, run {}",
                 in_place.without(&["--partition"]).with(&["--replace"])
             ),
         };
-        format!("to restore it as a collection of its own, run {}{then}", in_place.with(&["--as", other_name]))
+        format!("to restore the partition as a separate collection, run {}{then}", in_place.with(&["--as", other_name]))
     }
 }

@@ -12,7 +12,8 @@ impl Finding for QueueWarning {
     fn describe(&self, _: &Renderer) -> String {
         match self {
             Self::Unreadable { queue, error } => format!(
-                "the old message queue {queue} cannot be read, so writes that only it has are not restored: {}",
+                "the old message queue {queue} cannot be read, so writes that are only in that queue are not \
+                 restored: {}",
                 error.what()
             ),
             Self::PartlyRead { queue, collections, until_ms, error } => format!(
@@ -23,40 +24,44 @@ impl Finding for QueueWarning {
             ),
             Self::LaterCollectionsUnchecked { queue, error } => format!(
                 "the old message queue {queue} may have rows of collections that were created after the last backup. \
-                 They are not restored, and cannot be counted: {}",
+                 Such rows are not restored, and cannot be counted: {}",
                 error.what()
             ),
             Self::HasLaterWrites { queue, until_ms } => format!(
-                "the message queue {queue} has writes up to {until_ms} that are NOT RESTORED, because it does not continue \
-                 the archive. If a Milvus has run on it since an earlier restore, start that Milvus's store and the backup \
-                 instead"
+                "the message queue {queue} has writes up to {until_ms} that are NOT RESTORED, because the queue's \
+                 messages do not follow on from the archive's. If a Milvus has used this queue since an earlier \
+                 restore, start that Milvus's etcd and the backup instead"
             ),
             Self::HasLaterCollections { rows, since_ms } => format!(
-                "the old message queue has {} of collections that were created after {since_ms}. They are NOT RESTORED, \
-                 because the archive lacks their schemas. Later deletes in the other collections are applied, also of rows \
-                 that were moved there; for the state before all that, add --at {since_ms}",
+                "the old message queue has {} of collections that were created after {since_ms}. These rows are NOT \
+                 RESTORED, because the archive does not have their schemas. Later deletes in the other collections \
+                 are applied, even for rows that were moved to the new collections. To restore the state before \
+                 these changes, pass --at {since_ms}",
                 plural(*rows, "row")
             ),
             Self::RebuiltBefore => {
-                "an earlier restore has rebuilt the message queue, and no backup has run since. If a Milvus has run on it, \
-                 its writes are NOT RESTORED: start that Milvus's store and the backup instead"
+                "an earlier restore has rebuilt the message queue, and no backup has run since. If a Milvus has used \
+                 this queue, its writes are NOT RESTORED: start that Milvus's etcd and the backup instead"
                     .into()
             }
             Self::KeptButNewer => {
-                "--keep-queue is given, but the source went on after this point in time. Unless the queue is a copy from \
-                 that time, Milvus replays later rows and loses them again at its next restart"
+                "--keep-queue is set, but the metadata changed after this point in time. Unless the queue is a copy \
+                 from that time, Milvus replays later rows and loses them again at its next restart"
                     .into()
             }
             Self::KeptWithResends { collections } => format!(
-                "the kept message queue has inserts into {} twice, because Milvus has sent them again. Milvus will store \
-                 those rows twice, as it would after a crash. A rebuilt queue has them once: name another broker with \
-                 --to-queue, or use --to-queue woodpecker",
+                "the kept message queue contains some inserts into {} twice, because Milvus sent them again. Milvus \
+                 will store these rows twice, as it would after a crash. To avoid duplicates, rebuild the queue: \
+                 pass another broker to --to-queue, or pass --to-queue woodpecker",
                 list_names(collections)
             ),
-            Self::KeptUnchecked { cause } => format!("it is not known whether the kept message queue is intact: {cause}"),
+            Self::KeptUnchecked { cause } => {
+                format!("it is not known whether the kept message queue is intact: {cause}")
+            }
             Self::KeptWithoutFiles => {
-                "the keys of Woodpecker are kept, but this bucket does not have its files, and the archive has none. Unless \
-                 they are on Milvus's volume, copy the folder wp/ below the old root path here before you start Milvus"
+                "Woodpecker's keys are kept, but its files are neither in this bucket nor in the archive. Unless the \
+                 files are on Milvus's volume, copy the prefix wp/ from the old root path to this bucket before you \
+                 start Milvus"
                     .into()
             }
             Self::KeptWithShortRetention { command } => format!(
@@ -64,8 +69,8 @@ impl Finding for QueueWarning {
                  them. First run `{command}`"
             ),
             Self::NamespaceMayBeIgnored { default } => format!(
-                "early releases of Milvus 2.6 ignore Pulsar's namespace. Unless the backup has read this Milvus's topics in the \
-                 configured one, restore with --to-queue {default}"
+                "early releases of Milvus 2.6 ignore Pulsar's namespace. If the backup has never read this Milvus's \
+                 topics in the configured namespace, restore with --to-queue {default}"
             ),
             Self::Prepared(preparation) => describe_preparation(preparation),
         }
@@ -75,20 +80,21 @@ impl Finding for QueueWarning {
 fn describe_preparation(preparation: &Preparation) -> String {
     match preparation {
         Preparation::CreatesTopics(topics) => format!(
-            "the broker may not create topics by itself, so the restore also creates {} that Milvus needs. If \
-             `rootCoord.dmlChannelNum` is above 16, check that each channel has one",
+            "the broker may not create topics automatically, so the restore also creates {} that Milvus needs. If \
+             `rootCoord.dmlChannelNum` is above 16, check that each channel has a topic",
             plural(topics.len() as u64, "empty topic")
         ),
         Preparation::RaisesMessageLimit(bytes) => {
             format!("a message is large, so the new topics get `max.message.bytes={bytes}`")
         }
         Preparation::SetsRetention { command } => format!(
-            "the broker has a short retention or none, and may delete the restored writes before Milvus has flushed them. Their topics \
-             get one of a week; for all topics of Milvus, run `{command}`"
+            "the broker has a short retention or none, and may delete the restored writes before Milvus has flushed \
+             them. The restored topics get a retention of one week. To set that for all topics of Milvus, run \
+             `{command}`"
         ),
         Preparation::RetentionUnknown { cause, command } => format!(
-            "without a retention, the broker deletes the restored writes within minutes, and it is not known whether it has \
-             one: {cause}. Unless you know, first run `{command}`"
+            "the broker's retention cannot be checked: {cause}. Without a retention, the broker deletes the restored \
+             writes within minutes. Unless you know that a retention is set, first run `{command}`"
         ),
     }
 }
@@ -97,7 +103,9 @@ impl Finding for RowWarning {
     fn describe(&self, _: &Renderer) -> String {
         // Long because it is a table.
         match self {
-            Self::GivenUp => "the archive has the writes that Milvus had not flushed, but they are left out".into(),
+            Self::GivenUp => {
+                "the writes that Milvus had not flushed are not restored, although the archive has them".into()
+            }
             Self::LogDamaged => {
                 "the row log is damaged, so only the writes that Milvus had flushed are restored".into()
             }
@@ -105,12 +113,12 @@ impl Finding for RowWarning {
                 format!("the row log has a gap, so only the writes that Milvus had flushed are restored: {gap}")
             }
             Self::Gap { from_ms, to_ms } => format!(
-                "the row log has a gap from {from_ms} to {to_ms}. The writes of that period are restored only as far as \
-                 Milvus had flushed them, so rows that were deleted in it may be back"
+                "the row log has a gap from {from_ms} to {to_ms}. Writes in that period are restored only if Milvus \
+                 had flushed them, so rows that were deleted in that period may reappear"
             ),
             Self::EndsEarly { until_ms, gap } => format!(
-                "the row log ends at {until_ms}{}. Later writes are restored only as far as Milvus had flushed them, so an \
-                 upsert may lack its delete or its insert",
+                "the row log ends at {until_ms}{}. Later writes are restored only if Milvus had flushed them, so an \
+                 upsert may be missing its delete or its insert",
                 gap.as_ref().map(|gap| format!(" ({gap})")).unwrap_or_default()
             ),
             Self::RescuedWithoutKeys(until_ms) => format!(
@@ -118,63 +126,75 @@ impl Finding for RowWarning {
                  collections, partitions, imports and drops are not restored"
             ),
             Self::EndsWithKeys => {
-                "the row log ends with the deletion of Milvus's keys. Writes that Milvus acknowledged afterwards were only in \
-                 its message queue, and are NOT RESTORED"
+                "the row log ends when Milvus's keys were deleted from etcd. Writes that Milvus acknowledged \
+                 afterwards were only in its message queue, and are NOT RESTORED"
                     .into()
             }
             Self::Unread(names) => format!(
-                "the row log does not have the messages of {}: only writes that Milvus had flushed are restored",
+                "the row log has no messages of {}, so only their writes that Milvus had flushed are restored",
                 list_names(names)
             ),
             Self::FewerThanBefore(count) => format!(
-                "NOT RESTORED: at least {} of the earlier restore of this point in time. These may have come from the old \
-                 message queue, which that restore has moved aside: if you have moved it since, put it back, and run this again",
+                "NOT RESTORED: at least {} that an earlier restore of this point in time had. These writes may have \
+                 come from the old message queue, which that restore moved aside. If you have moved the old queue \
+                 since then, put it back and run this command again",
                 plural(*count, "write")
             ),
             Self::FlushMayBeSkipped => {
                 format!(
-                    "early releases of Milvus 2.6 can lose the replayed rows of a shard if their store is slow at \
-                     their start, and serve them until the next one. A backup that runs before Milvus starts \
-                     notices that: let clients write if `{check}` passes two minutes after Milvus is ready. If not, \
-                     follow the advice that `check` prints",
+                    "early releases of Milvus 2.6 can lose the replayed rows of a shard if etcd is slow while Milvus \
+                     starts. Milvus then serves these rows only until its next restart. The backup detects this if \
+                     you start it before Milvus. Two minutes after Milvus is ready, run `{check}`. If the check \
+                     passes, let clients write. Otherwise, follow its advice",
                     check = command!("check")
                 )
             }
             Self::HiddenDeletes(names) => format!(
-                "Milvus may at first serve deleted rows of {}: it loads their deletes out of order, and can then ignore the \
-                 older ones. No delete is lost. When Milvus has started, flush each of these collections, leave it without \
-                 deletes and upserts for two minutes, release it, and load it again",
+                "Milvus may at first serve deleted rows of {}: Milvus loads the deletes out of order, and can then \
+                 ignore the older deletes. No delete is lost. After Milvus has started, flush each of these \
+                 collections. Send no deletes or upserts to the collection for two minutes, then release it and load \
+                 it again",
                 list_names(names)
             ),
             Self::ClockAhead(skew_ms) => format!(
-                "Milvus's clock was up to {} ahead of the backup's. Writes are selected by Milvus's clock, so those of that \
-                 period before the point in time may be missing",
+                "Milvus's clock was up to {} ahead of the backup's clock. Writes are selected by Milvus's clock, so \
+                 writes within that period before the point in time may be missing",
                 duration(*skew_ms)
             ),
             Self::FlushedLater(until_ms) => format!(
-                "Milvus had flushed writes up to {until_ms} by its own clock, which is later than the requested time; they \
-                 are included"
+                "Milvus had flushed writes up to {until_ms} by its own clock, which is later than the requested \
+                 time. These writes are restored too"
             ),
             Self::LaterSchema { rows, revision, at_ms } => format!(
-                "{} of collections, partitions or fields that revision {revision} does not have yet are left out. \
-                 Later deletes are applied, also of rows that were moved there; for the state before all that, add --at {at_ms}",
+                "the restore leaves out {} whose collections, partitions or fields do not exist yet at revision \
+                 {revision}. Later deletes are applied, even for rows that were moved there. To restore the state \
+                 before these changes, pass --at {at_ms}",
                 plural(*rows, "row")
             ),
             Self::UnknownReplayed(count) => {
-                format!("replayed unchanged: {} of a type that this version does not know", plural(*count, "message"))
+                format!(
+                    "the restore replays {} unchanged, of a type that this version of eyrie does not know",
+                    plural(*count, "message")
+                )
             }
             Self::UnknownLeftOut(count) => {
-                format!("left out: {} of a type that this version does not know", plural(*count, "message"))
+                format!(
+                    "the restore leaves out {} of a type that this version of eyrie does not know",
+                    plural(*count, "message")
+                )
             }
             Self::Undecodable(count) => {
-                format!("left out: {} of the queue that cannot be read", plural(*count, "message"))
+                format!("the restore leaves out {} of the queue that cannot be read", plural(*count, "message"))
             }
             Self::BrokenRequests(count) => {
-                format!("left out: {} whose first messages are not in the row log", plural(*count, "request"))
+                format!(
+                    "the restore leaves out {} whose first messages are not in the row log",
+                    plural(*count, "request")
+                )
             }
             Self::DeletesNearDrop(count) => format!(
-                "the time of the drop is known only to four seconds, so {} may have followed it. For those rows, use an \
-                 earlier time with --at",
+                "the time of the drop is known only to within four seconds, so {} may have happened after the drop. \
+                 To restore the deleted rows, pass an earlier time to --at",
                 plural(*count, "delete")
             ),
         }

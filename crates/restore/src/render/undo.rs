@@ -31,12 +31,13 @@ impl Renderer {
     pub(super) fn offer_copy(&self, at_ms: UnixMillis, other_name: &str) -> String {
         let command = self.typed.other("restore", &SUBJECT_FLAGS);
         let command = command.with(&["--at", &at_ms.to_string()]).with(&["--as", other_name]);
-        format!("for a copy of the collection as it was before the period, run {command}")
+        format!("to restore a copy of the collection as it was before the period, run {command}")
     }
 
     pub(super) fn offer_new_keys(&self, may_keep_keys: bool) -> String {
         let command = self.typed.with(&["--new-keys", MAP_FILE]);
-        let offer = format!("for new keys, and a file that maps the old ones to them, run {command}");
+        let offer =
+            format!("to generate new primary keys, and a file that maps the old keys to the new keys, run {command}");
         match may_keep_keys {
             true => format!(
                 "to keep the keys, set the collection's property `allow_insert_auto_id` to true, run this command \

@@ -10,15 +10,15 @@ use eyrie_text::{command, printable};
 
 use super::{Finding, Renderer};
 
-const COPY_UNFINISHED: &str =
-    "the last copy to this replica is unfinished, or its last record is lost, so its origin may have newer data";
+const COPY_UNFINISHED: &str = "the last copy to this replica is unfinished, or its last record is lost, so the \
+    original archive may have newer data";
 
 impl Finding for Warning {
     fn describe(&self, renderer: &Renderer) -> String {
         // Long because it is a table.
         match self {
             Self::WentBeforeLoss(loss) => {
-                format!("the store has lost its collections, so the last point in time before that is used: {loss}")
+                format!("etcd has lost its collections, so the last point in time before the loss is used: {loss}")
             }
             Self::FollowsCleanUp(loss) => renderer.describe_clean_up(loss),
             Self::FollowsLoss { loss, is_partial } => renderer.describe_loss(loss, *is_partial),
@@ -48,9 +48,9 @@ impl Finding for Warning {
                 describe_unknown_metadata(problem) + objects.map_or("", describe_unknown_objects)
             }
             Self::UsersUnknown { revision, at_ms, error } => format!(
-                "the restored store may allow more than the source did. Its users may have changed before this point in \
-                 time, and the full snapshot of revision {revision} ({at_ms}) cannot be read: {}. Check authentication and \
-                 users before clients can reach it",
+                "the restored etcd may grant more access than the original did. Its users may have changed before \
+                 this point in time, and the full snapshot of revision {revision} ({at_ms}) cannot be read: {}. \
+                 Check authentication and users before clients can connect",
                 error.what()
             ),
             Self::Change(warning) => warning.describe(renderer),
@@ -63,20 +63,21 @@ impl Finding for Warning {
             Self::StatisticsUnloadable(collections) => describe_unloadable_statistics(collections),
             Self::SnapshotRestoreUnfinished(restore) => restore.to_string(),
             Self::Incomplete(names) => format!(
-                "this restore is incomplete. These collections lack objects and cannot be loaded: {}",
+                "this restore is incomplete. These collections are missing objects and cannot be loaded: {}",
                 list_names(names)
             ),
             Self::DoubtfulObjects { doubt, count, example, collections } => format!(
-                "objects are used that {}: {count}, for example {example}. Check the rows of {}",
+                "the restore uses objects that {} ({count} in all), for example {example}. Check the rows of {}",
                 describe_doubt(*doubt),
                 list_names(collections)
             ),
             Self::SharedServer { bucket, server } => format!(
-                "{bucket} is taken to be on {server}, the server of the archive. If Milvus uses another server, it will not \
-                 find its objects: name that one in a file for --to-bucket-config (docs/buckets.md)"
+                "{bucket} is assumed to be on {server}, the archive's server. If Milvus uses another server, Milvus \
+                 will not find its objects. In that case, set the server in a file, and pass the file to \
+                 --to-bucket-config (docs/buckets.md)"
             ),
             Self::SettingsUnreadable(error) => format!("the settings in the archive cannot be read: {}", error.what()),
-            Self::SettingsUnwritten(error) => format!("the settings are not written: {}", error.what()),
+            Self::SettingsUnwritten(error) => format!("the settings files could not be written: {}", error.what()),
             Self::OnlyMetadata => "this archive has only Milvus's metadata: no rows can be restored from it".into(),
             Self::NewestNotTested => "the newest revision cannot be restored completely, and is not tested".into(),
             Self::ExportInClear => "the archive is encrypted, but the exported backup is not".into(),
@@ -85,10 +86,16 @@ impl Finding for Warning {
             Self::RowsOf(names, warning) => format!("{names}: {}", warning.describe(renderer)),
             Self::Collection(name, warning) => renderer.describe_collection(name, warning),
             Self::DroppedEarlier(names) => {
-                format!("not restored, because they were dropped earlier than the others: {}", list_names(names))
+                format!(
+                    "these collections are not restored, because they were dropped earlier than the others: {}",
+                    list_names(names)
+                )
             }
             Self::Existing(names) => {
-                format!("not restored, because Milvus has them (see --replace): {}", list_names(names))
+                format!(
+                    "these collections are not restored, because they exist in Milvus (see --replace): {}",
+                    list_names(names)
+                )
             }
             Self::FollowsMissingWrites(check) => warn_of_missing_writes(check),
             Self::Reported(text) => text.clone(),
@@ -100,15 +107,17 @@ impl Renderer {
     fn describe_clean_up(&self, loss: &SourceLoss) -> String {
         let one = self.typed.other("restore", &["--identity"]).with(&["--collection", "NAME"]);
         format!(
-            "most collections were dropped earlier, and are not restored: {loss}. To get one of them, too, run afterwards {}",
+            "most collections were dropped earlier, and are not restored: {loss}. To restore one of them too, \
+             afterwards run {}",
             one.with(&["--at", "before-drop"])
         )
     }
 
     fn describe_loss(&self, loss: &SourceLoss, is_partial: bool) -> String {
         format!(
-            "this point in time follows a large loss at the source: {loss}. A Milvus that runs on this point in time deletes \
-             the objects of the lost collections from its bucket. For the point before the loss, run {}",
+            "this point in time is after a large loss of data: {loss}. A Milvus that runs on this point in time \
+             deletes the objects of the lost collections from its bucket. To restore the point in time before the \
+             loss, run {}",
             self.repeat_at(RequestedPoint::before(loss), is_partial)
         )
     }
@@ -117,12 +126,12 @@ impl Renderer {
 /// Why the newest revision is not used.
 pub(crate) fn describe_newest(newest: Revision, verdict: &Verdict) -> String {
     let time = verdict.at_ms.map_or(String::new(), |at| format!(" ({at})"));
-    format!("the newest one, revision {newest}{time}, {verdict}")
+    format!("the newest point in time, revision {newest}{time}, {verdict}")
 }
 
 /// The beginning of a warning or a refusal.
 pub(crate) fn describe_unknown_metadata(problem: &str) -> String {
-    format!("this version does not know all metadata of this point in time: {problem}")
+    format!("this version of eyrie does not understand all metadata of this point in time: {problem}")
 }
 
 pub(super) fn list_names(names: &[String]) -> String {
@@ -131,23 +140,20 @@ pub(super) fn list_names(names: &[String]) -> String {
 
 fn describe_missing_indexes(collections: &[String], is_rebuilt: bool) -> String {
     let next = if is_rebuilt {
-        "Milvus rebuilds them after its start, so these collections take longer to load".to_owned()
+        "Milvus rebuilds these files after it starts, so these collections take longer to load".to_owned()
     } else {
         format!(
             "If these collections do not load, stop Milvus and run `{heal}`",
             heal = command!("heal --rebuild-indexes")
         )
     };
-    format!(
-        "files of indexes or statistics of {} are not restored, which loses no row. {next}",
-        list_names(collections)
-    )
+    format!("some index or statistics files of {} are not restored. No row is lost. {next}", list_names(collections))
 }
 
 fn describe_unloadable_statistics(collections: &[String]) -> String {
     format!(
-        "{}. So those of {} are left out, which loses no row. Milvus builds them again, and then cannot load these \
-         collections after its next start. {}",
+        "{}. These files of {} are therefore not restored. No row is lost. Milvus rebuilds the files, and then \
+         cannot load these collections after its next restart. {}",
         local_storage::STATISTICS_FAULT,
         list_names(collections),
         local_storage::STATISTICS_REMEDY
@@ -156,9 +162,9 @@ fn describe_unloadable_statistics(collections: &[String]) -> String {
 
 fn describe_outage(timeline: TimelineId, Outage { from_ms, to_ms, after, until, .. }: Outage) -> String {
     format!(
-        "the state at the requested time is not known: the backup had an outage from {from_ms} to {to_ms}. It \
-             is one of the revisions {after} to {until} of timeline {timeline}; the first is used. `{history}` \
-             shows what each of them changed; select one with --at REVISION",
+        "the state at the requested time is not known: the backup had an outage from {from_ms} to {to_ms}. The state \
+         was one of the revisions {after} to {until} of timeline {timeline}, and the first of them is used. \
+         `{history}` shows what each revision changed. To select another revision, pass --at REVISION",
         history = command!("history")
     )
 }
@@ -166,22 +172,25 @@ fn describe_outage(timeline: TimelineId, Outage { from_ms, to_ms, after, until, 
 fn describe_unknown_objects(objects: UnknownObjects) -> &'static str {
     match objects {
         UnknownObjects::Restored => {
-            ". Unknown keys are restored unmodified, and so is everything that the archive has from below Milvus's root \
-             path. Paths and queue positions in them are not adapted"
+            ". Unknown keys are restored unmodified, and so are all archived objects under Milvus's root path. Paths \
+             and queue positions in unknown keys are not adapted"
         }
         UnknownObjects::Unchecked => {
-            ". Unknown keys are restored unmodified, and objects that only they reference are not checked. Paths and queue \
-             positions in them are not adapted"
+            ". Unknown keys are restored unmodified, and objects that only these keys reference are not checked. \
+             Paths and queue positions in unknown keys are not adapted"
         }
         UnknownObjects::Missing => {
-            ". Unknown keys are restored unmodified; objects that only they reference are neither restored nor checked"
+            ". Unknown keys are restored unmodified. Objects that only these keys reference are neither restored nor \
+             checked"
         }
     }
 }
 
 fn describe_doubt(doubt: ObjectDoubt) -> &'static str {
     match doubt {
-        ObjectDoubt::OfOtherRevision => "were archived for another timeline or revision, and may have other content",
-        ObjectDoubt::HashLost => "cannot be verified, because their hashes were lost with an index file",
+        ObjectDoubt::OfOtherRevision => {
+            "were archived for another timeline or revision, and may have different content"
+        }
+        ObjectDoubt::HashLost => "cannot be verified, because their hashes were lost with an object index file",
     }
 }

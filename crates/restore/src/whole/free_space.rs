@@ -38,7 +38,8 @@ impl FreeSpace {
     /// The objects cannot fit.
     pub fn check(&self, bytes: u64) -> Result<Option<String>> {
         let (needed, free) = (byte_size(bytes), byte_size(self.available_bytes));
-        let what = format!("the missing objects need at least {needed}, and {} has {free} free", self.folder.display());
+        let what =
+            format!("the missing objects need at least {needed}, and {} has only {free} free", self.folder.display());
         let next = "free some space or enlarge that volume, and run this command again";
 
         if self.limit_bytes.is_some_and(|limit| bytes > limit) {

@@ -22,8 +22,8 @@ use super::targets::{ClusterTarget, MemberTarget, MetadataTarget};
 use crate::render::{KEEP_QUEUE_CONDITION, Operation};
 
 /// The restored settings have the addresses of the original.
-const BESIDE_ORIGINAL: &str = "If the original Milvus still runs, FIRST give this one its own etcd.endpoints, ports and \
-     localStorage.path. On the same store, each deletes the other's data.";
+const BESIDE_ORIGINAL: &str = "If the original Milvus is still running, FIRST give the restored Milvus its own \
+    etcd.endpoints, ports and localStorage.path. On the same etcd, each Milvus deletes the other's data.";
 
 /// What the restore has done.
 pub(super) struct Outcome<'a> {
@@ -122,35 +122,36 @@ impl Outcome<'_> {
         let with_metadata = |text: String| self.propose(text, metadata);
         vec![match (self.obstacle(), store) {
             (_, StoreCheck::Complete) => {
-                NextStep::new("start Milvus again: the bucket has every object that its store needs")
+                NextStep::new("start Milvus again: the bucket has every object that the metadata references")
             }
             (_, StoreCheck::Doubtful(doubt)) => NextStep::new(format!(
-                "start Milvus again, and test it: the bucket has every object that the known keys need. What else is \
-                 needed cannot be checked, because this is not understood: {}. If objects are still missing, run this \
-                 again with --at a time before they were lost",
+                "start Milvus again, and test it: the bucket has every object that the known keys need. Other \
+                 objects cannot be checked, because this version of eyrie does not understand some metadata: {}. If \
+                 objects are still missing, run this command again, and pass a time before the loss to --at",
                 printable(doubt)
             )),
             (Some(obstacle), _) => obstacle,
             (None, StoreCheck::QueueLost) => with_metadata(
-                "keep Milvus stopped: the objects are back, but its message queue, Woodpecker, is not there. Milvus \
-                 would start without its unflushed writes. Stop the backup and the store, and restore the metadata, \
-                 too, which rebuilds the queue from the row log if there is one"
+                "keep Milvus stopped. The objects are restored, but Milvus's message queue (Woodpecker) is missing, \
+                 so Milvus would start without its unflushed writes. Stop the backup and etcd. Then restore the \
+                 metadata too, which rebuilds the queue if the archive has a row log"
                     .into(),
             ),
             (None, StoreCheck::Incomplete(why)) => with_metadata(format!(
-                "keep Milvus stopped: the running store does not match the objects of revision {revision}: {why}. \
-                 Restore the metadata of that revision, too"
+                "keep Milvus stopped. The running etcd does not match the objects of revision {revision}: {why}. \
+                 Restore the metadata of that revision too"
             )),
             (None, StoreCheck::Unknown) => with_metadata(format!(
-                "the bucket has the objects of revision {revision}. No running store was checked, and a later revision \
-                 may need others. Run Milvus on the metadata of the same revision; if you have not restored it yet"
+                "run Milvus on the metadata of revision {revision}. The bucket has the objects of that revision. No \
+                 running etcd was checked, and a later revision may need other objects. If you have not restored \
+                 that metadata yet, run"
             )),
         }]
     }
 
     /// The steps after one shard.
     pub(super) fn after_shard(&self) -> Vec<NextStep> {
-        let text = "keep Milvus stopped. When all shards have ended, this checks them and completes the restore";
+        let text = "keep Milvus stopped. When all shards have finished, check them and complete the restore";
         vec![self.propose(text, FollowUp::FinishShards)]
     }
 
@@ -159,16 +160,18 @@ impl Outcome<'_> {
         let holds = "the old message queue has the only copy of the inserts and deletes that Milvus had not flushed";
         if !self.context.may_keep_queue || self.request.operation() != Operation::Restore {
             return NextStep::new(format!(
-                "{holds}. --keep-queue would replay them, but works only for the newest point in time and the same \
-                 Milvus release. Keep a copy of the queue if you may still need it"
+                "keep a copy of the queue if you may still need it: {holds}. --keep-queue would replay these writes, \
+                 but works only for the newest point in time and the same Milvus release"
             ));
         }
         let (when, keep) = match self.context.may_be_moved_aside {
             true => ("before you start Milvus", "move its files back from the two folders named *.before-restore-*"),
             false => ("first", "leave the queue as it is"),
         };
-        let text =
-            format!("decide {when}: {holds}. If {KEEP_QUEUE_CONDITION}, {keep}, and use this instead of these steps");
+        let text = format!(
+            "decide {when}: {holds}. If {KEEP_QUEUE_CONDITION}, {keep}, and run this command instead of the \
+             following steps"
+        );
         self.propose(text, FollowUp::KeepQueue(self.plan.point.into()))
     }
 
@@ -183,11 +186,11 @@ impl Outcome<'_> {
                 let file = shell_word(file.as_os_str().as_encoded_bytes());
                 let other =
                     format!("Without etcdutl: eyrie utl snapshot restore {file} --data-dir NEW --data-dir-format etcd");
-                let then = if self.is_embedded() { "make it Milvus's etcd.data.dir" } else { "start the store on it" };
+                let then = if self.is_embedded() { "set Milvus's etcd.data.dir to it" } else { "start etcd on it" };
                 return NextStep {
                     commands: vec![format!("etcdutl snapshot restore {file} --data-dir NEW")],
                     details: vec![other],
-                    ..NextStep::new(format!("make a data directory of the snapshot, and {then}"))
+                    ..NextStep::new(format!("create a data directory from the snapshot, and {then}"))
                 };
             }
         };
@@ -199,14 +202,16 @@ impl Outcome<'_> {
         }
         if client_urls.is_some() && self.request.operation() == Operation::Restore {
             details.push(
-                "If the old store runs at this address, stop it first; a second Milvus needs its own address, bucket and queue."
+                "If the old etcd is running at this address, stop it first. A second Milvus needs its own address, \
+                 bucket and queue."
                     .into(),
             );
         }
         let settings = self.plan.settings.as_ref();
         if to.format == DataDirFormat::Etcd && settings.is_none_or(|settings| !settings.is_complete) {
-            details
-                .push("If etcd runs inside Milvus, skip this step, and make this directory its etcd.data.dir.".into());
+            details.push(
+                "If etcd runs inside Milvus, skip this step, and set Milvus's etcd.data.dir to this directory.".into(),
+            );
         }
         let commands = to.write.iter().map(|one| serve_command(to, one) + client_urls.as_deref().unwrap_or_default());
         let user = describe_user(settings.and_then(|settings| settings.owners.store()));
@@ -231,17 +236,17 @@ impl Outcome<'_> {
         }
         if self.findings.has_lost() {
             return Some(NextStep::new(format!(
-                "Milvus cannot load {}; the other collections have their objects. Before you run it, put the \
-                     missing objects into the bucket if another copy has them. Otherwise, `{heal}` shows how to \
-                     give up only the segments that lack them",
+                "before you start Milvus, put the missing objects into the bucket if you have another copy of them. \
+                 Without these objects, Milvus cannot load {}. The other collections have all their objects. If you \
+                 have no copy, `{heal}` shows how to give up only the affected segments",
                 self.findings.incomplete_collections(),
                 heal = command!("heal")
             )));
         }
         self.findings.is_uncertain.then(|| {
             NextStep::new(
-                "objects may be missing or wrong (see the warnings). Run Milvus with dataCoord.enableGarbageCollection \
-                 set to false until you have checked its collections",
+                "start Milvus with dataCoord.enableGarbageCollection set to false, because objects may be missing or \
+                 wrong (see the warnings). Keep that setting until you have checked the collections",
             )
         })
     }
@@ -251,18 +256,18 @@ impl Outcome<'_> {
         let has_bucket = self.request.invocation.has_bucket;
         let stopped = "no objects were restored or checked, so keep Milvus stopped";
         if !self.context.has_archived_objects {
-            let text = format!("{stopped} until you know that its bucket is intact. This checks it");
+            let text = format!("{stopped} until you know that its bucket is intact. Check the bucket");
             return self.propose(text, FollowUp::CheckBucket { point, has_bucket });
         }
         let restore = FollowUp::RestoreObjects { point, is_partial: !self.context.is_complete, has_bucket };
-        self.propose(format!("{stopped}. This checks its bucket and restores what it lacks"), restore)
+        self.propose(format!("{stopped}. Check the bucket, and restore the missing objects"), restore)
     }
 
     fn start_milvus(&self) -> NextStep {
         if let roots @ [_, ..] = &self.findings.unchecked_roots[..] {
             let roots = quoted(roots);
             return NextStep::new(format!(
-                "start Milvus, except for {roots}: check first that their buckets are intact"
+                "start Milvus, except for {roots}. Before you start such a Milvus, check that its bucket is intact"
             ));
         }
         let rebuilt = self.plan.rows.as_ref().map(|rows| format!(" on the rebuilt message queue {}", rows.queue));
@@ -274,7 +279,11 @@ impl Outcome<'_> {
         let mut details: Vec<String> = pairs.chunks(4).map(|line| format!("  {}", line.join("    "))).collect();
         details.extend(settings.misplaced_queue.iter().map(printable));
         if settings.store == RestoredStore::EmbeddedElsewhere {
-            details.push("FIRST change its etcd.data.dir to the restored directory. Otherwise Milvus starts without the restored metadata.".into());
+            details.push(
+                "FIRST set Milvus's etcd.data.dir to the restored directory. Otherwise Milvus starts without the \
+                 restored metadata."
+                    .into(),
+            );
         }
         if self.request.operation() == Operation::Restore {
             details.push(BESIDE_ORIGINAL.into());
@@ -296,7 +305,9 @@ impl Outcome<'_> {
         }
         if !settings.is_complete {
             details.push(
-                "The archive has no other settings. If Milvus asked for a login, set common.security.authorizationEnabled.".into(),
+                "The archive has no other settings. If Milvus required authentication, set \
+                 common.security.authorizationEnabled."
+                    .into(),
             );
         }
         let user = describe_user(settings.milvus_owner());
@@ -308,19 +319,22 @@ impl Outcome<'_> {
         let invocation = &self.request.invocation;
         if invocation.archive.as_ref().is_some_and(|archive| archive.as_of.is_some()) {
             return NextStep::new(concat!(
-                "do NOT continue the backup in this archive: copy its earlier state to a new bucket (`",
+                "do NOT continue the backup in this archive. Copy the archive's earlier state to a new bucket (`",
                 command_name!("copy"),
-                "` with --as-of and --to), and make that the `archive` of the agent (docs/buckets.md)"
+                "` with --as-of and --to), and set that bucket as the agent's `archive` (docs/buckets.md)"
             ));
         }
         if invocation.is_replica {
             return NextStep::new(
-                "continue the backup as before; if its archive is lost, first make this replica the archive (docs/replicas.md)",
+                "continue the backup as before. If the original archive is lost, first make this replica the archive \
+                 (docs/replicas.md)",
             );
         }
         let written = self.plan.settings.as_ref().and_then(|settings| settings.backup_file.as_ref());
         let Some(file) = invocation.config_file.as_ref().or(written) else {
-            return NextStep::new("continue the backup with its previous command; it begins a new timeline");
+            return NextStep::new(
+                "continue the backup with the command that you used before. The backup begins a new timeline",
+            );
         };
 
         if let Some(agent) = self.plan.settings.as_ref().and_then(|settings| settings.agent.as_ref()) {
@@ -328,7 +342,7 @@ impl Outcome<'_> {
         }
 
         let folder = AgentFolder(std::path::absolute(parent_of(file)).unwrap_or_default());
-        let text = "continue the backup, unless its agent still runs";
+        let text = "continue the backup, unless the agent is still running";
         let mut step = match folder.unit().exists() && folder.config().file_name() == file.file_name() {
             true => enable_unit(text, &folder),
             false => {
@@ -338,22 +352,25 @@ impl Outcome<'_> {
         let target = self.request.changes.as_ref().map(|changes| &changes.queue).filter(|_| self.plan.rows.is_some());
         match (&invocation.config_file, target) {
             (Some(_), Some(QueueTarget::Named(queue))) if invocation.queue.as_ref() != Some(queue) => {
-                step.text = "start the backup again; stop its agent first, if that still runs".into();
+                step.text = "restart the backup. If the agent is still running, stop it first".into();
                 let setting = serde_json::to_string(queue).unwrap_or_default();
-                step.details.push(format!("Its `milvus.queue` must name the new queue: {setting}"));
+                step.details.push(format!("First set `milvus.queue` in its configuration to the new queue: {setting}"));
             }
             (Some(_), _) => {}
             (None, _) => {
                 let missing = self.plan.settings.iter().flat_map(|settings| &settings.missing_secrets);
                 step.details.extend(missing.map(|secret| printable(format!("First provide the secret in {secret}."))));
                 step.details.push(
-                    "Add `agent.notify` if you had that. Set EYRIE_CONFIG to this file for other commands.".into(),
+                    "If you had notifications, add `agent.notify` to this file. For other commands, set EYRIE_CONFIG \
+                     to this file."
+                        .into(),
                 );
             }
         }
         if self.request.changes.as_ref().is_some_and(|changes| changes.queue_use == OldQueueUse::Untouched) {
-            step.details
-                .push("Skip this step if the archived Milvus still runs: the archive belongs to that one.".into());
+            step.details.push(
+                "Skip this step if the original Milvus is still running: the archive belongs to that Milvus.".into(),
+            );
         }
         step
     }
@@ -364,15 +381,18 @@ impl Outcome<'_> {
 }
 
 fn start_new_agent(agent: &PlannedAgent) -> NextStep {
-    let silence = if agent.has_receivers { "" } else { "; it sends no alarms until you add `agent.notify`" };
+    let silence =
+        if agent.has_receivers { "" } else { ". The agent sends no notifications until you set `agent.notify`" };
     let mut step = enable_unit(&format!("continue the backup{silence}"), &agent.folder);
     if agent.promotes_replica {
-        step.details
-            .push("This turns the replica into an archive without replicas, for good (docs/replicas.md).".into());
+        step.details.push(
+            "This permanently turns the replica into the archive, which then has no replicas (docs/replicas.md)."
+                .into(),
+        );
     }
     if !agent.missing_files.is_empty() {
         let files: Vec<String> = agent.missing_files.iter().map(|file| quote(file)).collect();
-        step.details.push(format!("FIRST write these files, which the archive does not keep: {}", files.join(" ")));
+        step.details.push(format!("FIRST create these files, which are not in the archive: {}", files.join(" ")));
     }
     if !std::path::absolute(AgentFolder::NAME).is_ok_and(|found| found == agent.folder.0) {
         step.details.push(format!("For other commands: export EYRIE_CONFIG={}", quote(&agent.folder.config())));

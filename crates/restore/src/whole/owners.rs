@@ -16,7 +16,7 @@ use super::plan::RestorePlan;
 use super::request::{ObjectMode, Request};
 use super::targets::MetadataTarget;
 
-const USED_BY_ROOT: &str = "the folder is root's, and is not empty";
+const USED_BY_ROOT: &str = "the folder belongs to root, and is not empty";
 
 /// The targets that belong to another user than root, with their owners. Empty unless this process is root.
 #[derive(Debug, Clone, Default)]
@@ -143,8 +143,8 @@ fn apply<'a>(
             let Owner { uid, gid } = owner;
             let path = shell_word(path.as_os_str().as_encoded_bytes());
             warnings.push(Warning::Reported(format!(
-                "{path} was not given to user {uid}: {cause}. If its service runs as that user, first run \
-                 `chown -R {uid}:{gid} {path}`"
+                "the owner of {path} could not be changed to user {uid}: {cause}. If the service that uses this path \
+                 runs as that user, first run `chown -R {uid}:{gid} {path}`"
             )));
         }
     }

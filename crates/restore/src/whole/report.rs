@@ -88,7 +88,11 @@ impl fmt::Display for RestoreReport {
             writeln!(f, "{verified} objects exist with the correct size and hash; {copied} were copied ({size}).")?;
         }
         if self.objects_unread > 0 {
-            writeln!(f, "{} of them were judged by the bucket's listing, and not read again.", self.objects_unread)?;
+            writeln!(
+                f,
+                "Of these objects, {} were checked only against the bucket's listing, and not read again.",
+                self.objects_unread
+            )?;
         }
         writeln!(f, "It took {:.1} s.", self.took_ms as f64 / 1000.0)?;
         write!(f, "{}", self.not_restored)?;

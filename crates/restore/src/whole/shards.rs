@@ -93,5 +93,9 @@ pub(super) fn is_receipt(prefix: &str, name: &str) -> bool {
 pub(super) async fn remove_receipts(bucket: &Bucket, names: &[String]) -> Option<String> {
     let removals = futures::stream::iter(names).map(|name| bucket.delete(name)).buffer_unordered(bucket.parallel());
     let error = Error::from(removals.try_collect::<()>().await.err()?);
-    Some(format!("the files {RECEIPT}*.json in {bucket} are no longer needed; delete them: {}", error.what()))
+    Some(format!(
+        "the files {RECEIPT}*.json in {bucket} are no longer needed, but could not be deleted ({}). Delete them \
+         yourself",
+        error.what()
+    ))
 }

@@ -148,8 +148,8 @@ impl MetadataTarget {
             path.display()
         );
         let next = format!(
-            "to complete that restore, run its command again with --timeline {timeline} --at {revision}; to give it up, \
-             delete the files that it created and this marker file"
+            "to complete that restore, run its command again with --timeline {timeline} --at {revision}. To abandon \
+             that restore, delete the files that it created and this marker file"
         );
         Err(Error::new(ErrorKind::Request, cause).advise(next))
     }
@@ -262,7 +262,7 @@ fn read_marker(path: &Path) -> Result<Option<RestoreMarker>> {
     let invalid = |cause: String| {
         Error::new(ErrorKind::Request, cause)
             .context(format!("{} is not a valid restore marker file", path.display()))
-            .advise("inspect this file, then move it away")
+            .advise("check this file, then move it aside")
     };
     if !meta.is_file() || meta.len() > MARKER_LEN_MAX {
         return Err(invalid("it is not a regular file or is too large".into()));
@@ -287,5 +287,8 @@ fn refuse_used(one: &MemberTarget, error: eyrie_disk::Error) -> Error {
     if !std::fs::read_dir(&one.data_dir).is_ok_and(|mut entries| entries.next().is_some()) {
         return refusal;
     }
-    refusal.advise(format!("give another --data-dir; or stop its store, and move it away: `mv -T {path} {aside}`"))
+    refusal.advise(format!(
+        "pass another --data-dir. Or stop the server that uses this directory, and move the directory aside: `mv -T \
+         {path} {aside}`"
+    ))
 }

@@ -35,11 +35,11 @@ Common tasks (docs/recover.md has more):
   In Compose:              eyrie backup recover --compose docker-compose.yml --identity eyrie-backup.key
   In a single container:   eyrie backup recover --container milvus-standalone --identity eyrie-backup.key
   Only show the plan:      … --dry-run
-  Roll all of Milvus back: … --at 10:42:06
+  Roll back all of Milvus: … --at 10:42:06
   Into a new namespace:    eyrie backup recover --kubernetes new/my-release --beside milvus/my-release --identity …
 
-In Kubernetes and Compose, it needs the agent that `eyrie backup init` installs, and stops and starts Milvus with your kubectl or
-docker. Elsewhere, it ends with the commands that start it.
+In Kubernetes and Compose, `recover` needs the agent that `eyrie backup init` installs. It stops and starts Milvus
+with your kubectl or docker. Without containers, `recover` prints the commands that start etcd and Milvus.
 
 Exit code: 0 recovered and checked, or nothing is lost; 1 unfinished (run the same command again to continue), or a check
 has failed; 2 nothing was changed.")]
@@ -55,50 +55,52 @@ pub(super) struct Recover {
     /// Milvus's Compose file; may be repeated
     #[arg(long, value_name = "FILE")]
     compose: Vec<PathBuf>,
-    /// Milvus's container, in Compose or by itself
+    /// Milvus's container, with or without Compose
     #[arg(long, value_name = "NAME", conflicts_with_all = ["context", "beside"])]
     container: Option<String>,
     #[command(flatten)]
     settings: Settings,
-    /// For a Milvus without containers: the store's new data directory [default: its former one if that is known and free,
-    /// else restored-etcd]
+    /// For a Milvus without containers: the new data directory of etcd or Eyrie [default: the previous directory if it
+    /// is known and unused, otherwise restored-etcd]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// File with a private key, if the archive is encrypted; may be repeated
     #[arg(long, value_name = "FILE")]
     identity: Vec<PathBuf>,
-    /// Roll back to this point in time, also if nothing is lost: latest, a revision, a hold's label, or a time such as
-    /// 10:42:06, '15m ago' or 2026-11-22T12:04:05Z [default: the last one before the loss]
+    /// Roll back to this point in time, even if nothing is lost: latest, a revision, a hold's label, or a time such as
+    /// 10:42:06, '15m ago' or 2026-11-22T12:04:05Z [default: the last point in time before the loss]
     #[arg(long, value_name = "MOMENT")]
     at: Option<String>,
-    /// Its timeline, if there are several
+    /// The timeline of that point in time, if the archive has several
     #[arg(long, value_name = "N")]
     timeline: Option<u32>,
-    /// Restore into a new, empty release, and leave this one with its agent and its archive as it is
+    /// Restore a copy of this release into the new, empty release in --kubernetes. The original release, its agent and
+    /// its archive stay unchanged
     #[arg(long, value_name = "NAMESPACE/RELEASE", requires = "kubernetes", conflicts_with_all = ["compose", "keep_queue"])]
     beside: Option<ReleaseName>,
     /// Copy the objects with this many pods at a time; only in Kubernetes
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=i64::from(WORKERS_MAX)))]
     workers: u32,
-    /// Continue even if the archive lacks objects; their collections cannot be loaded
+    /// Continue even if objects are missing from the archive; the affected collections cannot be loaded
     #[arg(long)]
     partial: bool,
-    /// Keep the message queue and its unflushed rows (only if it is intact, and the backup ran until the store was lost)
+    /// Keep the message queue and its unflushed rows (only if the queue is intact and the backup ran until etcd
+    /// was lost)
     #[arg(long)]
     keep_queue: bool,
-    /// Continue after you have emptied Kafka, Pulsar or Woodpecker as the command has asked
+    /// Continue after you have emptied Kafka, Pulsar or Woodpecker as this command requested
     #[arg(long, conflicts_with = "keep_queue")]
     queue_is_empty: bool,
-    /// Which server the store is [default: judged by its image or by the archive; else etcd]
+    /// Which server runs the metadata store [default: detected from its image or from the archive, otherwise etcd]
     #[arg(long, value_name = "SERVER", value_parser = ["eyrie", "etcd"])]
     store: Option<String>,
-    /// Give up an unfinished recovery, and examine Milvus again
+    /// Abandon an unfinished recovery, and check Milvus again
     #[arg(long)]
     start_over: bool,
-    /// How long to wait for each stop, for the store, for the collections and for the backup
+    /// How long to wait at each step: for a component to stop, for etcd, for the collections and for the backup
     #[arg(long, value_name = "PERIOD", default_value = "30m")]
     timeout: Period,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long, short = 'y')]
     yes: bool,
     /// Print the plan, and change nothing
@@ -113,7 +115,7 @@ impl Recover {
         if self.kubernetes.is_none() && self.compose.is_empty() && self.container.is_none() {
             if let Some(flag) = self.settings.config_file().and_then(|config| Compose::find_flag(config)) {
                 let error = Error::new(ErrorKind::Unsupported, "the Milvus of this configuration runs in containers");
-                return Err(error.safe("Nothing was changed").advise(format!("add {flag}"))).or_refuse(self.output);
+                return Err(error.safe("Nothing was changed").advise(format!("pass {flag}"))).or_refuse(self.output);
             }
             return self.recover_plain().await.or_refuse(self.output);
         }
@@ -177,9 +179,9 @@ impl Recover {
     fn report_intact(&self, count: usize) -> i32 {
         let collections = eyrie_text::plural(count as u64, "collection");
         let text = format!(
-            "Nothing is lost: Milvus serves {collections}, and its bucket has their files.\n\
-             What a client has dropped or deleted does not count. To get it back, see docs/restore-collection.md, \
-             or roll all of Milvus back with --at.\n"
+            "Nothing is lost: Milvus serves {collections}, and its bucket has their files.\nThis check does not \
+             cover data that a client dropped or deleted. To restore such data, see docs/restore-collection.md, or \
+             pass --at to roll back all of Milvus.\n"
         );
         self.output.print(&json!({"event": "intact", "collections": count}), &text);
         DONE
@@ -191,8 +193,8 @@ impl Recover {
         let report = match executed {
             Ok(report) => report,
             Err(error) => {
-                let safe =
-                    "The recovery is unfinished, and Milvus may be stopped. No data was deleted that the archive lacks";
+                let safe = "The recovery is unfinished, and Milvus may be stopped. Any data that was deleted is in \
+                    the archive";
                 return print_error(self.output, &error.safe(safe).or_advise("run the same command again"), FAILED);
             }
         };
@@ -210,10 +212,13 @@ impl Recover {
             return Ok(());
         }
         let refuse = |cause: &str| {
-            Err(Error::new(ErrorKind::Failed, cause).safe("Nothing was changed").advise("to run this plan, add --yes"))
+            Err(Error::new(ErrorKind::Failed, cause).safe("Nothing was changed").advise("to run this plan, pass --yes"))
         };
         if self.output == Output::Json || !std::io::stdin().is_terminal() {
-            return refuse("the plan needs a confirmation, and this is no terminal");
+            return refuse(
+                "the plan needs a confirmation, but this command cannot ask for it without a terminal or with JSON \
+                 output",
+            );
         }
 
         eprint!("Type yes to run this plan: ");
@@ -277,7 +282,7 @@ fn prepend_advice(error: Error, first: Option<&str>) -> Error {
     let next = match (first, error.next_step()) {
         (None, _) => return error,
         (Some(first), "") => first.to_owned(),
-        (Some(first), own) => format!("{first}. If this message stays, {own}"),
+        (Some(first), own) => format!("{first}. If the error persists, {own}"),
     };
     error.advise(next)
 }

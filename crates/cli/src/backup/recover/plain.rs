@@ -31,7 +31,7 @@ impl Recover {
 
         let progress = Progress::status(self.output);
         let shown = progress.reporter();
-        shown.step("examining the store, the bucket, the queue and the archive");
+        shown.step("checking etcd, the bucket, the queue and the archive");
         // the restore shows its steps and warnings itself
         let reporter = Reporter::new(move |event| {
             if let Event::Info(line) = event {
@@ -83,7 +83,8 @@ impl Recover {
 
     async fn heal(&self, config: &Config, archive: &Archive, lines: &[String]) -> Result<i32> {
         let text = format!(
-            "Lost: objects. The metadata and the message queue stay as they are.\n  {}\n\n",
+            "Objects in Milvus's bucket are lost. Only these objects will be restored; the metadata and the message \
+             queue stay unchanged.\n  {}\n\n",
             lines.join("\n  ")
         );
         self.output.print(&json!({"event": "plan", "plan": {"summary": lines, "steps": ["heal"]}}), &text);
@@ -104,11 +105,13 @@ impl Recover {
         let next = match eyrie_milvus::damage::advise_on_snapshots(report.after.files()) {
             _ if report.healed => "1. Restart Milvus, so that it loads the files again.".into(),
             Some(advice) => {
-                format!("1. Restart Milvus, so that it loads the files again.\n2. {advice}.\n3. Run this again.")
+                format!(
+                    "1. Restart Milvus, so that it loads the files again.\n2. {advice}.\n3. Run this command again."
+                )
             }
-            None => {
-                "1. To go back to the newest complete point in time, stop Milvus and run this with --at latest.".into()
-            }
+            None => "1. To roll back to the newest complete point in time, stop Milvus and run this command with \
+                --at latest."
+                .into(),
         };
         self.output.print(
             &json!({"event": "done", "done": report}),

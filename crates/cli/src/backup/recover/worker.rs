@@ -52,7 +52,7 @@ fn read_order() -> Result<Order> {
     let (sender, receiver) = std::sync::mpsc::sync_channel(1);
     std::thread::spawn(move || sender.send(std::io::stdin().lines().next()));
     let Ok(Some(Ok(line))) = receiver.recv_timeout(WORKER_START_LIMIT) else {
-        return Err(invalid("the worker has got no order").advise(concat!(
+        return Err(invalid("the worker received no task").advise(concat!(
             "run `",
             command_name!("recover"),
             "` again"
@@ -61,7 +61,7 @@ fn read_order() -> Result<Order> {
 
     // The parser's error could quote the key.
     serde_json::from_str::<Order>(&line).ok().filter(|order| order.protocol == PROTOCOL).ok_or_else(|| {
-        invalid(format!("the agent's image has eyrie {}, which cannot read this order", env!("CARGO_PKG_VERSION")))
+        invalid(format!("the agent's image has eyrie {}, which cannot read this task", env!("CARGO_PKG_VERSION")))
             .advise("use the same release of eyrie here and in the agent's image")
     })
 }

@@ -183,7 +183,7 @@ impl Copying<'_> {
 
     fn advise_on_damage(&self, error: Error, entry: &Entry) -> Error {
         let cause = format!(
-            "the archived copy of {} is damaged: {}. It has replaced nothing in the bucket",
+            "the archived copy of {} is damaged: {}. The damaged copy has replaced nothing in the bucket",
             entry.source,
             error.what()
         );

@@ -78,7 +78,7 @@ impl PreparedRestore {
         self.replace_findings(copied.findings);
         if copied.taken_elsewhere > 0 {
             let what = format!(
-                "intact copies of {} were read from a replica or its origin",
+                "intact copies of {} were read from a replica or from the original archive",
                 plural(copied.taken_elsewhere, "damaged object")
             );
             self.plan.warnings.push(Warning::DamageAvoided(vec![what]));
@@ -146,7 +146,7 @@ impl PreparedRestore {
         let moved = queue.move_aside(&format!("before-restore-{}", UnixMillis::now().seconds())).await?;
         let folders: Vec<String> = moved.iter().map(|folder| folder.display().to_string()).collect();
         if !folders.is_empty() {
-            let note = format!("the old message queue is kept in {}", folders.join(" and "));
+            let note = format!("the old message queue was moved to {}", folders.join(" and "));
             reporter.info(note.clone());
             self.plan.notes.important.push(note);
         }
@@ -176,7 +176,7 @@ impl PreparedRestore {
         let roots: Vec<String> = plan.milvus.iter().map(|milvus| milvus.root.clone()).collect();
         let store = match (&request.invocation.source, &self.objects.target) {
             (Some(store), Some(target)) if !roots.is_empty() && !self.lacks_objects() => {
-                reporter.step("comparing the bucket with the running store");
+                reporter.step("comparing the bucket with the running etcd");
                 check_store(store, target, &roots, request).await
             }
             _ => StoreCheck::Unknown,

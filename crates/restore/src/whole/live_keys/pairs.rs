@@ -111,7 +111,7 @@ impl Pairs {
                 let mut bytes = vec![0; len];
                 self.file.as_ref().ok_or(io::ErrorKind::NotFound)?.read_exact_at(&mut bytes, offset)?;
                 if crc32c::crc32c(&bytes) != checksum {
-                    return Err(io::Error::other("it does not have what was written to it"));
+                    return Err(io::Error::other("its content differs from what was written"));
                 }
                 Ok(bytes.into())
             }

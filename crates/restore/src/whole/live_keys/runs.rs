@@ -338,7 +338,7 @@ impl Cursor<'_> {
 }
 
 fn changed() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, "a temporary file has other data than was written to it")
+    io::Error::new(io::ErrorKind::InvalidData, "the content of a temporary file differs from what was written")
 }
 
 /// See [`Runs::in_history`].

@@ -63,7 +63,11 @@ impl Comparison<'_> {
             let cut = find_cut(self.target, &usable, objects(), |object, len| self.is_in_doubt(object, len)).await?;
             for object in objects().filter(ObjectRef::is_irreplaceable) {
                 let Some(why) = fault(&object, &usable, &cut) else { continue };
-                let why = if changed.contains(object.path.as_str()) { "has other content than then" } else { &why };
+                let why = if changed.contains(object.path.as_str()) {
+                    "its content has changed since this point in time"
+                } else {
+                    &why
+                };
                 findings.add_lost(&instance.owner_of(&object), &object.path, why);
             }
             findings.count_lost_rows(&instance.catalog);
@@ -189,11 +193,11 @@ async fn check_keys(
     let (mut doubt, mut is_queue_lost) = (None, false);
     for root in roots {
         let Some(layout) = layouts.iter().find(|layout| layout.roots.root == *root) else {
-            return Ok(StoreCheck::Incomplete(format!("it has no Milvus at `{}`", eyrie_text::printable(root))));
+            return Ok(StoreCheck::Incomplete(format!("etcd has no Milvus at `{}`", eyrie_text::printable(root))));
         };
         let catalog = eyrie_milvus::Catalog::read(&layout.roots, keys.iter());
         if catalog.collections.is_empty() && !usable.objects.is_empty() {
-            return Ok(StoreCheck::Incomplete("it has no collections, so Milvus would delete the objects".into()));
+            return Ok(StoreCheck::Incomplete("etcd has no collections, so Milvus would delete the objects".into()));
         }
         let mut references = milvus::references_of(&layout.roots, &target.from, keys.iter());
         documents::read(&mut references, &DocumentSource::Bucket(&target)).await?;
@@ -269,6 +273,6 @@ fn fault(object: &ObjectRef, usable: &Listing, cut: &PagedSet<SourcePath>) -> Op
     }
     match usable.objects.read(object.path.as_str(), |existing| existing.len) {
         None => Some("missing".into()),
-        Some(len) => cut.contains(object.path.as_str()).then(|| format!("its {len} bytes are cut off, or zeros")),
+        Some(len) => cut.contains(object.path.as_str()).then(|| format!("truncated or filled with zeros, {len} bytes")),
     }
 }

@@ -20,12 +20,14 @@ impl Planner<'_> {
         }
 
         let cause = format!(
-            "Milvus would not find its segments of storage version 3 in {}: their paths begin at the top of a bucket. \
-             Nothing was changed",
+            "Milvus would not find its segments of storage version 3 in {}: their paths must begin at the top of a \
+             bucket",
             to.bucket
         );
-        let next =
-            format!("end --to-bucket with the bucket's name, and add --to-bucket-root {}files", to.bucket.prefix());
+        let next = format!(
+            "pass only the bucket's name to --to-bucket, without a prefix, and pass --to-bucket-root {}files",
+            to.bucket.prefix()
+        );
         Err(Error::new(ErrorKind::Request, cause).advise(next))
     }
 
@@ -40,10 +42,11 @@ impl Planner<'_> {
         }
 
         let cause = format!(
-            "Milvus would not find its snapshots or its segments of storage version 3 below `{}`: the keys would keep \
-             their old paths",
+            "Milvus would not find its snapshots or its segments of storage version 3 under `{}`: the keys would \
+             keep their old paths",
             printable(target.at.prefix())
         );
-        Err(Error::new(ErrorKind::Request, cause).advise("add --for-milvus, without --verbatim; or keep the root path"))
+        Err(Error::new(ErrorKind::Request, cause)
+            .advise("pass --for-milvus and omit --verbatim; or keep the original root path"))
     }
 }

@@ -184,7 +184,7 @@ impl Comparison<'_> {
 
         let count = 1 + foreign.count();
         Err(self.not_empty(&format!(
-            "it has {count} objects that do not belong to this point in time, for example {example}"
+            "it contains objects that do not belong to this point in time ({count} in all), for example {example}"
         )))
     }
 
@@ -229,8 +229,8 @@ impl Comparison<'_> {
 
         let complete = receipts.iter().filter(|receipt| receipt.shard.count == count).count();
         notes.push(format!(
-            "{complete} of {count} shards are complete, and their objects were not written since. Only other objects \
-             are read or copied"
+            "{complete} of {count} shards are complete, and their objects have not changed since. Only the other \
+             objects are read or copied"
         ));
         Ok(VerifiedRanges::of(&receipts))
     }
@@ -292,7 +292,7 @@ impl Candidate {
             None => "not in the archive".into(),
             Some(_) if self.is_archived_usable => "damaged in the archive".into(),
             Some(entry) if is_zeroed_log(entry) => "archived with zeros in place of its content".into(),
-            Some(entry) => format!("the {} bytes in the archive are cut off, or of another time", entry.len),
+            Some(entry) => format!("the archived copy ({} bytes) is truncated, or is from another time", entry.len),
         }
     }
 }
@@ -376,15 +376,15 @@ impl CopyPlan {
         }
         if let Some((first, _)) = self.kept.first() {
             self.notes.push(format!(
-                "objects that the archive cannot provide, but the bucket has, are kept without verification: {}, for \
-                 example {}",
+                "the archive cannot provide some objects, so their copies in the bucket are kept without \
+                 verification ({} in all), for example {}",
                 self.kept.len(),
                 target.name(&first)
             ));
         }
         if let Some(first) = &self.replaced.first {
             self.notes.push(format!(
-                "objects that have other content in the bucket are replaced: {}, for example {}",
+                "objects in the bucket that differ from the archive are replaced ({} in all), for example {}",
                 self.replaced.count,
                 target.name(first)
             ));

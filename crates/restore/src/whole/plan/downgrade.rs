@@ -18,7 +18,7 @@ impl Planner<'_> {
                 "these keys contain a Milvus with an unknown layout, so it is unknown whether Milvus {to} can read it"
             );
             return Err(
-                Error::new(ErrorKind::Request, cause).advise("select the Milvus to restore: --milvus-root PATH")
+                Error::new(ErrorKind::Request, cause).advise("select the Milvus to restore with --milvus-root PATH")
             );
         }
 
@@ -26,18 +26,18 @@ impl Planner<'_> {
             let from = layout.release();
             downgrade::check(layout, keys.pairs(), to).map_err(|why| {
                 Error::new(ErrorKind::Request, why.to_string()).advise(format!(
-                    "restore it for Milvus {from} (--for-milvus {from}), and copy its collections to the older Milvus \
+                    "restore for Milvus {from} (--for-milvus {from}), and copy its collections to the older Milvus \
                      with a client"
                 ))
             })?;
             if changes.queue_use == OldQueueUse::Keep {
                 let cause = format!("Milvus {to} cannot read the message queue of Milvus {from}");
-                return Err(Error::new(ErrorKind::Request, cause).advise("leave out --keep-queue"));
+                return Err(Error::new(ErrorKind::Request, cause).advise("omit --keep-queue"));
             }
             self.notes.push(format!(
-                "Milvus {to} will use data written by Milvus {from}. It can read all of this metadata, but the Milvus \
-                 project does not support downgrades. Start Milvus on an empty message queue, and use its newest patch \
-                 release. If a collection does not load, build its indexes again"
+                "Milvus {to} will use data written by Milvus {from}. The older release can read all of this \
+                 metadata, but the Milvus project does not support downgrades. Start Milvus on an empty message \
+                 queue, and use the newest patch release. If a collection does not load, build its indexes again"
             ));
         }
         Ok(())

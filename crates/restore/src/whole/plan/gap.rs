@@ -38,8 +38,8 @@ impl Attempt<'_> {
 
         let lack = describe_lack(&partial);
         let cause = format!(
-            "the newest point in time is incomplete: {lack}. The last complete one, revision {} ({}), would take the other \
-             collections back, too. Nothing was changed",
+            "the newest point in time is incomplete: {lack}. The last complete point in time, revision {} ({}), \
+             would also roll back the other collections. Nothing was changed",
             prepared.plan.revision, prepared.plan.at_ms
         );
         let remedy = Remedy::RestoreAroundGap { is_bucket_used: newer.is_bucket_used };
@@ -65,8 +65,8 @@ impl Attempt<'_> {
 fn describe_lack(partial: &PreparedRestore) -> String {
     let of_snapshots = partial.plan.warnings.iter().filter_map(|warning| match warning {
         Warning::SnapshotIncomplete { name, .. } => Some(format!(
-            "files of the snapshot {name} are missing (if Milvus still runs, drop that snapshot, and later points in \
-             time do not need them)"
+            "files of the snapshot {name} are missing (if Milvus is still running, drop that snapshot, so that later \
+             points in time do not need these files)"
         )),
         _ => None,
     });

@@ -67,14 +67,13 @@ impl InstanceSplit {
         });
         if wanted.is_empty() && !left_out.is_empty() {
             let cause = format!(
-                "this archive has no objects of the Milvus in these keys, which is at {}; it was configured to keep \
-                 those of {}",
+                "this archive has no objects of the Milvus at {}. The backup was configured to keep the objects of {}",
                 quoted(&roots),
                 quoted(&timeline.source.milvus_roots)
             );
             return Err(Error::new(ErrorKind::Request, cause).advise(
-                "if the bucket of that Milvus is intact, use `restore` with --metadata-only; then back up that \
-                 Milvus with `milvus.root` set to its path",
+                "if the bucket of that Milvus is intact, run `restore` with --metadata-only. Then back up that \
+                 Milvus with `milvus.root` set to its root path",
             ));
         }
         Ok(Self { wanted, left_out })
@@ -123,8 +122,8 @@ impl LeftOut {
 fn unknown(root: &str, roots: &[String]) -> Error {
     let found = match roots {
         [] => "the keys contain no Milvus".to_owned(),
-        roots => format!("there is one at {}", quoted(roots)),
+        roots => format!("there is a Milvus at {}", quoted(roots)),
     };
     let cause = format!("there is no Milvus at `{root}` at this point in time: {found}");
-    Error::new(ErrorKind::Request, cause).advise("correct or leave out --milvus-root")
+    Error::new(ErrorKind::Request, cause).advise("correct or omit --milvus-root")
 }

@@ -87,13 +87,13 @@ fn check_writable(folder: &Path) -> Result<()> {
     let Some(existing) = folder.ancestors().find(|path| path.exists()) else { return Ok(()) };
 
     let (why, next) = match accessat(CWD, existing, Access::WRITE_OK | Access::EXEC_OK, AtFlags::EACCESS) {
-        _ if !existing.is_dir() => ("it is not a directory", "move that file away, or name another target"),
+        _ if !existing.is_dir() => ("it is not a directory", "move that file away, or choose another target"),
         Err(Errno::ACCESS) => ("permission denied", "run this command as the owner of that directory, or with sudo"),
-        Err(Errno::ROFS) => ("the file system is read-only", "mount it for writing, or name another target"),
+        Err(Errno::ROFS) => ("the file system is read-only", "mount it for writing, or choose another target"),
         // some sandboxes forbid the question
         _ => return Ok(()),
     };
-    Err(Error::new(ErrorKind::Request, format!("cannot write in {}: {why}", existing.display())).advise(next))
+    Err(Error::new(ErrorKind::Request, format!("cannot write to {}: {why}", existing.display())).advise(next))
 }
 
 #[cfg(test)]

@@ -42,8 +42,9 @@ impl Planner<'_> {
         let is_newer = other.seq > point.full.seq;
         buckets.set_users(if is_newer { Users::stricter(own, others) } else { Users::stricter(others, own) });
         self.notes.push(format!(
-            "users, roles or authentication were changed near this point in time: the store allows only what the full \
-             snapshot of revision {revision} ({at_ms}) allows, too, with the newer passwords"
+            "etcd's users, roles or authentication changed near this point in time. The restored etcd grants only \
+             the access that the full snapshot of revision {revision} ({at_ms}) also grants, and uses the newer \
+             passwords"
         ));
     }
 

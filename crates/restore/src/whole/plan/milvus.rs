@@ -107,8 +107,8 @@ pub(super) fn read(
         }
         if let Some(version) = layout.unknown_release().filter(|_| layout.check().is_ok()) {
             notes.push(format!(
-                "Milvus {version} is not known to this version of eyrie ({} are). All of its keys are known and are \
-                 treated as those of 3.0; a newer version of eyrie may know more",
+                "Milvus {version} is not known to this version of eyrie, which knows {}. All of its keys are \
+                 recognized, and are treated as keys of Milvus 3.0. A newer version of eyrie may know more",
                 Release::KNOWN
             ));
         }
@@ -269,7 +269,7 @@ impl Planner<'_> {
 
         let mut edits: Vec<Edit> = edits.into_values().collect();
         if let Some(taken) = collisions(&keys, &edits)?.first() {
-            let cause = format!("the new root is in use: key {} already exists", taken.escape_ascii());
+            let cause = format!("the new root path is in use: key {} already exists", taken.escape_ascii());
             return Err(Error::new(ErrorKind::Request, cause).advise("choose another --to-root-path"));
         }
         // a store without a Milvus gets exactly the archived keys
@@ -312,14 +312,14 @@ fn to_move(found: &[MilvusInstance]) -> Result<usize> {
         (_, [one]) => Ok(*one),
         (0, _) => {
             let cause = "--to-root-path moves a Milvus, but these keys contain none";
-            Err(Error::new(ErrorKind::Request, cause).advise("leave out --to-root-path"))
+            Err(Error::new(ErrorKind::Request, cause).advise("omit --to-root-path"))
         }
         _ => {
             let roots: Vec<&String> = found.iter().map(|one| &one.layout.roots.root).collect();
             let cause =
                 format!("--to-root-path moves one Milvus, but these keys contain {}: {}", roots.len(), quoted(&roots));
             Err(Error::new(ErrorKind::Request, cause)
-                .advise(format!("select one; only that one is restored: --milvus-root {}", roots[0])))
+                .advise(format!("select the one Milvus to restore, for example with --milvus-root {}", roots[0])))
         }
     }
 }
@@ -329,10 +329,10 @@ pub(super) fn queue_steps<'a>(found: impl Iterator<Item = &'a MilvusInstance>) -
     let in_use = found.filter(|found| found.catalog.queue().is_some() || !found.catalog.checkpoints.is_empty());
     let kinds: BTreeSet<Option<QueueKind>> = in_use.map(|found| found.catalog.queue()).collect();
     let step = |kind| match kind {
-        None => "give Milvus an empty message queue; its keys do not show of which type that is",
+        None => "give Milvus an empty message queue. The metadata does not show which type of queue Milvus uses",
         Some(QueueKind::RocksMq) => {
-            "give Milvus an empty rocksmq: move away the folder of rocksmq.path and the one beside it that \
-             ends with _meta_kv"
+            "give Milvus an empty rocksmq: move aside the folder in rocksmq.path, and the folder next to it whose \
+             name ends with _meta_kv"
         }
         Some(QueueKind::Kafka) => {
             "give Milvus an empty queue: delete its Kafka topics (their names begin with \
@@ -343,8 +343,8 @@ pub(super) fn queue_steps<'a>(found: impl Iterator<Item = &'a MilvusInstance>) -
              msgChannel.chanNamePrefix.cluster)"
         }
         Some(QueueKind::Woodpecker) => {
-            "give Milvus an empty woodpecker: move away the folder wp below its root path in the bucket (with \
-             local storage: woodpecker.storage.rootPath)"
+            "give Milvus an empty Woodpecker: move aside the prefix wp/ under Milvus's root path in the bucket (with \
+             local storage, under woodpecker.storage.rootPath)"
         }
     };
     kinds.into_iter().map(|kind| step(kind).to_owned()).collect()

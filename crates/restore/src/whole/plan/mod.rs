@@ -182,7 +182,7 @@ impl fmt::Display for RestorePlan {
         }
         if !self.metadata.is_empty() {
             let revision = self.final_revision;
-            writeln!(f, "  the store will be at revision {revision}; earlier revisions count as compacted")?;
+            writeln!(f, "  the restored etcd starts at revision {revision}; earlier revisions count as compacted")?;
         }
         if let Some(objects) = &self.objects {
             if objects.creates_bucket {
@@ -193,7 +193,7 @@ impl fmt::Display for RestorePlan {
             }
             let below = match objects.prefix.as_str() {
                 "" => String::new(),
-                prefix => format!(" below `{prefix}`"),
+                prefix => format!(" under `{prefix}`"),
             };
             writeln!(
                 f,
@@ -208,7 +208,11 @@ impl fmt::Display for RestorePlan {
                 writeln!(f, "    on the server {}", objects.server)?;
             }
             if let Some(secs) = self.objects_secs.filter(|_| objects.copy > 0) {
-                writeln!(f, "  about {} at the rate of the metadata", duration(secs * 1000))?;
+                writeln!(
+                    f,
+                    "  copying takes about {}, estimated from how fast the metadata was read",
+                    duration(secs * 1000)
+                )?;
             }
         }
         self.rows.iter().try_for_each(|rows| write!(f, "{rows}"))?;

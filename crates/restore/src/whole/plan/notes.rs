@@ -48,7 +48,7 @@ impl Planner<'_> {
     pub(super) fn note_new_root(&mut self, target: &ObjectTarget<'_>) {
         if self.request.restores_objects() && target.from.prefix() != target.at.prefix() {
             self.notes.push(format!(
-                "the objects move from `{}` to `{}`: Milvus's minio.rootPath must be the new path",
+                "the objects move from `{}` to `{}`: set Milvus's minio.rootPath to the new path",
                 target.from.prefix(),
                 target.at.prefix()
             ));
@@ -64,9 +64,11 @@ impl Planner<'_> {
         if !self.request.disable_auth {
             self.notes.push(match adjustment.auth {
                 true => {
-                    "etcd's authentication is enabled: clients must log in again, and earlier tokens are invalid".into()
+                    "etcd's authentication is enabled: clients must authenticate again, because earlier tokens are \
+                     invalid"
+                        .into()
                 }
-                false => "etcd's authentication is disabled: the store serves every client without a login".into(),
+                false => "etcd's authentication is disabled: any client can connect without credentials".into(),
             });
         }
         if !self.point.tail.is_empty() {
@@ -76,16 +78,16 @@ impl Planner<'_> {
         }
         if adjustment.unknown_leases > 0 {
             self.details.push(format!(
-                "{} keys are attached to {} leases that were created after that full snapshot: these leases get one \
-                 hour from the start of the store",
+                "{} keys are attached to {} leases that were created after that full snapshot: these leases get a \
+                 TTL of one hour when etcd starts",
                 adjustment.on_unknown_leases, adjustment.unknown_leases
             ));
         }
         if adjustment.alarms_dropped > 0 {
-            self.notes.push("the source's alarm about a full disk (NOSPACE) is not restored".into());
+            self.notes.push("etcd's alarm about a full disk (NOSPACE) is not restored".into());
         }
         if adjustment.corrupt {
-            self.notes.push("the source's alarm about corrupt data (CORRUPT) is restored, too".into());
+            self.notes.push("etcd's alarm about corrupt data (CORRUPT) is restored too".into());
         }
     }
 
@@ -94,8 +96,8 @@ impl Planner<'_> {
         let now = UnixMillis::now();
         if let Some(clock) = clock.filter(|clock| *clock > now.0) {
             self.notes.push(format!(
-                "this machine's clock ({now}) is behind Milvus's ({}): Milvus may assign duplicate ids if it runs \
-                 before that time, so wait until then",
+                "this machine's clock ({now}) is behind Milvus's clock ({}). Do not start Milvus before that time, \
+                 or it may assign duplicate IDs",
                 UnixMillis(clock)
             ));
         }
@@ -117,17 +119,18 @@ impl Planner<'_> {
         }
         match (context.keeps_queue, context.may_keep_queue) {
             (false, true) => self.notes.push(format!(
-                "the keys are prepared for an empty message queue. With --keep-queue, Milvus replays its unflushed \
-                 inserts and deletes instead; use it if {KEEP_QUEUE_CONDITION}"
+                "the metadata is prepared for an empty message queue. With --keep-queue, Milvus replays the \
+                 unflushed inserts and deletes from its old queue instead. Pass that flag if {KEEP_QUEUE_CONDITION}"
             )),
             (true, false) => self.warnings.push(Warning::Queue(QueueWarning::KeptButNewer)),
             _ => {}
         }
         if context.keeps_queue && changes.queue == QueueTarget::Unspecified {
             self.notes.push(
-                "the kept queue is not checked, because `milvus.queue` is not set. If it was emptied or moved aside, put \
-                 it back before you start Milvus; otherwise the unflushed writes are lost. Rows that were written or upserted \
-                 after this point in time can vanish at Milvus's next restart; with that setting, the restore prevents it"
+                "the kept queue is not checked, because `milvus.queue` is not set. If the queue was emptied or moved \
+                 aside, put it back before you start Milvus. Otherwise the unflushed writes are lost. Rows that were \
+                 inserted or upserted after this point in time can disappear at Milvus's next restart. If \
+                 `milvus.queue` is set, the restore prevents that"
                     .into(),
             );
         }

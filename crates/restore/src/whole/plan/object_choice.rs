@@ -179,8 +179,8 @@ impl<'p> Planner<'p> {
         let Some(first) = &plan.unverifiable.first else { return Ok(()) };
 
         let cause = format!(
-            "an index file of the archive is lost, and with it the hashes of objects of this point in time: {}, for \
-             example {first}. Their files exist, but cannot be verified. Nothing was changed",
+            "an object index file of the archive is lost. It contained the hashes of objects that this point in time \
+             needs ({} in all), for example {first}. The objects exist, but cannot be verified. Nothing was changed",
             plan.unverifiable.count
         );
         let remedy = Remedy::UseUnverifiedObjects(restore_in_part(self.request, self.chosen).await);

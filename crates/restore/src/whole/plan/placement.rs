@@ -41,8 +41,8 @@ impl Planner<'_> {
             self.notes.extend(nesting.describe_doubt());
             if let Some(path) = nesting.other_path() {
                 self.notes.push(format!(
-                    "Milvus must see {} as {}, its localStorage.path: Milvus 3.0.0 and 3.0.1 repeat that path in the \
-                     names of their files",
+                    "Milvus must see the folder {} under the path {}, as its localStorage.path, because Milvus 3.0.0 \
+                     and 3.0.1 repeat that path in the names of their files",
                     printable(&folder),
                     printable(&path)
                 ));

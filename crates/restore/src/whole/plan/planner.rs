@@ -191,7 +191,8 @@ impl<'p> Planner<'p> {
             }
             Warning::Rows(RowWarning::EndsEarly { until_ms, .. }) => Some(Loss::LaterWrites(*until_ms)),
             Warning::Rows(RowWarning::Gap { from_ms, to_ms }) => Some(Loss::OfCatalog(format!(
-                "inserts and deletes from {from_ms} to {to_ms} that Milvus had not flushed: the row log has a gap there"
+                "inserts and deletes from {from_ms} to {to_ms} that Milvus had not flushed (the row log has a gap in \
+                 that period)"
             ))),
             _ => None,
         }));
@@ -222,7 +223,7 @@ impl<'p> Planner<'p> {
         if matches!(request.objects, ObjectMode::Unspecified) && timeline.source.objects {
             let cause = "this archive contains objects, but no target bucket was given";
             return Err(Error::new(ErrorKind::Request, cause)
-                .advise("add --to-bucket ADDRESS; or, if the bucket of Milvus is intact, --metadata-only"));
+                .advise("pass --to-bucket ADDRESS; or, if Milvus's bucket is intact, pass --metadata-only"));
         }
         let division = InstanceSplit::of(keys, timeline, &self.which())?;
         let removals = division.removals(keys);

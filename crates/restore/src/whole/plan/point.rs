@@ -110,7 +110,7 @@ impl Choice<'_> {
             is_partial,
             may_restore_collections: may_run && matches!(loss.what, LostData::Collections { .. }),
         };
-        Err(Error::new(ErrorKind::NotRestorable, format!("the source has lost data: {loss}")).advise(remedy))
+        Err(Error::new(ErrorKind::NotRestorable, format!("etcd has lost data: {loss}")).advise(remedy))
     }
 
     /// Whether the requested revision has suffered the loss.

@@ -232,8 +232,8 @@ pub(super) async fn plan_once(attempt: &Attempt<'_>, detour: &Detour, damage: &[
 /// Leaves the metadata to the last step. A request whose point in time is not fixed is refused later, when that is known.
 fn restrict_to_shard(request: &mut Request) -> Result<()> {
     if !request.restores_objects() {
-        let cause = "--shard restores a share of the objects, but no bucket for them was given";
-        return Err(Error::new(ErrorKind::Request, cause).advise("add --to-bucket ADDRESS"));
+        let cause = "--shard restores a part of the objects, but no target bucket was given";
+        return Err(Error::new(ErrorKind::Request, cause).advise("pass --to-bucket ADDRESS"));
     }
     if request.point.is_fixed() {
         request.metadata = None;
@@ -253,7 +253,8 @@ impl Planner<'_> {
         }
 
         if self.request.shard.is_some() && !self.request.point.is_fixed() {
-            let cause = "--shard needs a fixed point in time, because this one would differ between the shards";
+            let cause = "--shard needs a fixed point in time, because otherwise each shard could restore a different \
+                point in time";
             return Err(Error::new(ErrorKind::Request, cause).advise(Remedy::FixPoint(chosen.into())));
         }
 

@@ -46,7 +46,10 @@ pub(super) fn name_missing(mut error: Error, needed: &KeysNeeded, identities: &I
         return error;
     }
     error.cause = format!("{}. This point in time {needed}", error.cause);
-    error.advise(format!("add --identity FILE with the private key of {}", missing.join(", and another with that of ")))
+    error.advise(format!(
+        "pass --identity FILE with the private key of {}",
+        missing.join(", and another --identity with the private key of ")
+    ))
 }
 
 /// The lists of recipients of which no private key was given.

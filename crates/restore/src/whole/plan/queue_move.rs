@@ -51,8 +51,8 @@ impl Planner<'_> {
 
         self.notes.push(format!("the message queue {config} is moved aside"));
         context.queue_steps = vec![format!(
-            "check that Milvus's settings name the queue {config}, which is empty now. From another one, Milvus would \
-             replay later writes"
+            "check that Milvus is configured to use the queue {config}, which is now empty. With another queue, \
+             Milvus would replay later writes"
         )];
         Ok(Some(queue))
     }
@@ -63,11 +63,11 @@ impl Planner<'_> {
             let cause = format!("the message queue cannot be moved aside, because {reason}");
             Err(Error::new(ErrorKind::Request, cause).advise(next))
         };
-        let by_hand = "run this without --move-queue-aside; the report says how to empty the queue";
+        let by_hand = "omit --move-queue-aside. The report says how to empty the queue";
         if self.request.metadata.is_none() {
-            return refuse("no metadata is restored", "run this without --move-queue-aside");
+            return refuse("no metadata is restored", "omit --move-queue-aside");
         }
-        let [milvus] = found else { return refuse("the restore is not of exactly one Milvus", by_hand) };
+        let [milvus] = found else { return refuse("this restore does not contain exactly one Milvus", by_hand) };
 
         let may_use = |kind| milvus.catalog.queue().is_none_or(|used| used == kind);
         match target {
@@ -77,7 +77,7 @@ impl Planner<'_> {
                 Ok(config)
             }
             QueueTarget::Unspecified if may_use(QueueKind::RocksMq) => {
-                refuse("its folder is unknown", "add --to-queue rocksmq:///PATH with Milvus's rocksmq.path")
+                refuse("its folder is unknown", "pass --to-queue rocksmq:///PATH with Milvus's rocksmq.path")
             }
             _ => refuse("only a queue on Milvus's volume can be renamed", by_hand),
         }

@@ -26,7 +26,8 @@ impl ReplicaPlan<'_> {
             Ok(mut best) => {
                 let has_more_objects = best.lacks_objects() && !self.plan.lacks_objects();
                 if has_more_objects || self.plan.rows_until() > best.rows_until() {
-                    let what = format!("a replica MAY HAVE ROWS that this restore lacks. {}", self.offer("The"));
+                    let what =
+                        format!("a replica MAY HAVE ROWS that are missing from this restore. {}", self.offer("The"));
                     best.plan.warnings.push(Warning::DamageAvoided(vec![what]));
                 }
                 Ok(best)
@@ -41,8 +42,8 @@ impl ReplicaPlan<'_> {
     fn offer(&self, article: &str) -> String {
         let (place, revision, at_ms) = (self.place, self.plan.plan.revision, self.plan.plan.at_ms);
         format!(
-            "{article} archive is damaged; its replica in {place} is behind, but has revision {revision} ({at_ms}): add \
-             --replica with its name"
+            "{article} archive is damaged. Its replica in {place} is behind, but has revision {revision} ({at_ms}). \
+             To restore from the replica, pass --replica with its name"
         )
     }
 

@@ -126,7 +126,7 @@ impl<'p> Planner<'p> {
         let Some(changes) = request.key_changes() else {
             self.notes.push(match request.metadata {
                 None => "the row log is not used here: only a restore of the metadata replays unflushed writes".into(),
-                Some(_) => "the keys are not adapted, so the archived messages of Milvus's queue are not used".into(),
+                Some(_) => "the row log is not used, because the keys are restored unmodified".into(),
             });
             return Ok(PlannedReplay::default());
         };

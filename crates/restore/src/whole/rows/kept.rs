@@ -61,7 +61,10 @@ impl RowPlanner<'_> {
         let segments = self.list_new_segments(&rows)?;
         if !segments.is_empty() {
             let count = plural(segments.len() as u64, "segment");
-            notes.push(format!("the kept queue has rows of {count} that the keys lack; these are added"));
+            notes.push(format!(
+                "the kept queue has rows of {count} that the metadata does not list; the restore adds the missing \
+                 metadata"
+            ));
         }
         Ok(Some(ReplayKeys::new(self.roots, None, &segments)))
     }
@@ -71,8 +74,8 @@ impl RowPlanner<'_> {
     fn refuse_truncate(&self, truncate: Broadcast) -> Error {
         let name = truncate.collection.map(|id| eyrie_text::printable(self.milvus.name_of(id))).unwrap_or_default();
         let cause = format!(
-            "the message queue cannot be kept: it has a truncate of {name} that is not finished at this point in time, and \
-             Milvus would lose the rows that were written after it"
+            "the message queue cannot be kept: it contains a truncate of {name} that is not finished at this point \
+             in time, and Milvus would lose the rows that were written after the truncate"
         );
         let is_broker = self.milvus.queue().is_some_and(QueueKind::is_broker);
         Error::new(ErrorKind::Request, cause).advise(Remedy::ReplaceQueue { is_broker })
@@ -143,8 +146,8 @@ async fn warn_of_short_retention(kept: OldQueue, positions: &LogPositions) -> Op
 
 fn refuse_to_keep(config: &QueueConfig) -> Error {
     let cause = format!(
-        "the message queue {config} cannot be kept: it lacks the messages at Milvus's checkpoints. It was emptied, or a \
-         restore has replaced it"
+        "the message queue {config} cannot be kept: it lacks the messages at Milvus's checkpoints. The queue was \
+         emptied, or a restore has replaced it"
     );
     Error::new(ErrorKind::Request, cause).advise(Remedy::RebuildQueue)
 }

@@ -148,10 +148,10 @@ impl fmt::Display for RowsPlan {
         let Self { queue, until_ms, bytes, collections, .. } = self;
         writeln!(f, "  message queue {queue}: the unflushed writes up to {until_ms} ({} read)", byte_size(*bytes))?;
         if let Some(old) = &self.rescued_from {
-            writeln!(f, "    with the writes that the archive lacks, from {old}")?;
+            writeln!(f, "    plus the writes that are not in the archive, from {old}")?;
         }
         if self.moves_aside {
-            writeln!(f, "    its present folders are renamed to *.before-restore-*")?;
+            writeln!(f, "    the queue's current folders are renamed to *.before-restore-*")?;
         }
         for ReplayedCollection { collection, rows, .. } in collections.iter().take(NAMES_SHOWN_MAX) {
             let (inserts, deletes) = (plural(rows.inserts, "insert"), plural(rows.deletes, "delete"));

@@ -171,18 +171,21 @@ impl Surveyor<'_> {
         }
 
         let cause = format!(
-            "the message queue {queue} cannot be read, and may have writes that the archive lacks: {}",
+            "the message queue {queue} cannot be read, and may contain writes that are not in the archive: {}",
             error.cause
         );
         let advice = if self.is_service(queue) {
-            "start Woodpecker's servers and the server of Milvus's bucket, even if they are empty, then run this \
-             again. If the servers will not have their old addresses again, or no longer return these writes, add \
-             --at latest: that restores what can be read, gives up the rest, and leaves the servers' files as they are"
+            "start Woodpecker's servers and the server of Milvus's bucket, even if they are empty. Then run this \
+             command again. If the servers cannot get their old addresses back, or no longer return these writes, \
+             pass --at latest. That restores what can be read, gives up the rest, and leaves the servers' files \
+             unchanged"
                 .to_owned()
         } else if *queue == QueueConfig::Woodpecker {
-            "check that the server of Milvus's bucket runs and accepts the credentials, then run this again".to_owned()
+            "check that the server of Milvus's bucket is running and accepts the credentials, then run this command \
+             again"
+                .to_owned()
         } else {
-            format!("{}. If the queue is lost for good, see docs/runbooks/queue-corrupt.md", error.next_step())
+            format!("{}. If the queue is lost permanently, see docs/runbooks/queue-corrupt.md", error.next_step())
         };
         Err(Error::new(ErrorKind::Request, cause).advise(Remedy::EmptyQueue { advice }))
     }

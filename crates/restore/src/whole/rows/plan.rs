@@ -161,8 +161,8 @@ impl RowPlanner<'_> {
                      minio.rootPath. Nothing was changed",
                     eyrie_text::printable(self.milvus.name_of(collection))
                 );
-                let next = "name Milvus's bucket with --to-bucket ADDRESS --to-bucket-root PATH; with --metadata-only, \
-                            no object is copied";
+                let next = "pass Milvus's bucket as --to-bucket ADDRESS --to-bucket-root PATH. With --metadata-only, \
+                    no object is copied";
                 Err(Error::new(ErrorKind::Request, cause).advise(next))
             }
         }
@@ -254,7 +254,7 @@ impl RowPlanner<'_> {
                     true => "woodpecker:///PATH with the folder <woodpecker.storage.rootPath>/<minio.rootPath>/wp",
                     false => "rocksmq:///PATH with Milvus's rocksmq.path, or --to-queue kafka://HOST:PORT",
                 };
-                let next = format!("add --to-queue {flag}; or, to give up these writes, --empty-queue");
+                let next = format!("pass --to-queue {flag}. Or, to give up these writes, pass --empty-queue");
                 return Err(Error::new(ErrorKind::Request, cause).advise(next));
             }
         };
@@ -274,10 +274,10 @@ impl RowPlanner<'_> {
         let found = NewWoodpecker::of(self.layout.generation, self.roots, prefix).filter(|_| rows.is_streaming);
         found.map(Some).ok_or_else(|| {
             let cause = format!(
-                "only a Milvus 2.6 or later can change from {} to Woodpecker: earlier releases have none",
+                "only Milvus 2.6 or later can switch from {} to Woodpecker: earlier releases do not have Woodpecker",
                 rows.kind.setting()
             );
-            let advice = "name a queue of another kind".to_owned();
+            let advice = "choose another type of queue".to_owned();
             Error::new(ErrorKind::Request, cause).advise(Remedy::EmptyQueue { advice })
         })
     }
@@ -302,7 +302,7 @@ impl RowPlanner<'_> {
 
         let cause = format!("Milvus 2.6.0 to 2.6.8 ignore the namespace of {config}, and would not find the writes");
         let next =
-            format!("use --to-queue {default}; or, if your release is known to use the namespace, set `milvus.queue`");
+            format!("pass --to-queue {default}; or, if your release is known to use the namespace, set `milvus.queue`");
         Err(Error::new(ErrorKind::Request, cause).advise(next))
     }
 
@@ -334,11 +334,15 @@ impl RowPlanner<'_> {
     pub(super) fn in_use(&self, config: &QueueConfig, channels: &[Channel], is_intact: bool) -> Error {
         // only a broker loses what it has when it is replaced
         let may_keep = self.may_keep_queue && is_intact && config.kind().is_broker();
-        let mut cause =
-            format!("the message queue {config} is not empty, so it cannot get the writes that Milvus had not flushed");
+        let mut cause = format!(
+            "the message queue {config} is not empty, so the writes that Milvus had not flushed cannot be restored \
+             into it"
+        );
         if let Some(later_ms) = self.survey.later_write_ms {
-            cause +=
-                &format!(". It has writes up to {later_ms} that the archive lacks, and that would be NOT RESTORED");
+            cause += &format!(
+                ". The queue contains writes up to {later_ms} that are not in the archive. These writes would be NOT \
+                 RESTORED"
+            );
         }
 
         let has_later_writes = self.survey.later_write_ms.is_some();

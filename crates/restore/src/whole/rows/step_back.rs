@@ -12,7 +12,10 @@ pub(crate) fn step_back<B: AsRef<[u8]> + PartialEq>(
 ) -> Option<String> {
     let is_structure = |(key, _): &(B, B)| is_beyond_log(key.as_ref());
     earlier_pairs.filter(is_structure).eq(newest_pairs.filter(is_structure)).then(|| {
-        format!("revision {earlier} is used instead of {newest}, whose binlogs have writes that the row log does not have yet")
+        format!(
+            "revision {earlier} is used instead of {newest}, whose binlogs contain writes that are not in the row \
+             log yet"
+        )
     })
 }
 
