@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use eyrie_text::{byte_size, command_name, plural, printable};
+use eyrie_text::{byte_size, command_name, plural, plural_range, printable};
 use serde::Serialize;
 
 use super::diagnosis::Case;
@@ -177,6 +177,10 @@ pub(super) fn summarize_restore(
     let line =
         |collection: &Collection| format!("  collection     {}: {}", printable(&collection.name), rows(collection));
     summary.extend(shorten(preview.collections.iter().map(line).collect()));
+    if preview.collections.iter().any(|collection| collection.deletes.min(collection.rows) > 0) {
+        summary
+            .push("  A range means that Milvus still has to apply deletes, and a delete may match no row.".to_owned());
+    }
     summary
 }
 
@@ -270,10 +274,7 @@ pub(super) fn offer_queue(options: &Options, flags: &[&str]) -> String {
 }
 
 fn rows(collection: &Collection) -> String {
-    match collection.deletes {
-        0 => plural(collection.rows, "row"),
-        deletes => format!("{} before {}", plural(collection.rows, "row"), plural(deletes, "delete")),
-    }
+    plural_range(&(collection.rows.saturating_sub(collection.deletes)..=collection.rows), "row")
 }
 
 fn shorten(mut lines: Vec<String>) -> Vec<String> {

@@ -18,7 +18,7 @@ use super::plan::{RestorePlan, StoreCheck};
 use super::request::Request;
 use super::rows::{OldQueueUse, QueueTarget};
 use super::settings::RestoredStore;
-use super::targets::{ClusterTarget, MemberTarget, MetadataTarget};
+use super::targets::{ClusterTarget, MemberTarget, MetadataTarget, name_server};
 use crate::render::{KEEP_QUEUE_CONDITION, Operation};
 
 /// The restored settings have the addresses of the original.
@@ -215,8 +215,10 @@ impl Outcome<'_> {
         }
         let commands = to.write.iter().map(|one| serve_command(to, one) + client_urls.as_deref().unwrap_or_default());
         let user = describe_user(settings.and_then(|settings| settings.owners.store()));
-        let adoption = if to.format == DataDirFormat::Etcd { " (for Eyrie: `eyrie serve --adopt-data`)" } else { "" };
-        let text = format!("start the store{user}, adding its flags for compaction and quota{adoption}");
+        let adoption =
+            if to.format == DataDirFormat::Etcd { " (to run Eyrie instead: `eyrie serve --adopt-data`)" } else { "" };
+        let server = name_server(to.format);
+        let text = format!("start {server}{user}, and add your usual flags for compaction and quota{adoption}");
         NextStep { commands: commands.collect(), details, ..NextStep::new(text) }
     }
 
@@ -275,7 +277,7 @@ impl Outcome<'_> {
         let Some(settings) = &self.plan.settings else { return NextStep::new(format!("start Milvus{rebuilt}")) };
 
         let pairs: Vec<String> =
-            settings.essential.iter().map(|(name, value)| printable(format!("{name}: {value}"))).collect();
+            settings.list_used().map(|(name, value)| printable(format!("{name}: {value}"))).collect();
         let mut details: Vec<String> = pairs.chunks(4).map(|line| format!("  {}", line.join("    "))).collect();
         details.extend(settings.misplaced_queue.iter().map(printable));
         if settings.store == RestoredStore::EmbeddedElsewhere {
@@ -289,19 +291,18 @@ impl Outcome<'_> {
             details.push(BESIDE_ORIGINAL.into());
         }
         if let Some(file) = &settings.milvus_file {
-            let secrets = match &settings.secrets[..] {
-                [] => String::new(),
-                names => {
-                    format!(", and fill in those of these secrets that you had set: {}", printable(names.join(", ")))
-                }
-            };
-            // the file may be in the private folder of the store's user
-            let is_reachable = settings.milvus_owner().is_none_or(|owner| owner.can_reach(file));
-            let verb = if is_reachable { "link" } else { "use `cp -p` to copy" };
-            details.push(format!(
-                "If Milvus's configuration is lost, {verb} {} beside its milvus.yaml{secrets}.",
-                file.display()
-            ));
+            details.push(
+                "If you have lost Milvus's configuration, copy the saved settings next to milvus.yaml, for example:"
+                    .into(),
+            );
+            details.push(format!("  cp -p {} /milvus/configs/", quote(file)));
+            let secrets = settings.list_used_secrets();
+            if !secrets.is_empty() {
+                details.push(format!(
+                    "In that copy, fill in the secrets that you had set: {}.",
+                    printable(secrets.join(", "))
+                ));
+            }
         }
         if !settings.is_complete {
             details.push(

@@ -187,6 +187,16 @@ impl RestoredSettings {
         self.agent.iter().try_for_each(PlannedAgent::install)
     }
 
+    /// The essential settings that this Milvus reads.
+    pub(super) fn list_used(&self) -> impl Iterator<Item = &(String, String)> {
+        self.essential.iter().filter(|(name, _)| is_used(name, &self.essential))
+    }
+
+    /// The names of the secrets that this Milvus reads.
+    pub(super) fn list_used_secrets(&self) -> Vec<&str> {
+        self.secrets.iter().map(String::as_str).filter(|name| is_used(name, &self.essential)).collect()
+    }
+
     /// The user that gets Milvus's files from root.
     pub(super) fn milvus_owner(&self) -> Option<Owner> {
         match self.store {
@@ -322,6 +332,17 @@ fn list_essential(settings: &EffectiveSettings) -> Vec<(String, String)> {
     pairs.filter_map(|name| Some(((*name).to_owned(), settings.get(name)?.to_owned()))).collect()
 }
 
+/// With local storage, only Woodpecker reads the settings of MinIO. On a volume, it reads only the root path.
+fn is_used(name: &str, essential: &[(String, String)]) -> bool {
+    let has = |key: &str, value: &str| essential.iter().any(|(known, set)| known == key && set == value);
+    if !name.starts_with("minio.") || !has("common.storageType", "local") {
+        return true;
+    }
+
+    let has_other_queue = ["rocksmq", "kafka", "pulsar"].into_iter().any(|queue| has("mq.type", queue));
+    !has_other_queue && (name == "minio.rootPath" || !has(WOODPECKER_STORAGE, "local"))
+}
+
 /// Milvus adds two folders to the one in its settings. On an empty Woodpecker, it starts without a word.
 fn describe_misplaced(queue: &QueueConfig, settings: &EffectiveSettings) -> Option<String> {
     let QueueConfig::LocalWoodpecker { path } = queue else { return None };
@@ -377,7 +398,28 @@ fn settings_folder(target: &MetadataTarget, content: &str) -> PathBuf {
 fn write_milvus(settings: &EffectiveSettings, version: &str) -> String {
     let comment = |line: &str| format!("# {}\n", eyrie_text::printable(line));
     let mut text =
-        comment(&format!("The settings of the restored Milvus {version}. Link this file beside its milvus.yaml."));
+        comment(&format!("The settings of the restored Milvus {version}. Copy this file next to its milvus.yaml."));
     text.extend(settings.secrets.iter().map(|name| comment(&format!("Fill in this secret: {name}"))));
     text + &settings.to_yaml()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn local_storage_hides_the_settings_of_minio_that_no_queue_reads() {
+        for (storage, queue, log_storage, expected) in [
+            ("remote", "rocksmq", "local", [true, true]),
+            ("local", "rocksmq", "minio", [false, false]),
+            ("local", "woodpecker", "local", [false, true]),
+            ("local", "woodpecker", "minio", [true, true]),
+        ] {
+            let essential = [("common.storageType", storage), ("mq.type", queue), (WOODPECKER_STORAGE, log_storage)];
+            let essential = essential.map(|(name, value)| (name.to_owned(), value.to_owned()));
+
+            assert_eq!(["minio.address", "minio.rootPath"].map(|name| is_used(name, &essential)), expected);
+            assert!(is_used("localStorage.path", &essential));
+        }
+    }
 }

@@ -39,7 +39,7 @@ impl RestorePlan {
             write_collections(f, &list_collections(self))?;
 
             let mut actions: Vec<String> =
-                self.metadata.iter().map(|target| format!("metadata  writes {target}")).collect();
+                self.metadata_actions.iter().map(|action| format!("metadata  {action}")).collect();
             actions.extend(self.objects.as_ref().map(|objects| format!("objects   {}", describe_objects(objects))));
             actions.extend(self.describe_queue().map(|queue| format!("queue     {queue}")));
             writeln!(f)?;
@@ -58,16 +58,17 @@ impl RestorePlan {
     fn describe_point(&self) -> String {
         let stated = self.settings.as_ref().map(|settings| settings.version.clone());
         let version = stated.or_else(|| Some(self.milvus.first()?.version()));
-        let what = version.map_or_else(|| "the store".to_owned(), |version| format!("Milvus {}", printable(version)));
+        let what = version.map_or_else(|| "etcd".to_owned(), |version| format!("Milvus {}", printable(version)));
         let point = format!("revision {} of timeline {}", self.revision, self.timeline);
 
         let rows = self.rows.as_ref();
         let until_ms = rows.map_or(self.at_ms, |rows| rows.until_ms);
-        match rows.and_then(|rows| rows.keys_until_ms).filter(|keys_until_ms| *keys_until_ms < until_ms) {
+        let until = until_ms.to_readable();
+        match rows.and_then(|rows| rows.keys_until_ms).filter(|keys_ms| keys_ms.seconds() < until_ms.seconds()) {
             Some(keys_ms) => {
-                format!("{what} as of {keys_ms} ({point}), with its inserts and deletes up to {until_ms}.")
+                format!("{what} as of {} ({point}), with its inserts and deletes up to {until}.", keys_ms.to_readable())
             }
-            None => format!("{what} as of {until_ms} ({point})."),
+            None => format!("{what} as of {until} ({point})."),
         }
     }
 
@@ -80,16 +81,23 @@ impl RestorePlan {
 
     fn describe_queue(&self) -> Option<String> {
         if let Some(rows) = &self.rows {
-            let aside = if rows.moves_aside { ", after its present files were moved aside" } else { "" };
+            let aside = if rows.moves_aside { "; its current files are moved aside first" } else { "" };
             let rescued = match &rows.rescued_from {
-                Some(old) if *old == rows.queue => ", with the writes that only the old one has".to_owned(),
-                Some(old) => format!(", with the writes that only {old} has"),
+                Some(old) if *old == rows.queue => ", including the writes that are only in the old queue".to_owned(),
+                Some(old) => format!(", including the writes that are only in {old}"),
                 None => String::new(),
             };
             return Some(format!("{} is rebuilt{rescued}{aside}", rows.queue));
         }
         let is_kept = self.changes.first()?.queue_kept;
-        Some(if is_kept { "is kept, and Milvus replays it" } else { "Milvus needs an empty one" }.to_owned())
+        Some(
+            if is_kept {
+                "the old message queue is kept, and Milvus replays it"
+            } else {
+                "Milvus needs an empty message queue"
+            }
+            .to_owned(),
+        )
     }
 }
 
@@ -97,15 +105,18 @@ impl RestoreReport {
     /// The report without its details.
     pub fn summary(&self) -> impl Display {
         fmt::from_fn(|f| {
-            let RestorePlan { revision, at_ms, .. } = self.plan;
+            let revision = self.revision;
+            let time = self.at_ms.to_readable();
             write!(f, "{}", self.warnings)?;
             match self.shard {
-                Some(shard) => writeln!(f, "Shard {shard} of the objects of revision {revision} ({at_ms}) is done.")?,
+                Some(shard) => writeln!(f, "Shard {shard} of the objects of revision {revision} ({time}) is done.")?,
                 None if self.metadata.is_empty() => {
-                    let (verified, copied) = (plural(self.objects_verified, "object"), self.objects_copied);
+                    let verified = plural(self.objects_verified, "object");
+                    let copied = self.objects_copied;
                     writeln!(
                         f,
-                        "Restored and verified: {verified} of revision {revision} ({at_ms}); {copied} were copied."
+                        "Restored and verified: {verified} of revision {revision} ({time}); {copied} had to be \
+                         copied."
                     )?;
                 }
                 None => {
@@ -199,6 +210,9 @@ fn write_collections(f: &mut Formatter<'_>, all: &[CollectionRows]) -> fmt::Resu
     if !others.is_empty() {
         writeln!(f, "  and {}", plural(others.len() as u64, "smaller collection"))?;
     }
+    if shown.iter().any(|one| one.deletes.min(one.rows) > 0) {
+        writeln!(f, "  A range means that Milvus still has to apply deletes, and a delete may match no row.")?;
+    }
     if all.iter().any(|one| one.has_uncounted_writes) {
         writeln!(f, "  Only flushed rows are counted. Milvus reads the later writes from its queue.")?;
     }
@@ -207,11 +221,32 @@ fn write_collections(f: &mut Formatter<'_>, all: &[CollectionRows]) -> fmt::Resu
 
 fn describe_objects(objects: &ObjectsPlan) -> String {
     let ObjectsPlan { to, server, prefix, wanted, copy, .. } = objects;
-    let below = if prefix.is_empty() || server.is_empty() { String::new() } else { format!(" below `{prefix}`") };
-    let server = if server.is_empty() { String::new() } else { format!(" on {server}") };
-    let created = if objects.creates_bucket { ", which is created" } else { "" };
+    let place = match (server.is_empty(), prefix.is_empty()) {
+        (true, _) => to.clone(),
+        (false, true) => format!("{to} on {server}"),
+        (false, false) => format!("{to} (prefix {prefix}) on {server}"),
+    };
+    let needed = plural(*wanted, "needed object");
+    let created = if objects.creates_bucket { "; the bucket is created" } else { "" };
     match copy {
-        0 => format!("{to}{below}{server} has {} of {wanted}", objects.present),
-        _ => format!("copies {copy} of {wanted} ({}) to {to}{below}{server}{created}", byte_size(objects.copy_bytes)),
+        0 => format!("nothing to copy: {place} already has {} of {needed}", objects.present),
+        _ => format!("{copy} of {needed} ({}) to copy to {place}{created}", byte_size(objects.copy_bytes)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_range_of_rows_is_explained() {
+        let write = |deletes| {
+            let name = "birds".to_owned();
+            let birds = [CollectionRows { name, aliases: Vec::new(), rows: 55, deletes, has_uncounted_writes: false }];
+            fmt::from_fn(|f| write_collections(f, &birds)).to_string()
+        };
+
+        assert_eq!(write(0).trim(), "birds  55 rows");
+        assert!(write(8).contains("47 to 55 rows\n  A range"), "{}", write(8));
     }
 }

@@ -102,6 +102,21 @@ impl MetadataTarget {
         }
     }
 
+    /// One sentence for each directory or file to write.
+    pub(super) fn describe(&self) -> Vec<String> {
+        let to = match self {
+            Self::Members(to) => to,
+            Self::Snapshot(file) => return vec![format!("etcd's data goes to the snapshot file {}", file.display())],
+        };
+
+        let server = name_server(to.format);
+        let describe = |one: &MemberTarget| match to.initial_members.len() {
+            1 => format!("{server}'s data goes to {}", one.data_dir.display()),
+            _ => format!("the data of the {server} member {} goes to {}", one.name, one.data_dir.display()),
+        };
+        to.write.iter().map(describe).collect()
+    }
+
     /// The folders in which the restore creates files.
     pub(super) fn list_folders(&self) -> Vec<PathBuf> {
         let mut folders = vec![atomic::parent_of(&self.marker_path()).to_owned()];
@@ -250,6 +265,14 @@ impl ClusterTarget {
             _ => return false,
         };
         found.is_ok_and(|found| found == (self.cluster, one.member))
+    }
+}
+
+/// The server that runs on a directory of this format.
+pub(super) fn name_server(format: DataDirFormat) -> &'static str {
+    match format {
+        DataDirFormat::Eyrie => "Eyrie",
+        DataDirFormat::Etcd => "etcd",
     }
 }
 

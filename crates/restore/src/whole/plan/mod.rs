@@ -97,6 +97,9 @@ pub struct RestorePlan {
     pub final_revision: Revision,
     /// Directories or files to write.
     pub metadata: Vec<String>,
+    /// The same in sentences.
+    #[serde(skip)]
+    pub(super) metadata_actions: Vec<String>,
     /// The objects, if requested.
     pub objects: Option<ObjectsPlan>,
     /// The writes that Milvus replays from a rebuilt queue.
@@ -177,8 +180,8 @@ impl fmt::Display for RestorePlan {
             self.source_digest
         )?;
         write!(f, "{}", self.rpo)?;
-        for target in &self.metadata {
-            writeln!(f, "  writes {target}")?;
+        for action in &self.metadata_actions {
+            writeln!(f, "  {action}")?;
         }
         if !self.metadata.is_empty() {
             let revision = self.final_revision;

@@ -62,14 +62,15 @@ impl Planner<'_> {
             return;
         }
         if !self.request.disable_auth {
-            self.notes.push(match adjustment.auth {
-                true => {
-                    "etcd's authentication is enabled: clients must authenticate again, because earlier tokens are \
-                     invalid"
-                        .into()
-                }
-                false => "etcd's authentication is disabled: any client can connect without credentials".into(),
-            });
+            match adjustment.auth {
+                true => self.notes.push(
+                    "etcd's authentication is enabled: clients must authenticate again, because earlier tokens are invalid".into(),
+                ),
+                // the original had none either
+                false => self.details.push(
+                    "etcd's authentication is disabled: any client can connect without credentials".into(),
+                ),
+            }
         }
         if !self.point.tail.is_empty() {
             self.details.push(format!(

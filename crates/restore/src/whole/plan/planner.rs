@@ -133,6 +133,7 @@ impl<'p> Planner<'p> {
             restored_digest: keys.digest().clone(),
             final_revision: Revision(final_revision),
             metadata: list_targets(request),
+            metadata_actions: request.metadata.as_ref().map(MetadataTarget::describe).unwrap_or_default(),
             objects: objects.plan.take(),
             rows: replay.rows.as_ref().and_then(|rows| rows::describe(rows, &found)),
             milvus: found.into_iter().map(|found| found.describe(replay.keys.as_ref())).collect(),

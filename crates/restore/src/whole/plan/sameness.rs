@@ -104,7 +104,8 @@ fn has_hole(path: &Path, len: u64) -> bool {
 /// What a plan and its report say if the listing has decided.
 pub(super) fn describe_unread() -> String {
     format!(
-        "objects that the bucket lists as unchanged are not read. To read them, run `{heal}` when the store runs",
+        "objects that the bucket lists as unchanged are not read. To check their content too, run `{heal}` once etcd \
+         is running",
         heal = command!("heal --read-data")
     )
 }
