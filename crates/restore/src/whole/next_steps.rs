@@ -3,10 +3,13 @@
 use std::fmt;
 use std::path::Path;
 
+use eyrie_archive::WriterId;
 use eyrie_disk::atomic::parent_of;
 use eyrie_disk::datadir::DataDirFormat;
+use eyrie_object_storage::ids;
 use eyrie_object_storage::owner::Owner;
 use eyrie_platform::init::AgentFolder;
+use eyrie_repository::archive::catalog::is_dead;
 use eyrie_repository::archive::installation::find_user_name;
 use eyrie_repository::findings::FollowUp;
 use eyrie_repository::wording::quoted;
@@ -48,6 +51,8 @@ pub(super) struct StepContext {
     pub(super) has_archived_objects: bool,
     /// Whether the archive has all objects of the revision.
     pub(super) is_complete: bool,
+    /// The backup that was writing the archive when the plan was made.
+    pub(super) backup: Option<WriterId>,
 }
 
 /// A step for the user.
@@ -350,12 +355,21 @@ impl Outcome<'_> {
                 NextStep { commands: vec![format!("eyrie agent --config {}", quote(file))], ..NextStep::new(text) }
             }
         };
+        let is_elsewhere =
+            self.request.changes.as_ref().is_some_and(|changes| changes.queue_use == OldQueueUse::Untouched);
+        let is_running = !is_elsewhere && self.context.backup.as_ref().is_some_and(is_alive_here);
         let target = self.request.changes.as_ref().map(|changes| &changes.queue).filter(|_| self.plan.rows.is_some());
         match (&invocation.config_file, target) {
             (Some(_), Some(QueueTarget::Named(queue))) if invocation.queue.as_ref() != Some(queue) => {
                 step.text = "restart the backup. If the agent is still running, stop it first".into();
                 let setting = serde_json::to_string(queue).unwrap_or_default();
                 step.details.push(format!("First set `milvus.queue` in its configuration to the new queue: {setting}"));
+            }
+            (Some(_), _) if is_running => {
+                let check = command!("check");
+                step = NextStep::new(format!(
+                    "leave the backup running on this machine. When all steps are done, run `{check}`"
+                ));
             }
             (Some(_), _) => {}
             (None, _) => {
@@ -368,7 +382,7 @@ impl Outcome<'_> {
                 );
             }
         }
-        if self.request.changes.as_ref().is_some_and(|changes| changes.queue_use == OldQueueUse::Untouched) {
+        if is_elsewhere {
             step.details.push(
                 "Skip this step if the original Milvus is still running: the archive belongs to that Milvus.".into(),
             );
@@ -379,6 +393,11 @@ impl Outcome<'_> {
     fn propose(&self, text: impl Into<String>, command: FollowUp) -> NextStep {
         NextStep { commands: vec![self.request.invocation.renderer.write_command(command)], ..NextStep::new(text) }
     }
+}
+
+/// Only a process of this machine is known to run. One elsewhere may have been lost since its last record.
+fn is_alive_here(writer: &WriterId) -> bool {
+    ids::is_of_this_system(writer) && !is_dead(writer)
 }
 
 fn start_new_agent(agent: &PlannedAgent) -> NextStep {
@@ -433,4 +452,21 @@ fn serve_command(to: &ClusterTarget, one: &MemberTarget) -> String {
         shell_word(&one.name),
         quote(&one.data_dir)
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_another_process_of_this_machine_counts_as_a_running_backup() {
+        let own = ids::writer_id();
+        let nonce = own.as_str().rsplit(':').next().unwrap();
+        let parent = std::os::unix::process::parent_id();
+        let with_nonce = |nonce: &str| WriterId::new(format!("{}:{parent}:{nonce}", ids::host())).unwrap();
+
+        assert!(is_alive_here(&with_nonce(nonce)));
+        assert!(!is_alive_here(&with_nonce("elsewhere")));
+        assert!(!is_alive_here(&own));
+    }
 }

@@ -7,6 +7,7 @@ use std::time::Instant;
 use eyrie_archive::restore::RestoreSteps;
 use eyrie_archive::{Catalog, Index, Revision, Timeline, UnixMillis};
 use eyrie_milvus::{Layout, Roots, TransformReport};
+use eyrie_repository::archive::running_backup::is_backup_running;
 use eyrie_repository::archive::setup::Setup;
 use eyrie_repository::findings::{ChangeOutcome, ChangeWarning, Loss, RowWarning, Warning};
 use eyrie_repository::{Error, ErrorKind, HeldFiles, HeldPoint, Point, Result};
@@ -339,6 +340,8 @@ impl<'p> Planner<'p> {
             may_keep_queue: line.newest_revision() == Some(self.chosen.revision) && !was_continued && !is_downgrade,
             has_archived_objects: line.source.objects,
             is_complete: self.catalog.lack(line, self.chosen.revision).is_none(),
+            backup: (self.catalog.replica().is_none() && is_backup_running(self.catalog))
+                .then(|| self.catalog.writer().clone()),
         }
     }
 
