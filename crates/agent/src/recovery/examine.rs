@@ -49,7 +49,7 @@ impl Worker {
         let setback = find_setback(store.as_ref().ok(), state).filter(|_| !point.is_beside);
         let mut live = match store {
             Ok(store) => Ok(self.examine_live(&store, state, point).await?),
-            Err(error) => Err(error.cause),
+            Err(error) => Err(format!("{}: {}", self.config.source.endpoints.join(","), error.cause)),
         };
         if let Ok(live) = &mut live {
             live.is_archived &= setback.as_ref().is_none_or(|loss| loss.timeline != state.current.0);

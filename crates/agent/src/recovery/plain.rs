@@ -171,7 +171,11 @@ impl NeededRestore {
             partial: self.is_partial,
             scratch: config.temp_dir(),
             disable_auth: false,
-            invocation: Invocation { warnings: self.warnings, ..invocation },
+            invocation: Invocation {
+                warnings: self.warnings,
+                is_old_store_running: self.does_store_respond,
+                ..invocation
+            },
         })
     }
 }

@@ -26,6 +26,8 @@ pub struct Invocation {
     pub last_data_dir: Option<PathBuf>,
     /// Whether the user reads the plan before it runs, so that the report need not repeat it.
     pub shows_plan: bool,
+    /// The caller has found that the old store still runs.
+    pub is_old_store_running: bool,
     /// Whether the archive is a replica of that configuration.
     pub is_replica: bool,
     /// The configuration declares a large loss at the source as intended.

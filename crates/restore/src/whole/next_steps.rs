@@ -103,6 +103,7 @@ impl Outcome<'_> {
         let changes = self.request.changes.as_ref().filter(|_| !self.plan.milvus.is_empty());
         let empties_queue = changes.is_some() && !self.context.keeps_queue && !self.context.queue_steps.is_empty();
         let mut steps = Vec::from_iter(empties_queue.then(|| self.queue_choice()));
+        steps.extend(self.stop_original());
         // A second etcd would take the ports of the one inside Milvus, and may upgrade the directory beyond its release.
         if !self.is_embedded() || matches!(metadata, MetadataTarget::Snapshot(_)) {
             steps.push(self.start_store(metadata));
@@ -178,6 +179,17 @@ impl Outcome<'_> {
              following steps"
         );
         self.propose(text, FollowUp::KeepQueue(self.plan.point.into()))
+    }
+
+    /// What `recover` cannot stop. A user who has confirmed the plan has read about another machine already.
+    fn stop_original(&self) -> Option<NextStep> {
+        let invocation = &self.request.invocation;
+        if invocation.is_old_store_running {
+            return Some(NextStep::new("stop the old etcd, which is still running, and keep Milvus stopped"));
+        }
+
+        let is_unwarned = self.request.operation() == Operation::Recover && !invocation.shows_plan;
+        is_unwarned.then(|| NextStep::new("make sure that the old Milvus is not running on another machine"))
     }
 
     fn is_embedded(&self) -> bool {

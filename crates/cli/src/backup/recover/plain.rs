@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::Recover;
 use crate::backup::settings::{identities, open_archive, or_found};
-use crate::backup::{DONE, FAILED, whole};
+use crate::backup::{DONE, FAILED, Output, whole};
 use crate::progress::Progress;
 
 impl Recover {
@@ -49,11 +49,14 @@ impl Recover {
     }
 
     async fn restore(&self, config: &Config, archive: &Archive, needed: NeededRestore) -> Result<i32> {
-        let hint = match needed.does_store_respond {
-            true => "Milvus must be stopped now. Stop that store before you start the restored one.",
-            false => "If the store only needs to be started, or Milvus still runs on another machine, do not go on.",
-        };
-        self.output.print_text(&format!("A restore is needed, because {}.\n{hint}\n\n", needed.reason));
+        let need = format!("A restore is needed, because {}.", needed.reason);
+        if !self.yes {
+            let hint = advise_before_restore(needed.does_store_respond, self.at.is_some());
+            self.output.print_text(&format!("{need}\n{hint}\n\n"));
+        } else if self.output == Output::Text {
+            // Nothing is left to decide, so the result comes first. Its steps say what must be stopped.
+            eprintln!("{need}");
+        }
 
         let old_topics = needed.old_topics.clone();
         if let Some(topics) = &old_topics {
@@ -118,5 +121,30 @@ impl Recover {
             &format!("{}\n\nNext:\n{next}\n", report.lines().join("\n")),
         );
         Ok(if report.healed { DONE } else { FAILED })
+    }
+}
+
+/// What the user must know before confirming a restore.
+fn advise_before_restore(does_store_respond: bool, is_rollback: bool) -> &'static str {
+    match (does_store_respond, is_rollback) {
+        (true, _) => "Milvus must be stopped now. Stop the running etcd before you start the restored etcd.",
+        (false, true) => "Do not restore while Milvus is still running on another machine.",
+        (false, false) => {
+            "If etcd's data directory is intact, start etcd: you need no restore.\nDo not restore while Milvus is \
+             still running on another machine."
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_stopped_store_without_a_rollback_may_need_no_restore() {
+        let cases = [(false, false), (false, true), (true, false), (true, true)];
+        let doubts =
+            cases.map(|(responds, is_rollback)| advise_before_restore(responds, is_rollback).contains("no restore"));
+        assert_eq!(doubts, [true, false, false, false]);
     }
 }
