@@ -12,7 +12,7 @@ use eyrie_platform::recover::{Diagnosis, Host, Options, Step};
 use eyrie_repository::config::{Config, QueueConfig};
 use eyrie_repository::findings::Warning;
 use eyrie_repository::milvus_bucket::MilvusBucket;
-use eyrie_repository::{Archive, RequestedPoint, Result};
+use eyrie_repository::{Archive, Error, RequestedPoint, Result};
 use eyrie_restore::limits::BUMP_REVISION;
 use eyrie_restore::whole::{
     Changes, ClusterTarget, Invocation, MetadataTarget, ObjectMode, ObjectsTarget, OldQueue, OldQueueUse, QueueTarget,
@@ -68,13 +68,28 @@ pub async fn complete_config(
     if config.milvus.is_some() {
         return Ok(config);
     }
-    match super::read_last_setup(archive, timeline).await? {
-        Some(setup) => setup.config_for_restore(&config.archive, ask),
-        None => Err(invalid("neither a configuration nor the archive says where Milvus had its data").advise(advice!(
-            "name the targets yourself: `{}`, with the same --archive",
-            command!("restore --data-dir NEW --to-bucket ADDRESS")
-        ))),
+    if let Some(setup) = super::read_last_setup(archive, timeline).await? {
+        let described = setup.config_for_restore(&config.archive, ask)?;
+        if described.milvus.is_some() {
+            return Ok(described);
+        }
     }
+
+    let catalog = archive.read_recent_catalog().await?.catalog;
+    let has_objects = catalog.timelines().any(|line| line.source.objects);
+    Err(refuse_unknown_targets(has_objects))
+}
+
+/// The refusal for an archive that does not say where Milvus had its objects.
+fn refuse_unknown_targets(has_objects: bool) -> Error {
+    if has_objects {
+        return invalid("neither a configuration nor the archive says where Milvus had its data").advise(advice!(
+            "pass the targets yourself: `{}`",
+            command!("restore --data-dir NEW --to-bucket ADDRESS")
+        ));
+    }
+    invalid("this archive contains only keys, and `recover` needs a backup that includes Milvus's objects")
+        .advise(advice!("to restore the keys into a new data directory, run `{}`", command!("restore --data-dir NEW")))
 }
 
 /// Examines the store, the bucket, the queue and the archive. Changes nothing.
@@ -218,5 +233,19 @@ fn rocksmq_of(config: &Config) -> Option<String> {
     match config.milvus.as_ref()?.queue.as_ref()? {
         QueueConfig::RocksMq { path } => Some(path.display().to_string()),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bucket_is_requested_only_for_an_archive_with_objects() {
+        for has_objects in [false, true] {
+            let next = refuse_unknown_targets(has_objects).next_step();
+            assert!(next.contains("restore --data-dir NEW"), "{next}");
+            assert_eq!(next.contains("--to-bucket"), has_objects, "{next}");
+        }
     }
 }
