@@ -85,7 +85,13 @@ impl CommandLine {
 
     /// Another command on the same archive, with those of the flags `names` that this one has.
     pub(super) fn other(&self, verb: &str, names: &[&str]) -> Self {
-        let is_kept = |name: &str| ["--config", "--archive", "--replica"].contains(&name) || names.contains(&name);
+        // an earlier state of the archive cannot be written
+        let only_reads = ["list", "history", "restore"].contains(&verb);
+        let is_kept = |name: &str| {
+            ["--config", "--archive", "--replica"].contains(&name)
+                || names.contains(&name)
+                || only_reads && name == "--as-of"
+        };
         Self { verb: verb.to_owned(), flags: self.flags.iter().filter(|flag| is_kept(&flag[0])).cloned().collect() }
     }
 }

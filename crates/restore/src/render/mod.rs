@@ -206,6 +206,17 @@ mod tests {
     }
 
     #[test]
+    fn an_earlier_state_of_the_archive_is_only_read() {
+        let earlier = |remedy| advise(Operation::Restore, &["--as-of", "10:42:06"], remedy);
+
+        for remedy in [Remedy::RepairIndex, Remedy::RecordMetadataDamage] {
+            let advice = earlier(remedy);
+            assert!(!advice.contains("verify") && advice.contains("--as-of"), "{advice}");
+        }
+        assert!(earlier(Remedy::SeeDrops).contains("history --as-of 10:42:06"));
+    }
+
+    #[test]
     fn a_typed_secret_is_hidden_in_text_and_in_json() {
         let words = ["--archive", "s3://key:hunter2@bucket/archive"];
         let advice = advise(Operation::Restore, &words, Remedy::UseExistingBucket);

@@ -5,7 +5,7 @@ use eyrie_message_queue::QueueConfig;
 use eyrie_repository::RequestedPoint;
 use eyrie_repository::findings::{ArchivedShare, FollowUp, PartialRestore, PartitionSwap, Remedy};
 use eyrie_repository::wording::quoted;
-use eyrie_text::command;
+use eyrie_text::{command, command_name};
 
 use super::{CommandLine, Finding, Operation, Renderer};
 
@@ -22,11 +22,30 @@ const BUCKET_FLAGS: [&str; 7] = [
     "--to-bucket-root",
 ];
 
+/// Takes the place of advice that writes to the archive, if the user reads an earlier state of it.
+const READ_ONLY: &str = concat!(
+    "with --as-of, the archive can only be read. Pass an earlier time to --as-of. Or copy this state to a new \
+     archive with `",
+    command_name!("copy"),
+    "`, and run this command on the copy"
+);
+
 impl Finding for Remedy {
     fn describe(&self, renderer: &Renderer) -> String {
         // Long because it is a table.
         let typed = &renderer.typed;
         match self {
+            Self::RepairIndex
+            | Self::RepairData
+            | Self::TakeSnapshot
+            | Self::Migrate
+            | Self::RecordIndexDamage
+            | Self::RecordMetadataDamage
+            | Self::RecordBinlogDamage
+                if typed.has("--as-of") =>
+            {
+                READ_ONLY.into()
+            }
             Self::Step(_)
             | Self::Commands(_)
             | Self::Verify
