@@ -136,8 +136,8 @@ struct MetadataFlags {
     /// --milvus-root PATH
     #[arg(long, hide_short_help = true, conflicts_with = "milvus_root")]
     all_milvus: bool,
-    /// Increase the revision by this number, so that no client has seen a higher revision [default: 1000000000 above the
-    /// archive's newest revision; 0 for a snapshot without --for-milvus]
+    /// Increase the revision by this number, so that no client has seen a higher revision [default: 1000000000 above
+    /// the archive's newest revision; 0 for a snapshot without --for-milvus]
     #[arg(long, hide_short_help = true, value_name = "N")]
     bump_revision: Option<u64>,
 }

@@ -33,9 +33,10 @@ pub(super) fn hand_over(snapshot: &str, found: &str) -> Error {
     );
     Error::new(ErrorKind::Failed, cause).advise(format!(
         "keep Milvus stopped, and restore that file into etcd, which replaces ALL keys in etcd, including the keys \
-         of other programs:\n    1. Stop all members, and rename their data directories.\n    2. On each member, \
-         with that member's values: etcdutl snapshot restore {file} --data-dir DIR --name NAME --initial-cluster \
-         LIST --initial-advertise-peer-urls URL\n    3. Start all members, and run this command again. Then delete \
-         the file, which is not encrypted"
+         of other programs:\n    \
+         1. Stop all members, and rename their data directories.\n    \
+         2. On each member, with that member's values: etcdutl snapshot restore {file} --data-dir DIR --name NAME \
+         --initial-cluster LIST --initial-advertise-peer-urls URL\n    \
+         3. Start all members, and run this command again. Then delete the file, which is not encrypted"
     ))
 }

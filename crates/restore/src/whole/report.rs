@@ -3,7 +3,7 @@
 use std::fmt;
 use std::ops::Deref;
 
-use eyrie_text::byte_size;
+use eyrie_text::{byte_size, plural};
 use serde::{Serialize, Serializer};
 
 use super::next_steps::NextStep;
@@ -83,9 +83,10 @@ impl fmt::Display for RestoreReport {
         self.metadata.iter().try_for_each(|target| writeln!(f, "  {target}"))?;
         self.rows.iter().try_for_each(|rows| write!(f, "{rows}"))?;
         if self.objects_verified > 0 {
-            let (verified, copied) = (self.objects_verified, self.objects_copied);
+            let verified = plural(self.objects_verified, "object");
+            let copied = self.objects_copied;
             let size = byte_size(self.bytes_copied);
-            writeln!(f, "{verified} objects exist with the correct size and hash; {copied} were copied ({size}).")?;
+            writeln!(f, "{verified} verified by size and hash; {copied} had to be copied ({size}).")?;
         }
         if self.objects_unread > 0 {
             writeln!(

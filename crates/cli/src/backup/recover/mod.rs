@@ -179,9 +179,9 @@ impl Recover {
     fn report_intact(&self, count: usize) -> i32 {
         let collections = eyrie_text::plural(count as u64, "collection");
         let text = format!(
-            "Nothing is lost: Milvus serves {collections}, and its bucket has their files.\nThis check does not \
-             cover data that a client dropped or deleted. To restore such data, see docs/restore-collection.md, or \
-             pass --at to roll back all of Milvus.\n"
+            "Nothing is lost: Milvus serves {collections}, and its bucket has their files.\n\
+             This check does not cover data that a client dropped or deleted. To restore such data, see \
+             docs/restore-collection.md, or pass --at to roll back all of Milvus.\n"
         );
         self.output.print(&json!({"event": "intact", "collections": count}), &text);
         DONE

@@ -130,8 +130,8 @@ fn advise_before_restore(does_store_respond: bool, is_rollback: bool) -> &'stati
         (true, _) => "Milvus must be stopped now. Stop the running etcd before you start the restored etcd.",
         (false, true) => "Do not restore while Milvus is still running on another machine.",
         (false, false) => {
-            "If etcd's data directory is intact, start etcd: you need no restore.\nDo not restore while Milvus is \
-             still running on another machine."
+            "If etcd's data directory is intact, start etcd: you need no restore.\n\
+             Do not restore while Milvus is still running on another machine."
         }
     }
 }

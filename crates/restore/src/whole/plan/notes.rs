@@ -3,6 +3,7 @@
 use eyrie_archive::{PointNote, UnixMillis};
 use eyrie_milvus::TransformReport;
 use eyrie_repository::findings::{QueueWarning, Warning};
+use eyrie_text::plural;
 
 use super::ObjectsPlan;
 use super::objects::ObjectTarget;
@@ -62,14 +63,14 @@ impl Planner<'_> {
             return;
         }
         if !self.request.disable_auth {
-            match adjustment.auth {
-                true => self.notes.push(
-                    "etcd's authentication is enabled: clients must authenticate again, because earlier tokens are invalid".into(),
-                ),
+            if adjustment.auth {
+                let note = "etcd's authentication is enabled: clients must authenticate again, because earlier tokens \
+                    are invalid";
+                self.notes.push(note.into());
+            } else {
                 // the original had none either
-                false => self.details.push(
-                    "etcd's authentication is disabled: any client can connect without credentials".into(),
-                ),
+                let note = "etcd's authentication is disabled: any client can connect without credentials";
+                self.details.push(note.into());
             }
         }
         if !self.point.tail.is_empty() {
@@ -79,9 +80,9 @@ impl Planner<'_> {
         }
         if adjustment.unknown_leases > 0 {
             self.details.push(format!(
-                "{} keys are attached to {} leases that were created after that full snapshot: these leases get a \
-                 TTL of one hour when etcd starts",
-                adjustment.on_unknown_leases, adjustment.unknown_leases
+                "leases that were created after that full snapshot get a TTL of one hour when etcd starts: {} with {}",
+                plural(adjustment.unknown_leases, "lease"),
+                plural(adjustment.on_unknown_leases, "key")
             ));
         }
         if adjustment.alarms_dropped > 0 {

@@ -375,6 +375,7 @@ fn list_earlier_files(reach: &RowReach<'_>, replay: &Replay, checkpoint_ms: Unix
 }
 
 fn kind_of(queue: &str) -> Result<QueueKind> {
-    let unknown = || Error::new(ErrorKind::ArchiveNewer, format!("the row log is that of an unknown queue, {queue}"));
+    let unknown =
+        || Error::new(ErrorKind::ArchiveNewer, format!("the row log is from an unknown type of queue: {queue}"));
     kind_of_type(queue).ok_or_else(unknown)
 }

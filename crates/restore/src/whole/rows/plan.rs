@@ -158,7 +158,7 @@ impl RowPlanner<'_> {
             Err(collection) => {
                 let cause = format!(
                     "the unflushed rows of {} have TEXT fields, and cannot be replayed without Milvus's \
-                     minio.rootPath. Nothing was changed",
+                     minio.rootPath",
                     eyrie_text::printable(self.milvus.name_of(collection))
                 );
                 let next = "pass Milvus's bucket as --to-bucket ADDRESS --to-bucket-root PATH. With --metadata-only, \
