@@ -14,12 +14,13 @@ use super::invalid;
 const PASSWORD_VARIABLE: &str = "MILVUS_PASSWORD";
 /// How a user gives the login.
 pub(super) const LOGIN_ADVICE: &str =
-    "run this again with --milvus-user NAME, and with its password in MILVUS_PASSWORD";
+    "set MILVUS_PASSWORD to the password of a Milvus user, then run the same command with --milvus-user NAME";
 
 #[derive(clap::Args)]
 #[allow(clippy::doc_markdown, reason = "the comments are the help")]
 pub(super) struct AccessFlags {
-    /// A user of Milvus; its password is in $MILVUS_PASSWORD, or is asked for [default: root, with Milvus's first password]
+    /// Milvus user. The password is read from $MILVUS_PASSWORD, or from a prompt [default: root, with Milvus's initial
+    /// password]
     #[arg(long, value_name = "NAME")]
     milvus_user: Option<String>,
     /// Send alarms to this webhook: Slack, Teams, Feishu, Lark, DingTalk, PagerDuty, or any other; may be repeated
@@ -44,7 +45,10 @@ impl AccessFlags {
                 Ok(Some(Login { name: name.unwrap_or("root").into(), secret: Secret::new(&password) }))
             }
             (Some(name), None) => ask_login(Some(name)).map(Some).ok_or_else(|| {
-                invalid("--milvus-user needs a password", format!("put it into the variable {PASSWORD_VARIABLE}"))
+                invalid(
+                    "--milvus-user needs a password",
+                    format!("set the variable {PASSWORD_VARIABLE} to the password"),
+                )
             }),
         }
     }
@@ -53,7 +57,7 @@ impl AccessFlags {
     pub(super) fn choose(&self, milvus: &Milvus, installed: &AgentFiles, login: Option<Login>) -> Result<Access> {
         let is_web = |address: &&String| ["https://", "http://"].iter().any(|scheme| address.starts_with(scheme));
         if !self.notify.iter().all(|address| is_web(&address)) {
-            return Err(invalid("--notify is not a URL", "name a webhook that begins with https://"));
+            return Err(invalid("--notify is not a URL", "pass a webhook URL that begins with https://"));
         }
 
         let mut access = Access::of(installed);
@@ -79,7 +83,7 @@ pub(super) fn ask_login(name: Option<&str>) -> Option<Login> {
     }
     let name = match name {
         Some(name) => name.to_owned(),
-        None => ask("Milvus requires a login. User [root]: ").unwrap_or_else(|| "root".to_owned()),
+        None => ask("Milvus requires authentication. User [root]: ").unwrap_or_else(|| "root".to_owned()),
     };
 
     let password = ask_hidden(&format!("Password of {name} in Milvus: "))?;

@@ -13,7 +13,8 @@ use super::invalid;
 /// The name of the file with the CA of the archive's server.
 pub(super) const CA_FILE: &str = "archive-ca";
 
-const HOW_TO_NAME: &str = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and AWS_ENDPOINT_URL unless it is AWS; or pass \
+const HOW_TO_NAME: &str = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and also AWS_ENDPOINT_URL unless the \
+                           server is AWS. Or pass \
                            --archive-config FILE (docs/buckets.md)";
 
 /// Completes an address without settings: from the user's variables, or else with Milvus's own server.
@@ -27,7 +28,7 @@ pub(super) fn find_server(
         BucketUrl::S3 { .. } => {}
         _ => {
             return Err(invalid(
-                format!("{} needs settings", bucket.url),
+                format!("{} needs storage settings", bucket.url),
                 "pass --archive-config FILE (docs/buckets.md)",
             ));
         }
@@ -39,7 +40,7 @@ pub(super) fn find_server(
     match (variable("AWS_ACCESS_KEY_ID"), variable("AWS_SECRET_ACCESS_KEY"), milvus) {
         (Some(_), Some(_), _) if variable("AWS_SESSION_TOKEN").is_some() => {
             return Err(invalid(
-                "the keys in AWS_ACCESS_KEY_ID are temporary, and the backup would end with them",
+                "the credentials in AWS_ACCESS_KEY_ID are temporary, so the backup would stop when they expire",
                 HOW_TO_NAME,
             ));
         }
@@ -55,7 +56,7 @@ pub(super) fn find_server(
                 (bucket.access_key, bucket.secret_key) = (given(&keys.name), given(keys.secret.expose()));
             }
         }
-        _ => return Err(invalid(format!("the keys for {} are not known", bucket.url), HOW_TO_NAME)),
+        _ => return Err(invalid(format!("no credentials were found for {}", bucket.url), HOW_TO_NAME)),
     }
     Ok(())
 }
@@ -97,12 +98,12 @@ pub(super) fn is_in(archive: &Archive, config: &str) -> bool {
 pub(super) fn another_is_installed(config: &str) -> Error {
     let cause = match archive_of(config) {
         Some(BucketConfig { url, endpoint: Some(endpoint), .. }) => {
-            format!("the installed agent has another archive, {url} at {endpoint}")
+            format!("the installed agent uses another archive, {url} at {endpoint}")
         }
-        Some(BucketConfig { url, .. }) => format!("the installed agent has another archive, {url}"),
+        Some(BucketConfig { url, .. }) => format!("the installed agent uses another archive, {url}"),
         None => "the section `archive` of the installed eyrie.yaml cannot be read".to_owned(),
     };
-    invalid(cause, "name the archive and its server as in the first run, or add --replace to change it")
+    invalid(cause, "pass the same archive and server as in the first run, or add --replace to change the archive")
 }
 
 fn archive_of(config: &str) -> Option<BucketConfig> {

@@ -50,7 +50,7 @@ pub(super) async fn run_checks(config: &Config, checks: Checks) -> Result<Findin
         counted => counted.map_err(|error| {
             error
                 .context("Milvus's etcd cannot be read")
-                .advise("check that it runs, and that the address above is its own")
+                .advise("check that etcd is running, and that the etcd address above is correct")
         })?,
     };
     findings.collections = counted.unwrap_or(0);
@@ -60,7 +60,10 @@ pub(super) async fn run_checks(config: &Config, checks: Checks) -> Result<Findin
     }
     if counted.is_none() {
         let cause = format!("etcd has no Milvus at the root path {root}");
-        return Err(wrong(cause, "start Milvus once. If it runs, it uses other settings than those above"));
+        return Err(wrong(
+            cause,
+            "start Milvus once. If Milvus is already running, its settings differ from the settings above",
+        ));
     }
 
     findings.stored_queue = read_stored_queue(config, root).await?;
@@ -95,10 +98,11 @@ pub(super) async fn run_checks(config: &Config, checks: Checks) -> Result<Findin
 fn check_followed(config: &Config) -> Result<()> {
     let Some(first) = Followed::read(config).compare(config).into_iter().next() else { return Ok(()) };
     let cause = format!(
-        "the running agent does NOT back up the data of this Milvus: its `{}` is {}, and that has changed to {}",
+        "the running agent does NOT back up the data of this Milvus: the agent's `{}` is {}, but the value has changed \
+         to {}",
         first.key, first.own, first.other
     );
-    Err(wrong(cause, "add --replace, which starts it again and keeps your changes"))
+    Err(wrong(cause, "add --replace, which restarts the agent and keeps your changes"))
 }
 
 /// A Milvus that has just been started listens before it works.
@@ -115,9 +119,10 @@ async fn check_api(milvus: &MilvusSection) -> ApiState {
 
 async fn check_notices(config: &Config) -> Result<()> {
     for (receiver, result) in send_test_notice(config).await {
-        let undelivered = |why| format!("a test notice was not delivered to {receiver}: {why}");
-        result
-            .map_err(|why| wrong(undelivered(why), "correct --notify; the agent's place must be able to reach it"))?;
+        let undelivered = |why| format!("a test notification was not delivered to {receiver}: {why}");
+        result.map_err(|why| {
+            wrong(undelivered(why), "correct --notify. The URL must be reachable from where the agent runs")
+        })?;
     }
     Ok(())
 }
@@ -133,7 +138,8 @@ async fn read_archive(archive: &Bucket, findings: &mut Findings) -> Result<bool>
         Err(error) if error.is_missing_bucket() => return Ok(true),
         Err(error) if !error.is_not_found() => {
             return Err(Error::from(error).context("the archive cannot be read").advise(
-                "correct its server or keys (see --help); the agent's place must be able to reach that server",
+                "correct the archive's server or credentials (see --help). The server must be reachable from where the \
+                 agent runs",
             ));
         }
         _ => {}
@@ -201,7 +207,7 @@ async fn check_queue(config: &Config, findings: &mut Findings) -> Result<()> {
         Err(error) => {
             return Err(wrong(
                 format!("Milvus's message queue cannot be read: {}", error.cause),
-                "correct that, or add --no-queue to archive only the rows that Milvus has flushed",
+                "fix the cause, or add --no-queue to archive only the rows that Milvus has flushed",
             ));
         }
     };
@@ -231,7 +237,7 @@ fn compare_places(
     };
     if is_same_server && config.archive.url.overlaps(&own) {
         let cause = format!("the archive overlaps {own}, where Milvus deletes files");
-        return Err(wrong(cause, "name another bucket or folder in --archive"));
+        return Err(wrong(cause, "pass another bucket, prefix or folder in --archive"));
     }
 
     let shared = match folder_of(&config.archive) {
@@ -239,16 +245,18 @@ fn compare_places(
             let queue = milvus.queue.as_ref().and_then(QueueConfig::folder).map(Path::to_owned);
             let mut of_milvus = folder_of(&milvus.bucket).into_iter().chain(queue);
             if of_milvus.any(|path| device(&path) == device(&folder)) {
-                "on the same disk as Milvus's data, and would be lost with it"
+                "on the same disk as Milvus's data. If that disk is lost, the backup is lost too"
             } else {
-                "a folder. Unless another server provides it, it would be lost with this machine"
+                "a folder. Unless the folder is mounted from another server, the backup would be lost with this machine"
             }
         }
-        None if is_same_server => "on the same host as Milvus's objects, and would be lost with it",
-        None if server.iter().any(IpAddr::is_loopback) => "on this machine, and would be lost with it",
+        None if is_same_server => "on the same host as Milvus's objects. If that host is lost, the backup is lost too",
+        None if server.iter().any(IpAddr::is_loopback) => {
+            "on this machine. If this machine is lost, the backup is lost too"
+        }
         None => return Ok(None),
     };
-    Ok(Some(format!("the archive is {shared}. Prefer a bucket elsewhere, or add a replica (docs/replicas.md)")))
+    Ok(Some(format!("the archive is {shared}.\n  Use a bucket on another server, or add a replica (docs/replicas.md)")))
 }
 
 /// The addresses of the host in a URL.

@@ -134,7 +134,7 @@ fn parse<T: DeserializeOwned>(output: &Output) -> eyrie_platform::Result<T> {
         Some(Response::Failed { what, next }) => Err(invalid(what, next)),
         None => Err(invalid(
             format!("cannot run `eyrie` where the agent runs: {}", output.error_summary()),
-            "check that --image names an image of this release of Eyrie (docs/install.md)",
+            "check that --image is an image of this release of Eyrie (docs/install.md)",
         )),
     }
 }
@@ -144,7 +144,10 @@ impl Step {
         let request: Request = match serde_json::from_reader(std::io::stdin()) {
             Ok(request) => request,
             Err(error) => {
-                return refused(&format!("--inside is for `{init}` itself: {error}", init = command_name!("init")));
+                return refused(&format!(
+                    "--inside is only for internal use by `{init}`: {error}",
+                    init = command_name!("init")
+                ));
             }
         };
         let response = match self.execute(&request).await {

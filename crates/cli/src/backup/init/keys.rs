@@ -21,7 +21,8 @@ pub(super) struct KeyFlags {
     /// [default: eyrie-backup.key]
     #[arg(long, value_name = "FILE")]
     identity: Option<PathBuf>,
-    /// Encrypt for this public key, and give the agent no private key; it then cannot run drills. May be repeated
+    /// Encrypt for this public key, and give the agent no private key; the agent then cannot run drills. May be
+    /// repeated
     #[arg(long, value_name = "age1...", conflicts_with = "identity")]
     recipient: Vec<String>,
 }
@@ -66,9 +67,9 @@ impl KeyFlags {
         // whoever can write to the archive can change the recipients in its catalog
         if let Some(unknown) = keys.recipients.iter().find(|key| !known.contains(key)) {
             return Err(invalid(
-                format!("this archive is encrypted for {unknown}, which you have not named"),
-                "name the file with its private key in --identity. Or, if they are all yours, name each public key of \
-                 the archive in --recipient",
+                format!("this archive is encrypted for {unknown}, but you have not passed that key"),
+                "pass the file with the matching private key in --identity. Or, if all public keys of the archive are \
+                 yours, pass each in --recipient",
             ));
         }
         let advice = self.advise(&keys, has_file);
@@ -81,23 +82,24 @@ impl KeyFlags {
 
     fn generate(&self) -> Result<Keys> {
         keygen(self.file(), &UnixMillis::now().to_readable())
-            .map_err(|error| invalid(error.cause, "name another file with --identity"))?;
+            .map_err(|error| invalid(error.cause, "pass another file in --identity"))?;
         read_file(self.file())
     }
 
     fn advise(&self, keys: &Keys, has_file: bool) -> String {
         let file = std::path::absolute(self.file()).unwrap_or_else(|_| self.file().to_owned());
-        let keep = "Keep a copy in a password manager, or elsewhere away from Milvus and from the archive.";
+        let keep = "Keep a copy in a password manager, or in another place away from Milvus and the archive.";
         match (has_file, keys.identity.is_some()) {
             (true, _) => {
                 format!("KEEP THE PRIVATE KEY, {}. Without it, no backup can be read.\n{keep}", file.display())
             }
             (false, true) => format!(
-                "KEEP THE PRIVATE KEY. It is not in {}; the agent has it as its secret `{IDENTITY}`.\n{keep}",
+                "KEEP THE PRIVATE KEY. The key is not in {}. The agent stores the key as its secret \
+                 `{IDENTITY}`.\n{keep}",
                 file.display()
             ),
             (false, false) => format!(
-                "No backup can be read without the private key of {}. Make sure that you have it.",
+                "No backup can be read without the private key of {}. Make sure that you have that private key.",
                 keys.recipients.join(" or ")
             ),
         }
@@ -118,13 +120,16 @@ fn combine(given: Option<Keys>, of_agent: Option<Keys>, fixed: Vec<String>) -> R
     if let Some(given) = given.as_ref().filter(|given| !is_among(given, &recipients)) {
         return Err(invalid(
             format!("this backup is encrypted for {}, not for {}", recipients.join(", "), given.recipients.join(", ")),
-            "name the file with its private key in --identity, or its public key in --recipient",
+            "pass the file with the backup's private key in --identity, or the backup's public key in --recipient",
         ));
     }
     if of_agent.as_ref().is_some_and(|own| !is_among(own, &recipients)) {
         return Err(invalid(
-            "the installed agent has a private key for other backups, which would be lost",
-            format!("save its secret `{IDENTITY}`, delete it there, then run the same command again"),
+            "the installed agent has a private key for other backups, and that key would be lost",
+            format!(
+                "save a copy of the agent's secret `{IDENTITY}`, delete that secret from the agent, then run the same \
+                 command again"
+            ),
         ));
     }
     let identity = of_agent.and_then(|own| own.identity).or(given.and_then(|given| given.identity));
@@ -140,7 +145,7 @@ fn read_file(path: &Path) -> Result<Keys> {
 
 fn parse(text: &str) -> Result<Keys> {
     let identities = Identities::parse(text).map_err(|error| {
-        invalid(error.cause, concat!("name a file of `", command_name!("keygen"), "` in --identity"))
+        invalid(error.cause, concat!("pass a key file created by `", command_name!("keygen"), "` in --identity"))
     })?;
     let recipients = identities.recipients().iter().map(ToString::to_string).collect();
     Ok(Keys { recipients, identity: Some(text.to_owned()) })

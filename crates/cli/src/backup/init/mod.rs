@@ -42,7 +42,7 @@ const OWN_IMAGE: &str = match option_env!("EYRIE_IMAGE") {
 };
 const NOT_INSTALLED: &str = "No agent was installed or changed";
 const INCOMPLETE: &str =
-    "The installation is incomplete, and MILVUS IS NOT PROTECTED YET; the same command continues it";
+    "The installation is incomplete, and MILVUS IS NOT PROTECTED YET. Run the same command again to continue";
 
 #[derive(clap::Args)]
 #[command(group = clap::ArgGroup::new("milvus").required(true).args(["kubernetes", "compose", "container", "from", "inside"]))]
@@ -50,9 +50,11 @@ const INCOMPLETE: &str =
     override_usage = "eyrie backup init [OPTIONS] --archive <ADDRESS> <--kubernetes <NAMESPACE/RELEASE>|--compose <FILE>|--container <NAME>|--from <FILE>>"
 )]
 #[command(after_help = "\
-An archive at s3:// is on the server of --archive-config; else on that of AWS_ENDPOINT_URL, AWS_REGION,
-AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; else on Milvus's own, which does not survive the loss of that server.
-The agent gets a copy of these keys.
+For an archive at s3://, the server and the credentials come from the first of:
+  1. --archive-config
+  2. AWS_ENDPOINT_URL, AWS_REGION, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
+  3. Milvus's own storage settings. If that server is lost, the archive is lost too.
+The agent gets a copy of the credentials.
 
   eyrie backup init --kubernetes milvus/my-release --archive s3://backups/milvus
   eyrie backup init --compose docker-compose.yml --archive /mnt/backups/milvus
@@ -70,7 +72,7 @@ pub(super) struct Init {
     /// A Milvus in Compose: the project's file; may be repeated
     #[arg(long, value_name = "FILE")]
     compose: Vec<PathBuf>,
-    /// A Milvus in a container, with or without Compose. For a single one, the agent's files go to this folder
+    /// A Milvus in a container, with or without Compose. Without Compose, the agent's files go to the current folder
     #[arg(long, value_name = "NAME")]
     container: Option<String>,
     /// A Milvus on this machine: its milvus.yaml. The agent's files go to ./eyrie-backup
@@ -79,21 +81,22 @@ pub(super) struct Init {
     /// The archive's bucket, which is created if necessary; outside Kubernetes also a folder
     #[arg(long, value_name = "ADDRESS", required_unless_present = "inside")]
     archive: Option<String>,
-    /// Storage settings of that bucket (YAML)
+    /// Storage settings of the archive's bucket (YAML)
     #[arg(long, value_name = "FILE")]
     archive_config: Option<PathBuf>,
     #[command(flatten)]
     keys: KeyFlags,
     #[command(flatten)]
     access: AccessFlags,
-    /// State a setting of Milvus that cannot be read, such as minio.rootPath=files; it is remembered until NAME alone is
-    /// given. May be repeated
+    /// Set a Milvus setting that Eyrie cannot read, such as minio.rootPath=files. The value is remembered; pass only
+    /// NAME to remove it. May be repeated
     #[arg(long, value_name = "NAME=VALUE")]
     set: Vec<String>,
-    /// Eyrie's container image [default: that of the installed agent, or that of this build]
+    /// Eyrie's container image [default: the image of the installed agent, or the image of this build]
     #[arg(long, value_name = "IMAGE", conflicts_with = "from")]
     image: Option<String>,
-    /// Do not archive Milvus's message queue, until a --replace without this flag; the agent then makes Milvus flush every minute
+    /// Do not archive Milvus's message queue; the agent then makes Milvus flush every minute. Applies until you pass
+    /// --replace without this flag
     #[arg(long)]
     no_queue: bool,
     /// Copy the objects of the first backup with this many pods at a time, before the agent starts; only in Kubernetes
@@ -103,10 +106,11 @@ pub(super) struct Init {
     /// Print manifests and configuration, with their secrets, instead of applying them
     #[arg(long, conflicts_with_all = ["replace", "continue_archive"])]
     print: bool,
-    /// Write the configuration of an installed agent again, for a Milvus that has changed; your changes and its key stay
+    /// Rewrite the configuration of an installed agent after Milvus has changed. Your edits and the agent's key are
+    /// kept
     #[arg(long)]
     replace: bool,
-    /// Confirm that the backups in the archive are those of this Milvus
+    /// Confirm that the backups in the archive belong to this Milvus
     #[arg(long)]
     continue_archive: bool,
     #[arg(long, hide = true, value_enum)]
@@ -139,12 +143,13 @@ impl Init {
 
         eprintln!("This output contains secrets: do not commit it unencrypted. Nothing was checked or installed.");
         eprintln!(
-            "After applying it, run the same command without --print: it creates the bucket and tests the backup."
+            "Apply the output. Then run the same command without --print, to create the bucket and test the backup."
         );
         if let Some(count) = self.count_workers() {
             eprintln!(
-                "The agent has `replicas: 0`: that command first copies the objects with {count} workers, and then \
-                 starts it. Afterwards, set `replicas: 1` in your copy, or applying it again stops the backup."
+                "The agent has `replicas: 0`: the command without --print first copies the objects with {count} \
+                 workers, and then starts the agent. Afterwards, set `replicas: 1` in your copy of the output. \
+                 Otherwise, applying your copy again stops the backup."
             );
         }
         eprintln!("{advice}");

@@ -42,13 +42,15 @@ pub(super) fn decide(situation: &Situation, findings: &Findings) -> Result<Plan>
     if findings.is_being_written {
         return Err(invalid(
             format!("another backup has written to {} within the last minute", findings.archive),
-            "name another archive. If that backup is of this Milvus, stop it, wait a minute, and add --continue-archive",
+            "pass another --archive. If the other backup belongs to this Milvus, stop that backup, wait a minute, and \
+             add --continue-archive",
         ));
     }
     if findings.has_backups && !situation.is_confirmed {
         return Err(invalid(
             format!("{} already has backups, and no agent of this Milvus is writing to it", findings.archive),
-            "if they are of this Milvus, and no recovery is under way, add --continue-archive. Otherwise name another archive",
+            "if the backups belong to this Milvus, and no recovery is in progress, add --continue-archive. Otherwise \
+             pass another --archive",
         ));
     }
     Ok(plan)

@@ -134,7 +134,10 @@ impl Init {
         if findings.has_other_queue
             && let Some(kind) = &findings.stored_queue
         {
-            line(&format!("\nMilvus's etcd sets mq.type to {}, which overrides that. Using it:\n", printable(kind)));
+            line(&format!(
+                "\nMilvus's etcd sets mq.type to {}, which overrides the queue above. Continuing with that value:\n",
+                printable(kind)
+            ));
             let assignments = [self.set.clone(), vec![format!("mq.type={kind}")]].concat();
             return self.prepare_with(&Overrides::parse(&assignments)?);
         }
@@ -156,7 +159,7 @@ impl Init {
         let (fresh, edits) = draft.write(&keys);
         let (files, record) = if keeps_files {
             if !has_same_content(&fresh, &installed) || self.image.is_some() {
-                line("Kept      the installed configuration and image. To write them again, add --replace");
+                line("Kept      the installed configuration and image. To rewrite them, add --replace");
             }
             let Record { written, written_service, skips_queue, .. } = std::mem::take(&mut draft.recorded);
             (installed.clone(), Record { written_service, skips_queue, ..draft.record(written, &installed.config) })
@@ -165,10 +168,10 @@ impl Init {
                 line(&format!("Added     {}", printable(edits.added.join(", "))));
             }
             if !edits.kept.is_empty() {
-                line(&format!("Kept      your changes of {}", printable(edits.kept.join(", "))));
+                line(&format!("Kept      your changes to {}", printable(edits.kept.join(", "))));
             }
             warnings.extend(
-                edits.dropped.iter().map(|key| format!("the former value of `{}` was replaced", printable(key))),
+                edits.dropped.iter().map(|key| format!("the previous value of `{}` was replaced", printable(key))),
             );
             let record = Record::of(&fresh.secrets);
             (fresh, record)
@@ -182,7 +185,8 @@ impl Init {
         let mut warnings = Vec::new();
         if !milvus.settings.not_understood.is_empty() {
             let names = printable(milvus.settings.not_understood.join(", "));
-            warnings.push(format!("Milvus sets {names}, which Eyrie does not follow (docs/milvus-settings.md)"));
+            warnings
+                .push(format!("Milvus sets {names}, which Eyrie does not take into account (docs/milvus-settings.md)"));
         }
         if installed.config.is_empty() || self.replace {
             return Ok(warnings);
@@ -194,7 +198,7 @@ impl Init {
         if milvus.overrides == recorded.overrides {
             let edits = Locations::of(&milvus.settings).find_edits(&installed.config, recorded)?;
             warnings.extend(edits.iter().map(|edit| {
-                format!("you have set `{}` to {}, where Milvus's settings say {}", edit.key, edit.other, edit.own)
+                format!("you have set `{}` to {}, but Milvus's settings say {}", edit.key, edit.other, edit.own)
             }));
         }
         Ok(warnings)
@@ -224,7 +228,7 @@ impl Init {
             }
         }
         if let (Some(ApiState::Denied(why)), true) = (&findings.api, is_login_given) {
-            return Err(invalid(format!("Milvus rejects this login: {why}"), LOGIN_ADVICE));
+            return Err(invalid(format!("Milvus rejects these credentials: {why}"), LOGIN_ADVICE));
         }
 
         compare_running(&draft.milvus, &findings)?;
@@ -245,9 +249,10 @@ fn compare_running(milvus: &Milvus, findings: &Findings) -> Result<()> {
     differences.retain(|difference| !is_queue_known || difference.key != "milvus.queue.type");
     let Some(first) = differences.first() else { return Ok(()) };
     Err(invalid(
-        format!("Milvus runs with {} as its `{}`, and its settings say {}", first.own, first.key, first.other),
-        "if you have changed them, restart Milvus first. If it gets that value in a way that cannot be seen from here, \
-         or if you have stated another, correct it with --set (docs/milvus-settings.md)",
+        format!("Milvus runs with {} as its `{}`, but its settings say {}", first.own, first.key, first.other),
+        "if you have changed the settings, restart Milvus first. If Milvus gets the value from a place that Eyrie \
+         cannot read, or if you passed another value with --set, pass the correct value with --set \
+         (docs/milvus-settings.md)",
     ))
 }
 

@@ -33,7 +33,7 @@ impl Init {
         let planned = match self.open_site(&mut rehearsal.warnings) {
             Err(error) => Err(error),
             Ok(_) if !has_key => {
-                line("Recovery  not planned, since the agent has no private key");
+                line("Recovery  not checked, because the agent has no private key");
                 return rehearsal;
             }
             Ok(Some(mut site)) => Recovery { site: site.as_mut(), options: &latest(), progress: &|_| {} }.rehearse(),
@@ -41,7 +41,7 @@ impl Init {
         };
         match planned {
             Ok(found) => {
-                line("Recovery  planned, and not carried out");
+                line(concat!("Recovery  checked with a dry run of `", command_name!("recover"), "`"));
                 Rehearsal { found, ..rehearsal }
             }
             Err(error) => Rehearsal { failure: Some(error), ..rehearsal },
@@ -60,8 +60,8 @@ impl Init {
                 let site = ComposeSite::open(find_project(&self.compose, self.container.as_deref())?)?;
                 warnings.extend(site.find_data_without_volume().map(|path| {
                     format!(
-                        "etcd has its data in {path}, which is on no volume. Whenever its container is \
-                             replaced, as for a new image, Milvus loses ALL collections, and needs `{recover}`",
+                        "etcd has its data in {path}, which is not on a volume. Whenever etcd's container is replaced, \
+                         for example for a new image, Milvus loses ALL collections, and you must run `{recover}`",
                         recover = command_name!("recover")
                     )
                 }));
@@ -74,16 +74,16 @@ impl Init {
             Err(cause) if site.layout().is_embedded => {
                 return Err(Error::new(
                     ErrorKind::Unsupported,
-                    format!("it cannot replace the data of etcd: {}", cause.cause()),
+                    format!("etcd's data cannot be replaced: {}", cause.cause()),
                 )
                 .advise(
-                    "stop Milvus, copy that folder out with `docker cp`, and start Milvus with the copy mounted there; \
-                     then run this again",
+                    "stop Milvus, copy etcd's data directory out of the container with `docker cp`, and start Milvus \
+                     with the copy mounted at the same path. Then run the same command again",
                 ));
             }
             Err(cause) => warnings.push(format!(
-                "`recover` cannot replace the data of etcd, since {}. It restores all else, and gives you a snapshot \
-                 to restore there",
+                "`recover` cannot replace etcd's data, because {}. `recover` restores everything else, and writes a \
+                 snapshot that you restore into etcd yourself",
                 cause.cause()
             )),
         }

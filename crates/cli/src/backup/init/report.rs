@@ -33,7 +33,7 @@ pub(super) fn describe(milvus: &Milvus) -> String {
     let stated: Vec<&str> = milvus.overrides.iter().map(|(name, _)| name).collect();
     let stated = match stated[..] {
         [] => String::new(),
-        _ => format!("\nStated    {}; --set with only the name ends that", stated.join(", ")),
+        _ => format!("\nOverrides {} (to remove an override, pass --set NAME without a value)", stated.join(", ")),
     };
     format!(
         "Milvus    {}{version}\netcd      {endpoints}{embedded}, root path {root}\nObjects   {objects}\nQueue     {queue}{stated}",
@@ -44,14 +44,14 @@ pub(super) fn describe(milvus: &Milvus) -> String {
 pub(super) fn describe_findings(findings: &Findings) -> String {
     let state = match (findings.is_created, findings.has_backups) {
         (true, _) => "the bucket was created",
-        (false, true) => "it has backups",
+        (false, true) => "it already contains backups",
         (false, false) => "it is new",
     };
     let milvus = match findings.is_etcd_down {
         true => "etcd does not respond, so Milvus's collections are unknown".to_owned(),
         false => format!("Milvus has {}", plural(findings.collections, "collection")),
     };
-    let retention = findings.retention.as_ref().map(|retention| format!("\nRetention {retention}")).unwrap_or_default();
+    let retention = findings.retention.as_ref().map(|retention| format!("\nBroker    {retention}")).unwrap_or_default();
     format!("Checked   {milvus}{retention}\nArchive   {}; {state}", findings.archive)
 }
 
@@ -61,19 +61,21 @@ pub(super) fn describe_awaited_recovery(prepared: &Prepared, is_on_host: bool) -
     let restore = match is_on_host {
         true => format!("run `{recover} --config {config}`", recover = command_name!("recover")),
         false => {
-            concat!("run `", command_name!("recover"), "`; with --beside, if their Milvus still exists").to_owned()
+            concat!("run `", command_name!("recover"), "`. Add --beside if the original Milvus still exists").to_owned()
         }
     };
     let (state, otherwise) = match prepared.findings.is_etcd_down {
-        true => ("Milvus's etcd does not respond", "If etcd still has its data, start it and run this again"),
+        true => {
+            ("Milvus's etcd does not respond", "If etcd still has its data, start etcd and run the same command again")
+        }
         false => {
             ("this Milvus has no collections", "To continue the archive with this empty Milvus, add --continue-archive")
         }
     };
     format!(
         "NOT PROTECTED: the archive has backups, and {state}. The agent is installed, but stopped.\n  \
-         Next: to restore these backups, {restore}. {otherwise}. For another Milvus, name another archive and add \
-         --replace."
+         Next: to restore these backups, {restore}.\n  {otherwise}.\n  If the backups belong to another Milvus, pass \
+         another --archive and add --replace."
     )
 }
 
@@ -82,9 +84,12 @@ pub(super) fn conclude(prepared: &Prepared, outcome: &Outcome, rehearsal: &Rehea
     let (bound, queue_warning) = describe_bound(prepared, outcome.archives_queue);
     line(&format!("Loss      {bound}"));
     match &parse_config(&prepared.files.config)["retention"] {
-        policy if policy.is_null() => line("Keeps     by the archive's stored policy; without one, everything"),
+        policy if policy.is_null() => {
+            line("Retention the policy stored in the archive; without a policy, nothing is deleted")
+        }
         policy if *policy == first_policy() => {
-            line("Keeps     every moment for 7 days, and snapshots for up to 90; see `retention` in eyrie.yaml")
+            line("Retention any point in time of the last 7 days; full snapshots for up to 90 days");
+            line("          To change this, edit `retention` in eyrie.yaml.");
         }
         _ => {}
     }
@@ -98,9 +103,10 @@ pub(super) fn conclude(prepared: &Prepared, outcome: &Outcome, rehearsal: &Rehea
     }
 
     let unchecked = match (&prepared.findings.api, &rehearsal.found.unchecked_rows) {
-        (Some(ApiState::Down(why)), None) => {
-            Some(format!("Milvus does not respond ({why}), so its login was not tested. Run this again once it does"))
-        }
+        (Some(ApiState::Down(why)), None) => Some(format!(
+            "Milvus does not respond ({why}), so the credentials for Milvus were not tested. Run the same command \
+             again when Milvus responds"
+        )),
         (Some(ApiState::Ready), Some(why)) => Some(format!("the checks of `recover` would fail now: {why}")),
         _ => None,
     };
@@ -116,14 +122,13 @@ pub(super) fn describe_agent(prepared: &Prepared) {
     let Prepared { site, files, .. } = prepared;
     let config = site.layout().config.to_string_lossy();
     line(&format!("\n{}", site.describe().join("\n")));
-    line(&format!("To check it: {}", site.eyrie().command_line(&["backup", "check", "--config", &config])));
+    line(&format!("To check the backup: {}", site.eyrie().command_line(&["backup", "check", "--config", &config])));
     if files.secrets.contains_key(IDENTITY) {
-        line(
-            "The agent's console shows events and buttons once you sign in; the agent's log names its address and token.",
-        );
+        line("To sign in to the web console, find its address and admin token in the agent's log.");
     }
     if parse_config(&files.config)["agent"]["notify"].is_null() {
-        line("To be told of alarms, run this again with --notify URL, or scrape its /metrics (docs/agent.md).");
+        line("To get notifications of alarms, run the same command with --notify URL.");
+        line("To use Prometheus, scrape the agent's /metrics (docs/agent.md).");
     }
 }
 
@@ -131,25 +136,30 @@ pub(super) fn describe_agent(prepared: &Prepared) {
 fn find_obstacle(findings: &Findings, rehearsal: &Rehearsal) -> Option<(String, String)> {
     if !rehearsal.found.damage.is_empty() {
         let cause = format!("MILVUS HAS LOST FILES: {}", printable(rehearsal.found.damage.join("; ")));
-        return Some((cause, concat!("run `", command_name!("recover"), "` with the same flag for Milvus").to_owned()));
+        return Some((
+            cause,
+            concat!("run `", command_name!("recover"), "` with the same flag that selects Milvus").to_owned(),
+        ));
     }
 
     let unchecked = |why: &str| format!("`recover` could not check the restored rows: {}", printable(why));
     match (&findings.api, &rehearsal.failure) {
         (Some(ApiState::Denied(why)), _) => Some((unchecked(why), LOGIN_ADVICE.to_owned())),
         (Some(ApiState::Failed(why)), _) => {
-            let next = "if Milvus is starting, run this again; if it has a new certificate, with --replace. Otherwise \
-                        correct `milvus.address` and its certificates in the agent's eyrie.yaml (docs/backup.md)";
+            let next = "if Milvus is starting, run the same command again. If Milvus has a new certificate, add \
+                        --replace. Otherwise correct `milvus.address` and its certificates in the agent's eyrie.yaml \
+                        (docs/backup.md)";
             Some((unchecked(why), next.to_owned()))
         }
         (Some(ApiState::Down(why)), _) if rehearsal.found.unchecked_rows.is_some() => {
-            let next = "if Milvus is starting, run this again. Otherwise let the agent reach that address, as with a \
-                        NetworkPolicy, or correct `milvus.address` in its eyrie.yaml";
+            let next = "if Milvus is starting, run the same command again. Otherwise allow the agent to connect to \
+                        Milvus (for example in a NetworkPolicy), or correct `milvus.address` in the agent's eyrie.yaml";
             Some((unchecked(why), next.to_owned()))
         }
         (_, Some(error)) => {
-            let next =
-                Some(error.next_step()).filter(|next| !next.is_empty()).unwrap_or("resolve that, and run this again");
+            let next = Some(error.next_step())
+                .filter(|next| !next.is_empty())
+                .unwrap_or("fix the cause, then run the same command again");
             Some((format!("`recover` would fail: {}", error.cause()), next.to_owned()))
         }
         (_, None) => None,
@@ -161,8 +171,11 @@ fn describe_bound(prepared: &Prepared, archives_queue: bool) -> (String, Option<
     if archives_queue {
         return ("a restore can lose the writes of the last few seconds".to_owned(), None);
     }
-    let unreadable =
-        prepared.findings.unreadable_queue.as_ref().map(|cause| format!("{cause}; correct that, and add --replace"));
+    let unreadable = prepared
+        .findings
+        .unreadable_queue
+        .as_ref()
+        .map(|cause| format!("{cause}; fix the cause, then run the same command with --replace"));
     let cause = prepared.site.milvus().queue_obstacle.clone().or(unreadable);
     let cause =
         format!("the message queue is not archived ({})", cause.as_deref().unwrap_or("`milvus.queue` is not set"));
@@ -170,16 +183,17 @@ fn describe_bound(prepared: &Prepared, archives_queue: bool) -> (String, Option<
     let config = parse_config(&prepared.files.config);
     let Some(limit) = config["milvus"]["max-unflushed"].as_str() else {
         let next = "To limit the loss, set `milvus.max-unflushed: 60s` in the agent's eyrie.yaml";
-        let warning = format!("{cause}. {next}; docs/backup.md says what that costs");
+        let warning = format!("{cause}. {next}. docs/backup.md describes the cost of this setting");
         return ("a restore can lose the writes of the last TEN MINUTES".to_owned(), Some(warning));
     };
     let bound = match prepared.findings.api {
-        Some(ApiState::Ready) => format!("the last {limit}, and of the seconds that a flush takes"),
-        _ => format!("the last TEN MINUTES; once the agent can call Milvus, of the last {limit}"),
+        Some(ApiState::Ready) => format!("the last {limit}, plus the seconds that a flush takes"),
+        _ => format!("the last TEN MINUTES (the last {limit} once the agent can connect to Milvus)"),
     };
     let warning = format!(
-        "{cause}, so the agent flushes a written collection every {limit}. Each flush makes a small segment in each \
-         written shard and partition, which Milvus must compact and index. docs/backup.md has a cheaper way"
+        "{cause}, so every {limit} the agent flushes each collection that has new writes. Each flush creates a small \
+         segment in each shard and partition with new writes. Milvus must compact and index these segments. \
+         docs/backup.md describes a cheaper way"
     );
     (format!("a restore can lose the writes of {bound}"), Some(warning))
 }

@@ -66,7 +66,7 @@ pub(super) fn verify(site: &dyn Site, files: &AgentFiles, is_new: bool) -> Resul
     let has_key = files.secrets.contains_key(IDENTITY);
     let was_tested = !is_new && status["last_drill"]["ok"] == true;
     let status = if was_tested {
-        line("Drill     the last one succeeded");
+        line("Drill     the last test restore succeeded");
         status
     } else if has_key {
         drill(site)?;
@@ -78,7 +78,7 @@ pub(super) fn verify(site: &dyn Site, files: &AgentFiles, is_new: bool) -> Resul
     let mut warnings = alarms(&status);
     if !has_key {
         warnings.push(format!(
-            "the agent has no private key, so it runs no drills. Run `{drill}` yourself",
+            "the agent has no private key, so it runs no drills (test restores). Run `{drill}` yourself",
             drill = command!("drill --identity FILE")
         ));
     }
@@ -101,7 +101,8 @@ fn warn_of_clear_data(status: &Value) -> Option<String> {
     let keys = &status["protection"]["restorable"]["keys"];
     let is_any = |field: &str| keys[field].as_u64().is_some_and(|count| count > 0);
     (is_any("clear_objects") || is_any("clear_files")).then(|| {
-        "the archive has files that are NOT ENCRYPTED: a key protects only those that are written after it was set. To \
+        "the archive has files that are NOT ENCRYPTED: a key protects only the files that are written after the key \
+         was set. To \
          encrypt everything, stop the agent, run this command with --replace and another --archive, and delete the old \
          archive once you no longer need its points in time"
             .into()
@@ -124,16 +125,16 @@ fn wait_for_point(site: &dyn Site, files: &AgentFiles) -> Result<(Value, String)
                 Err(_) => Some("the agent does not respond yet".to_owned()),
             },
             AgentState::Starting(why) => Some(why),
-            AgentState::Failing(why) => return Err(unprotected(site, &format!("the agent does not run: {why}"))),
-            AgentState::Absent | AgentState::Stopped => return Err(unprotected(site, "the agent has ended")),
+            AgentState::Failing(why) => return Err(unprotected(site, &format!("the agent is not running: {why}"))),
+            AgentState::Absent | AgentState::Stopped => return Err(unprotected(site, "the agent has stopped")),
         };
         if critical_states(&status).any(|state| state == "source_emptied") {
             return Err(Error::new(ErrorKind::Failed, alarms(&status).join("; "))
-                .safe("The archive keeps what was lost")
+                .safe("The archive still contains the lost data")
                 .advise(concat!(
                     "to restore Milvus, run `",
                     command_name!("recover"),
-                    "` with the same flag for Milvus"
+                    "` with the same flag that selects Milvus"
                 )));
         }
         let pending = match pending {
@@ -178,7 +179,9 @@ fn find_pending(status: &Value) -> Option<String> {
     } else if protection["restorable"]["state"] != "complete" {
         let left = status["objects_left_ms"].as_u64().map(|ms| format!(", about {} left", duration(ms)));
         Some(match open {
-            _ if status["checking_shards"] == true => "the agent checks the copies of the workers".to_owned(),
+            _ if status["checking_shards"] == true => {
+                "the agent is checking the objects that the workers copied".to_owned()
+            }
             0 => "no point in time is complete yet".to_owned(),
             _ => format!("{} to copy{}", eyrie_text::plural(open, "object"), left.unwrap_or_default()),
         })
@@ -211,7 +214,7 @@ fn drill(site: &dyn Site) -> Result<()> {
     // its progress also keeps the connection of `exec` from being closed as idle
     let show = |text: &str| {
         if let Some(progress) = text.strip_prefix("drill: ") {
-            line(&format!("Waiting   the test of a restore: {progress}"));
+            line(&format!("Waiting   test restore: {progress}"));
         }
     };
     let drilled = site.eyrie().stream(&args, b"", show)?;
@@ -219,9 +222,9 @@ fn drill(site: &dyn Site) -> Result<()> {
     if drilled.code == Some(0) {
         return Ok(());
     }
-    Err(Error::new(ErrorKind::Failed, format!("the test of a restore failed: {}", drilled.error_summary()))
+    Err(Error::new(ErrorKind::Failed, format!("the drill (test restore) failed: {}", drilled.error_summary()))
         .safe(NOT_PROTECTED)
-        .advise("resolve the cause above, then run the same command again"))
+        .advise("fix the cause above, then run the same command again"))
 }
 
 /// The agent reads the result from the archive, and only then ends the alarm of an earlier drill.
@@ -251,7 +254,8 @@ fn alarms(status: &Value) -> Vec<String> {
 fn unprotected(site: &dyn Site, cause: &str) -> Error {
     line(&indent("Log", &site.log()));
     Error::new(ErrorKind::Failed, cause).safe(NOT_PROTECTED).advise(
-        "resolve the cause in the agent's log above, then run the same command again; with --replace if a setting has changed",
+        "fix the cause shown in the agent's log above, then run the same command again. Add --replace if a setting has \
+         changed",
     )
 }
 

@@ -22,10 +22,10 @@ impl Init {
     pub(super) fn copy_with_workers(&self, agent: &dyn Site) -> Result<()> {
         let (Some(count), Some(release)) = (self.count_workers(), &self.kubernetes) else { return Ok(()) };
         if agent.state()? != AgentState::Stopped {
-            line("Workers   none are started: the agent is running, and copies the objects itself");
+            line("Workers   not started: the agent is already running, and copies the objects itself");
             return Ok(());
         }
-        line(&format!("Workers   {count} pods copy the objects; after an interruption, the same command continues"));
+        line(&format!("Workers   {count} pods copy the objects. If interrupted, run the same command to continue"));
 
         let kubectl = Kubectl::new(&release.namespace, self.context.as_deref());
         let mut site = KubernetesSite::open(kubectl, &release.name, WAIT_LIMIT)?;
@@ -37,9 +37,11 @@ impl Init {
         let taken = taken.map_err(|error| error.or_advise("run the same command again"))?;
         let copied = format!("{} ({})", plural(taken.objects, "object"), byte_size(taken.bytes));
         line(&match (taken.skipped_because, taken.copied_before) {
-            (Some(why), _) => format!("Workers   were not used, so the agent copies what is missing: {why}"),
-            (None, 0) => format!("Copied    {copied}, which the agent adopts"),
-            (None, before) => format!("Copied    {copied}, which the agent adopts with {before} of earlier runs"),
+            (Some(why), _) => format!("Workers   not used, so the agent copies the missing objects: {why}"),
+            (None, 0) => format!("Copied    {copied}; the agent adds them to the backup"),
+            (None, before) => {
+                format!("Copied    {copied}, and {before} in earlier runs; the agent adds them to the backup")
+            }
         });
         Ok(())
     }
