@@ -60,7 +60,8 @@ pub(crate) fn parse(text: &str) -> Result<Config> {
     };
     let settings = read_settings(path).map_err(|error| {
         invalid(error.cause()).context("`milvus.config`").advise(
-            "correct that file or its path. To read the archive without it, pass --archive ADDRESS instead of --config",
+            "correct that file or its path. To read the archive without that file, pass --archive ADDRESS instead of \
+             --config",
         )
     })?;
     let secrets = fill_in(&mut value, &settings, Path::new(MILVUS_SECRETS));

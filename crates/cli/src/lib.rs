@@ -48,7 +48,7 @@ Eyrie: an etcd-compatible metadata store, and backup for Milvus.
   eyrie completion print the completion script for a shell       (eyrie completion bash)
   eyrie version    print the version
 
-Called etcd, etcdctl, etcdutl or milvus-backup (by a link of that name), it acts as that program.
+Started through a link named etcd, etcdctl, etcdutl or milvus-backup, Eyrie acts as that program.
 Add --help to any command for details. To try Eyrie: eyrie up
 ";
 

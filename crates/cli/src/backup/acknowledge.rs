@@ -54,8 +54,8 @@ fn describe(protection: Protection) -> String {
         return "The source has lost nothing that needs to be acknowledged.\n".into();
     }
     format!(
-        "Acknowledged: {}.\nThe alarm ends, and retention treats the earlier points in time like all others. A further \
-         loss raises it again.\n",
+        "Acknowledged: {}.\nThe alarm is cleared, and the points in time before the loss can now expire as usual. A \
+         new loss raises the alarm again.\n",
         losses.join("; ")
     )
 }

@@ -24,10 +24,12 @@ const ARCHIVE_ONLY: &str = "OK for the archive only";
 pub(super) struct Check {
     #[command(flatten)]
     settings: Settings,
-    /// Fail if the newest restorable point in time is older, such as 90s or 26h [default: agent.healthy-lag-secs]
+    /// Fail if the newest restorable point in time is older than this period, such as 90s or 26h [default:
+    /// agent.healthy-lag-secs]
     #[arg(long, value_name = "PERIOD")]
     max_age: Option<Period>,
-    /// Also fail if a restore may lose older inserts or deletes; an idle Milvus proves them safe after 80s
+    /// Also fail if a restore may lose inserts or deletes that are older than this period. On an idle Milvus,
+    /// confirming that they are safe takes 80s
     #[arg(long, value_name = "PERIOD")]
     max_row_age: Option<Period>,
     #[command(flatten)]
@@ -71,7 +73,8 @@ impl Check {
         if let Some((until, cause)) = &queue_loss {
             text += &format!(
                 "Warning: the message queue lost messages after {until}: {cause}.\n  Next: check that Milvus has the rows that \
-                 were written around that time. A restore with --at {until} has all writes up to it, and no later ones.\n"
+                 were written around that time. A restore with --at {until} contains all writes up to that time, and \
+                 no later writes.\n"
             );
         }
         let headline = match &found[..] {
@@ -79,7 +82,7 @@ impl Check {
             [] if is_archive_only && reading.catalog.replica().is_some() => {
                 format!("{ARCHIVE_ONLY}: a replica does not show whether Milvus was restored")
             }
-            [] if is_archive_only => format!("{ARCHIVE_ONLY}: the store cannot be read"),
+            [] if is_archive_only => format!("{ARCHIVE_ONLY}: the metadata store cannot be read"),
             [] if queue_loss.is_some() => "OK, but the row log has a gap; Milvus may have lost writes".to_owned(),
             [] => "OK".to_owned(),
             [Problem::WrongRows(wrong)] if wrong.is_waiting() => format!("{WAITING}: {wrong}"),
@@ -131,15 +134,17 @@ fn advise(problem: &Problem) -> Option<String> {
         Problem::MilvusMoved(_) => MOVED_ADVICE.to_owned(),
         Problem::WrongRows(wrong) => wrong.advise(quote),
         Problem::RestoreNotFollowed => format!(
-            "start the store and the agent, or run {} if you use no agent. If etcd runs inside Milvus, start Milvus",
+            "start the metadata store and the agent, or run {} if you use no agent. If etcd runs inside Milvus, start \
+             Milvus",
             quote(command!("take").on_named_archive())
         ),
         Problem::StoreNotRestored => {
-            "do not start Milvus yet. Stop this store, and start it on the data directory that the restore has written"
+            "do not start Milvus yet. Stop this metadata store, and start it on the data directory that the restore \
+             has written"
                 .to_owned()
         }
         Problem::DrillFailed { .. } => {
-            format!("resolve the cause of the failed test, and repeat it: {}", quote(command!("drill")))
+            format!("fix the cause of the failed drill, then run {}", quote(command!("drill")))
         }
         _ => return None,
     })

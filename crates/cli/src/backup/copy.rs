@@ -25,18 +25,18 @@ const SHOWN: usize = 20;
 #[command(after_help = "\
 Common tasks:
   To another bucket:            eyrie backup copy --config eyrie.yaml --to s3://other-region/milvus
-  To all of `replicas`:         eyrie backup copy --config eyrie.yaml
+  To all configured replicas:   eyrie backup copy --config eyrie.yaml
 
-The archive is only read, and no private key is needed. The replica is a valid archive at every instant.
+The archive is only read, and no private key is needed. The replica is a valid archive at all times.
 
-Exit code: 0 copied, 1 failed or the replica has damaged files (it keeps what it had), 2 nothing was done.")]
+Exit code: 0 copied, 1 failed or the replica has damaged files (its earlier data is kept), 2 nothing was done.")]
 pub(super) struct CopyArchive {
     #[command(flatten)]
     settings: Settings,
     /// An empty bucket or folder, an earlier copy, or a name in the section `replicas` [default: all in that section]
     #[arg(long, value_name = "ADDRESS")]
     to: Option<String>,
-    /// Storage settings of that bucket (YAML)
+    /// Storage settings of the bucket in --to (YAML)
     #[arg(long, value_name = "FILE", requires = "to")]
     to_config: Option<PathBuf>,
     /// Continue even if the replica's catalog is damaged
@@ -65,7 +65,8 @@ impl CopyArchive {
             }
             Some(to) => Ok(vec![other_bucket(to, self.to_config.as_deref())?]),
             None if config.replicas.is_empty() => {
-                Err(invalid("neither --to nor the section `replicas` names a target").advise("add --to ADDRESS"))
+                Err(invalid("no target was given: --to is missing, and the configuration has no `replicas`")
+                    .advise("add --to ADDRESS"))
             }
             None => Ok(config.replicas.iter().map(|replica| replica.archive.clone()).collect()),
         }
@@ -109,26 +110,29 @@ impl CopyArchive {
         let files = plural(report.files, "file");
         let mut page = format!("Copied {files} ({}) to the replica in {replica}.\n", byte_size(report.bytes));
         if report.repaired > 0 {
-            page += &format!("Repaired {} of it.\n", plural(report.repaired, "damaged file"));
+            page += &format!("Repaired {} in the replica.\n", plural(report.repaired, "damaged file"));
         }
         page.extend(report.unusable.iter().take(SHOWN).map(|one| format!("  DAMAGE: {one}\n")));
         page.extend(
-            verdict.newest.iter().map(|newest| format!("Its newest revision, {}, {newest}.\n", newest.revision)),
+            verdict
+                .newest
+                .iter()
+                .map(|newest| format!("The replica's newest revision, {}, {newest}.\n", newest.revision)),
         );
         page += &protection::details(&verdict, UnixMillis::now());
         if damaged > 0 || report.unusable.len() > report.lost_holds.len() {
             page += &format!(
-                "The archive lacks an intact copy of files that the replica needs. Next: run {}, then this command \
-                 again. If the archive no longer has them either, this lasts until the replica's retention, or `forget` \
-                 on the replica, has removed the points in time that need them.\n",
+                "The replica needs files that are missing or damaged in the archive.\n  Next: run {}, then run this \
+                 command again.\n  If the archive no longer has these files, the damage remains until the points in \
+                 time that need them are removed from the replica, by its retention or by `forget`.\n",
                 quote(command!("verify --read-data --repair").on_named_archive())
             );
         } else {
             page.extend(report.lost_holds.iter().map(|label| {
                 format!(
-                    "The point of the hold {label} expired before the hold reached this replica, and is not copied \
-                     again. Next: for a second copy of it, copy to a new, empty replica. If it is no longer needed, \
-                     run {}.\n",
+                    "The point in time of the hold {label} expired before the hold reached this replica, and is not \
+                     copied again.\n  Next: for a second copy of that point in time, copy to a new, empty replica.\n  \
+                     If you no longer need the hold, run {}.\n",
                     quote(command!("release {}", label).on_named_archive())
                 )
             }));

@@ -21,7 +21,7 @@ pub(super) struct Cost<'a> {
 impl<'a> Cost<'a> {
     pub(super) async fn read(config: &Config, archive: &Archive, catalog: &'a Catalog) -> Self {
         let measured = MeasuredTraffic::read(archive).await.unwrap_or_else(|error| {
-            eprintln!("warning: the requests of a month are only estimated: {}", error.what());
+            eprintln!("warning: the monthly requests are only estimated: {}", error.what());
             MeasuredTraffic::default()
         });
         Self { catalog, buckets: monthly_costs(config, catalog, &measured), measured }
@@ -40,24 +40,28 @@ impl<'a> Cost<'a> {
         let mut page = format!("\nThe archive stores {} of data.\n", byte_size(self.catalog.stored_bytes()));
         page += &match self.catalog.monthly_traffic() {
             Some(traffic) => format!(
-                "At the rate of the last {}, a month has about {} of new data, before retention deletes any.\n",
+                "At the rate of the last {}, the archive grows by about {} per month, before retention deletes any \
+                 data.\n",
                 duration_at_least(traffic.measured_ms),
                 byte_size(traffic.added_bytes)
             ),
-            None => "It has too few records after its first backup for an estimate of a month.\n".to_owned(),
+            None => {
+                "The archive has too few records since its first backup to estimate the monthly growth.\n".to_owned()
+            }
         };
 
-        page += "Requests and traffic of a month:\n";
+        page += "Requests and traffic per month:\n";
         page.extend(self.buckets.iter().map(describe_bucket));
         if self.measured.measured_ms() > 0 {
             page += &format!(
-                "The backup has measured for {}, until {}. That includes its polling, jobs and replicas.\n",
+                "Measured for {}, until {}. The numbers include the backup's polling, jobs and replicas.\n",
                 duration_at_least(self.measured.measured_ms()),
                 UnixMillis(self.measured.until_ms).to_readable()
             );
         }
         if self.buckets.iter().any(|bucket| !bucket.is_measured) {
-            page += "Estimates omit most reads and the requests of jobs. The agent measures them within an hour of its \
+            page += "Estimates omit most reads and the requests of jobs. The agent measures the actual numbers within \
+                     an hour of its \
                      first backup.\n";
         }
         page
@@ -73,7 +77,7 @@ fn describe_bucket(bucket: &BucketCost) -> String {
     };
     if let Some(Traffic { reads, received_bytes, .. }) = bucket.verification {
         let downloaded = byte_size(received_bytes);
-        lines += &format!("    and to verify it (by the agent's schedule): {reads} GET; {downloaded} downloaded\n");
+        lines += &format!("    plus verification (on the agent's schedule): {reads} GET; {downloaded} downloaded\n");
     }
     lines
 }

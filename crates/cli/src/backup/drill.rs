@@ -20,9 +20,10 @@ use crate::progress::Progress;
 
 #[derive(clap::Args)]
 #[command(after_help = "\
-A drill of the newest point also compares some loaded collections with the running Milvus, which it only queries.
+A drill of the newest point in time also compares some loaded collections with the running Milvus.
+The drill only queries that Milvus.
 
-The command is run by `sh -c` with these variables:
+The command of --command is run by `sh -c` with these variables:
   EYRIE_ENDPOINT, ETCDCTL_ENDPOINTS   the restored store
   EYRIE_REVISION                      the revision that was restored
   EYRIE_BUCKET                        the bucket of --objects-to
@@ -48,7 +49,7 @@ pub(super) struct Drill {
     /// Start a Milvus on the point in time without copying its objects, then load, count and search every collection
     #[arg(long, value_name = "COMMAND", conflicts_with = "objects_to")]
     milvus: Option<String>,
-    /// User of that Milvus, if it requires one; the password is in the variable MILVUS_PASSWORD
+    /// User for the Milvus of --milvus, if authentication is enabled; the password is in the variable MILVUS_PASSWORD
     #[arg(long, value_name = "NAME", requires = "milvus")]
     milvus_user: Option<String>,
     /// Timeout of the custom check, of the start of Milvus and of each collection, in seconds
@@ -60,7 +61,7 @@ pub(super) struct Drill {
     /// Also restore the objects, into this empty bucket or folder, which is kept afterwards
     #[arg(long, value_name = "ADDRESS")]
     objects_to: Option<String>,
-    /// Storage settings of that bucket (YAML)
+    /// Storage settings of the bucket in --objects-to (YAML)
     #[arg(long, value_name = "FILE", requires = "objects_to")]
     objects_to_config: Option<PathBuf>,
     /// Folder for the temporary store; needs space for three times the metadata
@@ -81,7 +82,7 @@ impl Drill {
         // its child processes end when it is dropped
         let drilled = async {
             tokio::select! {
-                () = stop_signal()? => Err(invalid("the drill was interrupted").advise("run it again")),
+                () = stop_signal()? => Err(invalid("the drill was interrupted").advise("run the same command again")),
                 drilled = drill::drill(&archive, &request, &reporter) => drilled,
             }
         };

@@ -25,7 +25,7 @@ pub(super) struct Expire {
     /// Also show what is kept and why
     #[arg(long)]
     all: bool,
-    /// Stop a running backup and take over the archive, instead of asking that backup to do the work
+    /// Stop a running backup and take over the archive, instead of letting that backup delete the data
     #[arg(long)]
     take_over: bool,
     #[command(flatten)]
@@ -91,7 +91,7 @@ impl Expire {
             }
             Output::Text => {
                 let mut page = self.text(&outcome.prepared);
-                page += &format!("{} files deleted.\n", outcome.deleted);
+                page += &format!("{} deleted.\n", plural(outcome.deleted, "file"));
                 for left in &outcome.left {
                     page += &format!("  not deleted, will retry in the next run: {}: {}\n", left.stored.path, left.why);
                 }
@@ -111,23 +111,25 @@ impl Expire {
             page += &format!("To free space, {}.\n", expire::CHOOSE_POLICY);
         }
         if let Some(until) = plan.ages_until_ms {
-            page +=
-                &format!("Ages are counted up to {until}: after it, the backup paused for days or the clock jumped.\n");
+            page += &format!(
+                "Ages are counted up to {until}: after that time, the backup paused for days or the clock jumped.\n"
+            );
         }
         for item in plan.items.iter().filter(|item| self.all || item.decision.goes()) {
             page += &format!("  {}\n", line(item));
         }
         let goes = plan.items.iter().filter(|item| item.decision.goes()).count();
-        page += &format!("delete {goes} of {} items, {}", plan.items.len(), byte_size(plan.bytes()));
+        let items = plural(plan.items.len() as u64, "item");
+        page += &format!("Snapshots, logs and records: delete {goes} of {items} ({})\n", byte_size(plan.bytes()));
         let objects = &prepared.objects;
         page +=
-            &format!("; delete {} objects, {}: no kept revision needs them", objects.count, byte_size(objects.bytes));
+            &format!("Objects: delete {} ({}) that no kept revision needs", objects.count, byte_size(objects.bytes));
         page += &format!("; keep {}\n", prepared.objects_needed + prepared.objects_later);
         if let Some(why) = &prepared.objects_unknown {
             page += &format!("No objects are deleted: {why}\n");
         }
         if prepared.orphans > 0 {
-            page += &format!("{} orphaned files of interrupted runs\n", prepared.orphans);
+            page += &format!("{} from interrupted runs\n", plural(prepared.orphans, "orphaned file"));
             for name in prepared.list_orphans() {
                 page += &format!("  {}\n", eyrie_text::printable(name.as_str()));
             }
@@ -135,12 +137,12 @@ impl Expire {
         if prepared.repacked.packs > 0 {
             let packs = plural(prepared.repacked.packs, "mostly unused pack");
             page += &format!(
-                "move {} out of {packs}, which a later run deletes\n",
+                "Packs: move {} out of {packs}; a later run deletes these packs\n",
                 plural(prepared.repacked.objects, "object")
             );
         }
         for seq in &prepared.unswept {
-            page += &format!("delete the files that an earlier expiry has left (record {seq})\n");
+            page += &format!("Leftovers: delete the files that an earlier expiry did not delete (record {seq})\n");
         }
         page
     }

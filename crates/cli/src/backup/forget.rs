@@ -17,17 +17,17 @@ use super::{DONE, FAILED, Output, invalid};
 #[command(after_help = "\
 Common tasks:
   See what would be lost:   eyrie backup forget --config eyrie.yaml --at 4711 --dry-run
-  A timeline:               eyrie backup forget --config eyrie.yaml --timeline 1
+  Delete a timeline:        eyrie backup forget --config eyrie.yaml --timeline 1
 
 Exit code: 0 forgotten, 1 failed or files are left, 2 nothing was done.")]
 #[command(group = clap::ArgGroup::new("what").args(["at", "timeline"]).multiple(true).required(true))]
 pub(super) struct Forget {
     #[command(flatten)]
     settings: Settings,
-    /// Delete this revision, with all others between the same two full snapshots
+    /// Delete this revision, and all other revisions between the same two full snapshots
     #[arg(long, value_name = "REVISION")]
     at: Option<i64>,
-    /// The timeline of that revision; without --at, delete all of the timeline
+    /// The timeline of that revision; without --at, delete the entire timeline
     #[arg(long, value_name = "N")]
     timeline: Option<u32>,
     /// Show what would be lost, and change nothing
@@ -76,11 +76,11 @@ impl Forget {
         page += &match (deleted, unfinished) {
             (_, Some(why)) => format!("Not all files are deleted: {why}\n"),
             (Some(done), None) => format!("{} deleted.\n", plural(done.files, "file")),
-            (None, None) => "The running backup has recorded this; the files are not deleted yet.\n".into(),
+            (None, None) => "The running backup has recorded the deletion; the files are not deleted yet.\n".into(),
         };
         page + &format!(
-            "{expire} deletes what is left, and the objects that only these revisions need once they are older than \
-             `min-age`. Replicas keep their copies.\n"
+            "{expire} deletes the remaining files. It also deletes the objects that only these revisions need, once \
+             the objects are older than `min-age`. Replicas keep their copies.\n"
         )
     }
 }

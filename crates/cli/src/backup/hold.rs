@@ -15,15 +15,15 @@ use super::{DONE, FAILED, Output, invalid};
 #[derive(clap::Args)]
 #[command(after_help = "\
 Common tasks:
-  Keep the present:     eyrie backup hold before-upgrade --config eyrie.yaml
-  Go back to it:        eyrie backup restore --config eyrie.yaml --at before-upgrade --data-dir NEW
-  Let it expire:        eyrie backup release before-upgrade --config eyrie.yaml
+  Keep the current state:  eyrie backup hold before-upgrade --config eyrie.yaml
+  Restore that state:      eyrie backup restore --config eyrie.yaml --at before-upgrade --data-dir NEW
+  Let that state expire:   eyrie backup release before-upgrade --config eyrie.yaml
 
 Releases of eyrie without this command cannot use an archive that has had a hold.
 
-Exit code: 0 held, 1 failed, or the point is held but incomplete, 2 nothing was done.")]
+Exit code: 0 held, 1 failed, or the point in time is held but incomplete, 2 nothing was done.")]
 pub(super) struct Hold {
-    /// Name of the hold, which --at then accepts
+    /// Name of the hold; you can pass this name to --at later
     #[arg(value_name = "LABEL")]
     label: Label,
     #[command(flatten)]
@@ -64,8 +64,9 @@ impl Hold {
         }
 
         let Verdict { timeline, revision, .. } = verdict;
-        let mut text = format!("Revision {revision} of timeline {timeline} is held as {}. It {verdict}.\n", self.label);
-        text.extend(until.map(|until| format!("It has the source's metadata as of {until}.\n")));
+        let mut text =
+            format!("Revision {revision} of timeline {timeline} is held as {}. The revision {verdict}.\n", self.label);
+        text.extend(until.map(|until| format!("The hold contains the source's metadata as of {until}.\n")));
         output.print(&json!({"event": "held", "label": self.label, "verdict": verdict}), &text);
         let is_complete = verdict.is_restorable() && !matches!(verdict.rows, Some(RowVerdict::Gap { .. }));
         Ok(if is_complete { DONE } else { FAILED })
@@ -86,7 +87,7 @@ impl Release {
         };
         if hold.is_copied && catalog.replica().is_some() {
             let cause = format!("the hold {label} was copied from the origin of this replica");
-            return Err(invalid(cause).advise("release it there"));
+            return Err(invalid(cause).advise("release the hold in the origin archive"));
         }
         requests::record(&archive, vec![RecordBody::Released(Released { label })]).await?;
 

@@ -19,10 +19,10 @@ use super::{DONE, Exit, FAILED, Output, conclude, invalid};
 Common tasks:
   See who can read what:  eyrie backup keys list --config eyrie.yaml
   Replace a key:          eyrie backup keys rotate --config eyrie.yaml --from age1old... --to age1new... --identity old.key
-  Add a key:              eyrie backup keys add age1new... --config eyrie.yaml --identity present.key
+  Add a key:              eyrie backup keys add age1new... --config eyrie.yaml --identity current.key
   Remove a key:           eyrie backup keys remove age1old... --config eyrie.yaml
 
-No file is encrypted again. A new key gets the earlier private keys, and a removed key still reads the earlier files.
+No file is re-encrypted. A new key gets access to the earlier private keys. A removed key still reads the earlier files.
 
 Exit code: 0 done, 1 failed or not complete (the output says what to do), 2 nothing was done.")]
 pub(super) struct Keys {
@@ -34,18 +34,18 @@ pub(super) struct Keys {
 enum Command {
     /// Show every key of the archive and what it can read
     List(Common),
-    /// Let further keys read the archive, also its earlier files
+    /// Let more keys read the archive, including its earlier files
     Add {
         /// Public keys to add
         #[arg(value_name = "age1...", required = true)]
         keys: Vec<String>,
-        /// File with a private key that reads the archive; the added keys get it. May be repeated
+        /// File with a private key that reads the archive. The added keys get access to this key. May be repeated
         #[arg(long, value_name = "FILE")]
         identity: Vec<PathBuf>,
         #[command(flatten)]
         common: Common,
     },
-    /// Keep keys from reading what is written from now on
+    /// Stop keys from reading new files
     Remove {
         /// Public keys to remove
         #[arg(value_name = "age1...", required = true)]
@@ -53,7 +53,7 @@ enum Command {
         #[command(flatten)]
         common: Common,
     },
-    /// Replace keys by others, which then read all files
+    /// Replace keys with new keys, which can then read all files
     Rotate {
         /// Public key to remove; may be repeated
         #[arg(long, value_name = "age1...", required = true)]
@@ -61,7 +61,7 @@ enum Command {
         /// Public key to add; may be repeated
         #[arg(long, value_name = "age1...", required = true)]
         to: Vec<String>,
-        /// File with a private key that reads the archive; the added keys get it. May be repeated
+        /// File with a private key that reads the archive. The added keys get access to this key. May be repeated
         #[arg(long, value_name = "FILE")]
         identity: Vec<PathBuf>,
         #[command(flatten)]
@@ -131,18 +131,24 @@ impl Common {
     fn next_steps(&self, change: &KeyChange, plan: &KeyPlan) -> String {
         let recipients = format!("`recipients: [{}]`", plan.recipients.join(", "));
         if plan.in_use.is_some() {
-            return format!("Next: set {recipients} for that backup, restart it, and run this command again.\n");
+            return format!(
+                "Next: set {recipients} for the running backup, restart that backup, and run this command again.\n"
+            );
         }
 
         let mut text = String::new();
         if plan.recipients != change.configured.texts() {
-            let refusal = if change.remove.is_empty() { "" } else { " A backup that names a removed key is refused." };
+            let refusal = if change.remove.is_empty() {
+                ""
+            } else {
+                " A backup whose configuration lists a removed key is refused."
+            };
             text += &format!("Next: set {recipients} in the configuration, and restart the agent.{refusal}\n");
         }
         if !change.add.is_empty() {
             text += &format!(
-                "Keep the earlier private keys until {} has passed with the new one, also on each replica after its next \
-                 copy.\n",
+                "Keep the earlier private keys until {} succeeds with the new key: on the archive, and on each replica \
+                 after its next copy.\n",
                 quote(command!("drill --identity FILE"))
             );
         }
@@ -196,15 +202,19 @@ fn describe(access: &KeyAccess) -> String {
     let mut text = format!("{}\n  {role}\n", access.key);
 
     if !access.reads_new_files {
-        text += "  still reads the files that were written for it or a key that it has, also objects that Milvus still uses\n";
+        text += "  still reads the files encrypted for this key or for a key that it has access to, including objects \
+                 that Milvus still uses\n";
     } else if access.cannot_read.is_empty() {
         text += "  reads all earlier files\n";
     } else {
         text.extend(
-            access.cannot_read.iter().map(|list| format!("  cannot read the files for {}\n", list.join(" or "))),
+            access
+                .cannot_read
+                .iter()
+                .map(|list| format!("  cannot read the files encrypted for {}\n", list.join(" or "))),
         );
     }
-    text.extend(access.knows.iter().map(|key| format!("  has the private key of {key}\n")));
+    text.extend(access.knows.iter().map(|key| format!("  has access to the private key of {key}\n")));
     text
 }
 
@@ -217,7 +227,8 @@ fn warnings(plan: &KeyPlan) -> String {
             ""
         };
         format!(
-            "Warning: whoever has the added key can now extract the private key of {key}, and use it elsewhere.{stays}\n"
+            "Warning: anyone with the added key can now extract the private key of {key}, and use it \
+             elsewhere.{stays}\n"
         )
     };
     plan.holds.iter().map(describe).collect()
@@ -246,7 +257,7 @@ fn find_problems(change: &KeyChange, plan: &KeyPlan, overview: &Overview) -> Vec
         let lacking: Vec<&str> = wanted.iter().filter(|key| lacks(key, list)).map(String::as_str).collect();
         if lacking.len() == wanted.len() || !lacking.is_empty() && !added.is_empty() {
             problems.push(format!(
-                "{} cannot read the files for {}; keep that private key, or pass it on with `{keys}`",
+                "{} cannot read the files encrypted for {}. Keep that private key, or share it with `{keys}`",
                 lacking.join(" and "),
                 list.join(" or "),
                 keys = command!("keys add").and(lacking.iter().copied()).and(["--identity", "FILE"])

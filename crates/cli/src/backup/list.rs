@@ -12,7 +12,7 @@ use eyrie_milvus::RootFinder;
 use eyrie_milvus_backup::scheduled::LogicalSection;
 use eyrie_milvus_backup::store::{Listed, Store};
 use eyrie_repository::{Archive, ChosenPoint};
-use eyrie_text::{byte_size, command};
+use eyrie_text::{byte_size, command, plural};
 use serde_json::json;
 
 use super::settings::Settings;
@@ -178,7 +178,7 @@ fn text(archive: &Archive, reading: &Reading, installed: &BTreeMap<TimelineId, I
         );
     }
     let totals = catalog.totals();
-    page += &format!("  {} objects, {} stored\n", totals.objects, byte_size(totals.stored_bytes));
+    page += &format!("  {}, {} stored\n", plural(totals.objects, "object"), byte_size(totals.stored_bytes));
     for damage in &reading.damage {
         page += &format!("  DAMAGE: {damage}\n");
     }
@@ -197,7 +197,11 @@ fn text(archive: &Archive, reading: &Reading, installed: &BTreeMap<TimelineId, I
         }
         if spans.stretches.is_empty() {
             let is_current = spans.timeline == catalog.current().id;
-            page += if is_current { "  nothing is recoverable yet\n" } else { "  nothing of it is kept any more\n" };
+            page += if is_current {
+                "  nothing is recoverable yet\n"
+            } else {
+                "  nothing of this timeline is kept any more\n"
+            };
         }
         for stretch in &spans.stretches {
             page += &match stretch {
@@ -224,7 +228,7 @@ fn text(archive: &Archive, reading: &Reading, installed: &BTreeMap<TimelineId, I
             RevisionRange::Break(_) => None,
         });
         if let Some(known) = spans.known_until_ms.filter(|known| Some(*known) > newest) {
-            page += &format!("  the source had nothing newer until {}\n", moment(known.0));
+            page += &format!("  the source had no further changes until {}\n", moment(known.0));
         }
     }
     page
@@ -245,7 +249,7 @@ fn describe_encryption(catalog: &Catalog) -> String {
     match (earlier.is_empty(), catalog.sealed_to().is_empty()) {
         (true, true) => format!("{current}: anyone who can read the bucket can read all data"),
         (true, false) => current,
-        (false, _) => format!("new files are {current}; earlier ones were {}", earlier.join(", or ")),
+        (false, _) => format!("new files are {current}; earlier files were {}", earlier.join(", or ")),
     }
 }
 
@@ -266,7 +270,7 @@ fn describe_outages(line: &Timeline) -> String {
     let older = line.outages.len().saturating_sub(OUTAGES_SHOWN);
     let mut text = match older {
         0 => String::new(),
-        _ => format!("  {older} earlier outages of the backup are listed with -w json\n"),
+        _ => format!("  the backup had {}; to see all outages, add -w json\n", plural(older as u64, "earlier outage")),
     };
     for outage in &line.outages[older..] {
         text += &format!(

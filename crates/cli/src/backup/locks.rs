@@ -30,7 +30,7 @@ impl LockState {
         let state = match self.locked_until_ms {
             Some(until) if until > UnixMillis::now() => format!("No lock ends before {until}"),
             Some(until) => {
-                format!("Warning: locks were not extended in time, and may have ended since {until}. {next}")
+                format!("Warning: locks were not extended in time, and may have expired since {until}. {next}")
             }
             None => format!("No lock was extended with this setting yet, so older files may be unprotected. {next}"),
         };

@@ -13,9 +13,10 @@ use super::{DONE, Output};
 #[derive(clap::Args)]
 #[command(after_help = "\
 Common tasks:
-  See what it means:   eyrie backup migrate --config eyrie.yaml --dry-run
+  Preview the migration:   eyrie backup migrate --config eyrie.yaml --dry-run
 
-It writes one record, copies nothing, needs no private key, and works beside a running backup. It cannot be undone.
+The migration writes one record, copies nothing, needs no private key, and works while a backup is running.
+The migration cannot be undone.
 
 Exit code: 0 the archive has the newest format, 1 failed (run the command again), 2 nothing was done.")]
 pub(super) struct Migrate {
@@ -47,7 +48,7 @@ impl Migrate {
 
     fn describe(&self, archive: &str, from: u32, replicas: &[&str]) -> String {
         if from >= FORMAT {
-            return format!("The archive in {archive} has format {from} already. Nothing was changed.\n");
+            return format!("The archive in {archive} already has format {from}. Nothing was changed.\n");
         }
         let replicas = match replicas {
             [] => String::new(),
@@ -56,16 +57,18 @@ impl Migrate {
         if !self.dry_run {
             return format!(
                 "The archive in {archive} has format {FORMAT} now. No file was copied or changed.\n\
-                 Releases that do not know that format refuse it: keep this release for restores.\n{replicas}"
+                 Releases that do not support this format cannot use the archive. Keep this release for \
+                 restores.\n{replicas}"
             );
         }
 
         format!(
             "The archive in {archive} has format {from}. One record moves it to format {FORMAT}; no file is copied or \
              changed.\n\
-             This cannot be undone. Releases that do not know format {FORMAT} then refuse the archive, also to restore \
-             its older points in time. After going back to such a release, you would have to start a new archive.\n\
-             Upgrade every host that backs up or restores first.\n{replicas}\
+             This cannot be undone. Releases that do not support format {FORMAT} then cannot use the archive, not even \
+             to restore older points in time. After a downgrade to such a release, you would have to start a new \
+             archive.\n\
+             First upgrade Eyrie on every host that backs up or restores.\n{replicas}\
              Nothing was changed. To migrate, run {}\n",
             quote(command!("migrate"))
         )

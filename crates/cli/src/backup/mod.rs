@@ -77,7 +77,7 @@ impl<T, E: std::fmt::Display> OrExit<T> for Result<T, E> {
 
 /// Back up Milvus, metadata and objects, to a bucket, and restore it
 ///
-/// The source can be Eyrie or etcd; only `heal` can modify it, if it is asked to.
+/// The source can be Eyrie or etcd; only `heal` can modify the source, and only on request.
 #[derive(Parser)]
 #[command(
     name = "eyrie backup",
@@ -94,17 +94,17 @@ Common tasks:
   List what can be restored:     eyrie backup list --config eyrie.yaml
   Show the contents:             eyrie backup show --config eyrie.yaml
   Find out what happened:        eyrie backup history --config eyrie.yaml
-  Take back a collection:        eyrie backup restore --config eyrie.yaml --collection birds --at before-drop
+  Restore a collection:          eyrie backup restore --config eyrie.yaml --collection birds --at before-drop
   Undo deletes and overwrites:   eyrie backup undo --config eyrie.yaml --collection birds --from 10:42:07 --to 10:42:09
-  Run a Milvus on the past:      eyrie backup open --config eyrie.yaml --at 10:42:06
+  Run Milvus on an old state:    eyrie backup open --config eyrie.yaml --at 10:42:06
   Back up now:                   eyrie backup take --config eyrie.yaml
   Monitor the backup:            eyrie backup check --config eyrie.yaml
   Verify the archive:            eyrie backup verify --config eyrie.yaml --read-data
   Repair a damaged archive:      eyrie backup verify --config eyrie.yaml --repair
-  Keep the present for later:    eyrie backup hold before-upgrade --config eyrie.yaml
+  Keep the current state:        eyrie backup hold before-upgrade --config eyrie.yaml
   Keep a second copy:            eyrie backup copy --config eyrie.yaml --to s3://other-region/milvus
   Repair Milvus's bucket:        eyrie backup heal --config eyrie.yaml --dry-run
-  See what fills that bucket:    eyrie backup usage --config eyrie.yaml
+  Show Milvus's bucket usage:    eyrie backup usage --config eyrie.yaml
   Preview retention:             eyrie backup expire --config eyrie.yaml --dry-run
   Preview a restore:             eyrie backup restore --config eyrie.yaml --at latest --data-dir NEW --dry-run
   Without a configuration:       eyrie backup take --etcd http://127.0.0.1:2379 --archive s3://backups/milvus \\
@@ -112,7 +112,7 @@ Common tasks:
 
 Exit code: 0 success, 1 failed (recorded data is safe; run the command again), 2 nothing was done.
 For verify: 0 no damage, 1 damage found or the newest point in time is incomplete, 2 some or all files could not be checked.
-For heal: 0 no damage is left (with --dry-run: would be left), 1 some is, or the check is incomplete.
+For heal: 0 no damage is left (with --dry-run: would be left), 1 damage is left, or the check is incomplete.
 For check: 0 the newest point in time is restorable and recent, 1 it is not, 2 the archive cannot be read."
 )]
 pub(super) struct Arguments {
@@ -135,13 +135,13 @@ enum Command {
     List(list::List),
     /// Check that the newest point in time can be restored and is recent; for monitoring
     Check(check::Check),
-    /// Confirm that dropped or lost collections are meant to be gone, which ends their alarm
+    /// Confirm that you do not need dropped or lost collections any more, and clear their alarm
     Acknowledge(acknowledge::Acknowledge),
     /// Show a summary of the archive's contents
     Show(show::Show),
     /// Show what happened and when: to collections, rows and users, or to keys
     History(Box<history::History>),
-    /// Show what differs between two points in time, or between one and the source
+    /// Show what differs between two points in time, or between a point in time and the source
     Diff(Box<diff::Diff>),
     /// List the objects of a point in time
     Ls(objects::Ls),
@@ -151,7 +151,7 @@ enum Command {
     Open(Box<open::Open>),
     /// Verify the archive and report damaged files and affected revisions
     Verify(verify::Verify),
-    /// Copy files that Milvus's bucket has lost back from the archive, or accept the smallest loss
+    /// Restore files that are missing from Milvus's bucket, or accept the smallest possible loss
     Heal(Box<heal::Heal>),
     /// Show what fills Milvus's bucket: collections, dropped data, unreferenced objects, unfinished uploads
     Usage(usage::Usage),
@@ -159,18 +159,18 @@ enum Command {
     Copy(copy::CopyArchive),
     /// Delete data according to the retention policy
     Expire(expire::Expire),
-    /// Keep a point in time under a label, whatever the retention policy says
+    /// Keep a point in time under a label, regardless of the retention policy
     Hold(hold::Hold),
-    /// End a hold
+    /// Release a hold, so that its point in time can expire
     Release(hold::Release),
-    /// Delete a point in time or a timeline now, whatever the retention policy says
+    /// Delete a point in time or a timeline now, regardless of the retention policy
     Forget(forget::Forget),
     /// Restore to a point in time: metadata to data directories or a snapshot file, objects to a bucket; or one
     /// collection into a running Milvus
     Restore(Box<restore::Restore>),
-    /// Take back the deletes and overwrites of a period in the running Milvus, and keep all later writes
+    /// Undo the deletes and overwrites of a period in the running Milvus, and keep all later writes
     Undo(Box<undo::Undo>),
-    /// Find out what Milvus has lost, and restore it; start here after a loss
+    /// Find out what Milvus has lost, and restore the lost data; start here after a loss
     Recover(Box<recover::Recover>),
     #[command(hide = true)]
     RecoverWorker(Box<recover::worker::RecoverWorker>),
@@ -178,9 +178,9 @@ enum Command {
     Export(Box<export::Export>),
     /// Test a restore in a temporary directory and report RPO and RTO
     Drill(Box<drill::Drill>),
-    /// Move the archive to the newest format, which is cheaper and faster; earlier releases then refuse it
+    /// Move the archive to the newest format, which is cheaper and faster; earlier releases then cannot use the archive
     Migrate(migrate::Migrate),
-    /// Build a lost catalog from the archive's other files
+    /// Rebuild a lost catalog from the archive's other files
     Rebuild(rebuild::Rebuild),
     /// List, add, remove or rotate the keys that can read the archive
     Keys(Box<keys::Keys>),
@@ -337,9 +337,10 @@ impl Keygen {
         let created = eyrie_basics::UnixMillis::now().to_readable();
         let recipient = eyrie_object_storage::crypto::keygen(&self.file, &created).or_refuse(Output::Text)?;
         crate::output::out(&format!(
-            "{recipient}\n\nThe private key is in {}. It decrypts every backup; without it no backup can be read.\n\
-             Keep copies of it, away from the machine that takes the backups. Add the public key above to the configuration:\n  \
-             recipients: [{recipient}]      in eyrie.yaml, or --recipient {recipient}\n",
+            "{recipient}\n\nThe private key is in {}. Without the private key, no backup can be read.\n\
+             The private key decrypts every backup. Keep copies away from the machine that takes the backups.\n\n\
+             The first line above is the public key. Pass it with --recipient, or add it to eyrie.yaml:\n  \
+             recipients: [{recipient}]\n",
             self.file.display()
         ));
         Ok(DONE)

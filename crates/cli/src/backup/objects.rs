@@ -16,9 +16,9 @@ use crate::output::out;
 use crate::progress;
 
 #[derive(clap::Args)]
-#[command(after_help = "Exit code: 0 listed, 1 the point in time may have further objects, 2 nothing was listed.")]
+#[command(after_help = "Exit code: 0 listed, 1 the list may be incomplete, 2 nothing was listed.")]
 pub(super) struct Ls {
-    /// Only objects whose names begin with this
+    /// List only objects whose names begin with this prefix
     #[arg(value_name = "PREFIX", default_value = "", hide_default_value = true)]
     prefix: String,
     #[command(flatten)]
@@ -30,7 +30,7 @@ pub(super) struct Get {
     /// Name of the object, as ls prints it
     #[arg(value_name = "OBJECT")]
     object: String,
-    /// New file for its content
+    /// New file for the object's content
     #[arg(long, value_name = "FILE")]
     to: PathBuf,
     #[command(flatten)]
@@ -77,9 +77,8 @@ impl Get {
             let cause =
                 format!("the archive has no object {} at revision {revision} of timeline {timeline}", self.object);
             let ls = quote(command!("ls --timeline {} --at {}", timeline, revision));
-            return Err(
-                invalid(cause).advise(format!("run {ls} to see its objects, or choose another point with --at"))
-            );
+            return Err(invalid(cause)
+                .advise(format!("run {ls} to list the objects, or choose another point in time with --at")));
         };
         let sha256 = objects.save(&entry, &self.to).await?;
 
@@ -89,7 +88,8 @@ impl Get {
             "timeline": timeline, "revision": revision,
         });
         let (name, file, size) = (&entry.source, self.to.display(), byte_size(entry.len));
-        let text = format!("Saved {name} of revision {revision} to {file} ({size}); its hash is the recorded one.\n");
+        let text =
+            format!("Saved {name} of revision {revision} to {file} ({size}). The hash matches the archive's record.\n");
         self.point.output.print(&event, &text);
         Ok(DONE)
     }

@@ -10,7 +10,13 @@ use eyrie_text::{ProposedCommand, command, command_name};
 use serde_json::{Value, json};
 
 /// Follows a list that has IDs in the place of names.
-pub(super) const ENCRYPTED_NAMES: &str = "; the names of these collections are encrypted, but `restore --dry-run --identity KEY --data-dir UNUSED` prints them";
+pub(super) const ENCRYPTED_NAMES: &str = concat!(
+    "\n             the collection names are encrypted; to see them, run `",
+    command_name!("restore --dry-run --identity KEY --data-dir UNUSED"),
+    "`"
+);
+/// Begins a further line below `rows:`.
+const ROWS_LINE: &str = "\n             ";
 
 /// What the advice on a new backup depends on.
 pub(super) struct Advisor {
@@ -26,11 +32,18 @@ impl Advisor {
     /// How the current state gets into the archive.
     pub(super) fn archive_again(&self) -> String {
         if self.is_replica {
-            return concat!("back up to the origin of this replica, then run `", command_name!("copy"), "` there")
-                .into();
+            return concat!(
+                "back up to this replica's origin archive, then run `",
+                command_name!("copy"),
+                "` on the origin"
+            )
+            .into();
         }
         if self.is_backup_running {
-            return format!("the running backup does that by itself; see the result with {}", quote(command!("check")));
+            return format!(
+                "the running backup does this automatically. To see the result, run {}",
+                quote(command!("check"))
+            );
         }
         let source = if self.has_source { "" } else { ", with the --etcd and --bucket of your backup" };
         format!("run {}{source}", quote(command!("take").on_named_archive()))
@@ -96,10 +109,10 @@ pub(super) fn details(protection: &Protection, now: UnixMillis) -> String {
         let rows = match protection.rows_rpo_ms(now) {
             _ if restorable.state == Completeness::MetadataOnly => "all (objects are not archived)".to_owned(),
             None => "not known".to_owned(),
-            Some(rows_ms) => format!("at most {}{}", duration(rows_ms), unflushed(protection)),
+            Some(rows_ms) => format!("at most {} of inserts and deletes{}", duration(rows_ms), unflushed(protection)),
         };
         page += &format!(
-            "A restore now would lose\n  rows:      {rows}\n  metadata:  the last {}\n",
+            "A restore now would lose\n  rows:      {rows}\n  metadata:  at most {} of changes\n",
             duration(metadata_ms)
         );
     }
@@ -113,8 +126,8 @@ pub(super) fn details(protection: &Protection, now: UnixMillis) -> String {
     }
     if let Some(loss) = &protection.loss {
         page += &format!(
-            "Warning: {loss}.\n  Next: to get that back, restore with --timeline {} --at {}; if it was \
-                 intended, run `{acknowledge}`. In Kubernetes or Compose, `{recover}` restores Milvus.\n",
+            "Warning: {loss}.\n  Next: to get the lost data back, restore with --timeline {} --at {}\n  In Kubernetes \
+             or Compose, `{recover}` restores Milvus.\n  If the loss was intended, run `{acknowledge}`.\n",
             loss.timeline,
             format_at(loss.at()),
             acknowledge = command!("acknowledge"),
@@ -130,24 +143,26 @@ pub(super) fn advice(verdict: &Verdict, advisor: &Advisor) -> Option<String> {
     Some(match (&verdict.lost, &verdict.lacks) {
         (Some(_), _) => format!("take a new full snapshot: {again}"),
         (None, None | Some(MissingData::NotKept)) => return None,
-        (None, Some(MissingData::NotMirroredYet)) => format!("copy them: {again}"),
+        (None, Some(MissingData::NotMirroredYet)) => format!("copy the pending objects: {again}"),
         (None, Some(MissingData::Hole { objects, .. })) if objects.is_empty() => {
             format!(
-                "resolve that cause, then back up again: {again}. A restore with --partial gives all that is archived"
+                "fix the cause, then back up again: {again}. With --partial, you can restore everything that is \
+                 archived"
             )
         }
         (None, Some(MissingData::Hole { objects, .. })) if objects.iter().all(|path| is_of_snapshot(path.as_str())) => {
             format!(
-                "put the objects back into Milvus's bucket, and the backup copies them; until then, a restore with \
-                 --partial gives all the others. If they are lost, drop the snapshot of Milvus that they belong to \
-                 (drop_snapshot): `{heal}` names it and its collection",
+                "put the objects back into Milvus's bucket, and the backup copies them. Until then, you can restore \
+                 all other objects with --partial. If the objects are lost, drop the Milvus snapshot that they belong \
+                 to (drop_snapshot). `{heal}` shows that snapshot and its collection",
                 heal = command!("heal --dry-run")
             )
         }
         (None, Some(MissingData::Hole { .. })) => {
             format!(
-                "put the objects back into Milvus's bucket, and the backup copies them; until then, a restore with \
-                 --partial gives all the others. If they are lost, `{heal}` shows the smallest loss",
+                "put the objects back into Milvus's bucket, and the backup copies them. Until then, you can restore \
+                 all other objects with --partial. If the objects are lost, `{heal}` shows the repair that loses the \
+                 least data",
                 heal = command!("heal --dry-run")
             )
         }
@@ -158,14 +173,15 @@ pub(super) fn advice(verdict: &Verdict, advisor: &Advisor) -> Option<String> {
 }
 
 fn unflushed(protection: &Protection) -> String {
-    let each = protection.unflushed.iter().map(|one| format!("{} for {}", one.collection, duration(one.behind_ms)));
+    let each = protection.unflushed.iter().map(|one| format!("{} ({})", one.collection, duration(one.behind_ms)));
     let mut text = match each.collect::<Vec<_>>().join(", ") {
         all if all.is_empty() => all,
-        all => format!("; not flushed, and only in Milvus's message queue: {all}"),
+        all => format!("{ROWS_LINE}not flushed, and only in Milvus's message queue: {all}"),
     };
-    text.extend(protection.describe_queue().map(|queue| format!("; {queue}")));
+    text.extend(protection.describe_queue().map(|queue| format!("{ROWS_LINE}{queue}")));
     if protection.is_unflushed_uncertain {
-        text += "; `restore --dry-run` of this revision names the unflushed collections";
+        let restore = command_name!("restore --dry-run");
+        text += &format!("{ROWS_LINE}to list the unflushed collections, run `{restore}` for this revision");
     } else if protection.unflushed.iter().any(|one| one.collection.name.is_none()) {
         text += ENCRYPTED_NAMES;
     }

@@ -17,10 +17,10 @@ use super::{DONE, FAILED, Output};
 #[derive(clap::Args)]
 #[command(after_help = "\
 Common tasks:
-  See what the files have:   eyrie backup rebuild --config eyrie.yaml --identity backup.key --dry-run
+  Preview the catalog:   eyrie backup rebuild --config eyrie.yaml --identity backup.key --dry-run
 
-It reads every snapshot and the whole change log, and neither replaces nor deletes a file. If a copy of the folders
-catalog/ and checkpoint/ exists, or a replica, prefer that: it knows more.
+The command reads every snapshot and the entire change log. No file is replaced or deleted.
+If you have a replica, or a copy of catalog/ and checkpoint/, use that instead: it contains more than can be rebuilt.
 
 Exit code: 0 rebuilt, 1 failed (run the command again) or damaged files were left out, 2 nothing was done.")]
 pub(super) struct Rebuild {
@@ -29,7 +29,7 @@ pub(super) struct Rebuild {
     /// File with a private key, if the archive is encrypted; may be repeated
     #[arg(long, value_name = "FILE")]
     identity: Vec<PathBuf>,
-    /// Show what the files have, and change nothing
+    /// Show what the archive's files contain, and change nothing
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -55,7 +55,9 @@ impl Rebuild {
     }
 
     fn describe_contents(&self, plan: &CatalogPlan) -> String {
-        let mut page = if self.dry_run { "The files have:\n" } else { "The catalog is rebuilt. It has:\n" }.to_owned();
+        let mut page =
+            if self.dry_run { "The archive's files contain:\n" } else { "The catalog is rebuilt. It lists:\n" }
+                .to_owned();
         page.extend(plan.catalog.timelines().map(|line| describe_timeline(&plan.catalog, line)));
         if !self.dry_run {
             page += &format!("  {}\n", plural(plan.catalog.totals().objects, "object"));
@@ -65,12 +67,12 @@ impl Rebuild {
     }
 
     fn describe_limits(&self, plan: &CatalogPlan) -> String {
-        let mut page = "The files do not tell:\n  the changes of up to ten minutes before the backup last ran, which \
-                        may have been only in records\n"
+        let mut page = "This information cannot be rebuilt from the files:\n  the changes of up to ten minutes before \
+                        the backup last ran, which may have been only in the catalog\n"
             .to_owned();
         if plan.catalog.timelines().any(|line| line.source.objects) {
-            page += "  whether all objects of a revision were copied: restore with --partial, which names each missing \
-                     one\n";
+            page += "  whether all objects of a revision were copied: restore with --partial, which lists each missing \
+                     object\n";
         }
         page += if plan.has_checkpoint { "  holds after the last checkpoint\n" } else { "  holds\n" };
         if plan.catalog.has_earlier_keys() {
@@ -78,15 +80,15 @@ impl Rebuild {
         }
         if plan.unused_row_files > 0 {
             let files = plural(plan.unused_row_files, "file");
-            page += &format!("  how far {files} of the row log are complete: no restore uses them\n");
+            page += &format!("  how complete the row log is in {files}: no restore uses these files\n");
         }
 
         if self.dry_run {
             return page + "Nothing was changed. To write the catalog, run the same command without --dry-run.\n";
         }
         page + &format!(
-            "Retention deletes the files that the catalog does not name. Next: run {}, set the holds again, and start the \
-             backup; it begins a new timeline.\n",
+            "Retention deletes the files that the catalog does not list.\nNext: run {}, create the holds again, and \
+             start the backup. The backup begins a new timeline.\n",
             quote(command!("verify --read-data"))
         )
     }

@@ -37,10 +37,10 @@ pub(super) struct Settings {
     /// Milvus's bucket; without it only metadata is backed up
     #[arg(long, help_heading = "Archive and source", value_name = "ADDRESS", hide_short_help = true)]
     bucket: Option<String>,
-    /// Milvus's minio.rootPath in that bucket (default: files)
+    /// Milvus's minio.rootPath in Milvus's bucket (default: files)
     #[arg(long, help_heading = "Archive and source", value_name = "PATH", hide_short_help = true)]
     bucket_root: Option<String>,
-    /// Milvus's etcd.rootPath, to select one of several Milvus
+    /// Milvus's etcd.rootPath, to select one of several Milvus instances
     #[arg(long, help_heading = "Archive and source", value_name = "PATH", hide_short_help = true)]
     milvus_root: Option<String>,
     /// The archive's bucket
@@ -55,7 +55,7 @@ pub(super) struct Settings {
         hide_short_help = true
     )]
     replica: Option<String>,
-    /// Read the archive as it was at this time, before its files were deleted or overwritten (S3 with versions)
+    /// Read the archive as it was at this time, before its files were deleted or overwritten (S3 with versioning)
     #[arg(long, help_heading = "Archive and source", value_name = "TIME", value_parser = parse_start, hide_short_help = true)]
     as_of: Option<UnixMillis>,
     /// Public key to encrypt the archive for; may be repeated
@@ -335,9 +335,9 @@ impl Settings {
     /// The configuration, for commands that back up the source.
     pub(super) fn for_backup(&self) -> Result<Config> {
         if self.replica.is_some() {
-            return Err(invalid("a backup would turn this replica into an archive of its own, for good").advise(
-                "leave out --replica. If the archive is lost, make the replica the `archive` in the configuration, and \
-                 remove it from `replicas`",
+            return Err(invalid("a backup would permanently turn this replica into an independent archive").advise(
+                "remove --replica. If the archive is lost, set `archive` in the configuration to the replica, and \
+                 remove the replica from `replicas`",
             ));
         }
         self.with_source()
@@ -366,7 +366,7 @@ fn bucket(address: &str) -> Result<BucketConfig> {
 
 fn missing(flag: &str) -> Error {
     invalid(format!("neither --config FILE nor {flag} was given")).advise(concat!(
-        "add one of them, or set EYRIE_CONFIG; `",
+        "pass one of these flags, or set EYRIE_CONFIG; `",
         command_name!("--help"),
         "` has examples"
     ))

@@ -32,7 +32,7 @@ struct Writing {
     /// Continue even if the catalog is damaged
     #[arg(long)]
     accept_damage: bool,
-    /// Continue an encrypted archive without recipients, and so write new data in clear
+    /// Continue an encrypted archive without recipients, and write new data unencrypted
     #[arg(long)]
     allow_unencrypted: bool,
     #[command(flatten)]
@@ -50,7 +50,7 @@ pub(super) struct Take {
     /// Milvus's address for --flush, instead of `milvus.address`
     #[arg(long, value_name = "HOST:PORT", requires = "flush")]
     milvus_address: Option<String>,
-    /// For a first backup on several machines: copy only share I of N of the objects. Afterwards, run `take` once
+    /// For a first backup on several machines: copy only shard I of N of the objects. Afterwards, run `take` once
     /// without this flag
     #[arg(long, value_name = "I/N", conflicts_with_all = ["flush", "take_over", "accept_damage"])]
     shard: Option<Shard>,
@@ -201,10 +201,11 @@ fn describe_shard(shard: Shard, done: &ShardSummary) -> String {
         work += &format!(", {} not found in Milvus's bucket and left to the final step", done.not_found);
     }
     if !done.complete {
-        return format!("Shard {shard} was stopped: {work}.\n  Next: run this command again; it continues there.");
+        return format!("Shard {shard} was stopped: {work}.\n  Next: run this command again to continue.");
     }
     format!(
-        "Shard {shard} is complete: {work}. Nothing can be restored yet.\n  Next: when all shards have ended, run {}.",
+        "Shard {shard} is complete: {work}. Nothing can be restored yet.\n  Next: when all shards are complete, run \
+         {}.",
         quote(command!("take"))
     )
 }
@@ -212,12 +213,15 @@ fn describe_shard(shard: Shard, done: &ShardSummary) -> String {
 fn describe_flush(flush: &FlushReport) -> String {
     match &flush.problem {
         None => format!(
-            "It has all inserts and deletes from before this command: {} of {} needed a flush.",
+            "The archive has all inserts and deletes from before this command: {} of {} needed a flush.",
             flush.flushed,
             plural(flush.collections, "collection")
         ),
         Some(problem) => {
-            format!("Error: the archive may lack inserts and deletes: {}.\n  Next: {}.", problem.what, problem.next)
+            format!(
+                "Error: inserts and deletes may be missing from the archive: {}.\n  Next: {}.",
+                problem.what, problem.next
+            )
         }
     }
 }
@@ -225,13 +229,13 @@ fn describe_flush(flush: &FlushReport) -> String {
 /// What a run has archived, and the verdict on it.
 fn describe(done: &RunSummary, kept: bool, advisor: &protection::Advisor) -> String {
     let objects = if kept {
-        let adopted = done.shards.as_ref().map(|shards| format!(" and {} adopted from shards", shards.objects));
-        format!("{} objects copied ({}){}", done.objects, byte_size(done.bytes), adopted.unwrap_or_default())
+        let adopted = done.shards.as_ref().map(|shards| format!(" and {} added from shards", shards.objects));
+        format!("{} copied ({}){}", plural(done.objects, "object"), byte_size(done.bytes), adopted.unwrap_or_default())
     } else {
         "no objects (no Milvus bucket is configured)".into()
     };
-    let work =
-        format!("{} full snapshots and {} change-log segments in this run, {objects}", done.fulls.len(), done.pieces);
+    let snapshots = plural(done.fulls.len() as u64, "full snapshot");
+    let work = format!("{snapshots} and {} in this run, {objects}", plural(done.pieces, "change-log segment"));
 
     match &done.verdict {
         None => "Stopped before anything was archived.".into(),
@@ -244,15 +248,20 @@ fn describe(done: &RunSummary, kept: bool, advisor: &protection::Advisor) -> Str
         Some(verdict) if verdict.is_restorable() => {
             let earlier = match done.holes {
                 0 => String::new(),
-                _ => format!(" Some earlier revisions lack objects; `{list}` shows them.", list = command!("list")),
+                _ => format!(
+                    " Objects are missing for some earlier revisions; `{list}` shows these revisions.",
+                    list = command!("list")
+                ),
             };
             format!("The archive is complete up to revision {}: {work}.{earlier}", verdict.revision)
         }
         Some(verdict) => {
-            let newest =
-                done.mirrored_to.map_or("No revision of this timeline can".into(), |to| format!("Revision {to} can"));
+            let newest = match done.mirrored_to {
+                Some(to) => format!("The newest complete revision is {to}"),
+                None => "This timeline has no complete revision".into(),
+            };
             let next = protection::advice(verdict, advisor).unwrap_or_default();
-            format!("Archived {work}.\nRevision {} {verdict}. {newest}.\n  Next: {next}.", verdict.revision)
+            format!("Revision {} {verdict}. {newest}.\n  Next: {next}.\nArchived {work}.", verdict.revision)
         }
     }
 }

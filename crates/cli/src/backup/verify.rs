@@ -35,7 +35,7 @@ pub(super) struct Verify {
     /// Read and check all data
     #[arg(long, conflicts_with = "sample")]
     read_data: bool,
-    /// Read only one of N shares of the data, and store the result for --finish-shards
+    /// Read only shard I of N of the data, and store the result for --finish-shards
     #[arg(long, value_name = "I/N", requires = "read_data", conflicts_with_all = ["repair", "no_record", "record"])]
     shard: Option<Shard>,
     /// Check that all N shards are complete, and report and record their result
@@ -51,16 +51,17 @@ pub(super) struct Verify {
     /// Do not record the result in the archive
     #[arg(long)]
     no_record: bool,
-    /// Record the result also in a replica, so that its retention can delete
+    /// Record the result even if the archive is a replica, so that the replica's retention can delete files
     #[arg(long, conflicts_with = "no_record")]
     record: bool,
-    /// Repair the object index, and damaged files that a replica, its origin or Milvus's bucket still has
+    /// Repair the object index, and damaged files that are still intact in a replica, the origin archive or Milvus's
+    /// bucket
     #[arg(long, conflicts_with = "no_record")]
     repair: bool,
     /// Repair from this copy of the archive [default: the archive and the replicas of the configuration]
     #[arg(long, value_name = "ADDRESS", requires = "repair")]
     from: Option<String>,
-    /// Storage settings of that bucket (YAML)
+    /// Storage settings of the bucket in --from (YAML)
     #[arg(long, value_name = "FILE", requires = "from")]
     from_config: Option<PathBuf>,
     /// File with a private key, needed only to repair the index of an encrypted archive; may be repeated
@@ -166,12 +167,12 @@ impl Verify {
             return code;
         }
         let conclusion = if is_complete {
-            let found = if report.is_damaged() { "has found damage" } else { "has found no damage in its files" };
+            let found = if report.is_damaged() { "found damage" } else { "found no damage in its files" };
             let finish = quote(command!("verify --read-data --finish-shards {}", shard.count));
             format!("Shard {shard} is complete, and {found}. Next: when all shards are complete, run {finish}.")
         } else if report.is_index_damaged() {
             format!(
-                "Shard {shard} is not complete. Next: run {}, then all shards again.",
+                "Shard {shard} is not complete. Next: run {}, then run all shards again.",
                 quote(command!("verify --repair"))
             )
         } else {
@@ -206,7 +207,8 @@ impl Verify {
         }
         let Some(milvus) = &milvus else {
             let cause = "damaged objects are copied again from Milvus's bucket, which is not configured";
-            repairs.error = Some(invalid(cause).advise("use --config with the section `milvus`").to_string());
+            repairs.error =
+                Some(invalid(cause).advise("pass --config with a file that has the section `milvus`").to_string());
             return Ok(report);
         };
 
@@ -281,8 +283,8 @@ impl Job<'_> {
             && self.archive.read_catalog().await?.catalog.sealed_to() == [UNKNOWN_RECIPIENT]
         {
             self.reporter.warn(format!(
-                "the repaired first record names its recipients as unknown, because the configured ones cannot be \
-                 read: {}. The next backup records its own",
+                "the repaired first record lists its recipients as unknown, because the configured recipients cannot \
+                 be read: {}. The next backup records its own recipients",
                 Error::from(error).what()
             ));
         }
@@ -321,7 +323,7 @@ fn exit_code(report: &Report) -> i32 {
 }
 
 fn repair_text(repairs: &Repairs) -> String {
-    let mut text = String::from(if repairs.has_first_record { "Wrote the first record again\n" } else { "" });
+    let mut text = String::from(if repairs.has_first_record { "Rewrote the catalog's first record\n" } else { "" });
     for (address, repaired) in &repairs.copies {
         text += &match repaired {
             Ok(files) => format!("Repaired {} from {address}\n", plural(*files, "file")),
@@ -329,10 +331,10 @@ fn repair_text(repairs: &Repairs) -> String {
         };
     }
     if repairs.packs > 0 {
-        text += &format!("Wrote the table of contents of {} again\n", plural(repairs.packs, "pack"));
+        text += &format!("Rewrote the table of contents of {}\n", plural(repairs.packs, "pack"));
     }
     if let Some(repaired) = &repairs.objects {
-        text += &format!("{} damaged objects were copied again\n", repaired.copied);
+        text += &format!("Copied {} again\n", plural(repaired.copied, "damaged object"));
         for gone in repaired.gone.iter().take(SHOWN) {
             text += &format!("  cannot be repaired: its content is no longer in Milvus's bucket: {gone}\n");
         }
@@ -375,11 +377,11 @@ fn machine(report: &Report, recorded: &Result<(), String>, repairs: &Repairs) ->
 
 fn text(archive: &Archive, report: &Report) -> String {
     let mut page = format!(
-        "Archive {} in {archive}: {} snapshot chains, {} objects, {} files checked, {} read, in {:.1} s\n",
+        "Archive {} in {archive}: {}, {}, {} checked, {} read, in {:.1} s\n",
         report.archive,
-        report.chains,
-        report.objects,
-        report.files,
+        plural(report.chains as u64, "snapshot chain"),
+        plural(report.objects, "object"),
+        plural(report.files, "file"),
         byte_size(report.bytes),
         report.took_ms as f64 / 1000.0
     );
@@ -391,7 +393,7 @@ fn text(archive: &Archive, report: &Report) -> String {
     }
     let more = report.damaged_files.saturating_sub(report.damaged.len().min(SHOWN) as u64);
     if more > 0 {
-        page += &format!("  … and {more} more files (--output json lists them)\n");
+        page += &format!("  … and {} (--output json lists all)\n", plural(more, "more file"));
     }
     for one in &report.notes {
         page += &format!("  DAMAGE: {one}\n");
@@ -411,8 +413,10 @@ fn verdict(report: &Report) -> String {
         format!("The newest point in time, revision {} of timeline {}, {newest}.\n", newest.revision, newest.timeline);
     match &report.restorable {
         _ if newest.is_restorable() => text,
-        Some(earlier) => format!("{text}The newest one that can is revision {}.\n", earlier.revision),
-        None => format!("{text}No revision of this timeline can.\n"),
+        Some(earlier) => {
+            format!("{text}The newest restorable revision is {}.\n", earlier.revision)
+        }
+        None => format!("{text}This timeline has no restorable revision.\n"),
     }
 }
 
@@ -429,18 +433,19 @@ fn conclusion(report: &Report, repair: Option<&str>, has_copies: bool, advisor: 
         repair.into()
     } else if report.has_lost_records {
         let command = if report.is_replica {
-            concat!("`", command_name!("copy --accept-damage"), "` on its origin").into()
+            concat!("`", command_name!("copy --accept-damage"), "` on the origin archive").into()
         } else {
             quote(command!("take --accept-damage").on_named_archive())
         };
         format!(
-            "a lost record cannot be repaired. Put it back from a copy of the bucket, or continue without it: {command}. \
+            "a lost record cannot be repaired. Restore the record from a copy of the bucket, or continue without the \
+             record: {command}. \
              {list} shows what can be restored"
         )
     } else if report.is_newest_restorable() {
         format!("run {list} to see what can be restored")
     } else if report.is_replica {
-        format!("run `{}` on its origin. {list} shows what can be restored", command_name!("copy"))
+        format!("run `{}` on the origin archive. {list} shows what can be restored", command_name!("copy"))
     } else {
         format!("archive the current state: {}. {list} shows what can be restored", advisor.archive_again())
     };

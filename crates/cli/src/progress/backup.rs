@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use eyrie_agent::time_left::Backlog;
 use eyrie_repository::progress::{Event, Reporter};
 use eyrie_repository::wording::duration;
-use eyrie_text::byte_size;
+use eyrie_text::{byte_size, plural};
 use serde_json::{Value, json};
 
 use super::log::Level;
@@ -52,10 +52,9 @@ impl State {
                     1 => "hash matches the member".into(),
                     n => format!("hash matches {n} members"),
                 };
-                let size = byte_size(*stored_len);
-                progress.line(&format!(
-                    "full snapshot taken at revision {revision}: {keys} keys, {size} stored, {compared}"
-                ));
+                let (keys, size) = (plural(*keys, "key"), byte_size(*stored_len));
+                progress
+                    .line(&format!("full snapshot taken at revision {revision}: {keys}, {size} stored, {compared}"));
             }
             Event::Failed { message, .. } => progress.print(Level::Warning, message),
             Event::FullReading { bytes, of } => {
@@ -125,10 +124,10 @@ impl State {
             (at, to) => format!("at revision {at}, recoverable up to revision {to}"),
         };
         if segments > 0 {
-            line += &format!(", {segments} change-log segments, {:.1} s behind", lag_ms as f64 / 1000.0);
+            line += &format!(", {}, {:.1} s behind", plural(segments, "change-log segment"), lag_ms as f64 / 1000.0);
         }
         if objects + open > 0 {
-            line += &format!(", {objects} objects copied ({}), {open} remaining", byte_size(bytes));
+            line += &format!(", {} copied ({}), {open} remaining", plural(objects, "object"), byte_size(bytes));
         }
         if let Some(left_ms) = self.left_ms {
             line += &format!(", about {} left", duration(left_ms));

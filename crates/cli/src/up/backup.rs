@@ -70,7 +70,7 @@ impl Settings {
             let url = BucketUrl::parse(address)?.absolute();
             if url.overlaps(&BucketUrl::File(data.join("archive"))) {
                 return Err(
-                    format!("--milvus-bucket {url} overlaps the archive. Give Milvus a folder of its own.").into()
+                    format!("--milvus-bucket {url} overlaps the archive. Use a separate folder for Milvus.").into()
                 );
             }
             let settings = &mut new["milvus"]["bucket"];
@@ -127,7 +127,7 @@ impl Settings {
                 runtime.block_on(agent.run(|| {}, Reporter::new(report), async { stopped.await.unwrap_or(()) }))
             {
                 eprintln!(
-                    "Warning: the store goes on WITHOUT A BACKUP, whose settings are in {}: {error}",
+                    "Warning: the store continues WITHOUT A BACKUP (backup settings: {}): {error}",
                     file.display()
                 );
             }

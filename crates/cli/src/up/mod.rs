@@ -26,14 +26,14 @@ const REVISIONS_KEPT: u32 = 1000;
 #[derive(Parser)]
 #[command(name = "eyrie up", disable_version_flag = true)]
 pub(super) struct Options {
-    /// Port on 127.0.0.1 for clients; 0 takes a free one
+    /// Port on 127.0.0.1 for clients; 0 selects a free port
     #[arg(long, default_value_t = 2379)]
     port: u16,
     /// Data directory
     #[arg(long, default_value = "eyrie-data", value_name = "DIR")]
     data: PathBuf,
-    /// Also back up Milvus's objects: its bucket, or its folder for local storage. Later starts remember it,
-    /// with the endpoint, region and keys from the environment
+    /// Also back up Milvus's objects: its bucket, or its folder for local storage. The address is remembered for later
+    /// starts, with the endpoint, region and credentials from the environment
     #[arg(long, value_name = "ADDRESS")]
     milvus_bucket: Option<String>,
     /// Milvus's minio.rootPath in that bucket [default: files]
@@ -48,7 +48,7 @@ pub(super) struct Options {
     /// Start only the store
     #[arg(long, conflicts_with_all = ["milvus_bucket", "console_port"])]
     no_backup: bool,
-    /// Let the store answer requests from pages of other web sites, and for other host names than localhost
+    /// Let the store accept requests from pages of other websites, and for host names other than localhost
     #[arg(long)]
     allow_other_sites: bool,
 }
@@ -166,7 +166,7 @@ fn greeting(
     format!(
         "Eyrie is running: an etcd-compatible store, {state}.\n\n{places}  Data      {}, with the log in {}\n\n\
          Try it in another terminal:\n\n{commands}\n\
-         Any etcdctl works, too. Ctrl-C stops; the same command continues with the data.",
+         Any etcdctl works, too. Press Ctrl-C to stop. Run the same command later to continue with the same data.",
         data.join("store").display(),
         data.join("eyrie.log").display(),
     )
@@ -185,9 +185,10 @@ fn describe_backup(backup: &Backup) -> String {
     match &config.milvus {
         Some(milvus) => {
             let server = milvus.bucket.endpoint.as_ref().map(|endpoint| format!(" at {endpoint}")).unwrap_or_default();
-            lines.push(format!("            keys, and Milvus's objects from {}{server}", milvus.bucket.url));
+            lines
+                .push(format!("            the store's keys, and Milvus's objects from {}{server}", milvus.bucket.url));
             let folder = bucket::folder_with_keys(&milvus.bucket);
-            lines.extend(folder.map(|folder| format!("            the bucket's keys: in {}", folder.display())));
+            lines.extend(folder.map(|folder| format!("            the bucket's credentials: in {}", folder.display())));
         }
         None => lines.push("            keys only; --milvus-bucket ADDRESS adds Milvus's objects".into()),
     }
