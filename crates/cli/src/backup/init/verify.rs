@@ -10,7 +10,7 @@ use eyrie_text::{command, command_name};
 use serde_json::Value;
 
 use super::inside;
-use crate::output::line;
+use crate::output::{is_verbose, line};
 
 /// Time without progress after which the wait ends. It covers the pull of an image, and the minute for which a new
 /// agent waits for its predecessor.
@@ -25,6 +25,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
 /// The state of the alarms that are about the source's health, and not about its backup.
 const SOURCE_ALARM: &str = "cluster_critical";
 
+const DRILL_SUCCEEDED: &str = "The drill succeeded.";
 const NOT_PROTECTED: &str = "The agent is installed, but MILVUS IS NOT PROTECTED YET";
 
 pub(super) struct Outcome {
@@ -218,13 +219,25 @@ fn drill(site: &dyn Site) -> Result<()> {
         }
     };
     let drilled = site.eyrie().stream(&args, b"", show)?;
-    line(&indent("Drill", &drilled.stdout));
+    let is_brief = drilled.code == Some(0) && !is_verbose();
+    line(&indent("Drill", &if is_brief { remove_details(&drilled.stdout) } else { drilled.stdout.clone() }));
     if drilled.code == Some(0) {
         return Ok(());
     }
     Err(Error::new(ErrorKind::Failed, format!("the drill (test restore) failed: {}", drilled.error_summary()))
         .safe(NOT_PROTECTED)
         .advise("fix the cause above, then run the same command again"))
+}
+
+/// Removes the indented lines below an unqualified success. Warnings stay, and so does a report with another verdict.
+fn remove_details(report: &str) -> String {
+    let mut kept = Vec::new();
+    for text in report.lines() {
+        if kept.last() != Some(&DRILL_SUCCEEDED) || !text.starts_with(' ') {
+            kept.push(text);
+        }
+    }
+    kept.join("\n")
 }
 
 /// The agent reads the result from the archive, and only then ends the alarm of an earlier drill.
@@ -269,6 +282,15 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn only_the_details_of_an_unqualified_success_are_removed() {
+        let report = "WARNING: first.\n  Next: act.\nThe drill succeeded.\n  restored: 7\n    birds\nWARNING: last.\n";
+        assert_eq!(remove_details(report), "WARNING: first.\n  Next: act.\nThe drill succeeded.\nWARNING: last.");
+
+        let qualified = "The drill succeeded, but NO COLLECTION WAS COMPARED.\n  birds: not loaded";
+        assert_eq!(remove_details(qualified), qualified);
+    }
 
     #[test]
     fn a_problem_of_the_source_is_not_one_of_the_backup() {
