@@ -60,7 +60,11 @@ impl Check {
 
         let advisor = self.settings.advisor(Some(&reading.catalog));
         // the verdict is only that of the catalog
-        let mut text = if unusable.is_some() { String::new() } else { protection::text(&verdict, now, &advisor) };
+        let mut text = if unusable.is_some() {
+            String::new()
+        } else {
+            protection::text(&verdict, &reading.catalog, now, &advisor)
+        };
         text.extend(explain_delay(&config, &found, now));
 
         text.extend(found.iter().filter_map(advise).map(|next| format!("Next: {next}.\n")));

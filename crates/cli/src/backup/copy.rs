@@ -119,7 +119,7 @@ impl CopyArchive {
                 .iter()
                 .map(|newest| format!("The replica's newest revision, {}, {newest}.\n", newest.revision)),
         );
-        page += &protection::details(&verdict, UnixMillis::now());
+        page += &protection::details(&verdict, catalog, UnixMillis::now());
         if damaged > 0 || report.unusable.len() > report.lost_holds.len() {
             page += &format!(
                 "The replica needs files that are missing or damaged in the archive.\n  Next: run {}, then run this \

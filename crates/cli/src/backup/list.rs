@@ -65,7 +65,7 @@ impl List {
             Output::Text => {
                 let mut page = text(&archive, &reading, &installed) + &hold::text(&reading.catalog);
                 let advisor = self.settings.advisor(Some(&reading.catalog));
-                page += &format!("\n{}", protection::text(&verdict, UnixMillis::now(), &advisor));
+                page += &format!("\n{}", protection::text(&verdict, &reading.catalog, UnixMillis::now(), &advisor));
                 match &logical {
                     None => {}
                     Some(Ok((place, listed))) if listed.is_empty() => {

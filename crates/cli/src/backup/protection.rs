@@ -1,6 +1,6 @@
 //! Displays the verdict on the newest point in time, in the same words for every command.
 
-use eyrie_archive::{Catalog, Completeness, MissingData, Protection, UnixMillis, Verdict};
+use eyrie_archive::{Catalog, Completeness, Installations, MissingData, Protection, UnixMillis, Verdict};
 use eyrie_milvus::object::is_of_snapshot;
 use eyrie_repository::Archive;
 
@@ -88,7 +88,7 @@ pub(super) fn machine(protection: &Protection, now: UnixMillis) -> Value {
 }
 
 /// The verdict as lines of text.
-pub(super) fn text(protection: &Protection, now: UnixMillis, advisor: &Advisor) -> String {
+pub(super) fn text(protection: &Protection, catalog: &Catalog, now: UnixMillis, advisor: &Advisor) -> String {
     let Some(newest) = &protection.newest else { return "The current timeline has no full snapshot yet.\n".into() };
     let mut page = format!("The newest revision, {}, {newest}.\n", newest.revision);
     if let Some(next) = advice(newest, advisor) {
@@ -99,15 +99,17 @@ pub(super) fn text(protection: &Protection, now: UnixMillis, advisor: &Advisor) 
         Some(restorable) => page += &format!("Revision {} {restorable}.\n", restorable.revision),
         None => page += "No revision of this timeline can be restored completely.\n",
     }
-    page + &details(protection, now)
+    page + &details(protection, catalog, now)
 }
 
 /// What a restore would lose, which keys it needs, and a large loss at the source.
-pub(super) fn details(protection: &Protection, now: UnixMillis) -> String {
+pub(super) fn details(protection: &Protection, catalog: &Catalog, now: UnixMillis) -> String {
     let mut page = String::new();
     if let (Some(restorable), Some(metadata_ms)) = (&protection.restorable, protection.metadata_rpo_ms(now)) {
         let rows = match protection.rows_rpo_ms(now) {
-            _ if restorable.state == Completeness::MetadataOnly => "all (objects are not archived)".to_owned(),
+            _ if restorable.state == Completeness::MetadataOnly => {
+                describe_unarchived_rows(&catalog.current().installations()).to_owned()
+            }
             None => "not known".to_owned(),
             Some(rows_ms) => format!("at most {} of inserts and deletes{}", duration(rows_ms), unflushed(protection)),
         };
@@ -135,6 +137,15 @@ pub(super) fn details(protection: &Protection, now: UnixMillis) -> String {
         );
     }
     page
+}
+
+/// The rows that a timeline without objects loses. A Milvus may have started since the newest full snapshot.
+fn describe_unarchived_rows(installations: &Installations) -> &'static str {
+    if installations.complete && installations.known.is_empty() {
+        "no Milvus found in the full snapshots (if you run Milvus, its rows are NOT archived)"
+    } else {
+        "all (objects are not archived)"
+    }
 }
 
 /// What makes a revision complete.
@@ -186,4 +197,22 @@ fn unflushed(protection: &Protection) -> String {
         text += ENCRYPTED_NAMES;
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use eyrie_archive::{Archived, Installation};
+
+    use super::*;
+
+    #[test]
+    fn all_rows_count_as_lost_unless_the_snapshots_have_no_milvus() {
+        let loses_all =
+            |known, complete| describe_unarchived_rows(&Installations { known, complete }).starts_with("all");
+        let milvus = Installation { root: "by-dev".into(), archived: Archived::KeysOnly };
+
+        assert!(loses_all(vec![milvus], true));
+        assert!(loses_all(Vec::new(), false));
+        assert!(!loses_all(Vec::new(), true));
+    }
 }

@@ -170,7 +170,7 @@ impl Writing {
             Output::Text => {
                 if let Ok(reading) = archive.read_recent_catalog().await {
                     let verdict = protection::read(archive, &reading.catalog).await;
-                    eprint!("{}", protection::details(&verdict, UnixMillis::now()));
+                    eprint!("{}", protection::details(&verdict, &reading.catalog, UnixMillis::now()));
                 }
                 eprintln!("{}", describe(done, kept, &self.settings.advisor(None)));
                 if let Some(flush) = flush {
