@@ -4,11 +4,11 @@ use std::path::PathBuf;
 
 use eyrie_basics::UnixMillis;
 use eyrie_capture::maintenance::replica::{Copier, CopyReport};
-use eyrie_object_storage::bucket::{Bucket, BucketConfig};
+use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::crypto::Identities;
 use eyrie_repository::config::Config;
 use eyrie_repository::wording::plural;
-use eyrie_repository::{Archive, ErrorKind, Result};
+use eyrie_repository::{Archive, Error, ErrorKind, Result};
 use eyrie_text::{byte_size, command};
 use serde_json::json;
 
@@ -79,12 +79,15 @@ impl CopyArchive {
         let mut options = Archive::in_bucket(config, replica.clone(), &Identities::default()).writer_options();
         options.accept_damage = self.accept_damage;
         let origin = Archive::in_bucket(config, origin, &Identities::default());
-        let mut copier = Copier::new(origin, replica, options);
+        let mut copier = Copier::new(origin, replica.clone(), options);
 
         let progress = Progress::new("copy", self.output);
         let copied = copier.copy(&progress.reporter()).await;
         progress.finish();
         match copied {
+            Err(error) if is_bucket_missing(&error, &replica).await => {
+                Err(explain_missing_bucket(&target.url, &replica.server()).caused_by(error)).or_refuse(self.output)
+            }
             Err(error) if matches!(error.kind, ErrorKind::ArchiveVanished | ErrorKind::CatalogDamaged) => {
                 Err(error).or_refuse(self.output)
             }
@@ -139,5 +142,37 @@ impl CopyArchive {
         }
         out(&page);
         if is_ok { DONE } else { FAILED }
+    }
+}
+
+/// The error may also be about the origin, so the replica is queried.
+async fn is_bucket_missing(error: &Error, replica: &Bucket) -> bool {
+    error.kind == ErrorKind::Storage(eyrie_object_storage::ErrorKind::Config)
+        && replica.has_any("").await.is_err_and(|error| error.is_missing_bucket())
+}
+
+fn explain_missing_bucket(replica: &BucketUrl, server: &str) -> Error {
+    let how = match replica {
+        BucketUrl::S3 { bucket, .. } => {
+            format!("`aws s3 mb s3://{bucket} --endpoint-url {server}` or the provider's console")
+        }
+        _ => "the provider's tools".to_owned(),
+    };
+    invalid(format!("the bucket of the replica {replica} does not exist at {server}")).advise(format!(
+        "create the bucket with {how}, then run the same command again.\n  If the bucket is on another server, set \
+         that \
+         server in --to-config FILE, or in the section `replicas` (docs/buckets.md)"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_bucket_comes_with_the_command_that_creates_it() {
+        let replica = BucketUrl::parse("s3://other-region/milvus").unwrap();
+        let next = explain_missing_bucket(&replica, "http://minio:9000").next_step();
+        assert!(next.contains("`aws s3 mb s3://other-region --endpoint-url http://minio:9000`"), "{next}");
     }
 }
