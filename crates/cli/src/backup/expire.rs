@@ -78,7 +78,7 @@ impl Expire {
                 value["orphan_names"] = prepared.list_orphans().map(|name| name.to_string()).collect();
                 out(&format!("{value}\n"));
             }
-            Output::Text => out(&format!("{}Nothing was changed. This is a preview.\n", self.text(prepared))),
+            Output::Text => out(&format!("Nothing was changed. This is a preview.\n{}", self.text(prepared))),
         }
     }
 
@@ -90,15 +90,14 @@ impl Expire {
                 out(&format!("{value}\n"));
             }
             Output::Text => {
-                let mut page = self.text(&outcome.prepared);
-                page += &format!("{} deleted.\n", plural(outcome.deleted, "file"));
+                let mut page = format!("{} deleted.\n", plural(outcome.deleted, "file"));
                 for left in &outcome.left {
                     page += &format!("  not deleted, will retry in the next run: {}: {}\n", left.stored.path, left.why);
                 }
                 if let Some(why) = &outcome.unfinished {
                     page += &format!("Not finished: {why}\nThe next run deletes the remaining files.\n");
                 }
-                out(&page);
+                out(&(page + &self.text(&outcome.prepared)));
             }
         }
         if outcome.unfinished.is_some() { FAILED } else { DONE }

@@ -168,13 +168,13 @@ impl Writing {
                 progress::json(&value);
             }
             Output::Text => {
-                if let Ok(reading) = archive.read_recent_catalog().await {
-                    let verdict = protection::read(archive, &reading.catalog).await;
-                    eprint!("{}", protection::details(&verdict, &reading.catalog, UnixMillis::now()));
-                }
                 eprintln!("{}", describe(done, kept, &self.settings.advisor(None)));
                 if let Some(flush) = flush {
                     eprintln!("{}", describe_flush(flush));
+                }
+                if let Ok(reading) = archive.read_recent_catalog().await {
+                    let verdict = protection::read(archive, &reading.catalog).await;
+                    eprint!("{}", protection::details(&verdict, &reading.catalog, UnixMillis::now()));
                 }
             }
         }

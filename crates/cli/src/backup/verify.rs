@@ -135,8 +135,10 @@ impl Verify {
                     None if is_earlier_state => "run this command again with an earlier time in --as-of",
                     None => "run this command again with --repair",
                 };
-                let conclusion = conclusion(report, (!self.repair).then_some(repair), has_copies, &advisor);
-                out(&format!("{}{}{}{conclusion}\n", repair_text(repairs), text(archive, report), verdict(report)));
+                let next = find_next_step(report, (!self.repair).then_some(repair), has_copies, &advisor);
+                let (result, next) = describe_result(report, next);
+                out(&format!("{result}\n{}{}{}", verdict(report), repair_text(repairs), text(archive, report)));
+                next.iter().for_each(|next| out(&format!("Next: {next}.\n")));
                 if self.repair && job.options.check_depth == CheckDepth::Structure {
                     out("Only names and lengths were checked. To find and repair wrong contents, add --read-data.\n");
                 }
@@ -178,7 +180,7 @@ impl Verify {
         } else {
             format!("Shard {shard} is not complete: some files could not be checked. Next: run this command again.")
         };
-        out(&format!("{}{conclusion}\n", text(archive, report)));
+        out(&format!("{conclusion}\n{}", text(archive, report)));
         code
     }
 
@@ -420,8 +422,8 @@ fn verdict(report: &Report) -> String {
     }
 }
 
-/// The last line, with the next step. `repair` says how to repair, unless that was just tried.
-fn conclusion(report: &Report, repair: Option<&str>, has_copies: bool, advisor: &Advisor) -> String {
+/// The next step for a damaged or incomplete archive. `repair` says how to repair, unless that was just tried.
+fn find_next_step(report: &Report, repair: Option<&str>, has_copies: bool, advisor: &Advisor) -> String {
     let is_repairable = report.is_index_damaged()
         || !report.damaged_objects().is_empty()
         || !report.damaged_packs().is_empty()
@@ -429,7 +431,7 @@ fn conclusion(report: &Report, repair: Option<&str>, has_copies: bool, advisor: 
         || report.lacks_first_record
         || (has_copies && report.damaged_files > 0);
     let list = quote(command!("list"));
-    let next = if is_repairable && let Some(repair) = repair {
+    if is_repairable && let Some(repair) = repair {
         repair.into()
     } else if report.has_lost_records {
         let command = if report.is_replica {
@@ -448,17 +450,20 @@ fn conclusion(report: &Report, repair: Option<&str>, has_copies: bool, advisor: 
         format!("run `{}` on the origin archive. {list} shows what can be restored", command_name!("copy"))
     } else {
         format!("archive the current state: {}. {list} shows what can be restored", advisor.archive_again())
-    };
+    }
+}
 
+/// The first line, and the next step if one is needed.
+fn describe_result(report: &Report, next: String) -> (&'static str, Option<String>) {
     if report.is_damaged() {
-        format!("The archive is damaged. Next: {next}.")
+        ("The archive is damaged.", Some(next))
     } else if !report.is_newest_restorable() {
-        format!("The files that were checked are intact, but the backup is incomplete. Next: {next}.")
+        ("The files that were checked are intact, but the backup is incomplete.", Some(next))
     } else if !report.is_well() {
-        "Some files could not be checked; the others are intact. Next: run this command again.".into()
+        ("Some files could not be checked; the others are intact.", Some("run this command again".into()))
     } else if !report.incomplete.is_empty() {
-        format!("The files that were checked are intact, but earlier revisions are incomplete. Next: {next}.")
+        ("The files that were checked are intact, but earlier revisions are incomplete.", Some(next))
     } else {
-        "No damage found.".into()
+        ("No damage found.", None)
     }
 }
