@@ -160,8 +160,7 @@ fn explain_missing_bucket(replica: &BucketUrl, server: &str) -> Error {
     };
     invalid(format!("the bucket of the replica {replica} does not exist at {server}")).advise(format!(
         "create the bucket with {how}, then run the same command again.\n  If the bucket is on another server, set \
-         that \
-         server in --to-config FILE, or in the section `replicas` (docs/buckets.md)"
+         that server in --to-config FILE, or in the section `replicas` (docs/buckets.md)"
     ))
 }
 

@@ -61,8 +61,7 @@ impl<'a> Cost<'a> {
         }
         if self.buckets.iter().any(|bucket| !bucket.is_measured) {
             page += "Estimates omit most reads and the requests of jobs. The agent measures the actual numbers within \
-                     an hour of its \
-                     first backup.\n";
+                     an hour of its first backup.\n";
         }
         page
     }

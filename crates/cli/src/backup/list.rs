@@ -197,11 +197,7 @@ fn text(archive: &Archive, reading: &Reading, installed: &BTreeMap<TimelineId, I
         }
         if spans.stretches.is_empty() {
             let is_current = spans.timeline == catalog.current().id;
-            page += if is_current {
-                "  nothing is recoverable yet\n"
-            } else {
-                "  nothing of this timeline is kept any more\n"
-            };
+            page += if is_current { "  nothing is recoverable yet\n" } else { "  no data is kept any more\n" };
         }
         for stretch in &spans.stretches {
             page += &match stretch {

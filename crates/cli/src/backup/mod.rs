@@ -151,7 +151,7 @@ enum Command {
     Open(Box<open::Open>),
     /// Verify the archive and report damaged files and affected revisions
     Verify(verify::Verify),
-    /// Restore files that are missing from Milvus's bucket, or accept the smallest possible loss
+    /// Copy missing files from the archive back to Milvus's bucket, or accept the smallest possible loss
     Heal(Box<heal::Heal>),
     /// Show what fills Milvus's bucket: collections, dropped data, unreferenced objects, unfinished uploads
     Usage(usage::Usage),

@@ -415,9 +415,7 @@ fn verdict(report: &Report) -> String {
         format!("The newest point in time, revision {} of timeline {}, {newest}.\n", newest.revision, newest.timeline);
     match &report.restorable {
         _ if newest.is_restorable() => text,
-        Some(earlier) => {
-            format!("{text}The newest restorable revision is {}.\n", earlier.revision)
-        }
+        Some(earlier) => format!("{text}The newest restorable revision is {}.\n", earlier.revision),
         None => format!("{text}This timeline has no restorable revision.\n"),
     }
 }
@@ -441,8 +439,7 @@ fn find_next_step(report: &Report, repair: Option<&str>, has_copies: bool, advis
         };
         format!(
             "a lost record cannot be repaired. Restore the record from a copy of the bucket, or continue without the \
-             record: {command}. \
-             {list} shows what can be restored"
+             record: {command}. {list} shows what can be restored"
         )
     } else if report.is_newest_restorable() {
         format!("run {list} to see what can be restored")

@@ -14,8 +14,7 @@ use super::invalid;
 pub(super) const CA_FILE: &str = "archive-ca";
 
 const HOW_TO_NAME: &str = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and also AWS_ENDPOINT_URL unless the \
-                           server is AWS. Or pass \
-                           --archive-config FILE (docs/buckets.md)";
+                           server is AWS. Or pass --archive-config FILE (docs/buckets.md)";
 
 /// Completes an address without settings: from the user's variables, or else with Milvus's own server.
 pub(super) fn find_server(

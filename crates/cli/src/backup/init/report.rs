@@ -85,10 +85,10 @@ pub(super) fn conclude(prepared: &Prepared, outcome: &Outcome, rehearsal: &Rehea
     line(&format!("Loss      {bound}"));
     match &parse_config(&prepared.files.config)["retention"] {
         policy if policy.is_null() => {
-            line("Retention the policy stored in the archive; without a policy, nothing is deleted")
+            line("Retention follows the policy stored in the archive; without a policy, nothing is deleted")
         }
         policy if *policy == first_policy() => {
-            line("Retention any point in time of the last 7 days; full snapshots for up to 90 days");
+            line("Retention keeps every point in time for 7 days, and full snapshots for up to 90 days");
             line("          To change this, edit `retention` in eyrie.yaml.");
         }
         _ => {}

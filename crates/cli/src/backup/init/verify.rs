@@ -103,9 +103,8 @@ fn warn_of_clear_data(status: &Value) -> Option<String> {
     let is_any = |field: &str| keys[field].as_u64().is_some_and(|count| count > 0);
     (is_any("clear_objects") || is_any("clear_files")).then(|| {
         "the archive has files that are NOT ENCRYPTED: a key protects only the files that are written after the key \
-         was set. To \
-         encrypt everything, stop the agent, run this command with --replace and another --archive, and delete the old \
-         archive once you no longer need its points in time"
+         was set. To encrypt everything, stop the agent, run this command with --replace and another --archive, and \
+         delete the old archive once you no longer need its points in time"
             .into()
     })
 }
@@ -231,7 +230,7 @@ fn drill(site: &dyn Site) -> Result<()> {
 
 /// Removes the indented lines below an unqualified success. Warnings stay, and so does a report with another verdict.
 fn remove_details(report: &str) -> String {
-    let mut kept = Vec::new();
+    let mut kept: Vec<&str> = Vec::new();
     for text in report.lines() {
         if kept.last() != Some(&DRILL_SUCCEEDED) || !text.starts_with(' ') {
             kept.push(text);
