@@ -58,15 +58,11 @@ impl Check {
         let is_archive_only = is_only_old && !look_for_restore(&config, &archive, &reading.catalog, &mut found).await;
         let problems: Vec<String> = found.iter().map(ToString::to_string).collect();
 
-        let advisor = self.settings.advisor(Some(&reading.catalog));
+        let (catalog, advisor) = (&reading.catalog, self.settings.advisor(Some(&reading.catalog)));
         // the verdict is only that of the catalog
-        let mut text = if unusable.is_some() {
-            String::new()
-        } else {
-            protection::text(&verdict, &reading.catalog, now, &advisor)
-        };
+        let mut text =
+            if unusable.is_some() { String::new() } else { protection::text(&verdict, catalog, now, &advisor) };
         text.extend(explain_delay(&config, &found, now));
-
         text.extend(found.iter().filter_map(advise).map(|next| format!("Next: {next}.\n")));
         let mut lost_writes = WrongRows::list(&verdict);
         lost_writes.retain(|wrong| matches!(wrong, WrongRows::Queue(_)));
@@ -76,9 +72,9 @@ impl Check {
         let queue_loss = eyrie_agent::recovery::find_queue_loss(&reading.catalog);
         if let Some((until, cause)) = &queue_loss {
             text += &format!(
-                "Warning: the message queue lost messages after {until}: {cause}.\n  Next: check that Milvus has the rows that \
-                 were written around that time. A restore with --at {until} contains all writes up to that time, and \
-                 no later writes.\n"
+                "Warning: the message queue lost messages after {until}: {cause}.\n  Next: check that Milvus has the \
+                 rows written around that time. A restore with --at {until} has all writes up to then, and none \
+                 after.\n"
             );
         }
         let headline = match &found[..] {
