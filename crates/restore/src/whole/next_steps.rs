@@ -308,15 +308,11 @@ impl Outcome<'_> {
             details.push(BESIDE_ORIGINAL.into());
         }
         if let Some(file) = &settings.milvus_file {
-            details.push(
-                "If you have lost Milvus's configuration, copy the saved settings next to milvus.yaml, for example:"
-                    .into(),
-            );
-            details.push(format!("  cp -p {} /milvus/configs/", quote(file)));
+            details.extend(advise_on_lost_settings(file, settings.milvus_owner()));
             let secrets = settings.list_used_secrets();
             if !secrets.is_empty() {
                 details.push(format!(
-                    "In that copy, fill in the secrets that you had set: {}.",
+                    "In that user.yaml, fill in the secrets that you had set: {}.",
                     printable(secrets.join(", "))
                 ));
             }
@@ -407,6 +403,17 @@ impl Outcome<'_> {
     }
 }
 
+/// The backup archives later changes of this file, so Milvus should read it and not a copy. An existing file is kept.
+fn advise_on_lost_settings(file: &Path, owner: Option<Owner>) -> [String; 2] {
+    // the file may be in the private folder of the store's user; only root keeps the owner of a copy
+    let is_reachable = owner.is_none_or(|owner| owner.can_reach(file));
+    let (verb, program) = if is_reachable { ("link", "ln -s") } else { ("copy", "sudo cp -p") };
+    [
+        format!("If you have lost Milvus's configuration, {verb} the saved settings into the folder of milvus.yaml:"),
+        format!("  {program} --backup=numbered {} FOLDER/", quote(file)),
+    ]
+}
+
 /// Only a process of this machine is known to run. One elsewhere may have been lost since its last record.
 fn is_alive_here(writer: &WriterId) -> bool {
     ids::is_of_this_system(writer) && !is_dead(writer)
@@ -469,6 +476,13 @@ fn serve_command(to: &ClusterTarget, one: &MemberTarget) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_saved_settings_are_linked_and_overwrite_nothing() {
+        let [_, command] = advise_on_lost_settings(Path::new("/saved/user.yaml"), None);
+
+        assert_eq!(command.trim(), "ln -s --backup=numbered /saved/user.yaml FOLDER/");
+    }
 
     #[test]
     fn only_another_process_of_this_machine_counts_as_a_running_backup() {

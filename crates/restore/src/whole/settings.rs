@@ -398,7 +398,7 @@ fn settings_folder(target: &MetadataTarget, content: &str) -> PathBuf {
 fn write_milvus(settings: &EffectiveSettings, version: &str) -> String {
     let comment = |line: &str| format!("# {}\n", eyrie_text::printable(line));
     let mut text =
-        comment(&format!("The settings of the restored Milvus {version}. Copy this file next to its milvus.yaml."));
+        comment(&format!("The settings of the restored Milvus {version}. Link this file beside its milvus.yaml."));
     text.extend(settings.secrets.iter().map(|name| comment(&format!("Fill in this secret: {name}"))));
     text + &settings.to_yaml()
 }
