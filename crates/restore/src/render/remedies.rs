@@ -27,7 +27,7 @@ const READ_ONLY: &str = concat!(
     "with --as-of, the archive can only be read. Pass an earlier time to --as-of. Or copy this state to a new \
      archive with `",
     command_name!("copy"),
-    "`, and run this command on the copy"
+    "` (with the same --as-of, and --to), and run this command on the copy, without --as-of"
 );
 
 impl Finding for Remedy {
@@ -390,7 +390,7 @@ impl Renderer {
     fn skip_missing_binlogs(&self, lack: Option<&MissingData>) -> String {
         let first = match lack {
             Some(MissingData::NotKept) => "this timeline archives no objects: use another archive".to_owned(),
-            Some(MissingData::NotMirroredYet) => {
+            Some(MissingData::NotMirroredYet) if !self.typed.has("--as-of") => {
                 format!(
                     "objects are still being copied: wait, or run {}; then try again",
                     self.typed.other("take", &[])
