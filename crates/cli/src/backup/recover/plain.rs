@@ -50,7 +50,7 @@ impl Recover {
 
     async fn restore(&self, config: &Config, archive: &Archive, needed: NeededRestore) -> Result<i32> {
         let need = format!("A restore is needed, because {}.", needed.reason);
-        if !self.yes {
+        if !self.yes || self.dry_run {
             let hint = advise_before_restore(needed.does_store_respond, self.at.is_some());
             self.output.print_text(&format!("{need}\n{hint}\n\n"));
         } else if self.output == Output::Text {
@@ -130,7 +130,7 @@ fn advise_before_restore(does_store_respond: bool, is_rollback: bool) -> &'stati
         (true, _) => "Milvus must be stopped now. Stop the running etcd before you start the restored etcd.",
         (false, true) => "Do not restore while Milvus is still running on another machine.",
         (false, false) => {
-            "If etcd's data directory is intact, start etcd: you need no restore.\n\
+            "If etcd's data directory is intact, start etcd and run this command again: you may need no restore.\n\
              Do not restore while Milvus is still running on another machine."
         }
     }
