@@ -28,7 +28,7 @@ pub(super) struct Diff {
     #[command(flatten)]
     moment: Moment,
     /// Point in time to compare with, or `live` for the running store [default: latest; live for --at latest]
-    #[arg(long, value_name = "MOMENT", value_parser = parse_side)]
+    #[arg(long, value_name = "POINT", value_parser = parse_side)]
     to: Option<Side>,
     /// Timeline of --to [default: the current timeline, or the timeline at that time]
     #[arg(long, value_name = "N")]

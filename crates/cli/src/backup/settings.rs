@@ -66,7 +66,7 @@ pub(super) struct Settings {
 /// The point in time, and the private keys.
 #[derive(clap::Args)]
 pub(super) struct Moment<At: AtFlag = PointInTime> {
-    #[arg(long, value_name = "MOMENT", value_parser = TypedAt::<At>::parse, help = At::HELP)]
+    #[arg(long, value_name = "POINT", value_parser = TypedAt::<At>::parse, help = At::HELP)]
     at: Option<TypedAt<At>>,
     /// Timeline, if there are several (see list)
     #[arg(long, value_name = "N")]

@@ -41,10 +41,10 @@ pub(super) struct History {
     #[command(flatten)]
     settings: Settings,
     /// First point in time: a revision, 10:42, '2h ago', 2026-11-22T12:04:05Z, or latest [default: the oldest]
-    #[arg(long, visible_alias = "from", value_name = "MOMENT", value_parser = parse_at_or_label)]
+    #[arg(long, visible_alias = "from", value_name = "POINT", value_parser = parse_at_or_label)]
     since: Option<PointInTime>,
     /// Last point in time [default: latest]
-    #[arg(long, visible_alias = "to", value_name = "MOMENT", value_parser = parse_until)]
+    #[arg(long, visible_alias = "to", value_name = "POINT", value_parser = parse_until)]
     until: Option<PointInTime>,
     /// Only this timeline (see list)
     #[arg(long, value_name = "N")]

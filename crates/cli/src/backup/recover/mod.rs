@@ -69,7 +69,7 @@ pub(super) struct Recover {
     identity: Vec<PathBuf>,
     /// Roll back to this point in time, even if nothing is lost: latest, a revision, a hold's label, or a time such as
     /// 10:42:06, '15m ago' or 2026-11-22T12:04:05Z [default: the last point in time before the loss]
-    #[arg(long, value_name = "MOMENT")]
+    #[arg(long, value_name = "POINT")]
     at: Option<String>,
     /// The timeline of that point in time, if the archive has several
     #[arg(long, value_name = "N")]
