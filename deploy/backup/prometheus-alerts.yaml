@@ -216,7 +216,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The last restore drill failed
-          description: A real restore would fail in the same way. The agent's log says what differed.
+          description: A real restore may fail in the same way. The agent's log says what differed.
       - alert: EyrieBackupNoticesLost
         expr: increase(eyrie_backup_notices_failed_total[1h]) > 0
         labels: {severity: warning}

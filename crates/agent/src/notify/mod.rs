@@ -216,7 +216,7 @@ async fn post(address: &str, plain: &[u8], notice: &Notice) -> Result<(), AgentE
     Err(AgentError::Rejected(format!("the webhook returned {status}{detail}")))
 }
 
-/// The common failures as one plain cause; any other with its chain of causes.
+/// One plain cause, without the URL.
 fn describe_failure(error: reqwest::Error) -> String {
     let is_refused = std::iter::successors(std::error::Error::source(&error), |&inner| inner.source())
         .filter_map(|inner| inner.downcast_ref::<std::io::Error>())

@@ -86,8 +86,8 @@ impl Release {
             );
         };
         if hold.is_copied && catalog.replica().is_some() {
-            let cause = format!("the hold {label} was copied from the origin of this replica");
-            return Err(invalid(cause).advise("release the hold in the origin archive"));
+            let cause = format!("the hold {label} was copied to this replica from the original archive");
+            return Err(invalid(cause).advise("release the hold in the original archive"));
         }
         requests::record(&archive, vec![RecordBody::Released(Released { label })]).await?;
 

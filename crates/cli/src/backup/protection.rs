@@ -33,9 +33,9 @@ impl Advisor {
     pub(super) fn archive_again(&self) -> String {
         if self.is_replica {
             return concat!(
-                "back up to this replica's origin archive, then run `",
+                "back up to the original archive of this replica, then run `",
                 command_name!("copy"),
-                "` on the origin"
+                "` on that archive"
             )
             .into();
         }

@@ -54,8 +54,8 @@ pub(super) struct Verify {
     /// Record the result even if the archive is a replica, so that the replica's retention can delete files
     #[arg(long, conflicts_with = "no_record")]
     record: bool,
-    /// Repair the object index, and damaged files that are still intact in a replica, the origin archive or Milvus's
-    /// bucket
+    /// Repair the object index, and damaged files that are still intact in a replica, the original archive or
+    /// Milvus's bucket
     #[arg(long, conflicts_with = "no_record")]
     repair: bool,
     /// Repair from this copy of the archive [default: the archive and the replicas of the configuration]
@@ -433,7 +433,7 @@ fn find_next_step(report: &Report, repair: Option<&str>, has_copies: bool, advis
         repair.into()
     } else if report.has_lost_records {
         let command = if report.is_replica {
-            concat!("`", command_name!("copy --accept-damage"), "` on the origin archive").into()
+            concat!("`", command_name!("copy --accept-damage"), "` on the original archive").into()
         } else {
             quote(command!("take --accept-damage").on_named_archive())
         };
@@ -444,7 +444,7 @@ fn find_next_step(report: &Report, repair: Option<&str>, has_copies: bool, advis
     } else if report.is_newest_restorable() {
         format!("run {list} to see what can be restored")
     } else if report.is_replica {
-        format!("run `{}` on the origin archive. {list} shows what can be restored", command_name!("copy"))
+        format!("run `{}` on the original archive. {list} shows what can be restored", command_name!("copy"))
     } else {
         format!("archive the current state: {}. {list} shows what can be restored", advisor.archive_again())
     }

@@ -55,7 +55,7 @@ function members({ members, alarms }) {
     "Members",
     p(
       `Responding: ${responding} of ${count(members.length, "member")}. `,
-      leader ? `The leader is ${leader.name}. ` : "There is no leader. ",
+      leader ? `The leader is ${leader.name}. ` : "No responding member is the leader. ",
       alarms.length
         ? alarms.map((alarm) => [badge("critical", "alarm"), ` ${alarm}. `])
         : responding > 0 && "No alarms.",

@@ -228,8 +228,13 @@ fn drill(site: &dyn Site) -> Result<()> {
         .advise("fix the cause above, then run the same command again"))
 }
 
-/// Removes the indented lines below an unqualified success. Warnings stay, and so does a report with another verdict.
+/// Removes the indented lines below an unqualified success. Warnings stay, and so does a report with another verdict
+/// or with an unresolved failure of an earlier drill.
 fn remove_details(report: &str) -> String {
+    if report.contains("`check` still fails") {
+        return report.to_owned();
+    }
+
     let mut kept: Vec<&str> = Vec::new();
     for text in report.lines() {
         if kept.last() != Some(&DRILL_SUCCEEDED) || !text.starts_with(' ') {
@@ -289,6 +294,9 @@ mod tests {
 
         let qualified = "The drill succeeded, but NO COLLECTION WAS COMPARED.\n  birds: not loaded";
         assert_eq!(remove_details(qualified), qualified);
+
+        let unresolved = "The drill succeeded.\n  Checked: 7 keys.\n  `check` still fails: birds differed";
+        assert_eq!(remove_details(unresolved), unresolved);
     }
 
     #[test]
