@@ -89,8 +89,9 @@ impl Archive {
 
     /// Holds a revision that was chosen before, or that an object belongs to.
     ///
-    /// The lease lasts until the archive and all that came from it are dropped. After [`Archive::release_holds`], the next read
-    /// writes the lease again. There is none if the archive can't be written, is a replica or `append-only`, or in a dry run.
+    /// The lease lasts until the archive and all that came from it are dropped. After [`Archive::release_holds`], the
+    /// next read writes the lease again. There is none if the archive can't be written, is a replica or `append-only`,
+    /// or in a dry run.
     #[boxed]
     pub async fn hold(&self, point: (TimelineId, Revision)) -> HeldFiles {
         self.ensure_pin_checked().await;

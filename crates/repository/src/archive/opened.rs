@@ -24,7 +24,8 @@ use crate::{Error, Result};
 
 /// An archive with everything that is needed to read it. Clones are cheap.
 ///
-/// Every reading of its catalog is compared with the pin, and no data is read before one was. The data of a point is read through [`Archive::choose`].
+/// Every reading of its catalog is compared with the pin, and no data is read before one was. The data of a point is
+/// read through [`Archive::choose`].
 #[derive(Clone)]
 pub struct Archive {
     pub(super) bucket: Bucket,
@@ -218,7 +219,8 @@ impl Archive {
         reading
     }
 
-    /// Compares the catalog with the pin, if the caller has its catalog from elsewhere. One that can't be read contradicts nothing.
+    /// Compares the catalog with the pin, if the caller has its catalog from elsewhere. One that can't be read in time
+    /// contradicts nothing.
     #[boxed]
     pub(super) async fn ensure_pin_checked(&self) {
         // `is_replica` reads the catalog unless a reading was reviewed

@@ -97,6 +97,7 @@ impl Archive {
     }
 
     /// Holds a point whose data is about to be read.
+    #[boxed]
     pub(super) async fn hold_for_reading(&self, point: (TimelineId, Revision)) {
         let mut leases = self.leases.lock().await;
         match self.lease_time {
