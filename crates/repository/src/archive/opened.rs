@@ -44,7 +44,6 @@ pub struct Archive {
     reporter: Option<Reporter>,
     pin_warning: Arc<Once>,
     mismatch_warning: Arc<Once>,
-    first_pin_check: Arc<tokio::sync::OnceCell<()>>,
     /// Whether it is a replica, by its last reading.
     is_replica: Arc<Mutex<Option<bool>>>,
     /// Where an intact copy of a damaged file may be.
@@ -95,7 +94,6 @@ impl Archive {
             reporter: None,
             pin_warning: Arc::new(Once::new()),
             mismatch_warning: Arc::new(Once::new()),
-            first_pin_check: Arc::default(),
             is_replica: Arc::default(),
             copies: Arc::default(),
             avoids_damage: true,
@@ -219,14 +217,12 @@ impl Archive {
         reading
     }
 
-    /// Compares the catalog with the pin, if the caller has its catalog from elsewhere. One that can't be read in time
-    /// contradicts nothing.
+    /// Compares the catalog with the pin, if the caller has its catalog from elsewhere. After a failure, the next call tries again.
     #[boxed]
     pub(super) async fn ensure_pin_checked(&self) {
-        // `is_replica` reads the catalog unless a reading was reviewed
-        let check = || async { drop(tokio::time::timeout(WAIT_LIMIT, self.is_replica()).await) };
         if self.pin.is_some() {
-            self.first_pin_check.get_or_init(check).await;
+            // reads the catalog unless a reading was reviewed
+            let _ = tokio::time::timeout(WAIT_LIMIT, self.is_replica()).await;
         }
     }
 
