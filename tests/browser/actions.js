@@ -34,7 +34,7 @@ async function drill() {
   assert.equal((await runs()).length, before, "a plan starts nothing");
   await press("Start the drill");
   await sees(/succeeded Drill of revision \d+/);
-  await sees(/The restored store served after .* objects/);
+  await sees(/The restored metadata store responded after .* objects/);
   await page.getByRole("row", { name: /^drill .* ok / }).waitFor();
   await inspect("drill-result");
 }
@@ -56,7 +56,7 @@ async function charts() {
   await inspect("trends");
   await page.route("**/trends?period=hour", (route) => route.fulfill({ json: { ...trends, intervals } }));
   await page.getByRole("link", { name: "Hour" }).click();
-  await sees("While it was measured: −4.0 KiB");
+  await sees("Total while measured: −4.0 KiB");
   for (const [kind, parts] of Object.entries({ rows_rpo_ms: 2, stored_bytes: 2, growth_bytes: 2, unknown: 3 })) {
     const outline = await page.locator(`.trend .${kind}`).first().getAttribute("d");
     assert.deepEqual(outline.match(/[ML]/g), Array(parts).fill("M"), `${kind}: ${outline}`);
@@ -84,26 +84,26 @@ async function heal() {
 async function takeBack() {
   await page.goto(`${url}/#milvus`);
   // the history has both drops; the newest comes first
-  while ((await page.getByRole("button", { name: "Take back default.birds", exact: true }).count()) < 2) {
+  while ((await page.getByRole("button", { name: "Restore default.birds", exact: true }).count()) < 2) {
     await page.reload();
-    await button("Take back default.birds").waitFor();
+    await button("Restore default.birds").waitFor();
   }
-  await press("Take back default.birds");
+  await press("Restore default.birds");
   await sees("Creates default.birds", "dialog");
-  await page.getByRole("textbox", { name: "Under another name" }).fill("<img src=x>");
-  assert.ok(await button("Take it back").isDisabled(), "the plan is not that of these options");
+  await page.getByRole("textbox", { name: "New name" }).fill("<img src=x>");
+  assert.ok(await button("Restore the collection").isDisabled(), "the plan is not that of these options");
   await press("Plan again");
   await sees("<img src=x> is not a valid name", "dialog");
-  await page.getByRole("textbox", { name: "Under another name" }).fill("");
+  await page.getByRole("textbox", { name: "New name" }).fill("");
   await press("Plan again");
   // Only Milvus 2.3 drops a collection that has an alias.
   await sees(process.env.EYRIE_MILVUS_HOME ? "indexes: " : "aliases: ", "dialog");
   await inspect("take-back-plan");
 
-  await press("Take it back");
-  await page.getByRole("progressbar", { name: "Progress: Take back default.birds" }).waitFor();
+  await press("Restore the collection");
+  await page.getByRole("progressbar", { name: "Progress: Restore default.birds" }).waitFor();
   page.setDefaultTimeout(200000);
-  await sees(/(succeeded|incomplete|failed|refused) Take back default.birds/);
+  await sees(/(succeeded|incomplete|failed|refused) Restore default.birds/);
   assert.equal((await runs())[0].state, "succeeded");
   await sees(/Restored default.birds from revision \d+/);
   await inspect("take-back-result");
@@ -116,13 +116,13 @@ async function takeBackDeleted(choose, planned) {
     .getByRole("link", { name: /600 rows deleted/ })
     .first()
     .click();
-  await press("Take back default.birds");
+  await press("Restore default.birds");
   await choose();
   await press("Plan again");
   await sees(planned, "dialog");
 
   const before = (await runs()).length;
-  await press("Take it back");
+  await press("Restore the collection");
   const deadline = Date.now() + 150000;
   let all;
   while ((all = await runs()).length === before || all[0].state === "running") {
@@ -134,7 +134,7 @@ async function takeBackDeleted(choose, planned) {
 
 const takeBackBeside = () =>
   takeBackDeleted(
-    () => page.getByRole("textbox", { name: "Under another name" }).fill("birds_before"),
+    () => page.getByRole("textbox", { name: "New name" }).fill("birds_before"),
     "Creates default.birds_before",
   );
 
@@ -147,7 +147,7 @@ async function undo() {
   const event = page.getByRole("row", { name: /250 rows deleted/ });
   await event.getByRole("button", { name: "Undo rows deleted in default.birds" }).click();
   page.setDefaultTimeout(90000);
-  await sees("240 get their earlier values back", "dialog");
+  await sees("240 rows get their earlier values back", "dialog");
   await inspect("undo-plan");
 
   await page.getByRole("textbox", { name: "From" }).fill("<img src=x>");
@@ -156,10 +156,10 @@ async function undo() {
   await press("Back");
 
   await event.getByRole("button", { name: "Undo rows deleted in default.birds" }).click();
-  await press("Undo them");
+  await press("Undo the writes");
   await sees(/(succeeded|incomplete|failed|refused) Undo writes in default.birds/);
   assert.equal((await runs())[0].state, "succeeded", JSON.stringify((await runs())[0]));
-  await sees("240 have their earlier values back");
+  await sees("240 rows have their earlier values back");
   await inspect("undo-result");
 }
 

@@ -46,7 +46,7 @@ const gapShown = (chart) =>
 
 async function overview() {
   await page.goto(url);
-  await sees(/You can go back to any moment.*in 1 gap/);
+  await sees(/You can restore any point in time.*in 1 gap/);
   await Promise.all([sees("1 failing"), sees("leader: eyrie"), sees("full snapshot")]);
   await Promise.all([sees("Rows you would lose"), sees("Metadata you would lose"), sees("is not encrypted")]);
   await Promise.all(["Full snapshots and restores", /Last measured: \d/, /rows \(thick line\)/].map(sees));
@@ -93,7 +93,7 @@ async function timeline() {
 async function milvus(before) {
   await follow("Milvus");
   await sees(/1 collection with 1,100 flushed rows .* now/);
-  await enter("Moment", before);
+  await enter("Point in time", before);
   await follow("birds");
   await Promise.all(["FloatVector, dim 32", "IVF_FLAT", "_default", "rows flushed in birds"].map(sees));
   await inspect("milvus");
@@ -149,13 +149,13 @@ async function jobs() {
   await inspect("jobs");
   await press("Cancel the action");
   await press("Cancel the action", dialog);
-  await sees("It was cancelled");
+  await sees("The action was cancelled");
 }
 
 async function silence() {
   process.kill(Number(pid), "SIGSTOP");
-  await sees("Eyrie has not answered since").finally(() => process.kill(Number(pid), "SIGCONT"));
-  await sees("You can go back to any moment");
+  await sees("Eyrie has not responded since").finally(() => process.kill(Number(pid), "SIGCONT"));
+  await sees("You can restore any point in time");
 }
 
 session(url, async (...tools) => {

@@ -152,7 +152,7 @@ fn live_on(product: Product) -> Result<()> {
         said += &milvus.backup_ok("expire")?;
     }
     ensure!(said.contains("pack"), "{said}");
-    assert_says!(said, "object_count", 116);
+    assert_says!(said, "objects_are_deleted", 116);
     let expired =
         milvus.backup(&format!("restore --identity key --at {revision} --data-dir expired --metadata-only"))?;
     ensure!(expired.code == 2, "{expired:?}");

@@ -129,7 +129,7 @@ fn a_pulsar_that_cannot_be_read_is_left_out_until_a_setting_is_stated() -> Resul
     let settings = std::fs::read_to_string(&file).unwrap_or_default().replace("mq: { type: rocksmq }", "");
     std::fs::write(file, settings + "\nmq: {type: pulsar}\npulsar: {address: 127.0.0.1}")?;
     let printed = machine.backup(INIT, 0)?;
-    assert_says!(printed, "queue_is_not_archived", "127.0.0.1:6650", "Connection refused");
+    assert_says!(printed, "queue_is_not_archived", "127.0.0.1:6650", "connection refused");
     assert_says!(printed, "restore_can_lose_writes", "60s");
 
     keep_edits_and_overrides(&machine)?;

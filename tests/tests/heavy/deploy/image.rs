@@ -158,7 +158,7 @@ fn what_only_bitnamis_start_script_does_is_refused() -> Result<()> {
         run
     };
     for name in ["ETCD_START_FROM_SNAPSHOT", "ETCD_DISASTER_RECOVERY", "ETCD_ROOT_PASSWORD"] {
-        ensure_refusal(&all, &with(name), &format!("{name} asks to"))?;
+        ensure_refusal(&all, &with(name), &format!("{name} requests"))?;
     }
     let mut configured = pod.clone();
     configured.volumes.push((all.folder("conf", (0, 0), 0o755)?, "/opt/bitnami/etcd/conf".into()));
