@@ -94,7 +94,7 @@ def test(name, services, archive, warning):
         return run(*compose, "ps", "--quiet", "eyrie-agent", **as_user), {file: file.stat().st_mtime_ns for file in files}
 
     before = installed()
-    run(*init, says="the last one succeeded", **as_user)
+    run(*init, says="the last test restore succeeded", **as_user)
     assert installed() == before, "the second run has changed something"
 
     session("unflushed")

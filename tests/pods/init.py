@@ -65,7 +65,7 @@ def test_first_and_second_run():
     assert owners() == before, "the agent's pod has changed Milvus's volume"
 
     before = installed()
-    assert "none are started" in init("--workers", "2", says="the last one succeeded")
+    assert "not started: the agent is already running" in init("--workers", "2", says="the last test restore succeeded")
     init(archive="s3://backups/other", code=2, says="another archive")
     assert installed() == before, "a later run has changed something"
 

@@ -48,7 +48,7 @@ def archived_digest():
 
 
 def check_recovered(printed, digest):
-    assert "Recovered: " in printed and "the backup continues" in printed, printed
+    assert "Recovered: " in printed and "the backup is running, and has archived revision" in printed, printed
     assert session("digest") == digest
     left = kubectl("get", "configmaps,secrets,jobs,pods", "-o", "json")
     assert "eyrie-recovery-of" not in left and KEY.read_text().split()[-1] not in left
@@ -117,11 +117,11 @@ def store():
     first_binlog("file/insert_log/", "not the archive's")
     kubectl("rollout", "status", f"statefulset/{MEMBERS[0][:-2]}")
     run(*RECOVER[:5], "--yes", code=2, says="--identity")
-    recover(code=2, says="add --yes")
+    recover(code=2, says="pass --yes")
     printed = recover("--yes")
     check_recovered(printed, digest)
     kubectl("exec", MEMBERS[2], "--", "ls", re.search(f"{MEMBERS[2]}: (.*)", printed)[1])
-    kept = re.search("objects that differed from the archive's: s3://milvus-bucket/(.*)", printed)[1]
+    kept = re.search("objects that differed from the archive: s3://milvus-bucket/(.*)", printed)[1]
     assert "not the archive's" in first_binlog(kept)
 
 
@@ -132,7 +132,7 @@ def bucket():
     recover("--yes", says="Nothing is lost")
     lose_bucket()
     printed = recover_with_workers() if STORE == "etcd" else recover("--yes")
-    assert "Lost: objects" in printed and "member" not in printed, printed
+    assert "Objects in Milvus's bucket are lost" in printed and "member" not in printed, printed
     check_recovered(printed, digest)
     session("refill")
 

@@ -80,7 +80,7 @@ def refusals():
     install_milvus(NEW, *on_old_minio, "--set", "minio.rootPath=copy")
     kubectl(NEW, "delete", "pods", "--grace-period=1", "-l", "component=standalone")
     # The agent's settings, which the workers use, still have the old root path.
-    run(*recover(NEW, *BESIDE), code=2, says="its `milvus.root-path` is file, and Milvus uses copy")
+    run(*recover(NEW, *BESIDE), code=2, says="the agent's `milvus.root-path` is file, but Milvus uses copy")
     init(NEW, "--replace", code=1, says="eyrie backup recover")
     run(*recover(NEW), code=2, says=f"--beside {OLD}/r")
 
@@ -121,7 +121,7 @@ def lost_namespace():
     run(*recover(OLD), code=2, says="eyrie backup init")
     init(OLD, code=1, says="eyrie backup recover")
 
-    printed = run(*recover(OLD), says="the backup continues")
+    printed = run(*recover(OLD), says="the backup is running, and has archived revision")
     print(printed, flush=True)
     assert "Recovered: " in printed and session(OLD, "digest") == digest
 

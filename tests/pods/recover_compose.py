@@ -69,12 +69,12 @@ def test_three_services():
     project.run(*RECOVER, "--workers", "2", code=2, says="only one machine")
     moved = project.folder / "moved.yml"
     moved.write_text((project.folder / "docker-compose.yml").read_text().replace("./volumes/etcd", "./elsewhere/etcd"))
-    project.run(*RECOVER[:4], moved.name, *RECOVER[5:], code=2, says="but these files name")
+    project.run(*RECOVER[:4], moved.name, *RECOVER[5:], code=2, says="but the Compose files specify")
 
     project.run(*COMPOSE, "down")
     project.run(*RECOVER[:-1], "--dry-run", code=2, says="a dry run starts nothing")
     assert not re.search("(?m)^[0-9a-f]{12,}$", project.run(*COMPOSE, "ps", "--quiet", "minio"))
-    project.run(*RECOVER, code=2, says="nothing may be lost")
+    project.run(*RECOVER, code=2, says="so you may need no restore")
     # the examination has started MinIO, which does not survive the loss of its files
     project.run(*COMPOSE, "down")
 
@@ -93,7 +93,8 @@ def test_embedded():
     damaged = next(file for file in objects.glob("insert_log/**/*") if file.is_file())
     damaged.write_text("not the archive's")
     run("rm", "-r", objects / "stats_log", objects / "index_files")
-    kept = re.search("objects that differed from the archive's: .*/(eyrie-replaced/.*)", project.recover(says="Lost: objects"))[1]
+    printed = project.recover(says="Objects in Milvus's bucket are lost")
+    kept = re.search("objects that differed from the archive: .*/(eyrie-replaced/.*)", printed)[1]
     assert (objects / kept / damaged.relative_to(objects)).read_text() == "not the archive's"
 
     # The container starts again on an empty volume.
@@ -101,7 +102,7 @@ def test_embedded():
     project.empty("milvus")
     project.run(*COMPOSE, "start")
     wait_until("Milvus is healthy", is_milvus_healthy)
-    project.recover(says="the store has no collection")
+    project.recover(says="etcd has no collections")
     project.run(*COMPOSE, "down")
 
 

@@ -28,8 +28,8 @@ def protect():
     run("helm", "install", "r", HERE / "milvus", "-n", NAMESPACE, "--create-namespace", "--wait", "--set", "nameOverride=vectors,login=true")
     session("small")
     printed = run(EYRIE, "backup", "init", *RELEASE, "--archive", "s3://backups/milvus", "--workers", "2", says="Milvus is protected")
-    assert "planned, and not carried out" in printed and "the last few seconds" in printed, printed
-    assert "which the agent adopts" in printed, printed
+    assert "checked with a dry run" in printed and "the last few seconds" in printed, printed
+    assert "the agent adds them to the backup" in printed, printed
     assert "2 of 2 shards are complete" in kubectl("logs", "deployment/r-eyrie-agent")
 
     session("unflushed")

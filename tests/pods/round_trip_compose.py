@@ -45,7 +45,7 @@ archived = protect()
 run("docker", "rm", "--force", *list_containers(), **as_user)
 run("rm", "-r", folder / "volumes/etcd/data")
 
-run(EYRIE, "backup", "recover", code=2, says="add --compose docker-compose.yml", **as_user)
+run(EYRIE, "backup", "recover", code=2, says="pass --compose docker-compose.yml", **as_user)
 run(EYRIE, "backup", "recover", *FILE, "--timeout", "8m", "--yes", says="Recovered: ", **as_user)
 assert session("digest", env=WITH_LOGIN) == archived
 session("digest", code=1)

@@ -57,11 +57,11 @@ class Table:
         address = re.search(r"endpoints:\s+- (?:http://)?(\S+)", self.config)[1]
         # The running agent keeps the settings with which it has started.
         with_tls = {"endpoints": f"['https://{address}']"}
-        self.expect("store: only the agent reaches it", "is archiving it right now", "source", with_tls)
+        self.expect("store: only the agent reaches it", "is backing it up right now", "source", with_tls)
 
         self.stop("agent")
         self.expect("store: failed handshake", "handshake", "source", with_tls)
-        self.expect("store: wrong address", "its `source.endpoints` is", "source", {"endpoints": f"['{self.site.host}:{CLOSED_PORT}']"})
+        self.expect("store: wrong address", "the agent's `source.endpoints` is", "source", {"endpoints": f"['{self.site.host}:{CLOSED_PORT}']"})
         with pause_etcd(self.find_database()):
             self.expect("store: hanging", "no response")
 
@@ -70,12 +70,12 @@ class Table:
         self.expect("store: no credentials", "user name is empty")
 
         self.stop("store")
-        self.expect("store: closed port", "nothing may be lost")
+        self.expect("store: closed port", "so you may need no restore")
 
     def check_bucket(self, section):
         self.expect(f"{section}: wrong password", "SignatureDoesNotMatch", section, {"secret-key": WRONG_PASSWORD})
         for fault, scheme, port, cause in [
-            ("closed port", "http", CLOSED_PORT, "Connection refused"),
+            ("closed port", "http", CLOSED_PORT, "connection refused"),
             ("hanging", "http", HANGING_PORT, "no response within"),
             ("untrusted certificate", "https", UNTRUSTED_PORT, "invalid peer certificate"),
             ("no permission", "http", DENYING_PORT, "AccessDenied"),
@@ -86,7 +86,7 @@ class Table:
 
     def check_queue(self):
         for fault, port, tls, cause in [
-            ("closed port", CLOSED_PORT, "", "Connection refused"),
+            ("closed port", CLOSED_PORT, "", "connection refused"),
             ("hanging", HANGING_PORT, "", "did not respond within"),
             ("untrusted certificate", UNTRUSTED_PORT, ", tls: {}", "invalid peer certificate"),
         ]:

@@ -157,7 +157,7 @@ impl Machine {
     /// Follows `objects-lost.md` into Milvus's own bucket. Milvus must be stopped.
     pub fn follow_objects_lost(&self) -> Result<()> {
         let page = Runbook::read("objects-lost.md")?;
-        self.run_expecting(&page.block("Check what is missing")?, "copies ")?;
+        self.run_expecting(&page.block("Check what is missing")?, ") to copy to ")?;
         self.run_expecting(&page.block("Into Milvus's bucket")?, "Start Milvus again")?;
         self.run(&page.block("confirm that the backup is complete")?).map(drop)
     }

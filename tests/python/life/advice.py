@@ -12,6 +12,7 @@ from .host import log, retry, run, run_json, try_run
 REFUSALS_MAX = 4
 # These findings of `doctor` are true of a busy test machine.
 MACHINE_FINDINGS = {"slow-sync", "slow-commit", "slow-answer", "small-machine", "one-disk"}
+DELETE_TOPICS = r"Next: to replace (?:the queue|it), stop Milvus, delete only (?:the topics )?(.*?) \("
 
 
 class Operator:
@@ -62,7 +63,10 @@ class Operator:
         return is_done, output
 
     def follow(self, command: str) -> str:
-        """Runs a command, and then the first one that each refusal names. Returns the outputs."""
+        """Runs a command, and then the first one that each refusal names. Returns the outputs.
+
+        The patterns also accept the wording of earlier releases.
+        """
         outputs = ""
         for _ in range(1 + REFUSALS_MAX):
             is_done, output = self.try_command(command)
@@ -72,11 +76,11 @@ class Operator:
 
             if advised := re.search("Next: [^`]*`(eyrie backup (recover|restore|undo)[^`]*)`", output):
                 command = advised[1]
-            elif topics := re.search(r"Next: to replace it, stop Milvus, delete only (.*?) \(", output):
+            elif topics := re.search(DELETE_TOPICS, output):
                 self.deployment.host.ask("delete_topics", topics=topics[1].split(", "))
-            elif "Next: set the variables EYRIE_" in output:
+            elif re.search("Next: set (the variables )?EYRIE_", output):
                 os.environ.update(self.deployment.facts["secrets"])
-            elif "Next: start what is stopped" in output:
+            elif re.search("Next: start (the stopped component|what is stopped)", output):
                 # A bucket may have had no file yet.
                 return outputs
             else:
