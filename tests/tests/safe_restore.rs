@@ -33,7 +33,11 @@ fn default_point_is_never_an_emptied_source() -> Result<()> {
 
     let drill = milvus.backup_ok("drill")?;
     assert_says!(drill, "drill_warns_of_loss");
-    ensure!(drill.starts_with(&phrase!("drill_warns_of_loss")) && last_drill(&milvus)?["revision"] == 2, "{drill}");
+    let after_verdict = drill.lines().nth(1).unwrap_or_default();
+    ensure!(
+        after_verdict.starts_with(&phrase!("drill_warns_of_loss")) && last_drill(&milvus)?["revision"] == 2,
+        "{drill}"
+    );
     ensure!(milvus.backup("check")?.code == 1);
 
     milvus.configure("retention: { keep-before-loss: false }")?;
@@ -79,9 +83,10 @@ fn latest_says_so_if_it_is_not_the_newest_revision() -> Result<()> {
     std::fs::remove_file(milvus.path("bucket").join(log_name(2, 1000)))?;
     milvus.backup("take")?;
 
-    for command in ["drill", "restore --data-dir new --to-bucket ./new-bucket --dry-run"] {
+    for (command, verdict_lines) in [("drill", 1), ("restore --data-dir new --to-bucket ./new-bucket --dry-run", 0)] {
         let text = milvus.backup_ok(command)?;
-        ensure!(text.starts_with("WARNING") && text.contains(&log_name(2, 1000)), "{text}");
+        let first = text.lines().nth(verdict_lines).unwrap_or_default();
+        ensure!(first.starts_with("WARNING") && text.contains(&log_name(2, 1000)), "{text}");
     }
     let plan = milvus.backup_ok("restore --data-dir new --to-bucket ./new-bucket --dry-run")?;
     follow(&milvus, &plan.replace(" --dry-run", ""), "--partial")?;
@@ -127,12 +132,16 @@ fn unflushed_rows_are_reported_and_the_queue_is_explained_first() -> Result<()> 
     milvus.backup_ok("take")?;
 
     let report = milvus.backup("restore --metadata-only --data-dir new -v")?.stdout;
-    for text in [&report, &milvus.backup_ok("drill")?] {
-        assert_says!(text, "rpo_of_rows", 1);
-        assert_says!(text, "rpo_of_metadata");
-        let rows = text.find(&phrase!("rpo_of_rows", 1)).with_context(|| text.clone())?;
-        ensure!(text.find(&phrase!("rpo_of_metadata")) > Some(rows), "{text}");
-        assert_says!(text, "age_of_checkpoint", "birds", 10);
+    let drill = milvus.backup_ok("drill")?;
+    for (text, [of_rows, of_metadata, age]) in [
+        (&report, ["rpo_of_rows", "rpo_of_metadata", "age_of_checkpoint"]),
+        (&drill, ["drill_rpo_of_rows", "drill_rpo_of_metadata", "drill_age_of_checkpoint"]),
+    ] {
+        assert_says!(text, of_rows, 1);
+        assert_says!(text, of_metadata);
+        let rows = text.find(&phrase!(of_rows, 1)).with_context(|| text.clone())?;
+        ensure!(text.find(&phrase!(of_metadata)) > Some(rows), "{text}");
+        assert_says!(text, age, "birds", 10);
         ensure!(!text.contains("idle") && !text.contains(channel), "{text}");
     }
 
@@ -143,6 +152,7 @@ fn unflushed_rows_are_reported_and_the_queue_is_explained_first() -> Result<()> 
     let kept = follow(&milvus, &report, "--keep-queue")?;
     ensure!(!says!(kept, "empty_the_queue"), "{kept}");
     assert_says!(kept, "start_milvus");
+    ensure!(!kept.contains("enableGarbageCollection"), "{kept}");
     Ok(())
 }
 

@@ -378,7 +378,8 @@ fn damage_is_refused_and_the_next_backup_reads_the_queue_again() -> Result<()> {
     ensure!(!queue.milvus.path("partial-data").exists() && !queue.milvus.path("partial-queue").exists());
     let partial = queue.milvus.backup(&format!("{restore} --partial"))?;
     let end = partial.text.split_once(&phrase!("row_log_ends_at")).and_then(|(_, rest)| rest.split_once(" ("));
-    assert_says!(partial.text, "as_of", end.with_context(|| partial.text.clone())?.0);
+    let end_second = end.and_then(|(time, _)| time.get(..19)).with_context(|| partial.text.clone())?;
+    assert_says!(partial.text, "as_of", format!("{} UTC", end_second.replace('T', " ")));
     ensure!(queue.read_writes("partial-queue")? == [first.as_str()]);
 
     ensure!(queue.milvus.backup("verify --read-data")?.code == 1);

@@ -68,7 +68,7 @@ struct Cell<'a> {
 }
 
 const BUCKET_FAULTS: [(Fault, Cause); 6] = [
-    (Fault::ClosedPort, Cause::Foreign("Connection refused")),
+    (Fault::ClosedPort, Cause::Foreign("connection refused")),
     (Fault::Hanging, Cause::Ours("no_response_within")),
     (Fault::UntrustedCertificate, Cause::Foreign("UnknownIssuer")),
     (Fault::WrongPassword, Cause::Foreign("SignatureDoesNotMatch")),
@@ -101,7 +101,7 @@ fn an_unreachable_archive_is_not_lost() -> Result<()> {
 #[test]
 fn an_unreachable_queue_is_not_lost() -> Result<()> {
     let faults = [
-        (Fault::ClosedPort, Cause::Foreign("Connection refused")),
+        (Fault::ClosedPort, Cause::Foreign("connection refused")),
         (Fault::UntrustedCertificate, Cause::Foreign("UnknownIssuer")),
         (Fault::WrongPassword, Cause::Foreign("AuthenticationError")),
         (Fault::NoPermission, Cause::Foreign("AuthorizationError")),

@@ -26,6 +26,7 @@ fn shards_need_a_fixed_point_and_name_the_last_step() -> Result<()> {
     assert_says!(last, "all_shards_done", 2, 2);
     assert_says!(last, "none_copied", 0);
     assert_says!(last, "start_milvus");
+    ensure!(!last.contains("enableGarbageCollection"), "{last}");
     ensure!(files(&milvus.path("new-bucket"))? == files(&milvus.path("bucket"))?);
     Ok(())
 }
