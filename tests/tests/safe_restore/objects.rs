@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use eyrie_test_support::{assert_says, phrase, says};
+use eyrie_test_support::{assert_says, says};
 use eyrie_tests::binaries::Program;
 use eyrie_tests::moto::Moto;
 use eyrie_tests::place::Place;
@@ -25,7 +25,7 @@ fn every_refusal_over_a_missing_object_leads_to_a_restore() -> Result<()> {
         let refusal = refused(&milvus, &format!("restore --data-dir new-{number} {flags}"))?;
         let text = follow(&milvus, &refusal, "--partial")?;
         assert_says!(text, "lacks_named_object", "birds", 1, log_name(1, 1000));
-        ensure!(text.contains("WARNING") && !says!(omit_cautious_start(&text), "start_milvus"), "{text}");
+        ensure!(text.contains("WARNING") && !says!(text, "start_milvus"), "{text}");
     }
     let drill = milvus.backup("drill")?;
     ensure!(
@@ -52,7 +52,7 @@ fn a_gap_in_one_collection_does_not_take_the_others_back() -> Result<()> {
 
     let earlier = follow(&milvus, &refusal.replace("new", "earlier"), "--at latest")?;
     ensure!(!earlier.contains("fish"), "{earlier}");
-    assert_says!(omit_cautious_start(&earlier), "start_milvus");
+    assert_says!(earlier, "start_milvus");
     Ok(())
 }
 
@@ -101,7 +101,7 @@ fn damaged_copy_replaces_nothing_and_partial_restores_the_rest() -> Result<()> {
 
     let text = follow(&milvus, &failed.text, "--partial")?;
     assert_says!(text, "lacks_damaged_object", "birds", 1, name);
-    ensure!(!says!(omit_cautious_start(&text), "start_milvus"), "{text}");
+    ensure!(!says!(text, "start_milvus"), "{text}");
     ensure!(fs::read_to_string(milvus.path("bucket").join(&name))? == "y".repeat(len));
     ensure!(milvus.path("bucket").join(log_name(1, 1001)).exists());
     Ok(())
@@ -125,7 +125,7 @@ fn damaged_index_does_not_prevent_a_restore() -> Result<()> {
     let text = milvus.backup("restore --data-dir new --into-existing --partial")?.text;
     ensure!(fs::read(milvus.path("bucket").join(&name))? == content, "{text}");
     ensure!(milvus.path("bucket").join(log_name(1, 1001)).exists(), "{text}");
-    ensure!(text.contains("WARNING") && !says!(omit_cautious_start(&text), "start_milvus"), "{text}");
+    ensure!(text.contains("WARNING") && !says!(text, "start_milvus"), "{text}");
     Ok(())
 }
 
@@ -139,7 +139,7 @@ fn metadata_is_refused_over_an_object_with_other_bytes() -> Result<()> {
     let refusal = refused(&milvus, "restore --metadata-only --data-dir new")?;
     let text = follow(&milvus, &refusal, "--into-existing")?;
     ensure!(fs::read(milvus.path("bucket").join(&name))? == content, "{text}");
-    assert_says!(omit_cautious_start(&text), "start_milvus");
+    assert_says!(text, "start_milvus");
     Ok(())
 }
 
@@ -161,7 +161,7 @@ fn content_of_another_timeline_is_used_only_with_a_warning() -> Result<()> {
     assert_says!(text, "other_timeline");
     let warning = text.lines().find(|line| says!(line, "other_timeline")).with_context(|| text.clone())?;
     ensure!(warning.contains(&log_name(2, 1000)) && warning.contains("birds"), "{text}");
-    ensure!(!says!(omit_cautious_start(&text), "start_milvus"), "{text}");
+    ensure!(!says!(text, "start_milvus"), "{text}");
     Ok(())
 }
 
@@ -171,18 +171,18 @@ fn start_milvus_is_printed_only_when_its_objects_are_there() -> Result<()> {
     fs::remove_dir_all(milvus.path("bucket"))?;
 
     let snapshot = milvus.backup_ok("restore --to etcd-snapshot back.db --for-milvus")?;
-    ensure!(!says!(omit_cautious_start(&snapshot), "start_milvus"), "{snapshot}");
+    ensure!(!says!(snapshot, "start_milvus"), "{snapshot}");
     let objects = follow(&milvus, &snapshot, "--objects-only")?;
-    assert_says!(omit_cautious_start(&objects), "start_milvus");
+    assert_says!(objects, "start_milvus");
     ensure!(milvus.path("bucket").join(log_name(1, 1000)).exists(), "{objects}");
 
     // the running store is now ahead of the archive
     milvus.flush(2)?;
     fs::remove_dir_all(milvus.path("bucket"))?;
     let behind = milvus.backup_ok("restore --objects-only")?;
-    ensure!(!says!(omit_cautious_start(&behind), "start_milvus") && behind.contains(&log_name(2, 1000)), "{behind}");
+    ensure!(!says!(behind, "start_milvus") && behind.contains(&log_name(2, 1000)), "{behind}");
     let metadata = follow(&milvus, &behind, "--metadata-only")?;
-    assert_says!(omit_cautious_start(&metadata), "start_milvus");
+    assert_says!(metadata, "start_milvus");
     Ok(())
 }
 
@@ -240,9 +240,4 @@ fn missing_bucket_is_created() -> Result<()> {
     assert_says!(plan, "bucket_has_objects", 2, 2);
     ensure!(!says!(plan, "is_created"), "{plan}");
     Ok(())
-}
-
-/// The step for doubtful objects begins with the same words as the step for a complete restore.
-fn omit_cautious_start(text: &str) -> String {
-    text.replace(&phrase!("start_with_caution"), "")
 }

@@ -264,8 +264,8 @@ impl Outcome<'_> {
         }
         self.findings.is_uncertain.then(|| {
             NextStep::new(
-                "start Milvus with dataCoord.enableGarbageCollection set to false, because objects may be missing or \
-                 wrong (see the warnings). Keep that setting until you have checked the collections",
+                "objects may be missing or wrong (see the warnings). Run Milvus with dataCoord.enableGarbageCollection \
+                 set to false until you have checked the collections",
             )
         })
     }
