@@ -13,6 +13,7 @@ use anyhow::{Context, Result, bail};
 use super::milvus::Milvus;
 use super::report::median;
 use super::sides::Side;
+use super::verdict::{self, Limit, Verdict};
 use crate::peers::Peers;
 use crate::shell;
 
@@ -108,15 +109,17 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
             restores[round - 1]
         );
     }
+    drop((bench, etcd));
+    let _ = fs::remove_dir_all(&options.dir);
 
     let (import, restore) = (median(&imports), median(&restores));
-    println!(
-        "{} rows, beside {} others in the archive, medians of {} rounds:",
-        options.rows, options.other_rows, options.rounds
-    );
-    println!("  Milvus's create, import and load  {import:7.2} s");
-    let verdict = super::judge(restore / import <= 1.3, "at most 1.3");
-    println!("  restore --collection              {restore:7.2} s   {:.2} times {verdict}", restore / import);
+    let (rounds, rows, other_rows) = (super::describe_rounds(options.rounds), options.rows, options.other_rows);
+    println!("{rounds} with {rows} rows. The archive also has {other_rows} rows of another collection.\n");
+    println!("| | seconds |\n|---|---|");
+    println!("| Milvus's own create, import and load | {import:.2} |");
+    println!("| `backup restore --collection` | {restore:.2} |");
+    let what = "time of `backup restore --collection`";
+    verdict::print_table(&[Verdict::relative(what, "Milvus's own import", restore / import, Limit::AtMost(1.3))]);
     Ok(())
 }
 

@@ -10,6 +10,7 @@ use anyhow::{Context, Result, bail, ensure};
 
 use super::ports::free_address;
 use super::sides::{Member, Side, end_with_us};
+use super::verdict::{self, Limit, Verdict};
 use super::{load, wire};
 use crate::peers::Peers;
 use crate::shell;
@@ -57,28 +58,26 @@ pub(super) fn main(args: &[String]) -> Result<()> {
     }
     gaps.iter_mut().for_each(|gaps| gaps.sort());
 
-    let version = sides[0].version()?.replace("Version: ", "");
-    println!("Time without writes after {kills} kills of a leader, beside upstream {version}.\n");
-    println!("| percentile | upstream | eyrie | ratio | target | |\n|---|---|---|---|---|---|");
+    let at_most = |what: &str, took: Duration, target: Duration| {
+        Verdict::absolute(what, took.as_secs_f64(), "s", Limit::AtMost(target.as_secs_f64()))
+    };
+    let peer = sides[0].version()?;
+    println!("Time without writes, over {kills} failures of each kind.\n");
+    println!("| | {peer} | Eyrie |\n|---|---|---|");
+    let mut verdicts = Vec::new();
     for (percentile, timeouts) in TARGETS {
         let [upstream, eyrie] = gaps.each_ref().map(|gaps| gaps[(kills - 1) * percentile / 100]);
-        let (ratio, target) = (eyrie.div_duration_f64(upstream), ELECTION_TIMEOUT * timeouts);
-        let verdict = if eyrie <= target { "met" } else { "MISSED" };
-        println!("| {percentile} | {upstream:.2?} | {eyrie:.2?} | {ratio:.2} × | ≤ {target:?} | {verdict} |");
+        let what = format!("killed leader: p{percentile}");
+        println!("| {what} | {upstream:.2?} | {eyrie:.2?} |");
+        verdicts.push(at_most(&what, eyrie, ELECTION_TIMEOUT * timeouts));
     }
-
-    compare_dropped_traffic(&sides, &parent, kills)?;
+    verdicts.extend(compare_dropped_traffic(&sides, &peer, &parent, kills)?);
 
     let handover = measure_handover(&sides[1], tempfile::tempdir_in(&parent)?.path())?;
     let rebuild = measure_rebuild(&sides[1], &binary, tempfile::tempdir_in(&parent)?.path())?;
-    println!("\n| | eyrie | target | |\n|---|---|---|---|");
-    for (what, took, target) in [
-        ("slowest put while the leader stops", handover, HANDOVER_TARGET),
-        ("rebuild of 1 GiB under writes", rebuild, REBUILD_TARGET),
-    ] {
-        let verdict = if took <= target { "met" } else { "MISSED" };
-        println!("| {what} | {took:.2?} | ≤ {target:?} | {verdict} |");
-    }
+    verdicts.push(at_most("slowest put while the leader stops", handover, HANDOVER_TARGET));
+    verdicts.push(at_most("rebuild of 1 GiB under writes", rebuild, REBUILD_TARGET));
+    verdict::print_table(&verdicts);
     Ok(())
 }
 
@@ -91,7 +90,7 @@ fn measure_gap(side: &Side, dir: &Path) -> Result<Duration> {
 }
 
 /// Prints the median times without writes after a leader's peer port has begun to drop all traffic.
-fn compare_dropped_traffic(sides: &[Side; 2], parent: &Path, runs: usize) -> Result<()> {
+fn compare_dropped_traffic(sides: &[Side; 2], peer: &str, parent: &Path, runs: usize) -> Result<Vec<Verdict>> {
     let mut gaps = [Vec::new(), Vec::new()];
     for _ in 0..runs {
         for (side, gaps) in sides.iter().zip(&mut gaps) {
@@ -99,16 +98,17 @@ fn compare_dropped_traffic(sides: &[Side; 2], parent: &Path, runs: usize) -> Res
         }
     }
 
-    println!("\n| the leader's peer port drops all traffic | upstream | eyrie | target | |\n|---|---|---|---|---|");
-    for (client, name) in ["a client that repeats its put", "a client with a put in flight"].into_iter().enumerate() {
+    let mut verdicts = Vec::new();
+    for (client, name) in ["client that retries", "client that waits"].into_iter().enumerate() {
         let [upstream, eyrie] = gaps.each_mut().map(|gaps| {
             gaps.sort_by_key(|gap| gap[client]);
             gaps[runs / 2][client]
         });
-        let verdict = if eyrie <= upstream { "met" } else { "MISSED" };
-        println!("| {name}, median | {upstream:.2?} | {eyrie:.2?} | ≤ upstream | {verdict} |");
+        let what = format!("unreachable leader, {name}: p50");
+        println!("| {what} | {upstream:.2?} | {eyrie:.2?} |");
+        verdicts.push(Verdict::relative(&what, peer, eyrie.div_duration_f64(upstream), Limit::AtMost(1.0)));
     }
-    Ok(())
+    Ok(verdicts)
 }
 
 /// The time until a put through a follower succeeds: for a client that soon gives up an attempt, and for one that waits.

@@ -14,6 +14,7 @@ use anyhow::{Context, Result, bail};
 use super::milvus::Milvus;
 use super::report::median;
 use super::sides::Side;
+use super::verdict::{self, Limit, Verdict};
 use crate::peers::Peers;
 use crate::shell;
 
@@ -78,29 +79,29 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
         let (time, value) = bench.take(&format!("more_{round}"), &["--incremental"])?;
         more.push(time);
         eprintln!(
-            "incremental {round}: {time:.2} s, {} objects copied, {} held",
+            "incremental {round}: {time:.2} s, {} objects copied, {} reused",
             value["objects_copied"], value["objects_held"]
         );
     }
+    drop((bench, etcd));
+    let _ = fs::remove_dir_all(&options.dir);
+
     let (plain, whole, skipped, more) = (median(&plain), median(&whole), median(&skipped), median(&more));
-    println!(
-        "{} rows, {} MB in logs, {} copies at once, medians of {} rounds:",
-        options.rows,
-        bytes / 1_000_000,
-        options.parallel,
-        options.rounds
-    );
-    println!("  plain copy and sync          {plain:7.2} s");
-    for (name, seconds) in [("create --strategy skip_flush", skipped), ("create", whole)] {
-        let ratio = seconds / plain;
-        println!(
-            "  {name:28} {seconds:7.2} s   {ratio:.2} times the copy {}",
-            super::judge(ratio <= 1.3, "at most 1.3")
-        );
-    }
+    let (rounds, rows, parallel) = (super::describe_rounds(options.rounds), options.rows, options.parallel);
+    println!("{rounds} with {rows} rows in {} MB of binlogs, and {parallel} parallel copies.\n", bytes / 1_000_000);
+    println!("| | seconds |\n|---|---|");
+    println!("| `cp` and `sync` | {plain:.2} |");
+    println!("| `create --strategy skip_flush` | {skipped:.2} |");
+    println!("| `create` | {whole:.2} |");
+    println!("| `create --incremental`, after 1 % new rows | {more:.2} |");
+    let compare =
+        |what: &str, seconds: f64| Verdict::relative(what, "`cp` and `sync`", seconds / plain, Limit::AtMost(1.3));
     let share = more / whole * 100.0;
-    let verdict = super::judge(share <= 10.0, "at most 10 %");
-    println!("  create --incremental         {more:7.2} s   {share:.1} % of create, after 1 % new rows {verdict}");
+    verdict::print_table(&[
+        compare("time of `create --strategy skip_flush`", skipped),
+        compare("time of `create`", whole),
+        Verdict::absolute("time of `create --incremental`, as a share of `create`", share, "%", Limit::AtMost(10.0)),
+    ]);
     Ok(())
 }
 

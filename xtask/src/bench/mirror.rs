@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 
 use super::report::median;
+use super::verdict::{self, Limit, Verdict};
 use crate::shell;
 
 const USAGE: &str = "\
@@ -87,21 +88,27 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
         );
     }
     let _ = fs::remove_dir_all(&folder);
-    println!(
-        "{} objects of 100 kB, {} copies at once, medians of {} rounds:",
-        options.objects, options.parallel, options.rounds
-    );
-    row("first run", &first);
-    row("1 % new", &second);
-    let share = median(&second[1]) / median(&first[1]) * 100.0;
-    let moved = median(&moved);
-    println!("first run {}", super::judge(median(&first[1]) <= median(&first[0]), "no slower than rclone"));
-    println!(
-        "a run with 1 % new objects takes {share:.1} % of the first {}",
-        super::judge(share <= 5.0, "at most 5 %")
-    );
-    println!("it moves {moved:.2} % of the bytes {}", super::judge(moved <= 1.2, "at most 1.2 %"));
+
+    print_results(&options, &first, &second, median(&moved));
     Ok(())
+}
+
+/// `first` and `second` have the seconds of rclone's rounds and of Eyrie's.
+fn print_results(options: &Options, first: &[Vec<f64>; 2], second: &[Vec<f64>; 2], moved_percent: f64) {
+    let [rclone_first, eyrie_first] = first.each_ref().map(|rounds| median(rounds));
+    let [rclone_second, eyrie_second] = second.each_ref().map(|rounds| median(rounds));
+    let (rounds, objects, parallel) = (super::describe_rounds(options.rounds), options.objects, options.parallel);
+    println!("{rounds} with {objects} objects of 100 kB, and {parallel} parallel copies.\n");
+    println!("| | `rclone sync` | `eyrie mirror` |\n|---|---|---|");
+    println!("| first run | {rclone_first:.2} s | {eyrie_first:.2} s |");
+    println!("| second run, after 1 % new objects | {rclone_second:.2} s | {eyrie_second:.2} s |");
+
+    let share = eyrie_second / eyrie_first * 100.0;
+    verdict::print_table(&[
+        Verdict::relative("time of the first run", "`rclone sync`", eyrie_first / rclone_first, Limit::AtMost(1.0)),
+        Verdict::absolute("time of the second run, as a share of the first", share, "%", Limit::AtMost(5.0)),
+        Verdict::absolute("bytes of the second run, as a share of all bytes", moved_percent, "%", Limit::AtMost(1.2)),
+    ]);
 }
 
 fn parse(args: &[String]) -> Result<Option<Options>> {
@@ -157,7 +164,7 @@ fn mirror(server: &Server, eyrie: &Path, folder: &Path, prefix: &str, parallel: 
     command.args(["mirror", "--output", "json", "--parallel", &parallel.to_string()]);
     command.args(["--target-endpoint", &server.endpoint]).arg(folder).arg(format!("s3://bench/{prefix}"));
     let said = finish(command, server)?;
-    let done: serde_json::Value = serde_json::from_str(said.lines().last().context("eyrie mirror said nothing")?)?;
+    let done: serde_json::Value = serde_json::from_str(said.lines().last().context("eyrie mirror printed nothing")?)?;
     done["report"]["moved_bytes"].as_u64().with_context(|| format!("no moved_bytes in {said}"))
 }
 
@@ -208,11 +215,6 @@ impl Drop for Server {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
-}
-
-fn row(name: &str, sides: &[Vec<f64>; 2]) {
-    let (rclone, eyrie) = (median(&sides[0]), median(&sides[1]));
-    println!("{name:10} rclone {rclone:7.2} s   eyrie {eyrie:7.2} s   rclone/eyrie {:.2}", rclone / eyrie);
 }
 
 fn last(values: &[f64]) -> f64 {

@@ -5,6 +5,7 @@
 
 mod broker;
 mod cases;
+mod chart;
 mod collection;
 mod failover;
 mod floor;
@@ -30,14 +31,16 @@ mod transfer;
 mod turns;
 mod undo;
 mod usage;
+mod verdict;
 mod wire;
 mod words;
 mod writes;
 
 use std::fmt::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use cases::{Bench, FULL, QUICK, Scale};
 use report::Results;
 use sides::Side;
@@ -57,7 +60,7 @@ cargo xtask bench [options]
   --whole-rounds  with --beside: alternate after each round, as with upstream, instead of every 250 ms
   --dir DIR       where the data dirs lie, the same disk for both (<target>/bench)
   --brief         leave out the rows that only help to assess a run
-  --markdown      instead: run every benchmark of docs/benchmarks.md, and write the results there;
+  --markdown      instead: run every benchmark of docs/benchmarks.md, and write its results and its chart;
                   with --resume after it, only those that have no results of this build
   collection --help
                   instead: one collection from the archive into a real Milvus, beside its own import
@@ -67,8 +70,8 @@ cargo xtask bench [options]
   logical --help  instead: logical backups of a real Milvus, beside a plain parallel copy
   open --help     instead: a Milvus on an opened point in time, beside a restore
   recover --help  instead: from a lost etcd until a Milvus with many collections is protected again
-  rows --help     instead: how far the archive of Milvus's message queue is behind, and what it costs
-  rpo --help      instead: how far a backup's tail is behind, and what it costs
+  rows --help     instead: the lag of the row log, and what the row log costs
+  rpo --help      instead: the lag of the metadata backup, and what that backup costs
   scale --help    instead: a member, a backup and a restore with millions of keys
   take --help     instead: backups of a Milvus with many objects, beside another build
   transfer --help instead: backup and restore of large and small objects on MinIO, beside rclone and restic
@@ -150,7 +153,8 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     }
     let results = rounds::run(&bench, [&other, &eyrie], options.rounds, options.interleaved)?;
     let text = conclusion(&options, &other, &results)?;
-    println!("\n{text}{}", results.table(!options.is_brief));
+    print!("\n{text}{}", results.table(!options.is_brief));
+    verdict::print_comments(&results.verdicts(&other.version()?));
     Ok(())
 }
 
@@ -210,6 +214,7 @@ fn eyrie_binary() -> Result<PathBuf> {
 fn conclusion(options: &Options, other: &Side, results: &Results) -> Result<String> {
     let (targets, missed) = results.missed();
     let version = other.version()?;
+    let peer = if options.beside.is_some() { "another build of Eyrie" } else { version.as_str() };
     let order = if options.interleaved { "interleaved" } else { "alternating" };
     let rounds = match options.rounds {
         1 => "One round".to_owned(),
@@ -217,12 +222,10 @@ fn conclusion(options: &Options, other: &Side, results: &Results) -> Result<Stri
     };
 
     let mut text = String::new();
-    writeln!(text, "{}.", machine()?)?;
+    writeln!(text, "Machine: {}. The clients and the servers share the cores.", machine()?)?;
     writeln!(
         text,
-        "Beside {} {}. {rounds}.{}",
-        other.name,
-        version.replace("Version: ", ""),
+        "Compared with {peer}. {rounds}.{}",
         if options.quick { " A quick run: small amounts, not for comparison." } else { "" },
     )?;
     let responds_early = (0..5).any(|patch| version.ends_with(&format!(" 3.5.{patch}")));
@@ -236,7 +239,7 @@ fn conclusion(options: &Options, other: &Side, results: &Results) -> Result<Stri
     Ok(text)
 }
 
-/// Describes the machine in one sentence.
+/// The processor, the memory and the kernel.
 fn machine() -> Result<String> {
     let cpus = std::fs::read_to_string("/proc/cpuinfo").context("read /proc/cpuinfo")?;
     let models: Vec<&str> = cpus.lines().filter(|line| line.starts_with("model name")).collect();
@@ -244,15 +247,20 @@ fn machine() -> Result<String> {
     let memory = std::fs::read_to_string("/proc/meminfo").context("read /proc/meminfo")?;
     let kib: u64 = memory.split_whitespace().nth(1).and_then(|kib| kib.parse().ok()).unwrap_or(0);
     let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease").context("read the kernel's release")?;
-    Ok(format!(
-        "Machine: {} cores of {model}, {} GiB, Linux {}; client and server share the cores",
-        models.len(),
-        kib >> 20,
-        kernel.trim()
-    ))
+    Ok(format!("{} cores of {model}, {} GiB, Linux {}", models.len(), kib >> 20, kernel.trim()))
 }
 
-/// The words after a figure that has a target.
-fn judge(is_met: bool, target: &str) -> String {
-    format!("(target {target}: {})", if is_met { "met" } else { "MISSED" })
+/// The beginning of a sentence that says how the figures were obtained.
+fn describe_rounds(rounds: usize) -> String {
+    if rounds == 1 { "One round".to_owned() } else { format!("Medians of {rounds} rounds") }
+}
+
+/// Writes a new private key to `file`, and returns the public key, which age's format has in a comment.
+fn create_key(eyrie: &Path, file: &Path) -> Result<String> {
+    let output = Command::new(eyrie).args(["backup", "keygen"]).arg(file).output()?;
+    ensure!(output.status.success(), "backup keygen failed: {}", String::from_utf8_lossy(&output.stderr));
+
+    let text = std::fs::read_to_string(file)?;
+    let public_key = text.split_whitespace().find(|word| word.starts_with("age1"));
+    public_key.map(str::to_owned).with_context(|| format!("{} has no public key", file.display()))
 }

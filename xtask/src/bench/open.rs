@@ -18,6 +18,7 @@ use super::ports::free_address;
 use super::report::median;
 use super::sides::Side;
 use super::take::message;
+use super::verdict::{self, Limit, Verdict};
 use super::{load, wire};
 use crate::peers::Peers;
 use crate::shell;
@@ -96,12 +97,14 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     let archive = bench.s3.as_ref().map_or(format!("{}/archive", dir.display()), |bucket| format!("s3://{bucket}"));
     let mut source = format!("source: {{endpoints: ['{}']}}\nmilvus: {{bucket: {objects}}}", etcd.address);
     if bench.encrypt {
-        let created =
-            shell::output(&bench.eyrie.to_string_lossy(), &["backup", "keygen", &dir.join("key").to_string_lossy()])?;
-        source += &format!("\nrecipients: [{}]", created.lines().next().context("a public key")?);
+        source += &format!("\nrecipients: [{}]", super::create_key(&bench.eyrie, &dir.join("key"))?);
     }
     fs::write(dir.join("eyrie.yaml"), format!("{source}\narchive: {archive}\nstate: {}/state\n", dir.display()))?;
     std::io::copy(&mut fs::File::open("/dev/urandom")?.take(OBJECT_LEN), &mut fs::File::create(dir.join("random"))?)?;
+
+    println!("{}. Times count from the start of the command.\n", super::describe_rounds(bench.rounds));
+    println!("| archive | command | Milvus can start | Milvus lists its collections | first search is complete |");
+    println!("|---|---|---|---|---|");
     let mut names = Vec::new();
     for size in &bench.sizes {
         for segment in names.len() as u64 / OBJECTS..*size {
@@ -109,15 +112,12 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
         }
         run(&mut bench.backup(&["take"]))?;
         let opened = (0..bench.rounds).map(|_| bench.open_and_ask()).collect::<Result<Vec<_>>>()?;
-        let ([served, listed, searched], restored) = (medians(&opened), bench.restore_and_ask()?);
-        println!("{size} GiB, seconds until it serves, Milvus lists collections, the first search is answered:");
-        println!(
-            "  open {served:.2}, {listed:.2}, {searched:.2}   restore {:.2}, {:.2}, {:.2}",
-            restored[0], restored[1], restored[2]
-        );
-        let lists: Vec<_> = opened.iter().map(|[_, listed, _]| format!("{listed:.2}")).collect();
-        println!("  until the list, in each round of open: {}", lists.join(" "));
+        let restored = bench.restore_and_ask()?;
+        for (command, [served, listed, searched]) in [("open", medians(&opened)), ("restore", restored)] {
+            println!("| {size} GiB | `backup {command}` | {served:.2} s | {listed:.2} s | {searched:.2} s |");
+        }
     }
+
     // the same amount in every round, and more than the cache has room for if there is that much
     names.truncate(4 * OBJECTS as usize);
     let read = (0..4 * bench.rounds).map(|round| bench.read(&names, round % 2 == 1)).collect::<Result<Vec<_>>>()?;
@@ -125,11 +125,12 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     let mut ratios: Vec<_> = read.iter().map(|[direct, served, _]| served / direct).collect();
     ratios.sort_by(f64::total_cmp);
     let (ratio, lowest, highest) = (median(&ratios), ratios[0], ratios[ratios.len() - 1]);
-    println!("sequential reads, MB/s: bucket {direct:.0}, endpoint {served:.0}; {memory:.0} MB resident at most");
     println!(
-        "  ratio within a round: {ratio:.2} ({lowest:.2}–{highest:.2}) {}",
-        super::judge(ratio >= 0.8, "at least 0.8")
+        "\nSequential reads: {direct:.0} MB/s directly from the archive, and {served:.0} MB/s through the S3 endpoint."
     );
+    println!("Their ratio was between {lowest:.2} and {highest:.2}. The peak memory of `open` was {memory:.0} MB.");
+    let what = "read throughput of the S3 endpoint";
+    verdict::print_table(&[Verdict::relative(what, "direct reads from the archive", ratio, Limit::AtLeast(0.8))]);
     etcd.stop()?;
     Ok(fs::remove_dir_all(dir)?)
 }

@@ -1,20 +1,28 @@
 //! `cargo xtask bench --markdown`: runs every benchmark that `docs/benchmarks.md` names, and writes its output there.
 //!
-//! The page holds the commands, each in a comment before its results. It is saved after each one.
+//! The page holds the commands, each in a comment before its results. It is saved after each one. Further comments in
+//! each block hold the run and the verdicts, so the chart `docs/benchmarks.svg` is drawn from the page alone.
 
 use std::fs;
 use std::ops::Range;
 use std::process::{Command, Stdio};
+use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
 
+use super::chart;
+use super::verdict::{COMMENTS_VARIABLE, Verdict};
 use crate::shell;
 
 const PAGE: &str = "docs/benchmarks.md";
+const CHART: &str = "docs/benchmarks.svg";
 /// Before and after the arguments in the comment that begins a block, and the comment that ends it.
 const BEGIN: &str = "<!-- written by: cargo xtask bench ";
 const BEGIN_CLOSE: &str = " -->\n";
 const END: &str = "<!-- end -->";
+/// Before and after the build and the machine in a comment of each block.
+const RUN: &str = "<!-- run: ";
+const RUN_CLOSE: &str = " -->";
 
 /// The results of one command in the page.
 #[derive(Debug, PartialEq, Eq)]
@@ -34,29 +42,63 @@ pub(super) fn main(args: &[String]) -> Result<()> {
     let read = || fs::read_to_string(&path).with_context(|| format!("read {PAGE}"));
     let binary = std::path::absolute(super::eyrie_binary()?)?;
     let build = describe_build(&shell::output(&binary.to_string_lossy(), &["--version"])?)?;
+    let run = format!("{build} on {}", super::machine()?);
 
     for number in 0..find_blocks(&read()?)?.len() {
         let page = read()?;
         let block = &find_blocks(&page)?[number];
         let heading = format!("`cargo xtask bench {}`, with {build}:", block.arguments);
-        if is_resumed && page[block.results.clone()].contains(&heading) {
+        let results = &page[block.results.clone()];
+        if is_resumed && results.contains(&heading) && find_run(results) == Some(run.as_str()) {
             continue;
         }
 
         eprintln!("$ cargo xtask bench {}", block.arguments);
+        // The writes and deletions of the previous benchmark would slow this one down.
+        rustix::fs::sync();
+        let began = Instant::now();
         let mut command = Command::new(std::env::current_exe()?);
         command.arg("bench").args(block.arguments.split(' ')).env("EYRIE_BIN", &binary).stderr(Stdio::inherit());
-        let output = command.output()?;
-        ensure!(output.status.success(), "it has failed. Next: fix that, then add --resume to continue there");
+        let output = command.env(COMMENTS_VARIABLE, "1").output()?;
+        ensure!(output.status.success(), "the benchmark failed. Next: fix the cause, then add --resume to continue");
+        eprintln!("`cargo xtask bench {}` took {} s", block.arguments, began.elapsed().as_secs());
 
         // Its text may have been edited meanwhile.
         let mut page = read()?;
         let results = find_blocks(&page)?.swap_remove(number).results;
-        page.replace_range(results, &format!("\n{heading}\n\n{}\n\n", to_markdown(&String::from_utf8(output.stdout)?)));
+        let output = to_markdown(&String::from_utf8(output.stdout)?);
+        page.replace_range(results, &format!("\n{heading}\n\n{output}\n\n{RUN}{run}{RUN_CLOSE}\n"));
         fs::write(&path, page).with_context(|| format!("write {PAGE}"))?;
     }
-    println!("written to {PAGE}");
+
+    fs::write(shell::root().join(CHART), draw_chart(&read()?)?).with_context(|| format!("write {CHART}"))?;
+    println!("written to {PAGE} and {CHART}");
     Ok(())
+}
+
+/// Each verdict gets the title of the heading above its block. Fails unless all blocks are of one build and machine.
+fn draw_chart(page: &str) -> Result<String> {
+    let mut first_run: Option<&str> = None;
+    let mut entries = Vec::new();
+    for Block { arguments, results } in find_blocks(page)? {
+        let heading = page[..results.start].lines().rfind(|line| line.starts_with('#'));
+        let title = heading.unwrap_or_default().trim_start_matches(['#', ' ']);
+        let results = &page[results];
+
+        let run = find_run(results).with_context(|| format!("{PAGE} has no results of `{arguments}`"))?;
+        let first = *first_run.get_or_insert(run);
+        ensure!(run == first, "{PAGE} mixes two runs: `{arguments}` is of {run}, and the first block of {first}");
+
+        for line in results.lines() {
+            entries.extend(Verdict::from_comment(line)?.map(|verdict| (title, verdict)));
+        }
+    }
+    Ok(chart::draw(first_run.unwrap_or_default(), &entries))
+}
+
+/// The build and the machine of a block's results.
+fn find_run(results: &str) -> Option<&str> {
+    results.lines().find_map(|line| line.strip_prefix(RUN)?.strip_suffix(RUN_CLOSE))
 }
 
 /// Version and commit, from the output of `eyrie --version`.
@@ -85,6 +127,7 @@ fn to_markdown(output: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::bench::verdict::Limit;
 
     #[test]
     fn a_block_is_the_text_between_its_comments() {
@@ -94,6 +137,19 @@ mod tests {
         assert_eq!(texts, [("rows --rounds 3", "figures\n"), ("open", "")]);
 
         assert!(find_blocks(&page.replacen(END, "", 1)).is_err(), "the next block would be overwritten");
+    }
+
+    #[test]
+    fn the_chart_is_drawn_only_from_blocks_of_one_run() {
+        let verdict = Verdict::relative("time", "cp", 2.0, Limit::AtMost(1.3)).to_comment();
+        let block = |run: &str| format!("## Copies\n{BEGIN}logical -->\n{verdict}\n{RUN}{run}{RUN_CLOSE}\n{END}\n");
+
+        let svg = draw_chart(&block("build a").repeat(2)).unwrap();
+        assert!(svg.contains(">build a<") && svg.contains(">Copies vs. cp<"), "{svg}");
+        assert_eq!(svg.matches(">MISSED<").count(), 2, "{svg}");
+
+        assert!(draw_chart(&[block("build a"), block("build b")].concat()).is_err());
+        assert!(draw_chart(&format!("{BEGIN}open -->\n{END}\n")).is_err(), "a block has no results");
     }
 
     #[test]

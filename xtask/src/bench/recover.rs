@@ -16,6 +16,7 @@ use eyrie_test_support::object_servers::{ObjectServer, Product};
 
 use super::ports::free_address;
 use super::sides::{Side, end_with_us};
+use super::verdict::{self, Limit, Verdict};
 use super::{load, usage, wire};
 use crate::peers::Peers;
 use crate::shell;
@@ -78,26 +79,29 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
         return Ok(());
     };
     let Options { collections, round_trip_ms, .. } = options;
-    let mut builds = vec![("eyrie", super::eyrie_binary()?)];
-    builds.extend(options.beside.clone().map(|binary| ("beside", binary)));
+    let mut builds = vec![("this build", super::eyrie_binary()?)];
+    builds.extend(options.beside.clone().map(|binary| ("other build", binary)));
 
-    let mut table = String::new();
-    for (name, binary) in builds {
+    let (mut table, mut verdicts) = (String::new(), Vec::new());
+    for (number, (name, binary)) in builds.into_iter().enumerate() {
         let steps = measure(&options, &std::path::absolute(binary)?)?;
-        let has_target = name == "eyrie" && (collections, round_trip_ms) == (COLLECTIONS, ROUND_TRIP_MS);
-        let is_met = steps[0].is_finished && steps[0].seconds <= TARGET_SECS;
-        let verdict =
-            if has_target { super::judge(is_met, &format!("at most {TARGET_SECS} s")) } else { String::new() };
+        for (step, title) in steps.iter().zip(["`recover --yes`", "the agent, until `check` succeeds"]) {
+            table += &format!("| {name} | {title} | {} |\n", step.describe());
+        }
 
-        let titles = [("`recover --yes`", verdict.as_str()), ("the agent, until `check` is OK", "")];
-        for (step, (title, verdict)) in steps.iter().zip(titles) {
-            table += &format!("| {name} | {title} | {} | {verdict} |\n", step.describe());
+        let has_target = number == 0 && (collections, round_trip_ms) == (COLLECTIONS, ROUND_TRIP_MS);
+        // A recovery that --limit has ended before the target's time has neither met nor missed it.
+        let Measured { seconds, is_finished, .. } = steps[0];
+        if has_target && (is_finished || seconds > TARGET_SECS) {
+            let what = if is_finished { "`recover --yes`: time" } else { "`recover --yes`: time until it was stopped" };
+            verdicts.push(Verdict::absolute(what, seconds, "s", Limit::AtMost(TARGET_SECS)));
         }
     }
 
-    println!("{}.", super::machine()?);
-    println!("{collections} collections on {CHANNELS} channels; bucket and archive are {round_trip_ms} ms away.\n");
-    print!("| build | step | seconds | requests | in a row | MB | |\n{}|\n{table}", "|---".repeat(7));
+    println!("{collections} collections on {CHANNELS} channels. A round trip to MinIO takes {round_trip_ms} ms.\n");
+    println!("| build | step | seconds | requests | sequential round trips | MB transferred |");
+    print!("|---|---|---|---|---|---|\n{table}");
+    verdict::print_table(&verdicts);
     Ok(())
 }
 
@@ -176,8 +180,7 @@ impl Scene {
         minio.request("PUT", BUCKET, &[])?;
         fs::write(dir.join("bucket.yaml"), invented_milvus::describe_bucket(&minio, minio.address))?;
 
-        let created = Command::new(eyrie).args(["backup", "keygen", "key"]).current_dir(dir).output()?;
-        let recipient = String::from_utf8(created.stdout)?.lines().next().context("keygen printed no key")?.to_owned();
+        let recipient = super::create_key(eyrie, &dir.join("key"))?;
         let relay = Relay::start(minio.address, round_trip)?;
         Ok(Self { eyrie: eyrie.to_owned(), dir: dir.to_owned(), minio, relay, recipient })
     }

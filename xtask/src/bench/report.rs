@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::fmt::Write as _;
 
 use super::sides::{OTHER_BUILD, Side};
+use super::verdict::{Limit, Verdict};
 
 /// The target of a figure.
 #[derive(Clone, Copy)]
@@ -33,93 +34,93 @@ const fn figure(id: &'static str, what: &'static str, unit: &'static str, target
 use Target::{None as Shown, OwnAtMost, RatioAtLeast, RatioAtMost};
 
 const FIGURES: &[Figure] = &[
-    figure("put.rate", "put 256 B, distinct keys: throughput", "/s", RatioAtLeast(3.0)),
-    figure("put.cpu", "put: server CPU per 100k", "s", RatioAtMost(1.0 / 3.0)),
+    figure("put.rate", "put: throughput", "/s", RatioAtLeast(3.0)),
+    figure("put.cpu", "put: CPU per 100,000 requests", "s", RatioAtMost(1.0 / 3.0)),
     figure("put.p50", "put: p50 at full speed", "ms", Shown),
     figure("put.p99", "put: p99 at full speed", "ms", Shown),
-    figure("put.client", "put: load generator's CPU per call", "µs", Shown),
+    figure("put.client", "put: load generator's CPU per request", "µs", Shown),
     figure("latency.offered", "put at equal load: offered", "/s", Shown),
-    figure("latency.rate", "put at equal load: answered", "/s", Shown),
+    figure("latency.rate", "put at equal load: completed", "/s", Shown),
     figure("latency.p50", "put at equal load: p50", "ms", Shown),
     figure("latency.p99", "put at equal load: p99", "ms", RatioAtMost(0.5)),
-    figure("latency.max", "put at equal load: longest", "ms", Shown),
-    figure("latency.failed", "put at equal load: refused", "", OwnAtMost(0.0)),
-    figure("latency.cpu", "put at equal load: server CPU per 100k", "s", Shown),
+    figure("latency.max", "put at equal load: maximum", "ms", Shown),
+    figure("latency.failed", "put at equal load: rejected requests", "", OwnAtMost(0.0)),
+    figure("latency.cpu", "put at equal load: CPU per 100,000 requests", "s", Shown),
     figure("single.sync.floor", "one write and sync, without a store: p50", "ms", Shown),
     figure("single.put.p50", "one writer: p50", "ms", RatioAtMost(0.7)),
-    figure("single.put.p50.floor", "… floor", "ms", Shown),
-    figure("single.put.extra", "… above one write and sync", "ms", OwnAtMost(0.12)),
+    figure("single.put.p50.floor", "… lower bound", "ms", Shown),
+    figure("single.put.extra", "one writer: p50 minus one write and sync", "ms", OwnAtMost(0.12)),
     figure("single.put.p99", "one writer: p99", "ms", Shown),
     figure("single.100.p50", "100 puts a second: p50", "ms", RatioAtMost(0.7)),
-    figure("single.100.p50.floor", "… floor", "ms", Shown),
+    figure("single.100.p50.floor", "… lower bound", "ms", Shown),
     figure("single.100.p99", "100 puts a second: p99", "ms", RatioAtMost(0.7)),
-    figure("single.100.p99.floor", "… floor", "ms", Shown),
-    figure("single.100.failed", "100 puts a second: refused", "", OwnAtMost(0.0)),
+    figure("single.100.p99.floor", "… lower bound", "ms", Shown),
+    figure("single.100.failed", "100 puts a second: rejected requests", "", OwnAtMost(0.0)),
     figure("single.1000.p50", "1,000 puts a second: p50", "ms", RatioAtMost(0.7)),
-    figure("single.1000.p50.floor", "… floor", "ms", Shown),
+    figure("single.1000.p50.floor", "… lower bound", "ms", Shown),
     figure("single.1000.p99", "1,000 puts a second: p99", "ms", RatioAtMost(0.7)),
-    figure("single.1000.p99.floor", "… floor", "ms", Shown),
-    figure("single.1000.failed", "1,000 puts a second: refused", "", OwnAtMost(0.0)),
+    figure("single.1000.p99.floor", "… lower bound", "ms", Shown),
+    figure("single.1000.failed", "1,000 puts a second: rejected requests", "", OwnAtMost(0.0)),
     figure("single.range.p50", "one linearizable reader: p50", "ms", RatioAtMost(0.35)),
-    figure("single.range.p50.floor", "… floor", "ms", Shown),
+    figure("single.range.p50.floor", "… lower bound", "ms", Shown),
     figure("single.cluster.p50", "three members, one writer: p50", "ms", RatioAtMost(0.7)),
-    figure("single.cluster.p50.floor", "… floor", "ms", Shown),
+    figure("single.cluster.p50.floor", "… lower bound", "ms", Shown),
     figure("single.cluster.p99", "three members, one writer: p99", "ms", Shown),
     figure("range.linearizable.rate", "linearizable range of one key: throughput", "/s", RatioAtLeast(2.5)),
-    figure("range.linearizable.cpu", "linearizable range: server CPU per 100k", "s", RatioAtMost(0.4)),
+    figure("range.linearizable.cpu", "linearizable range: CPU per 100,000 requests", "s", RatioAtMost(0.4)),
     figure("range.linearizable.p50", "linearizable range: p50", "ms", Shown),
     figure("range.linearizable.p99", "linearizable range: p99", "ms", Shown),
-    figure("range.linearizable.client", "linearizable range: load generator's CPU per call", "µs", Shown),
+    figure("range.linearizable.client", "linearizable range: load generator's CPU per request", "µs", Shown),
     figure("range.serializable.rate", "serializable range of one key: throughput", "/s", RatioAtLeast(2.5)),
-    figure("range.serializable.cpu", "serializable range: server CPU per 100k", "s", RatioAtMost(0.4)),
+    figure("range.serializable.cpu", "serializable range: CPU per 100,000 requests", "s", RatioAtMost(0.4)),
     figure("range.serializable.p50", "serializable range: p50", "ms", Shown),
     figure("range.serializable.p99", "serializable range: p99", "ms", Shown),
-    figure("range.serializable.client", "serializable range: load generator's CPU per call", "µs", Shown),
-    figure("list.rate", "list of 100 among 20,000 keys: throughput", "/s", RatioAtLeast(3.0)),
-    figure("list.cpu", "… server CPU per 100k", "s", Shown),
+    figure("range.serializable.client", "serializable range: load generator's CPU per request", "µs", Shown),
+    figure("list.rate", "list of 100 keys, small store: throughput", "/s", RatioAtLeast(3.0)),
+    figure("list.cpu", "… CPU per 100,000 requests", "s", Shown),
     figure("list.p50", "… p50", "ms", Shown),
     figure("list.p99", "… p99", "ms", Shown),
-    figure("list.client", "… load generator's CPU per call", "µs", Shown),
-    figure("range.list.rate", "list of 100 among all keys: throughput", "/s", RatioAtLeast(3.0)),
-    figure("range.list.cpu", "… server CPU per 100k", "s", Shown),
+    figure("list.client", "… load generator's CPU per request", "µs", Shown),
+    figure("range.list.rate", "list of 100 keys, large store: throughput", "/s", RatioAtLeast(3.0)),
+    figure("range.list.cpu", "… CPU per 100,000 requests", "s", Shown),
     figure("range.list.p50", "… p50", "ms", Shown),
     figure("range.list.p99", "… p99", "ms", Shown),
-    figure("range.list.client", "… load generator's CPU per call", "µs", Shown),
+    figure("range.list.client", "… load generator's CPU per request", "µs", Shown),
     figure("memory.loaded", "anonymous memory after the puts", "MiB", RatioAtMost(1.0 / 3.0)),
     figure("memory.restarted", "anonymous memory after a restart", "MiB", RatioAtMost(1.0 / 3.0)),
-    figure("start.time", "start on that data dir, to the first linearizable read", "s", RatioAtMost(0.2)),
-    figure("snapshot.save", "snapshot save", "s", RatioAtMost(0.4)),
-    figure("snapshot.restore", "snapshot restore", "s", RatioAtMost(0.2)),
-    figure("watch.rate", "1,000 watchers on one prefix: events delivered", "/s", RatioAtLeast(3.0)),
-    figure("watch.cpu", "watchers: server CPU per event", "µs", Shown),
+    figure("start.time", "restart: time until the first linearizable read", "s", RatioAtMost(0.2)),
+    figure("snapshot.save", "snapshot save: time", "s", RatioAtMost(0.4)),
+    figure("snapshot.restore", "snapshot restore: time", "s", RatioAtMost(0.2)),
+    figure("watch.rate", "1,000 watchers on one prefix: events a second", "/s", RatioAtLeast(3.0)),
+    figure("watch.cpu", "watchers: CPU per event", "µs", Shown),
     figure("watch.client", "watchers: load generator's CPU per event", "µs", Shown),
-    figure("cluster.put.rate", "three members, put 256 B: throughput", "/s", RatioAtLeast(2.5)),
-    figure("cluster.put.cpu", "three members, put: CPU of all per 100k", "s", RatioAtMost(0.4)),
+    figure("cluster.put.rate", "three members, put: throughput", "/s", RatioAtLeast(2.5)),
+    figure("cluster.put.cpu", "three members, put: CPU per 100,000 requests", "s", RatioAtMost(0.4)),
     figure("cluster.put.p50", "three members, put: p50 at full speed", "ms", Shown),
     figure("cluster.put.p99", "three members, put: p99 at full speed", "ms", Shown),
-    figure("cluster.put.client", "three members, put: load generator's CPU per call", "µs", Shown),
+    figure("cluster.put.client", "three members, put: load generator's CPU per request", "µs", Shown),
     figure("cluster.latency.offered", "three members, put at equal load: offered", "/s", Shown),
-    figure("cluster.latency.rate", "three members, put at equal load: answered", "/s", Shown),
+    figure("cluster.latency.rate", "three members, put at equal load: completed", "/s", Shown),
     figure("cluster.latency.p50", "three members, put at equal load: p50", "ms", Shown),
     figure("cluster.latency.p99", "three members, put at equal load: p99", "ms", RatioAtMost(0.5)),
-    figure("cluster.latency.max", "three members, put at equal load: longest", "ms", Shown),
-    figure("cluster.latency.failed", "three members, put at equal load: refused", "", OwnAtMost(0.0)),
+    figure("cluster.latency.max", "three members, put at equal load: maximum", "ms", Shown),
+    figure("cluster.latency.failed", "three members, put at equal load: rejected requests", "", OwnAtMost(0.0)),
     figure("cluster.range.rate", "linearizable range through a follower: throughput", "/s", RatioAtLeast(2.5)),
-    figure("cluster.range.cpu", "… CPU of all members per 100k", "s", Shown),
+    figure("cluster.range.cpu", "… CPU of all members per 100,000 requests", "s", Shown),
     figure("cluster.range.p50", "… p50", "ms", Shown),
     figure("cluster.range.p99", "… p99", "ms", Shown),
-    figure("cluster.range.client", "… load generator's CPU per call", "µs", Shown),
-    figure("housekeeping.idle.p99", "put p99, idle", "ms", Shown),
+    figure("cluster.range.client", "… load generator's CPU per request", "µs", Shown),
+    figure("housekeeping.idle.p99", "put p99 without maintenance", "ms", Shown),
     figure("housekeeping.snapshot.p99", "put p99 during a snapshot", "ms", Shown),
-    figure("housekeeping.snapshot.ratio", "… by the idle p99", "×", OwnAtMost(3.0)),
-    figure("housekeeping.snapshot.time", "… which took", "s", Shown),
-    figure("housekeeping.defragment.p99", "put p99 during defragmentation", "ms", Shown),
-    figure("housekeeping.defragment.ratio", "… by the idle p99", "×", OwnAtMost(3.0)),
-    figure("housekeeping.defragment.time", "… which took", "s", Shown),
-    figure("housekeeping.compact.p99", "put p99 during compaction", "ms", Shown),
-    figure("housekeeping.compact.ratio", "… by the idle p99", "×", OwnAtMost(3.0)),
-    figure("housekeeping.compact.time", "… which took", "s", Shown),
-    figure("housekeeping.failed", "puts refused during housekeeping", "", OwnAtMost(0.0)),
+    figure("housekeeping.snapshot.ratio", "slowdown of put p99 during a snapshot", "×", OwnAtMost(3.0)),
+    figure("housekeeping.snapshot.time", "duration of a snapshot", "s", Shown),
+    figure("housekeeping.defragment.p99", "put p99 during a defragmentation", "ms", Shown),
+    figure("housekeeping.defragment.ratio", "slowdown of put p99 during a defragmentation", "×", OwnAtMost(3.0)),
+    figure("housekeeping.defragment.time", "duration of a defragmentation", "s", Shown),
+    figure("housekeeping.compact.p99", "put p99 during a compaction", "ms", Shown),
+    figure("housekeeping.compact.ratio", "slowdown of put p99 during a compaction", "×", OwnAtMost(3.0)),
+    figure("housekeeping.compact.time", "duration of a compaction", "s", Shown),
+    figure("housekeeping.failed", "rejected puts during maintenance", "", OwnAtMost(0.0)),
 ];
 
 /// Allowed difference to another build of Eyrie.
@@ -183,7 +184,8 @@ impl Results {
 
     /// Formats the table as Markdown.
     pub(crate) fn table(&self, with_details: bool) -> String {
-        let mut rows = vec![["", self.other, "eyrie", "ratio", "target", ""].map(str::to_string)];
+        let ratio = format!("Eyrie ÷ {}", self.other);
+        let mut rows = vec![["", self.other, "Eyrie", ratio.as_str(), "target", "result"].map(str::to_string)];
         let figures = FIGURES.iter().filter(|figure| with_details || !figure.is_detail());
         rows.extend(figures.filter_map(|figure| self.row(figure)));
         let widths: Vec<usize> =
@@ -204,8 +206,13 @@ impl Results {
 
     /// Returns how many targets have figures and how many of those were missed.
     pub(crate) fn missed(&self) -> (usize, usize) {
-        let met: Vec<bool> = FIGURES.iter().filter_map(|figure| self.met(figure)).collect();
-        (met.len(), met.iter().filter(|met| !**met).count())
+        let verdicts = self.verdicts(self.other);
+        (verdicts.len(), verdicts.iter().filter(|verdict| !verdict.is_met()).count())
+    }
+
+    /// The figures that have a target. `peer` names the other side.
+    pub(crate) fn verdicts(&self, peer: &str) -> Vec<Verdict> {
+        FIGURES.iter().filter_map(|figure| self.verdict(figure, peer)).collect()
     }
 
     fn row(&self, figure: &Figure) -> Option<[String; 6]> {
@@ -213,14 +220,10 @@ impl Results {
         let target = match self.target(figure) {
             RatioAtLeast(ratio) => format!("≥ {}", pretty(ratio)),
             RatioAtMost(ratio) => format!("≤ {}", pretty(ratio)),
-            OwnAtMost(value) => format!("own ≤ {}", pretty(value)),
+            OwnAtMost(value) => format!("Eyrie ≤ {value} {}", figure.unit),
             Shown => String::new(),
         };
-        let verdict = match self.met(figure) {
-            Some(true) => "met",
-            Some(false) => "MISSED",
-            None => "",
-        };
+        let result = self.verdict(figure, self.other).map_or("", |verdict| verdict.describe_result());
         let ratios = ratios(eyrie, upstream);
         Some([
             figure.what.to_string(),
@@ -228,17 +231,17 @@ impl Results {
             cell(eyrie, figure.unit),
             if ratios.iter().all(|ratio| ratio.is_finite()) { cell(&ratios, "×") } else { "–".to_string() },
             target,
-            verdict.to_string(),
+            result.to_string(),
         ])
     }
 
-    fn met(&self, figure: &Figure) -> Option<bool> {
+    fn verdict(&self, figure: &Figure, peer: &str) -> Option<Verdict> {
         let (upstream, eyrie) = self.both(figure)?;
         let ratio = median(&ratios(eyrie, upstream));
         match self.target(figure) {
-            RatioAtLeast(wanted) => Some(ratio >= wanted),
-            RatioAtMost(wanted) => Some(ratio <= wanted),
-            OwnAtMost(wanted) => Some(median(eyrie) <= wanted),
+            RatioAtLeast(least) => Some(Verdict::relative(figure.what, peer, ratio, Limit::AtLeast(least))),
+            RatioAtMost(most) => Some(Verdict::relative(figure.what, peer, ratio, Limit::AtMost(most))),
+            OwnAtMost(most) => Some(Verdict::absolute(figure.what, median(eyrie), figure.unit, Limit::AtMost(most))),
             Shown => None,
         }
     }
@@ -273,7 +276,7 @@ pub(crate) fn median(values: &[f64]) -> f64 {
 }
 
 /// Formats with three significant digits.
-fn pretty(value: f64) -> String {
+pub(crate) fn pretty(value: f64) -> String {
     match value.abs() {
         size if size >= 1000.0 => {
             let digits = format!("{value:.0}");
@@ -322,7 +325,7 @@ mod tests {
             line("throughput").contains("MISSED") && line("throughput").contains("| 2.20 × (1.67–8.18) "),
             "{table}"
         );
-        assert!(line("start on").contains("met"), "{table}");
+        assert!(line("restart").contains("met"), "{table}");
         assert_eq!(results.missed(), (2, 1));
     }
 

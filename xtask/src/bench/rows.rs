@@ -18,6 +18,7 @@ use super::ports::free_address;
 use super::report::median;
 use super::sides::{Side, cpu_of};
 use super::usage::memory;
+use super::verdict::{self, Limit, Verdict};
 use crate::peers::Peers;
 use crate::shell;
 
@@ -105,39 +106,55 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
             if has_agent { &mut beside } else { &mut alone }.push(measured);
         }
     }
+    let _ = fs::remove_dir_all(&options.dir);
 
-    let of = |runs: &[Measured], part: fn(&Measured) -> f64| median(&runs.iter().map(part).collect::<Vec<_>>());
-    println!("medians of {} rounds of {} s, rows of 128 floats:", options.rounds, options.seconds);
-    for runs in [&paced, &beside].into_iter().filter(|runs| !runs.is_empty()) {
-        println!(
-            "  at {:.0} rows/s: behind {:.2} s median, {:.2} s p99; the agent takes {:.1} % of the cores and {:.0} MB",
-            of(runs, |run| run.rate),
-            of(runs, |run| run.lags[run.lags.len() / 2]),
-            of(runs, |run| run.lags[run.lags.len() * 99 / 100]),
-            of(runs, |run| run.cpu_share) * 100.0,
-            of(runs, |run| run.megabytes)
-        );
-    }
-
-    let p99 = of(&paced, |run| run.lags[run.lags.len() * 99 / 100]);
-    if options.broker.is_some() {
-        println!("  p99 at {} rows/s {}", options.rate, super::judge(p99 <= 3.0, "at most 3 s"));
-        println!("  memory {}", super::judge(of(&paced, |run| run.megabytes) < 300.0, "below 300 MB"));
-        return Ok(());
-    }
-
-    let (rate_alone, rest) = (of(&alone, |run| run.rate), 1.0 - of(&beside, |run| run.cpu_share));
-    let ratio = of(&beside, |run| run.rate) / rate_alone;
-    println!(
-        "  alone {rate_alone:.0} rows/s; with the agent {:+.1} %, and {:+.1} % beyond its CPU time",
-        (ratio - 1.0) * 100.0,
-        (ratio / rest - 1.0) * 100.0
-    );
-    let megabytes = of(&beside, |run| run.megabytes);
-    println!("  p99 at {} rows/s {}", options.rate, super::judge(p99 <= 2.0, "at most 2 s"));
-    println!("  loss of throughput beyond the CPU time {}", super::judge(ratio / rest >= 0.95, "at most 5 %"));
-    println!("  memory at full speed {}", super::judge(megabytes < 200.0, "below 200 MB"));
+    print_results(&options, &paced, &alone, &beside);
     Ok(())
+}
+
+/// The rounds at the fixed rate, and those at full speed without and with the agent. A broker has only the first kind.
+fn print_results(options: &Options, paced: &[Measured], alone: &[Measured], beside: &[Measured]) {
+    let of = |runs: &[Measured], part: fn(&Measured) -> f64| median(&runs.iter().map(part).collect::<Vec<_>>());
+    let p99 = |runs: &[Measured]| of(runs, |run| run.lags[run.lags.len() * 99 / 100]);
+    let queue = options.broker.map_or("rocksmq", Product::name);
+
+    println!("{} of {} s on {queue}.\n", super::describe_rounds(options.rounds), options.seconds);
+    println!("| load | rows a second | median lag | p99 lag | agent's share of the cores | agent's memory |");
+    println!("|---|---|---|---|---|---|");
+    for (load, runs) in [("fixed rate", paced), ("full speed", beside)] {
+        if !runs.is_empty() {
+            println!(
+                "| {load} | {:.0} | {:.2} s | {:.2} s | {:.1} % | {:.0} MB |",
+                of(runs, |run| run.rate),
+                of(runs, |run| run.lags[run.lags.len() / 2]),
+                p99(runs),
+                of(runs, |run| run.cpu_share) * 100.0,
+                of(runs, |run| run.megabytes)
+            );
+        }
+    }
+
+    let at_most = |what: &str, value: f64, unit: &str, most: f64| {
+        Verdict::absolute(&format!("{queue}: {what}"), value, unit, Limit::AtMost(most))
+    };
+    let lag = format!("p99 lag at {} rows/s", options.rate);
+    if options.broker.is_some() {
+        verdict::print_table(&[
+            at_most(&lag, p99(paced), "s", 3.0),
+            at_most("agent's memory", of(paced, |run| run.megabytes), "MB", 300.0),
+        ]);
+        return;
+    }
+
+    let rate_alone = of(alone, |run| run.rate);
+    println!("| full speed, without the agent | {rate_alone:.0} | | | | |");
+    let expected_rate = rate_alone * (1.0 - of(beside, |run| run.cpu_share));
+    let loss = (1.0 - of(beside, |run| run.rate) / expected_rate) * 100.0;
+    verdict::print_table(&[
+        at_most(&lag, p99(paced), "s", 2.0),
+        at_most("loss of throughput, after deducting the agent's CPU share", loss, "%", 5.0),
+        at_most("agent's memory at full speed", of(beside, |run| run.megabytes), "MB", 200.0),
+    ]);
 }
 
 fn parse(args: &[String]) -> Result<Option<Options>> {
@@ -207,10 +224,7 @@ fn measure(options: &Options, eyrie: Option<&PathBuf>, rate: u64) -> Result<Meas
 impl Agent {
     /// With an encrypted archive, and otherwise with the defaults.
     fn start(eyrie: &Path, dir: &Path, etcd: &str, queue: &str) -> Result<Self> {
-        let identity = dir.join("identity");
-        Command::new(eyrie).args(["backup", "keygen"]).arg(&identity).output()?;
-        let keys = fs::read_to_string(identity)?;
-        let recipient = keys.split_whitespace().find(|word| word.starts_with("age1")).context("a public key")?;
+        let recipient = super::create_key(eyrie, &dir.join("identity"))?;
 
         let (at, listen) = (dir.display(), free_address()?);
         let config = format!(

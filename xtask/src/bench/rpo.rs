@@ -19,6 +19,7 @@ use super::cases::puts;
 use super::load::Pace;
 use super::report::median;
 use super::sides::{Member, Side, cpu_of};
+use super::verdict::{self, Limit, Verdict};
 use crate::peers::Peers;
 use crate::shell;
 
@@ -59,9 +60,9 @@ impl Beside {
 
     fn name(self) -> &'static str {
         match self {
-            Self::Nobody => "alone",
-            Self::Watch => "beside `etcdctl watch`",
-            Self::Tail => "beside a tail",
+            Self::Nobody => "none",
+            Self::Watch => "`etcdctl watch`",
+            Self::Tail => "`eyrie backup tail`",
         }
     }
 }
@@ -78,7 +79,7 @@ struct Cost {
     /// CPU time of the store per put, in microseconds.
     store: f64,
     /// CPU time of the watcher per put, in microseconds.
-    listener: f64,
+    watcher: f64,
 }
 
 /// `cargo xtask bench rpo`.
@@ -100,7 +101,7 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
         medians.push(lags[lags.len() / 2]);
         p99s.push(lags[lags.len() * 99 / 100]);
         eprintln!(
-            "round {round} of {}: behind {:.2} s median, {:.2} s p99",
+            "round {round} of {}: lag {:.2} s median, {:.2} s p99",
             options.rounds,
             medians[round - 1],
             p99s[round - 1]
@@ -108,53 +109,40 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
         // Rotate which one runs first.
         for at in (0..Beside::ALL.len()).map(|at| (at + round) % Beside::ALL.len()) {
             let cost = measured(&options, &upstream, &eyrie, Beside::ALL[at], Pace::Closed)?;
-            eprintln!("  {}: {}", Beside::ALL[at].name(), cost.text());
+            eprintln!("  full speed, watcher {}: {:.0} puts/s", Beside::ALL[at].name(), cost.rate);
             costs[at].push(cost);
         }
         let half = (costs[0][round - 1].rate / 2.0) as u64;
         for at in (0..Beside::ALL.len()).map(|at| (at + round) % Beside::ALL.len()) {
             let cost = measured(&options, &upstream, &eyrie, Beside::ALL[at], Pace::Open(half.max(1)))?;
-            eprintln!("  half speed, {}: {}", Beside::ALL[at].name(), cost.text());
+            eprintln!("  half speed, watcher {}: {:.0} puts/s", Beside::ALL[at].name(), cost.rate);
             paced[at].push(cost);
         }
     }
-    println!("medians of {} rounds of {} s:", options.rounds, options.time.as_secs());
-    println!("  behind at {} puts/s: {:.2} s median, {:.2} s p99", options.rate, median(&medians), median(&p99s));
-    compare("upstream at full speed", &costs);
-    compare("upstream at half speed", &paced);
+    let (rounds, seconds) = (super::describe_rounds(options.rounds), options.time.as_secs());
+    println!("{rounds} of {seconds} s, with {}. CPU times are for one put.\n", upstream.version()?);
+    println!("| load | watcher | puts a second | rejected | p99 | etcd's CPU | watcher's CPU |");
+    println!("|---|---|---|---|---|---|---|");
+    print_rows("full speed", &costs);
+    print_rows("half speed", &paced);
 
-    let rate_beside = |wanted: Beside| {
-        let mut sides = Beside::ALL.into_iter().zip(&costs);
-        sides.find(|(beside, _)| *beside == wanted).map_or(f64::NAN, |(_, costs)| medians_of(costs).rate)
-    };
-    let is_current = median(&medians) <= 2.0 && median(&p99s) <= 5.0;
-    let is_cheap = rate_beside(Beside::Tail) >= 0.95 * rate_beside(Beside::Nobody);
-    println!("  delay {}", super::judge(is_current, "at most 2 s, and 5 s for the p99"));
-    println!("  loss of throughput at full speed {}", super::judge(is_cheap, "at most 5 %"));
+    let [alone, _, with_backup] = costs.each_ref().map(|rounds| medians_of(rounds).rate);
+    let loss = (1.0 - with_backup / alone) * 100.0;
+    let label = |figure: &str| format!("lag at {} puts/s: {figure}", options.rate);
+    verdict::print_table(&[
+        Verdict::absolute(&label("median"), median(&medians), "s", Limit::AtMost(2.0)),
+        Verdict::absolute(&label("p99"), median(&p99s), "s", Limit::AtMost(5.0)),
+        Verdict::absolute("etcd's loss of throughput at full speed", loss, "%", Limit::AtMost(5.0)),
+    ]);
     Ok(())
 }
 
-fn compare(what: &str, costs: &[Vec<Cost>; 3]) {
-    let alone = medians_of(&costs[0]);
-    println!("  {what}, {}: {}", Beside::Nobody.name(), alone.text());
-    for (beside, costs) in Beside::ALL.into_iter().zip(costs).skip(1) {
-        let cost = medians_of(costs);
-        println!(
-            "  {what}, {}: {}; throughput {:+.1} %, the store's CPU {:+.1} %",
-            beside.name(),
-            cost.text(),
-            (cost.rate / alone.rate - 1.0) * 100.0,
-            (cost.store / alone.store - 1.0) * 100.0
-        );
-    }
-}
-
-impl Cost {
-    fn text(&self) -> String {
-        format!(
-            "{:.0} puts/s, {:.1} % refused, p99 {:.1} ms, {:.1} µs of CPU in the store for each, {:.1} in the listener",
-            self.rate, self.refused, self.p99, self.store, self.listener
-        )
+/// `costs` has the rounds of each of [`Beside::ALL`].
+fn print_rows(load: &str, costs: &[Vec<Cost>; 3]) {
+    for (beside, rounds) in Beside::ALL.into_iter().zip(costs) {
+        let Cost { rate, p99, refused, store, watcher } = medians_of(rounds);
+        let name = beside.name();
+        println!("| {load} | {name} | {rate:.0} | {refused:.1} % | {p99:.1} ms | {store:.1} µs | {watcher:.1} µs |");
     }
 }
 
@@ -165,7 +153,7 @@ fn medians_of(costs: &[Cost]) -> Cost {
         p99: of(|cost| cost.p99),
         refused: of(|cost| cost.refused),
         store: of(|cost| cost.store),
-        listener: of(|cost| cost.listener),
+        watcher: of(|cost| cost.watcher),
     }
 }
 
@@ -233,13 +221,13 @@ fn measured(options: &Options, upstream: &Side, eyrie: &Path, beside: Beside, pa
         }
     }
     let pid = tail.as_ref().map(|tail: &Tail| tail.child.id()).or(watch.as_ref().map(|watch: &Watch| watch.0.id()));
-    let listened = || pid.map_or(Ok(Duration::ZERO), cpu_of);
-    let (store_before, listener_before) = (member.cpu()?, listened()?);
+    let watcher_cpu = || pid.map_or(Ok(Duration::ZERO), cpu_of);
+    let (store_before, watcher_before) = (member.cpu()?, watcher_cpu()?);
     let outcome = puts(&member, pace, u64::MAX, options.time, u64::MAX)?;
     // A store that can't sustain the rate rejects puts, which is a valid result.
     let too_many = outcome.first_failure.as_ref().is_some_and(|why| why.contains(TOO_MANY));
     let outcome = if too_many { outcome } else { outcome.all_well()? };
-    let (store, listener) = (member.cpu()? - store_before, listened()? - listener_before);
+    let (store, watcher) = (member.cpu()? - store_before, watcher_cpu()? - watcher_before);
     drop(watch);
     if let Some(tail) = tail {
         tail.stop()?;
@@ -249,7 +237,7 @@ fn measured(options: &Options, upstream: &Side, eyrie: &Path, beside: Beside, pa
     let a_put = |spent: Duration| spent.as_secs_f64() * 1e6 / outcome.done.max(1) as f64;
     let p99 = outcome.latencies.quantile(0.99).as_secs_f64() * 1e3;
     let refused = outcome.failed as f64 * 100.0 / (outcome.failed + outcome.done).max(1) as f64;
-    Ok(Cost { rate: outcome.rate(), p99, refused, store: a_put(store), listener: a_put(listener) })
+    Ok(Cost { rate: outcome.rate(), p99, refused, store: a_put(store), watcher: a_put(watcher) })
 }
 
 fn fresh(options: &Options, upstream: &Side) -> Result<Member> {
@@ -333,13 +321,17 @@ impl Tail {
     fn next(&self) -> Result<(serde_json::Value, Instant)> {
         self.news
             .recv_timeout(PATIENCE)
-            .with_context(|| format!("the tail says nothing; its log is {}", self.log.display()))
+            .with_context(|| format!("backup tail reports no event; its log is {}", self.log.display()))
     }
 
     fn stop(mut self) -> Result<()> {
         shell::output("kill", &["-TERM", &self.child.id().to_string()])?;
         let status = self.child.wait()?;
-        if status.success() { Ok(()) } else { bail!("the tail ended with {status}; its log is {}", self.log.display()) }
+        if status.success() {
+            Ok(())
+        } else {
+            bail!("backup tail ended with {status}; its log is {}", self.log.display())
+        }
     }
 }
 

@@ -12,6 +12,7 @@ use super::load::{self, LoadPlan, Pace};
 use super::report::median;
 use super::sides::{Member, Side};
 use super::usage::{self, Usage};
+use super::verdict::{self, Limit, Verdict};
 use super::wire;
 use crate::peers::Peers;
 use crate::shell;
@@ -55,12 +56,15 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
         return Ok(());
     };
     let (binary, dir) = (super::eyrie_binary()?, options.dir.join("scale"));
-    println!("{}.\n\n| keys | | seconds | resident MB | |\n|---|---|---|---|---|", super::machine()?);
+    println!("{}.\n", super::describe_rounds(options.rounds));
+    println!("| keys | step | seconds | memory in MB |\n|---|---|---|---|");
+    let mut verdicts = Vec::new();
     for keys in &options.keys {
         let _ = fs::remove_dir_all(&dir);
         fs::create_dir_all(&dir)?;
-        measure(&binary, &dir, *keys, options.rounds)?;
+        verdicts.extend(measure(&binary, &dir, *keys, options.rounds)?);
     }
+    verdict::print_table(&verdicts);
     if options.keep { Ok(()) } else { Ok(fs::remove_dir_all(&dir)?) }
 }
 
@@ -86,19 +90,24 @@ fn parse(args: &[String]) -> Result<Option<Options>> {
     Ok(Some(options))
 }
 
-fn measure(binary: &Path, dir: &Path, keys: u64, rounds: usize) -> Result<()> {
+/// Prints the rows for one number of keys, and returns their verdicts.
+fn measure(binary: &Path, dir: &Path, keys: u64, rounds: usize) -> Result<Vec<Verdict>> {
     let side = Side::eyrie(&Peers::find()?, binary.to_owned()).without_quota();
     let (data_dir, restored) = (dir.join("member"), dir.join("restored"));
-    let row = |what: &str, rounds: &[Usage]| {
+    let mut verdicts: Vec<Verdict> = Vec::new();
+    let mut row = |what: &str, rounds: &[Usage]| {
         let of = |figure: fn(&Usage) -> f64| median(&rounds.iter().map(figure).collect::<Vec<_>>());
         let seconds = of(|used| used.seconds);
         let megabytes = of(|used| used.memory) / 1e6;
-        let target = TARGETS.iter().find(|(name, ..)| *name == what && keys == KEYS_WITH_TARGETS);
-        let verdict = target.map(|(_, seconds_max, megabytes_max)| {
-            let is_met = seconds <= *seconds_max && megabytes <= *megabytes_max;
-            super::judge(is_met, &format!("at most {seconds_max} s and {megabytes_max} MB"))
-        });
-        println!("| {keys} | {what} | {seconds:.1} | {megabytes:.0} | {} |", verdict.unwrap_or_default());
+        println!("| {keys} | {what} | {seconds:.1} | {megabytes:.0} |");
+
+        for (name, seconds_max, megabytes_max) in TARGETS {
+            if name == what && keys == KEYS_WITH_TARGETS {
+                let label = |figure: &str| format!("{what}, {keys} keys: {figure}");
+                verdicts.push(Verdict::absolute(&label("time"), seconds, "s", Limit::AtMost(seconds_max)));
+                verdicts.push(Verdict::absolute(&label("memory"), megabytes, "MB", Limit::AtMost(megabytes_max)));
+            }
+        }
     };
     let backup = |args: &[&str]| {
         let mut command = Command::new(binary);
@@ -125,7 +134,8 @@ fn measure(binary: &Path, dir: &Path, keys: u64, rounds: usize) -> Result<()> {
     let member = side.start(&restored)?;
     let (found, _) = member.count("/")?;
     ensure!(found == keys, "{found} of {keys} keys were restored");
-    member.stop()
+    member.stop()?;
+    Ok(verdicts)
 }
 
 /// The member's memory a while after work that took this long.

@@ -49,7 +49,7 @@ impl Side {
     /// Upstream etcd.
     pub(crate) fn upstream(peers: &Peers) -> Self {
         Self {
-            name: "upstream",
+            name: "etcd",
             server: peers.etcd.clone(),
             utl: peers.etcdutl.clone(),
             ctl: peers.etcdctl.clone(),
@@ -127,7 +127,7 @@ impl Side {
         self.members.lock().expect("nothing panics with this lock")
     }
 
-    /// The first line of `--version`.
+    /// The name and the version in the first line of `--version`, such as `etcd 3.7.4`.
     ///
     /// # Errors
     /// If the binary does not run.
@@ -135,7 +135,8 @@ impl Side {
         let output = Command::new(&self.server).arg0("etcd").arg("--version").output();
         let output = output.with_context(|| format!("start {}", self.server.display()))?;
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        text.lines().next().map(str::to_string).with_context(|| format!("{} --version says nothing", self.name))
+        let line = text.lines().next().with_context(|| format!("{} --version prints nothing", self.name))?;
+        Ok(line.replace("Version: ", ""))
     }
 
     /// Starts a member on this data dir and waits until a linearizable read succeeds.

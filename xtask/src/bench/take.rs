@@ -75,11 +75,11 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
             fs::remove_dir_all(options.dir.join(SIDES[side]))?;
         }
         let [beside, eyrie] = first.each_ref().map(|all| all[round - 1].seconds);
-        eprintln!("round {round} of {}: beside {beside:.1} s, eyrie {eyrie:.1} s", options.rounds);
+        eprintln!("round {round} of {}: other build {beside:.1} s, this build {eyrie:.1} s", options.rounds);
     }
     store.stop()?;
     fs::remove_dir_all(&options.dir)?;
-    println!("{} objects of {OBJECT_BYTES} bytes, medians of {} rounds:", options.objects, options.rounds);
+    println!("{} with {} objects of {OBJECT_BYTES} bytes:", super::describe_rounds(options.rounds), options.objects);
     row("first backup", &first, options.objects);
     row("1 % new", &again, options.objects);
     Ok(())
@@ -211,7 +211,7 @@ fn row(name: &str, sides: &[Vec<Usage>; 2], objects: u64) {
     let [beside, eyrie] = [0, 1].map(|side| of(side, |taken| taken.seconds));
     let more = (of(1, |taken| taken.memory) - of(0, |taken| taken.memory)) / objects as f64;
     println!(
-        "{name:13} beside {beside:7.2} s   eyrie {eyrie:7.2} s   beside/eyrie {:.2}   memory {more:+.0} bytes an object",
+        "{name:13} other build {beside:7.2} s   this build {eyrie:7.2} s   speedup {:.2}   memory {more:+.0} bytes per object",
         beside / eyrie
     );
 }

@@ -19,6 +19,7 @@ use super::report::median;
 use super::sides::end_with_us;
 use super::take::message;
 use super::usage::{self, Usage};
+use super::verdict::{self, Limit, Verdict};
 use super::{load, wire};
 use crate::shell;
 
@@ -36,6 +37,8 @@ makes it.";
 const LARGE_BYTES: u64 = 64 << 20;
 const SMALL_BYTES: u64 = 10_000;
 const TOUCHED_BYTES_MAX: usize = 2 << 30;
+/// Target for the memory of an encrypted transfer.
+const ENCRYPTED_MEGABYTES_MAX: f64 = 256.0;
 const LOGS_PER_SEGMENT: u64 = 500;
 /// MinIO's user and password, and the password of restic and of `rclone crypt`.
 const CREDENTIAL: &str = "benchbench";
@@ -54,7 +57,7 @@ struct Case {
 
 const LARGE: [Case; 3] = [
     Case { name: "64 MiB", is_encrypted: false, is_inside_server: false, targets: [1.1, 1.1] },
-    Case { name: "64 MiB, inside the server", is_encrypted: false, is_inside_server: true, targets: [1.4, 1.4] },
+    Case { name: "64 MiB, server-side copy", is_encrypted: false, is_inside_server: true, targets: [1.4, 1.4] },
     Case { name: "64 MiB, encrypted", is_encrypted: true, is_inside_server: false, targets: [1.0, 1.0] },
 ];
 const SMALL: [Case; 1] = [Case { name: "10 kB", is_encrypted: false, is_inside_server: false, targets: [4.0, 2.5] }];
@@ -86,6 +89,13 @@ struct Objects {
     store: SocketAddr,
 }
 
+/// The results so far.
+#[derive(Default)]
+struct Table {
+    rows: String,
+    verdicts: Vec<Verdict>,
+}
+
 /// A server that is killed on drop.
 struct Server(Child);
 
@@ -100,39 +110,36 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     };
     for tool in ["rclone", "restic"] {
         let version = shell::output(tool, &["version"]).with_context(|| format!("{tool} is needed\n\n{USAGE}"))?;
-        println!("{}", version.lines().next().unwrap_or_default());
+        println!("{}.", version.lines().next().unwrap_or_default());
     }
     let eyrie = std::path::absolute(super::eyrie_binary()?)?;
     let dir = std::path::absolute(options.dir.join("transfer"))?;
     let _ = fs::remove_dir_all(&dir);
     fs::create_dir_all(&dir)?;
 
-    let created = Command::new(&eyrie).args(["backup", "keygen", "key"]).current_dir(&dir).output()?;
-    let recipient = String::from_utf8(created.stdout)?.lines().next().context("keygen printed no key")?.to_owned();
+    let recipient = super::create_key(&eyrie, &dir.join("key"))?;
     let crypt_password = shell::output("rclone", &["obscure", CREDENTIAL])?.trim().to_owned();
     let mut bench = Bench { eyrie, dir, minio: free_address()?, relay: None, recipient, crypt_password };
     let minio = bench.start_minio()?;
 
-    let mut table = String::new();
+    let mut table = Table::default();
     for (count, bytes, cases) in [(options.large, LARGE_BYTES, &LARGE[..]), (options.small, SMALL_BYTES, &SMALL[..])] {
         if count > 0 {
             let (_store, objects) = bench.prepare(count, bytes)?;
             for &round_trip_ms in &options.round_trips_ms {
                 let start_relay = || Relay::start(bench.minio, Duration::from_millis(round_trip_ms));
                 bench.relay = (round_trip_ms > 0).then(start_relay).transpose()?;
-                table += &bench.measure(&objects, cases, options.rounds, round_trip_ms)?;
+                bench.measure(&objects, cases, options.rounds, round_trip_ms, &mut table)?;
             }
         }
     }
     drop(minio);
     fs::remove_dir_all(&bench.dir)?;
 
-    println!("{}. Medians of {} rounds; memory is the largest resident set.\n", super::machine()?, options.rounds);
-    println!(
-        "| objects | round trip | | rclone | time | rclone by it | target | memory |\n{}|\n{table}",
-        "|---".repeat(8)
-    );
-    println!("restic reads from a local folder and restores to one, so MinIO does less work for it.");
+    println!("{}. Memory is the peak resident set.\n", super::describe_rounds(options.rounds));
+    println!("| objects | round trip | step | time | time of `rclone copy` | relative speed | memory | targets |");
+    print!("|---|---|---|---|---|---|---|---|\n{}", table.rows);
+    verdict::print_comments(&table.verdicts);
     Ok(())
 }
 
@@ -211,8 +218,15 @@ impl Bench {
         Ok((server, Objects { count, bytes, store }))
     }
 
-    /// Returns the rows of the table.
-    fn measure(&self, objects: &Objects, cases: &[Case], rounds: usize, round_trip_ms: u64) -> Result<String> {
+    /// Adds the results at one distance to the table.
+    fn measure(
+        &self,
+        objects: &Objects,
+        cases: &[Case],
+        rounds: usize,
+        round_trip_ms: u64,
+        table: &mut Table,
+    ) -> Result<()> {
         let is_near = self.relay.is_none();
         let cases: Vec<&Case> = cases.iter().filter(|case| is_near || !case.is_inside_server).collect();
         let (mut rclone, mut restic, mut eyrie) = (Vec::new(), Vec::new(), vec![Vec::new(); cases.len()]);
@@ -234,18 +248,16 @@ impl Bench {
         }
 
         let rclone = [0, 1].map(|step| median(&rclone.iter().map(|round| round[step]).collect::<Vec<_>>()));
-        let mut table = String::new();
         for (case, results) in cases.iter().zip(&eyrie) {
-            let name = format!("{} of {} | {round_trip_ms} ms", objects.count, case.name);
-            table += &rows(&name, rclone, results, Some(*case).filter(|case| is_near || case.is_encrypted));
+            let name = format!("{} × {}", objects.count, case.name);
+            table.add(&name, round_trip_ms, rclone, results, Some(*case).filter(|case| is_near || case.is_encrypted));
         }
-        if !crypt.is_empty() {
-            table += &rows(&format!("the same with `rclone crypt` | {round_trip_ms} ms"), rclone, &crypt, None);
+        for (program, results) in [("`rclone crypt`", &crypt), ("restic", &restic)] {
+            if !results.is_empty() {
+                table.add(&format!("{program} instead of Eyrie"), round_trip_ms, rclone, results, None);
+            }
         }
-        if !restic.is_empty() {
-            table += &rows("the same with restic | 0 ms", rclone, &restic, None);
-        }
-        Ok(table)
+        Ok(())
     }
 
     /// The seconds for the way to the archive, and for the way back.
@@ -319,6 +331,11 @@ impl Bench {
     fn free(&self, objects: &Objects, prefix: &str) -> Result<()> {
         if objects.bytes == LARGE_BYTES {
             self.run("rclone", &format!("delete minio:bench/{prefix}"))?;
+            // MinIO empties its trash only every five minutes, in which a run would fill the disk.
+            for entry in fs::read_dir(self.dir.join("minio/.minio.sys/tmp/.trash")).into_iter().flatten().flatten() {
+                let _ = fs::remove_dir_all(entry.path());
+            }
+            rustix::fs::sync();
         }
         Ok(())
     }
@@ -361,6 +378,34 @@ impl Bench {
     }
 }
 
+impl Table {
+    /// Adds the rows for backup and restore. They have targets if there is a `case`.
+    fn add(&mut self, name: &str, round_trip_ms: u64, rclone: [f64; 2], rounds: &[[Usage; 2]], case: Option<&Case>) {
+        for (step, verb) in ["backup", "restore"].into_iter().enumerate() {
+            let seconds = median(&rounds.iter().map(|round| round[step].seconds).collect::<Vec<_>>());
+            let megabytes = rounds.iter().map(|round| round[step].memory).fold(0.0, f64::max) / 1e6;
+            let speed = rclone[step] / seconds;
+
+            let mut verdicts = Vec::new();
+            if let Some(case) = case {
+                let label = |figure: &str| format!("{verb}, {name}, {round_trip_ms} ms: {figure}");
+                let limit = Limit::AtLeast(case.targets[step]);
+                verdicts.push(Verdict::relative(&label("speed"), "rclone copy", speed, limit));
+                if case.is_encrypted {
+                    let limit = Limit::AtMost(ENCRYPTED_MEGABYTES_MAX);
+                    verdicts.push(Verdict::absolute(&label("memory"), megabytes, "MB", limit));
+                }
+            }
+
+            let describe = |verdict: &Verdict| format!("{}: {}", verdict.describe_target(), verdict.describe_result());
+            let targets = verdicts.iter().map(describe).collect::<Vec<_>>().join("; ");
+            let figures = format!("{seconds:.2} s | {:.2} s | {speed:.2} × | {megabytes:.0} MB", rclone[step]);
+            self.rows += &format!("| {name} | {round_trip_ms} ms | {verb} | {figures} | {targets} |\n");
+            self.verdicts.extend(verdicts);
+        }
+    }
+}
+
 impl Server {
     fn start(command: &mut Command, log: &Path) -> Result<Self> {
         let log = fs::File::create(log)?;
@@ -386,19 +431,4 @@ fn retry(request: impl Fn() -> Result<()>) -> Result<()> {
             done => return done,
         }
     }
-}
-
-/// The rows for backup and restore.
-fn rows(name: &str, rclone: [f64; 2], rounds: &[[Usage; 2]], case: Option<&Case>) -> String {
-    let row = |(step, verb): (usize, &str)| {
-        let seconds = median(&rounds.iter().map(|round| round[step].seconds).collect::<Vec<_>>());
-        let memory = rounds.iter().map(|round| round[step].memory).fold(0.0, f64::max) / 1e6;
-        let rclone = rclone[step];
-        let ratio = rclone / seconds;
-        let target = case.map(|case| case.targets[step]);
-        let target = target.map(|least| format!("≥ {least}: {}", if ratio >= least { "met" } else { "missed" }));
-        let target = target.unwrap_or_default();
-        format!("| {name} | {verb} | {rclone:.2} s | {seconds:.2} s | {ratio:.2} | {target} | {memory:.0} MB |\n")
-    };
-    ["take", "restore"].into_iter().enumerate().map(row).collect()
 }

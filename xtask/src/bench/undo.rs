@@ -14,6 +14,7 @@ use super::milvus::Milvus;
 use super::report::median;
 use super::sides::Side;
 use super::usage::{self, Usage};
+use super::verdict::{self, Limit, Verdict};
 use crate::peers::Peers;
 use crate::shell;
 
@@ -92,16 +93,27 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
         undos.push(undo.seconds);
     }
 
-    let restore = median(&restores);
-    let undo = median(&undos);
-    println!("{} of {} rows deleted, medians of {} rounds:", options.rows / 100, options.rows, options.rounds);
-    println!("  restore --collection  {restore:7.2} s");
-    let verdict = super::judge(undo / restore <= 0.2, "at most 0.2");
-    println!("  undo                  {undo:7.2} s   {:.2} times {verdict}", undo / restore);
-
     let all = bench.undo(&bench.delete(0, 1)?)?;
-    let verdict = super::judge(all.memory <= 400e6, "at most 400 MB for a million");
-    println!("  undo of all rows      {:7.2} s   {:.0} MB {verdict}", all.seconds, all.memory / 1e6);
+    drop((bench, etcd));
+    let _ = fs::remove_dir_all(&options.dir);
+
+    let (restore, undo) = (median(&restores), median(&undos));
+    let (rows, deleted) = (options.rows, options.rows / 100);
+    println!("{} with {rows} rows.\n", super::describe_rounds(options.rounds as usize));
+    println!("| | seconds |\n|---|---|");
+    println!("| `backup restore --collection` | {restore:.2} |");
+    println!("| `backup undo` of {deleted} deleted rows | {undo:.2} |");
+    println!("| `backup undo` of all rows | {:.2} |", all.seconds);
+    let peer = "a restore of the collection";
+    verdict::print_table(&[
+        Verdict::relative("time to undo a delete of 1 % of the rows", peer, undo / restore, Limit::AtMost(0.2)),
+        Verdict::absolute(
+            &format!("memory to undo a delete of {rows} rows"),
+            all.memory / 1e6,
+            "MB",
+            Limit::AtMost(400.0),
+        ),
+    ]);
     Ok(())
 }
 

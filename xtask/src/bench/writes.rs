@@ -8,6 +8,7 @@ use anyhow::{Context, Result, bail};
 use super::cases::puts;
 use super::load::Pace;
 use super::sides::Side;
+use super::verdict::{self, Limit, Verdict};
 use crate::peers::Peers;
 use crate::shell;
 
@@ -19,7 +20,7 @@ They are those that the kernel has counted for the process.";
 const RATES: [u64; 4] = [1, 10, 100, 1000];
 /// The puts go to this many keys in turn.
 const KEYS: u64 = 10_000;
-/// Target: Eyrie's bytes by upstream's.
+/// Target: Eyrie's bytes divided by upstream's.
 const RATIO_MAX: f64 = 2.0;
 
 pub(super) fn main(args: &[String]) -> Result<()> {
@@ -48,14 +49,18 @@ pub(super) fn main(args: &[String]) -> Result<()> {
         runs.into_iter().map(|run| run.join().expect("a measurement panicked")).collect::<Result<_>>()
     })?;
 
-    let version = Side::upstream(&peers).version()?.replace("Version: ", "");
-    println!("Bytes written per put of 256 bytes, in {seconds} s, beside upstream {version}.\n");
-    println!("| puts a second | upstream | eyrie | ratio | target | |\n|---|---|---|---|---|---|");
+    let peer = Side::upstream(&peers).version()?;
+    println!("Bytes written for each put of 256 bytes, over {seconds} s.\n");
+    println!("| puts a second | {peer} | Eyrie | Eyrie ÷ etcd | target | result |\n|---|---|---|---|---|---|");
+    let mut verdicts = Vec::new();
     for (rate, pair) in RATES.iter().zip(bytes.chunks(2)) {
-        let ratio = pair[1] / pair[0];
-        let verdict = if ratio <= RATIO_MAX { "met" } else { "MISSED" };
-        println!("| {rate} | {:.0} | {:.0} | {ratio:.2} × | ≤ {RATIO_MAX} | {verdict} |", pair[0], pair[1]);
+        let what = format!("bytes per put at {rate} puts/s");
+        let verdict = Verdict::relative(&what, &peer, pair[1] / pair[0], Limit::AtMost(RATIO_MAX));
+        let (ratio, target, result) = (verdict.describe_value(), verdict.describe_target(), verdict.describe_result());
+        println!("| {rate} | {:.0} | {:.0} | {ratio} | {target} | {result} |", pair[0], pair[1]);
+        verdicts.push(verdict);
     }
+    verdict::print_comments(&verdicts);
     Ok(())
 }
 
