@@ -296,7 +296,7 @@ mod schemas {
         assert!(made.fields[4].is_function_output);
 
         schema.fields[3].name = "body".into();
-        assert!(schema.problems(&seen)[0].contains("names the field field_103"));
+        assert!(schema.problems(&seen)[0].contains("references the field field_103"));
         schema.functions.clear();
         assert_eq!(schema.fields_without_function(&seen), ["field_104"]);
     }

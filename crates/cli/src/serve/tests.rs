@@ -146,7 +146,7 @@ fn what_asks_for_security_never_runs_without_it() {
     for (line, words) in [
         ("--cert-file=/x", "KeyFile and CertFile must both be present[key: , cert: /x]"),
         ("--key-file=/x", "KeyFile and CertFile must both be present[key: /x, cert: ]"),
-        ("--peer-cert-file=/x", "KeyFile and CertFile must both be present[key: , cert: /x]: give --peer-cert-file"),
+        ("--peer-cert-file=/x", "KeyFile and CertFile must both be present[key: , cert: /x]: set --peer-cert-file"),
         ("--peer-cert-allowed-cn=a", "which are not requested: add --peer-client-cert-auth"),
         ("--peer-crl-file=/x", "which are not requested: add --peer-client-cert-auth"),
         (
