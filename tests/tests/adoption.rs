@@ -231,7 +231,7 @@ fn kept_files_that_cannot_be_read_are_not_taken_for_unused() -> Result<()> {
     adopting(&etcd)?.start()?.stop()?;
     let is_refused = || {
         let (status, log) = adopting(&etcd)?.run_to_end(LIMIT)?;
-        ensure!(!status.success() && log.contains("cannot tell whether etcd has taken writes"), "{log}");
+        ensure!(!status.success() && log.contains("cannot tell whether etcd has received writes"), "{log}");
         Ok(())
     };
     let segments = etcd.data.join("before-adoption/member/wal");
@@ -345,7 +345,7 @@ fn nothing_is_moved_unless_the_new_store_can_serve() -> Result<()> {
 
     let taken = std::net::TcpListener::bind("127.0.0.1:0")?;
     let without_port = Setup { peer_port: taken.local_addr()?.port(), ..adopting(&etcd)? };
-    for (setup, cause) in [(on_small_disk, "too little room"), (without_port, "cannot listen")] {
+    for (setup, cause) in [(on_small_disk, "too little free space"), (without_port, "cannot listen")] {
         let (_, log) = setup.run_to_end(LIMIT)?;
         ensure!(log.contains(cause), "{log}");
         ensure!(setup.data.join("member/wal").is_dir() && !setup.data.join("adopting").exists(), "{cause}");

@@ -76,7 +76,7 @@ fn two_empty_members_of_three_wait_for_the_one_with_data() -> Result<()> {
         pod.spawn_again()?;
     }
 
-    set.pods[1..].iter().try_for_each(|pod| pod.wait_for_log("and m0 does not", LIMIT))?;
+    set.pods[1..].iter().try_for_each(|pod| pod.wait_for_log("and m0 has not reported", LIMIT))?;
     set.pods[0].spawn_again()?;
     set.pods[1..].iter().try_for_each(|pod| pod.wait_for_log("once with --force-new-cluster", LIMIT))?;
     ensure!(!set.setups[1].data.exists() && !set.setups[2].data.exists(), "a store was created");

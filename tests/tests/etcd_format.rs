@@ -103,7 +103,7 @@ fn heavy_no_server_starts_empty_on_an_interrupted_restore() -> Result<()> {
             .arg(&setup.data)
             .arg("--data-dir")
             .arg(setup.data.with_extension("copy"));
-        ensure!(String::from_utf8(migrate.output()?.stdout)?.contains("revision 2, 1 keys"), "after call {nth}");
+        ensure!(String::from_utf8(migrate.output()?.stdout)?.contains("revision 2, 1 key,"), "after call {nth}");
     }
     ensure!(refusals > 10, "only {refusals} calls were interrupted");
     Ok(())
