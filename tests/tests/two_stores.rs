@@ -144,7 +144,7 @@ fn a_member_with_writes_that_its_leader_has_lost_stops_and_keeps_them() -> Resul
 
     let setup = cluster.members[0].setup.clone();
     let (status, log) = setup.run_to_end(LIMIT)?;
-    ensure!(!status.success() && log.contains("acknowledged writes that its leader lacks"), "{log}");
+    ensure!(!status.success() && log.contains("acknowledged writes that are missing on the leader"), "{log}");
     cluster.members[1..].iter_mut().try_for_each(Store::kill9)?;
     ensure!(setup.flags(&["--force-new-cluster"]).start()?.caller()?.get("acknowledged9")?.is_some());
     Ok(())

@@ -125,7 +125,7 @@ const WORKING: [(&str, &str); 33] = [
     ),
     ("snapshot restore up.db --data-dir w4 --data-dir-format etcd", ""),
     ("defrag --data-dir w1", ""),
-    ("migrate --from etcd --data-dir m0", "=revision 47, 13 keys, 1 leases"),
+    ("migrate --from etcd --data-dir m0", "=revision 47, 13 keys, 1 lease;"),
     ("migrate --from etcd --data-dir m1 --name other -w json", "json"),
     ("migrate --from etcd --data-dir m2 --wal-dir m2-log -w fields", "=\"Revision\" : 47"),
     ("migrate --from apart --from-wal-dir apart-log --data-dir m3 -w table", "=| REVISION |"),

@@ -33,10 +33,13 @@ const FLAGS_OF: [(&str, &[&str]); 10] = [
 const HIDDEN_FLAGS: [&str; 2] = ["--inside", "--replay-unverified"];
 
 /// A command ends with its quotation, its sentence or its line.
-static COMMAND: LazyLock<Regex> =
-    LazyLock::new(|| pattern(r#"(?:^|[\s`"'(])(?:eyrie|\{program\}) ([a-z].*?)(?:[`"|;)\n]|[,.:]\s|  | #| '|&&|$)"#));
-static FOREIGN_COMMAND: LazyLock<Regex> =
-    LazyLock::new(|| pattern(r"\b(?:aws|mc|docker|kubectl|helm|systemctl|curl|etcdctl|etcdutl) [^`\n]*"));
+static COMMAND: LazyLock<Regex> = LazyLock::new(|| {
+    pattern(r#"(?:^|[\s`"'(])(?:eyrie|\{program\}) ([a-z].*?)(?:[`"|;)\n]|[,.:][\s"]|  | #| '|&&|$)"#)
+});
+/// `--backup=numbered` is a flag of `ln` and `cp`.
+static FOREIGN_COMMAND: LazyLock<Regex> = LazyLock::new(|| {
+    pattern(r"\b(?:aws|mc|docker|kubectl|helm|systemctl|curl|etcdctl|etcdutl) [^`\n]*|--backup=numbered")
+});
 static FLAG: LazyLock<Regex> = LazyLock::new(|| pattern(r"(?:^|[\s`(\[])(--[a-z][a-z0-9_-]*[a-z0-9]|-[a-zA-Z]\b)"));
 static LITERAL: LazyLock<Regex> = LazyLock::new(|| pattern(r#"(?s)'"'|///([^\n]*)|//[^\n]*|"((?:[^"\\]|\\.)*)""#));
 static PROPOSAL: LazyLock<Regex> = LazyLock::new(|| pattern(r#"\bcommand(?:_name)?!\(\s*""#));

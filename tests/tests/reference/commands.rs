@@ -47,7 +47,7 @@ fn the_pages_have_the_help_of_every_command() -> Result<()> {
 #[test]
 fn the_page_has_the_exit_codes_of_every_help() -> Result<()> {
     let new_sentence = Regex::new(r"\n([A-Z])")?;
-    let code = Regex::new(r"(?:[:,;] |:?\n  )(\d|64) +")?;
+    let code = Regex::new(r"(?:[:,;][ \n]|:?\n  )(\d|64) +")?;
 
     let mut page = String::new();
     for (command, help) in read_helps()? {

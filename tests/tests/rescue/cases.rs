@@ -76,7 +76,7 @@ fn running_store_and_used_targets_are_refused() -> Result<()> {
         std::os::unix::fs::symlink("data", dir.path().join("link"))?;
         refuses("rescue data --to data", "must not change")?;
         refuses("rescue data --to link/NEW", "must not change")?;
-        refuses("rescue data --to .", "name a new directory")?;
+        refuses("rescue data --to .", "pass a new directory")?;
         refuses("rescue data missing --to NEW", "cannot read missing")?;
         refuses("rescue data/member --to NEW", "--data-dir")?;
     }
