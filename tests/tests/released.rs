@@ -1,12 +1,13 @@
 //! What an earlier release offered is still there, and what it wrote opens, whole, and goes on: a data directory, an archive, a
-//! logical backup and the settings of both. `tests/released/` has a folder for each version of these formats, written by the
-//! release that brought it, on a real Milvus:
+//! logical backup and the settings of both. `tests/released/` has a folder for each release, written by its program on a
+//! real Milvus:
 //!
 //! ```sh
-//! EYRIE_BIN=RELEASE EYRIE_WRITE=$PWD/tests/released/VERSION scripts/test --run-ignored only write_what_a_release_has
+//! EYRIE_BIN=RELEASE EYRIE_WRITE=$PWD/tests/released/NUMBER scripts/test --run-ignored only write_what_a_release_has
 //! ```
 
 mod archive_formats;
+mod undo_journal;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -15,7 +16,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::backup::{Backup, milvus_backup, write_settings};
 use eyrie_tests::binaries::{Program, source_dir};
-use eyrie_tests::milvus::{Milvus, Storage};
+use eyrie_tests::milvus::{Milvus, Storage, queue_setting};
 use eyrie_tests::place::Place;
 use eyrie_tests::store::{Setup, Store};
 use eyrie_tests::surface::{self, Surface};
@@ -47,8 +48,17 @@ struct Known {
     revision: i64,
     /// The store's answers, in the order of [`QUESTIONS`].
     answers: Vec<String>,
-    /// Milvus's rows and search results.
+    /// Milvus's rows and search results at the time of the logical backup.
     rows: String,
+    /// The same after further writes, which only the row log has. An archive with a row log is encrypted for `key`.
+    unflushed_rows: Option<String>,
+}
+
+impl Known {
+    /// The flags with which a command reads the archive that was unpacked to `dir`.
+    fn identity_flags(&self, dir: &Path) -> Vec<String> {
+        self.unflushed_rows.iter().map(|_| format!("--identity={}", dir.join("key").display())).collect()
+    }
 }
 
 #[test]
@@ -101,12 +111,17 @@ fn open(file: &Path) -> Result<()> {
     let eyrie = Backup::new(root.path(), &place);
     let config = ["--config", text(&dir.join("eyrie.yaml"))].map(str::to_owned);
     let backup = |args: &[&str]| eyrie.run(&[&args[..1], &[&config[0], &config[1]], &args[1..]].concat());
+    let identity = known.identity_flags(&dir);
+    let restore = |args: &[&str]| {
+        let flags = args.iter().copied().chain(identity.iter().map(String::as_str));
+        backup(&["restore", "--at", "latest"].into_iter().chain(flags).collect::<Vec<_>>())
+    };
 
     // the archive, as it was written
     ensure!(newest(&backup(&["list", "--output", "json"])?)? == (1, known.revision));
     backup(&["verify", "--read-data"])?;
     let objects = format!("file://{}", dir.join("milvus/objects").display());
-    backup(&["restore", "--at", "latest", "--objects-only", "--to-bucket", &objects])?;
+    restore(&["--objects-only", "--to-bucket", &objects])?;
 
     // the data directory: what it has is what it had, and it takes more, also across a power cut
     let mut store = start(root.path(), &dir.join("store"), &place)?;
@@ -125,12 +140,16 @@ fn open(file: &Path) -> Result<()> {
     // all of it comes back, the old and the new, and Milvus goes on there
     let home = root.path().join("milvus");
     let (data, objects) = (root.path().join("back"), format!("file://{}", home.join("objects").display()));
-    backup(&["restore", "--at", "latest", "--data-dir", text(&data), "--to-bucket", &objects])?;
+    let queue = format!("--to-queue=rocksmq://{}", home.join("rocksmq").display());
+    let mut targets = vec!["--data-dir", text(&data), "--to-bucket", objects.as_str()];
+    targets.extend(known.unflushed_rows.as_ref().map(|_| queue.as_str()));
+    restore(&targets)?;
     let store = start(root.path(), &data, &place)?;
     ensure!(store.etcdctl_ok(&["get", "since", "--print-value-only"])?.trim() == "then");
     let milvus = Milvus::start_on(&home, &place, &store.endpoint(), Storage::Folder)?;
     let rows = milvus.session("digest", "birds")?;
-    ensure!(rows == known.rows, "{rows}\ninstead of\n{}", known.rows);
+    let expected = known.unflushed_rows.as_ref().unwrap_or(&known.rows);
+    ensure!(rows == *expected, "{rows}\ninstead of\n{expected}");
 
     // the logical backup
     let config = dir.join("backup.yaml");
@@ -139,7 +158,7 @@ fn open(file: &Path) -> Result<()> {
         ensure!(code == 0, "{args:?}: {code}\n{said}{told}");
     }
     let again: Value = serde_json::from_str(&milvus.session("digest", "birds_again")?)?;
-    let rows: Value = serde_json::from_str(&rows)?;
+    let rows: Value = serde_json::from_str(&known.rows)?;
     ensure!(again["sha256"] == rows["sha256"] && again["rows"] == rows["rows"], "{again}\ninstead of\n{rows}");
     Ok(())
 }
@@ -172,12 +191,12 @@ fn write() -> Result<()> {
         store.etcdctl_ok(&line.split(' ').collect::<Vec<_>>())?;
     }
     let home = dir.join("milvus");
-    write_settings(&dir)?;
+    let eyrie = Backup::new(root.path(), &place);
+    write_encrypted_settings(&eyrie, &dir)?;
     let mut milvus = Milvus::start_on(&home, &place, &store.endpoint(), Storage::Folder)?;
     milvus.session("small", "birds")?;
 
     // a full snapshot, what followed it, and one more
-    let eyrie = Backup::new(root.path(), &place);
     let config = dir.join("eyrie.yaml");
     let mut tail = eyrie.tail(&["tail", "--config", text(&config)])?;
     tail.wait("full_taken", |_| true)?;
@@ -186,6 +205,9 @@ fn write() -> Result<()> {
     let args = ["create", "-n", "first"];
     let (code, said, told) = milvus_backup(&place, root.path(), &dir.join("backup.yaml"), &args, PATIENCE)?;
     ensure!(code == 0, "{code}\n{said}{told}");
+    milvus.session("unflushed", "birds")?;
+    milvus.session("thin", "birds")?;
+    let unflushed_rows = Some(milvus.session("digest", "birds")?);
     milvus.kill9()?;
     // its sessions end with their leases; only the one that was granted above stays
     let has_one_lease = || store.etcdctl_ok(&["lease", "list"]).is_ok_and(|list| list.starts_with("found 1 leases"));
@@ -194,11 +216,25 @@ fn write() -> Result<()> {
     tail.wait("recoverable", |news| news["revision"].as_i64() >= Some(revision))?;
     tail.stop()?;
     eyrie.run(&["take", "--config", text(&config)])?;
-    let known = Known { dir: dir.clone(), revision, answers: answers(&store)?, rows };
+    let known = Known { dir: dir.clone(), revision, answers: answers(&store)?, rows, unflushed_rows };
     store.stop()?;
     std::fs::write(dir.join("known.json"), serde_json::to_vec_pretty(&known)?)?;
-    std::fs::remove_dir_all(home)?;
+    // the queue stays, so that the row log can continue
+    for folder in ["configs", "objects"] {
+        std::fs::remove_dir_all(home.join(folder))?;
+    }
+    std::fs::remove_file(home.join("log"))?;
     tar(&["-I", "zstd -19", "-cf", text(&to.join(FILES)), "-C", text(root.path()), "released"])
+}
+
+/// Settings for an encrypted archive with a row log, and their private key.
+fn write_encrypted_settings(eyrie: &Backup, dir: &Path) -> Result<()> {
+    write_settings(dir)?;
+    let made = eyrie.run(&["keygen", text(&dir.join("key"))])?;
+    let recipient = made.split_whitespace().next().context("a public key")?;
+    let section = format!("milvus: {{ queue: {{{}}}, ", queue_setting(&dir.join("milvus")));
+    let settings = std::fs::read_to_string(dir.join("eyrie.yaml"))?.replace("milvus: { ", &section);
+    Ok(std::fs::write(dir.join("eyrie.yaml"), format!("{settings}recipients: [{recipient}]\n"))?)
 }
 
 fn start(dir: &Path, data: &Path, place: &Place) -> Result<Store> {
