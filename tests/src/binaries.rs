@@ -43,9 +43,14 @@ impl Program {
         Ok(Program::eyrie(&bin))
     }
 
-    /// The earlier release of Eyrie.
+    /// The newest release of Eyrie.
     pub fn earlier() -> Result<Program> {
         Ok(Program::eyrie(&peers::earlier_eyrie()?))
+    }
+
+    /// Version 0.1.0 of Eyrie.
+    pub fn version_0_1() -> Result<Program> {
+        Ok(Program::eyrie(&peers::eyrie_0_1()?))
     }
 
     /// The newest release of upstream etcd.

@@ -70,7 +70,7 @@ fn heavy_zeros_that_an_earlier_release_has_archived_are_not_restored() -> Result
         let (milvus, log) = (SmallMilvus::start()?, log_name(1, 1000));
         milvus.flush(1)?;
         milvus.write_object(&log, vec![0; len])?;
-        let mut take = std::process::Command::new(eyrie_tests::peers::earlier_eyrie()?);
+        let mut take = std::process::Command::new(eyrie_tests::peers::eyrie_0_1()?);
         let taken = take.args(["backup", "take", "--config", "eyrie.yaml"]).current_dir(milvus.path("")).output()?;
         ensure!(taken.status.success(), "{taken:?}");
 

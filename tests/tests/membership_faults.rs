@@ -115,7 +115,7 @@ fn members_with_empty_disks_form_no_cluster_with_a_late_member_that_has_data() -
 #[test]
 fn heavy_data_of_the_earlier_release_forms_no_cluster_with_a_later_founding() -> Verdict {
     let dir = tempfile::tempdir()?;
-    let mut cluster = Cluster::start(&Program::earlier()?, dir.path(), 3, &[])?;
+    let mut cluster = Cluster::start(&Program::version_0_1()?, dir.path(), 3, &[])?;
     cluster.etcdctl_ok(0, &["put", "first founding", ""])?;
     cluster.agree(&[0, 1, 2])?;
     cluster.members[2].kill9()?;

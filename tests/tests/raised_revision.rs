@@ -40,7 +40,7 @@ fn heavy_a_cluster_is_backed_up_while_it_goes_back_to_the_earlier_release() -> R
     let snapshot = make_snapshot(dir.path())?;
     let mut setups = Cluster::setups(&ours, dir.path(), 3, &[])?;
     setups.iter().try_for_each(|setup| restore_raised(setup, &snapshot))?;
-    setups[1].program = Program::earlier()?;
+    setups[1].program = Program::version_0_1()?;
     let mut cluster = Cluster::of(&ours, &setups)?;
     cluster.etcdctl_ok(0, &["put", "later", "1"])?;
 

@@ -1,6 +1,6 @@
-//! Members of the earlier release and new ones in one cluster, and the way back, under the load of the fault tests.
+//! Members of the newest release and of the present program in one cluster, and the way back, under the load of the fault tests.
 //!
-//! The earlier release is built once from this repository's history; `EYRIE_EARLIER` names another program for it.
+//! That release is built once from this repository's history; `EYRIE_EARLIER` names another program for it.
 
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::binaries::Program;
@@ -10,9 +10,9 @@ use eyrie_tests::load::Rng;
 use eyrie_tests::place::Place;
 use eyrie_tests::verdict::Verdict;
 
-/// When a member of the earlier release becomes the leader, it can revoke live leases that are older than their TTL, and than
-/// its own start. No member runs this long here.
-const LEASE_TTL_SECS: i64 = 300;
+/// Shorter than the test, so that leases outlive their TTL under leaders of both releases. It leaves time for a restart of
+/// the earlier release, whose build is not optimized.
+const LEASE_TTL_SECS: i64 = 15;
 
 #[test]
 fn an_upgrade_and_its_rollback_lose_no_write_and_no_lease() -> Verdict {
@@ -21,9 +21,8 @@ fn an_upgrade_and_its_rollback_lose_no_write_and_no_lease() -> Verdict {
     let dir = tempfile::tempdir()?;
     let mut cluster = Cluster::start(&earlier, dir.path(), 3, &[])?;
 
-    // Progress notifications of the earlier release are not reliable.
     let seed = Rng::from_env().below(u64::MAX);
-    let workload = Workload { seed, asks_progress: false, lease_ttl_secs: LEASE_TTL_SECS };
+    let workload = Workload { seed, asks_progress: true, lease_ttl_secs: LEASE_TTL_SECS };
     let recorder = Recorder::start(cluster.endpoints(), Place::Host.runtime()?, workload);
     recorder.holders().wait_for_progress()?;
 

@@ -1,4 +1,4 @@
-//! Archives of earlier formats work before and after `backup migrate`, and the earlier release refuses the newest one.
+//! Archives of earlier formats work before and after `backup migrate`, and earlier releases refuse the newest one.
 //! The fixture of the newest format is written by:
 //!
 //! ```sh
@@ -33,28 +33,13 @@ fn released_archives_work_before_and_after_their_migration() -> Result<()> {
 }
 
 #[test]
-fn heavy_the_earlier_release_uses_format_1_and_refuses_format_3_by_name() -> Result<()> {
-    let milvus = SmallMilvus::start()?;
-    milvus.flush(1)?;
-    create_in_format(&milvus, 1, "")?;
-    milvus.flush(2)?;
-    for line in ["take", "verify --read-data"] {
-        let (code, said) = run_earlier(&milvus, line)?;
-        ensure!(code == 0, "{line}: {said}");
-    }
+fn heavy_version_0_1_uses_format_1_and_refuses_format_3_by_name() -> Result<()> {
+    use_and_refuse(&Program::version_0_1()?, 1)
+}
 
-    milvus.backup_ok("migrate")?;
-    let before = files(&milvus.path("archive"))?;
-    let restore_line = "restore --data-dir new --to-bucket ./restored";
-    let readers =
-        ["list", "show", "history", "diff --to live", "open --listen-etcd 127.0.0.1:0 --listen-s3 127.0.0.1:0"];
-    let writers = ["take", "take --take-over --accept-damage", "tail", "verify --repair", "expire", "drill"];
-    for line in readers.into_iter().chain(writers).chain([restore_line]) {
-        let (code, said) = run_earlier(&milvus, line)?;
-        ensure!(code > 0 && said.contains("format 3; this version supports up to 1"), "{line}: {code}: {said}");
-    }
-    ensure!(files(&milvus.path("archive"))? == before, "the earlier release has changed the archive");
-    restore(&milvus, "--at latest", &[1, 2])
+#[test]
+fn heavy_the_earlier_release_uses_format_2_and_refuses_format_3_by_name() -> Result<()> {
+    use_and_refuse(&Program::earlier()?, 2)
 }
 
 #[test]
@@ -89,7 +74,10 @@ fn a_running_agent_migrates_its_archive_and_its_replica() -> Result<()> {
 fn heavy_a_running_earlier_release_is_not_migrated() -> Result<()> {
     let milvus = SmallMilvus::start()?;
     milvus.flush(1)?;
-    let mut tail = earlier_command(&milvus, "tail")?.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
+    let mut tail = earlier_command(&Program::version_0_1()?, &milvus, "tail")
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()?;
     let is_running = wait_until(PATIENCE, || milvus.path("archive/catalog/000000000003.json").exists());
     let outcome = milvus.backup("migrate");
     tail.kill()?;
@@ -186,6 +174,32 @@ fn count_hashes(milvus: &SmallMilvus, point: &str) -> Result<[usize; 2]> {
     Ok(["sha256", "blake3"].map(|kind| events.iter().filter(|event| event[kind].is_string()).count()))
 }
 
+/// An earlier release continues an archive in its own format, and changes nothing after the migration.
+fn use_and_refuse(earlier: &Program, format: u32) -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    milvus.flush(1)?;
+    create_in_format(&milvus, format, "")?;
+    milvus.flush(2)?;
+    for line in ["take", "verify --read-data"] {
+        let (code, said) = run_earlier(earlier, &milvus, line)?;
+        ensure!(code == 0, "{line}: {said}");
+    }
+
+    milvus.backup_ok("migrate")?;
+    let before = files(&milvus.path("archive"))?;
+    let restore_line = "restore --data-dir new --to-bucket ./restored";
+    let readers =
+        ["list", "show", "history", "diff --to live", "open --listen-etcd 127.0.0.1:0 --listen-s3 127.0.0.1:0"];
+    let writers = ["take", "take --take-over --accept-damage", "tail", "verify --repair", "expire", "drill"];
+    let refusal = format!("format 3; this version supports up to {format}");
+    for line in readers.into_iter().chain(writers).chain([restore_line]) {
+        let (code, said) = run_earlier(earlier, &milvus, line)?;
+        ensure!(code > 0 && said.contains(&refusal), "{line}: {code}: {said}");
+    }
+    ensure!(files(&milvus.path("archive"))? == before, "the earlier release has changed the archive");
+    restore(&milvus, "--at latest", &[1, 2])
+}
+
 fn use_fixture(fixture: &Path, format: u32) -> Result<()> {
     let milvus = SmallMilvus::start()?;
     eyrie_tests::files::unpack(fixture, &milvus.path(""))?;
@@ -244,15 +258,15 @@ fn create_in_format(milvus: &SmallMilvus, format: u32, more: &str) -> Result<()>
     milvus.configure(more)
 }
 
-fn earlier_command(milvus: &SmallMilvus, line: &str) -> Result<Command> {
-    let mut command = Command::new(&Program::earlier()?.serve[0]);
+fn earlier_command(earlier: &Program, milvus: &SmallMilvus, line: &str) -> Command {
+    let mut command = Command::new(&earlier.serve[0]);
     command.arg("backup").args(line.split(' ')).args(["--config", "eyrie.yaml"]).current_dir(milvus.path(""));
     command.env_remove("STATE_DIRECTORY").env("XDG_STATE_HOME", milvus.path("state")).stdin(Stdio::null());
-    Ok(command)
+    command
 }
 
-fn run_earlier(milvus: &SmallMilvus, line: &str) -> Result<(i32, String)> {
-    let mut command = earlier_command(milvus, line)?;
+fn run_earlier(earlier: &Program, milvus: &SmallMilvus, line: &str) -> Result<(i32, String)> {
+    let mut command = earlier_command(earlier, milvus, line);
     let out = bounded(command.stdout(Stdio::piped()).stderr(Stdio::piped()), Duration::from_secs(60))?;
     Ok((out.status.code().unwrap_or(-1), String::from_utf8_lossy(&[out.stdout, out.stderr].concat()).into_owned()))
 }
@@ -266,12 +280,16 @@ fn use_and_migrate(file: &Path) -> Result<()> {
     fs::write(&config, fs::read_to_string(&config)?.replace(text(&known.dir), text(&dir)))?;
     let eyrie = Backup::new(root.path(), &place);
     let backup = |args: &[&str]| eyrie.run(&[args, &["--config", text(&config)]].concat());
+    let identity = known.identity_flags(&dir);
+    let identity: Vec<&str> = identity.iter().map(String::as_str).collect();
+    let (first_format, queue): (u32, &[&str]) =
+        if known.unflushed_rows.is_some() { (2, &["--empty-queue"]) } else { (1, &[]) };
 
     let objects = dir.join("milvus/objects");
-    backup(&["restore", "--objects-only", "--to-bucket", text(&objects)])?;
+    backup(&[&["restore", "--objects-only", "--to-bucket", text(&objects)][..], &identity].concat())?;
     let store = start(root.path(), &dir.join("store"), &place)?;
     let (first, mut restored) = (known.revision.to_string(), Vec::new());
-    for format in [1, 3] {
+    for format in [first_format, 3] {
         let name = format!("format-{format}");
         store.etcdctl_ok(&["put", &name, "x"])?;
         backup(&["take"])?;
@@ -281,11 +299,13 @@ fn use_and_migrate(file: &Path) -> Result<()> {
 
         for at in [first.as_str(), "latest"] {
             let (data, bucket) = (dir.join(format!("{name}-{at}")), dir.join(format!("{name}-{at}-objects")));
-            backup(&["restore", "--at", at, "--data-dir", text(&data), "--to-bucket", text(&bucket)])?;
+            let line = ["restore", "--at", at, "--data-dir", text(&data), "--to-bucket", text(&bucket)];
+            backup(&[&line[..], &identity, queue].concat())?;
             restored.push(files(&bucket)?);
         }
         let ports = ["--listen-etcd", "127.0.0.1:0", "--listen-s3", "127.0.0.1:0"];
-        let mut opened = eyrie.tail(&[&["open", "--config", text(&config), "--at", &first][..], &ports].concat())?;
+        let mut opened =
+            eyrie.tail(&[&["open", "--config", text(&config), "--at", &first][..], &ports, &identity].concat())?;
         opened.wait("opened", |news| news["revision"] == known.revision)?;
         opened.stop()?;
 

@@ -32,7 +32,7 @@ fn lost_segment_that_a_large_write_has_begun_is_noticed() -> Result<()> {
 
 #[test]
 fn heavy_log_of_the_earlier_release_is_never_called_complete() -> Result<()> {
-    let (mut image, model) = store_with_two_segments(&Program::earlier()?)?;
+    let (mut image, model) = store_with_two_segments(&Program::version_0_1()?)?;
     let last = image.names(Part::Log).pop().context("a segment")?;
     image.0.remove(&last);
 
@@ -48,7 +48,7 @@ fn heavy_earlier_release_replays_a_log_with_an_ended_segment() -> Result<()> {
     let setup = Setup::new(&Program::under_test()?, dir.path())?.flags(&LARGE_REQUESTS);
     let model = write_two_segments(&setup)?;
 
-    let earlier = Setup { data: setup.data.clone(), ..Setup::new(&Program::earlier()?, dir.path())? };
+    let earlier = Setup { data: setup.data.clone(), ..Setup::new(&Program::version_0_1()?, dir.path())? };
     ensure!(read_all(&earlier.start()?.caller()?)?.1 == model.keys);
     Ok(())
 }

@@ -159,7 +159,7 @@ fn heavy_an_archive_of_an_earlier_release_that_did_not_know_one_key_is_complete(
     let scene = Scene::unpack("2.6.3-rocksmq", false)?;
     scene.put_revisions("before")?;
     scene.put_revisions("from")?;
-    let earlier = peers::earlier_eyrie()?;
+    let earlier = peers::eyrie_0_1()?;
     let (_, said) = scene.machine.try_run(&format!("'{}' backup take --config eyrie.yaml", earlier.display()))?;
     ensure!(said.contains("meta/idTimestamp"), "{said}");
 

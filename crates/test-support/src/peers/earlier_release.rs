@@ -1,4 +1,4 @@
-//! Builds the earlier release of Eyrie from the history of this repository.
+//! Builds an earlier release of Eyrie from the history of this repository.
 //!
 //! The build has a target folder of its own, so it cannot change the present build. That folder begins as a copy of the
 //! compiled foreign crates, and Eyrie's own crates are not optimized: only those are compiled.
@@ -13,14 +13,21 @@ use anyhow::{Context, Result};
 use super::install::run;
 use crate::folders::{profile_dir, tests_dir};
 
-/// The release whose members must work in one cluster with the present ones.
-pub(super) const COMMIT: &str = "cab8cf4baee64a97f13bff39b39e0c0ce2b8d828";
+/// The newest release. Its members must work in one cluster with the present ones.
+pub(super) const NEWEST: &str = "e64d4f227ebd517cc7b1a84cd14f01349bda9c29";
+/// The last release of version 0.1.0, for tests that need one of its faults or its formats.
+pub(super) const VERSION_0_1: &str = "cab8cf4baee64a97f13bff39b39e0c0ce2b8d828";
+
+/// Creates the folder `source` with the files of version 0.1.0.
+pub fn unpack_source_of_0_1(source: &Path) -> Result<()> {
+    unpack_source(VERSION_0_1, source)
+}
 
 /// Leaves the program `eyrie` in `dir`, and nothing else.
-pub(super) fn build(dir: &Path) -> Result<()> {
+pub(super) fn build(commit: &str, dir: &Path) -> Result<()> {
     let source = dir.join("source");
     let target = source.join("target");
-    unpack_source(&source)?;
+    unpack_source(commit, &source)?;
     copy_foreign_crates(&profile_dir()?, &target.join("debug"))?;
 
     // With an example among the targets, foreign crates get the same features as in a build of the tests.
@@ -48,15 +55,14 @@ pub(super) fn build(dir: &Path) -> Result<()> {
     Ok(fs::remove_dir_all(source)?)
 }
 
-/// Creates the folder `source` with the files of the earlier release.
-pub fn unpack_source(source: &Path) -> Result<()> {
+fn unpack_source(commit: &str, source: &Path) -> Result<()> {
     fs::create_dir(source)?;
     let archive = source.join("source.tar");
     let mut git = Command::new("git");
-    git.arg("-C").arg(tests_dir().join("..")).args(["archive", "--output"]).arg(&archive).arg(COMMIT);
+    git.arg("-C").arg(tests_dir().join("..")).args(["archive", "--output"]).arg(&archive).arg(commit);
     run(&mut git).context(
-        "the earlier release is built from this repository's history: run `git fetch --unshallow`, or set \
-         EYRIE_EARLIER to its program",
+        "earlier releases are built from this repository's history: run `git fetch --unshallow`, or name their \
+         programs in EYRIE_EARLIER and EYRIE_0_1",
     )?;
     run(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(source))
 }

@@ -11,7 +11,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-pub use self::earlier_release::unpack_source as unpack_earlier_source;
+pub use self::earlier_release::unpack_source_of_0_1;
 use self::install::{conda_install, conda_program, find_on_path, lock, npm_install, once, run, run_go, script, venv};
 pub use self::prefetch::fetch_for_tier;
 use crate::folders::{peers_dir, tests_dir};
@@ -270,11 +270,20 @@ pub fn browser_tools() -> Result<PathBuf> {
     once(Tier::All, "browser-tools", |dir| npm_install(dir, &BROWSER_PACKAGES))
 }
 
-/// The program of the earlier release: the one that `EYRIE_EARLIER` names, else one built from this repository's history.
+/// The program of the newest release: the one that `EYRIE_EARLIER` names, else one built from this repository's history.
 pub fn earlier_eyrie() -> Result<PathBuf> {
-    if let Some(program) = std::env::var_os("EYRIE_EARLIER") {
+    released_eyrie("EYRIE_EARLIER", earlier_release::NEWEST)
+}
+
+/// The program of version 0.1.0: the one that `EYRIE_0_1` names, else one built from this repository's history.
+pub fn eyrie_0_1() -> Result<PathBuf> {
+    released_eyrie("EYRIE_0_1", earlier_release::VERSION_0_1)
+}
+
+fn released_eyrie(variable: &str, commit: &str) -> Result<PathBuf> {
+    if let Some(program) = std::env::var_os(variable) {
         return Ok(program.into());
     }
-    let name = format!("eyrie-{}", &earlier_release::COMMIT[..7]);
-    Ok(once(Tier::All, &name, earlier_release::build)?.join("eyrie"))
+    let name = format!("eyrie-{}", &commit[..7]);
+    Ok(once(Tier::All, &name, |dir| earlier_release::build(commit, dir))?.join("eyrie"))
 }

@@ -21,6 +21,7 @@ const STANDARD: &[Fetch] =
 /// The slowest come first.
 const HEAVY: &[Fetch] = &[
     peers::earlier_eyrie,
+    peers::eyrie_0_1,
     || Ok(Broker::Pulsar.fetch()?),
     peers::pods,
     peers::rust_client,

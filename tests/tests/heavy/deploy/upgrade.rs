@@ -24,7 +24,7 @@ const START_LIMIT: Duration = Duration::from_secs(180);
 fn releases_of_the_earlier_chart_are_upgraded_with_the_same_variables() -> Result<()> {
     let kubernetes = Kubernetes::start()?;
     let source = kubernetes.dir.path().join("earlier");
-    peers::unpack_earlier_source(&source)?;
+    peers::unpack_source_of_0_1(&source)?;
     let earlier = source.join("deploy/helm/eyrie");
 
     // Applied on the client, as by Helm 3, a replaced variable was listed twice.
