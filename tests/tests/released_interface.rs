@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 use eyrie_tests::verdict::Verdict;
 
-use self::interface::{Observations, agent, backup, milvus_backup, plain, settings, store, time_travel};
+use self::interface::{Observations, agent, backup, milvus_backup, plain, settings, store, time_travel, upkeep};
 
 #[path = "../src/interface/mod.rs"]
 mod interface;
@@ -47,6 +47,11 @@ fn history_and_console_answer_as_in_earlier_releases() -> Verdict {
 }
 
 #[test]
+fn holds_replicas_keys_and_repairs_answer_as_in_earlier_releases() -> Verdict {
+    Ok(upkeep::observe()?.include_all_released()?)
+}
+
+#[test]
 #[ignore = "writes what a release has, whose program EYRIE_BIN names, to the folder EYRIE_WRITE"]
 fn write_the_interface_of_a_release() -> Verdict {
     Ok(write()?)
@@ -55,7 +60,7 @@ fn write_the_interface_of_a_release() -> Verdict {
 fn write() -> Result<()> {
     let to = PathBuf::from(std::env::var_os("EYRIE_WRITE").context("EYRIE_WRITE names no folder")?);
     let only = std::env::var("EYRIE_AREA").unwrap_or_default();
-    let areas: [(&str, fn() -> Result<Observations>); 7] = [
+    let areas: [(&str, fn() -> Result<Observations>); 8] = [
         ("store", store::observe),
         ("settings", settings::observe),
         ("backup", backup::observe),
@@ -63,6 +68,7 @@ fn write() -> Result<()> {
         ("milvus-backup", milvus_backup::observe),
         ("plain", plain::observe),
         ("time-travel", time_travel::observe),
+        ("upkeep", upkeep::observe),
     ];
     for (_, observe) in areas.iter().filter(|(name, _)| only.is_empty() || only == *name) {
         observe()?.write(&to)?;

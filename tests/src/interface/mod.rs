@@ -11,6 +11,7 @@
 //! settings       variables and configuration files, with every name set
 //! backup         `backup`, `mirror` and `doctor`
 //! time_travel    `backup history`, `diff` and `open`, and the API of the console
+//! upkeep         holds, replicas, keys, `heal`, `migrate` and the other commands of version 0.2.0
 //! variables      those that stand in no configuration file
 //! agent          its pages, metrics and notifications
 //! milvus_backup  its commands and REST interface, with `milvus`, a small imitation of Milvus
@@ -26,6 +27,7 @@ pub(crate) mod session;
 pub(crate) mod settings;
 pub(crate) mod store;
 pub(crate) mod time_travel;
+pub(crate) mod upkeep;
 pub(crate) mod variables;
 
 use std::collections::BTreeMap;
@@ -34,6 +36,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::binaries::source_dir;
 use serde_json::{Map, Value};
+
+/// The ends of entries that only a slow run has. They are not stored.
+const TIMING_DEPENDENT: [&str; 2] = [": event progress", "never-backed-up"];
 
 /// What one area shows: by topic and entry.
 pub(crate) struct Observations {
@@ -76,20 +81,33 @@ impl Observations {
         for (topic, entries) in &self.topics {
             let file = release.join(format!("{topic}.json"));
             let mut areas = if file.is_file() { read(&file)? } else { Map::new() };
-            areas.insert(self.area.into(), Value::Object(entries.clone()));
+            let mut entries = entries.clone();
+            entries.retain(|entry, _| !TIMING_DEPENDENT.iter().any(|end| entry.ends_with(end)));
+            areas.insert(self.area.into(), Value::Object(entries));
             std::fs::write(&file, serde_json::to_string_pretty(&areas)? + "\n")?;
         }
         Ok(())
     }
 }
 
-/// The folder of each release.
+/// Whether the program under test has the features of the release in the folder with this number. While a release is
+/// recorded, `EYRIE_WRITE` names its folder; the present program has all features.
+pub(crate) fn is_at_least(release: u32) -> bool {
+    let recorded = std::env::var_os("EYRIE_WRITE").and_then(|folder| number_of(Path::new(&folder)));
+    recorded.is_none_or(|recorded| recorded >= release)
+}
+
+/// The folder of each release whose features the program under test has.
 pub(crate) fn releases() -> Result<Vec<PathBuf>> {
     let entries = std::fs::read_dir(source_dir().join("released"))?;
     let mut all: Vec<PathBuf> = entries.map(|entry| Ok(entry?.path())).collect::<Result<_>>()?;
-    all.retain(|path| path.is_dir());
+    all.retain(|path| path.is_dir() && number_of(path).is_some_and(is_at_least));
     all.sort();
     Ok(all)
+}
+
+fn number_of(release: &Path) -> Option<u32> {
+    release.file_name()?.to_str()?.parse().ok()
 }
 
 /// Name and file of each topic of a release.

@@ -69,6 +69,15 @@ impl Session {
         self.names.push((name.into(), value.to_string()));
     }
 
+    /// `{first}` stands for the first revision of the unpacked archive from now on.
+    pub(crate) fn name_first_revision(&mut self) -> Result<()> {
+        let listed = self.command("backup list --archive {dir}/released/archive --output json").output()?;
+        let listed: Value = serde_json::from_slice(&listed.stdout)?;
+        let first = listed["timelines"][0]["stretches"][0]["span"]["from"]["revision"].as_i64();
+        self.name("first", first.context("a revision")?);
+        Ok(())
+    }
+
     /// Replaces names by what they stand for.
     pub(crate) fn fill(&self, text: &str) -> String {
         self.names.iter().fold(text.to_owned(), |text, (name, value)| text.replace(&format!("{{{name}}}"), value))
@@ -198,7 +207,7 @@ impl Session {
             let Some((name, kind)) = family.filter_map(|name| types.get_key_value(name)).next() else { continue };
             let mut seen = serde_json::json!({ "type": kind, "labels": {} });
             for (label, value) in labels.split("\",").filter_map(|label| label.split_once("=\"")) {
-                let value = value.split('"').next().filter(|_| has_values);
+                let value = value.split('"').next().filter(|_| has_values && !name.ends_with("_build_info"));
                 seen["labels"][label] = value.into_iter().collect();
             }
             self.seen.add("metrics", name, seen);

@@ -40,7 +40,7 @@ pub(crate) fn observe() -> Result<Observations> {
     Ok(session.seen)
 }
 
-/// Certificates, an archive, a logical backup, and a secret.
+/// Certificates, an archive, a logical backup, a secret, and the files that settings refer to.
 fn prepare(session: &mut Session) -> Result<()> {
     unpack(session.dir())?;
     let tls = Authority::new(&session.dir().join("tls"))?;
@@ -48,6 +48,11 @@ fn prepare(session: &mut Session) -> Result<()> {
     tls.revocation_list(&session.dir().join("tls/revoked.pem"))?;
     std::fs::write(session.dir().join("secret"), "secret")?;
     std::fs::create_dir(session.dir().join("from"))?;
+    let empty = session.fill("source: {endpoints: ['127.0.0.1:32379']}\narchive: {dir}/empty-archive\n");
+    std::fs::write(session.dir().join("empty-archive.yaml"), empty)?;
+    let milvus =
+        "etcd: {endpoints: '127.0.0.1:32379'}\ncommon: {storageType: local}\nlocalStorage: {path: {dir}/objects}\n";
+    std::fs::write(session.dir().join("milvus.yaml"), session.fill(milvus))?;
     session.environment.push(("EYRIE_TEST_SECRET".into(), "secret".into()));
     Ok(())
 }

@@ -4,9 +4,9 @@ use anyhow::{Context, Result, ensure};
 use eyrie_tests::place::wait_until;
 use serde_json::Value;
 
-use super::Observations;
 use super::backup::{settings, source};
 use super::session::{LIMIT, Running, Session};
+use super::{Observations, is_at_least};
 
 /// The port of the console.
 const CONSOLE: u16 = 32700;
@@ -46,14 +46,18 @@ const REQUESTS: &str = "
     GET /api/v1/missing
 ";
 
+const REQUESTS_SINCE_RELEASE_3: &str = "
+    GET /api/v1/actions
+    GET /api/v1/trends
+    POST /api/v1/plans?action=drill
+    POST /api/v1/actions/run?plan=missing
+";
+
 /// Looks at the past of an archive in every way.
 pub(crate) fn observe() -> Result<Observations> {
     let mut session = Session::new("time-travel")?;
     let _store = source(&session)?;
-    let listed = session.command("backup list --archive {dir}/released/archive --output json").output()?;
-    let listed: Value = serde_json::from_slice(&listed.stdout)?;
-    let first = listed["timelines"][0]["stretches"][0]["span"]["from"]["revision"].as_i64().context("a revision")?;
-    session.name("first", first);
+    session.name_first_revision()?;
     session.run_all(COMMANDS)?;
 
     let open = "backup open --archive {dir}/released/archive --listen-etcd 127.0.0.1:32710 --listen-s3 127.0.0.1:32711 \
@@ -76,7 +80,8 @@ fn ask_console(session: &mut Session) -> Result<()> {
     });
     session.name("collection", collection.with_context(|| format!("no collection is listed:\n{}", console.errors()))?);
 
-    for request in REQUESTS.lines().map(str::trim).filter(|line| !line.is_empty()) {
+    let newer = if is_at_least(3) { REQUESTS_SINCE_RELEASE_3 } else { "" };
+    for request in REQUESTS.lines().chain(newer.lines()).map(str::trim).filter(|line| !line.is_empty()) {
         session.request("console", CONSOLE, request)?;
     }
     ensure!(!console.has_ended(), "the console has ended:\n{}", console.errors());
