@@ -7,8 +7,8 @@
 //! ```
 //! A file is durable before its record is written. What the records mean is decided in the pure crate `eyrie_archive`.
 //!
-//! Only `capture` depends on this crate. All others get the part of it that `eyrie-guards` lists, which has no way past the
-//! pin or the hold.
+//! Only `capture` depends on this crate. All others get the part of it that `eyrie-guards` lists, in which no reader can forget
+//! the pin or the hold.
 //!
 //! Each line uses only those below it:
 //!

@@ -49,11 +49,15 @@ impl OtherCopy {
     async fn open(of: &Archive, config: &BucketConfig) -> Result<Self> {
         let bucket = Bucket::open(config)?;
         let pin = of.pin.as_ref().map(|pin| pin.beside(&bucket));
-        // a plan that uses the copy reports its damage, and holds its point when it runs
+        // the copy's own warnings would be taken for those of the archive
         let mut archive = Archive::new(bucket, &of.identities, pin).reporting_to(Reporter::none());
         archive.scratch.clone_from(&of.scratch);
+        archive.lease_time = of.for_view().lease_time;
 
         let reading = archive.read_catalog().await?;
+        if let Some(damage) = reading.damage.iter().find(|damage| super::differs_from_pin(damage)) {
+            of.warn(format!("the catalog of the other copy in {archive} is damaged: {damage}"));
+        }
         Ok(Self { lookup: archive.open_lookup(&reading.catalog), archive, reading })
     }
 

@@ -207,7 +207,9 @@ impl HeldFiles {
 
     /// Downloads files of the row log into `folder`, as far as there is room. A failure is left to the reader of the file.
     pub async fn fetch_rows(&self, folder: &Path, files: Vec<Stored>) -> FetchedRows {
-        self.row_cache.fetch(self.held_bucket().await, folder, files).await
+        let mut fetched = self.row_cache.fetch(self.held_bucket().await, folder, files).await;
+        fetched.held = Some(self.clone());
+        fetched
     }
 
     /// Opens a file of the row log.

@@ -44,6 +44,7 @@ pub struct Archive {
     reporter: Option<Reporter>,
     pin_warning: Arc<Once>,
     mismatch_warning: Arc<Once>,
+    unchecked_warning: Arc<Once>,
     /// Whether it is a replica, by its last reading.
     is_replica: Arc<Mutex<Option<bool>>>,
     /// Where an intact copy of a damaged file may be.
@@ -94,6 +95,7 @@ impl Archive {
             reporter: None,
             pin_warning: Arc::new(Once::new()),
             mismatch_warning: Arc::new(Once::new()),
+            unchecked_warning: Arc::new(Once::new()),
             is_replica: Arc::default(),
             copies: Arc::default(),
             avoids_damage: true,
@@ -200,6 +202,8 @@ impl Archive {
     /// # Errors
     /// As [`Archive::read_catalog`].
     pub async fn read_newer_catalog(&self, known: &Reading) -> Result<Option<Reading>> {
+        // `known` may be another archive's reading, and so not have met the pin
+        self.ensure_pin_checked().await;
         Ok(catalog::read_newer(&self.bucket, known).await?.map(|reading| self.review(reading)))
     }
 
@@ -208,11 +212,7 @@ impl Archive {
         *self.is_replica.lock().unwrap_or_else(PoisonError::into_inner) = Some(reading.catalog.replica().is_some());
 
         if let Some(damage) = reading.damage.iter().find(|damage| differs_from_pin(damage)) {
-            let warning = format!("the archive's catalog is damaged: {damage}");
-            self.mismatch_warning.call_once(|| match &self.reporter {
-                Some(reporter) => reporter.warn(warning),
-                None => eprintln!("warning: {warning}"),
-            });
+            self.warn_once(&self.mismatch_warning, format!("the archive's catalog is damaged: {damage}"));
         }
         reading
     }
@@ -220,10 +220,27 @@ impl Archive {
     /// Compares the catalog with the pin, if the caller has its catalog from elsewhere. After a failure, the next call tries again.
     #[boxed]
     pub(super) async fn ensure_pin_checked(&self) {
-        if self.pin.is_some() {
-            // reads the catalog unless a reading was reviewed
-            let _ = tokio::time::timeout(WAIT_LIMIT, self.is_replica()).await;
+        if self.pin.is_none() {
+            return;
         }
+
+        // reads the catalog unless a reading was reviewed
+        let cause = match tokio::time::timeout(WAIT_LIMIT, self.is_replica()).await {
+            Ok(Ok(_)) => return,
+            Ok(Err(error)) => error.what(),
+            Err(_) => "the archive did not respond in time".to_owned(),
+        };
+        if self.pinned().is_some() {
+            self.warn_once(&self.unchecked_warning, format!("cannot compare the catalog with the pin file: {cause}"));
+        }
+    }
+
+    /// Also without a reporter, so that no caller can miss the warning.
+    fn warn_once(&self, once: &Once, warning: String) {
+        once.call_once(|| match &self.reporter {
+            Some(reporter) => reporter.warn(warning),
+            None => eprintln!("warning: {warning}"),
+        });
     }
 
     /// Whether it is a replica, by any reading that it has.

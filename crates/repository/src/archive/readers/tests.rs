@@ -81,6 +81,19 @@ async fn a_hold_compares_the_catalog_with_the_pin_if_no_reading_did() {
 }
 
 #[tokio::test]
+async fn fetched_rows_keep_their_point_held() {
+    let (folder, bucket) = open_folder();
+    let opened = Opened { source: Source::default(), sealed_to: Vec::new(), program: None };
+    catalog::Writer::open(&bucket, &opened, &catalog::OpenOptions::default()).await.unwrap();
+    let files = Archive::of(&bucket).holding_at_once().hold(POINT).await;
+    let _fetched = files.fetch_rows(folder.path(), Vec::new()).await;
+
+    drop(files);
+    finish_releases().await;
+    assert!(bucket.has_any(&name_of(POINT, "")).await.unwrap());
+}
+
+#[tokio::test]
 async fn a_view_holds_its_point_once_it_lasts() {
     let (_folder, bucket) = open_folder();
     let opened = Opened { source: Source::default(), sealed_to: Vec::new(), program: None };

@@ -23,18 +23,20 @@ use crate::archive::download;
 use crate::limits::{
     PACK_BLOCK_LEN, ROWS_CACHE_LEN_MAX, ROWS_CACHE_SPACE_DIVISOR, ROWS_LARGE_FETCHES_PER_CALL, ROWS_SMALL_FILE_LEN_MAX,
 };
-use crate::{ErrorKind, Result};
+use crate::{ErrorKind, HeldFiles, Result};
 
 /// The files that a command has downloaded. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub struct RowCache(Arc<Mutex<CacheState>>);
 
-/// Opens the files of one [`HeldFiles::fetch_rows`](crate::HeldFiles::fetch_rows). They stay readable as long as it exists.
+/// Opens the files of one [`HeldFiles::fetch_rows`]. They stay readable as long as it exists.
 #[derive(Debug)]
 pub struct FetchedRows {
     /// The archive, with the small files in memory that found no room in the temporary folder.
     bucket: Bucket,
     cached: BTreeMap<StoredPath, Extent>,
+    /// Keeps the point held for the files that are still to be read from the archive.
+    pub(crate) held: Option<HeldFiles>,
 }
 
 #[derive(Debug, Default)]
@@ -86,7 +88,7 @@ impl RowCache {
 
         let (cached, others) = self.lock().find(archive, files);
         let bucket = if is_bucket_usable { download::prefetch(archive, others).await } else { archive.clone() };
-        FetchedRows { bucket, cached }
+        FetchedRows { bucket, cached, held: None }
     }
 
     /// Stops at the first failure that is not that of a single file.
@@ -126,10 +128,13 @@ impl FetchedRows {
     /// # Errors
     /// The file can't be opened.
     pub async fn open<'f>(&self, identities: &'f Identities, file: &'f RowFile) -> Result<PartReader<'f>> {
-        match self.cached.get(&file.stored.path) {
-            Some(extent) => PartReader::over(extent.clone().into_stream(), identities, file).await,
-            None => PartReader::open(&self.bucket, identities, file).await,
+        if let Some(extent) = self.cached.get(&file.stored.path) {
+            return PartReader::over(extent.clone().into_stream(), identities, file).await;
         }
+        if let Some(held) = &self.held {
+            held.held_bucket().await;
+        }
+        PartReader::open(&self.bucket, identities, file).await
     }
 }
 
