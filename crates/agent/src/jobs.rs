@@ -17,7 +17,7 @@ use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_repository::archive::state_file;
 use eyrie_repository::config::{AgentSection, Config, When};
-use eyrie_repository::{Archive, progress};
+use eyrie_repository::{Archive, progress, threads};
 use eyrie_text::{command, plural};
 
 use crate::AgentHandle;
@@ -398,7 +398,7 @@ async fn on_own_thread<T: Send + 'static, E: Into<AgentError>>(
             }
         }),
     };
-    let thread = std::thread::Builder::new().name(job.name().into()).spawn(run);
+    let thread = threads::configure(job.name()).spawn(run);
     thread.map_err(|error| {
         AgentError::other(error).context(format!("cannot start a thread for the job {}", job.name()))
     })?;

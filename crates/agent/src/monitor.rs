@@ -12,7 +12,7 @@ use eyrie_object_storage::crypto::Identities;
 
 use eyrie_repository::archive::download::FROZEN;
 use eyrie_repository::config::Config;
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_repository::{Archive, Error, ErrorKind, Result, threads};
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
 use tokio::sync::{Notify, watch};
@@ -87,7 +87,7 @@ impl Monitor {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(no_thread)?;
         let status = monitor.status.clone();
         let observe = move || runtime.block_on(async { tokio::join!(follower.run(), check_source(&check, &status)) });
-        std::thread::Builder::new().name("monitor".into()).spawn(observe).map_err(no_thread)?;
+        threads::configure("monitor").spawn(observe).map_err(no_thread)?;
         Ok(monitor)
     }
 

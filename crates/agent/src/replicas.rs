@@ -20,7 +20,7 @@ use eyrie_repository::archive::state_file;
 use eyrie_repository::config::{Config, ReplicaSection};
 use eyrie_repository::progress::Reporter;
 use eyrie_repository::wording::plural;
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_repository::{Archive, Error, ErrorKind, Result, threads};
 use tokio::sync::Mutex;
 
 use crate::alarms::{ReplicaFacts, ReplicaFailure};
@@ -63,7 +63,7 @@ pub(crate) fn start(config: &Config, status: &Arc<Status>, reporter: &Reporter, 
                 }
             });
         };
-        std::thread::Builder::new().name("replica".into()).spawn(run).map_err(no_thread)?;
+        threads::configure("replica").spawn(run).map_err(no_thread)?;
     }
     Ok(())
 }

@@ -55,8 +55,6 @@ pub(crate) const PLANS_MAX: usize = 16;
 pub(crate) const RUNS_MAX: usize = 10;
 /// Lines that are kept of a plan, of a result, and of its warnings.
 pub(crate) const ACTION_LINES_MAX: usize = 100;
-/// Stack of an action's thread: that of the main thread, on which the commands run the same code.
-pub(crate) const ACTION_STACK_LEN: usize = 8 << 20;
 /// Deletes of so many rows of a collection within a second are marked in the chart.
 pub(crate) const LARGE_DELETE_ROWS: i64 = 1000;
 

@@ -8,7 +8,7 @@ use eyrie_agent::{AgentHandle, Monitor, serve_http};
 use eyrie_api::listener::Listener;
 use eyrie_repository::archive::state_file;
 use eyrie_repository::config::{Config, ConsoleSection};
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_repository::{Error, ErrorKind, Result, threads};
 use futures::FutureExt;
 use futures::future::join_all;
 use tokio::sync::Semaphore;
@@ -108,8 +108,8 @@ impl Console {
                 shared.trends.follow(&shared)
             );
         };
-        std::thread::Builder::new().name("console".into()).spawn(move || runtime.block_on(all)).map_err(no_thread)?;
-        std::thread::Builder::new().name("console-history".into()).spawn(index).map_err(no_thread)?;
+        threads::configure("console").spawn(move || runtime.block_on(all)).map_err(no_thread)?;
+        threads::configure("console-history").spawn(index).map_err(no_thread)?;
         Ok(Self { url, token_file })
     }
 }

@@ -38,8 +38,8 @@
 
 pub use eyrie_repository::{
     Archive, ChosenPoint, Error, ErrorKind, HeldFiles, HeldPoint, Point, RequestedPoint, Result, When, WritesEnd,
-    change, config, findings, limits, milvus_bucket, progress, queue, receipt, scratch, source, without_milvus,
-    wording, write_checks,
+    change, config, findings, limits, milvus_bucket, progress, queue, receipt, scratch, source, threads,
+    without_milvus, wording, write_checks,
 };
 
 /// What surrounds [`Archive`] and [`HeldPoint`].

@@ -34,6 +34,7 @@ pub mod queue;
 pub mod receipt;
 pub mod scratch;
 pub mod source;
+pub mod threads;
 pub mod without_milvus;
 pub mod wording;
 pub mod write_checks;

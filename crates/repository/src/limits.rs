@@ -5,6 +5,8 @@ use std::time::Duration;
 /// Largest document (an object that lists others, for a segment or snapshot): usually some kilobytes, with thousands of
 /// files some megabytes.
 pub const DOCUMENT_BYTES_MAX: u64 = 64 << 20;
+/// Stack of a thread of the backup: that of the main thread. Unoptimized, a restore needs more than the default of 2 MiB.
+pub(crate) const THREAD_STACK_LEN: usize = 8 << 20;
 /// Interval at which a deleting writer renews its sign of activity.
 pub const STILL_HERE_EVERY: Duration = Duration::from_secs(15);
 /// Interval at which an active writer updates the pin file.

@@ -79,7 +79,7 @@ fn short_object_is_left_out_and_replaces_nothing() -> Result<()> {
     milvus.write_object(&name, &content)?;
     let text = milvus.backup_ok("restore --objects-only --into-existing --partial")?;
     ensure!(
-        fs::read(milvus.path("bucket").join(&name))? == content && !says!(text, "collection_lacks", "birds"),
+        fs::read(milvus.path("bucket").join(&name))? == content && !says!(text, "lacks_object", "birds", 1),
         "{text}"
     );
     Ok(())

@@ -10,6 +10,7 @@ use eyrie_object_storage::bucket::BucketUrl;
 use eyrie_object_storage::progress;
 use eyrie_repository::config::Config;
 use eyrie_repository::progress::{Event, Reporter};
+use eyrie_repository::threads;
 use eyrie_server::log;
 use tokio::sync::oneshot;
 use yaml_serde::Value;
@@ -111,7 +112,7 @@ impl Settings {
         let ((started, result), (running, ended), (stop, stopped)) =
             (sync_channel(1), sync_channel(0), oneshot::channel());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        std::thread::Builder::new().name("backup".into()).spawn(move || {
+        threads::configure("backup").spawn(move || {
             let _running = running;
             // after a restart in a new container, the last writer looks active for a minute
             let options = StartOptions { standby: true, ..Default::default() };

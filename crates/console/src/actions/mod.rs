@@ -24,7 +24,7 @@ use eyrie_object_storage::progress::Reporter;
 use eyrie_repository::archive::readers::finish_releases;
 use eyrie_repository::archive::state_file;
 use eyrie_repository::config::Config;
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_repository::{Error, ErrorKind, Result, threads};
 use eyrie_text::safe_text;
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
@@ -36,7 +36,6 @@ pub(crate) use self::ledger::Refusal;
 use self::ledger::{Ledger, Outcome, RunState, ShownPlan};
 pub(crate) use self::take_back::TakeBack;
 pub(crate) use self::undo::Undo;
-use crate::limits::ACTION_STACK_LEN;
 use crate::server::Shared;
 
 /// The kinds of actions.
@@ -152,7 +151,7 @@ pub(crate) async fn plan(shared: &Arc<Shared>, request: ActionRequest) -> Result
 pub(crate) fn start(shared: &Arc<Shared>, id: &str) -> Result<(), Refusal> {
     let shown = shared.actions.change(|ledger| ledger.begin(id, Instant::now(), UnixMillis::now().unsigned()))?;
     let owner = shared.clone();
-    let thread = std::thread::Builder::new().name("console-action".into()).stack_size(ACTION_STACK_LEN);
+    let thread = threads::configure("console-action");
 
     if let Err(error) = thread.spawn(move || run_to_end(&owner, &shown)) {
         let outcome = Outcome::new(RunState::Refused, [format!("Nothing was changed: cannot start a thread: {error}")]);

@@ -11,7 +11,7 @@ use eyrie_milvus::ObjectRoot;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_repository::findings::Warning;
-use eyrie_repository::{Archive, Error, ErrorKind, RequestedPoint, Result};
+use eyrie_repository::{Archive, Error, ErrorKind, RequestedPoint, Result, threads};
 use serde::Serialize;
 use tokio::sync::oneshot;
 
@@ -62,7 +62,7 @@ impl Opened {
         };
         let failed =
             |cause: &dyn std::fmt::Display| Error::new(ErrorKind::Internal, format!("a thread failed: {cause}"));
-        std::thread::Builder::new().spawn(work).map_err(|cause| failed(&cause))?;
+        threads::configure("check").spawn(work).map_err(|cause| failed(&cause))?;
         let (checked, table, objects_sha256) = receiver.await.map_err(|cause| failed(&cause))??;
 
         let lacks_objects = self.state.lacks_objects || checked.lacks_objects;
