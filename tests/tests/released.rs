@@ -75,13 +75,29 @@ fn commands_and_flags_of_earlier_releases_are_there() -> Verdict {
         assert!(then.len() > 80, "{}: only {then:?}", file.display());
         for (command, flags) in then {
             match now.get(&command) {
-                Some(named) => gone.extend(flags.difference(named).map(|flag| format!("{command} {flag}"))),
+                Some(named) => {
+                    for flag in flags.difference(named) {
+                        if !accepts_hidden_flag(&command, flag)? {
+                            gone.push(format!("{command} {flag}"));
+                        }
+                    }
+                }
                 None => gone.push(command),
             }
         }
     }
     assert!(gone.is_empty(), "users may depend on these: {gone:#?}");
     Ok(())
+}
+
+/// Whether the command still takes a flag that its help no longer shows. An unknown flag fails before `--help` is read.
+fn accepts_hidden_flag(command: &str, flag: &str) -> Result<bool> {
+    let program = Program::under_test()?;
+    let accepts = |flag: &str| {
+        let output = Command::new(&program.serve[0]).args(command.split(' ')).args([flag, "--help"]).output();
+        output.map(|output| output.status.success())
+    };
+    Ok(accepts(flag)? && !accepts("--no-such-flag")?)
 }
 
 /// This file of each release that has it.

@@ -50,6 +50,7 @@ const REPOSITORY_ORDER: &[&[&str]] = &[
         "limits",
         "point",
         "scratch",
+        "threads",
         "wording",
         "write_checks",
     ],
