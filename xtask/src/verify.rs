@@ -31,6 +31,8 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     check_test_modules()?;
     if Tier::current() == Tier::All {
         check_licenses_and_sources(with_advisories)?;
+        // nextest does not run the examples that must not compile
+        shell::run("cargo", &["test", "--doc", "--workspace", "--locked", "--quiet"], &[])?;
     }
     shell::run(
         "cargo",
