@@ -97,6 +97,9 @@ fn eyrie(program: &str, mut args: Vec<OsString>) -> i32 {
         other => {
             let all = completion::all_commands();
             let near = serve::flags::nearest_of(other, all.get_subcommands().map(clap::Command::get_name));
+            let flag = other.split_once('=').map_or(other, |(flag, _)| flag);
+            let is_of_serve = flag.starts_with('-') && serve::flags::find(flag.trim_start_matches('-')).is_some();
+            let near = if is_of_serve { Some(format!("serve {flag} …")) } else { near.map(str::to_owned) };
             let hint = near.map(|near| format!(" Did you mean `{program} {near}`?")).unwrap_or_default();
             eprintln!("There is no command `{other}`.{hint}\n\n{HELP}");
             2

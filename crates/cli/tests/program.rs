@@ -101,6 +101,8 @@ fn it_is_what_it_is_called() {
     assert!(code == 0 && help.contains("eyrie up"));
     let (code, _, error) = run(EYRIE, &["serv"]);
     assert!(code == 2 && error.starts_with("There is no command `serv`. Did you mean `"), "{error}");
+    let (code, _, error) = run(EYRIE, &["--name=m1"]);
+    assert!(code == 2 && error.contains(" serve --name …`?"), "{error}");
 }
 
 #[test]

@@ -188,8 +188,8 @@ pub enum Fatal {
     #[error(
         "this member's log is missing entries that the member had acknowledged: its data directory is an old copy, or \
          its disk has lost writes. The member must not vote with this log. Start it with its newest data directory, or \
-         replace it: etcdctl member remove ID, then etcdctl member add NAME --peer-urls=URL, and start it with an \
-         empty --data-dir and --initial-cluster-state=existing"
+         replace it: etcdctl member remove ID, then etcdctl member add NAME --learner --peer-urls=URL, start it with \
+         an empty --data-dir and --initial-cluster-state=existing, and run etcdctl member promote with the new ID"
     )]
     LogWentBack,
     /// The leader lacks entries that this member has committed.

@@ -3,6 +3,7 @@
 //! Pure: the same observations give the same findings. Thresholds follow etcd's documentation where it has them.
 
 mod commands;
+mod migration;
 mod other_store;
 mod quorum;
 
@@ -87,14 +88,17 @@ pub(super) fn quota_bytes(metrics: &Metrics) -> Option<f64> {
 
 /// All findings, most severe first.
 pub(crate) fn findings(seen: &Observations) -> Vec<Finding> {
-    let mut found = Findings { all: Vec::new(), commands: Commands(seen) };
+    let migration = migration::finding(seen);
+    let is_migrating = migration.is_some();
+    let mut found = Findings { all: migration.into_iter().collect(), commands: Commands(seen), is_migrating };
     for member in &seen.members {
         found.all.extend(other_store::finding(member));
         found.of_member(member, seen.now_secs);
     }
     found.of_differences(seen);
     found.of_alarms(seen);
-    found.all.extend(quorum::finding(seen));
+    found.all.extend(quorum::finding(seen, is_migrating));
+    found.of_voters(seen);
     found.of_shared_failures(seen);
     found.of_size(seen);
     found.of_metadata(seen);
@@ -107,6 +111,8 @@ pub(crate) fn findings(seen: &Observations) -> Vec<Finding> {
 struct Findings<'a> {
     all: Vec<Finding>,
     commands: Commands<'a>,
+    /// Some members run Eyrie, and others etcd.
+    is_migrating: bool,
 }
 
 impl Findings<'_> {
@@ -138,9 +144,8 @@ impl Findings<'_> {
             }
             Err(StatusError::NoResponse(why)) => {
                 let mut then =
-                    "Check that the member is running (systemctl status etcd, docker ps), and read the end of \
-                            its log. If it is running, check the address, the firewall and, for TLS, --cacert, --cert \
-                            and --key"
+                    "Check that the member's service or container is running, and read the end of its log. If it is \
+                     running, check the address, the firewall and, for TLS, --cacert, --cert and --key"
                         .to_owned();
                 let has_leader = |one: &ObservedMember| one.status.as_ref().is_ok_and(|status| status.leader != 0);
                 if !self.commands.0.members.iter().any(has_leader) {
@@ -327,7 +332,7 @@ impl Findings<'_> {
         let mut versions: Vec<&str> = statuses.iter().map(|(_, status)| status.version.as_str()).collect();
         versions.sort_unstable();
         versions.dedup();
-        if versions.len() > 1 {
+        if versions.len() > 1 && !self.is_migrating {
             let what = format!("The members run different versions: {}", versions.join(", "));
             self.add(Severity::Note, "versions", "cluster", what, "This is normal during an upgrade. Complete it");
         }
@@ -373,11 +378,8 @@ impl Findings<'_> {
     fn of_writes(&mut self, member: &ObservedMember, status: &MemberStatus) {
         let about = &member.endpoint;
         if status.leader == 0 {
-            let then = "More than half of the members must be running and able to reach each other on their peer URLs: \
-                        start the other members, and read this member's log. Keep this member's data, which is newer \
-                        than any snapshot. Only if the other members are permanently lost, continue with \
-                        --force-new-cluster (docs/clusters.md, \"Without a majority\")";
-            self.add(Severity::Critical, "no-leader", about, "The member has no leader; writes are unavailable", then);
+            let what = "The member has no leader, so writes fail on this member";
+            self.add(Severity::Critical, "no-leader", about, what, self.advice_without_leader());
         }
         if !status.has_rival
             && let Some(reason) = &member.write_trouble
@@ -386,6 +388,61 @@ impl Findings<'_> {
                         store has filled its disk: delete keys, compact and defragment (docs/clusters.md, \"A full \
                         disk\")";
             self.add(Severity::Critical, "cannot-write", about, format!("Writes fail on this member: {reason}"), then);
+        }
+    }
+
+    /// Proposes `--force-new-cluster` only if no checked member has a leader.
+    fn advice_without_leader(&self) -> String {
+        let seen = self.commands.0;
+        if self.is_migrating {
+            return format!("Eyrie members and etcd members cannot work together. {}", migration::COMPLETE_IT);
+        }
+        if seen.members.iter().any(|one| one.status.as_ref().is_ok_and(|status| status.leader != 0)) {
+            return "Other members have a leader. Check that this member can reach their peer URLs, and read this \
+                    member's log"
+                .to_owned();
+        }
+        let first = if seen.members.len() < seen.listed.len() {
+            format!(
+                "First check the other members, which may work, as during a migration from etcd: {}. ",
+                self.commands.check_all()
+            )
+        } else {
+            String::new()
+        };
+        format!(
+            "{first}More than half of the members must be running and able to reach each other on their peer URLs: \
+             start the members that are down, and read this member's log. Keep this member's data, which may be newer \
+             than your snapshots. Only if the other members are permanently lost, continue with --force-new-cluster \
+             (docs/clusters.md, \"Without a majority\")"
+        )
+    }
+
+    /// Learners, and the number of voting members.
+    fn of_voters(&mut self, seen: &Observations) {
+        let voters = seen.listed.iter().filter(|member| !member.learner).count();
+        let is_even = voters > 0 && voters % 2 == 0;
+        for learner in seen.listed.iter().filter(|member| member.learner) {
+            let mut what = format!("{} is a learner, so it does not vote", learner.name);
+            if voters < 3 {
+                what += ". One failure of a voting member stops the cluster";
+            }
+            let verb = if learner.has_started { "Promote" } else { "Start and then promote" };
+            let then = format!(
+                "{verb} the learner: {}. The command is refused until the learner has caught up",
+                self.commands.ctl(&format!("member promote {:x}", learner.member), Some(learner.member))
+            );
+            let severity = if is_even || voters < 3 { Severity::Warning } else { Severity::Note };
+            self.add(severity, "learner", &learner.name, what, then);
+        }
+        if is_even && voters == seen.listed.len() {
+            let what = format!(
+                "With {voters} voting members, {} will stop the cluster, as with {}",
+                plural(voters as u64 / 2, "failure"),
+                plural(voters as u64 - 1, "member")
+            );
+            let then = if voters == 2 { "Add a third member" } else { "Add or remove a member: use an odd number" };
+            self.add(Severity::Warning, "even-members", "cluster", what, then);
         }
     }
 
@@ -404,14 +461,6 @@ impl Findings<'_> {
             self.add(Severity::Note, "not-looked-at", "cluster", what, then);
         }
         let voters = seen.listed.iter().filter(|member| !member.learner).count();
-        if voters > 0 && voters % 2 == 0 {
-            let what = format!(
-                "The cluster has {voters} voting members, and tolerates no more failures than a cluster of {}",
-                voters - 1
-            );
-            let then = "Add or remove a member: use an odd number";
-            self.add(Severity::Warning, "even-members", "cluster", what, then);
-        }
         let mut hosts: BTreeMap<&str, Vec<&Listed>> = BTreeMap::new();
         for member in seen.listed.iter().filter(|member| !member.host.is_empty()) {
             hosts.entry(&member.host).or_default().push(member);
@@ -483,7 +532,8 @@ impl Findings<'_> {
             plural(milvus.segments, "segment")
         );
         let voters = seen.listed.iter().filter(|member| !member.learner).count();
-        if voters > 0 && voters < nodes {
+        // A learner has its own finding.
+        if voters > 0 && seen.listed.len() < nodes {
             let what = format!("{size}: {nodes} members are recommended, and the cluster has {voters}");
             let save = self.commands.save_snapshot(None);
             let then = format!("Use three members on three machines; until then, save snapshots often: {save}");

@@ -167,7 +167,8 @@ fn each_fault_has_its_finding() {
         (Box::new(|seen| seen.alarms.push((7, "NOSPACE".into()))), Critical, "alarm"),
         (Box::new(|seen| seen.alarms.push((7, "CORRUPT".into()))), Critical, "alarm"),
         (Box::new(|seen| seen.listed[1].host = "10.0.0.1".into()), Warning, "one-machine"),
-        (Box::new(|seen| seen.listed[1].learner = true), Warning, "even-members"),
+        (Box::new(|seen| seen.listed[1].learner = true), Warning, "learner"),
+        (Box::new(|seen| drop(seen.listed.pop())), Warning, "even-members"),
         (
             Box::new(|seen| {
                 seen.here = ["/a", "/b"].map(|dir| Local { data_dir: dir.into(), device: 3 }).to_vec();
@@ -239,7 +240,7 @@ fn last_tolerated_failure_is_reported() {
     );
     assert!(stopped.contains("--endpoints=https://10.0.0.2:2379"), "{stopped}");
     assert!(reported(|seen| seen.members[2].write_trouble = Some("DISK FULL".into())).contains("Start or repair m3"));
-    assert!(reported(|seen| seen.listed[1].learner = true).contains("needs all of its 2"));
+    assert!(reported(|seen| seen.listed.truncate(2)).contains("needs all of its 2"));
 
     let unchecked = reported(|seen| {
         seen.members.truncate(1);
@@ -270,7 +271,7 @@ fn commands_have_the_observed_values() {
         behind.contains("`eyrie ctl member remove 1 --endpoints=https://10.0.0.2:2379 --cacert=ca.pem`"),
         "{behind}"
     );
-    assert!(behind.contains("member add m1 --peer-urls=https://10.0.0.1:2380 "), "{behind}");
+    assert!(behind.contains("member add m1 --learner --peer-urls=https://10.0.0.1:2380 "), "{behind}");
 
     let history = text_after("no-compaction", |seen| {
         status(seen).revision = 2_000_000;
@@ -292,4 +293,89 @@ fn corrupt_member_is_removed_only_if_a_majority_is_intact() {
     let one = corrupt(&[1]).unwrap();
     assert!(one.contains("member remove 1 ") && !one.contains("10.0.0.1:2379"), "{one}");
     assert!(!corrupt(&[1, 2, 3]).unwrap().contains("member remove"));
+}
+
+/// Lets the first `adopted` of three members run Eyrie. The program with one member has no leader.
+fn adopt(seen: &mut Observations, adopted: usize) {
+    for (place, member) in seen.members.iter_mut().enumerate() {
+        let is_eyrie = place < adopted;
+        member.metrics = metrics(if is_eyrie { "eyrie_build_info 1" } else { "etcd_server_go_version 1" });
+        let status = member.status.as_mut().unwrap();
+        status.version = if is_eyrie { "3.7.4" } else { "3.5.36" }.into();
+        status.leader = if is_eyrie == (adopted > 1) { 2 } else { 0 };
+    }
+}
+
+#[test]
+fn migration_in_place_is_to_be_completed() {
+    for (adopted, advice) in [(1, "Adopt m2 and m3 now"), (2, "Adopt m3 now")] {
+        let mut seen = healthy();
+        adopt(&mut seen, adopted);
+        let all = format!("{:?}", findings(&seen));
+        assert!(all.contains(advice), "{all}");
+        for wrong in ["Start or repair", "start the members", "--force-new-cluster", "do not restart", "upgrade"] {
+            assert!(!all.contains(wrong), "{wrong}: {all}");
+        }
+    }
+    assert_eq!(after(|seen| adopt(seen, 3)), []);
+
+    let nameless = text_after("migration", |seen| {
+        adopt(seen, 2);
+        seen.listed[2].name = "3".into();
+    });
+    assert!(nameless.unwrap().contains("Adopt https://10.0.0.3:2379 now"));
+}
+
+#[test]
+fn migration_without_a_majority_is_critical() {
+    let found = after(|seen| {
+        adopt(seen, 1);
+        status(seen).leader = 0;
+        seen.members[2].status = Err("refused".into());
+    });
+    assert_eq!(found[0], (Severity::Critical, "migration"));
+}
+
+#[test]
+fn two_stores_are_no_migration() {
+    let both_serve = text_after("migration", |seen| {
+        adopt(seen, 1);
+        seen.members[0].status.as_mut().unwrap().leader = 1;
+    });
+    let with_rival = text_after("migration", |seen| {
+        adopt(seen, 1);
+        seen.members[0].status.as_mut().unwrap().has_rival = true;
+    });
+    assert_eq!((both_serve, with_rival), (None, None));
+}
+
+#[test]
+fn new_cluster_is_proposed_only_if_no_member_has_a_leader() {
+    let cut_off = text_after("no-leader", |seen| status(seen).leader = 0).unwrap();
+    assert!(cut_off.contains("Other members have a leader") && !cut_off.contains("--force"), "{cut_off}");
+
+    let alone = text_after("no-leader", |seen| {
+        status(seen).leader = 0;
+        seen.members = vec![seen.members[1].clone()];
+    });
+    let alone = alone.unwrap();
+    for words in ["doctor --cluster", "may be newer", "--force-new-cluster"] {
+        assert!(alone.contains(words), "{words}: {alone}");
+    }
+}
+
+#[test]
+fn learner_is_to_be_promoted() {
+    assert_eq!(after(|seen| seen.listed[0].learner = true), [(Severity::Warning, "learner")]);
+    let text = text_after("learner", |seen| seen.listed[0].learner = true).unwrap();
+    assert!(text.contains("`eyrie ctl member promote 1 --endpoints=https://10.0.0.2:2379`"), "{text}");
+
+    let fourth = after(|seen| seen.listed.push(Listed { member: 4, learner: true, ..Listed::default() }));
+    assert_eq!(fourth, [(Severity::Warning, "not-started"), (Severity::Note, "learner")]);
+}
+
+#[test]
+fn two_voters_need_a_third() {
+    let text = text_after("even-members", |seen| seen.listed.truncate(2)).unwrap();
+    assert!(text.contains("1 failure will stop the cluster") && text.ends_with("Add a third member"), "{text}");
 }

@@ -63,7 +63,7 @@ pub(crate) fn adopt(config: &Config, check_settings: impl FnOnce() -> Result<(),
     if member_count > 1 {
         log_warn!(
             "etcd and Eyrie cannot work together: this member serves once a majority of its cluster runs Eyrie. \
-             Replace the other members now, without waiting for this member to become ready"
+             Adopt the other members now, without waiting for this member to become ready"
         );
     }
     Ok(())

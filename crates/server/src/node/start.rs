@@ -75,8 +75,8 @@ pub(crate) fn start(config: &Config, tls: Option<PeerTls>, damage: Option<&str>)
         Ok(()) => open_and_run(config, &dialer, begun),
         Err(why_not) => Err(Fatal::Other(format!(
             "{why}. This member was not rebuilt from the others: {why_not}. To replace it manually: etcdctl member \
-             remove ID, then etcdctl member add NAME --peer-urls=URL, and start it with an empty --data-dir and \
-             --initial-cluster-state=existing"
+             remove ID, then etcdctl member add NAME --learner --peer-urls=URL, start it with an empty --data-dir and \
+             --initial-cluster-state=existing, and run etcdctl member promote with the new ID"
         ))),
     }
 }

@@ -66,9 +66,10 @@ impl<'a> Commands<'a> {
         let urls = listed.filter(|listed| !listed.peer_urls.is_empty());
         let urls = urls.map_or("URL".into(), |listed| shell_word(listed.peer_urls.join(",")));
         format!(
-            "remove it: {}, move its data directory aside, and add it again: {}",
+            "remove it: {}, move its data directory aside, add it as a learner: {}, and start and promote it \
+             (docs/guides/replace-a-member.md)",
             self.ctl(&format!("member remove {id:x}"), Some(id)),
-            self.ctl(&format!("member add {name} --peer-urls={urls}"), Some(id))
+            self.ctl(&format!("member add {name} --learner --peer-urls={urls}"), Some(id))
         )
     }
 

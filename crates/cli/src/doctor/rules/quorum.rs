@@ -3,11 +3,12 @@
 use eyrie_api::client::Address;
 
 use super::commands::Commands;
+use super::migration::COMPLETE_IT;
 use super::{Finding, Severity};
 use crate::doctor::model::{Listed, Observations, ObservedMember};
 
 /// The finding, if exactly a majority of the voting members works. With fewer, `no-leader` reports the outage.
-pub(super) fn finding(seen: &Observations) -> Option<Finding> {
+pub(super) fn finding(seen: &Observations, is_migrating: bool) -> Option<Finding> {
     let voters: Vec<&Listed> = seen.listed.iter().filter(|listed| !listed.learner).collect();
     let failed: Vec<&str> =
         voters.iter().filter(|voter| has_failed(seen, voter)).map(|voter| voter.name.as_str()).collect();
@@ -24,6 +25,8 @@ pub(super) fn finding(seen: &Observations) -> Option<Finding> {
             "it has only one voting member".to_owned(),
             "To survive a failure, run three members on three machines (docs/clusters.md)".to_owned(),
         ),
+        // The finding `learner` reports this, with the command that ends it.
+        (all, 0) if all < seen.listed.len() => return None,
         (all, 0) => {
             (Severity::Warning, format!("it needs all of its {all} voting members"), "Add a third member".to_owned())
         }
@@ -36,10 +39,15 @@ pub(super) fn finding(seen: &Observations) -> Option<Finding> {
                     commands.check_all()
                 )
             };
-            let then = format!(
-                "{repair}. Until then, do not restart, upgrade or defragment another member. Save a snapshot now: {}",
-                commands.save_snapshot(None)
-            );
+            let save = commands.save_snapshot(None);
+            let then = if is_migrating {
+                format!("{COMPLETE_IT}. If you have no snapshot, save one first: {save}")
+            } else {
+                format!(
+                    "{repair}. Until then, do not restart, upgrade or defragment another member. Save a snapshot now: \
+                     {save}"
+                )
+            };
             (
                 Severity::Warning,
                 format!("only {working} of its {all} voting members work, and it needs {working}"),

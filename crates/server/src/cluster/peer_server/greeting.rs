@@ -10,7 +10,7 @@ use tonic::Status;
 
 use crate::log_warn;
 use crate::node::MemberState;
-use crate::node::peer::{PROTOCOL, REMOVED, hosts_of, roster, update_roster};
+use crate::node::peer::{NOT_ADMITTED, PROTOCOL, REMOVED, hosts_of, roster, update_roster};
 use crate::tls::PeerSource;
 
 /// Host names that are looked up for one connection: a member has one or two.
@@ -113,17 +113,16 @@ fn rejected(why: Rejection, hello: &wire::Hello) -> Status {
     let lost_data = |lost: u64, witness: u64| {
         Status::failed_precondition(format!(
             "member {witness:x} has recorded a different data directory for member {lost:x}, so {lost:x} may have lost \
-             votes and acknowledged writes. Start {lost:x} with its old --data-dir, or replace it: etcdctl member \
-             remove {lost:x}, then etcdctl member add, and start it with an empty --data-dir and \
-             --initial-cluster-state=existing"
+             votes and acknowledged writes. If the disk of {lost:x} is only unmounted, mount it. Never use an earlier \
+             copy of the data directory. Otherwise replace the member (docs/guides/replace-a-member.md): etcdctl \
+             member remove {lost:x}, then etcdctl member add --learner, start it with an empty --data-dir and \
+             --initial-cluster-state=existing, and run etcdctl member promote with the new ID"
         ))
     };
     match why {
         Rejection::Removed => Status::permission_denied(REMOVED),
         Rejection::Unknown => Status::unavailable(format!("member {from:x} is not known to this member (yet)")),
-        Rejection::NotAdmitted(member) => {
-            Status::unavailable(format!("member {:x} has a new data directory and does not vote yet", member.0))
-        }
+        Rejection::NotAdmitted(member) => Status::unavailable(format!("member {:x} {NOT_ADMITTED}", member.0)),
         Rejection::Mismatch(Mismatch::OwnDataLost) => lost_data(to, from),
         Rejection::Mismatch(Mismatch::PeerDataLost) => lost_data(from, to),
         Rejection::Mismatch(Mismatch::OtherData) => Status::failed_precondition(format!(

@@ -1,5 +1,6 @@
 //! HTTP pages of the peer port, and the response to an etcd member that connects to it.
 
+use eyrie_basics::UnixMillis;
 use eyrie_state::member_json;
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use tonic::body::Body;
@@ -18,7 +19,7 @@ pub(super) fn respond<B>(service: &PeerService, request: &Request<B>) -> Respons
     let mut response = match path {
         "/members" => page(StatusCode::OK, "application/json", members(service)),
         "/version" => page(StatusCode::OK, "application/json", version(service)),
-        "/raft/probing" => page(StatusCode::OK, "application/json", "{\"OK\":true}\n".into()),
+        "/raft/probing" => page(StatusCode::OK, "application/json", probing(UnixMillis::now())),
         _ if path == "/raft" || path.starts_with("/raft/") => page(
             StatusCode::PRECONDITION_FAILED,
             "text/plain; charset=utf-8",
@@ -33,6 +34,11 @@ pub(super) fn respond<B>(service: &PeerService, request: &Request<B>) -> Respons
         response.headers_mut().insert("x-etcd-cluster-id", cluster);
     }
     response
+}
+
+/// etcd's prober compares `Now` with its own clock, and logs a clock drift if the field is missing.
+fn probing(now: UnixMillis) -> String {
+    format!("{{\"OK\":true,\"Now\":\"{}\"}}\n", now.to_rfc3339_millis())
 }
 
 fn members(service: &PeerService) -> String {
@@ -50,4 +56,14 @@ fn page(status: StatusCode, kind: &'static str, text: String) -> Response<Body> 
     *response.status_mut() = status;
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
     response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn probing_page_has_the_time() {
+        assert_eq!(probing(UnixMillis(1500)), "{\"OK\":true,\"Now\":\"1970-01-01T00:00:01.500Z\"}\n");
+    }
 }

@@ -17,7 +17,7 @@ use tonic::{Code, Status};
 use crate::config::PeerTimeouts;
 use crate::limits::{PEER_DIAL_PAUSE_MAX, PEER_DIAL_PAUSE_MIN, PEER_PING_INTERVAL};
 use crate::node::MemberState;
-use crate::node::peer::{Link, REMOVED, update_roster};
+use crate::node::peer::{Link, NOT_ADMITTED, REMOVED, update_roster};
 use crate::tls::PeerTls;
 use crate::{log_error, log_info, log_warn};
 
@@ -57,12 +57,20 @@ pub(super) async fn keep_connected(shared: Arc<MemberState>, link: Arc<Link>) {
         }
         if last_logged != error {
             let urls = link.urls().join(",");
-            log_warn!(
-                "cannot connect to a peer; will retry",
-                "remote-peer-id" = &peer,
-                "peer-urls" = &urls,
-                "error" = &error
-            );
+            if error.contains(NOT_ADMITTED) {
+                log_info!(
+                    "waiting until the members have registered a new member",
+                    "remote-peer-id" = &peer,
+                    "reason" = &error
+                );
+            } else {
+                log_warn!(
+                    "cannot connect to a peer; will retry",
+                    "remote-peer-id" = &peer,
+                    "peer-urls" = &urls,
+                    "error" = &error
+                );
+            }
             last_logged = error;
         }
         if was_up && begun.elapsed() > PEER_DIAL_PAUSE_MAX {

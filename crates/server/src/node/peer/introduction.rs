@@ -53,11 +53,14 @@ pub(crate) fn lost_data_message(id: MemberId, name: &str, peer_urls: &str, dir: 
     let (id, dir) = (id.0, dir.display());
     format!(
         "member {id:x} has already been bootstrapped: {name} has run in this cluster, but its data is not in {dir}. \
-         Starting it without its data could lose acknowledged writes, so it has not voted. Restore its --data-dir, or \
-         replace the member: etcdctl member remove {id:x}, then etcdctl member add {name} --peer-urls={peer_urls}, and \
-         start it with an empty --data-dir and --initial-cluster-state=existing. If the other members have no majority \
-         without this member, first restart one of them with --force-new-cluster. If you are restoring the cluster \
-         from a snapshot, do none of this: stop all old members, and restore with a new --initial-cluster-token"
+         The member has not voted, because that could lose acknowledged writes. If you are restoring the cluster from \
+         a snapshot, stop all old members, restore with a new --initial-cluster-token, and skip the rest of this \
+         message. If the disk is only unmounted or --data-dir is wrong, correct that and start again. Never use an \
+         earlier copy of the data directory. If the data is lost, replace the member \
+         (docs/guides/replace-a-member.md): etcdctl member remove {id:x}, then etcdctl member add {name} --learner \
+         --peer-urls={peer_urls}, start the member with an empty --data-dir and --initial-cluster-state=existing, and \
+         run etcdctl member promote with the new ID. If the other members have no majority without this member, see \
+         docs/clusters.md, \"Without a majority\" (--force-new-cluster) first"
     )
 }
 

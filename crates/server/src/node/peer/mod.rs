@@ -52,6 +52,8 @@ use crate::types::Identity;
 pub(crate) const PROTOCOL: u32 = 1;
 /// The error text for a removed member; tools search the log for it.
 pub(crate) const REMOVED: &str = "the member has been permanently removed from the cluster";
+/// Why a connection is rejected while a member joins. It follows the ID of that member.
+pub(crate) const NOT_ADMITTED: &str = "has a new data directory and does not vote yet";
 
 /// The links to all peers.
 pub(crate) struct Peers {
