@@ -53,7 +53,7 @@ fn etcd_is_migrated_by_a_snapshot_and_by_adoption() -> Result<()> {
     machine.stop()?;
     machine.install("systemctl", "")?;
     machine.run(&format!("rm -r /var/lib/eyrie; mv {DATA_DIR} /var/lib/etcd"))?;
-    machine.run(&page.block("\n## By adoption")?)?;
+    machine.run(&page.block("\n## Into a new directory")?)?;
     machine.start_store("eyrie serve --data-dir /var/lib/eyrie")?;
     assert_eq!(read_pairs(&machine)?, pairs);
     Ok(())
