@@ -8,7 +8,7 @@ use eyrie_milvus::undo::Fate;
 use eyrie_repository::archive::typed_time::{localize_times, parse_end, parse_start};
 use eyrie_repository::config::Config;
 use eyrie_repository::{Archive, Error, ErrorKind, Result};
-use eyrie_restore::collection::undo::{PreparedUndo, UndoPlan, UndoRequest, describe_fate, prepare};
+use eyrie_restore::collection::undo::{PreparedUndo, UndoPlan, UndoRequest, prepare};
 use eyrie_restore::render::Operation;
 use eyrie_text::printable;
 use serde_json::json;
@@ -180,8 +180,7 @@ impl Undo {
 fn write_plan<K: ToString>(plan: &UndoPlan, keys: impl Iterator<Item = (Fate, Vec<K>)>, mut write: impl FnMut(&str)) {
     write(&localize_times(&plan.to_string()));
     for (fate, keys) in keys {
-        let rows = keys.len() as u64;
-        write(&format!("\n{rows} {}:\n", describe_fate(fate, rows)));
+        write(&format!("\n{}:\n", plan.describe_keys(fate)));
         for some in keys.chunks(KEYS_PER_WRITE) {
             write(&some.iter().map(|key| format!("  {}\n", printable(key.to_string()))).collect::<String>());
         }
@@ -203,6 +202,8 @@ mod tests {
             overwritten: 0,
             inserted: 0,
             rows: [(Fate::Restore, 2)].into(),
+            done: [].into(),
+            is_reversal: false,
             unchanged: 0,
             to_write: 2,
             is_resumed: false,

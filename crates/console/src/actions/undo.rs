@@ -43,7 +43,7 @@ pub(super) async fn prepare(shared: &Shared, wanted: Undo, reporter: &Reporter) 
     let plan = ActionPlan {
         action: ActionKind::Undo,
         title: format!("Undo writes in {}", planned.collection),
-        lines: list_lines(&UndoPlan { warnings: Vec::new(), ..planned.clone() }),
+        lines: explain_flags(list_lines(&UndoPlan { warnings: Vec::new(), ..planned.clone() })),
         warnings: planned.warnings.clone(),
     };
     let details = hash_of(&(&planned.collection, planned.deleted, planned.overwritten, planned.inserted));
@@ -64,6 +64,25 @@ fn renderer(shared: &Shared, wanted: &Undo) -> Renderer {
     Renderer::new(Operation::Undo, shared.commands.words.iter().cloned().chain(flags))
 }
 
+/// A plan may advise a flag for which the console has no field.
+fn explain_flags(mut lines: Vec<String>) -> Vec<String> {
+    if lines.iter().any(|line| line.contains("--min-rows")) {
+        lines.push("The console does not offer --min-rows. To use it, run the undo in a terminal.".to_owned());
+    }
+    lines
+}
+
 fn list_lines(text: &impl ToString) -> Vec<String> {
     text.to_string().lines().map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_advice_that_needs_a_terminal_is_explained() {
+        assert_eq!(explain_flags(vec!["pass --min-rows 700".to_owned()]).len(), 2);
+        assert_eq!(explain_flags(vec!["7 rows".to_owned()]).len(), 1);
+    }
 }

@@ -125,6 +125,18 @@ impl History {
         self.has_milvus || !self.milvus.roots().is_empty()
     }
 
+    /// The names of the collections at the last revision that was read, unless the selected collection is known.
+    pub fn list_other_collections(&self) -> Vec<String> {
+        let Some(wanted) = self.query.collection.as_ref().filter(|_| self.selected.is_empty()) else {
+            return Vec::new();
+        };
+        let all = self.milvus.collections();
+        let is_known = all
+            .iter()
+            .any(|one| *wanted == one.name || *wanted == one.id || *wanted == format!("{}.{}", one.database, one.name));
+        if is_known { Vec::new() } else { all.into_iter().map(|one| one.name).collect() }
+    }
+
     /// Reads the change log that continues at the position. Returns whether nothing further is wanted.
     async fn replay(&mut self, catalog: &Catalog, timeline: &Timeline, sink: &mut dyn Sink) -> Result<bool> {
         let Some(Position { revision: from, .. }) = self.position else { return Ok(false) };

@@ -26,6 +26,7 @@ use self::highlights::Highlights;
 use super::settings::Settings;
 use super::{DONE, Output, until_stopped};
 use crate::output::out;
+use crate::serve::flags::nearest_of;
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -143,7 +144,8 @@ impl History {
             }
         }
         if !self.follow {
-            self.conclude(&archive, &reading, &printer).await;
+            let others = history.list_other_collections();
+            self.conclude(&archive, &reading, &printer, &others).await;
             return Ok(DONE);
         }
 
@@ -194,14 +196,9 @@ impl History {
         command += &format!(" --collection {} --from {from} --to {to}", shell_word(&name));
         command.extend(min_rows.map(|rows| format!(" --min-rows {rows}")));
 
-        let scope = if may_include_others {
-            "This may also undo other deletes and overwrites of the same period"
-        } else {
-            "Smaller requests around that series are not undone"
-        };
+        let scope = describe_scope(min_rows, may_include_others);
         eprintln!(
-            "\nTo undo the largest series of {} ({} in `{}`), and keep later writes:\n  {command}\n{scope}. The \
-             command shows its plan first.",
+            "\nTo undo the largest series of {} ({} in `{}`), and keep later writes:\n  {command}\n{scope}",
             if run.is_upsert { "upserts" } else { "deletes" },
             plural(rows, "row"),
             eyrie_text::printable(&name),
@@ -216,13 +213,17 @@ impl History {
         }
     }
 
-    async fn conclude(&self, archive: &Archive, reading: &Reading, printer: &Printer) {
+    /// `others` are the names of the collections, if `--collection` matches none.
+    async fn conclude(&self, archive: &Archive, reading: &Reading, printer: &Printer, others: &[String]) {
         if printer.count == 0 {
             let catalog = &reading.catalog;
             let fulls = catalog.fulls().into_iter().filter(|(_, full)| !catalog.is_damaged(&full.taken.stored.path));
             let began_ms = fulls.map(|(_, full)| full.taken.taken_at_ms).min();
             eprintln!("{}", describe_empty(&self.query(), began_ms));
-            if self.collection.is_some() {
+            if let Some(wanted) = &self.collection {
+                if let Some(text) = describe_unknown_collection(wanted, others) {
+                    eprintln!("{text}");
+                }
                 eprintln!("--collection takes the name that a collection had at the time, not an alias.");
             }
         }
@@ -232,6 +233,9 @@ impl History {
             // every application upserts, so those are offered only to a user who looks for something
             let upserts = runs.largest_upsert().filter(|_| self.collection.is_some() || !self.kind.is_empty());
             for run in runs.largest_delete().iter().chain(&upserts).filter(|run| run.timeline == printer.current) {
+                if let Some(warning) = warn_of_later_undo(&printer.undo_seconds, run) {
+                    eprintln!("\n{warning}");
+                }
                 self.offer_undo(archive, reading, run).await;
             }
         }
@@ -246,8 +250,9 @@ impl History {
                 localize_times(&before_ms.to_string()),
             );
             eprintln!(
-                "The other writes of the same second are also missing from that state, even those just before the \
-                 deletes."
+                "In that Milvus, the collection has no writes from {} or later, not even those just before \
+                 the deletes.",
+                local_time(UnixMillis(before_ms.0 + 1))
             );
             if self.min_rows > 0 {
                 eprintln!(
@@ -308,6 +313,37 @@ impl Printer {
     }
 }
 
+/// Says which requests a proposed undo reverts. Milvus gives consecutive requests the same millisecond, so even the
+/// shortest period can contain an intended one.
+fn describe_scope(min_rows: Option<u64>, may_include_others: bool) -> String {
+    let scope = match min_rows {
+        Some(rows) => format!("Every delete and upsert of at least {} in this period is undone.", plural(rows, "row")),
+        None => "Every delete and upsert in this period is undone, also a small or intended one.".to_owned(),
+    };
+    let doubt = if may_include_others { " The period may contain normal writes of your application." } else { "" };
+    format!("{scope}{doubt}\nWrites before and after the period are kept. The command shows its plan first.")
+}
+
+/// Warns if an undo has written to the collection of a run since that run began.
+fn warn_of_later_undo(undo_seconds: &BTreeSet<(i64, i64)>, run: &WriteRun) -> Option<String> {
+    let id = run.collection_id?.0;
+    let (_, second) = undo_seconds.range((id, run.before_ms.0 / 1000)..=(id, i64::MAX)).next_back()?;
+    Some(format!(
+        "Warning: the series below may already be undone: a later undo wrote to `{}` at {}.\n\
+         Add --dry-run first: the command below could also undo requests that the other undo skipped on purpose.",
+        eyrie_text::printable(&run.collection),
+        local_time(UnixMillis(second * 1000)),
+    ))
+}
+
+/// Explains a `--collection` that is none of the collections `others`. Says nothing if there are none.
+fn describe_unknown_collection(wanted: &str, others: &[String]) -> Option<String> {
+    let near = nearest_of(wanted, others.iter().map(String::as_str));
+    let hint = near.map(|name| format!(" Did you mean `{}`?", eyrie_text::printable(name))).unwrap_or_default();
+    let wanted = eyrie_text::printable(wanted);
+    (!others.is_empty()).then(|| format!("No collection `{wanted}` was found in this part of the history.{hint}"))
+}
+
 /// Explains a history without entries. `began_ms` is the time of the oldest intact full snapshot.
 fn describe_empty(query: &HistoryQuery, began_ms: Option<UnixMillis>) -> String {
     let Some(began) = began_ms.map(local_time) else {
@@ -327,7 +363,40 @@ fn describe_empty(query: &HistoryQuery, began_ms: Option<UnixMillis>) -> String 
 
 #[cfg(test)]
 mod tests {
+    use eyrie_milvus::ids::CollectionId;
+
     use super::*;
+
+    #[test]
+    fn a_proposed_undo_spares_small_requests_only_with_a_least_size() {
+        assert!(describe_scope(None, false).contains("also a small"));
+        assert!(describe_scope(Some(37), false).contains("at least 37 rows"));
+    }
+
+    #[test]
+    fn only_a_later_undo_in_the_same_collection_causes_a_warning() {
+        let run = WriteRun {
+            timeline: TimelineId(1),
+            before_ms: UnixMillis(10_630),
+            until_ms: UnixMillis(10_999),
+            collection: "birds".into(),
+            database: None,
+            rows: 701,
+            collection_id: Some(CollectionId(7)),
+            is_upsert: false,
+        };
+        let warns = |second: (i64, i64)| warn_of_later_undo(&BTreeSet::from([second]), &run).is_some();
+
+        assert_eq!([(7, 20), (7, 5), (8, 20)].map(warns), [true, false, false]);
+    }
+
+    #[test]
+    fn a_misspelt_collection_gets_a_suggestion() {
+        let text = describe_unknown_collection("product", &["products".to_owned()]).unwrap();
+
+        assert!(text.ends_with("`products`?"), "{text}");
+        assert_eq!(describe_unknown_collection("products", &[]), None);
+    }
 
     #[test]
     fn an_empty_history_says_when_it_begins_and_mentions_a_match_only_with_a_filter() {

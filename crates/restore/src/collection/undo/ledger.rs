@@ -36,6 +36,8 @@ pub(super) struct Ledger {
     pub(super) copies: Copies,
     /// The keys that requests of the period delete or overwrite without being taken back.
     pub(super) keys_left_out: u64,
+    /// For each delete or upsert of the application that is taken back, the number of its keys.
+    pub(super) request_sizes: Vec<u64>,
     /// For each request after the period, whether it only deletes.
     later_requests: BTreeMap<HybridTs, bool>,
 }
@@ -57,6 +59,7 @@ impl Ledger {
             candidates: BTreeMap::new(),
             copies: Copies::default(),
             keys_left_out: 0,
+            request_sizes: Vec::new(),
             later_requests: BTreeMap::new(),
         }
     }

@@ -40,7 +40,6 @@ use serde::Serialize;
 
 pub use self::journal::list_written_seconds;
 pub use self::prepare::{PreparedUndo, prepare};
-pub use self::text::describe_fate;
 pub use self::unusual::UnusualRequests;
 use crate::render::Renderer;
 
@@ -84,6 +83,12 @@ pub struct UndoPlan {
     pub inserted: u64,
     /// The same keys, by what happens to them.
     pub rows: BTreeMap<Fate, u64>,
+    /// Those of them that need no write any more, of the fates that restore or remove a row.
+    #[serde(skip)]
+    pub done: BTreeMap<Fate, u64>,
+    /// Whether it reverts an earlier undo.
+    #[serde(skip)]
+    pub is_reversal: bool,
     /// Further keys, which the period has deleted or written without a change.
     pub unchanged: u64,
     /// The keys that still need a write.

@@ -337,10 +337,16 @@ impl<'a> Start<'a> {
 
         let mut touched = BTreeSet::new();
         let mut keys_left_out = 0;
+        let mut sizes: BTreeMap<HybridTs, u64> = BTreeMap::new();
         log.scan(request.from_ms, request.to_ms, &mut |shard, message| {
             if rules.selects(message.time) {
                 let keys = layout.read_keys(message).map_err(|error| unreadable(message, error))?;
                 touched.extend(keys.into_iter().map(|key| (key, shard as u16)));
+                if let Body::Delete(rows) = &message.body
+                    && !rules.earlier_undos.contains_key(&message.time)
+                {
+                    *sizes.entry(message.time).or_default() += rows.count;
+                }
             } else if let (Body::Delete(rows), true) = (&message.body, rules.period.contains(&message.time))
                 && !rules.earlier_undos.contains_key(&message.time)
             {
@@ -355,6 +361,7 @@ impl<'a> Start<'a> {
         let mut ledger = Ledger::new(layout, rules, touched, RowStore::create(&self.archive.scratch)?);
         ledger.unanswered = recorded.unanswered;
         ledger.keys_left_out = keys_left_out;
+        ledger.request_sizes = sizes.into_values().collect();
         Ok(ledger)
     }
 }
@@ -406,6 +413,7 @@ impl Session {
     fn describe(&self, segments: u64, segments_read: u64) -> UndoPlan {
         let mut effects = BTreeMap::new();
         let mut rows = BTreeMap::new();
+        let mut done = BTreeMap::new();
         let mut to_write = 0;
         let mut writes_rows = false;
         for (index, history) in self.ledger.histories.iter().enumerate() {
@@ -415,6 +423,9 @@ impl Session {
 
             let steps = self.ledger.list_steps(index);
             to_write += u64::from(!steps.is_empty());
+            if steps.is_empty() && matches!(fate, Fate::Restore | Fate::Remove) {
+                *done.entry(fate).or_insert(0) += 1;
+            }
             writes_rows |= steps.iter().any(|step| step.row.is_some());
         }
 
@@ -429,6 +440,8 @@ impl Session {
             inserted: count(Effect::Inserted),
             unchanged: self.ledger.keys.len() as u64 - rows.values().sum::<u64>(),
             rows,
+            done,
+            is_reversal: self.request.is_reversal,
             to_write,
             is_resumed: self.journal.is_resumed(),
             has_new_keys: writes_rows && self.keys == KeySource::Milvus,

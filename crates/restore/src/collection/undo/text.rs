@@ -12,18 +12,28 @@ use super::prepare::{KeySource, Session, find_ttl_ms};
 use super::{UndoPlan, UndoReport};
 use crate::render::write_list;
 
+/// A request is small beside one with at least so many times its rows.
+const SMALL_REQUEST_FACTOR: u64 = 10;
+
 /// What a plan says of the rows with this fate, after their number.
-pub fn describe_fate(fate: Fate, rows: u64) -> &'static str {
+fn describe_fate(fate: Fate, rows: u64) -> &'static str {
     let (one, several) = match fate {
         Fate::Restore => ("row gets its earlier values back", "rows get their earlier values back"),
-        Fate::Remove => ("row is new, and will be removed", "rows are new, and will be removed"),
-        Fate::KeepNew => {
-            ("row is new, and stays; --inserts removes it", "rows are new, and stay; --inserts removes them")
-        }
+        Fate::Remove => (
+            "row was inserted in the period, and will be removed",
+            "rows were inserted in the period, and will be removed",
+        ),
+        Fate::KeepNew => (
+            "row was inserted in the period, and is kept. To remove it, pass --inserts",
+            "rows were inserted in the period, and are kept. To remove them, pass --inserts",
+        ),
         Fate::WrittenLater => {
             ("row was written again later, and stays as it is", "rows were written again later, and stay as they are")
         }
-        Fate::DeletedLater => ("row was deleted later, and stays deleted", "rows were deleted later, and stay deleted"),
+        Fate::DeletedLater => (
+            "row was deleted after the period, and stays deleted",
+            "rows were deleted after the period, and stay deleted",
+        ),
         Fate::PartitionDropped => (
             "row was in a partition that has since been dropped",
             "rows were in a partition that has since been dropped",
@@ -62,8 +72,8 @@ pub(super) fn explain(plan: &mut UndoPlan, session: &Session) {
     }
     plan.notes.extend(describe_selection(plan, session));
     if restores && plan.deleted > 0 && ledger.has_later_deletes() {
-        let text = "the collection had more deletes after the period. A delete with a filter did not affect the rows \
-                    that were missing at that time: run any such delete again after the undo";
+        let text = "if you deleted rows by a filter after the period, on purpose, repeat that delete after the undo: \
+                    it may match restored rows. Do not repeat the wrong delete";
         plan.notes.push(text.into());
     }
     if ledger.histories.iter().any(|one| one.judge(&ledger.rules) == Some((Effect::Overwritten, Fate::WrittenLater))) {
@@ -88,14 +98,32 @@ pub(super) fn explain(plan: &mut UndoPlan, session: &Session) {
         plan.notes.push(text.into());
     }
 
-    let planned: u64 = [Fate::Restore, Fate::Remove].iter().filter_map(|fate| plan.rows.get(fate)).sum();
     if plan.is_resumed {
         plan.notes.push(format!("this continues an interrupted undo, with {} to write", plural(plan.to_write, "row")));
-    } else if planned > plan.to_write {
-        let how = if session.keys == KeySource::Milvus { ", or a later insert has the same values" } else { "" };
-        let rows = plural(planned - plan.to_write, "row");
-        plan.notes.push(format!("nothing is left to do for {rows}: an earlier undo has already done the work{how}"));
+    } else if session.keys == KeySource::Milvus && plan.done.contains_key(&Fate::Restore) {
+        let text = "a row counts as already restored if an earlier undo restored it, or if a later insert has the same \
+                    values";
+        plan.notes.push(text.into());
     }
+}
+
+/// Points out small requests beside large ones. Milvus gives consecutive requests the same millisecond, so no period
+/// may be short enough to separate them.
+fn describe_small_requests(sizes: &[u64]) -> Vec<String> {
+    let limit = sizes.iter().max().map_or(0, |largest| largest / SMALL_REQUEST_FACTOR);
+    let (small, large): (Vec<u64>, Vec<u64>) = sizes.iter().filter(|rows| **rows > 0).partition(|rows| **rows <= limit);
+    let Some(min_rows) = large.iter().min().filter(|_| !small.is_empty()) else { return Vec::new() };
+    let [small_total, large_total] = [&small, &large]
+        .map(|sizes| format!("{} in {}", plural(sizes.iter().sum(), "row"), plural(sizes.len() as u64, "request")));
+    vec![
+        format!(
+            "the period has large deletes or upserts ({large_total}) and small ones ({small_total}). All are undone"
+        ),
+        format!(
+            "if the small ones were intended, pass --min-rows {min_rows} to skip them. But they can also be parts of \
+             a large request that Milvus has split"
+        ),
+    ]
 }
 
 /// Says which requests are taken back, and what follows for other undos.
@@ -107,11 +135,13 @@ fn describe_selection(plan: &UndoPlan, session: &Session) -> Vec<String> {
             notes.push("this is the period of an earlier undo; only the writes of that undo are reverted".into());
         }
         Some(_) if session.ledger.keys_left_out > 0 => notes.push(format!(
-            "smaller requests of this period are not undone; they deleted or overwrote {}. Milvus splits each \
-             request by shard, and splits a delete with a filter also by segment. If the mistake affected more rows \
-             than this plan shows, lower --min-rows",
+            "--min-rows skips smaller requests, which deleted or overwrote {}. If they are part of the mistake, lower \
+             --min-rows: Milvus can split a large request into small parts",
             plural(session.ledger.keys_left_out, "row")
         )),
+        None if plan.to_write > 0 && !plan.is_resumed => {
+            notes.extend(describe_small_requests(&session.ledger.request_sizes));
+        }
         _ => {}
     }
 
@@ -177,6 +207,31 @@ pub(super) fn list_models(session: &Session) -> impl Iterator<Item = &str> {
     session.collection.schema.functions.iter().filter(|one| one.kind != BM25).map(|one| one.name.as_str())
 }
 
+impl UndoPlan {
+    /// The heading of the keys with this fate.
+    pub fn describe_keys(&self, fate: Fate) -> String {
+        self.list_counts(fate).map(|(rows, text)| format!("{rows} {text}")).collect::<Vec<_>>().join(", and ")
+    }
+
+    /// The rows with this fate that are still to be handled, and those that are done.
+    fn list_counts(&self, fate: Fate) -> impl Iterator<Item = (u64, &'static str)> {
+        let done = self.done.get(&fate).copied().unwrap_or(0);
+        let left = self.rows.get(&fate).copied().unwrap_or(0).saturating_sub(done);
+        let of_left = match (fate, left) {
+            (Fate::Remove, 1) if self.is_reversal => "row that the earlier undo restored will be deleted again",
+            (Fate::Remove, _) if self.is_reversal => "rows that the earlier undo restored will be deleted again",
+            _ => describe_fate(fate, left),
+        };
+        let of_done = match (fate, done) {
+            (Fate::Remove, 1) => "row is already removed",
+            (Fate::Remove, _) => "rows are already removed",
+            (_, 1) => "row is already restored",
+            _ => "rows are already restored",
+        };
+        [(left, of_left), (done, of_done)].into_iter().filter(|(rows, _)| *rows > 0)
+    }
+}
+
 impl fmt::Display for UndoPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.warnings.iter().try_for_each(|warning| writeln!(f, "WARNING: {warning}.\n"))?;
@@ -184,7 +239,8 @@ impl fmt::Display for UndoPlan {
         let to = self.to_ms.to_rfc3339_millis();
         writeln!(f, "Undo in {}, in Milvus at {}: from {from} to {to}", printable(&self.collection), self.milvus)?;
 
-        let effects = [(self.deleted, "deleted"), (self.overwritten, "overwritten"), (self.inserted, "inserted")];
+        let added = if self.is_reversal { "restored" } else { "inserted" };
+        let effects = [(self.deleted, "deleted"), (self.overwritten, "overwritten"), (self.inserted, added)];
         let mut parts = Vec::new();
         for (rows, effect) in effects.into_iter().filter(|(rows, _)| *rows > 0) {
             let subject = if !parts.is_empty() {
@@ -208,7 +264,7 @@ impl fmt::Display for UndoPlan {
             Some((only, [])) => writeln!(f, "{only} in that period.")?,
             Some((last, others)) => writeln!(f, "{} and {last} in that period.", others.join(", "))?,
         }
-        write_counts(f, &self.rows, describe_fate)?;
+        write_counts(f, &self.rows, |fate, _| self.list_counts(fate).collect())?;
         write_list(f, "Notes:", &self.notes)
     }
 }
@@ -221,12 +277,15 @@ impl fmt::Display for UndoReport {
             self.collection,
             duration(self.took_ms)
         )?;
-        write_counts(f, &self.rows, |fate, rows| match (fate, rows) {
-            (Fate::Restore, 1) => "row has its earlier values back",
-            (Fate::Restore, _) => "rows have their earlier values back",
-            (Fate::Remove, 1) => "row was new, and has been removed",
-            (Fate::Remove, _) => "rows were new, and have been removed",
-            _ => describe_fate(fate, rows),
+        write_counts(f, &self.rows, |fate, rows| {
+            let text = match (fate, rows) {
+                (Fate::Restore, 1) => "row has its earlier values back",
+                (Fate::Restore, _) => "rows have their earlier values back",
+                (Fate::Remove, 1) => "row was added in the period, and has been removed",
+                (Fate::Remove, _) => "rows were added in the period, and have been removed",
+                _ => describe_fate(fate, rows),
+            };
+            vec![(rows, text)]
         })?;
         if self.repaired > 0 {
             let rows = plural(self.repaired, "row");
@@ -246,17 +305,84 @@ impl fmt::Display for UndoReport {
     }
 }
 
+/// Writes the lines that `describe` returns for each fate. Inserted rows come last, after the parts of the mistake.
 fn write_counts(
     f: &mut fmt::Formatter<'_>,
     counts: &BTreeMap<Fate, u64>,
-    describe: fn(Fate, u64) -> &'static str,
+    describe: impl Fn(Fate, u64) -> Vec<(u64, &'static str)>,
 ) -> fmt::Result {
-    let width = counts.values().map(|rows| group_digits(*rows).len()).max().unwrap_or(0);
-    counts
-        .iter()
-        .try_for_each(|(fate, rows)| writeln!(f, "  {:>width$} {}", group_digits(*rows), describe(*fate, *rows)))
+    let mut counts: Vec<(Fate, u64)> = counts.iter().map(|(fate, rows)| (*fate, *rows)).collect();
+    counts.sort_by_key(|(fate, _)| matches!(fate, Fate::Remove | Fate::KeepNew));
+    let lines: Vec<_> = counts.into_iter().flat_map(|(fate, rows)| describe(fate, rows)).collect();
+    let width = lines.iter().map(|(rows, _)| group_digits(*rows).len()).max().unwrap_or(0);
+    lines.iter().try_for_each(|(rows, text)| writeln!(f, "  {:>width$} {text}", group_digits(*rows)))
 }
 
 fn group_digits(number: u64) -> String {
     if number < 1000 { number.to_string() } else { format!("{},{:03}", group_digits(number / 1000), number % 1000) }
+}
+
+#[cfg(test)]
+mod tests {
+    use eyrie_archive::UnixMillis;
+
+    use super::*;
+
+    fn make_plan(rows: &[(Fate, u64)], done: &[(Fate, u64)]) -> UndoPlan {
+        UndoPlan {
+            collection: "default.birds".into(),
+            milvus: "milvus:19530".into(),
+            from_ms: UnixMillis(1000),
+            to_ms: UnixMillis(1999),
+            deleted: 0,
+            overwritten: 0,
+            inserted: 0,
+            rows: rows.iter().copied().collect(),
+            done: done.iter().copied().collect(),
+            is_reversal: false,
+            unchanged: 0,
+            to_write: 0,
+            is_resumed: false,
+            has_new_keys: false,
+            segments: 1,
+            segments_read: 1,
+            warnings: Vec::new(),
+            notes: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn only_a_small_request_beside_a_large_one_is_pointed_out() {
+        let notes = describe_small_requests(&[700, 1, 300, 2]).join("\n");
+
+        assert!(notes.contains("--min-rows 300 ") && notes.contains("(3 rows in 2 requests)"), "{notes}");
+        assert!(describe_small_requests(&[]).is_empty());
+        assert!(describe_small_requests(&[700, 0]).is_empty());
+        assert!(describe_small_requests(&[700, 300]).is_empty());
+    }
+
+    #[test]
+    fn a_plan_does_not_promise_rows_that_are_already_restored() {
+        let repeated = make_plan(&[(Fate::Restore, 697)], &[(Fate::Restore, 697)]);
+        let wider = make_plan(&[(Fate::Restore, 698)], &[(Fate::Restore, 697)]);
+
+        assert!(repeated.to_string().ends_with(".\n  697 rows are already restored\n"), "{repeated}");
+        assert_eq!(repeated.describe_keys(Fate::Restore), "697 rows are already restored");
+        assert!(wider.to_string().contains(" 1 row gets its earlier values back\n  697 rows are already"), "{wider}");
+    }
+
+    #[test]
+    fn inserted_rows_come_last() {
+        let text = make_plan(&[(Fate::KeepNew, 50), (Fate::DeletedLater, 1)], &[]).to_string();
+
+        assert!(text.ends_with("--inserts\n"), "{text}");
+    }
+
+    #[test]
+    fn a_reversal_calls_the_rows_of_the_earlier_undo_restored() {
+        let plan = UndoPlan { is_reversal: true, inserted: 698, ..make_plan(&[(Fate::Remove, 698)], &[]) };
+        let text = plan.to_string();
+
+        assert!(text.contains("698 rows were restored") && !text.contains("inserted"), "{text}");
+    }
 }
