@@ -23,6 +23,10 @@ use crate::progress::{self, Progress};
 const KEYS_PER_WRITE: usize = 4096;
 
 #[derive(clap::Args)]
+#[command(override_usage = "\
+eyrie backup undo [OPTIONS] --collection <NAME> --from <TIME> --to <TIME>
+
+To find the period: eyrie backup history --collection NAME --kind rows")]
 #[command(after_help = "\
 Common tasks:
   Find the period:    eyrie backup history --config eyrie.yaml --collection birds --kind rows
@@ -189,7 +193,17 @@ fn write_plan<K: ToString>(plan: &UndoPlan, keys: impl Iterator<Item = (Fate, Ve
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser;
+
+    use super::super::Arguments;
     use super::*;
+
+    #[test]
+    fn an_undo_without_a_period_says_how_to_find_one() {
+        let error = Arguments::try_parse_from(["backup", "undo", "--collection", "birds"]).err().unwrap();
+
+        assert!(error.to_string().contains("To find the period"), "{error}");
+    }
 
     #[test]
     fn the_summary_of_a_plan_precedes_all_its_keys() {
