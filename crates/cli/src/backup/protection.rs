@@ -124,7 +124,7 @@ pub(super) fn details(protection: &Protection, catalog: &Catalog, now: UnixMilli
     if let Some(verdict) = protection.restorable.as_ref().or(protection.newest.as_ref())
         && verdict.keys.is_encrypted()
     {
-        page += &format!("Revision {} {}.\n", verdict.revision, verdict.keys);
+        page += &format!("Encryption: a restore of revision {} {}.\n", verdict.revision, verdict.keys);
     }
     if let Some(loss) = &protection.loss {
         page += &format!(

@@ -293,10 +293,7 @@ impl Outcome<'_> {
         let rebuilt = rebuilt.unwrap_or_default();
         let Some(settings) = &self.plan.settings else { return NextStep::new(format!("start Milvus{rebuilt}")) };
 
-        let pairs: Vec<String> =
-            settings.list_used().map(|(name, value)| printable(format!("{name}: {value}"))).collect();
-        let mut details: Vec<String> = pairs.chunks(4).map(|line| format!("  {}", line.join("    "))).collect();
-        details.extend(settings.misplaced_queue.iter().map(printable));
+        let mut details: Vec<String> = settings.misplaced_queue.iter().map(printable).collect();
         if settings.store == RestoredStore::EmbeddedElsewhere {
             details.push(
                 "FIRST set Milvus's etcd.data.dir to the restored directory. Otherwise Milvus starts without the \
@@ -312,7 +309,7 @@ impl Outcome<'_> {
             let secrets = settings.list_used_secrets();
             if !secrets.is_empty() {
                 details.push(format!(
-                    "In that user.yaml, fill in the secrets that you had set: {}.",
+                    "Add the secrets that you had set to that user.yaml, which lists them only in comments: {}.",
                     printable(secrets.join(", "))
                 ));
             }
@@ -325,8 +322,11 @@ impl Outcome<'_> {
             );
         }
         let user = describe_user(settings.milvus_owner());
-        let text = format!("start Milvus {}{user}{rebuilt}, with these settings", printable(&settings.version));
-        NextStep { details, ..NextStep::new(text) }
+        details.push(format!("Start Milvus {}{user}{rebuilt}, with these settings:", printable(&settings.version)));
+        let pairs: Vec<String> =
+            settings.list_used().map(|(name, value)| printable(format!("{name}: {value}"))).collect();
+        details.extend(pairs.chunks(4).map(|line| format!("  {}", line.join("    "))));
+        NextStep { details, ..NextStep::new("prepare the settings, and only then start Milvus") }
     }
 
     fn continue_backup(&self) -> NextStep {

@@ -399,7 +399,9 @@ fn write_milvus(settings: &EffectiveSettings, version: &str) -> String {
     let comment = |line: &str| format!("# {}\n", eyrie_text::printable(line));
     let mut text =
         comment(&format!("The settings of the restored Milvus {version}. Link this file beside its milvus.yaml."));
-    text.extend(settings.secrets.iter().map(|name| comment(&format!("Fill in this secret: {name}"))));
+    text.extend(
+        settings.secrets.iter().map(|name| comment(&format!("If you had set this secret, add it below: {name}"))),
+    );
     text + &settings.to_yaml()
 }
 

@@ -46,6 +46,7 @@ impl RestorePlan {
             actions.iter().try_for_each(|action| writeln!(f, "  {action}"))?;
 
             write!(f, "{}", self.not_restored)?;
+            self.explain_end_times(f)?;
             write_list(f, "Notes:", &self.list_notes())
         })
     }
@@ -70,6 +71,19 @@ impl RestorePlan {
             }
             None => format!("{what} as of {until} ({point})."),
         }
+    }
+
+    /// The headline has the end of the rows, and the list of losses has that of the metadata.
+    fn explain_end_times(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let Some(rows) = &self.rows else { return Ok(()) };
+        if !self.not_restored.lines().iter().any(|loss| loss.starts_with("changes after ")) {
+            return Ok(());
+        }
+        writeln!(
+            f,
+            "  The time in \"changes after\" is for metadata. Rows are archived separately, and are replayed up to {}.",
+            rows.until_ms
+        )
     }
 
     /// What was interrupted or is needed beside the restore, and the other important notes.
@@ -126,6 +140,7 @@ impl RestoreReport {
             }
 
             write!(f, "{}", self.not_restored)?;
+            self.explain_end_times(f)?;
             write_list(f, "Notes:", &self.list_notes())?;
             self.write_steps(f)
         })
@@ -227,7 +242,7 @@ fn describe_objects(objects: &ObjectsPlan) -> String {
         (false, false) => format!("{to} (prefix {prefix}) on {server}"),
     };
     let needed = plural(*wanted, "needed object");
-    let created = if objects.creates_bucket { "; the bucket is created" } else { "" };
+    let created = if objects.creates_bucket { "; the bucket will be created" } else { "" };
     match copy {
         0 => format!("nothing to copy: {place} already has {} of {needed}", objects.present),
         _ => format!("{copy} of {needed} ({}) to copy to {place}{created}", byte_size(objects.copy_bytes)),

@@ -88,7 +88,8 @@ impl KeyFlags {
 
     fn advise(&self, keys: &Keys, has_file: bool) -> String {
         let file = std::path::absolute(self.file()).unwrap_or_else(|_| self.file().to_owned());
-        let keep = "Keep a copy in a password manager, or in another place away from Milvus and the archive.";
+        let keep = "Keep a copy in a password manager, or in another place away from Milvus and the archive.\n\
+                    Also keep the archive's address and credentials, and those of Milvus's bucket, etcd and queue.";
         match (has_file, keys.identity.is_some()) {
             (true, _) => {
                 format!("KEEP THE PRIVATE KEY, {}. Without it, no backup can be read.\n{keep}", file.display())

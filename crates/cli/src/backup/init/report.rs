@@ -124,7 +124,9 @@ pub(super) fn describe_agent(prepared: &Prepared) {
     line(&format!("\n{}", site.describe().join("\n")));
     line(&format!("To check the backup: {}", site.eyrie().command_line(&["backup", "check", "--config", &config])));
     if files.secrets.contains_key(IDENTITY) {
-        line("To sign in to the web console, find its address and admin token in the agent's log.");
+        line("The agent keeps its own copy of the private key, as its secret `identity`.");
+        line("To sign in to the web console, use the file console-token in the agent's state folder.");
+        line("The console's default address is http://127.0.0.1:9280 (docs/console.md).");
     }
     if parse_config(&files.config)["agent"]["notify"].is_null() {
         line("To get notifications of alarms, run the same command with --notify URL.");

@@ -214,11 +214,11 @@ impl Recover {
         let refuse = |cause: &str| {
             Err(Error::new(ErrorKind::Failed, cause).safe("Nothing was changed").advise("to run this plan, pass --yes"))
         };
-        if self.output == Output::Json || !std::io::stdin().is_terminal() {
-            return refuse(
-                "the plan needs a confirmation, but this command cannot ask for it without a terminal or with JSON \
-                 output",
-            );
+        if self.output == Output::Json {
+            return refuse("the plan needs a confirmation, but this command cannot ask for it with JSON output");
+        }
+        if !std::io::stdin().is_terminal() {
+            return refuse("the plan needs a confirmation, but there is no terminal to ask for it");
         }
 
         eprint!("Type yes to run this plan: ");
