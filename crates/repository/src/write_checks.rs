@@ -53,7 +53,7 @@ pub fn advise_on_write_check(check: &WriteCheck, command: impl Fn(ProposedComman
     match check.state {
         CheckState::Waiting | CheckState::Closed => format!(
             "Start Milvus on the rebuilt queue, keep the backup running, and keep clients from writing until {} \
-             passes. If the rebuilt queue is lost, {cure}",
+             passes. If Milvus has just started, check again in some seconds. If the rebuilt queue is lost, {cure}",
             command(command!("check"))
         ),
         CheckState::Unknown => format!(

@@ -111,7 +111,7 @@ impl Site for HostSite {
         let config = shell_word(self.layout.config.as_os_str().as_bytes());
         vec![
             format!("The agent {process}has its files in {}.", self.folder.display()),
-            format!("To start the agent after a reboot, you must enable its service: sudo systemctl enable {unit}"),
+            format!("Run this now, so that the agent starts at every boot: sudo systemctl enable {unit}"),
             format!("To stop the agent, send it SIGTERM. To start it again: eyrie agent --config {config}"),
         ]
     }

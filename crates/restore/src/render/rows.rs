@@ -8,19 +8,12 @@ use eyrie_text::command;
 use super::warnings::list_names;
 use super::{Finding, Renderer};
 
-/// Part of the cause if the file that every rocksmq has does not exist.
-const MISSING_ROCKSMQ: &str = "/CURRENT: No such file or directory";
-
 impl Finding for QueueWarning {
     fn describe(&self, _: &Renderer) -> String {
         match self {
-            Self::Unreadable { queue, error } if error.cause.contains(MISSING_ROCKSMQ) => format!(
-                "the old message queue {queue} was not found, which is normal on a new machine. This does not affect \
-                 writes that are in the archive, flushed or not. Writes that were only in that queue are not restored"
-            ),
             Self::Unreadable { queue, error } => format!(
                 "the old message queue {queue} cannot be read, so writes that are only in that queue are not \
-                 restored: {}",
+                 restored: {}. This does not affect writes that are in the archive, flushed or not",
                 error.what()
             ),
             Self::PartlyRead { queue, collections, until_ms, error } => format!(

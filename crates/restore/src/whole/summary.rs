@@ -7,6 +7,7 @@ use eyrie_milvus::TransformReport;
 use eyrie_milvus::catalog::CollectionState;
 use eyrie_milvus::description::CollectionDescription;
 use eyrie_milvus::history::grouped;
+use eyrie_repository::findings::Loss;
 use eyrie_text::{byte_size, plural, printable};
 use serde::Serialize;
 
@@ -76,14 +77,10 @@ impl RestorePlan {
     /// The headline has the end of the rows, and the list of losses has that of the metadata.
     fn explain_end_times(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let Some(rows) = &self.rows else { return Ok(()) };
-        if !self.not_restored.lines().iter().any(|loss| loss.starts_with("changes after ")) {
+        if !self.not_restored.iter().any(|loss| matches!(loss, Loss::OfCatalog(_))) {
             return Ok(());
         }
-        writeln!(
-            f,
-            "  The time in \"changes after\" is for metadata. Rows are archived separately, and are replayed up to {}.",
-            rows.until_ms
-        )
+        writeln!(f, "  Rows are archived separately from metadata, and are restored up to {}.", rows.until_ms)
     }
 
     /// What was interrupted or is needed beside the restore, and the other important notes.

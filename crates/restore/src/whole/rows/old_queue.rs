@@ -361,7 +361,13 @@ fn find_read_failure(warning: &Warning) -> Option<(&QueueConfig, &Error)> {
 }
 
 /// Warns once of each queue.
-fn warn_of_unreadable(queue: QueueConfig, error: Error, warnings: &mut Vec<Warning>) {
+fn warn_of_unreadable(queue: QueueConfig, mut error: Error, warnings: &mut Vec<Warning>) {
+    if matches!(&queue, QueueConfig::RocksMq { path } if path.try_exists().is_ok_and(|exists| !exists)) {
+        error = Error::new(error.kind, "the queue does not exist, which is normal on a new machine")
+            .advise(error.remedy())
+            .caused_by(error);
+    }
+
     let is_known = |warning: &Warning| matches!(warning, Warning::Queue(QueueWarning::Unreadable { queue: known, .. }) if *known == queue);
     if !warnings.iter().any(is_known) {
         warnings.push(Warning::Queue(QueueWarning::Unreadable { queue, error }));
