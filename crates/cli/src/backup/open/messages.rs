@@ -23,11 +23,8 @@ pub(super) fn opened(flags: &Open, opened: &Opened, at: &Addresses, access: &Acc
     let mut text = format!("Revision {revision} of timeline {timeline} ({time}) is open.\n\n  etcd      {etcd}\n");
     if let Some(root_path) = &state.root_path {
         text += &format!("  S3        {s3}, bucket {}, root path `{root_path}`\n", access.bucket);
-        text += &format!(
-            "  keys      access key {}, secret key {}\n",
-            access.access_key,
-            secret_key.unwrap_or("as you provided it")
-        );
+        let shown_key = secret_key.unwrap_or("as you provided it");
+        text += &format!("  keys      access key {}, secret key {shown_key}\n", access.access_key);
         let size = bytes.map_or("not checked yet".into(), byte_size);
         text += &format!("  objects   {objects} ({size}), read from the archive on demand\n");
     }
