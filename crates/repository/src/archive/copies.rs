@@ -7,6 +7,7 @@ use eyrie_object_storage::progress::Reporter;
 use tokio::sync::OnceCell;
 
 use super::index::Lookup;
+use super::pin::PinFile;
 use super::{Archive, download};
 use crate::Result;
 
@@ -54,9 +55,12 @@ impl OtherCopy {
         archive.scratch.clone_from(&of.scratch);
         archive.lease_time = of.for_view().lease_time;
 
+        if let Some(Err(error)) = archive.pin.as_ref().map(PinFile::read) {
+            of.warn_of_pin(error.to_string());
+        }
         let reading = archive.read_catalog().await?;
         if let Some(damage) = reading.damage.iter().find(|damage| super::differs_from_pin(damage)) {
-            of.warn(format!("the catalog of the other copy in {archive} is damaged: {damage}"));
+            of.warn_of_pin(format!("the catalog of the other copy in {archive} is damaged: {damage}"));
         }
         Ok(Self { lookup: archive.open_lookup(&reading.catalog), archive, reading })
     }

@@ -17,6 +17,7 @@ use eyrie_archive::{
     UnixMillis,
 };
 use eyrie_object_storage::bucket::{Bucket, CopyCheck, Reading, Stat};
+use futures::StreamExt;
 use futures::stream::BoxStream;
 
 use super::archive_reader;
@@ -163,22 +164,14 @@ impl HeldFiles {
 
     /// The content of an object. The stream ends with an error if its hash is wrong, or if it is a log of zeros.
     pub async fn stream_object(&self, entry: &Entry) -> Result<BoxStream<'static, Result<Bytes>>> {
-        download::object_stream(
-            download::open_stored(self.held_bucket().await, &entry.stored).await?,
-            entry,
-            &self.identities,
-        )
-        .await
+        let stored = download::open_stored(self.held_bucket().await, &entry.stored).await?;
+        Ok(self.hold_during(download::object_stream(stored, entry, &self.identities).await?))
     }
 
     /// The same for a caller that verifies it.
     pub async fn stream_unverified_object(&self, entry: &Entry) -> Result<BoxStream<'static, Result<Bytes>>> {
-        download::decoded(
-            download::open_stored(self.held_bucket().await, &entry.stored).await?,
-            entry,
-            &self.identities,
-        )
-        .await
+        let stored = download::open_stored(self.held_bucket().await, &entry.stored).await?;
+        Ok(self.hold_during(download::decoded(stored, entry, &self.identities).await?))
     }
 
     /// Checks that an object exists with its length, or with `read` its complete content.
@@ -190,7 +183,9 @@ impl HeldFiles {
     pub async fn open_range(&self, path: &StoredPath, range: Range<u64>) -> Result<Reading> {
         let (file, offset) = download::locate(path);
         let range = range.start.saturating_add(offset)..range.end.saturating_add(offset);
-        Ok(self.held_bucket().await.read_stream(file.as_str(), range).await?)
+        let mut reading = self.held_bucket().await.read_stream(file.as_str(), range).await?;
+        reading.bytes = self.hold_during(reading.bytes);
+        Ok(reading)
     }
 
     /// Copies an object that is stored as it was at the source, and verifies the copy.
@@ -220,6 +215,12 @@ impl HeldFiles {
     /// Reads and verifies the head of a file of the row log.
     pub async fn read_row_counts(&self, file: &RowFile) -> Result<Vec<RowCount>> {
         rows::read_counts(self.held_bucket().await, file).await
+    }
+
+    /// Keeps the lease as long as the stream exists.
+    fn hold_during<T: 'static>(&self, stream: BoxStream<'static, T>) -> BoxStream<'static, T> {
+        let hold = self.hold.clone();
+        stream.inspect(move |_| _ = Arc::as_ptr(&hold)).boxed()
     }
 
     /// The bucket to read from. Holds the point again if its lease was released.

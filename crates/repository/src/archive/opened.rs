@@ -235,12 +235,16 @@ impl Archive {
         }
     }
 
-    /// Also without a reporter, so that no caller can miss the warning.
     fn warn_once(&self, once: &Once, warning: String) {
-        once.call_once(|| match &self.reporter {
+        once.call_once(|| self.warn_of_pin(warning));
+    }
+
+    /// Warns also without a reporter, so that no caller can miss the warning.
+    pub(super) fn warn_of_pin(&self, warning: String) {
+        match &self.reporter {
             Some(reporter) => reporter.warn(warning),
             None => eprintln!("warning: {warning}"),
-        });
+        }
     }
 
     /// Whether it is a replica, by any reading that it has.
@@ -261,7 +265,7 @@ impl Archive {
     pub fn pinned(&self) -> Option<Link> {
         let Some(pin) = &self.pin else { return self.expected };
         pin.read().unwrap_or_else(|error| {
-            self.pin_warning.call_once(|| self.warn(error.to_string()));
+            self.warn_once(&self.pin_warning, error.to_string());
             None
         })
     }

@@ -172,6 +172,7 @@ impl Archive {
         timeline: TimelineId,
         at_ms: UnixMillis,
     ) -> Result<Option<Setup>> {
+        self.ensure_pin_checked().await;
         let fulls = catalog.required_timeline(timeline)?.fulls.values();
         let mut described = fulls.filter_map(|full| Some((full.taken.taken_at_ms, full.taken.setup.as_ref()?)));
         let first = described.next();

@@ -80,7 +80,11 @@ impl RestorePlan {
         if !self.not_restored.iter().any(|loss| matches!(loss, Loss::OfCatalog(_))) {
             return Ok(());
         }
-        writeln!(f, "  Rows are archived separately from metadata, and are restored up to {}.", rows.until_ms)
+        writeln!(
+            f,
+            "  Rows are archived separately from metadata, and are restored up to {}, except for the losses above.",
+            rows.until_ms
+        )
     }
 
     /// What was interrupted or is needed beside the restore, and the other important notes.

@@ -317,7 +317,11 @@ impl Printer {
 /// shortest period can contain an intended one.
 fn describe_scope(min_rows: Option<u64>, may_include_others: bool) -> String {
     let scope = match min_rows {
-        Some(rows) => format!("Every delete and upsert of at least {} in this period is undone.", plural(rows, "row")),
+        Some(rows) => format!(
+            "Every delete and upsert of at least {} in this period is undone. Smaller ones are not, even if \
+             Milvus split them from a large one.",
+            plural(rows, "row")
+        ),
         None => "Every delete and upsert in this period is undone, also a small or intended one.".to_owned(),
     };
     let doubt = if may_include_others { " The period may contain normal writes of your application." } else { "" };

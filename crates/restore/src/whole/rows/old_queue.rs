@@ -363,9 +363,9 @@ fn find_read_failure(warning: &Warning) -> Option<(&QueueConfig, &Error)> {
 /// Warns once of each queue.
 fn warn_of_unreadable(queue: QueueConfig, mut error: Error, warnings: &mut Vec<Warning>) {
     if matches!(&queue, QueueConfig::RocksMq { path } if path.try_exists().is_ok_and(|exists| !exists)) {
-        error = Error::new(error.kind, "the queue does not exist, which is normal on a new machine")
-            .advise(error.remedy())
-            .caused_by(error);
+        let cause = "the queue does not exist, which is normal only on a new machine. Otherwise, check the path and \
+                     mount the queue's volume first";
+        error = Error::new(error.kind, cause).advise(error.remedy()).caused_by(error);
     }
 
     let is_known = |warning: &Warning| matches!(warning, Warning::Queue(QueueWarning::Unreadable { queue: known, .. }) if *known == queue);
