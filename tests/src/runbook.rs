@@ -61,9 +61,11 @@ impl Runbook {
     pub fn check_transcript(&self, after: &str, output: &str, machine: &Machine) -> Result<()> {
         let output = output.trim().replace(&machine.path("").display().to_string(), "/var/lib/");
         let shown = self.block(after)?;
-        let varying = Regex::new(
+        let varying = Regex::new(concat!(
+            // the headline has its second time only if that is in another second
+            r"(, with its inserts and deletes up to )?\d{4}-\d\d-\d\d [\d:]+ UTC|",
             r"\d{4}-\d\d-\d\dT[\d:.]+Z|\d{10,}|settings-\w+|revision \d+|[\d.]+ (s|seconds?|ms|[KM]?i?B)\b",
-        )?;
+        ))?;
         if varying.replace_all(&shown, "") == varying.replace_all(&output, "") {
             return Ok(());
         }
