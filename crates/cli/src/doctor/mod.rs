@@ -28,7 +28,7 @@ pub(crate) use self::alarms::source_check;
 use self::bucket::{BucketCheck, Metadata};
 use self::collect::Members;
 pub(crate) use self::console::inspector;
-use self::model::{MemberStatus, Observations};
+use self::model::{MemberStatus, Observations, ObservedMember};
 use self::rules::{Finding, Severity, findings};
 use crate::output;
 
@@ -240,7 +240,7 @@ fn text(seen: &Observations, bucket: Option<&BucketCheck>, found: &[Finding]) ->
     let mut text = format!("{}\n\nChecked:\n", summary(&groups));
     for member in &seen.members {
         let state = match &member.status {
-            Ok(status) => state(status),
+            Ok(status) => describe_state(member, status),
             Err(_) => "no response".into(),
         };
         text.push_str(&format!("  {}  {state}\n", member.endpoint));
@@ -278,10 +278,13 @@ fn summary(groups: &[&[Finding]]) -> String {
     if counts.is_empty() { "No problems found.".into() } else { format!("Found {}.", counts.join(", ")) }
 }
 
-fn state(status: &MemberStatus) -> String {
-    let role = role(status);
+fn describe_state(member: &ObservedMember, status: &MemberStatus) -> String {
+    // Eyrie reports the version of etcd that it is compatible with.
+    let is_eyrie = member.metrics.as_ref().is_ok_and(|metrics| metrics.get("eyrie_build_info").is_some());
+    let program = if is_eyrie { "Eyrie as etcd" } else { "version" };
     format!(
-        "{role}, version {}, database size {}, revision {}",
+        "{}, {program} {}, database size {}, revision {}",
+        role(status),
         status.version,
         byte_size(status.db_bytes),
         status.revision

@@ -58,11 +58,7 @@ pub(super) async fn keep_connected(shared: Arc<MemberState>, link: Arc<Link>) {
         if last_logged != error {
             let urls = link.urls().join(",");
             if error.contains(NOT_ADMITTED) {
-                log_info!(
-                    "waiting until the members have registered a new member",
-                    "remote-peer-id" = &peer,
-                    "reason" = &error
-                );
+                log_info!("waiting for the other members to accept a new member", "remote-peer-id" = &peer);
             } else {
                 log_warn!(
                     "cannot connect to a peer; will retry",

@@ -44,7 +44,9 @@ pub(super) async fn introduce(shared: Arc<MemberState>) {
         tokio::time::sleep(backoff.next_pause()).await;
     }
 
-    log_info!("the other members have recorded this member's data directory; it takes part in consensus");
+    log_info!(
+        "the other members have recorded this member's data directory. A learner votes only after `member promote`"
+    );
     shared.peers.links().iter().for_each(|link| link.dial_now());
 }
 
@@ -53,14 +55,14 @@ pub(crate) fn lost_data_message(id: MemberId, name: &str, peer_urls: &str, dir: 
     let (id, dir) = (id.0, dir.display());
     format!(
         "member {id:x} has already been bootstrapped: {name} has run in this cluster, but its data is not in {dir}. \
-         The member has not voted, because that could lose acknowledged writes. If you are restoring the cluster from \
-         a snapshot, stop all old members, restore with a new --initial-cluster-token, and skip the rest of this \
-         message. If the disk is only unmounted or --data-dir is wrong, correct that and start again. Never use an \
-         earlier copy of the data directory. If the data is lost, replace the member \
+         The member has not started, because its vote could lose acknowledged writes. Never use an earlier copy of \
+         the data directory. (1) If the disk is only unmounted or --data-dir is wrong, correct that and start again. \
+         (2) If the data is lost and a majority of the members works, replace the member \
          (docs/guides/replace-a-member.md): etcdctl member remove {id:x}, then etcdctl member add {name} --learner \
          --peer-urls={peer_urls}, start the member with an empty --data-dir and --initial-cluster-state=existing, and \
-         run etcdctl member promote with the new ID. If the other members have no majority without this member, see \
-         docs/clusters.md, \"Without a majority\" (--force-new-cluster) first"
+         run etcdctl member promote with the new ID. (3) If the majority is lost, see docs/clusters.md, \"Without a \
+         majority\" (--force-new-cluster). (4) If you are restoring the whole cluster from a snapshot, stop all old \
+         members, and restore with a new --initial-cluster-token"
     )
 }
 
