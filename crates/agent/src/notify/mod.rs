@@ -187,7 +187,7 @@ async fn post(address: &str, plain: &[u8], notice: &Notice) -> Result<(), AgentE
     };
 
     // the client's errors contain the URL, which may be a secret
-    let failed = |error: reqwest::Error| AgentError::other(describe_failure(error));
+    let failed = |error: reqwest::Error| AgentError::other(cause(error));
     // an error means that a provider is already installed
     let _ = rustls::crypto::ring::default_provider().install_default();
     let builder = || reqwest::Client::builder().timeout(NOTICE_LIMIT).redirect(keeping_body());
@@ -214,20 +214,6 @@ async fn post(address: &str, plain: &[u8], notice: &Notice) -> Result<(), AgentE
         None => String::new(),
     };
     Err(AgentError::Rejected(format!("the webhook returned {status}{detail}")))
-}
-
-/// One plain cause, without the URL.
-fn describe_failure(error: reqwest::Error) -> String {
-    let is_refused = std::iter::successors(std::error::Error::source(&error), |&inner| inner.source())
-        .filter_map(|inner| inner.downcast_ref::<std::io::Error>())
-        .any(|inner| inner.kind() == std::io::ErrorKind::ConnectionRefused);
-    if is_refused {
-        "the connection was refused".to_owned()
-    } else if error.is_timeout() {
-        "the request timed out".to_owned()
-    } else {
-        cause(error)
-    }
 }
 
 /// After any other redirect, the request would be repeated without its body.
