@@ -8,7 +8,6 @@ pub(crate) mod log;
 mod throttling;
 pub(crate) mod workers;
 
-use std::io::IsTerminal;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -99,8 +98,11 @@ impl Progress {
     fn start(verb: &'static str, output: Output, template: &str, total: Option<u64>, first_line: Duration) -> Self {
         let display = match output {
             Output::Json => Display::Json,
-            Output::Text if std::io::stderr().is_terminal() => Display::Terminal(bar(verb, template, total)),
-            Output::Text => Display::Lines,
+            Output::Text => match bar(verb, template, total) {
+                // a pipe, or a terminal that cannot redraw a line
+                bar if bar.is_hidden() => Display::Lines,
+                bar => Display::Terminal(bar),
+            },
         };
         let began = Instant::now();
         Self {
