@@ -1,5 +1,6 @@
 //! `undo`: takes back the writes of a period in a running Milvus.
 
+use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::path::PathBuf;
 
@@ -21,6 +22,8 @@ use crate::progress::{self, Progress};
 
 /// The keys that are printed at once.
 const KEYS_PER_WRITE: usize = 4096;
+/// The keys that fit on a screen, below the summary of a plan.
+const KEYS_ON_SCREEN: usize = 20;
 
 #[derive(clap::Args)]
 #[command(override_usage = "\
@@ -108,6 +111,7 @@ impl Undo {
         }
         prepared.check_keys().and_then(|()| self.confirm()).map_err(refuse)?;
 
+        let changed_before = count_changed_later(&prepared.plan().rows);
         let progress = Progress::status(self.output);
         let undone = prepared.run(&progress.reporter()).await;
         progress.finish();
@@ -118,6 +122,9 @@ impl Undo {
         match self.output {
             Output::Json => progress::json(&json!({"event": "done", "done": report})),
             Output::Text => out(&localize_times(&format!("\n{report}"))),
+        }
+        if count_changed_later(&report.rows) > changed_before {
+            self.output.print_text("The numbers differ from the plan, because clients have changed rows since then.\n");
         }
         Ok(DONE)
     }
@@ -144,7 +151,7 @@ impl Undo {
         if self.output == Output::Json {
             let mut event = json!({"event": "plan", "plan": plan});
             let keys = plan.rows.keys().map(|fate| (*fate, prepared.list_keys(*fate).collect::<Vec<_>>()));
-            event["plan"]["keys"] = json!(keys.collect::<std::collections::BTreeMap<_, _>>());
+            event["plan"]["keys"] = json!(keys.collect::<BTreeMap<_, _>>());
             return progress::json(&event);
         }
 
@@ -180,14 +187,26 @@ impl Undo {
     }
 }
 
-/// Writes the summary of a plan, and then these keys.
+/// The rows that an undo leaves alone, because a client has changed them after the period.
+fn count_changed_later(rows: &BTreeMap<Fate, u64>) -> u64 {
+    [Fate::WrittenLater, Fate::DeletedLater].iter().filter_map(|fate| rows.get(fate)).sum()
+}
+
+/// Writes the summary of a plan, and then these keys. After more keys than fit on a screen, the summary is repeated.
 fn write_plan<K: ToString>(plan: &UndoPlan, keys: impl Iterator<Item = (Fate, Vec<K>)>, mut write: impl FnMut(&str)) {
-    write(&localize_times(&plan.to_string()));
+    let summary = localize_times(&plan.to_string());
+    write(&summary);
+
+    let mut key_count = 0;
     for (fate, keys) in keys {
+        key_count += keys.len();
         write(&format!("\n{}:\n", plan.describe_keys(fate)));
         for some in keys.chunks(KEYS_PER_WRITE) {
             write(&some.iter().map(|key| format!("  {}\n", printable(key.to_string()))).collect::<String>());
         }
+    }
+    if key_count > KEYS_ON_SCREEN {
+        write(&format!("\n{summary}"));
     }
 }
 
@@ -206,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn the_summary_of_a_plan_precedes_all_its_keys() {
+    fn the_summary_of_a_plan_precedes_its_keys_and_follows_a_long_list() {
         let plan = UndoPlan {
             collection: "default.birds".into(),
             milvus: "milvus:19530".into(),
@@ -233,5 +252,8 @@ mod tests {
 
         assert!(text.starts_with(&localize_times(&plan.to_string())), "{text}");
         assert!(text.ends_with(":\n  7\n  8\n"), "{text}");
+
+        write_plan(&plan, std::iter::once((Fate::Restore, vec![7; 1000])), |part| text.push_str(part));
+        assert!(text.ends_with(&localize_times(&plan.to_string())), "{text}");
     }
 }

@@ -109,7 +109,9 @@ impl fmt::Display for PlannedCollection {
             let (inserts, deletes) = (plural(inserts, "insert"), plural(deletes, "delete"));
             writeln!(f, "  with the unflushed writes up to {until_ms}, from the row log: {inserts}, {deletes}")?;
         }
-        writeln!(f, "  {} to read ({})", plural(self.objects, "object"), byte_size(self.bytes))?;
+        if self.objects > 0 {
+            writeln!(f, "  {} to read ({})", plural(self.objects, "object"), byte_size(self.bytes))?;
+        }
 
         let lists = [
             ("fields", &self.fields),

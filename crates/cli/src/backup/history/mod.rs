@@ -185,9 +185,28 @@ impl History {
         }
     }
 
-    async fn offer_undo(&self, archive: &Archive, reading: &Reading, run: &WriteRun) {
-        let UnusualRequests { from_ms, to_ms, rows, min_rows, may_include_others, doubtful_rows } =
-            UnusualRequests::find(archive, reading, run).await;
+    /// Offers an undo of the largest series of deletes, and one of upserts.
+    async fn offer_undos(&self, archive: &Archive, reading: &Reading, printer: &Printer, runs: &WriteRuns) {
+        // every application upserts, so those are offered only to a user who looks for something
+        let upserts = runs.largest_upsert().filter(|_| self.collection.is_some() || !self.kind.is_empty());
+        let mut has_clear_mistake = false;
+        for run in runs.largest_delete().iter().chain(&upserts).filter(|run| run.timeline == printer.current) {
+            let requests = UnusualRequests::find(archive, reading, run).await;
+            if has_clear_mistake && requests.may_include_others {
+                eprintln!("\nIf the mistake was an upsert, run this command with --kind upserted.");
+                continue;
+            }
+            has_clear_mistake = !requests.may_include_others;
+
+            if let Some(warning) = warn_of_later_undo(&printer.undo_seconds, run) {
+                eprintln!("\n{warning}");
+            }
+            self.offer_undo(run, &requests);
+        }
+    }
+
+    fn offer_undo(&self, run: &WriteRun, requests: &UnusualRequests) {
+        let UnusualRequests { from_ms, to_ms, rows, min_rows, may_include_others, doubtful_rows } = *requests;
         let database = run.database.iter().filter(|database| *database != "default");
         let name = database.chain([&run.collection]).map(String::as_str).collect::<Vec<_>>().join(".");
         let write_time = |at_ms: UnixMillis| localize_times(&at_ms.to_rfc3339_millis());
@@ -230,28 +249,20 @@ impl History {
         printer.drops.print_commands(self.until.is_none() && !self.may_hide_drops(printer));
 
         if let Some(runs) = &printer.runs {
-            // every application upserts, so those are offered only to a user who looks for something
-            let upserts = runs.largest_upsert().filter(|_| self.collection.is_some() || !self.kind.is_empty());
-            for run in runs.largest_delete().iter().chain(&upserts).filter(|run| run.timeline == printer.current) {
-                if let Some(warning) = warn_of_later_undo(&printer.undo_seconds, run) {
-                    eprintln!("\n{warning}");
-                }
-                self.offer_undo(archive, reading, run).await;
-            }
+            self.offer_undos(archive, reading, printer, runs).await;
         }
         if let Some(WriteRun { timeline, before_ms, collection, .. }) =
             printer.runs.as_ref().and_then(WriteRuns::largest_delete)
         {
             eprintln!(
-                "\nTo start a Milvus on the state before the largest series of deletes in `{}`:\n  {} --at {} \
+                "\nTo serve the state before the largest series of deletes in `{}` to a second Milvus:\n  {} --at {} \
                  --timeline {timeline} --listen-etcd 127.0.0.1:0 --listen-s3 127.0.0.1:0",
                 eyrie_text::printable(collection),
                 command!("open").on(&self.settings.flags(&self.identity)),
                 localize_times(&before_ms.to_string()),
             );
             eprintln!(
-                "In that Milvus, the collection has no writes from {} or later, not even those just before \
-                 the deletes.",
+                "That state has none of the collection's writes from {} on.",
                 local_time(UnixMillis(before_ms.0 + 1))
             );
             if self.min_rows > 0 {
@@ -334,7 +345,7 @@ fn warn_of_later_undo(undo_seconds: &BTreeSet<(i64, i64)>, run: &WriteRun) -> Op
     let (_, second) = undo_seconds.range((id, run.before_ms.0 / 1000)..=(id, i64::MAX)).next_back()?;
     Some(format!(
         "Warning: the series below may already be undone: a later undo wrote to `{}` at {}.\n\
-         Add --dry-run first: the command below could also undo requests that the other undo skipped on purpose.",
+         Check with --dry-run first. If that undo had --min-rows, the command below also undoes the small requests.",
         eyrie_text::printable(&run.collection),
         local_time(UnixMillis(second * 1000)),
     ))
@@ -356,7 +367,10 @@ fn describe_empty(query: &HistoryQuery, began_ms: Option<UnixMillis>) -> String 
     let has_period = query.since.is_some() || query.until.is_some() || query.timeline.is_some();
     let has_subject = query.root.is_some() || query.collection.is_some() || query.keys.is_some();
     if has_period || has_subject || !query.kinds.is_empty() || query.min_rows > 0 {
-        return format!("No change matches. The history begins at {began}, with the oldest full snapshot.");
+        return format!(
+            "No change matches. The history begins at {began}, with the oldest full snapshot.\n\
+             A new change takes some seconds to appear."
+        );
     }
     format!(
         "The archive shows no change since {began}, the time of its oldest full snapshot.\n\

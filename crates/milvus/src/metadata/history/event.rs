@@ -148,7 +148,7 @@ impl fmt::Display for MilvusEvent {
         }
         match (rows, self.detail.as_str()) {
             _ if self.is_uncounted && self.rows == Some(0) => {
-                write!(f, " (only unflushed rows, which are not counted)")
+                write!(f, " (number of rows unknown: none were flushed)")
             }
             (None, "") => Ok(()),
             (None, detail) => write!(f, " ({detail})"),
@@ -159,7 +159,8 @@ impl fmt::Display for MilvusEvent {
 }
 
 /// Formats a number with thousands separators: `3,000,000`.
-pub fn grouped(number: i64) -> String {
+pub fn grouped(number: impl Into<i128>) -> String {
+    let number = number.into();
     let mut text = number.to_string();
     let first_digit = usize::from(number < 0);
     let mut at = text.len();

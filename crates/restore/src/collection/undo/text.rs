@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use eyrie_milvus::history::grouped;
 use eyrie_milvus::logical::bm25::BM25;
 use eyrie_milvus::undo::{Effect, Fate};
 use eyrie_repository::wording::{duration, plural};
@@ -72,8 +73,8 @@ pub(super) fn explain(plan: &mut UndoPlan, session: &Session) {
     }
     plan.notes.extend(describe_selection(plan, session));
     if restores && plan.deleted > 0 && ledger.has_later_deletes() {
-        let text = "if you deleted rows by a filter after the period, on purpose, repeat that delete after the undo: \
-                    it may match restored rows. Do not repeat the wrong delete";
+        let text = "a later, intended delete by filter has not seen the missing rows. If you ran one, run it again \
+                    after the undo. Deletes by key need nothing";
         plan.notes.push(text.into());
     }
     if ledger.histories.iter().any(|one| one.judge(&ledger.rules) == Some((Effect::Overwritten, Fate::WrittenLater))) {
@@ -250,7 +251,7 @@ impl fmt::Display for UndoPlan {
             } else {
                 " rows were"
             };
-            parts.push(format!("{}{subject} {effect}", group_digits(rows)));
+            parts.push(format!("{}{subject} {effect}", grouped(rows)));
         }
         match parts.split_last() {
             None if self.unchanged > 0 => {
@@ -314,12 +315,8 @@ fn write_counts(
     let mut counts: Vec<(Fate, u64)> = counts.iter().map(|(fate, rows)| (*fate, *rows)).collect();
     counts.sort_by_key(|(fate, _)| matches!(fate, Fate::Remove | Fate::KeepNew));
     let lines: Vec<_> = counts.into_iter().flat_map(|(fate, rows)| describe(fate, rows)).collect();
-    let width = lines.iter().map(|(rows, _)| group_digits(*rows).len()).max().unwrap_or(0);
-    lines.iter().try_for_each(|(rows, text)| writeln!(f, "  {:>width$} {text}", group_digits(*rows)))
-}
-
-fn group_digits(number: u64) -> String {
-    if number < 1000 { number.to_string() } else { format!("{},{:03}", group_digits(number / 1000), number % 1000) }
+    let width = lines.iter().map(|(rows, _)| grouped(*rows).len()).max().unwrap_or(0);
+    lines.iter().try_for_each(|(rows, text)| writeln!(f, "  {:>width$} {text}", grouped(*rows)))
 }
 
 #[cfg(test)]
