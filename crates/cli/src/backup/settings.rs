@@ -366,9 +366,9 @@ fn bucket(address: &str) -> Result<BucketConfig> {
 
 fn missing(flag: &str) -> Error {
     invalid(format!("neither --config FILE nor {flag} was given")).advise(concat!(
-        "pass one of these flags, or set EYRIE_CONFIG; `",
-        command_name!("--help"),
-        "` has examples"
+        "pass one of these flags, set EYRIE_CONFIG, or go to the folder where you ran `",
+        command_name!("init"),
+        "`"
     ))
 }
 

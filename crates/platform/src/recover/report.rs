@@ -178,8 +178,10 @@ pub(super) fn summarize_restore(
         |collection: &Collection| format!("  collection     {}: {}", printable(&collection.name), rows(collection));
     summary.extend(shorten(preview.collections.iter().map(line).collect()));
     if preview.collections.iter().any(|collection| collection.deletes.min(collection.rows) > 0) {
-        summary
-            .push("  A range means that Milvus still has to apply deletes, and a delete may match no row.".to_owned());
+        summary.push(
+            "  A range: Milvus has yet to apply deletes or upserts. It shows the exact number after its start."
+                .to_owned(),
+        );
     }
     summary
 }

@@ -202,8 +202,8 @@ pub fn normalize_endpoint(endpoint: &str) -> String {
 fn refuse_missing(missing: Vec<(String, String)>, mut archived: Config) -> Error {
     let (variables, titles): (Vec<String>, Vec<String>) = missing.into_iter().unzip();
     let mut next = format!(
-        "set {} in the environment, or run this command in a terminal without --yes and type the secrets. If a server \
-         that needs one of these secrets is lost too, first start an empty server in its place",
+        "set {} in the environment. In a terminal and without --yes, this command asks for the secrets instead. If \
+         the server is lost too, first start an empty one at the same address",
         variables.join(" and ")
     );
 
@@ -223,7 +223,7 @@ fn refuse_missing(missing: Vec<(String, String)>, mut archived: Config) -> Error
     }
     Error::new(
         ErrorKind::Request,
-        format!("the archive does not store secrets, and these secrets are missing: {}", titles.join("; ")),
+        format!("the restore needs these secrets, which the archive does not store: {}", titles.join("; ")),
     )
     .advise(next)
 }

@@ -102,8 +102,8 @@ pub enum ObjectDoubt {
 /// A warning about the queue that Milvus had.
 #[derive(Debug, Clone)]
 pub enum QueueWarning {
-    /// Its writes cannot be rescued.
-    Unreadable { queue: QueueConfig, error: Error },
+    /// Its writes cannot be rescued. `is_absent` says that its folder does not exist.
+    Unreadable { queue: QueueConfig, error: Error, is_absent: bool },
     /// Its writes are rescued, but those to these collections only up to this time for certain.
     PartlyRead { queue: QueueConfig, collections: Vec<String>, until_ms: UnixMillis, error: Error },
     /// Its writes are rescued, but the channels of collections that the archive does not know cannot be read.

@@ -11,7 +11,12 @@ use super::{Finding, Renderer};
 impl Finding for QueueWarning {
     fn describe(&self, _: &Renderer) -> String {
         match self {
-            Self::Unreadable { queue, error } => format!(
+            Self::Unreadable { queue, is_absent: true, .. } => format!(
+                "the old message queue {queue} does not exist, which is normal on a new machine. On any other \
+                 machine, check the path and mount the queue's volume before you restore: the queue may have writes \
+                 that the backup does not have"
+            ),
+            Self::Unreadable { queue, error, .. } => format!(
                 "the old message queue {queue} cannot be read, so writes that are only in that queue are not \
                  restored: {}. This does not affect writes that are in the archive, flushed or not",
                 error.what()

@@ -74,17 +74,13 @@ impl RestorePlan {
         }
     }
 
-    /// The headline has the end of the rows, and the list of losses has that of the metadata.
+    /// The list of losses has the end of the metadata. That of the rows can be earlier or later.
     fn explain_end_times(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let Some(rows) = &self.rows else { return Ok(()) };
         if !self.not_restored.iter().any(|loss| matches!(loss, Loss::OfCatalog(_))) {
             return Ok(());
         }
-        writeln!(
-            f,
-            "  Rows are archived separately from metadata, and are restored up to {}, except for the losses above.",
-            rows.until_ms
-        )
+        writeln!(f, "  inserts and deletes after {}: they are archived separately from other changes", rows.until_ms)
     }
 
     /// What was interrupted or is needed beside the restore, and the other important notes.
@@ -207,12 +203,11 @@ fn write_collections(f: &mut Formatter<'_>, all: &[CollectionRows]) -> fmt::Resu
         [] => printable(&one.name),
         aliases => printable(format!("{} (alias {})", one.name, aliases.join(", "))),
     };
-    let number = |count: u64| grouped(i64::try_from(count).unwrap_or(i64::MAX));
     let name_width = shown.iter().map(|one| title(one).chars().count()).max().unwrap_or(0);
     // A delete may name a key that has no row.
     let count = |one: &CollectionRows| match one.deletes.min(one.rows) {
-        0 => number(one.rows),
-        deletes => format!("{} to {}", number(one.rows - deletes), number(one.rows)),
+        0 => grouped(one.rows),
+        deletes => format!("{} to {}", grouped(one.rows - deletes), grouped(one.rows)),
     };
     let rows_width = shown.iter().map(|one| count(one).len()).max().unwrap_or(0);
 
@@ -227,7 +222,10 @@ fn write_collections(f: &mut Formatter<'_>, all: &[CollectionRows]) -> fmt::Resu
         writeln!(f, "  and {}", plural(others.len() as u64, "smaller collection"))?;
     }
     if shown.iter().any(|one| one.deletes.min(one.rows) > 0) {
-        writeln!(f, "  A range means that Milvus still has to apply deletes, and a delete may match no row.")?;
+        writeln!(
+            f,
+            "  A range: Milvus has yet to apply deletes or upserts. It shows the exact number after its start."
+        )?;
     }
     if all.iter().any(|one| one.has_uncounted_writes) {
         writeln!(f, "  Only flushed rows are counted. Milvus reads the later writes from its queue.")?;

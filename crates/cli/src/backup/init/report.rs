@@ -124,9 +124,10 @@ pub(super) fn describe_agent(prepared: &Prepared) {
     line(&format!("\n{}", site.describe().join("\n")));
     line(&format!("To check the backup: {}", site.eyrie().command_line(&["backup", "check", "--config", &config])));
     if files.secrets.contains_key(IDENTITY) {
-        line("The agent keeps its own copy of the private key, as its secret `identity`.");
-        line("To sign in to the web console, use the file console-token in the agent's state folder.");
-        line("The console's default address is http://127.0.0.1:9280 (docs/console.md).");
+        let (key, token) = (site.layout().secrets.join(IDENTITY), site.layout().state.join("console-token"));
+        line(&format!("The agent has its own copy of the private key, in {}.", key.display()));
+        line("The web console's default address is http://127.0.0.1:9280 (docs/console.md).");
+        line(&format!("To sign in, use the token in the agent's file {}.", token.display()));
     }
     if parse_config(&files.config)["agent"]["notify"].is_null() {
         line("To get notifications of alarms, run the same command with --notify URL.");

@@ -122,7 +122,7 @@ fn wait_for_point(site: &dyn Site, files: &AgentFiles) -> Result<(Value, String)
                     status = read;
                     find_pending(&status)
                 }
-                Err(_) => Some("the agent does not respond yet".to_owned()),
+                Err(_) => Some("the agent is starting".to_owned()),
             },
             AgentState::Starting(why) => Some(why),
             AgentState::Failing(why) => return Err(unprotected(site, &format!("the agent is not running: {why}"))),

@@ -60,6 +60,6 @@ impl Recover {
         if self.yes || self.output == Output::Json || !std::io::stdin().is_terminal() {
             return None;
         }
-        ask_hidden(&format!("Type the {}: ", printable(title))).map(Secret::new)
+        ask_hidden(&format!("Type the {} (not shown): ", printable(title))).map(Secret::new)
     }
 }

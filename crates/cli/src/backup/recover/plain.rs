@@ -130,7 +130,7 @@ fn advise_before_restore(does_store_respond: bool, is_rollback: bool) -> &'stati
         (true, _) => "Milvus must be stopped now. Stop the running etcd before you start the restored etcd.",
         (false, true) => "Do not restore while Milvus is still running on another machine.",
         (false, false) => {
-            "If etcd's data directory is intact, start etcd and run this command again: you may need no restore.\n\
+            "If etcd has only stopped, start it and run this command again: you may need no restore.\n\
              Do not restore while Milvus is still running on another machine."
         }
     }

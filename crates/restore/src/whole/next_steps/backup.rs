@@ -8,6 +8,7 @@ use eyrie_repository::archive::catalog::is_dead;
 use eyrie_text::{command, command_name, printable};
 
 use super::{NextStep, Outcome, quote};
+use crate::render::Operation;
 use crate::whole::agent::PlannedAgent;
 use crate::whole::rows::{OldQueueUse, QueueTarget};
 
@@ -56,6 +57,9 @@ impl Outcome<'_> {
                 let setting = serde_json::to_string(queue).unwrap_or_default();
                 step.details.push(format!("First set `milvus.queue` in its configuration to the new queue: {setting}"));
             }
+            (Some(_), _) if is_running && self.check_replay().is_some() => {
+                step = NextStep::new("leave the backup running on this machine");
+            }
             (Some(_), _) if is_running => {
                 let check = command!("check");
                 step = NextStep::new(format!(
@@ -79,6 +83,23 @@ impl Outcome<'_> {
             );
         }
         step
+    }
+
+    /// The last step of a recovery with a rebuilt queue: only the backup can confirm that Milvus has the queue's writes.
+    pub(super) fn check_replay(&self) -> Option<NextStep> {
+        let invocation = &self.request.invocation;
+        let is_earlier_state = invocation.archive.as_ref().is_some_and(|archive| archive.as_of.is_some());
+        let is_continued = self.request.operation() == Operation::Recover && !is_earlier_state;
+        if self.plan.rows.is_none() || !is_continued {
+            return None;
+        }
+
+        let settings = self.plan.settings.as_ref();
+        let installed = settings.and_then(|settings| settings.agent.as_ref()).map(|agent| agent.folder.config());
+        let file = installed.or_else(|| invocation.config_file.clone().filter(|_| !invocation.is_replica))?;
+        let text = "when Milvus serves, check the result. Let clients write only if the first line is exactly OK";
+        let command = format!("{} --config {}", command_name!("check"), quote(&file));
+        Some(NextStep { commands: vec![command], ..NextStep::new(text) })
     }
 }
 

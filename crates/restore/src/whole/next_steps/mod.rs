@@ -114,6 +114,7 @@ impl Outcome<'_> {
             Some(_) => steps.extend([self.continue_backup()].into_iter().chain(milvus)),
             None => steps.extend(milvus.into_iter().chain([self.continue_backup()])),
         }
+        steps.extend(self.check_replay());
         steps
     }
 
@@ -208,8 +209,12 @@ impl Outcome<'_> {
             }
         };
 
-        let client_urls = self.client_urls().filter(|_| to.initial_members.len() == 1);
+        let client_url = self.client_url().filter(|_| to.initial_members.len() == 1);
+        let client_urls = client_url.map(|url| format!(" --listen-client-urls {url} --advertise-client-urls {url}"));
         let mut details = Vec::new();
+        if to.format == DataDirFormat::Etcd {
+            details.push("To run Eyrie instead, replace `etcd` with `eyrie serve --adopt-data`.".to_owned());
+        }
         if client_urls.is_none() {
             details.push("Add --listen-client-urls, --advertise-client-urls and the flags for TLS.".to_owned());
         }
@@ -226,22 +231,31 @@ impl Outcome<'_> {
                 "If etcd runs inside Milvus, skip this step, and set Milvus's etcd.data.dir to this directory.".into(),
             );
         }
+        details.extend(self.advise_on_key_count().into_iter().flatten());
         let commands = to.write.iter().map(|one| serve_command(to, one) + client_urls.as_deref().unwrap_or_default());
         let user = describe_user(settings.and_then(|settings| settings.owners.store()));
-        let adoption =
-            if to.format == DataDirFormat::Etcd { " (to run Eyrie instead: `eyrie serve --adopt-data`)" } else { "" };
         let server = name_server(to.format);
-        let text = format!("start {server}{user}, and add your usual flags for compaction and quota{adoption}");
+        let text = format!("start {server}{user}, and add your usual flags for compaction and quota");
         NextStep { commands: commands.collect(), details, ..NextStep::new(text) }
     }
 
-    /// The flags with which the store serves where the configuration expects it. They open no other interface than that.
-    fn client_urls(&self) -> Option<String> {
+    /// On a store without the restored keys, Milvus would delete the restored objects as garbage.
+    fn advise_on_key_count(&self) -> Option<[String; 2]> {
+        let essential = &self.plan.settings.as_ref()?.essential;
+        let (_, root) = essential.iter().find(|(name, _)| name == "etcd.rootPath")?;
+        let endpoint = self.client_url().unwrap_or_else(|| "ADDRESS".to_owned());
+        Some([
+            "Then count Milvus's keys. If the count is 0, do not start Milvus:".to_owned(),
+            format!("  eyrie ctl --endpoints {endpoint} get {} --prefix --count-only -w fields", shell_word(root)),
+        ])
+    }
+
+    /// The URL at which the configuration expects the store, as a shell word. It opens no other interface than that.
+    fn client_url(&self) -> Option<String> {
         let [url] = &self.request.invocation.source.as_ref()?.endpoints[..] else { return None };
         let address = url.strip_prefix("http://").unwrap_or(url);
         let can_listen = address.parse::<std::net::SocketAddr>().is_ok() || address.starts_with("localhost:");
-        let url = shell_word(format!("http://{address}"));
-        can_listen.then(|| format!(" --listen-client-urls {url} --advertise-client-urls {url}"))
+        can_listen.then(|| shell_word(format!("http://{address}")))
     }
 
     /// Why Milvus is not ready to run, and what to do about it.
@@ -305,7 +319,7 @@ impl Outcome<'_> {
             let secrets = settings.list_used_secrets();
             if !secrets.is_empty() {
                 details.push(format!(
-                    "Add the secrets that you had set to that user.yaml, which lists them only in comments: {}.",
+                    "That user.yaml has no secrets. If you had changed any of these, add them to the file: {}.",
                     printable(secrets.join(", "))
                 ));
             }
@@ -318,7 +332,9 @@ impl Outcome<'_> {
             );
         }
         let user = describe_user(settings.milvus_owner());
-        details.push(format!("Start Milvus {}{user}{rebuilt}, with these settings:", printable(&settings.version)));
+        let version = printable(&settings.version);
+        let source = if settings.milvus_file.is_some() { " (that user.yaml has them)" } else { "" };
+        details.push(format!("Start Milvus {version}{user}{rebuilt}, with these settings{source}:"));
         let pairs: Vec<String> =
             settings.list_used().map(|(name, value)| printable(format!("{name}: {value}"))).collect();
         details.extend(pairs.chunks(4).map(|line| format!("  {}", line.join("    "))));

@@ -352,7 +352,7 @@ impl Surveyor<'_> {
 fn find_read_failure(warning: &Warning) -> Option<(&QueueConfig, &Error)> {
     match warning {
         Warning::Queue(
-            QueueWarning::Unreadable { queue, error }
+            QueueWarning::Unreadable { queue, error, .. }
             | QueueWarning::PartlyRead { queue, error, .. }
             | QueueWarning::LaterCollectionsUnchecked { queue, error },
         ) => Some((queue, error)),
@@ -362,7 +362,8 @@ fn find_read_failure(warning: &Warning) -> Option<(&QueueConfig, &Error)> {
 
 /// Warns once of each queue.
 fn warn_of_unreadable(queue: QueueConfig, mut error: Error, warnings: &mut Vec<Warning>) {
-    if matches!(&queue, QueueConfig::RocksMq { path } if path.try_exists().is_ok_and(|exists| !exists)) {
+    let is_absent = matches!(&queue, QueueConfig::RocksMq { path } if path.try_exists().is_ok_and(|exists| !exists));
+    if is_absent {
         let cause = "the queue does not exist, which is normal only on a new machine. Otherwise, check the path and \
                      mount the queue's volume first";
         error = Error::new(error.kind, cause).advise(error.remedy()).caused_by(error);
@@ -370,7 +371,7 @@ fn warn_of_unreadable(queue: QueueConfig, mut error: Error, warnings: &mut Vec<W
 
     let is_known = |warning: &Warning| matches!(warning, Warning::Queue(QueueWarning::Unreadable { queue: known, .. }) if *known == queue);
     if !warnings.iter().any(is_known) {
-        warnings.push(Warning::Queue(QueueWarning::Unreadable { queue, error }));
+        warnings.push(Warning::Queue(QueueWarning::Unreadable { queue, error, is_absent }));
     }
 }
 
