@@ -56,6 +56,8 @@ pub enum UnfollowedRestore {
     Found,
     /// The archive shows one, but the store that responds is not its result.
     BesideOtherStore,
+    /// Nothing shows a restore, but the store has an earlier revision than the archive: it has lost data.
+    StoreIsOlder,
 }
 
 /// Looks for a receipt in the source, and for a marker in the archive.
@@ -65,11 +67,14 @@ pub async fn find_unfollowed_restore(config: &Config, archive: &Archive, catalog
     let summary = line.newest_revision().and_then(|newest| line.summary_at(newest));
     let has_milvus = config.milvus.is_some() || summary.is_some_and(|known| known.summary.collections > 0);
     let has_source = has_milvus && !config.source.endpoints.is_empty();
-    let has_receipt = if has_source { ask_source(config, catalog).await } else { None };
+    let response = if has_source { ask_source(config).await } else { None };
+    let has_receipt = response.as_ref().map(|(receipt, _)| receipt.as_ref().is_some_and(|one| one.is_new(catalog)));
+    let is_older = response.is_some_and(|(_, revision)| Some(revision) < line.newest_revision());
 
     match (has_receipt, archive.has_restore_marker(catalog).await) {
         (Some(true), _) | (None, true) => UnfollowedRestore::Found,
         (Some(false), true) => UnfollowedRestore::BesideOtherStore,
+        (_, false) if is_older => UnfollowedRestore::StoreIsOlder,
         // a replica gets no marker
         (_, false) if catalog.replica().is_some() => UnfollowedRestore::Unknown,
         (None, false) if has_source => UnfollowedRestore::Unknown,
@@ -77,12 +82,11 @@ pub async fn find_unfollowed_restore(config: &Config, archive: &Archive, catalog
     }
 }
 
-/// Whether the source has a new receipt. `None` if the source cannot be read in time.
-async fn ask_source(config: &Config, catalog: &Catalog) -> Option<bool> {
+/// The source's receipt and revision. `None` if the source cannot be read in time.
+async fn ask_source(config: &Config) -> Option<(Option<RestoreReceipt>, Revision)> {
     let settings = config.source().ok()?;
     let source = tokio::time::timeout(RECEIPT_READ_LIMIT, Source::connect(&settings)).await.ok()?.ok()?;
-    let receipt = tokio::time::timeout(RECEIPT_READ_LIMIT, RestoreReceipt::read(&source)).await.ok()?.ok()?;
-    Some(receipt.is_some_and(|receipt| receipt.is_new(catalog)))
+    tokio::time::timeout(RECEIPT_READ_LIMIT, RestoreReceipt::read_with_revision(&source)).await.ok()?.ok()
 }
 
 /// Whether the source shows in time that it has a receipt that [is new](RestoreReceipt::is_new).
@@ -102,9 +106,14 @@ impl RestoreReceipt {
     /// # Errors
     /// The source can't be read.
     pub async fn read(source: &Source) -> Result<Option<Self>> {
+        Ok(Self::read_with_revision(source).await?.0)
+    }
+
+    async fn read_with_revision(source: &Source) -> Result<(Option<Self>, Revision)> {
         let mut pairs = Vec::new();
         let revision = source.pairs_now(RECEIPT_KEY, |pair| pairs.push(pair)).await?;
-        Ok(pairs.iter().find(|pair| pair.key == RECEIPT_KEY).and_then(|pair| Self::decode(&pair.value, revision)))
+        let pair = pairs.iter().find(|pair| pair.key == RECEIPT_KEY);
+        Ok((pair.and_then(|pair| Self::decode(&pair.value, revision)), revision))
     }
 
     /// The receipt in a full snapshot.

@@ -29,6 +29,19 @@ fn check_passes_only_once_milvus_has_opened_the_rebuilt_queue() -> Result<()> {
 }
 
 #[test]
+fn check_is_not_plainly_ok_beside_a_store_that_has_restarted_empty() -> Result<()> {
+    let mut queue = SmallQueue::start("")?;
+    queue.insert(4)?;
+    queue.take_ok()?;
+    ensure!(queue.milvus.backup("check -w json")?.text.contains(r#""archive_only":false"#));
+
+    queue.milvus.start_store_on("empty")?;
+    let checked = check(&queue, 0)?;
+    ensure!(checked.starts_with(&phrase!("verdict_archive_only")), "{checked}");
+    Ok(())
+}
+
+#[test]
 fn check_knows_of_a_recovery_while_the_restored_store_is_down_or_another_one_runs() -> Result<()> {
     let mut queue = SmallQueue::start("")?;
     queue.insert(4)?;

@@ -55,7 +55,10 @@ impl Check {
         // a recovery usually takes longer than the limit of the age
         let is_only_old =
             found.iter().all(|problem| matches!(problem, Problem::Behind { .. } | Problem::RowsBehind(_)));
-        let is_archive_only = is_only_old && !look_for_restore(&config, &archive, &reading.catalog, &mut found).await;
+        let doubt = match is_only_old {
+            true => look_for_restore(&config, &archive, &reading.catalog, &mut found).await,
+            false => None,
+        };
         let problems: Vec<String> = found.iter().map(ToString::to_string).collect();
 
         let (catalog, advisor) = (&reading.catalog, self.settings.advisor(Some(&reading.catalog)));
@@ -79,10 +82,7 @@ impl Check {
         }
         let headline = match &found[..] {
             [] if !lost_writes.is_empty() => "WARNING: the backup works, but Milvus's queue has lost writes".to_owned(),
-            [] if is_archive_only && reading.catalog.replica().is_some() => {
-                format!("{ARCHIVE_ONLY}: a replica does not show whether Milvus was restored")
-            }
-            [] if is_archive_only => format!("{ARCHIVE_ONLY}: the metadata store cannot be read"),
+            [] if doubt.is_some() => format!("{ARCHIVE_ONLY}: {}", doubt.unwrap_or_default()),
             [] if queue_loss.is_some() => "OK, but the row log has a gap; Milvus may have lost writes".to_owned(),
             [] => "OK".to_owned(),
             [Problem::WrongRows(wrong)] if wrong.is_waiting() => format!("{WAITING}: {wrong}"),
@@ -95,7 +95,7 @@ impl Check {
                 let mut value = protection::machine(&verdict, now);
                 value["ok"] = problems.is_empty().into();
                 value["problems"] = json!(problems);
-                value["archive_only"] = is_archive_only.into();
+                value["archive_only"] = doubt.is_some().into();
                 value["lost_writes"] = lost_writes.iter().map(ToString::to_string).collect();
                 if let Some((until, cause)) = queue_loss {
                     value["queue_loss"] = json!({"after_ms": until, "cause": cause});
@@ -115,15 +115,26 @@ fn explain_delay(config: &Config, found: &[Problem], now: UnixMillis) -> Option<
     eyrie_agent::describe_backlog(config, now).map(|sentence| format!("{sentence}\n"))
 }
 
-/// Adds the problem of a restore that no backup has followed. Returns whether such a restore would have shown.
-async fn look_for_restore(config: &Config, archive: &Archive, catalog: &Catalog, found: &mut Vec<Problem>) -> bool {
+/// Adds the problem of a restore that no backup has followed. Returns why a good verdict holds only for the archive.
+async fn look_for_restore(
+    config: &Config,
+    archive: &Archive,
+    catalog: &Catalog,
+    found: &mut Vec<Problem>,
+) -> Option<&'static str> {
     match find_unfollowed_restore(config, archive, catalog).await {
         UnfollowedRestore::Found => found.push(Problem::RestoreNotFollowed),
         UnfollowedRestore::BesideOtherStore => found.push(Problem::StoreNotRestored),
         UnfollowedRestore::None => {}
-        UnfollowedRestore::Unknown => return false,
+        UnfollowedRestore::StoreIsOlder => {
+            return Some("the metadata store has older data than the archive. Do not start Milvus on that store");
+        }
+        UnfollowedRestore::Unknown if catalog.replica().is_some() => {
+            return Some("a replica does not show whether Milvus was restored");
+        }
+        UnfollowedRestore::Unknown => return Some("the metadata store cannot be read"),
     }
-    true
+    None
 }
 
 /// The next step, unless the verdict has it.
