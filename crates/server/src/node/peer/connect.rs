@@ -81,7 +81,8 @@ pub(super) async fn keep_connected(shared: Arc<MemberState>, link: Arc<Link>) {
 pub(crate) fn removal_message() -> String {
     format!(
         "{REMOVED}. Its data was not changed, but cannot be used again. To add this machine again, run `etcdctl \
-         member add` and start it with an empty --data-dir and --initial-cluster-state=existing"
+         member add --learner`, start it with an empty --data-dir and --initial-cluster-state=existing, and promote it \
+         (docs/guides/replace-a-member.md)"
     )
 }
 

@@ -44,9 +44,9 @@ pub(super) async fn introduce(shared: Arc<MemberState>) {
         tokio::time::sleep(backoff.next_pause()).await;
     }
 
-    log_info!(
-        "the other members have recorded this member's data directory. A learner votes only after `member promote`"
-    );
+    let is_learner = current.iter().any(|member| member.id == own && member.learner);
+    let role = if is_learner { "it is a learner, and votes only after `member promote`" } else { "it votes" };
+    log_info!(&format!("the other members have accepted this member; {role}"));
     shared.peers.links().iter().for_each(|link| link.dial_now());
 }
 
@@ -110,8 +110,10 @@ fn describe(obstacle: &Obstacle) -> String {
              --force-new-cluster on a member that has the data"
         ),
         Obstacle::OtherCluster(member, cluster) => format!(
-            "member {:x} to leave cluster {:x} (cluster ID mismatch): no cluster is created while a listed peer \
-             belongs to another cluster. Stop that member, or correct --initial-cluster and --initial-cluster-token",
+            "member {:x} to leave cluster {:x} (cluster ID mismatch): this member does not start while a listed \
+             peer belongs to another cluster. If that cluster has your data, leave it running and stop THIS member; \
+             after the loss of a disk, see docs/guides/replace-a-member.md. Otherwise correct --initial-cluster and \
+             --initial-cluster-token",
             member.0, cluster.0
         ),
         Obstacle::OtherData(member) => format!(
