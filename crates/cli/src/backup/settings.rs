@@ -264,7 +264,7 @@ impl Settings {
         let config = match self.config_file() {
             Some(path) => crate::config::read(path)?,
             None => {
-                let archive = self.archive.as_ref().ok_or_else(|| missing("--archive ADDRESS"))?;
+                let archive = self.archive.as_ref().ok_or_else(missing_archive)?;
                 Config::of_archive(bucket(archive)?)
             }
         };
@@ -365,8 +365,12 @@ fn bucket(address: &str) -> Result<BucketConfig> {
 }
 
 fn missing(flag: &str) -> Error {
-    invalid(format!("neither --config FILE nor {flag} was given")).advise(concat!(
-        "pass one of these flags, set EYRIE_CONFIG, or go to the folder where you ran `",
+    invalid(format!("neither --config FILE nor {flag} was given")).advise("pass one of these flags")
+}
+
+fn missing_archive() -> Error {
+    missing("--archive ADDRESS").advise(concat!(
+        "pass one of these flags. Or, without --etcd and --bucket, set EYRIE_CONFIG or go to the folder where you ran `",
         command_name!("init"),
         "`"
     ))

@@ -11,7 +11,7 @@ use eyrie_repository::config::Config;
 use eyrie_repository::{Archive, Error, ErrorKind, Result};
 use eyrie_restore::collection::undo::{PreparedUndo, UndoPlan, UndoRequest, prepare};
 use eyrie_restore::render::Operation;
-use eyrie_text::printable;
+use eyrie_text::{plural, printable};
 use serde_json::json;
 
 use super::settings::Settings;
@@ -121,10 +121,15 @@ impl Undo {
         })?;
         match self.output {
             Output::Json => progress::json(&json!({"event": "done", "done": report})),
-            Output::Text => out(&localize_times(&format!("\n{report}"))),
-        }
-        if count_changed_later(&report.rows) > changed_before {
-            self.output.print_text("The numbers differ from the plan, because clients have changed rows since then.\n");
+            Output::Text => {
+                if let changed @ 1.. = count_changed_later(&report.rows).saturating_sub(changed_before) {
+                    out(&format!(
+                        "\nClients have changed {} since the plan. Those changes are kept.",
+                        plural(changed, "row")
+                    ));
+                }
+                out(&localize_times(&format!("\n{report}")));
+            }
         }
         Ok(DONE)
     }

@@ -178,10 +178,8 @@ pub(super) fn summarize_restore(
         |collection: &Collection| format!("  collection     {}: {}", printable(&collection.name), rows(collection));
     summary.extend(shorten(preview.collections.iter().map(line).collect()));
     if preview.collections.iter().any(|collection| collection.deletes.min(collection.rows) > 0) {
-        summary.push(
-            "  A range: Milvus has yet to apply deletes or upserts. It shows the exact number after its start."
-                .to_owned(),
-        );
+        summary
+            .push("  Some counts are ranges, because Milvus has yet to apply recent deletes and upserts.".to_owned());
     }
     summary
 }

@@ -72,7 +72,8 @@ pub fn list_secrets<'a>(config: &'a mut Config) -> Vec<SecretSlot<'a>> {
     }
     for (name, bucket) in buckets {
         let server = bucket.endpoint.as_ref().map(|server| format!(" on {server}")).unwrap_or_default();
-        let address = format!("{}{server}", bucket.url);
+        let owner = if name == "milvus" { "Milvus's bucket " } else { "" };
+        let address = format!("{owner}{}{server}", bucket.url);
         add(&format!("{name}-access-key"), &format!("access key for {address}"), bucket.access_key.as_mut());
         add(&format!("{name}-secret-key"), &format!("secret key for {address}"), bucket.secret_key.as_mut());
         add(&format!("{name}-session-token"), &format!("session token for {address}"), bucket.session_token.as_mut());

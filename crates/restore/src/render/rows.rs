@@ -12,9 +12,9 @@ impl Finding for QueueWarning {
     fn describe(&self, _: &Renderer) -> String {
         match self {
             Self::Unreadable { queue, is_absent: true, .. } => format!(
-                "the old message queue {queue} does not exist, which is normal on a new machine. On any other \
-                 machine, check the path and mount the queue's volume before you restore: the queue may have writes \
-                 that the backup does not have"
+                "there is no old message queue at {queue}, so writes that were only in that queue are not restored. \
+                 On a new machine, this is normal. If the queue's disk has survived, mount it, and restore with it \
+                 before you start Milvus"
             ),
             Self::Unreadable { queue, error, .. } => format!(
                 "the old message queue {queue} cannot be read, so writes that are only in that queue are not \

@@ -77,10 +77,11 @@ impl RestorePlan {
     /// The list of losses has the end of the metadata. That of the rows can be earlier or later.
     fn explain_end_times(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let Some(rows) = &self.rows else { return Ok(()) };
-        if !self.not_restored.iter().any(|loss| matches!(loss, Loss::OfCatalog(_))) {
+        let is_listed = self.not_restored.iter().any(|loss| matches!(loss, Loss::LaterWrites(_)));
+        if is_listed || !self.not_restored.iter().any(|loss| matches!(loss, Loss::OfCatalog(_))) {
             return Ok(());
         }
-        writeln!(f, "  inserts and deletes after {}: they are archived separately from other changes", rows.until_ms)
+        writeln!(f, "  inserts and deletes after {}: the restored rows end at that time", rows.until_ms)
     }
 
     /// What was interrupted or is needed beside the restore, and the other important notes.
@@ -151,7 +152,7 @@ impl RestoreReport {
 
         fmt::from_fn(move |f| {
             warnings.iter().try_for_each(|warning| writeln!(f, "WARNING: {warning}.\n"))?;
-            writeln!(f, "Restored and verified: revision {} of timeline {}.", self.revision, self.timeline)?;
+            writeln!(f, "Restored and verified: {}", self.describe_point())?;
             write_list(f, "Also not restored:", &losses)?;
             write_list(f, "Notes:", &notes)?;
             self.write_steps(f)
@@ -222,10 +223,7 @@ fn write_collections(f: &mut Formatter<'_>, all: &[CollectionRows]) -> fmt::Resu
         writeln!(f, "  and {}", plural(others.len() as u64, "smaller collection"))?;
     }
     if shown.iter().any(|one| one.deletes.min(one.rows) > 0) {
-        writeln!(
-            f,
-            "  A range: Milvus has yet to apply deletes or upserts. It shows the exact number after its start."
-        )?;
+        writeln!(f, "  Some counts are ranges, because Milvus has yet to apply recent deletes and upserts.")?;
     }
     if all.iter().any(|one| one.has_uncounted_writes) {
         writeln!(f, "  Only flushed rows are counted. Milvus reads the later writes from its queue.")?;

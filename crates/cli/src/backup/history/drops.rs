@@ -66,7 +66,7 @@ impl Drops {
         }
 
         eprintln!(
-            "\nTo serve the state before the last {change} to a second Milvus:\n  {} --at {before}{} \
+            "\nTo inspect the data before the last {change}, in a second Milvus:\n  {} --at {before}{} \
              --listen-etcd 127.0.0.1:0 --listen-s3 127.0.0.1:0",
             command!("open").on(&self.flags),
             self.write_timeline(last)

@@ -189,14 +189,14 @@ impl History {
     async fn offer_undos(&self, archive: &Archive, reading: &Reading, printer: &Printer, runs: &WriteRuns) {
         // every application upserts, so those are offered only to a user who looks for something
         let upserts = runs.largest_upsert().filter(|_| self.collection.is_some() || !self.kind.is_empty());
-        let mut has_clear_mistake = false;
+        let mut clear_mistake_rows = 0;
         for run in runs.largest_delete().iter().chain(&upserts).filter(|run| run.timeline == printer.current) {
             let requests = UnusualRequests::find(archive, reading, run).await;
-            if has_clear_mistake && requests.may_include_others {
+            if requests.may_include_others && run.rows <= clear_mistake_rows {
                 eprintln!("\nIf the mistake was an upsert, run this command with --kind upserted.");
                 continue;
             }
-            has_clear_mistake = !requests.may_include_others;
+            clear_mistake_rows = if requests.may_include_others { 0 } else { requests.rows };
 
             if let Some(warning) = warn_of_later_undo(&printer.undo_seconds, run) {
                 eprintln!("\n{warning}");
@@ -255,14 +255,14 @@ impl History {
             printer.runs.as_ref().and_then(WriteRuns::largest_delete)
         {
             eprintln!(
-                "\nTo serve the state before the largest series of deletes in `{}` to a second Milvus:\n  {} --at {} \
+                "\nTo inspect the data before the largest series of deletes in `{}`, in a second Milvus:\n  {} --at {} \
                  --timeline {timeline} --listen-etcd 127.0.0.1:0 --listen-s3 127.0.0.1:0",
                 eyrie_text::printable(collection),
                 command!("open").on(&self.settings.flags(&self.identity)),
                 localize_times(&before_ms.to_string()),
             );
             eprintln!(
-                "That state has none of the collection's writes from {} on.",
+                "That copy has none of the collection's writes from {} on.",
                 local_time(UnixMillis(before_ms.0 + 1))
             );
             if self.min_rows > 0 {
@@ -345,7 +345,7 @@ fn warn_of_later_undo(undo_seconds: &BTreeSet<(i64, i64)>, run: &WriteRun) -> Op
     let (_, second) = undo_seconds.range((id, run.before_ms.0 / 1000)..=(id, i64::MAX)).next_back()?;
     Some(format!(
         "Warning: the series below may already be undone: a later undo wrote to `{}` at {}.\n\
-         Check with --dry-run first. If that undo had --min-rows, the command below also undoes the small requests.",
+         Check with --dry-run first. The command below may also undo requests that the other undo skipped.",
         eyrie_text::printable(&run.collection),
         local_time(UnixMillis(second * 1000)),
     ))

@@ -73,8 +73,8 @@ pub(super) fn explain(plan: &mut UndoPlan, session: &Session) {
     }
     plan.notes.extend(describe_selection(plan, session));
     if restores && plan.deleted > 0 && ledger.has_later_deletes() {
-        let text = "a later, intended delete by filter has not seen the missing rows. If you ran one, run it again \
-                    after the undo. Deletes by key need nothing";
+        let text = "if you deleted rows by a filter on purpose after the mistake, repeat that delete after the undo. Do \
+                    not repeat the wrong delete";
         plan.notes.push(text.into());
     }
     if ledger.histories.iter().any(|one| one.judge(&ledger.rules) == Some((Effect::Overwritten, Fate::WrittenLater))) {
@@ -292,7 +292,7 @@ impl fmt::Display for UndoReport {
             let rows = plural(self.repaired, "row");
             writeln!(
                 f,
-                "The undo overwrote a concurrent write of the application to {rows}, and has repeated that write."
+                "Clients changed {rows} during the undo. The undo overwrote those changes, and put them back."
             )?;
         }
         if let Some(path) = &self.key_map {

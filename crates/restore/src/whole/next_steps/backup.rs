@@ -5,6 +5,7 @@ use eyrie_disk::atomic::parent_of;
 use eyrie_object_storage::ids;
 use eyrie_platform::init::AgentFolder;
 use eyrie_repository::archive::catalog::is_dead;
+use eyrie_repository::findings::{RowWarning, Warning};
 use eyrie_text::{command, command_name, printable};
 
 use super::{NextStep, Outcome, quote};
@@ -97,7 +98,10 @@ impl Outcome<'_> {
         let settings = self.plan.settings.as_ref();
         let installed = settings.and_then(|settings| settings.agent.as_ref()).map(|agent| agent.folder.config());
         let file = installed.or_else(|| invocation.config_file.clone().filter(|_| !invocation.is_replica))?;
-        let text = "when Milvus serves, check the result. Let clients write only if the first line is exactly OK";
+        let may_skip_flush =
+            self.plan.warnings.iter().any(|one| matches!(one, Warning::Rows(RowWarning::FlushMayBeSkipped)));
+        let when = if may_skip_flush { "two minutes after Milvus is ready" } else { "when Milvus is ready" };
+        let text = format!("{when}, check the result. Let clients write only if the first line is exactly OK");
         let command = format!("{} --config {}", command_name!("check"), quote(&file));
         Some(NextStep { commands: vec![command], ..NextStep::new(text) })
     }

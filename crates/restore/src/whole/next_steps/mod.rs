@@ -225,17 +225,17 @@ impl Outcome<'_> {
                     .into(),
             );
         }
+        details.extend(self.advise_on_key_count().into_iter().flatten());
         let settings = self.plan.settings.as_ref();
         if to.format == DataDirFormat::Etcd && settings.is_none_or(|settings| !settings.is_complete) {
             details.push(
                 "If etcd runs inside Milvus, skip this step, and set Milvus's etcd.data.dir to this directory.".into(),
             );
         }
-        details.extend(self.advise_on_key_count().into_iter().flatten());
         let commands = to.write.iter().map(|one| serve_command(to, one) + client_urls.as_deref().unwrap_or_default());
         let user = describe_user(settings.and_then(|settings| settings.owners.store()));
         let server = name_server(to.format);
-        let text = format!("start {server}{user}, and add your usual flags for compaction and quota");
+        let text = format!("start {server}{user}. If you had flags for compaction or quota, add them");
         NextStep { commands: commands.collect(), details, ..NextStep::new(text) }
     }
 
@@ -245,7 +245,9 @@ impl Outcome<'_> {
         let (_, root) = essential.iter().find(|(name, _)| name == "etcd.rootPath")?;
         let endpoint = self.client_url().unwrap_or_else(|| "ADDRESS".to_owned());
         Some([
-            "Then count Milvus's keys. If the count is 0, do not start Milvus:".to_owned(),
+            "Check that it runs on that --data-dir. Count Milvus's keys, with any credentials. If there are 0, \
+             do not start Milvus:"
+                .to_owned(),
             format!("  eyrie ctl --endpoints {endpoint} get {} --prefix --count-only -w fields", shell_word(root)),
         ])
     }
@@ -333,7 +335,7 @@ impl Outcome<'_> {
         }
         let user = describe_user(settings.milvus_owner());
         let version = printable(&settings.version);
-        let source = if settings.milvus_file.is_some() { " (that user.yaml has them)" } else { "" };
+        let source = if settings.milvus_file.is_some() { ", which that user.yaml already has" } else { "" };
         details.push(format!("Start Milvus {version}{user}{rebuilt}, with these settings{source}:"));
         let pairs: Vec<String> =
             settings.list_used().map(|(name, value)| printable(format!("{name}: {value}"))).collect();
@@ -350,9 +352,12 @@ impl Outcome<'_> {
 fn advise_on_lost_settings(file: &Path, owner: Option<Owner>) -> [String; 2] {
     // the file may be in the private folder of the store's user; only root keeps the owner of a copy
     let is_reachable = owner.is_none_or(|owner| owner.can_reach(file));
-    let (verb, program) = if is_reachable { ("link", "ln -s") } else { ("copy", "sudo cp -p") };
+    let (action, program) = match is_reachable {
+        true => ("link the saved settings beside the default milvus.yaml, and keep the linked file", "ln -s"),
+        false => ("copy the saved settings beside the default milvus.yaml", "sudo cp -p"),
+    };
     [
-        format!("If you have lost Milvus's configuration, {verb} the saved settings into the folder of milvus.yaml:"),
+        format!("If you have lost your own configuration of Milvus, {action}:"),
         format!("  {program} --backup=numbered {} FOLDER/", quote(file)),
     ]
 }
