@@ -153,15 +153,25 @@ mod tests {
     }
 
     #[test]
-    fn all_results_of_the_store_are_of_one_build_and_all_others_name_theirs() {
+    fn all_blocks_are_of_one_build_and_one_machine() {
         let page = fs::read_to_string(shell::root().join(PAGE)).unwrap();
-        let build_of = |block: &Block| {
-            page[block.results.clone()].trim().lines().next()?.split_once("`, with ").map(|(_, build)| build)
-        };
-        let (blocks, store_end) = (find_blocks(&page).unwrap(), page.find("\n## The backup").unwrap());
-        assert!(blocks.iter().all(|block| build_of(block).is_some()));
+        let run = find_run(&page).expect("the page has results");
+        let (build, _machine) = run.split_once(" on ").unwrap();
 
-        let builds: Vec<_> = blocks.iter().filter(|block| block.results.end < store_end).map(build_of).collect();
-        assert!(builds.iter().all(|build| *build == builds[0]), "{builds:#?}");
+        for Block { arguments, results } in find_blocks(&page).unwrap() {
+            let results = page[results].trim_start();
+            assert!(results.starts_with(&format!("`cargo xtask bench {arguments}`, with {build}:")), "{arguments}");
+            assert_eq!(find_run(results), Some(run), "{arguments}");
+        }
+    }
+
+    #[test]
+    fn the_chart_shows_the_results_of_the_page() {
+        let drawn = draw_chart(&fs::read_to_string(shell::root().join(PAGE)).unwrap()).unwrap();
+        let path = shell::root().join(CHART);
+        if std::env::var_os("EYRIE_BLESS").is_some() {
+            fs::write(&path, &drawn).unwrap();
+        }
+        assert_eq!(fs::read_to_string(path).unwrap(), drawn, "run this test with EYRIE_BLESS=1 to redraw {CHART}");
     }
 }
