@@ -13,6 +13,8 @@ use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 use crate::{Error, Result};
 
+/// How often a directory is created if other processes remove it at once.
+const CREATE_ATTEMPTS_MAX: usize = 5;
 /// The extension of files with the process ID of a child that uses the directory.
 const PID: &str = "pid";
 /// How the names of these directories begin, also those of earlier releases.
@@ -47,11 +49,8 @@ impl Scratch {
         let make = || {
             let folder = std::path::absolute(folder)?;
             clear_leftovers(&folder);
-            let path = folder.join(format!("{prefix}{}-{}", std::process::id(), ids::random_hex(4)));
-            atomic::create_dir(&path)?;
-            let lock = File::open(&path)?;
-            // some network file systems have no locks
-            let _ = lock.lock();
+            let name = || format!("{prefix}{}-{}", std::process::id(), ids::random_hex(4));
+            let (path, lock) = create_locked(|| folder.join(name()), |path| atomic::create_dir(path))?;
             Ok(Self { path, _lock: lock, cleaner: None })
         };
         make().map_err(|cause: std::io::Error| {
@@ -92,6 +91,30 @@ impl Drop for Scratch {
     }
 }
 
+/// Creates a directory, and locks it. Until the lock is taken, a process in another container can mistake the directory for a
+/// leftover, and remove it. Another directory is then created.
+fn create_locked(
+    choose_path: impl Fn() -> PathBuf,
+    create: impl Fn(&Path) -> std::io::Result<()>,
+) -> std::io::Result<(PathBuf, File)> {
+    let attempt = || {
+        let path = choose_path();
+        create(&path)?;
+        let lock = File::open(&path)?;
+        // some network file systems have no locks
+        let _ = lock.lock();
+        path.metadata().map(|_| (path, lock))
+    };
+
+    for _ in 1..CREATE_ATTEMPTS_MAX {
+        match attempt() {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+            result => return result,
+        }
+    }
+    attempt()
+}
+
 /// Ends the children of killed processes, and removes their directories.
 fn clear_leftovers(folder: &Path) {
     for entry in folder.read_dir().into_iter().flatten().flatten() {
@@ -101,9 +124,10 @@ fn clear_leftovers(folder: &Path) {
             continue;
         };
         let is_ours = owner.parse::<u32>().is_ok() && random.len() == 8 && u32::from_str_radix(random, 16).is_ok();
-        if !is_ours || is_in_use(&path, owner) {
+        // The lock lasts until the directory is gone, so that its creator cannot begin to use it meanwhile.
+        let Some(_lock) = is_ours.then(|| lock_if_unused(&path, owner)).flatten() else {
             continue;
-        }
+        };
         let files = path.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
         for pid in files.filter(|file| file.extension() == Some(PID.as_ref())).filter_map(|file| child(&file, &path)) {
             let _ = kill_process_group(pid, Signal::KILL).or_else(|_| kill_process(pid, Signal::KILL));
@@ -113,15 +137,16 @@ fn clear_leftovers(folder: &Path) {
 }
 
 /// The lock decides, since a restarted container uses the same process IDs again.
-fn is_in_use(directory: &Path, owner: &str) -> bool {
-    let Ok(lock) = File::open(directory) else { return true };
+fn lock_if_unused(directory: &Path, owner: &str) -> Option<File> {
+    let lock = File::open(directory).ok()?;
     let may_owner_run = Path::new("/proc").join(owner).exists();
-    match lock.try_lock() {
+    let is_in_use = match lock.try_lock() {
         // a new directory is not locked yet
         Ok(()) => may_owner_run && directory.read_dir().is_ok_and(|mut entries| entries.next().is_none()),
         Err(TryLockError::WouldBlock) => true,
         Err(TryLockError::Error(_)) => may_owner_run,
-    }
+    };
+    (!is_in_use).then_some(lock)
 }
 
 /// The process in a file. IDs are reused, so its arguments or its environment must name the directory.
@@ -152,6 +177,26 @@ mod tests {
         scratch.cleaner.take().unwrap().wait().unwrap();
         assert!(!store.wait().unwrap().success());
         assert!(!scratch.path().exists());
+    }
+
+    #[test]
+    fn a_directory_that_another_container_removes_at_once_is_created_again() {
+        let folder = tempfile::tempdir().unwrap();
+        // no process of this container has that ID
+        let choose_path = || folder.path().join(format!("eyrie-rows-{}-{}", u32::MAX, ids::random_hex(4)));
+        let is_first = std::cell::Cell::new(true);
+        let create = |path: &Path| {
+            std::fs::create_dir(path)?;
+            if is_first.replace(false) {
+                clear_leftovers(folder.path());
+                assert!(!path.exists());
+            }
+            Ok(())
+        };
+
+        let (path, _lock) = create_locked(choose_path, create).unwrap();
+        clear_leftovers(folder.path());
+        assert!(path.exists());
     }
 
     #[test]
