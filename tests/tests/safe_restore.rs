@@ -133,15 +133,12 @@ fn unflushed_rows_are_reported_and_the_queue_is_explained_first() -> Result<()> 
 
     let report = milvus.backup("restore --metadata-only --data-dir new -v")?.stdout;
     let drill = milvus.backup_ok("drill")?;
-    for (text, [of_rows, of_metadata, age]) in [
-        (&report, ["rpo_of_rows", "rpo_of_metadata", "age_of_checkpoint"]),
-        (&drill, ["drill_rpo_of_rows", "drill_rpo_of_metadata", "drill_age_of_checkpoint"]),
-    ] {
-        assert_says!(text, of_rows, 1);
-        assert_says!(text, of_metadata);
-        let rows = text.find(&phrase!(of_rows, 1)).with_context(|| text.clone())?;
-        ensure!(text.find(&phrase!(of_metadata)) > Some(rows), "{text}");
-        assert_says!(text, age, "birds", 10);
+    for text in [&report, &drill] {
+        assert_says!(text, "rpo_of_rows", 1);
+        assert_says!(text, "rpo_of_metadata");
+        let rows = text.find(&phrase!("rpo_of_rows", 1)).with_context(|| text.clone())?;
+        ensure!(text.find(&phrase!("rpo_of_metadata")) > Some(rows), "{text}");
+        assert_says!(text, "age_of_checkpoint", "birds", 10);
         ensure!(!text.contains("idle") && !text.contains(channel), "{text}");
     }
 

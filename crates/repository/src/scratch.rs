@@ -50,7 +50,7 @@ impl Scratch {
             let folder = std::path::absolute(folder)?;
             clear_leftovers(&folder);
             let name = || format!("{prefix}{}-{}", std::process::id(), ids::random_hex(4));
-            let (path, lock) = create_locked(|| folder.join(name()), |path| atomic::create_dir(path))?;
+            let (path, lock) = create_locked(|| folder.join(name()), atomic::create_dir)?;
             Ok(Self { path, _lock: lock, cleaner: None })
         };
         make().map_err(|cause: std::io::Error| {

@@ -9,7 +9,7 @@ use eyrie_repository::findings::Warning;
 use eyrie_repository::wording::duration;
 use eyrie_restore::collection::compare::{ComparisonReport, describe_unresolved};
 use eyrie_restore::render::Findings;
-use eyrie_restore::whole::{Digest, RowsPlan, Rpo, UnflushedCollection};
+use eyrie_restore::whole::{Digest, RowsPlan, Rpo};
 use eyrie_text::{byte_size, plural, printable, remove_typed_flags};
 use serde::Serialize;
 
@@ -183,7 +183,7 @@ impl fmt::Display for DrillReport {
         if let (Some(revision), Some(at)) = (self.revision, self.at_ms) {
             writeln!(f, "  Tested revision {revision} of {at} ({} of metadata).", byte_size(self.metadata_bytes))?;
         }
-        self.rpo.iter().try_for_each(|rpo| write_rpo(f, rpo))?;
+        self.rpo.iter().try_for_each(|rpo| write!(f, "{rpo}"))?;
         self.rows.iter().try_for_each(|rows| write_rows(f, rows))?;
         if self.rto_ms.is_none() {
             return Ok(());
@@ -214,18 +214,6 @@ impl fmt::Display for DrillReport {
         }
         Ok(())
     }
-}
-
-fn write_rpo(f: &mut fmt::Formatter<'_>, rpo: &Rpo) -> fmt::Result {
-    if let Some(rows_ms) = rpo.rows_ms {
-        writeln!(f, "  A restore may lose the last {} of inserts and deletes (RPO).", duration(rows_ms))?;
-        let describe = |one: &UnflushedCollection| {
-            format!("{}: {} of writes not flushed", printable(&one.collection), duration(one.behind_ms))
-        };
-        write_collections(f, &rpo.unflushed, describe)?;
-        rpo.queue_window.iter().try_for_each(|window| writeln!(f, "    In any collection, {window}."))?;
-    }
-    writeln!(f, "  A restore would lose the last {} of metadata changes (RPO).", duration(rpo.metadata_ms))
 }
 
 /// The path of the queue is left out: it is temporary.

@@ -9,12 +9,12 @@ use eyrie_milvus::TransformReport;
 use eyrie_milvus::census::Census;
 use eyrie_milvus::ids::CollectionId;
 use eyrie_repository::queue::queue_window;
-use eyrie_repository::wording::duration;
+use eyrie_repository::wording::{duration, plural};
 use eyrie_text::printable;
 use serde::Serialize;
 
-/// Collections that one line names.
-const COLLECTIONS_SHOWN_MAX: usize = 5;
+/// The collections that the text names.
+const COLLECTIONS_SHOWN_MAX: usize = 12;
 
 /// What a point in time lacks, counted back from the start of the restore.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -98,25 +98,19 @@ pub(super) fn metadata_age_ms(
     of_newest.unwrap_or_else(|| now.0.abs_diff(seen.or(outage.map(|outage| outage.from_ms)).unwrap_or(at).0))
 }
 
-/// Formats one indented line for each figure, rows first.
+/// Formats indented lines, those of the rows first.
 impl fmt::Display for Rpo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(rows_ms) = self.rows_ms {
-            let shown = self.unflushed.iter().take(COLLECTIONS_SHOWN_MAX);
-            let names: Vec<String> =
-                shown.map(|one| format!("{} ({})", printable(&one.collection), duration(one.behind_ms))).collect();
-            let unflushed = match self.unflushed.len() - names.len() {
-                _ if names.is_empty() => String::new(),
-                0 => format!("; not flushed: {}", names.join(", ")),
-                more => format!("; not flushed: {} and {more} more", names.join(", ")),
-            };
-            let queue = self.queue_window.map(|window| format!("; {window}")).unwrap_or_default();
-            writeln!(
-                f,
-                "  RPO of rows {}: newer inserts and deletes may be missing{unflushed}{queue}",
-                duration(rows_ms)
-            )?;
+            writeln!(f, "  A restore may lose the last {} of inserts and deletes (RPO).", duration(rows_ms))?;
+            for one in self.unflushed.iter().take(COLLECTIONS_SHOWN_MAX) {
+                writeln!(f, "    {}: {} of writes not flushed", printable(&one.collection), duration(one.behind_ms))?;
+            }
+            if let more @ 1.. = self.unflushed.len().saturating_sub(COLLECTIONS_SHOWN_MAX) {
+                writeln!(f, "    and {}", plural(more as u64, "more collection"))?;
+            }
+            self.queue_window.iter().try_for_each(|window| writeln!(f, "    In any collection, {window}."))?;
         }
-        writeln!(f, "  RPO of metadata {}: newer changes are missing", duration(self.metadata_ms))
+        writeln!(f, "  A restore would lose the last {} of metadata changes (RPO).", duration(self.metadata_ms))
     }
 }
