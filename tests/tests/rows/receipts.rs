@@ -29,15 +29,14 @@ fn check_passes_only_once_milvus_has_opened_the_rebuilt_queue() -> Result<()> {
 }
 
 #[test]
-fn check_is_not_plainly_ok_beside_a_store_that_has_restarted_empty() -> Result<()> {
+fn check_fails_beside_a_store_that_has_restarted_empty() -> Result<()> {
     let mut queue = SmallQueue::start("")?;
     queue.insert(4)?;
     queue.take_ok()?;
-    ensure!(queue.milvus.backup("check -w json")?.text.contains(r#""archive_only":false"#));
+    check(&queue, 0)?;
 
     queue.milvus.start_store_on("empty")?;
-    let checked = check(&queue, 0)?;
-    ensure!(checked.starts_with(&phrase!("verdict_archive_only")), "{checked}");
+    assert_says!(check(&queue, 1)?, "store_is_older");
     Ok(())
 }
 

@@ -39,6 +39,8 @@ pub enum Problem {
     RestoreNotFollowed,
     /// Milvus was restored, but the source is another store than the restored one.
     StoreNotRestored,
+    /// The source has an earlier revision than the archive.
+    StoreIsOlder,
     /// The last drill has failed.
     DrillFailed {
         /// The revision that it tested.
@@ -249,6 +251,7 @@ impl fmt::Display for Problem {
             Self::RestoreNotFollowed => {
                 f.write_str("the metadata store was restored, and has not been backed up or verified since")
             }
+            Self::StoreIsOlder => f.write_str("the metadata store has older data than the archive"),
             Self::StoreNotRestored => f.write_str(
                 "Milvus was restored, but the running metadata store is not the restored one (the restore's receipt \
                  is missing)",

@@ -55,10 +55,7 @@ impl Check {
         // a recovery usually takes longer than the limit of the age
         let is_only_old =
             found.iter().all(|problem| matches!(problem, Problem::Behind { .. } | Problem::RowsBehind(_)));
-        let doubt = match is_only_old {
-            true => look_for_restore(&config, &archive, &reading.catalog, &mut found).await,
-            false => None,
-        };
+        let is_archive_only = is_only_old && !look_for_restore(&config, &archive, &reading.catalog, &mut found).await;
         let problems: Vec<String> = found.iter().map(ToString::to_string).collect();
 
         let (catalog, advisor) = (&reading.catalog, self.settings.advisor(Some(&reading.catalog)));
@@ -82,7 +79,10 @@ impl Check {
         }
         let headline = match &found[..] {
             [] if !lost_writes.is_empty() => "WARNING: the backup works, but Milvus's queue has lost writes".to_owned(),
-            [] if doubt.is_some() => format!("{ARCHIVE_ONLY}: {}", doubt.unwrap_or_default()),
+            [] if is_archive_only && reading.catalog.replica().is_some() => {
+                format!("{ARCHIVE_ONLY}: a replica does not show whether Milvus was restored")
+            }
+            [] if is_archive_only => format!("{ARCHIVE_ONLY}: the metadata store cannot be read"),
             [] if queue_loss.is_some() => "OK, but the row log has a gap; Milvus may have lost writes".to_owned(),
             [] => "OK".to_owned(),
             [Problem::WrongRows(wrong)] if wrong.is_waiting() => format!("{WAITING}: {wrong}"),
@@ -95,7 +95,7 @@ impl Check {
                 let mut value = protection::machine(&verdict, now);
                 value["ok"] = problems.is_empty().into();
                 value["problems"] = json!(problems);
-                value["archive_only"] = doubt.is_some().into();
+                value["archive_only"] = is_archive_only.into();
                 value["lost_writes"] = lost_writes.iter().map(ToString::to_string).collect();
                 if let Some((until, cause)) = queue_loss {
                     value["queue_loss"] = json!({"after_ms": until, "cause": cause});
@@ -115,26 +115,16 @@ fn explain_delay(config: &Config, found: &[Problem], now: UnixMillis) -> Option<
     eyrie_agent::describe_backlog(config, now).map(|sentence| format!("{sentence}\n"))
 }
 
-/// Adds the problem of a restore that no backup has followed. Returns why a good verdict holds only for the archive.
-async fn look_for_restore(
-    config: &Config,
-    archive: &Archive,
-    catalog: &Catalog,
-    found: &mut Vec<Problem>,
-) -> Option<&'static str> {
+/// Adds the problem of a restore, or a loss, that no backup has followed. Returns whether such a restore would have shown.
+async fn look_for_restore(config: &Config, archive: &Archive, catalog: &Catalog, found: &mut Vec<Problem>) -> bool {
     match find_unfollowed_restore(config, archive, catalog).await {
         UnfollowedRestore::Found => found.push(Problem::RestoreNotFollowed),
         UnfollowedRestore::BesideOtherStore => found.push(Problem::StoreNotRestored),
+        UnfollowedRestore::StoreIsOlder => found.push(Problem::StoreIsOlder),
         UnfollowedRestore::None => {}
-        UnfollowedRestore::StoreIsOlder => {
-            return Some("the metadata store has older data than the archive. Do not start Milvus on that store");
-        }
-        UnfollowedRestore::Unknown if catalog.replica().is_some() => {
-            return Some("a replica does not show whether Milvus was restored");
-        }
-        UnfollowedRestore::Unknown => return Some("the metadata store cannot be read"),
+        UnfollowedRestore::Unknown => return false,
     }
-    None
+    true
 }
 
 /// The next step, unless the verdict has it.
@@ -154,6 +144,12 @@ fn advise(problem: &Problem) -> Option<String> {
              has written"
                 .to_owned()
         }
+        Problem::StoreIsOlder => format!(
+            "do not start Milvus on this store, and check its data directory and its address. If the data is lost, run \
+             {}. If you have restored an earlier state on purpose, start the agent, or run {}",
+            quote(command!("recover")),
+            quote(command!("take").on_named_archive())
+        ),
         Problem::DrillFailed { .. } => {
             format!("fix the cause of the failed drill, then run {}", quote(command!("drill")))
         }
