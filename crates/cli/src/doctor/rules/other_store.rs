@@ -13,7 +13,7 @@ pub(super) fn finding(member: &ObservedMember) -> Option<Finding> {
     } else if urls.is_empty() {
         return None;
     } else {
-        let what = format!("Another store runs, or has run, at {urls}, which is an address of this cluster");
+        let what = format!("Another store runs, or has run, at {urls}, and shares an address with this cluster");
         (Severity::Warning, "other-store", what)
     };
 

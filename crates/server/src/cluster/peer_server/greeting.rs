@@ -126,7 +126,9 @@ fn rejected(why: Rejection, hello: &wire::Hello) -> Status {
         Rejection::Mismatch(Mismatch::OwnDataLost) => lost_data(to, from),
         Rejection::Mismatch(Mismatch::PeerDataLost) => lost_data(from, to),
         Rejection::Mismatch(Mismatch::OtherData) => Status::failed_precondition(format!(
-            "members {from:x} and {to:x} begin with different data. Restore the same snapshot for every member, or none"
+            "members {from:x} and {to:x} begin with different data. If a majority already serves your data, replace \
+             the other member (docs/guides/replace-a-member.md). Otherwise restore the same snapshot for every member, \
+             or none"
         )),
         Rejection::Mismatch(Mismatch::OtherFounding) => Status::failed_precondition(format!(
             "members {from:x} and {to:x} belong to two foundings of this cluster: the cluster was created twice. One \

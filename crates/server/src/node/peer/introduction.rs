@@ -112,13 +112,15 @@ fn describe(obstacle: &Obstacle) -> String {
         Obstacle::OtherCluster(member, cluster) => format!(
             "member {:x} to leave cluster {:x} (cluster ID mismatch): this member does not start while a listed \
              peer belongs to another cluster. If that cluster has your data, leave it running and stop THIS member; \
-             after the loss of a disk, see docs/guides/replace-a-member.md. Otherwise correct --initial-cluster and \
+             after the loss of a disk, see docs/guides/replace-a-member.md. If you have restored this member from a \
+             snapshot to replace that cluster, stop the old members. Otherwise correct --initial-cluster and \
              --initial-cluster-token",
             member.0, cluster.0
         ),
         Obstacle::OtherData(member) => format!(
-            "member {:x} or this member to be stopped: they begin with different data. Restore the same snapshot for \
-             every member, or none",
+            "member {:x} and this member to have the same data: they begin with different data. If the other members \
+             already serve your data, leave them running, and replace THIS member (docs/guides/replace-a-member.md). \
+             Otherwise restore the same snapshot for every member, or none",
             member.0
         ),
         Obstacle::TwoFoundings => {
