@@ -73,8 +73,8 @@ pub(super) fn explain(plan: &mut UndoPlan, session: &Session) {
     }
     plan.notes.extend(describe_selection(plan, session));
     if restores && plan.deleted > 0 && ledger.has_later_deletes() {
-        let text = "if you deleted rows by a filter on purpose after the mistake, repeat that delete after the undo. Do \
-                    not repeat the wrong delete";
+        let text = "if you deleted rows by a filter on purpose after the mistake, repeat that delete after the undo, \
+                    unless new rows match its filter too. Do not repeat the wrong delete";
         plan.notes.push(text.into());
     }
     if ledger.histories.iter().any(|one| one.judge(&ledger.rules) == Some((Effect::Overwritten, Fate::WrittenLater))) {

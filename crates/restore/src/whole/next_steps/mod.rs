@@ -245,8 +245,8 @@ impl Outcome<'_> {
         let (_, root) = essential.iter().find(|(name, _)| name == "etcd.rootPath")?;
         let endpoint = self.client_url().unwrap_or_else(|| "ADDRESS".to_owned());
         Some([
-            "Check that it runs on that --data-dir. Count Milvus's keys, with any credentials. If there are 0, \
-             do not start Milvus:"
+            "Check that the store runs on that --data-dir. Count Milvus's keys (add credentials if needed). \
+             If there are 0, do not start Milvus:"
                 .to_owned(),
             format!("  eyrie ctl --endpoints {endpoint} get {} --prefix --count-only -w fields", shell_word(root)),
         ])
