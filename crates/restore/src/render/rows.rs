@@ -1,6 +1,6 @@
 //! The words for warnings about the message queue and the replayed writes.
 
-use eyrie_message_queue::Preparation;
+use eyrie_message_queue::{Preparation, QueueConfig};
 use eyrie_repository::findings::{QueueWarning, RowWarning};
 use eyrie_repository::wording::{duration, plural};
 use eyrie_text::command;
@@ -11,11 +11,7 @@ use super::{Finding, Renderer};
 impl Finding for QueueWarning {
     fn describe(&self, _: &Renderer) -> String {
         match self {
-            Self::Unreadable { queue, is_absent: true, .. } => format!(
-                "there is no old message queue at {queue}, so writes that were only in that queue are not restored. \
-                 On a new machine, this is normal. If the queue's disk has survived, mount it, and restore with it \
-                 before you start Milvus"
-            ),
+            Self::Unreadable { queue, is_absent: true, .. } => describe_absent(queue),
             Self::Unreadable { queue, error, .. } => format!(
                 "the old message queue {queue} cannot be read, so writes that are only in that queue are not \
                  restored: {}. This does not affect writes that are in the archive, flushed or not",
@@ -80,6 +76,13 @@ impl Finding for QueueWarning {
             Self::Prepared(preparation) => describe_preparation(preparation),
         }
     }
+}
+
+fn describe_absent(queue: &QueueConfig) -> String {
+    format!(
+        "there is no old message queue at {queue}, so writes that were only in that queue are not restored. On a new \
+         machine, this is normal. If the queue's disk has survived, mount it, and restore with it before you start Milvus"
+    )
 }
 
 fn describe_preparation(preparation: &Preparation) -> String {

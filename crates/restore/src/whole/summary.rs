@@ -259,6 +259,6 @@ mod tests {
         };
 
         assert_eq!(write(0).trim(), "birds  55 rows");
-        assert!(write(8).contains("47 to 55 rows\n  A range"), "{}", write(8));
+        assert!(write(8).contains("47 to 55 rows\n  Some counts are ranges"), "{}", write(8));
     }
 }
