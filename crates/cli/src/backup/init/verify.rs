@@ -175,7 +175,7 @@ fn find_pending(status: &Value) -> Option<String> {
     let has_rows = rows["gap"].is_null() && rows["until_ms"].is_number();
 
     if status["running"] != true {
-        Some(status["trouble"].as_str().unwrap_or("no response from the agent yet").to_owned())
+        Some(status["trouble"].as_str().unwrap_or("the agent is starting").to_owned())
     } else if protection["restorable"]["state"] != "complete" {
         let left = status["objects_left_ms"].as_u64().map(|ms| format!(", about {} left", duration(ms)));
         Some(match open {
