@@ -280,8 +280,7 @@ fn summary(groups: &[&[Finding]]) -> String {
 
 fn describe_state(member: &ObservedMember, status: &MemberStatus) -> String {
     // Eyrie reports the version of etcd that it is compatible with.
-    let is_eyrie = member.metrics.as_ref().is_ok_and(|metrics| metrics.get("eyrie_build_info").is_some());
-    let program = if is_eyrie { "Eyrie as etcd" } else { "version" };
+    let program = if member.has_metric("eyrie_build_info") { "Eyrie as etcd" } else { "version" };
     format!(
         "{}, {program} {}, database size {}, revision {}",
         role(status),

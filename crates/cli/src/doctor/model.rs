@@ -84,6 +84,11 @@ impl From<&str> for StatusError {
 }
 
 impl ObservedMember {
+    /// Whether its metrics could be read, and have this one.
+    pub(super) fn has_metric(&self, name: &str) -> bool {
+        self.metrics.as_ref().is_ok_and(|metrics| metrics.get(name).is_some())
+    }
+
     /// Whether it has responded, but not accepted the login.
     pub(crate) fn refuses_login(&self) -> bool {
         matches!(self.status, Err(StatusError::LoginRejected(_) | StatusError::LoginRequired(_)))

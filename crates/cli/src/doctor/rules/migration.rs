@@ -40,7 +40,7 @@ pub(super) fn finding(seen: &Observations) -> Option<Finding> {
 /// The responding members of the member list that have this metric.
 fn members_with<'a>(seen: &'a Observations, metric: &str) -> Vec<&'a ObservedMember> {
     let listed = seen.members.iter().filter(|member| member.status.is_ok() && identify(seen, member).is_some());
-    listed.filter(|member| member.metrics.as_ref().is_ok_and(|metrics| metrics.get(metric).is_some())).collect()
+    listed.filter(|member| member.has_metric(metric)).collect()
 }
 
 /// The members' names. The endpoint stands for a member that the list shows without a name.
