@@ -110,7 +110,7 @@ async fn a_time_is_the_newest_revision_that_was_received_by_then() {
     let (nobody, dir) = (Identities::default(), tempfile::tempdir().unwrap());
     let mut heard = Vec::new();
     for piece in catalog.current().tail.values() {
-        let files = open_archive(&archive, &nobody).hold((catalog.current().id, piece.segment.first)).await;
+        let files = open_archive(&archive, &nobody).hold_as_read().await;
         let segment = files.read_segment(&piece.segment).await.unwrap();
         heard.extend(segment.revisions.iter().map(|revised| (revised.revision.0, revised.received_at.0)));
     }

@@ -52,6 +52,15 @@ pub struct Hold {
     pub is_copied: bool,
 }
 
+/// What a running command holds, without a record in the catalog.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Leased {
+    /// One point in time.
+    Point(TimelineId, Revision),
+    /// All points in time.
+    Everything,
+}
+
 impl Catalog {
     /// All holds, by label.
     pub fn holds(&self) -> impl Iterator<Item = &Hold> {
@@ -96,10 +105,15 @@ impl Catalog {
         }
     }
 
-    /// The catalog with further holds, for the points that running commands read. Only for plans.
-    pub fn with_readers(&self, points: &[(TimelineId, Revision)]) -> Cow<'_, Self> {
+    /// The catalog with further holds, for what running commands read. Only for plans.
+    pub fn with_readers(&self, leases: &[Leased]) -> Cow<'_, Self> {
         let mut catalog = Cow::Borrowed(self);
-        for (number, &(timeline, revision)) in points.iter().enumerate() {
+        for (number, &leased) in leases.iter().enumerate() {
+            let Leased::Point(timeline, revision) = leased else {
+                catalog.to_mut().is_all_held = true;
+                continue;
+            };
+
             // no user's label has a space
             let label = Label::of_bytes(format!("reader {number}").as_bytes());
             catalog.to_mut().add_hold(Held { label, timeline, revision, until_ms: None }, self.head_at_ms);
@@ -110,7 +124,8 @@ impl Catalog {
     /// Whether a running command reads a point. A replica knows of that only by a hold of its own.
     pub(crate) fn has_readers(&self) -> bool {
         let is_replica = self.replica().is_some();
-        self.holds.values().any(|hold| hold.held.label.as_str().contains(' ') || is_replica && !hold.is_copied)
+        let is_of_reader = |hold: &Hold| hold.held.label.as_str().contains(' ') || is_replica && !hold.is_copied;
+        self.is_all_held || self.holds.values().any(is_of_reader)
     }
 
     pub(crate) fn add_hold(&mut self, held: Held, since_ms: UnixMillis) {

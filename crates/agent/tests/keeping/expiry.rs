@@ -7,7 +7,9 @@ use std::time::{Duration, UNIX_EPOCH};
 use bytes::Bytes;
 use eyrie_archive::record::{HoleFound, Stored};
 use eyrie_archive::retention::{Period, Rule};
-use eyrie_archive::{Catalog, Completeness, Policy, RecordBody, Revision, Seq, Sha256, StoredPath, TimelineId, names};
+use eyrie_archive::{
+    Catalog, Completeness, PointInTime, Policy, RecordBody, Revision, Seq, Sha256, StoredPath, TimelineId, names,
+};
 use eyrie_capture::maintenance::expire::{self, ExpiryResult, Survey, delete, expire, prepare};
 use eyrie_capture::maintenance::verify::{CheckDepth, Options, verify};
 use eyrie_object_storage::bucket::{Action, Bucket, BucketConfig, BucketUrl};
@@ -359,6 +361,38 @@ async fn a_reader_keeps_its_point_although_the_clock_is_ahead_of_the_store() {
     reader.release_holds().await;
     assert_eq!([25, 35].map(|at| state(writer.catalog(), at)), [Completeness::Complete, Completeness::Lost]);
     assert!(bucket.stat("objects/files/day-01").await.unwrap().is_some());
+}
+
+#[tokio::test]
+async fn a_reader_of_another_points_file_holds_everything() {
+    for is_object in [false, true] {
+        let Sample { bucket, catalog, .. } = archive().await;
+        let reader = open_without_keys(&bucket).holding_at_once();
+        let choose = |revision| reader.choose_metadata(&catalog, PointInTime::Revision(Revision(revision)), None);
+        let (held, other) = (choose(115).await.unwrap().hold().await, choose(25).await.unwrap());
+        let index = reader.read_index(&catalog).await.unwrap();
+
+        // the sample's files have no real content, but the lease precedes the read
+        let _ = held.keys().await;
+        let _ = held.files().read_object(&index.get("files/day-10").unwrap()).await;
+        let planned = prepare(&reader, &catalog, &policy()).await.unwrap();
+        assert!(planned.objects.count >= 5, "the point's own files hold no other point: {planned:#?}");
+
+        if is_object {
+            let _ = held.files().read_object(&index.get("files/day-01").unwrap()).await;
+        } else {
+            let _ = held.files().read_segment(&other.tail[0]).await;
+        }
+        let before = data(&contents(&bucket).await);
+        run(&bucket).await.unwrap();
+        let is_orphan = |name: &&String| name.contains("orphan");
+        let after = data(&contents(&bucket).await);
+        assert_eq!(before.difference(&after).find(|name| !is_orphan(name)), None);
+
+        reader.release_holds().await;
+        run(&bucket).await.unwrap();
+        assert_eq!(state(&read(&bucket).await, 25), Completeness::Lost);
+    }
 }
 
 #[tokio::test]

@@ -59,6 +59,7 @@ impl Catalog {
             traffic: None,
             replica: None,
             retention: None,
+            is_all_held: false,
             names: BTreeSet::new(),
             stranded: Vec::new(),
             first_loss: None,

@@ -115,6 +115,9 @@ pub struct Catalog {
     /// The retention policy that was last chosen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) retention: Option<Policy>,
+    /// Whether a running command holds everything. Only set for plans.
+    #[serde(skip)]
+    pub(crate) is_all_held: bool,
     /// All names in use; each name is used only once.
     #[serde(skip)]
     pub(crate) names: BTreeSet<StoredPath>,

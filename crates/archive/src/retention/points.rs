@@ -4,7 +4,7 @@ use super::{KeepReason, Policy};
 use crate::{
     catalog::{Catalog, Full, TailPiece, Timeline},
     holds::Held,
-    ids::Revision,
+    ids::{Revision, StoredPath, TimelineId, UnixMillis},
     spans::{MissingData, RevisionRange},
 };
 
@@ -58,20 +58,52 @@ pub(super) fn kept_points<'a>(catalog: &'a Catalog, policy: &Policy) -> Vec<Kept
             points.extend(revisions.filter_map(|revision| point_at(catalog, line, revision, KeepReason::BeforeLoss)));
         }
     }
-    points.extend(catalog.holds().flat_map(|hold| held_points(catalog, hold.held)));
+    for Held { timeline, revision, until_ms, .. } in catalog.holds().map(|hold| hold.held) {
+        points.extend(held_points(catalog, timeline, revision, until_ms));
+    }
+    if catalog.is_all_held {
+        points.extend(catalog.timelines().flat_map(all_points));
+    }
     points
 }
 
+impl Catalog {
+    /// The snapshots, segments and files of the row log that retention keeps for a command that holds this revision.
+    pub fn list_held_files(&self, timeline: TimelineId, revision: Revision) -> Vec<StoredPath> {
+        let mut files = Vec::new();
+        for point in held_points(self, timeline, revision, None) {
+            files.push(&point.full.taken.stored);
+            files.extend(point.segments.iter().map(|piece| &piece.segment.stored));
+        }
+
+        let rows = self.timeline(timeline).into_iter().flat_map(|line| line.rows.needed(revision, revision));
+        files.extend(rows.map(|one| &one.file.stored));
+        files.into_iter().map(|file| file.path.clone()).collect()
+    }
+}
+
+/// Every snapshot of a timeline, and with the first one the whole change log.
+fn all_points(line: &Timeline) -> impl Iterator<Item = KeptPoint<'_>> {
+    let mut segments: Vec<&TailPiece> = line.tail.values().collect();
+    let fulls = line.fulls.values();
+    fulls.map(move |full| KeptPoint { line, full, segments: std::mem::take(&mut segments), why: KeepReason::Held })
+}
+
 /// The files that restore a held revision now, and those that would without damage: they may be repaired.
-fn held_points(catalog: &Catalog, held: Held) -> Vec<KeptPoint<'_>> {
-    let Some(line) = catalog.timeline(held.timeline) else { return Vec::new() };
+fn held_points(
+    catalog: &Catalog,
+    timeline: TimelineId,
+    revision: Revision,
+    until_ms: Option<UnixMillis>,
+) -> Vec<KeptPoint<'_>> {
+    let Some(line) = catalog.timeline(timeline) else { return Vec::new() };
     // a revision has the writes of the row log up to the time of the next one
-    let last = if held.until_ms.is_none() && !line.rows.is_empty() { held.revision.next() } else { held.revision };
-    let nearest = line.fulls.values().rfind(|full| full.taken.revision <= held.revision).map(|full| {
+    let last = if until_ms.is_none() && !line.rows.is_empty() { revision.next() } else { revision };
+    let nearest = line.fulls.values().rfind(|full| full.taken.revision <= revision).map(|full| {
         let is_needed = |piece: &&TailPiece| last > full.taken.revision && piece.segment.first <= last;
         KeptPoint { line, full, segments: line.chain(full).take_while(is_needed).collect(), why: KeepReason::Held }
     });
-    point_at(catalog, line, held.revision, KeepReason::Held).into_iter().chain(nearest).collect()
+    point_at(catalog, line, revision, KeepReason::Held).into_iter().chain(nearest).collect()
 }
 
 /// Newest first.

@@ -26,6 +26,7 @@ use sha2::{Digest, Sha256};
 
 use crate::archive::detour::Detour;
 use crate::archive::open_tasks::OpenTasks;
+use crate::archive::readers::Read;
 use crate::archive::segment::Segment;
 use crate::archive::{Archive, HeldFiles, HeldPoint, download};
 use crate::change::{Event, RevisionChanges};
@@ -127,8 +128,8 @@ impl HeldPoint {
     /// # Errors
     /// A segment is damaged, or the bucket failed; or the visitor's error.
     pub async fn visit_tail(&self, mut visit: impl FnMut(RevisionChanges) -> Result<()>) -> Result<()> {
-        let bucket = &download::prefetch(self.files.held_bucket().await, self.tail_files().cloned().collect()).await;
-        let identities = &self.files.identities;
+        let files = self.files.prefetch(self.tail_files().cloned().collect()).await;
+        let (bucket, identities) = (&files.bucket, &files.identities);
         let fetches: Vec<_> = self.tail.iter().map(|segment| change_log_segment(bucket, segment, identities)).collect();
         let mut fetched = futures::stream::iter(fetches).buffered(TAIL_FETCHES);
 
@@ -234,7 +235,7 @@ impl HeldFiles {
     pub async fn read_unchecked_snapshot(&self, taken: &record::FullTaken, scratch: &Path) -> Result<SnapshotFile> {
         let name = &taken.stored.path;
         let failed = |cause| temporary_fault(scratch, &cause);
-        let reading = self.held_bucket().await.read_stream(name.as_str(), ByteRange::ALL).await?;
+        let reading = self.bucket_for(Read::File(name)).await.read_stream(name.as_str(), ByteRange::ALL).await?;
         if reading.len != taken.stored.len {
             return Err(Error::damaged(name, "size mismatch"));
         }

@@ -3,6 +3,7 @@
 //! ```text
 //! Archive::choose ─▶ ChosenPoint ─▶ hold ─▶ HeldPoint: keys ─▶ HeldFiles: objects, rows, single files
 //! ```
+//! Each read names its file, so that a file of another point is held too.
 
 use std::ops::{Deref, Range};
 use std::path::Path;
@@ -21,6 +22,7 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 
 use super::archive_reader;
+use super::readers::Read;
 use super::rows::{self, FetchedRows, PartReader, RowCount};
 use super::segment::Segment;
 use super::{Archive, download};
@@ -31,6 +33,8 @@ use crate::{Error, Result};
 pub struct ChosenPoint {
     archive: Archive,
     point: RecoveryPoint,
+    /// The files that a hold of it keeps, apart from objects.
+    files: Arc<[StoredPath]>,
 }
 
 /// A chosen point that is held against retention.
@@ -40,7 +44,9 @@ pub struct HeldPoint {
     point: RecoveryPoint,
 }
 
-/// Reads the files of a held point. Clones are cheap.
+/// Reads files, and holds what it reads. Clones are cheap.
+///
+/// Before it reads a file that no held point keeps, it holds the whole archive.
 #[derive(Debug, Clone)]
 pub struct HeldFiles {
     /// The view or copy of the archive that is read.
@@ -52,7 +58,9 @@ pub struct HeldFiles {
 #[derive(Debug)]
 struct Hold {
     archive: Archive,
-    point: (TimelineId, Revision),
+    point: Option<(TimelineId, Revision)>,
+    /// As [`ChosenPoint::files`], if they are known.
+    files: Arc<[StoredPath]>,
     /// The archive's count of releases when the point was last held.
     release_count: AtomicU64,
 }
@@ -72,7 +80,9 @@ impl Archive {
             let exact = catalog.resolve(RestoreRequest { at, timeline: Some(point.timeline), ..request })?;
             point = RecoveryPoint { outage: point.outage, notes: point.notes, ..exact };
         }
-        Ok(ChosenPoint { archive: self.clone(), point })
+
+        let files = catalog.list_held_files(point.timeline, revision_of(&point)).into();
+        Ok(ChosenPoint { archive: self.clone(), point, files })
     }
 
     /// [Chooses](Self::choose) a point in time whose objects need not be complete.
@@ -91,22 +101,42 @@ impl Archive {
     /// Holds a revision that was chosen before, or that an object belongs to.
     ///
     /// The lease lasts until the archive and all that came from it are dropped. After [`Archive::release_holds`], the
-    /// next read writes the lease again. There is none if the archive can't be written, is a replica or `append-only`,
-    /// or in a dry run.
-    #[boxed]
+    /// next read writes the lease again. There is none if the archive can't be written or is a replica, or in a dry run.
     pub async fn hold(&self, point: (TimelineId, Revision)) -> HeldFiles {
+        self.begin_hold(Some(point), Arc::default()).await
+    }
+
+    /// Reads across points in time. It holds nothing before its first read.
+    pub async fn hold_as_read(&self) -> HeldFiles {
+        self.begin_hold(None, Arc::default()).await
+    }
+
+    #[boxed]
+    async fn begin_hold(&self, point: Option<(TimelineId, Revision)>, files: Arc<[StoredPath]>) -> HeldFiles {
         self.ensure_pin_checked().await;
-        let release_count = self.release_count.load(Ordering::SeqCst).into();
-        self.hold_for_reading(point).await;
-        HeldFiles { archive: self.clone(), hold: Arc::new(Hold { archive: self.clone(), point, release_count }) }
+        let hold = Hold { archive: self.clone(), point, files, release_count: AtomicU64::new(u64::MAX) };
+        hold.keep_point().await;
+        HeldFiles { archive: self.clone(), hold: Arc::new(hold) }
+    }
+}
+
+impl Hold {
+    /// Holds the point, unless it was held since the last release.
+    async fn keep_point(&self) {
+        let release_count = self.archive.release_count.load(Ordering::SeqCst);
+        if let Some(point) = self.point
+            && self.release_count.load(Ordering::SeqCst) != release_count
+        {
+            self.archive.hold_for_reading(point, &self.files).await;
+            self.release_count.store(release_count, Ordering::SeqCst);
+        }
     }
 }
 
 impl ChosenPoint {
     /// The revision at which it ends.
     pub fn revision(&self) -> Revision {
-        let (EndBound::Revision(revision) | EndBound::Time { first: revision, .. }) = self.point.stop;
-        revision
+        revision_of(&self.point)
     }
 
     /// The same point for a caller that checks by itself which objects are missing.
@@ -128,7 +158,8 @@ impl ChosenPoint {
 
     /// Holds it, as [`Archive::hold`] does.
     pub async fn hold(&self) -> HeldPoint {
-        HeldPoint { files: self.archive.hold((self.timeline, self.revision())).await, point: self.point.clone() }
+        let files = self.archive.begin_hold(Some((self.timeline, self.revision())), self.files.clone()).await;
+        HeldPoint { files, point: self.point.clone() }
     }
 }
 
@@ -149,50 +180,50 @@ impl HeldPoint {
 impl HeldFiles {
     /// Downloads and verifies a segment of the change log.
     pub async fn read_segment(&self, record: &record::Segment) -> Result<Segment> {
-        Ok(archive_reader::change_log_segment(self.held_bucket().await, record, &self.identities).await?.0)
+        let bucket = self.bucket_for(Read::File(&record.stored.path)).await;
+        Ok(archive_reader::change_log_segment(bucket, record, &self.identities).await?.0)
     }
 
     /// The same files, with the first of these in memory as far as they are small and intact. It never fails.
     pub async fn prefetch(&self, files: Vec<Stored>) -> Self {
-        self.in_other(download::prefetch(self.held_bucket().await, files).await)
+        self.in_other(download::prefetch(self.bucket_for_files(&files).await, files).await)
     }
 
     /// Reads an object into memory, and verifies it.
     pub async fn read_object(&self, entry: &Entry) -> Result<Bytes> {
-        download::object(self.held_bucket().await, &self.identities, entry).await
+        download::object(self.bucket_for(Read::Object(entry)).await, &self.identities, entry).await
     }
 
     /// The content of an object. The stream ends with an error if its hash is wrong, or if it is a log of zeros.
     pub async fn stream_object(&self, entry: &Entry) -> Result<BoxStream<'static, Result<Bytes>>> {
-        let stored = download::open_stored(self.held_bucket().await, &entry.stored).await?;
+        let stored = download::open_stored(self.bucket_for(Read::Object(entry)).await, &entry.stored).await?;
         Ok(self.hold_during(download::object_stream(stored, entry, &self.identities).await?))
     }
 
     /// The same for a caller that verifies it.
     pub async fn stream_unverified_object(&self, entry: &Entry) -> Result<BoxStream<'static, Result<Bytes>>> {
-        let stored = download::open_stored(self.held_bucket().await, &entry.stored).await?;
+        let stored = download::open_stored(self.bucket_for(Read::Object(entry)).await, &entry.stored).await?;
         Ok(self.hold_during(download::decoded(stored, entry, &self.identities).await?))
     }
 
     /// Checks that an object exists with its length, or with `read` its complete content.
     pub async fn check_object(&self, entry: &Entry, read: bool) -> Result<()> {
-        download::check_object(self.held_bucket().await, &self.identities, entry, read).await
+        download::check_object(self.bucket_for(Read::Object(entry)).await, &self.identities, entry, read).await
     }
 
     /// Opens a range of the stored bytes of an object, whether they are a file or a part of a pack.
-    pub async fn open_range(&self, path: &StoredPath, range: Range<u64>) -> Result<Reading> {
-        let (file, offset) = download::locate(path);
+    pub async fn open_range(&self, entry: &Entry, range: Range<u64>) -> Result<Reading> {
+        let (file, offset) = download::locate(&entry.stored.path);
         let range = range.start.saturating_add(offset)..range.end.saturating_add(offset);
-        let mut reading = self.held_bucket().await.read_stream(file.as_str(), range).await?;
+        let mut reading = self.bucket_for(Read::Object(entry)).await.read_stream(file.as_str(), range).await?;
         reading.bytes = self.hold_during(reading.bytes);
         Ok(reading)
     }
 
     /// Copies an object that is stored as it was at the source, and verifies the copy.
     pub async fn copy_plain_object(&self, entry: &Entry, to: &Bucket, name: &str) -> Result<Stat> {
-        let hash = entry.hash.kind().into();
-        let copied =
-            to.copy_hashed(self.held_bucket().await, entry.stored.path.as_str(), name, CopyCheck::Hash, hash).await?;
+        let (from, hash) = (self.bucket_for(Read::Object(entry)).await, entry.hash.kind().into());
+        let copied = to.copy_hashed(from, entry.stored.path.as_str(), name, CopyCheck::Hash, hash).await?;
         if copied.len == entry.len && copied.hash == Some(entry.hash.bytes()) {
             return Ok(copied.stat);
         }
@@ -202,34 +233,38 @@ impl HeldFiles {
 
     /// Downloads files of the row log into `folder`, as far as there is room. A failure is left to the reader of the file.
     pub async fn fetch_rows(&self, folder: &Path, files: Vec<Stored>) -> FetchedRows {
-        let mut fetched = self.row_cache.fetch(self.held_bucket().await, folder, files).await;
+        let mut fetched = self.row_cache.fetch(self.bucket_for_files(&files).await, folder, files).await;
         fetched.held = Some(self.clone());
         fetched
     }
 
     /// Opens a file of the row log.
     pub async fn open_rows<'f>(&'f self, file: &'f RowFile) -> Result<PartReader<'f>> {
-        PartReader::open(self.held_bucket().await, &self.identities, file).await
+        PartReader::open(self.bucket_for(Read::File(&file.stored.path)).await, &self.identities, file).await
     }
 
     /// Reads and verifies the head of a file of the row log.
     pub async fn read_row_counts(&self, file: &RowFile) -> Result<Vec<RowCount>> {
-        rows::read_counts(self.held_bucket().await, file).await
+        rows::read_counts(self.bucket_for(Read::File(&file.stored.path)).await, file).await
     }
 
     /// Keeps the lease as long as the stream exists.
-    fn hold_during<T: 'static>(&self, stream: BoxStream<'static, T>) -> BoxStream<'static, T> {
+    pub(super) fn hold_during<T: 'static>(&self, stream: BoxStream<'static, T>) -> BoxStream<'static, T> {
         let hold = self.hold.clone();
         stream.inspect(move |_| _ = Arc::as_ptr(&hold)).boxed()
     }
 
-    /// The bucket to read from. Holds the point again if its lease was released.
-    pub(super) async fn held_bucket(&self) -> &Bucket {
-        let hold = &self.hold;
-        let release_count = hold.archive.release_count.load(Ordering::SeqCst);
-        if hold.release_count.load(Ordering::SeqCst) != release_count {
-            hold.archive.hold_for_reading(hold.point).await;
-            hold.release_count.store(release_count, Ordering::SeqCst);
+    /// The bucket, once what is to be read from it is held.
+    pub(super) async fn bucket_for(&self, read: Read<'_>) -> &Bucket {
+        self.hold.keep_point().await;
+        self.hold.archive.cover(read).await;
+        &self.bucket
+    }
+
+    /// The same for several files.
+    pub(super) async fn bucket_for_files(&self, files: &[Stored]) -> &Bucket {
+        for file in files {
+            self.bucket_for(Read::File(&file.path)).await;
         }
         &self.bucket
     }
@@ -264,6 +299,11 @@ impl Deref for HeldFiles {
     fn deref(&self) -> &Archive {
         &self.archive
     }
+}
+
+fn revision_of(point: &RecoveryPoint) -> Revision {
+    let (EndBound::Revision(revision) | EndBound::Time { first: revision, .. }) = point.stop;
+    revision
 }
 
 /// The highest revision that was received by `at_ms`; at least `first`, which was.

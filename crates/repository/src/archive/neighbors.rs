@@ -13,6 +13,7 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 use tokio::sync::OnceCell;
 
+use super::readers::Read;
 use super::{HeldFiles, download};
 use crate::limits::{PACK_READ_GAP_MAX, PACK_READ_LEN_MAX, PACK_READ_OBJECTS_MAX};
 use crate::{Error, Result};
@@ -82,7 +83,8 @@ impl StoredObject {
     /// # Errors
     /// The file is missing or has another length, no private key matches, or the bucket failed.
     pub async fn stream(&self, files: &HeldFiles) -> Result<BoxStream<'static, Result<Bytes>>> {
-        download::object_stream(self.open(files.held_bucket().await).await?, &self.entry, &files.identities).await
+        let stored = self.open(files.bucket_for(Read::Object(&self.entry)).await).await?;
+        Ok(files.hold_during(download::object_stream(stored, &self.entry, &files.identities).await?))
     }
 
     async fn open(&self, archive: &Bucket) -> Result<Reading> {

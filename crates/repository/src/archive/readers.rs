@@ -3,15 +3,19 @@
 //! The command keeps a lease file in `readers/`. Retention treats the point as held while that file is recent, so the
 //! lease of a killed command ends by itself. A recovery in containers has no process that outlasts its workers, so its lease
 //! needs no renewal for a day.
+//!
+//! A command that reads a file which none of its points keeps holds everything. That stops retention, so only further
+//! such reads renew this lease.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{Catalog, Revision, Scope, TimelineId, UnixMillis};
+use eyrie_archive::holds::Leased;
+use eyrie_archive::{Catalog, Entry, Revision, Scope, StoredPath, TimelineId, UnixMillis};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::ids;
 use eyrie_object_storage::progress::Reporter;
@@ -28,6 +32,8 @@ pub(super) const FOLDER: &str = "readers/";
 pub const RENEW_EVERY: Duration = Duration::from_secs(300);
 /// Age at which a lease has ended: many renewals, and more than clocks differ.
 const LEASE_MS: u64 = 3600 * 1000;
+/// The beginning of the name of a lease on everything.
+const OF_EVERYTHING: &str = "readers/all-";
 /// The end of the name of a recovery's lease, in the place of the nonce.
 pub(super) const OF_RECOVERY: &str = "recover";
 /// Age at which that lease has ended. A recovery may wait for its user overnight.
@@ -54,6 +60,14 @@ pub(super) enum LeaseTime {
     AtExecution,
 }
 
+/// What is about to be read.
+#[derive(Clone, Copy)]
+pub(super) enum Read<'a> {
+    /// A snapshot, a segment of the change log, or a file of the row log.
+    File(&'a StoredPath),
+    Object(&'a Entry),
+}
+
 /// The leases of an archive and its clones.
 #[derive(Debug, Default)]
 pub(super) struct Leases {
@@ -61,8 +75,13 @@ pub(super) struct Leases {
     /// Why a lease could not be written. Only [`Archive::hold_all`] tries again.
     refusal: Option<String>,
     is_refusal_reported: bool,
-    /// The points of a view, and the tasks that will hold them.
-    delayed_points: BTreeSet<(TimelineId, Revision)>,
+    /// The points that are held, or will be at their [`LeaseTime`].
+    points: BTreeSet<(TimelineId, Revision)>,
+    /// The files that these points keep, as far as they are known.
+    files: BTreeSet<StoredPath>,
+    /// When a read last held everything.
+    all_held_at: Option<Instant>,
+    /// The tasks that will write the leases of a view.
     delayed: JoinSet<()>,
 }
 
@@ -72,7 +91,7 @@ struct ReaderLease {
     bucket: Bucket,
     nonce: String,
     /// Shared with the renewal.
-    names: Arc<Mutex<Vec<String>>>,
+    names: Arc<Mutex<BTreeSet<String>>>,
     cleanup: JoinSet<()>,
     renewal: Option<Renewal>,
 }
@@ -96,14 +115,22 @@ impl Archive {
         view
     }
 
-    /// Holds a point whose data is about to be read.
+    /// Holds a point whose data is about to be read. `files` are among those that it keeps.
     #[boxed]
-    pub(super) async fn hold_for_reading(&self, point: (TimelineId, Revision)) {
+    pub(super) async fn hold_for_reading(&self, point: (TimelineId, Revision), files: &[StoredPath]) {
         let mut leases = self.leases.lock().await;
-        match self.lease_time {
-            LeaseTime::AtOnce => leases.add(self, &[point]).await,
-            LeaseTime::AfterDelay => leases.add_after_delay(self, point),
-            LeaseTime::AtExecution => {}
+        leases.files.extend(files.iter().cloned());
+        if leases.points.insert(point) {
+            leases.add_in_time(self, Leased::Point(point.0, point.1)).await;
+        }
+    }
+
+    /// Holds everything, unless a point that is held keeps what is about to be read.
+    pub(super) async fn cover(&self, read: Read<'_>) {
+        let mut leases = self.leases.lock().await;
+        if !leases.keeps(read) && leases.all_held_at.is_none_or(|at| at.elapsed() >= RENEW_EVERY) {
+            leases.add_in_time(self, Leased::Everything).await;
+            leases.all_held_at = Some(Instant::now());
         }
     }
 
@@ -113,7 +140,8 @@ impl Archive {
         let mut leases = self.leases.lock().await;
         // what failed while a plan was made may have passed
         leases.refusal = None;
-        leases.add(self, points).await;
+        leases.points.extend(points);
+        leases.add(self, &Vec::from_iter(points.iter().map(|point| Leased::Point(point.0, point.1)))).await;
         if let Some(why) = &leases.refusal
             && !leases.is_refusal_reported
         {
@@ -153,27 +181,43 @@ impl Archive {
 }
 
 impl Leases {
-    /// Holds these points too, unless that has failed before.
-    pub(super) async fn add(&mut self, archive: &Archive, points: &[(TimelineId, Revision)]) {
-        if self.refusal.is_none() {
-            let lease = self.lease.get_or_insert_with(|| ReaderLease::new(&archive.bucket, &ids::random_hex(8)));
-            self.refusal = lease.add(archive, points).await;
+    fn keeps(&self, read: Read<'_>) -> bool {
+        match read {
+            Read::File(path) => self.files.contains(path),
+            Read::Object(entry) => entry.uses.iter().any(|range| {
+                let next = self.points.range((range.timeline, range.from)..).next();
+                next.is_some_and(|&(timeline, revision)| range.meets(timeline, revision, revision))
+            }),
         }
     }
 
-    /// Holds this point too, unless the leases end within [`VIEW_DELAY`].
-    fn add_after_delay(&mut self, archive: &Archive, point: (TimelineId, Revision)) {
-        if !self.delayed_points.insert(point) {
-            return;
+    /// Writes these leases too, unless that has failed before.
+    async fn add(&mut self, archive: &Archive, leases: &[Leased]) {
+        if self.refusal.is_none() {
+            let lease = self.lease.get_or_insert_with(|| ReaderLease::new(&archive.bucket, &ids::random_hex(8)));
+            self.refusal = lease.add(archive, leases).await;
         }
+    }
 
+    /// Writes this lease too, at the archive's [`LeaseTime`].
+    #[boxed]
+    async fn add_in_time(&mut self, archive: &Archive, leased: Leased) {
+        match archive.lease_time {
+            LeaseTime::AtOnce => self.add(archive, &[leased]).await,
+            LeaseTime::AfterDelay => self.add_after_delay(archive, leased),
+            LeaseTime::AtExecution => {}
+        }
+    }
+
+    /// Writes this lease too, unless the leases end within [`VIEW_DELAY`].
+    fn add_after_delay(&mut self, archive: &Archive, leased: Leased) {
         // the task must not keep the leases alive
         let leases = Arc::downgrade(&archive.leases);
         let archive = archive.for_view();
         self.delayed.spawn(async move {
             tokio::time::sleep(VIEW_DELAY).await;
             if let Some(leases) = leases.upgrade() {
-                leases.lock().await.add(&archive, &[point]).await;
+                leases.lock().await.add(&archive, &[leased]).await;
             }
         });
     }
@@ -182,9 +226,12 @@ impl Leases {
 impl LeaseTime {
     /// That of a configuration's archive in this process.
     pub(super) fn choose(config: &Config) -> Self {
-        // each lease that cannot be deleted would stay as an empty file
-        let is_late = config.append_only || HOLDS_ONLY_EXECUTIONS.get() == Some(&true);
-        if is_late { Self::AtExecution } else { Self::AtOnce }
+        match HOLDS_ONLY_EXECUTIONS.get() {
+            Some(true) => Self::AtExecution,
+            // each lease that cannot be deleted stays as an empty file
+            _ if config.append_only => Self::AfterDelay,
+            _ => Self::AtOnce,
+        }
     }
 }
 
@@ -207,12 +254,14 @@ impl ReaderLease {
         Self { bucket, nonce, names: Arc::default(), cleanup: JoinSet::new(), renewal: None }
     }
 
-    /// Holds these points too. Returns why it does not: the archive is a replica, or can't be written.
-    async fn add(&mut self, archive: &Archive, points: &[(TimelineId, Revision)]) -> Option<String> {
-        let mut names: Vec<String> = points.iter().map(|point| name_of(*point, &self.nonce)).collect();
-        names.sort();
-        names.dedup();
-        names.retain(|name| !lock(&self.names).contains(name));
+    /// Writes these leases too. Returns why it does not: the archive is a replica, or can't be written.
+    async fn add(&mut self, archive: &Archive, leases: &[Leased]) -> Option<String> {
+        let name_for = |leased: &Leased| match *leased {
+            Leased::Point(timeline, revision) => name_of((timeline, revision), &self.nonce),
+            Leased::Everything => format!("{OF_EVERYTHING}{}", self.nonce),
+        };
+        let mut names: BTreeSet<String> = leases.iter().map(name_for).collect();
+        names.retain(|name| !is_renewed(name) || !lock(&self.names).contains(name));
         if names.is_empty() {
             return None;
         }
@@ -245,7 +294,7 @@ impl ReaderLease {
     }
 
     /// Returns `false` for a replica.
-    async fn begin(&mut self, archive: &Archive, names: Vec<String>) -> Result<bool> {
+    async fn begin(&mut self, archive: &Archive, names: BTreeSet<String>) -> Result<bool> {
         if archive.is_replica().await? {
             return Ok(false);
         }
@@ -265,12 +314,12 @@ impl ReaderLease {
 }
 
 impl Renewal {
-    fn start(bucket: Bucket, names: Arc<Mutex<Vec<String>>>, interval: Duration) -> std::io::Result<Self> {
+    fn start(bucket: Bucket, names: Arc<Mutex<BTreeSet<String>>>, interval: Duration) -> std::io::Result<Self> {
         let (stop, mut stopped) = oneshot::channel::<()>();
         let (end, ended) = oneshot::channel();
         let renew = async move {
             while tokio::time::timeout(interval, &mut stopped).await.is_err() {
-                let names = lock(&names).clone();
+                let names = lock(&names).iter().filter(|name| is_renewed(name)).cloned().collect();
                 // the next renewal is in time, too
                 let _ = write(&bucket, &names).await;
             }
@@ -302,7 +351,7 @@ pub async fn finish_releases() {
 /// Retention has deleted the point, or the archive can't be read.
 pub async fn hold_for_recovery(archive: &Archive, point: (TimelineId, Revision), reporter: &Reporter) -> Result<()> {
     let mut lease = ReaderLease::new(&archive.bucket, OF_RECOVERY);
-    if let Some(why) = lease.add(archive, &[point]).await {
+    if let Some(why) = lease.add(archive, &[Leased::Point(point.0, point.1)]).await {
         report_refusal(&why, reporter);
     }
 
@@ -320,15 +369,14 @@ pub async fn renew_for_recovery(archive: &Archive) {
     let leases = catalog::list(bucket, FOLDER).await.unwrap_or_default().into_iter();
     let held = leases.filter(|lease| lease.key.ends_with(OF_RECOVERY) && lease.stat.len > 0);
     let current = held.filter(|lease| modified_at(&lease.stat).is_some_and(|at| now.since(at) < RECOVERY_LEASE_MS));
-    let names: Vec<String> = current.map(|lease| lease.key).collect();
-    let _ = write(bucket, &names).await;
+    let _ = write(bucket, &current.map(|lease| lease.key).collect()).await;
 }
 
 /// Ends the lease of [`hold_for_recovery`], if there is one.
 pub async fn release_for_recovery(archive: &Archive, point: (TimelineId, Revision)) {
     let name = name_of(point, OF_RECOVERY);
     if matches!(archive.bucket.stat(&name).await, Ok(Some(_))) {
-        let names = Arc::new(Mutex::new(vec![name]));
+        let names = Arc::new(Mutex::new(BTreeSet::from([name])));
         ReaderLease { names, ..ReaderLease::new(&archive.bucket, OF_RECOVERY) }.release().await;
     }
 }
@@ -353,7 +401,7 @@ pub async fn check_point(archive: &Archive, (timeline, revision): (TimelineId, R
     Err(Error::new(ErrorKind::NotRestorable, cause))
 }
 
-/// The catalog with a hold for each point that a running command reads.
+/// The catalog with holds for what running commands read.
 ///
 /// # Errors
 /// The bucket failed.
@@ -361,8 +409,7 @@ pub async fn with_readers<'a>(bucket: &Bucket, catalog: &'a Catalog, now: UnixMi
     let leases = catalog::list(bucket, FOLDER).await?.into_iter().filter(|lease| lease.stat.len > 0);
     let current =
         leases.filter(|lease| modified_at(&lease.stat).is_none_or(|at| now.since(at) < lifetime_ms(&lease.key)));
-    let points: Vec<_> = current.filter_map(|lease| point_of(&lease.key)).collect();
-    Ok(catalog.with_readers(&points))
+    Ok(catalog.with_readers(&Vec::from_iter(current.filter_map(|lease| parse_name(&lease.key)))))
 }
 
 /// Removes the leases of killed commands: those that the store's clock shows to be much older than the newest one.
@@ -376,7 +423,7 @@ async fn remove_ended(bucket: &Bucket) {
     }
 }
 
-async fn write(bucket: &Bucket, names: &[String]) -> Result<()> {
+async fn write(bucket: &Bucket, names: &BTreeSet<String>) -> Result<()> {
     for name in names {
         bucket.put(name, ids::writer_id().to_string()).await?;
     }
@@ -391,6 +438,11 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Whether the thread of [`Renewal`] writes this lease again.
+fn is_renewed(name: &str) -> bool {
+    !name.starts_with(OF_EVERYTHING)
+}
+
 fn lifetime_ms(name: &str) -> u64 {
     if name.ends_with(OF_RECOVERY) { RECOVERY_LEASE_MS } else { LEASE_MS }
 }
@@ -399,9 +451,12 @@ fn name_of((timeline, revision): (TimelineId, Revision), nonce: &str) -> String 
     format!("{FOLDER}{timeline}-{revision}-{nonce}")
 }
 
-fn point_of(name: &str) -> Option<(TimelineId, Revision)> {
+fn parse_name(name: &str) -> Option<Leased> {
+    if name.starts_with(OF_EVERYTHING) {
+        return Some(Leased::Everything);
+    }
     let mut parts = name.strip_prefix(FOLDER)?.split('-');
-    Some((TimelineId(parts.next()?.parse().ok()?), Revision(parts.next()?.parse().ok()?)))
+    Some(Leased::Point(TimelineId(parts.next()?.parse().ok()?), Revision(parts.next()?.parse().ok()?)))
 }
 
 #[cfg(test)]

@@ -82,7 +82,7 @@ pub(super) async fn is_deletion(archive: &Archive, catalog: &Catalog, drop: &Fou
     let Some(piece) = line.chain_after(drop.revision.before()).next().filter(|_| !drop.is_partition) else {
         return Ok(false);
     };
-    let segment = archive.hold((drop.timeline, drop.before)).await.read_segment(&piece.segment).await?;
+    let segment = archive.hold_as_read().await.read_segment(&piece.segment).await?;
 
     let suffix = format!("/{}", drop.id);
     let changes = segment.revisions.iter().filter(|changes| changes.revision == drop.revision);

@@ -20,13 +20,13 @@ use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use eyrie_archive::catalog::Full;
 use eyrie_archive::record::Segment;
-use eyrie_archive::{Catalog, Revision, Timeline, TimelineId, UnixMillis};
+use eyrie_archive::{Catalog, Revision, Timeline, UnixMillis};
 use eyrie_milvus::history::{Action, Deployments, MilvusEvent, Subject};
 use eyrie_milvus::ids::CollectionId;
 use eyrie_repository::archive::download;
 use eyrie_repository::change::{Event, RevisionChanges};
 use eyrie_repository::without_milvus::WithoutMilvus;
-use eyrie_repository::{Archive, HeldFiles, Result};
+use eyrie_repository::{Archive, Result};
 use futures::{StreamExt, TryStreamExt};
 
 pub use self::diff::{Difference, Differences, KeyDifferences, ObjectDifferences};
@@ -45,8 +45,6 @@ impl<F: FnMut(HistoryEntry) + Send> Sink for F {}
 /// Reads an archive's history, and continues when it has grown.
 pub struct History {
     archive: Archive,
-    /// The first point that was read, and the only one that is held. All else that is read is newer.
-    first: Option<(TimelineId, Revision)>,
     query: HistoryQuery,
     bounds: Bounds,
     /// Everything up to here is reported.
@@ -70,7 +68,6 @@ impl History {
         let (bounds, milvus, selected) = (Bounds::of(&query, catalog)?, Deployments::default(), BTreeSet::new());
         Ok(Self {
             archive,
-            first: None,
             query,
             bounds,
             position: None,
@@ -184,7 +181,7 @@ impl History {
         sink: &mut dyn Sink,
     ) -> Result<()> {
         let files = segments.iter().filter(|one| one.inline.is_none()).map(|one| one.stored.clone()).collect();
-        let files = self.hold(timeline.id, from).await.prefetch(files).await;
+        let files = self.archive.hold_as_read().await.prefetch(files).await;
         let ahead_ms = segments.iter().map(|one| one.last_at_ms).max().unwrap_or_default();
 
         let fetches: Vec<_> = segments.iter().copied().map(|one| files.read_segment(one)).collect();
@@ -209,13 +206,8 @@ impl History {
         if self.query.keys.is_some() || !has_wanted {
             return Ok(());
         }
-        let files = self.hold(timeline.id, self.position.map(|now| now.revision).unwrap_or_default()).await;
+        let files = self.archive.hold_as_read().await;
         self.rows.read_until(&files, timeline, until_ms, ahead_ms).await
-    }
-
-    /// Holds the beginning of what is read: this revision, unless an earlier one was read.
-    async fn hold(&mut self, timeline: TimelineId, revision: Revision) -> HeldFiles {
-        self.archive.hold(*self.first.get_or_insert((timeline, revision))).await
     }
 
     /// Reports the inserts and deletes before a time, with the revision that was the newest then.
@@ -288,7 +280,7 @@ impl History {
         sink: &mut dyn Sink,
     ) -> Result<()> {
         let now = Position::of(timeline, full);
-        let mut found = if self.needs_state() { self.load(timeline.id, full).await? } else { Vec::new() };
+        let mut found = if self.needs_state() { self.load(full).await? } else { Vec::new() };
         self.rows.begin(timeline.id, self.bounds.since_ms().map_or(now.at_ms, |since_ms| since_ms.max(now.at_ms)));
         let last = self.position.replace(now);
         let before = last.filter(|last| last.timeline == timeline.id);
@@ -312,8 +304,8 @@ impl History {
     }
 
     /// Replaces the state by that of a full snapshot, and returns the differences.
-    async fn load(&mut self, timeline: TimelineId, full: &Full) -> Result<Vec<EntryContent>> {
-        let files = self.hold(timeline, full.taken.revision).await;
+    async fn load(&mut self, full: &Full) -> Result<Vec<EntryContent>> {
+        let files = self.archive.hold_as_read().await;
         if let Some(KeySelection::Key(key)) = &self.query.keys {
             let mut value = None;
             files.read_snapshot(&full.taken).await?.visit(|event| {

@@ -93,25 +93,26 @@ impl ArchivedObjects {
             let layout = ChunkLayout::of(entry.stored.len, entry.len);
             let layout = layout.ok_or_else(|| Error::damaged(path, "size mismatch"))?;
             let (key, stored) = futures::try_join!(
-                self.chunk_key(&archive, path, layout),
-                read_stored(&archive, path, layout.stored(block))
+                self.chunk_key(&archive, &entry, layout),
+                read_stored(&archive, &entry, layout.stored(block))
             )?;
             key.decrypt(block, stored)?
         } else {
-            read_stored(&archive, path, block.clone()).await?.into()
+            read_stored(&archive, &entry, block.clone()).await?.into()
         };
         blocks::verify(&entry, block, std::slice::from_ref(&bytes), path.as_str())?;
         Ok(bytes)
     }
 
-    async fn chunk_key(&self, archive: &HeldFiles, path: &StoredPath, layout: ChunkLayout) -> Result<Arc<ChunkKey>> {
+    async fn chunk_key(&self, archive: &HeldFiles, entry: &Entry, layout: ChunkLayout) -> Result<Arc<ChunkKey>> {
+        let path = &entry.stored.path;
         let kept = || self.chunk_keys.lock().unwrap_or_else(PoisonError::into_inner);
         let known = kept().iter().find(|(of, _)| of == path).map(|(_, key)| key.clone());
         if let Some(key) = known {
             return Ok(key);
         }
 
-        let header = read_stored(archive, path, layout.header()).await?;
+        let header = read_stored(archive, entry, layout.header()).await?;
         let key = Arc::new(layout.unlock(header.into(), &self.archive.identities).await?);
         let mut kept = kept();
         kept.truncate(CHUNK_KEYS_KEPT - 1);
@@ -179,8 +180,8 @@ fn verified(content: Content, name: String, entry: Entry) -> Content {
 }
 
 /// Reads a range of the stored bytes of an object, whether they are a file or a part of a pack.
-async fn read_stored(archive: &HeldFiles, path: &StoredPath, range: Range<u64>) -> Result<Vec<u8>> {
-    read_all(archive.open_range(path, range).await?).await
+async fn read_stored(archive: &HeldFiles, entry: &Entry, range: Range<u64>) -> Result<Vec<u8>> {
+    read_all(archive.open_range(entry, range).await?).await
 }
 
 async fn read_all(reading: Reading) -> Result<Vec<u8>> {

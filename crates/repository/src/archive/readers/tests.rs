@@ -23,7 +23,7 @@ fn open_folder() -> (tempfile::TempDir, Bucket) {
 #[tokio::test]
 async fn a_lease_is_renewed_while_the_thread_of_its_command_is_blocked() {
     let (folder, bucket) = open_folder();
-    let names = Arc::new(Mutex::new(vec![name_of(POINT, "00")]));
+    let names = Arc::new(Mutex::new(BTreeSet::from([name_of(POINT, "00"), format!("{OF_EVERYTHING}00")])));
     let file = folder.path().join(name_of(POINT, "00"));
     let renewal = Some(Renewal::start(bucket.clone(), names.clone(), Duration::from_millis(1)).unwrap());
 
@@ -32,6 +32,7 @@ async fn a_lease_is_renewed_while_the_thread_of_its_command_is_blocked() {
         assert!(began.elapsed() < Duration::from_secs(120), "the lease was not written");
         std::thread::sleep(Duration::from_millis(5));
     }
+    assert!(!bucket.has_any(OF_EVERYTHING).await.unwrap(), "only reads renew the lease on everything");
     ReaderLease { names, renewal, ..ReaderLease::new(&bucket, "00") }.release().await;
     assert!(!file.exists());
 }
@@ -58,8 +59,27 @@ async fn a_read_after_a_release_holds_its_point_again() {
     files.release_holds().await;
     assert!(!bucket.has_any(FOLDER).await.unwrap());
 
-    files.open_range(&names::record(Seq(1)), 0..1).await.unwrap();
+    files.bucket_for(Read::File(&names::record(Seq(1)))).await;
     assert!(bucket.has_any(&name_of(POINT, "")).await.unwrap());
+}
+
+#[tokio::test]
+async fn reads_renew_the_lease_on_everything() {
+    let (folder, bucket) = open_folder();
+    let opened = Opened { source: Source::default(), sealed_to: Vec::new(), program: None };
+    catalog::Writer::open(&bucket, &opened, &catalog::OpenOptions::default()).await.unwrap();
+    let (files, name) = (Archive::of(&bucket).holding_at_once().hold_as_read().await, names::record(Seq(1)));
+    assert!(!bucket.has_any(FOLDER).await.unwrap());
+
+    files.bucket_for(Read::File(&name)).await;
+    let lease = std::fs::read_dir(folder.path().join(FOLDER)).unwrap().next().unwrap().unwrap().path();
+    std::fs::remove_file(&lease).unwrap();
+    files.bucket_for(Read::File(&name)).await;
+    assert!(!lease.exists(), "not every read costs a write");
+
+    files.leases.lock().await.all_held_at = Instant::now().checked_sub(RENEW_EVERY);
+    files.bucket_for(Read::File(&name)).await;
+    assert!(lease.exists());
 }
 
 #[tokio::test]
@@ -117,7 +137,7 @@ async fn a_view_holds_its_point_once_it_lasts() {
 async fn a_worker_renews_the_lease_of_a_recovery_and_none_that_has_ended() {
     let (folder, bucket) = open_folder();
     let names = [name_of(POINT, OF_RECOVERY), name_of((POINT.0, Revision(3)), OF_RECOVERY), name_of(POINT, "00")];
-    write(&bucket, &names).await.unwrap();
+    write(&bucket, &names.clone().into()).await.unwrap();
     let open = |name: &String| std::fs::File::open(folder.path().join(name)).unwrap();
     for (name, hours) in names.iter().zip([23, 25, 2]) {
         open(name).set_modified(SystemTime::now() - Duration::from_millis(hours * LEASE_MS)).unwrap();
@@ -133,7 +153,7 @@ async fn a_worker_renews_the_lease_of_a_recovery_and_none_that_has_ended() {
 async fn the_lease_of_a_recovery_outlasts_others_until_it_is_released() {
     let (folder, bucket) = open_folder();
     let names = [OF_RECOVERY, "00", "11"].map(|nonce| name_of(POINT, nonce));
-    write(&bucket, &names).await.unwrap();
+    write(&bucket, &names.clone().into()).await.unwrap();
     for name in &names[..2] {
         let file = std::fs::File::open(folder.path().join(name)).unwrap();
         file.set_modified(SystemTime::now() - Duration::from_millis(5 * LEASE_MS)).unwrap();

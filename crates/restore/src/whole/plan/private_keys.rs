@@ -60,7 +60,7 @@ fn missing(needed: &KeysNeeded, identities: &Identities) -> Vec<String> {
 }
 
 async fn check_header(archive: &HeldFiles, entry: &Entry) -> Result<()> {
-    let head = archive.open_range(&entry.stored.path, 0..entry.stored.len.min(SEAL_HEADER_BYTES_MAX)).await?;
+    let head = archive.open_range(entry, 0..entry.stored.len.min(SEAL_HEADER_BYTES_MAX)).await?;
     open(head.bytes.map_err(Error::from), Encoding::of(&entry.stored.path), &archive.identities, entry.len)
         .await
         .map(drop)
