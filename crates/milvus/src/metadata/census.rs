@@ -23,7 +23,7 @@ use crate::ids::{CollectionId, DatabaseId, HybridTs, LogId, SegmentId, canonical
 use crate::metadata::broadcast::{Broadcast, BroadcastKind, collection_of_channel, split_task_key};
 use crate::metadata::catalog::DEFAULT_DATABASE;
 use crate::metadata::roots::{Part, Roots};
-use crate::metadata::value::{SegmentState, TOMBSTONE};
+use crate::metadata::value::{DROPPED_STATES, SegmentState, TOMBSTONE};
 use crate::proto;
 use crate::restore_names::{target_of_replaced, target_of_temporary};
 use crate::wal::LogPositions;
@@ -31,9 +31,6 @@ use crate::wal::LogPositions;
 /// The greatest age of an idle channel's checkpoint. Milvus updates it every 60 s, sends the updates in batches every
 /// 10 s (since 2.4), and saves its clock 3 s ahead; the rest is a margin.
 pub const IDLE_CHECKPOINT_AGE_MAX_MS: u64 = 80_000;
-
-/// Protobuf numbers of the collection states "dropping" and "dropped".
-const DROPPED_STATES: [i32; 2] = [2, 3];
 
 /// The live collections of all Milvus instances in one etcd, under any root path.
 ///

@@ -6,6 +6,7 @@ use std::fmt;
 use eyrie_text::plural;
 use serde::Serialize;
 
+use crate::data::salvage::schema::FIELD_FIRST;
 use crate::ids::{CollectionId, DatabaseId};
 use crate::metadata::catalog::{Catalog, CollectionState, DEFAULT_DATABASE};
 use crate::metadata::layout::{Generation, Layout};
@@ -105,9 +106,6 @@ pub struct SegmentCounts {
     /// Dropped segments that are not yet deleted.
     pub dropped: u64,
 }
-
-/// Lower field IDs are Milvus's system fields: row ID and timestamp.
-pub(crate) const FIRST_USER_FIELD: i64 = 100;
 
 impl Description {
     /// Summarizes the deployment at `layout`.
@@ -235,7 +233,7 @@ impl CollectionDescription {
             state: collection.state,
             partitions: collection.partitions.values().cloned().collect(),
             aliases: collection.aliases.iter().cloned().collect(),
-            fields: collection.fields.keys().filter(|id| id.0 >= FIRST_USER_FIELD).count(),
+            fields: collection.fields.keys().filter(|id| id.0 >= FIELD_FIRST).count(),
             indexes: collection.indexes.values().map(|index| (index.name.clone(), index.kind.clone())).collect(),
             loaded: collection.loaded,
             segments: counts,

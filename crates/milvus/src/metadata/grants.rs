@@ -8,12 +8,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::DatabaseId;
 use crate::logical::CollectionName;
+use crate::value::CREATED;
 use crate::{Key, proto};
 
 /// The type of object of these grants. Grants of groups of privileges have another, and stay with the name.
 pub const OBJECT_TYPE: &str = "Collection";
-/// The state of a collection that is neither being created nor dropped.
-const CREATED: i32 = 0;
 
 /// A privilege of a role.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

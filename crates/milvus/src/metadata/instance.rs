@@ -2,16 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use crate::data::logical::meta::ALL_PARTITIONS;
 use crate::data::object::{ObjectName, ObjectRoot};
-use crate::ids::{BuildId, CollectionId, PartitionId, SegmentPath};
+use crate::ids::{BuildId, CollectionId, SegmentPath};
 use crate::metadata::catalog::{Catalog, CollectionState};
 use crate::metadata::key::Key;
 use crate::metadata::layout::{Generation, Layout, UnsupportedLayout};
 use crate::metadata::references::{LossImpact, ObjectRef, References};
 use crate::metadata::value::{SegmentState, Value};
-
-/// The partition of an L0 segment whose deletes apply to all partitions.
-const ALL_PARTITIONS: PartitionId = PartitionId(-1);
 
 /// The metadata of one Milvus at one revision.
 #[derive(Clone, Debug)]
@@ -96,7 +94,7 @@ impl Instance {
         let Some(collection) = self.catalog.collections.get(&id).filter(|_| self.has_collection(id)) else {
             return true;
         };
-        let partition = object.segment.map(|path| path.partition).filter(|partition| *partition != ALL_PARTITIONS);
+        let partition = object.segment.map(|path| path.partition).filter(|partition| partition.0 != ALL_PARTITIONS);
         !collection.partitions.is_empty() && partition.is_some_and(|id| !collection.partitions.contains_key(&id))
     }
 }

@@ -9,12 +9,11 @@ use crate::data::object::{Listed, ObjectName, is_full_stats_path};
 use crate::metadata::damage::{DamagedFile, DamagedSegment};
 use crate::metadata::key::{Key, LogKind};
 use crate::metadata::rebuild::Rebuild;
-use crate::metadata::value::{BadValue, SegmentState, bad};
+use crate::metadata::value::{BadValue, STATE_OF_SEGMENT, SegmentState, bad};
 use crate::metadata::wire::{retain_bytes, set_number};
 use crate::proto;
 
-/// Field numbers of a segment's value.
-const STATE_OF_SEGMENT: u32 = 6;
+/// Field number of the time at which a segment was dropped.
 const DROPPED_AT: u32 = 16;
 
 /// Field number of the list of a field's logs.

@@ -226,6 +226,15 @@ impl SegmentLevel {
 /// Prefix, after `root-coord/`, of the keys that describe a file resource.
 pub(crate) const FILE_RESOURCE: &str = "file_resource_info/";
 
+/// Protobuf number of the state "created" of collections, partitions and aliases.
+pub(crate) const CREATED: i32 = 0;
+
+/// Protobuf numbers of the states "dropping" and "dropped" of collections and partitions.
+pub(crate) const DROPPED_STATES: [i32; 2] = [2, 3];
+
+/// Field number of a segment's state.
+pub(crate) const STATE_OF_SEGMENT: u32 = 6;
+
 /// Protobuf number of a complete snapshot. Lower numbers mean pending, higher ones deleting.
 pub(crate) const SNAPSHOT_COMMITTED: i32 = 2;
 

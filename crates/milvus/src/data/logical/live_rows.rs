@@ -11,10 +11,8 @@ use super::meta::{CollectionBackup, SegmentBackup};
 use crate::Error;
 use crate::data::binlog::{self, Descriptor, EventKind, Physical, Values};
 use crate::data::salvage::{PrimaryKey, Rows, format_delete, read_deletes};
+use crate::data::wal::columns::STRING;
 use crate::limits::{COMPARED_KEYS_MAX, DELETES_PER_LOG};
-
-/// Milvus's number of the data type of a delta log.
-const STRING: i32 = 20;
 
 /// The latest delete of each primary key in some delta logs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

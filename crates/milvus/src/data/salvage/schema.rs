@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 pub use self::functions::Function;
 pub use self::observed::{ObservedField, ObservedSchema};
 use crate::data::logical::meta::{CollectionSchema, FieldSchema, KeyValue};
-use crate::data::wal::columns::ARRAY_OF_VECTORS;
+use crate::data::wal::columns::{ARRAY_OF_VECTORS, JSON};
 use crate::limits::TEXT_LEN_MAX;
 
 /// The ID of the first user field; lower IDs are system fields.
@@ -57,7 +57,6 @@ const TYPES: [(i32, &str); 20] = [
 pub(crate) const INT64: i32 = 5;
 pub(crate) const VARCHAR: i32 = 21;
 pub(crate) const ARRAY: i32 = 22;
-const JSON: i32 = 23;
 const SPARSE: i32 = 104;
 
 /// Milvus's name of a data type.

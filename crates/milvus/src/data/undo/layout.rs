@@ -5,15 +5,15 @@
 //! ```
 //! The vectors that a model has computed may follow in the same form. Values are those of binlogs. Equal rows have equal bytes.
 
+use crate::Error;
 use crate::data::binlog;
 use crate::data::logical::hidden_dynamic_field;
 use crate::data::logical::meta::{CollectionSchema, FieldSchema};
 use crate::data::long_texts::TEXT;
 use crate::data::salvage::PrimaryKey;
 use crate::data::salvage::schema::type_name;
-use crate::data::wal::columns::{Column, GEOMETRY, decode_deleted_keys};
+use crate::data::wal::columns::{Column, GEOMETRY, decode_deleted_keys, invalid};
 use crate::data::wal::{Body, LogMessage};
-use crate::{Error, ErrorKind};
 
 const NULL_LEN: u32 = u32::MAX;
 /// Vectors of one model for the same text differ by less than this share of their length.
@@ -229,10 +229,6 @@ pub(super) fn take_value<'r>(rest: &mut &'r [u8]) -> Result<Option<&'r [u8]>, Er
         NULL_LEN => Ok(None),
         len => rest.split_off(..len as usize).map(Some).ok_or_else(cut),
     }
-}
-
-pub(super) fn invalid(cause: impl Into<std::borrow::Cow<'static, str>>) -> Error {
-    Error::new(ErrorKind::Unconvertible, cause)
 }
 
 fn append_value(row: &mut Vec<u8>, value: Option<&[u8]>) {

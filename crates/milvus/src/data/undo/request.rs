@@ -5,22 +5,20 @@
 use chrono::{DateTime, SecondsFormat};
 use prost::encoding::encode_varint;
 
-use super::layout::{Field, RowLayout, invalid, take_value};
+use super::layout::{Field, RowLayout, take_value};
 use crate::Error;
 use crate::data::binlog::Physical;
 use crate::data::salvage::PrimaryKey;
 use crate::data::salvage::schema::type_name;
-use crate::data::wal::columns::{ARRAY_OF_VECTORS, FLOAT_VECTORS, GEOMETRY, TIMESTAMPTZ};
+use crate::data::wal::columns::{
+    ARRAY_OF_VECTORS, FLOAT_VECTORS, GEOMETRY, SCALARS, TIMESTAMPTZ, VALID_OF_COLUMN, VALUES, VECTORS, invalid,
+};
 use crate::metadata::wire::{put_bytes, put_number};
 
 const TYPE_OF_COLUMN: u32 = 1;
 const NAME_OF_COLUMN: u32 = 2;
-const SCALARS: u32 = 3;
-const VECTORS: u32 = 4;
 const IS_DYNAMIC: u32 = 6;
-const VALID_OF_COLUMN: u32 = 7;
 const STRUCTS: u32 = 8;
-const VALUES: u32 = 1;
 const DIMENSION: u32 = 1;
 const DIMENSION_OF_SPARSE: u32 = 2;
 const TYPE_OF_ELEMENTS: u32 = 2;

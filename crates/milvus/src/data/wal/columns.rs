@@ -20,13 +20,13 @@ pub(crate) const COLUMNS_OF_INSERT: u32 = 13;
 pub(super) const KEYS_OF_DELETE: u32 = 12;
 const NUMBERS_OF_KEYS: u32 = 1;
 const TEXTS_OF_KEYS: u32 = 2;
-pub(super) const SCALARS: u32 = 3;
-const VECTORS: u32 = 4;
-const VALID_OF_COLUMN: u32 = 7;
-pub(super) const VALUES: u32 = 1;
+pub(crate) const SCALARS: u32 = 3;
+pub(crate) const VECTORS: u32 = 4;
+pub(crate) const VALID_OF_COLUMN: u32 = 7;
+pub(crate) const VALUES: u32 = 1;
 
 /// Milvus's numbers of data types.
-const STRING: i32 = 20;
+pub(crate) const STRING: i32 = 20;
 pub(crate) const JSON: i32 = 23;
 pub(crate) const GEOMETRY: i32 = 24;
 pub(crate) const TIMESTAMPTZ: i32 = 26;
@@ -354,7 +354,7 @@ fn compute_terms(column: &[u8]) -> Result<Values, Error> {
         return Ok(Physical::Text.none());
     };
     let vectors = texts.iter().map(|text| str::from_utf8(text).map(bm25::standard_vector));
-    vectors.collect::<Result<_, _>>().map(Values::Texts).map_err(|_| invalid("a text is not UTF-8".into()))
+    vectors.collect::<Result<_, _>>().map(Values::Texts).map_err(|_| invalid("a text is not UTF-8"))
 }
 
 /// The values of a repeated field.
@@ -388,14 +388,13 @@ pub fn decode_keys(keys: &[u8]) -> Vec<PrimaryKey> {
 /// The entries of a delta log, as `DeleteLog` in Milvus's `storage/data_codec.go` has them.
 fn decode_deletes(message: &LogMessage<'_>) -> Result<Values, Error> {
     let entries = decode_deleted_keys(message).into_iter().zip(decode_times(message)).map(|(key, time)| match &key {
-        PrimaryKey::Text(text) if str::from_utf8(text).is_err() => {
-            Err(invalid("a deleted primary key is not UTF-8".into()))
-        }
+        PrimaryKey::Text(text) if str::from_utf8(text).is_err() => Err(invalid("a deleted primary key is not UTF-8")),
         _ => Ok(format_delete(&key, time)),
     });
     entries.collect::<Result<_, _>>().map(Values::Texts)
 }
 
-fn invalid(cause: String) -> Error {
+/// The error for values that cannot be converted.
+pub(crate) fn invalid(cause: impl Into<std::borrow::Cow<'static, str>>) -> Error {
     Error::new(ErrorKind::Unconvertible, cause)
 }

@@ -11,12 +11,9 @@ use crate::ids::{CollectionId, HybridTs, physical_of};
 use crate::metadata::key::{Key, WalKey};
 use crate::metadata::queue::QueueKind;
 use crate::metadata::roots::{Part, Roots};
-use crate::metadata::value::TOMBSTONE;
+use crate::metadata::value::{DROPPED_STATES, TOMBSTONE};
 use crate::metadata::wire::has_field;
 use crate::proto;
-
-/// Protobuf numbers of the states "dropping" and "dropped" of collections and partitions.
-pub(super) const DROPPED_STATES: [i32; 2] = [2, 3];
 
 /// Field number of the state of a switch, in a streaming node's checkpoint.
 const SWITCH_OF_CHECKPOINT: u32 = 6;

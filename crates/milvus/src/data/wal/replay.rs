@@ -11,19 +11,19 @@ use serde::Serialize;
 
 use super::LaterChange;
 use super::delete_order::{DeleteOrder, HiddenDeletes};
-use super::positions::DROPPED_STATES;
 use super::schemas::{ID_OF_FIELD, Schemas};
 use super::segment_folders::{SegmentFolders, describe_empty_folder};
-use super::stored_segments::{MANIFEST_STORAGE_VERSION, count_rows};
+use super::stored_segments::count_rows;
 use super::{Body, KeySample, LogMessage, LogPositions, ReplayedSegment, ReplayedShard, Rows, Shard};
 use crate::broadcast::{Broadcast, BroadcastKind, is_finished_task};
+use crate::data::logical::stored_segments::STORAGE_WITH_MANIFEST;
 use crate::data::object::ObjectRoot;
 use crate::ids::{CollectionId, FieldId, HybridTs, PartitionId, SegmentPath, TaskId};
 use crate::limits::{LOG_ENDS_KEPT, REPEATED_DELETES_AGE_MAX_MS};
 use crate::metadata::imports::{ImportCommit, STATE_OF_JOB, is_decided};
 use crate::metadata::key::{Key, LogKind};
 use crate::metadata::roots::Roots;
-use crate::metadata::value::{SegmentLevel, SegmentState, TOMBSTONE};
+use crate::metadata::value::{DROPPED_STATES, SegmentLevel, SegmentState, TOMBSTONE};
 use crate::metadata::wire::{put_number, read_bytes, read_number};
 use crate::proto;
 use crate::release::Release;
@@ -370,9 +370,9 @@ impl Replay {
     fn choose_format(&self, path: SegmentPath, root: Option<&str>) -> Option<(i64, String)> {
         let chosen = self.storage_versions.get(&path).copied().unwrap_or_default();
         // The absolute path of a local folder is not certain to be the one that Milvus sees.
-        let keeps_manifest = chosen >= MANIFEST_STORAGE_VERSION && root.is_some_and(|root| !root.starts_with('/'));
+        let keeps_manifest = chosen >= STORAGE_WITH_MANIFEST && root.is_some_and(|root| !root.starts_with('/'));
         if self.is_release_3 && (keeps_manifest || self.schemas.has_text(path.collection)) {
-            return Some((MANIFEST_STORAGE_VERSION, describe_empty_folder(root?, path)?));
+            return Some((STORAGE_WITH_MANIFEST, describe_empty_folder(root?, path)?));
         }
         Some((chosen.min(PLAIN_STORAGE_VERSION_MAX), String::new()))
     }
@@ -456,8 +456,7 @@ impl Replay {
                 }
                 self.delete_order.add_segment(*path, info.insert_channel, level, is_live);
 
-                let is_open =
-                    matches!(SegmentState::from_number(info.state), SegmentState::Growing | SegmentState::Sealed);
+                let is_open = SegmentState::from_number(info.state).is_open();
                 let until = if is_open { info.dml_position.map_or(0, |position| position.timestamp) } else { u64::MAX };
                 self.stored_until.insert(*path, HybridTs(until));
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::LogMessage;
 use crate::data::long_texts::TEXT;
+use crate::data::salvage::schema::FIELD_FIRST;
 use crate::ids::{CollectionId, FieldId};
 use crate::metadata::wire::{has_field, read_bytes, read_number};
 
@@ -16,8 +17,6 @@ const TYPE_OF_FIELD: u32 = 5;
 const DEFAULT_OF_FIELD: u32 = 11;
 const NULLABLE_OF_FIELD: u32 = 15;
 const COMPUTED_OF_FIELD: u32 = 16;
-/// Lower IDs are those of Milvus's own fields.
-const FIRST_USER_FIELD: FieldId = FieldId(100);
 
 /// The schemas of one revision.
 #[derive(Clone, Debug, Default)]
@@ -47,7 +46,7 @@ impl Schemas {
         let is_optional = has_field(field, DEFAULT_OF_FIELD)
             || read_number(field, NULLABLE_OF_FIELD) != 0
             || read_number(field, COMPUTED_OF_FIELD) != 0;
-        if id >= FIRST_USER_FIELD && !is_optional {
+        if id.0 >= FIELD_FIRST && !is_optional {
             schema.required.insert(id);
         }
     }

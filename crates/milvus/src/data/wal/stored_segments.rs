@@ -4,17 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
 
-use super::positions::DROPPED_STATES;
 use super::{Presence, ReplayedSegment};
+use crate::data::logical::stored_segments::STORAGE_WITH_MANIFEST;
 use crate::ids::{CollectionId, FieldId, HybridTs, PartitionId, SegmentPath};
 use crate::metadata::census::is_open;
 use crate::metadata::key::{Key, LogKind};
 use crate::metadata::roots::{Part, Roots};
-use crate::metadata::value::{SegmentLevel, SegmentState};
+use crate::metadata::value::{DROPPED_STATES, SegmentLevel, SegmentState};
 use crate::proto;
-
-/// From this format on, a manifest may list the binlogs instead of the keys.
-pub(super) const MANIFEST_STORAGE_VERSION: i64 = 3;
 
 /// Some segments. Read them after the checkpoints that they are compared with: Milvus saves a segment first.
 #[derive(Debug, Default)]
@@ -81,7 +78,7 @@ impl StoredSegments {
         let own_count = u64::try_from(info.num_of_rows).unwrap_or(0);
         let rows = match self.binlog_rows.get(&replayed.path).copied() {
             Some(rows @ 1..) => rows,
-            None if !info.compacted && info.storage_version < MANIFEST_STORAGE_VERSION => 0,
+            None if !info.compacted && info.storage_version < STORAGE_WITH_MANIFEST => 0,
             _ => own_count,
         };
 

@@ -9,11 +9,9 @@ use crate::data::salvage::schema::type_name;
 use crate::ids::{CollectionId, DatabaseId, FieldId, IndexId, PartitionId};
 use crate::metadata::catalog::DEFAULT_DATABASE;
 use crate::metadata::key::{AliasPlace, Key};
-use crate::metadata::value::Value;
+use crate::metadata::value::{CREATED, Value};
 use crate::proto::{self, KeyValuePair};
 
-/// The state `Created` of collections, partitions and aliases.
-const CREATED: i32 = 0;
 /// The last state of a database that exists: 0 is unknown, 1 created.
 const DATABASE_CREATED: i32 = 1;
 /// The load status `Loading`.

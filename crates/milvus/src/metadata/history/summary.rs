@@ -7,8 +7,8 @@ use serde::Serialize;
 use super::grouped;
 use super::inventory::Inventory;
 use super::item::{Item, ItemId};
+use crate::data::salvage::schema::FIELD_FIRST;
 use crate::ids::CollectionId;
-use crate::metadata::description::FIRST_USER_FIELD;
 use crate::metadata::value::SegmentState;
 
 /// A collection at one revision.
@@ -79,7 +79,7 @@ impl Inventory {
             let Some(summary) = item.collection.and_then(|id| all.get_mut(&id)) else { continue };
             let part = |detail| NamedPart { name: item.name.clone(), detail };
             match id {
-                ItemId::Field(_, id) if id.0 >= FIRST_USER_FIELD => summary.fields.push(part(self.describe(item))),
+                ItemId::Field(_, id) if id.0 >= FIELD_FIRST => summary.fields.push(part(self.describe(item))),
                 ItemId::Index(..) => summary.indexes.push(part(self.describe(item))),
                 ItemId::Partition(collection, id) => {
                     let rows = self.segments.totals(*collection, Some(*id)).rows;

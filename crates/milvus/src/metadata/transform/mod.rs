@@ -37,7 +37,9 @@ use crate::metadata::queue::QueueKind;
 use crate::metadata::rebuild::Rebuild;
 use crate::metadata::roots::Roots;
 use crate::metadata::snapshot_jobs::JobCleanup;
-use crate::metadata::value::{BadValue, FILE_RESOURCE, SNAPSHOT_COMMITTED, SegmentState, TOMBSTONE, bad, message};
+use crate::metadata::value::{
+    BadValue, FILE_RESOURCE, SNAPSHOT_COMMITTED, STATE_OF_SEGMENT, SegmentState, TOMBSTONE, bad, message,
+};
 use crate::metadata::wire::{edit_all, edit_bytes, remove_fields, set_number};
 use crate::proto;
 
@@ -358,8 +360,6 @@ impl Transform {
     }
 }
 
-/// Field number of a segment's state.
-const STATE_OF_SEGMENT: u32 = 6;
 /// Field number of the mark that leaves a segment to its streaming node. At startup, Milvus flushes those without it.
 const CREATED_BY_STREAMING: u32 = 30;
 /// Field numbers of a streaming node's copy of the replicate configuration, and of its position in the primary's log.
