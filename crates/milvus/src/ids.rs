@@ -53,11 +53,12 @@ pub struct SegmentPath {
 
 impl SegmentPath {
     /// The smallest path, for use as the start of a range.
-    pub const MIN: SegmentPath = SegmentPath {
-        collection: CollectionId(i64::MIN),
-        partition: PartitionId(i64::MIN),
-        segment: SegmentId(i64::MIN),
-    };
+    pub const MIN: SegmentPath = SegmentPath::new(i64::MIN, i64::MIN, i64::MIN);
+
+    /// The path with these IDs.
+    pub const fn new(collection: i64, partition: i64, segment: i64) -> Self {
+        Self { collection: CollectionId(collection), partition: PartitionId(partition), segment: SegmentId(segment) }
+    }
 }
 
 impl fmt::Display for SegmentPath {

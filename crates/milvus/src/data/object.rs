@@ -7,7 +7,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{BuildId, CollectionId, FieldId, LogId, PartitionId, SegmentId, SegmentPath, TaskId};
+use crate::ids::{BuildId, CollectionId, FieldId, LogId, PartitionId, SegmentPath, TaskId};
 use crate::limits::PATH_BYTES_MAX;
 use crate::metadata::key::LogKind;
 
@@ -326,8 +326,7 @@ impl ObjectName {
             (LogKind::Insert | LogKind::Stats | LogKind::Bm25, &[c, p, s, field, log]) => (c, p, s, field, log),
             _ => return None,
         };
-        let segment = SegmentPath { collection: CollectionId(c), partition: PartitionId(p), segment: SegmentId(s) };
-        Some(ObjectName::Log(kind, segment, FieldId(field), LogId(log)))
+        Some(ObjectName::Log(kind, SegmentPath::new(c, p, s), FieldId(field), LogId(log)))
     }
 }
 
@@ -365,8 +364,7 @@ impl fmt::Display for StatsBuild {
 fn segment_of_manifest(path: &str) -> Option<SegmentPath> {
     let mut ids = path.rsplit('/').skip(2).map(crate::ids::canonical_number);
     let (segment, partition, collection) = (ids.next()??, ids.next()??, ids.next()??);
-    let (collection, partition) = (CollectionId(collection), PartitionId(partition));
-    Some(SegmentPath { collection, partition, segment: SegmentId(segment) })
+    Some(SegmentPath::new(collection, partition, segment))
 }
 
 /// Whether a file of a text or JSON index is given with its full path, and not relative to the folder of its index.

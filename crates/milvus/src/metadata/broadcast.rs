@@ -10,7 +10,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use prost::Message;
 
-use super::wire::{has_field, put_bytes, put_number, read_bytes, read_number};
+use super::wire::{has_field, put_bytes, put_number, read_bytes, read_id, read_number};
 use crate::ids::{CollectionId, HybridTs, PartitionId, TaskId, canonical_number};
 use crate::wal::Properties;
 use crate::wal::streaming::{BROADCAST, HEADER, TYPE, VERSION};
@@ -98,14 +98,14 @@ impl Broadcast {
         let decode = |name| Some(STANDARD.decode(properties.get(name)?).unwrap_or_default());
         let broadcast = decode(BROADCAST)?;
         let header = decode(HEADER).unwrap_or_default();
-        let read_id = |field| read_number(&header, field).cast_signed();
+        let id_in_header = |field| read_id(&header, field);
 
         // Each type has the ID of its collection in another field of its header.
         let (kind, collection_field) = match properties.get(TYPE)?.parse().ok()? {
             5 => (Kind::CreateCollection, Some(1)),
             6 => (Kind::DropCollection, Some(1)),
             7 => (Kind::CreatePartition, Some(1)),
-            8 => (Kind::DropPartition(PartitionId(read_id(PARTITION_OF_HEADER))), Some(1)),
+            8 => (Kind::DropPartition(PartitionId(id_in_header(PARTITION_OF_HEADER))), Some(1)),
             12 => (Kind::AlterCollection, Some(1)),
             13 => (Kind::AlterCollection, Some(2)),
             14 => (Kind::Load, Some(2)),
@@ -119,14 +119,14 @@ impl Broadcast {
             39 | 41 => (Kind::Job, Some(2)),
             40 | 43 | 44 => (Kind::Job, Some(1)),
             42 => (Kind::Backfill, Some(1)),
-            45 => (Kind::CommitImport(TaskId(read_id(JOB_OF_HEADER))), Some(1)),
-            46 => (Kind::RollbackImport(TaskId(read_id(JOB_OF_HEADER))), Some(1)),
+            45 => (Kind::CommitImport(TaskId(id_in_header(JOB_OF_HEADER))), Some(1)),
+            46 => (Kind::RollbackImport(TaskId(id_in_header(JOB_OF_HEADER))), Some(1)),
             4 | 9 | 37 | 700 | 800 => (Kind::Upkeep, None),
             number => (Kind::Unknown(number), None),
         };
 
         let mut channels = read_bytes(&broadcast, CHANNELS_OF_BROADCAST).flat_map(str::from_utf8);
-        let of_header = collection_field.map(read_id).filter(|id| *id > 0).map(CollectionId);
+        let of_header = collection_field.map(id_in_header).filter(|id| *id > 0).map(CollectionId);
         let collection = channels.find_map(collection_of_channel).or(of_header);
         Some(Self { id: read_number(&broadcast, ID_OF_BROADCAST), kind, collection })
     }

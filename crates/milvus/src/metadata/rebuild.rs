@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::wire::{read_number, remove_fields, set_number};
-use crate::ids::{BuildId, CollectionId, PartitionId, SegmentId, SegmentPath};
+use super::wire::{read_id, read_number, remove_fields, set_number};
+use crate::ids::{BuildId, CollectionId, SegmentPath};
 use crate::{Error, Key, ObjectName, ObjectRef, ObjectRoot};
 
 /// Field numbers of the value of an index build: its state, and the names and total size of its files.
@@ -86,12 +86,8 @@ impl Rebuild {
 
     /// What a statistics task has computed. Milvus starts no second such task while it has the key of the first.
     pub(crate) fn of_task(value: &[u8]) -> Option<Self> {
-        let [collection, partition, segment] = SEGMENT_OF_TASK.map(|field| read_number(value, field).cast_signed());
-        let segment = SegmentPath {
-            collection: CollectionId(collection),
-            partition: PartitionId(partition),
-            segment: SegmentId(segment),
-        };
+        let [collection, partition, segment] = SEGMENT_OF_TASK.map(|field| read_id(value, field));
+        let segment = SegmentPath::new(collection, partition, segment);
         match read_number(value, KIND_OF_TASK) {
             TEXT_TASK => Some(Self::Text(segment)),
             JSON_TASK => Some(Self::Json(segment)),

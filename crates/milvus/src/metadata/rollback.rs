@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::broadcast::{Broadcast, BroadcastKind, collection_of_channel};
 use super::key::SnapshotWork;
-use super::wire::read_number;
+use super::wire::read_id;
 use crate::ids::CollectionId;
 use crate::wal::LogPositions;
 use crate::{Catalog, Key, LogKind, Roots};
@@ -150,7 +150,7 @@ fn defined_by(key: &Key) -> Option<CollectionId> {
 
 /// The collection whose rows or indexes a key describes.
 fn stored_by(key: &Key, value: &[u8]) -> Option<CollectionId> {
-    let of_value = |field| Some(CollectionId(read_number(value, field).cast_signed()));
+    let of_value = |field| Some(CollectionId(read_id(value, field)));
     match key {
         Key::Segment(path) | Key::Logs(_, path, _) | Key::SegmentIndex(path, _) => Some(path.collection),
         Key::FieldIndex(id, _)

@@ -163,15 +163,7 @@ impl Segment {
         self.by_compaction = info.created_by_compaction;
         self.compacted = info.compacted;
         self.visible = is_visible(&info);
-        let families = [
-            (LogKind::Insert, info.binlogs),
-            (LogKind::Stats, info.statslogs),
-            (LogKind::Delta, info.deltalogs),
-            (LogKind::Bm25, info.bm25statslogs),
-        ];
-        for (kind, family) in families {
-            family.iter().for_each(|logs| self.add(kind, FieldId(logs.field_id), logs));
-        }
+        list_inline_logs(&info).for_each(|(kind, logs)| self.add(kind, FieldId(logs.field_id), logs));
     }
 
     pub(crate) fn add(&mut self, kind: LogKind, field: FieldId, logs: &proto::FieldBinlog) {
@@ -187,6 +179,21 @@ impl Segment {
 /// Whether queries see the rows of a segment. Milvus also calls a flushed one "invisible" until it is sorted, but serves
 /// its rows. Only the invisible result of a compaction is hidden: its inputs still have the same rows.
 fn is_visible(info: &proto::SegmentInfo) -> bool {
-    let is_hidden = info.is_invisible && info.created_by_compaction;
-    !info.is_fake && !info.is_importing && !is_hidden
+    !info.is_fake && !info.is_importing && !is_unpublished(info)
+}
+
+/// Whether it is a result of a clustering compaction that Milvus does not use yet, and never will if that fails.
+pub(crate) fn is_unpublished(info: &proto::SegmentInfo) -> bool {
+    info.is_invisible && info.created_by_compaction
+}
+
+/// The logs that old releases keep in the value of a segment.
+pub(crate) fn list_inline_logs(info: &proto::SegmentInfo) -> impl Iterator<Item = (LogKind, &proto::FieldBinlog)> {
+    let families = [
+        (LogKind::Insert, &info.binlogs),
+        (LogKind::Stats, &info.statslogs),
+        (LogKind::Delta, &info.deltalogs),
+        (LogKind::Bm25, &info.bm25statslogs),
+    ];
+    families.into_iter().flat_map(|(kind, family)| family.iter().map(move |logs| (kind, logs)))
 }

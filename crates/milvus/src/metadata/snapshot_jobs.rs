@@ -18,7 +18,7 @@ use super::broadcast::{is_finished_task, read_header};
 use super::catalog::{Catalog, CollectionState};
 use super::key::{Key, SnapshotWork};
 use super::value::{SNAPSHOT_COMMITTED, SegmentState};
-use super::wire::{put_bytes, read_bytes, read_number, read_packed, retain_bytes};
+use super::wire::{put_bytes, read_bytes, read_id, read_number, read_packed, retain_bytes};
 use crate::ids::{CollectionId, SegmentId, TaskId};
 use crate::{Error, proto};
 
@@ -164,7 +164,7 @@ impl SnapshotJobs {
                 self.restores.insert(*id, RestoreJob { state, segments, ..JOB.read(value) });
             }
             Key::SnapshotWork(SnapshotWork::CopyTask, id) => {
-                let job = TaskId(read_number(value, JOB_OF_TASK).cast_signed());
+                let job = TaskId(read_id(value, JOB_OF_TASK));
                 let state = read_number(value, STATE_OF_TASK);
                 self.tasks.insert(*id, CopyTask { job, state, segments: read_targets(value, MAPPINGS_OF_TASK) });
             }
@@ -173,7 +173,7 @@ impl SnapshotJobs {
             }
             Key::BroadcastTask(_) if !is_finished_task(value) => {
                 if let Some(header) = read_header(value, RESTORE_SNAPSHOT) {
-                    let job = TaskId(read_number(&header, JOB_OF_HEADER).cast_signed());
+                    let job = TaskId(read_id(&header, JOB_OF_HEADER));
                     self.broadcasts.insert(key.clone(), (job, BROADCAST_HEADER.read(&header)));
                 }
             }
@@ -270,12 +270,11 @@ impl JobCleanup {
 
 impl RestoreFields {
     fn read(&self, message: &[u8]) -> RestoreJob {
-        let read_id = |field| CollectionId(read_number(message, field).cast_signed());
         let snapshot = read_bytes(message, self.snapshot).last().unwrap_or_default();
         RestoreJob {
-            collection: read_id(self.collection),
+            collection: CollectionId(read_id(message, self.collection)),
             snapshot: String::from_utf8_lossy(snapshot).into_owned(),
-            source: read_id(self.source),
+            source: CollectionId(read_id(message, self.source)),
             pin: read_number(message, self.pin),
             state: 0,
             segments: BTreeSet::new(),
@@ -311,7 +310,7 @@ fn split_name(full: &str) -> (&str, &str) {
 
 /// The new segments in a list of mappings.
 fn read_targets(message: &[u8], field: u32) -> BTreeSet<SegmentId> {
-    read_bytes(message, field).map(|mapping| SegmentId(read_number(mapping, TARGET_OF_MAPPING).cast_signed())).collect()
+    read_bytes(message, field).map(|mapping| SegmentId(read_id(mapping, TARGET_OF_MAPPING))).collect()
 }
 
 /// External collections can have the same property.

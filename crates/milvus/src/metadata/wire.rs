@@ -107,6 +107,11 @@ pub(crate) fn read_number(message: &[u8], number: u32) -> u64 {
     values.last().unwrap_or(0)
 }
 
+/// The same for an ID, which may be negative.
+pub(crate) fn read_id(message: &[u8], number: u32) -> i64 {
+    read_number(message, number).cast_signed()
+}
+
 /// The length-delimited values of a field, up to bytes that cannot be parsed.
 pub(crate) fn read_bytes(message: &[u8], number: u32) -> impl Iterator<Item = &[u8]> {
     fields(message).flatten().filter_map(move |field| match field.content {
@@ -158,9 +163,7 @@ fn field<'m>(rest: &mut &'m [u8]) -> Result<Field<'m>, Error> {
 }
 
 fn take<'m>(rest: &mut &'m [u8], length: usize) -> Result<&'m [u8], Error> {
-    let (taken, after) = rest.split_at_checked(length).ok_or(Error::new(ErrorKind::Protobuf, "truncated"))?;
-    *rest = after;
-    Ok(taken)
+    rest.split_off(..length).ok_or(Error::new(ErrorKind::Protobuf, "truncated"))
 }
 
 fn varint(rest: &mut &[u8]) -> Result<u64, Error> {

@@ -10,7 +10,7 @@ use crate::data::salvage::schema::type_name;
 use crate::data::undo::RowLayout;
 use crate::data::wal::columns::{COLUMNS_OF_INSERT, Column, GEOMETRY, TIMESTAMPTZ};
 use crate::data::wal::{Body, LogMessage, Rows};
-use crate::ids::{CollectionId, HybridTs, PartitionId, SegmentId, SegmentPath};
+use crate::ids::{HybridTs, SegmentPath};
 use crate::metadata::wire::{Content, fields, put_bytes};
 
 /// The bytes before a value in a row of a [`RowLayout`].
@@ -90,8 +90,7 @@ impl ComparedFields {
         let mut payload = Vec::new();
         columns.iter().for_each(|column| put_bytes(&mut payload, COLUMNS_OF_INSERT, column));
         let count = Column::of_field(self.key.key_field())?.count_values(&payload) as u64;
-        let path = SegmentPath { collection: CollectionId(0), partition: PartitionId(0), segment: SegmentId(0) };
-        let body = Body::Insert(Rows { path, count });
+        let body = Body::Insert(Rows { path: SegmentPath::new(0, 0, 0), count });
         let insert = LogMessage { time: HybridTs(0), body, payload: &payload, transaction: None, is_streaming: false };
 
         let values = self.read_insert(&insert, &Vec::from_iter(0..count));

@@ -10,9 +10,10 @@ use super::folders::name_in_folder;
 use super::layout::{self, Grouping};
 use super::meta::{CollectionBackup, FieldLogs, Log, SegmentBackup, SegmentFolder};
 use crate::data::object::ObjectName;
-use crate::ids::{CollectionId, FieldId, LogId, PartitionId, SegmentId, SegmentPath};
+use crate::ids::{FieldId, LogId, PartitionId, SegmentPath};
 use crate::metadata::imports::Import;
 use crate::metadata::key::{Key, LogKind};
+use crate::metadata::segment::is_unpublished;
 use crate::metadata::value::{SegmentLevel, SegmentState, Value};
 use crate::proto;
 
@@ -208,7 +209,7 @@ pub fn log_names(segment: &SegmentBackup) -> Vec<(ObjectName, String)> {
 
 /// Gives the name of a segment's log by its kind and field. Only a manifest names logs by their paths.
 fn name_logs(segment: &SegmentBackup) -> impl Fn(LogKind, i64, &Log) -> ObjectName + use<> {
-    let path = path_of(segment);
+    let path = SegmentPath::new(segment.collection_id, segment.partition_id, segment.segment_id);
     let has_manifest = segment.folder.is_some();
     move |kind: LogKind, field: i64, log: &Log| match has_manifest {
         true => name_in_folder(&log.log_path),
@@ -310,11 +311,6 @@ fn is_live(info: &proto::SegmentInfo) -> bool {
     has_rows && !info.is_fake && !info.is_importing
 }
 
-/// Whether it is a result of a clustering compaction that Milvus does not use yet, and never will if that fails.
-fn is_unpublished(info: &proto::SegmentInfo) -> bool {
-    info.is_invisible && info.created_by_compaction
-}
-
 /// The rows in the logs of the first field; `None` without logs, or if an old Milvus has not recorded them.
 fn logged_rows(binlogs: &[FieldLogs]) -> Option<i64> {
     let mut counts = binlogs.first()?.binlogs.iter().map(|log| log.entries_num);
@@ -329,14 +325,6 @@ fn convert_log(log: &proto::Binlog) -> Log {
         timestamp_to: log.timestamp_to,
         log_id: if log.log_id == 0 { in_path().unwrap_or_default() } else { log.log_id },
         ..Log::default()
-    }
-}
-
-fn path_of(segment: &SegmentBackup) -> SegmentPath {
-    SegmentPath {
-        collection: CollectionId(segment.collection_id),
-        partition: PartitionId(segment.partition_id),
-        segment: SegmentId(segment.segment_id),
     }
 }
 

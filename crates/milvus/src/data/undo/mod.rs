@@ -18,7 +18,7 @@ pub use self::request::{quote, select_keys};
 pub use super::wal::columns::decode_keys;
 use crate::broadcast::{Broadcast, BroadcastKind};
 use crate::ids::CollectionId;
-use crate::metadata::wire::read_number;
+use crate::metadata::wire::read_id;
 use crate::{Key, Roots};
 
 /// Field numbers of the collection in `ImportJob` (since 2.4) and in `ImportTaskInfo` (2.3).
@@ -32,7 +32,7 @@ pub fn find_import_target(roots: &Roots, key: &[u8], value: &[u8]) -> Option<Col
         Key::OldImportTask(_) => COLLECTION_OF_OLD_TASK,
         _ => return None,
     };
-    Some(CollectionId(read_number(value, field).cast_signed()))
+    Some(CollectionId(read_id(value, field)))
 }
 
 /// The collection whose rows a backfill changes, if this is the key of its task. No message has the new values.

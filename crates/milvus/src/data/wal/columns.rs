@@ -12,7 +12,7 @@ use crate::data::logical::meta::{CollectionSchema, FieldSchema};
 use crate::data::long_texts::TEXT;
 use crate::data::salvage::schema::{ROW_ID_FIELD, TIME_FIELD, type_name};
 use crate::data::salvage::{PrimaryKey, format_delete};
-use crate::metadata::wire::{Content, fields, read_bytes, read_number, read_packed};
+use crate::metadata::wire::{Content, fields, read_bytes, read_id, read_number, read_packed};
 use crate::{Error, ErrorKind};
 
 const ROW_IDS_OF_INSERT: u32 = 11;
@@ -338,7 +338,7 @@ fn decode_times<'m>(message: &LogMessage<'m>) -> impl Iterator<Item = u64> + use
 }
 
 fn find_column(payload: &[u8], field: i64) -> Option<&[u8]> {
-    read_bytes(payload, COLUMNS_OF_INSERT).find(|column| read_number(column, FIELD_OF_COLUMN).cast_signed() == field)
+    read_bytes(payload, COLUMNS_OF_INSERT).find(|column| read_id(column, FIELD_OF_COLUMN) == field)
 }
 
 /// The values at a path of field numbers in a column.

@@ -6,8 +6,8 @@ use prost::encoding::{bytes, uint64};
 
 use super::columns::COLUMNS_OF_INSERT;
 use super::streaming::{self, Properties};
-use crate::ids::{CollectionId, FieldId, HybridTs, PartitionId, SegmentId, SegmentPath};
-use crate::metadata::wire::{fields, read_bytes, read_number, read_packed};
+use crate::ids::{FieldId, HybridTs, SegmentPath};
+use crate::metadata::wire::{fields, read_bytes, read_id, read_number, read_packed};
 
 const BASE: u32 = 1;
 const TYPE_OF_BASE: u32 = 1;
@@ -107,7 +107,7 @@ impl<'m> LogMessage<'m> {
     /// The fields for which an insert has columns.
     pub(super) fn inserted_fields(&self) -> impl Iterator<Item = FieldId> {
         let columns = read_bytes(self.payload, COLUMNS_OF_INSERT);
-        columns.map(|column| FieldId(read_number(column, FIELD_OF_COLUMN).cast_signed()))
+        columns.map(|column| FieldId(read_id(column, FIELD_OF_COLUMN)))
     }
 
     /// The payload of the tick with which a restore ends a channel.
@@ -146,12 +146,11 @@ pub(super) fn count_deletes(payload: &[u8]) -> u64 {
 }
 
 fn rows(payload: &[u8], count_field: u32) -> Rows {
-    let id = |field| read_number(payload, field).cast_signed();
-    let segment = SegmentId(if count_field == COUNT_OF_INSERT { id(SEGMENT_OF_INSERT) } else { 0 });
+    let id = |field| read_id(payload, field);
+    let segment = if count_field == COUNT_OF_INSERT { id(SEGMENT_OF_INSERT) } else { 0 };
     let count = match read_number(payload, count_field) {
         0 => read_packed(payload, TIMES).count() as u64,
         count => count,
     };
-    let path = SegmentPath { collection: CollectionId(id(COLLECTION)), partition: PartitionId(id(PARTITION)), segment };
-    Rows { path, count }
+    Rows { path: SegmentPath::new(id(COLLECTION), id(PARTITION), segment), count }
 }

@@ -24,7 +24,7 @@ use crate::metadata::imports::{ImportCommit, STATE_OF_JOB, is_decided};
 use crate::metadata::key::{Key, LogKind};
 use crate::metadata::roots::Roots;
 use crate::metadata::value::{DROPPED_STATES, SegmentLevel, SegmentState, TOMBSTONE};
-use crate::metadata::wire::{put_number, read_bytes, read_number};
+use crate::metadata::wire::{put_number, read_bytes, read_id, read_number};
 use crate::proto;
 use crate::release::Release;
 
@@ -415,7 +415,7 @@ impl Replay {
     fn add_struct(&mut self, collection: CollectionId, id: FieldId, value: &[u8]) {
         self.add_field(collection, id);
         for member in read_bytes(value, MEMBERS_OF_STRUCT) {
-            self.add_field(collection, FieldId(read_number(member, ID_OF_FIELD).cast_signed()));
+            self.add_field(collection, FieldId(read_id(member, ID_OF_FIELD)));
             self.schemas.add_field(collection, member);
         }
     }

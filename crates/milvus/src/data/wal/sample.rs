@@ -8,7 +8,7 @@ use super::message::FIELD_OF_COLUMN;
 use super::{Body, LogMessage};
 use crate::ids::HybridTs;
 use crate::limits::SAMPLED_KEYS_MAX;
-use crate::metadata::wire::{read_bytes, read_number, read_packed};
+use crate::metadata::wire::{read_bytes, read_id, read_packed};
 use crate::proto;
 
 /// Field numbers of `msg.proto` and `schema.proto`.
@@ -47,7 +47,7 @@ impl KeySample {
         self.field.clone_from(&field.name);
         match message.body {
             Body::Insert(_) => {
-                let is_key = |column: &&[u8]| read_number(column, FIELD_OF_COLUMN).cast_signed() == field.field_id;
+                let is_key = |column: &&[u8]| read_id(column, FIELD_OF_COLUMN) == field.field_id;
                 let column = read_bytes(message.payload, COLUMNS_OF_INSERT).filter(is_key);
                 for scalars in column.flat_map(|column| read_bytes(column, SCALARS)) {
                     self.add_all(scalars, NUMBERS_AND_TEXTS_OF_SCALARS, (message.time, Presence::Present));

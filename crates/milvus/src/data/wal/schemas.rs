@@ -6,7 +6,7 @@ use super::LogMessage;
 use crate::data::long_texts::TEXT;
 use crate::data::salvage::schema::FIELD_FIRST;
 use crate::ids::{CollectionId, FieldId};
-use crate::metadata::wire::{has_field, read_bytes, read_number};
+use crate::metadata::wire::{has_field, read_bytes, read_id, read_number};
 
 /// Field numbers of a collection's schema, and of the version in that.
 const SCHEMA_OF_COLLECTION: u32 = 2;
@@ -42,7 +42,7 @@ impl Schemas {
         let schema = self.0.entry(collection).or_default();
         schema.has_text |= read_number(field, TYPE_OF_FIELD) == TEXT as u64;
 
-        let id = FieldId(read_number(field, ID_OF_FIELD).cast_signed());
+        let id = FieldId(read_id(field, ID_OF_FIELD));
         let is_optional = has_field(field, DEFAULT_OF_FIELD)
             || read_number(field, NULLABLE_OF_FIELD) != 0
             || read_number(field, COMPUTED_OF_FIELD) != 0;

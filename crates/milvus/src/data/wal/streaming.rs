@@ -10,9 +10,9 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::message::{PARTITION, count_deletes};
 use super::{Body, LogMessage, NewSegment, Rows, Transaction};
-use crate::ids::{CollectionId, HybridTs, PartitionId, SegmentId, SegmentPath};
+use crate::ids::{HybridTs, SegmentPath};
 use crate::metadata::queue::QueueKind;
-use crate::metadata::wire::{read_bytes, read_number};
+use crate::metadata::wire::{read_bytes, read_id, read_number};
 
 /// The properties of a message.
 pub type Properties = BTreeMap<String, String>;
@@ -125,32 +125,21 @@ pub(super) fn parse_id(kind: QueueKind, text: &str) -> Option<Vec<u8>> {
 fn read_insert(header: &[u8]) -> Option<Rows> {
     let partition = read_bytes(header, PARTITIONS_OF_INSERT).next()?;
     let segment = read_bytes(partition, SEGMENT_OF_PARTITION).next()?;
-    let path = SegmentPath {
-        collection: read_collection(header),
-        partition: PartitionId(read_number(partition, ID_OF_PARTITION).cast_signed()),
-        segment: SegmentId(read_number(segment, ID_OF_SEGMENT).cast_signed()),
-    };
+    let collection = read_id(header, COLLECTION_OF_HEADER);
+    let path = SegmentPath::new(collection, read_id(partition, ID_OF_PARTITION), read_id(segment, ID_OF_SEGMENT));
     Some(Rows { path, count: read_number(partition, ROWS_OF_PARTITION) })
 }
 
 fn read_delete(header: &[u8], payload: &[u8]) -> Rows {
-    let partition = PartitionId(read_number(payload, PARTITION).cast_signed());
-    let path = SegmentPath { collection: read_collection(header), partition, segment: SegmentId(0) };
+    let path = SegmentPath::new(read_id(header, COLLECTION_OF_HEADER), read_id(payload, PARTITION), 0);
     let count = if payload.is_empty() { read_number(header, ROWS_OF_DELETE) } else { count_deletes(payload) };
     Rows { path, count }
 }
 
 fn read_new_segment(header: &[u8]) -> NewSegment {
-    let path = SegmentPath {
-        collection: read_collection(header),
-        partition: PartitionId(read_number(header, PARTITION_OF_NEW_SEGMENT).cast_signed()),
-        segment: SegmentId(read_number(header, ID_OF_NEW_SEGMENT).cast_signed()),
-    };
+    let id = |field| read_id(header, field);
+    let path = SegmentPath::new(id(COLLECTION_OF_HEADER), id(PARTITION_OF_NEW_SEGMENT), id(ID_OF_NEW_SEGMENT));
     NewSegment { path, storage_version: read_number(header, STORAGE_OF_NEW_SEGMENT).cast_signed() }
-}
-
-fn read_collection(header: &[u8]) -> CollectionId {
-    CollectionId(read_number(header, COLLECTION_OF_HEADER).cast_signed())
 }
 
 fn read_transaction(context: &[u8]) -> Transaction {

@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::metadata::key::Key;
 use crate::metadata::layout::Generation;
 use crate::metadata::roots::{Part, Roots, SHARED_WOODPECKER};
-use crate::metadata::wire::{read_bytes, read_number};
+use crate::metadata::wire::{read_bytes, read_id, read_number};
 
 /// The address that Woodpecker gives to the server inside Milvus's process.
 pub const EMBEDDED_NODE: &str = "127.0.0.1:59456";
@@ -252,7 +252,7 @@ fn read_segment(value: &[u8]) -> WoodpeckerSegment {
     let acknowledgments = usize::try_from(read_number(quorum, ACKNOWLEDGMENTS_OF_QUORUM)).unwrap_or(0).max(1);
     let read_quorum = servers.len().saturating_sub(acknowledgments) + 1;
 
-    let last_entry = read_number(value, LAST_ENTRY_OF_SEGMENT).cast_signed();
+    let last_entry = read_id(value, LAST_ENTRY_OF_SEGMENT);
     WoodpeckerSegment { state, last_entry, servers, read_quorum }
 }
 

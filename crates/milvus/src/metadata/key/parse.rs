@@ -3,7 +3,7 @@
 use super::{AliasPlace, Key, LogKind, SnapshotWork, StreamingClass, WalKey};
 use crate::ids::{
     BuildId, CollectionId, DatabaseId, FieldId, HybridTs, IndexId, PartitionId, SegmentId, SegmentPath, TaskId,
-    canonical_number,
+    canonical_number as n,
 };
 
 /// Parses a key of the metadata part. `None` if it matches no known class.
@@ -137,17 +137,13 @@ fn wal(parts: &[&str]) -> Option<WalKey> {
 
 fn history(rest: &str) -> Option<Key> {
     let (key, at) = rest.rsplit_once("_ts")?;
-    let at = canonical_number(at).and_then(|at| u64::try_from(at).ok())?;
+    let at = n(at).and_then(|at| u64::try_from(at).ok())?;
     let parts: Vec<&str> = key.strip_prefix("root-coord/")?.split('/').collect();
     Some(Key::History(Box::new(root_coord(&parts)?), HybridTs(at)))
 }
 
 fn segment(c: &str, p: &str, s: &str) -> Option<SegmentPath> {
-    Some(SegmentPath { collection: CollectionId(n(c)?), partition: PartitionId(n(p)?), segment: SegmentId(n(s)?) })
-}
-
-fn n(text: &str) -> Option<i64> {
-    canonical_number(text)
+    Some(SegmentPath::new(n(c)?, n(p)?, n(s)?))
 }
 
 fn text(part: &str) -> String {

@@ -7,6 +7,7 @@ use crate::data::object::{
 };
 use crate::ids::{BuildId, FieldId, LogId, SegmentPath};
 use crate::metadata::key::LogKind;
+use crate::metadata::segment::list_inline_logs;
 use crate::metadata::value::INDEX_FINISHED;
 use crate::proto;
 
@@ -34,16 +35,8 @@ impl Unnamed {
 /// version 3.
 pub(super) fn of_segment(path: SegmentPath, segment: &proto::SegmentInfo, at: &ObjectRoot) -> Named {
     let mut named = Vec::new();
-    let families = [
-        (LogKind::Insert, &segment.binlogs),
-        (LogKind::Stats, &segment.statslogs),
-        (LogKind::Delta, &segment.deltalogs),
-        (LogKind::Bm25, &segment.bm25statslogs),
-    ];
-    for (kind, family) in families {
-        for logs in family {
-            named.extend(of_logs(kind, path, logs, at)?);
-        }
+    for (kind, logs) in list_inline_logs(segment) {
+        named.extend(of_logs(kind, path, logs, at)?);
     }
     let manifest = manifest(&segment.manifest_path, at)?;
     let name_file = |index: &str, field: i64, file: &str, of_build: &dyn Fn(Box<str>) -> ObjectName| match &manifest {
