@@ -168,19 +168,19 @@ fn of_function(key: &Key, value: &[u8]) -> Vec<Feature> {
 
 /// Whether the key is restored and holds a current value; no release needs historical values.
 fn needs_downgrade_check(key: &Key) -> bool {
-    !key.is_replication()
-        && !matches!(
-            key,
-            Key::History(..)
-                | Key::Release
-                | Key::Session(_)
-                | Key::Snapshot(..)
-                | Key::SnapshotWork(..)
-                | Key::Wal(..)
-                | Key::BroadcastTask(_)
-                | Key::LoadTarget(_)
-                | Key::Woodpecker(_)
-        )
+    !matches!(
+        key,
+        Key::History(..)
+            | Key::Release
+            | Key::Session(_)
+            | Key::Snapshot(..)
+            | Key::SnapshotWork(..)
+            | Key::Wal(..)
+            | Key::Replication(_)
+            | Key::BroadcastTask(_)
+            | Key::LoadTarget(_)
+            | Key::Woodpecker(_)
+    )
 }
 
 impl Feature {

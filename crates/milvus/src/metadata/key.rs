@@ -14,9 +14,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::ids::{
-    BuildId, CollectionId, DatabaseId, FieldId, HybridTs, IndexId, PartitionId, SegmentId, SegmentPath, TaskId,
-};
+use crate::ids::{BuildId, CollectionId, DatabaseId, FieldId, HybridTs, IndexId, PartitionId, SegmentPath, TaskId};
 use crate::metadata::roots::{Part, Roots};
 
 /// A parsed key of a Milvus deployment.
@@ -122,8 +120,10 @@ pub enum Key {
     Pchannel(String),
     /// `streamingcoord-meta/broadcast-task/…` (2.6): a schema change in progress.
     BroadcastTask(String),
-    /// Other keys of `streamingcoord-meta/` (2.6), with the part after the class name, including its slash.
-    StreamingCoord(StreamingClass, String),
+    /// `streamingcoord-meta/version…` and `cchannel…` (2.6): the part after `streamingcoord-meta/`.
+    StreamingCoord(String),
+    /// The same for `replicate-configuration` and `replicating-pchannel/…`: replication to or from another cluster.
+    Replication(String),
     /// `streamingnode-meta/wal/…` (2.6): WAL metadata of a physical channel.
     Wal(String, WalKey),
 
@@ -187,37 +187,6 @@ pub enum AliasPlace {
     CollectionAlias,
 }
 
-/// Less common key classes below `streamingcoord-meta/`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum StreamingClass {
-    /// `version/…`
-    Version,
-    /// `cchannel/…`
-    ControlChannel,
-    /// `replicate-configuration`
-    ReplicateConfiguration,
-    /// `replicating-pchannel/…`
-    ReplicatingPchannel,
-}
-
-impl StreamingClass {
-    const ALL: [StreamingClass; 4] = [
-        StreamingClass::Version,
-        StreamingClass::ControlChannel,
-        StreamingClass::ReplicateConfiguration,
-        StreamingClass::ReplicatingPchannel,
-    ];
-
-    fn in_keys(self) -> &'static str {
-        match self {
-            StreamingClass::Version => "version",
-            StreamingClass::ControlChannel => "cchannel",
-            StreamingClass::ReplicateConfiguration => "replicate-configuration",
-            StreamingClass::ReplicatingPchannel => "replicating-pchannel",
-        }
-    }
-}
-
 /// Data coordinator jobs that are not continued after a restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SnapshotWork {
@@ -258,14 +227,11 @@ impl SnapshotWork {
 pub enum WalKey {
     /// `consume-checkpoint`: the position at which replay starts after a restart.
     Checkpoint,
-    /// `salvage-checkpoint…`
-    SalvageCheckpoint(String),
-    /// `segment-assign/…`: a growing segment.
-    SegmentAssign(SegmentId),
     /// `vchannel/…`
     Vchannel(String),
-    /// `vchannel/…/schema/…`: a schema version and the time from which it applies.
-    VchannelSchema(String, String),
+    /// A key whose value is not read: `salvage-checkpoint…`, `segment-assign/…` for a growing segment, or
+    /// `vchannel/…/schema/…` for a schema version.
+    Other(String),
 }
 
 /// A key that matches no known class.
@@ -306,14 +272,6 @@ impl Key {
         };
         let prefix = roots.prefix(part);
         if prefix.is_empty() { self.to_string() } else { format!("{prefix}/{self}") }
-    }
-
-    /// Whether the key configures replication to or from another cluster.
-    pub(crate) fn is_replication(&self) -> bool {
-        matches!(
-            self,
-            Key::StreamingCoord(StreamingClass::ReplicateConfiguration | StreamingClass::ReplicatingPchannel, _)
-        )
     }
 
     /// A short name of the key's class.
@@ -363,7 +321,7 @@ impl Key {
             Key::Session(_) => "session",
             Key::Pchannel(_) => "physical channel",
             Key::BroadcastTask(_) => "broadcast task",
-            Key::StreamingCoord(..) => "streaming coordinator",
+            Key::StreamingCoord(_) | Key::Replication(_) => "streaming coordinator",
             Key::Wal(..) => "streaming log",
             Key::Clock(_) | Key::DataCoordIds => "clock",
             Key::OtherKv(_) => "other of kv",
@@ -436,7 +394,7 @@ impl fmt::Display for Key {
             Key::Session(role) => write!(f, "session/{role}"),
             Key::Pchannel(name) => write!(f, "streamingcoord-meta/pchannel/{name}"),
             Key::BroadcastTask(id) => write!(f, "streamingcoord-meta/broadcast-task/{id}"),
-            Key::StreamingCoord(class, rest) => write!(f, "streamingcoord-meta/{}{rest}", class.in_keys()),
+            Key::StreamingCoord(rest) | Key::Replication(rest) => write!(f, "streamingcoord-meta/{rest}"),
             Key::Wal(channel, of) => write!(f, "streamingnode-meta/wal/{channel}/{of}"),
             Key::Clock(rest) | Key::OtherKv(rest) | Key::Config(rest) | Key::Woodpecker(rest) => f.write_str(rest),
         }
@@ -447,10 +405,8 @@ impl fmt::Display for WalKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             WalKey::Checkpoint => f.write_str("consume-checkpoint"),
-            WalKey::SalvageCheckpoint(rest) => write!(f, "salvage-checkpoint{rest}"),
-            WalKey::SegmentAssign(segment) => write!(f, "segment-assign/{segment}"),
             WalKey::Vchannel(channel) => write!(f, "vchannel/{channel}"),
-            WalKey::VchannelSchema(channel, from) => write!(f, "vchannel/{channel}/schema/{from}"),
+            WalKey::Other(rest) => f.write_str(rest),
         }
     }
 }

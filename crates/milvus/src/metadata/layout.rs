@@ -321,7 +321,8 @@ pub(crate) fn generation_of_key(key: &Key) -> Generation {
         Key::Snapshot(..) | Key::SnapshotWork(..) | Key::OtherFileResource(_) => Generation::V3_0,
         Key::Pchannel(_)
         | Key::BroadcastTask(_)
-        | Key::StreamingCoord(..)
+        | Key::StreamingCoord(_)
+        | Key::Replication(_)
         | Key::Wal(..)
         | Key::Woodpecker(_)
         | Key::FileResource(_)

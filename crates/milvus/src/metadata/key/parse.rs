@@ -1,8 +1,8 @@
 //! Parsing of keys, relative to the prefix of their part.
 
-use super::{AliasPlace, Key, LogKind, SnapshotWork, StreamingClass, WalKey};
+use super::{AliasPlace, Key, LogKind, SnapshotWork, WalKey};
 use crate::ids::{
-    BuildId, CollectionId, DatabaseId, FieldId, HybridTs, IndexId, PartitionId, SegmentId, SegmentPath, TaskId,
+    BuildId, CollectionId, DatabaseId, FieldId, HybridTs, IndexId, PartitionId, SegmentPath, TaskId,
     canonical_number as n,
 };
 
@@ -112,26 +112,20 @@ fn streaming_coord(parts: &[&str]) -> Option<Key> {
     match parts {
         ["pchannel", name] if !name.is_empty() => Some(Key::Pchannel(text(name))),
         ["broadcast-task", id] if !id.is_empty() => Some(Key::BroadcastTask(text(id))),
-        [class, rest @ ..] => {
-            let class = StreamingClass::ALL.into_iter().find(|c| c.in_keys() == *class)?;
-            Some(Key::StreamingCoord(class, rest.iter().map(|part| format!("/{part}")).collect()))
-        }
-        [] => None,
+        ["version" | "cchannel", ..] => Some(Key::StreamingCoord(parts.join("/"))),
+        ["replicate-configuration" | "replicating-pchannel", ..] => Some(Key::Replication(parts.join("/"))),
+        _ => None,
     }
 }
 
 fn wal(parts: &[&str]) -> Option<WalKey> {
+    let other = || WalKey::Other(parts.join("/"));
     match parts {
         ["consume-checkpoint"] => Some(WalKey::Checkpoint),
-        ["segment-assign", s] => Some(WalKey::SegmentAssign(SegmentId(n(s)?))),
         ["vchannel", channel] => Some(WalKey::Vchannel(text(channel))),
-        ["vchannel", channel, "schema", from] => Some(WalKey::VchannelSchema(text(channel), text(from))),
-        [first, ..] => {
-            let rest = first.strip_prefix("salvage-checkpoint")?;
-            let below = parts[1..].iter().map(|part| format!("/{part}"));
-            Some(WalKey::SalvageCheckpoint(std::iter::once(rest.to_owned()).chain(below).collect()))
-        }
-        [] => None,
+        ["vchannel", _, "schema", _] => Some(other()),
+        ["segment-assign", segment] => n(segment).is_some().then(other),
+        _ => parts.first()?.starts_with("salvage-checkpoint").then(other),
     }
 }
 

@@ -274,7 +274,7 @@ impl Transform {
             }
             Key::CompactionTask(_, _, plan) if self.compactions.contains(plan) => Some(ChangeReason::Compaction),
             Key::Woodpecker(rest) if queue::is_woodpecker_lease(rest) => Some(ChangeReason::Session),
-            _ if key.is_replication() => Some(ChangeReason::Replication),
+            Key::Replication(_) => Some(ChangeReason::Replication),
             _ if self.options.queue != Queue::Kept => queue::why_dropped(key, value),
             _ => None,
         })
