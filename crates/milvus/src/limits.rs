@@ -3,9 +3,6 @@
 /// Maximum length of an object path in bytes: the limit of S3. A longer path in a value is treated as corruption.
 pub(crate) const PATH_BYTES_MAX: usize = 1024;
 
-/// Maximum number of unknown keys listed in a layout; the rest is only counted. Another program may share the prefix.
-pub(crate) const UNKNOWN_KEYS_NAMED_MAX: usize = 20;
-
 /// Maximum nesting depth when editing protobuf values. Milvus's own values need four levels.
 pub(crate) const WIRE_DEPTH_MAX: usize = 8;
 

@@ -12,7 +12,7 @@
 #[path = "common/format_rules.rs"]
 mod format_rules;
 
-use eyrie_milvus::logical::meta::{BackupInfo, DefaultValue, STATE_SUCCESS};
+use eyrie_milvus::logical::meta::{BackupInfo, STATE_SUCCESS};
 use eyrie_milvus::logical::{BackupName, Grouping, MetaFiles, assemble, layout, read_full};
 use serde_json::Value;
 
@@ -54,7 +54,7 @@ fn segments_of_one_group_lie_in_its_folder() {
     let n = &collection.schema.as_ref().unwrap().fields[1];
     // Field 3, wire type 0, value 9007199254740993.
     let encoded = vec![0x18, 0x81, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x10];
-    assert_eq!(n.default_value().unwrap(), Some(DefaultValue::Encoded(encoded)));
+    assert_eq!(n.encoded_default().unwrap(), encoded);
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn deletes_of_level_zero_have_no_group_and_may_hold_for_all_partitions() {
         ]
     );
     let kind = &collection.schema.as_ref().unwrap().fields[3];
-    assert_eq!(kind.default_value().unwrap(), Some(DefaultValue::Base64("MgNhYmM=".into())));
+    assert_eq!(kind.encoded_default().unwrap(), b"\x32\x03abc");
 }
 
 /// Reading and writing a backup preserves all known fields and adds none.

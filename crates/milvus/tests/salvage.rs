@@ -20,7 +20,7 @@ mod rows {
         let mut census = KeyScan::new(slice);
         for (n, segment) in segments.iter().enumerate() {
             for (place, (key, at)) in segment.rows.iter().enumerate() {
-                census.row(n as u32, place as u32, &PrimaryKey::Number(*key), *at);
+                census.row_with_id(n as u32, place as u32, &PrimaryKey::Number(*key), *at, 0);
             }
             segment.deletes.iter().for_each(|(key, at)| census.delete(&PrimaryKey::Number(*key), *at));
         }

@@ -162,12 +162,6 @@ impl Catalog {
         }
     }
 
-    /// The collection of a virtual channel.
-    pub fn collection_of_channel(&self, channel: &str) -> Option<CollectionId> {
-        let owner = self.collections.iter().find(|(_, c)| c.channels.iter().any(|name| name == channel));
-        owner.map(|(id, _)| *id)
-    }
-
     fn take(&mut self, key: Key, value: Value) {
         match (key, value) {
             (Key::Database(id), Value::Database(db)) => {

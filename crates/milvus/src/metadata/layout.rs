@@ -10,7 +10,6 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::limits::UNKNOWN_KEYS_NAMED_MAX;
 use crate::metadata::key::{Key, LogKind, UnknownKey};
 use crate::metadata::roots::{Roots, SHARED_WOODPECKER, below_root};
 use crate::release::Release;
@@ -31,8 +30,8 @@ pub struct Layout {
     pub last_started: Option<String>,
     /// Number of keys of each class.
     pub classes: BTreeMap<&'static str, u64>,
-    /// The first keys below its prefixes that match no class.
-    pub unknown: Vec<UnknownKey>,
+    /// The first key below its prefixes that matches no class.
+    pub unknown: Option<UnknownKey>,
     /// Total number of such keys.
     pub unknown_count: u64,
 }
@@ -112,7 +111,7 @@ impl Layout {
         if has("session") && !has("database") && !has("collection") && !has("user") && !has("role") {
             return Err(UnsupportedLayout::MetadataElsewhere { root });
         }
-        if let Some(first) = self.unknown.first() {
+        if let Some(first) = &self.unknown {
             return Err(UnsupportedLayout::UnknownKeys { root, count: self.unknown_count, first: first.key.clone() });
         }
         Ok(())
@@ -138,7 +137,7 @@ impl Layout {
             versions: BTreeSet::new(),
             last_started: None,
             classes: BTreeMap::new(),
-            unknown: Vec::new(),
+            unknown: None,
             unknown_count: 0,
         }
     }
@@ -158,9 +157,7 @@ impl Layout {
             }
             Err(unknown) => {
                 self.unknown_count += 1;
-                if self.unknown.len() < UNKNOWN_KEYS_NAMED_MAX {
-                    self.unknown.push(unknown);
-                }
+                self.unknown.get_or_insert(unknown);
             }
         }
     }

@@ -6,51 +6,26 @@ use base64::engine::general_purpose::STANDARD;
 use super::meta::FieldSchema;
 use crate::{Error, ErrorKind};
 
-/// Encoding of a default value.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum DefaultValue {
-    /// An encoded protobuf value in base64.
-    Base64(String),
-    /// An encoded protobuf value.
-    Encoded(Vec<u8>),
-}
-
 impl FieldSchema {
-    /// The default value, from any of the three forms used by different releases. `None` if the field has none.
+    /// The default value as Milvus's message `ValueField`, from any of the three forms; empty if the field has none.
     ///
     /// # Errors
     /// The default value was stored in a form that cannot be recovered.
-    pub fn default_value(&self) -> Result<Option<DefaultValue>, Error> {
-        let bad = || {
-            Error::new(ErrorKind::BackupMetadata, format!("the default value of field {} cannot be read", self.name))
+    pub fn encoded_default(&self) -> Result<Vec<u8>, Error> {
+        let bad = |fault: &str| {
+            Error::new(ErrorKind::BackupMetadata, format!("the default value of field {} {fault}", self.name))
         };
         if !self.default_value_base64.is_empty() {
-            return Ok(Some(DefaultValue::Base64(self.default_value_base64.clone())));
+            return STANDARD.decode(&self.default_value_base64).map_err(|_| bad("is not valid base64"));
         }
-        if !self.default_value_proto.is_empty() {
-            // Bytes that were invalid UTF-8 were lost when this field was written.
-            if self.default_value_proto.contains('\u{fffd}') {
-                return Err(bad());
-            }
-            return Ok(Some(DefaultValue::Encoded(self.default_value_proto.clone().into_bytes())));
-        }
-        let Some(value) = &self.default_value else { return Ok(None) };
-        oneof(value).map(|bytes| Some(DefaultValue::Encoded(bytes))).ok_or_else(bad)
-    }
 
-    /// The default value as Milvus's message `ValueField`; empty if the field has none.
-    ///
-    /// # Errors
-    /// As [`FieldSchema::default_value`], or it is not valid base64.
-    pub fn encoded_default(&self) -> Result<Vec<u8>, Error> {
-        match self.default_value()? {
-            None => Ok(Vec::new()),
-            Some(DefaultValue::Encoded(bytes)) => Ok(bytes),
-            Some(DefaultValue::Base64(text)) => STANDARD.decode(text).map_err(|_| {
-                let cause = format!("the default value of field {} is not valid base64", self.name);
-                Error::new(ErrorKind::BackupMetadata, cause)
-            }),
-        }
+        let encoded = match (self.default_value_proto.as_str(), &self.default_value) {
+            ("", Some(value)) => oneof(value),
+            // Bytes that were invalid UTF-8 were lost when this field was written.
+            (text, _) if text.contains('\u{fffd}') => None,
+            (text, _) => Some(text.as_bytes().to_vec()),
+        };
+        encoded.ok_or_else(|| bad("cannot be read"))
     }
 }
 

@@ -8,8 +8,6 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-pub use super::default_value::DefaultValue;
-
 /// `state_code` of a successful backup. Other values: 0 initial, 1 executing, 3 failed, 4 timed out.
 pub const STATE_SUCCESS: i32 = 2;
 /// `state_code` of a failed backup, which readers ignore.
@@ -232,7 +230,7 @@ message! {
         state: i32;
         /// Element type of an array.
         element_type: i32;
-        /// Written by old releases in an ambiguous form; use [`FieldSchema::default_value`].
+        /// Written by old releases in an ambiguous form; use [`FieldSchema::encoded_default`].
         default_value: Option<serde_json::Value>;
         /// Whether this field stores all values without a field in the schema.
         is_dynamic: bool;

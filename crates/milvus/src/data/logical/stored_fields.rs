@@ -111,7 +111,7 @@ impl FieldSchema {
 
     /// Milvus's import takes such a default for the year 1970.
     fn has_default_time(&self) -> bool {
-        self.data_type == TIMESTAMPTZ && matches!(self.default_value(), Ok(Some(_)))
+        self.data_type == TIMESTAMPTZ && self.encoded_default().is_ok_and(|default| !default.is_empty())
     }
 
     fn encode_lists(&self, at: &Descriptor, column: Column) -> Result<Vec<u8>, Error> {

@@ -64,12 +64,9 @@ impl KeyScan {
     }
 
     /// Adds the row at position `place` of a segment. Keys of other key partitions are ignored.
-    pub fn row(&mut self, segment: u32, place: u32, key: &PrimaryKey, at: u64) {
-        self.row_with_id(segment, place, key, at, 0);
-    }
-
-    /// The same with Milvus's ID of the row, or 0. Rows with the same key and ID are copies of one row, which has the
-    /// latest of their timestamps.
+    ///
+    /// `id` is Milvus's ID of the row, or 0. Rows with the same key and ID are copies of one row, which has the latest
+    /// of their timestamps.
     pub fn row_with_id(&mut self, segment: u32, place: u32, key: &PrimaryKey, at: u64, id: i64) {
         if self.slice.has(key) {
             self.rows.push(Row { key: key.clone(), at, segment, place, id });
@@ -161,15 +158,9 @@ impl KeyScan {
         if !self.sorted {
             self.align_times_of_copies();
             self.rows.sort_unstable();
-            self.deletes.sort_unstable();
             // Only the latest delete of each key is needed.
-            self.deletes.dedup_by(|next, kept| {
-                let same = next.0 == kept.0;
-                if same {
-                    kept.1 = kept.1.max(next.1);
-                }
-                same
-            });
+            self.deletes.sort_unstable_by(|a, b| a.0.cmp(&b.0).then(b.1.cmp(&a.1)));
+            self.deletes.dedup_by(|next, kept| next.0 == kept.0);
             self.sorted = true;
         }
         let mut deletes = self.deletes.iter().peekable();
