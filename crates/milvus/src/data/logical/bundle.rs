@@ -12,6 +12,7 @@ use serde::Deserialize;
 
 use crate::Error;
 use crate::data::documents::segment_file::SegmentFile;
+use crate::metadata::references::named::Manifest;
 
 /// The folder of all exports, below the backup's folder.
 pub const BUNDLE: &str = "bundle";
@@ -64,12 +65,6 @@ struct Info {
 struct OfSegment {
     #[serde(default)]
     manifest: String,
-}
-
-#[derive(Deserialize)]
-struct Manifest {
-    ver: i64,
-    base_path: String,
 }
 
 impl Bundle {

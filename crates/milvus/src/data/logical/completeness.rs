@@ -8,6 +8,7 @@ use std::fmt;
 
 use super::layout::COLUMN_GROUPS;
 use super::meta::{CollectionBackup, CollectionSchema, FieldSchema, SegmentBackup};
+use crate::Release;
 use crate::data::salvage::schema::FIELD_FIRST;
 
 /// Milvus's own fields: the row ID and the timestamp. In storage version 2 they are in the first column group.
@@ -16,8 +17,6 @@ const SYSTEM_FIELDS: [(i64, &str); 2] = [(0, "RowID"), (1, "Timestamp")];
 const VECTOR_TYPE_MIN: i32 = 100;
 /// Numbers of data types from this one on are structs.
 const STRUCT_TYPE_MIN: i32 = 200;
-/// First release of Milvus that can add a field to a collection.
-const ADDS_FIELDS: (u32, u32) = (2, 6);
 
 /// A segment that lacks binlogs of some fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,7 +91,7 @@ pub(super) fn list_unused_ids(schema: &CollectionSchema) -> impl Iterator<Item =
 fn missing_fields(schema: &CollectionSchema, counts: &BTreeMap<i64, usize>, release: &str) -> Vec<String> {
     let expected = counts.values().copied().max().unwrap_or(1);
     let newest = counts.keys().copied().max().unwrap_or_default();
-    let is_schema_fixed = parse_release(release).is_some_and(|release| release < ADDS_FIELDS);
+    let is_schema_fixed = release.parse::<Release>().is_ok_and(|release| release < Release::V2_6);
     let is_missing = |field: &&FieldSchema| match counts.get(&field.field_id) {
         Some(count) => *count < expected,
         None if field.is_function_output => false,
@@ -130,11 +129,6 @@ fn can_be_added(field: &FieldSchema) -> bool {
         || !field.default_value_proto.is_empty()
         || !field.default_value_base64.is_empty();
     field.nullable || has_default || field.is_dynamic || field.is_function_output
-}
-
-fn parse_release(text: &str) -> Option<(u32, u32)> {
-    let mut numbers = text.trim_start_matches('v').split('.');
-    Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
 }
 
 #[cfg(test)]

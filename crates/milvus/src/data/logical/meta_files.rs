@@ -49,20 +49,16 @@ impl MetaFiles {
     /// Encodes the meta files of a backup.
     pub fn of(info: &BackupInfo) -> MetaFiles {
         let mut backup = info.clone();
-        let collections = std::mem::take(&mut backup.collection_backups);
+        let mut collections = std::mem::take(&mut backup.collection_backups);
         let (mut partitions, mut segments) = (Vec::new(), Vec::new());
-        let collections: Vec<CollectionBackup> = collections
-            .into_iter()
-            .map(|mut collection| {
-                for partition in &mut collection.partition_backups {
-                    segments.append(&mut partition.segment_backups);
-                    partitions.push(partition.clone());
-                }
-                // There are no separate files for these; they are only in the complete file.
-                collection.l0_segments.clear();
-                collection
-            })
-            .collect();
+        for collection in &mut collections {
+            for partition in &mut collection.partition_backups {
+                segments.append(&mut partition.segment_backups);
+                partitions.push(partition.clone());
+            }
+            // There are no separate files for these; they are only in the complete file.
+            collection.l0_segments.clear();
+        }
         MetaFiles {
             full: json(info),
             collection: json(&Infos { infos: collections }),

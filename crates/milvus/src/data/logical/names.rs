@@ -42,13 +42,8 @@ impl fmt::Display for CollectionName {
 /// A selection of collections. An empty filter selects all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Filter {
-    databases: BTreeMap<String, Wanted>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Wanted {
-    All,
-    These(BTreeSet<String>),
+    /// The selected collections of each database; `None` for all of them.
+    databases: BTreeMap<String, Option<BTreeSet<String>>>,
 }
 
 impl Filter {
@@ -98,19 +93,18 @@ impl Filter {
 
     /// Adds a collection.
     pub fn add(&mut self, name: &CollectionName) {
-        let wanted = self.databases.entry(name.database.clone()).or_insert_with(|| Wanted::These(BTreeSet::new()));
-        if let Wanted::These(names) = wanted {
+        if let Some(names) = self.databases.entry(name.database.clone()).or_insert(Some(BTreeSet::new())) {
             names.insert(name.name.clone());
         }
     }
 
     /// Adds all collections of a database.
     pub fn add_database(&mut self, database: &str) {
-        self.databases.insert(database.to_owned(), Wanted::All);
+        self.databases.insert(database.to_owned(), None);
     }
 
     fn add_empty(&mut self, database: &str) {
-        self.databases.entry(database.to_owned()).or_insert_with(|| Wanted::These(BTreeSet::new()));
+        self.databases.entry(database.to_owned()).or_insert(Some(BTreeSet::new()));
     }
 
     /// Whether the filter is empty and selects everything.
@@ -122,8 +116,7 @@ impl Filter {
     pub fn has(&self, name: &CollectionName) -> bool {
         match self.databases.get(&name.database) {
             None => self.is_empty(),
-            Some(Wanted::All) => true,
-            Some(Wanted::These(names)) => names.contains(&name.name),
+            Some(names) => names.as_ref().is_none_or(|names| names.contains(&name.name)),
         }
     }
 
@@ -139,13 +132,9 @@ impl Filter {
 
     /// The collections given explicitly. Callers should report an error if one does not exist.
     pub fn named(&self) -> impl Iterator<Item = CollectionName> + '_ {
-        self.databases.iter().flat_map(|(database, wanted)| {
-            let names = match wanted {
-                Wanted::All => None,
-                Wanted::These(names) => Some(names),
-            };
-            names.into_iter().flatten().map(move |name| CollectionName::new(database, name))
-        })
+        self.databases
+            .iter()
+            .flat_map(|(database, names)| names.iter().flatten().map(move |name| CollectionName::new(database, name)))
     }
 }
 

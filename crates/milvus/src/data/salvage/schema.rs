@@ -12,6 +12,7 @@ mod structs;
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
+use std::ops::Not;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -132,22 +133,22 @@ pub struct Field {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub description: String,
     /// Whether this is the primary key.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "Not::not")]
     pub primary_key: bool,
     /// Whether Milvus generates the primary key.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "Not::not")]
     pub auto_id: bool,
     /// Whether this is the partition key.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "Not::not")]
     pub partition_key: bool,
     /// Whether this is the clustering key.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "Not::not")]
     pub clustering_key: bool,
     /// Whether this is the dynamic field.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "Not::not")]
     pub dynamic: bool,
     /// Whether rows may have no value.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "Not::not")]
     pub nullable: bool,
     /// Dimension of a vector.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -167,10 +168,6 @@ pub struct Field {
     /// The default value, as a backup has it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub default_value_base64: String,
-}
-
-fn is_false(truth: &bool) -> bool {
-    !*truth
 }
 
 impl Schema {

@@ -2,18 +2,9 @@
 //!
 //! It must be below the root of the other segments: long texts are found relative to it, also after a compaction.
 
-use serde::{Deserialize, Serialize};
-
 use crate::data::object::ObjectRoot;
 use crate::ids::{SegmentId, SegmentPath};
-
-/// The value of a segment's `manifest_path`.
-#[derive(Serialize, Deserialize)]
-struct ManifestPath {
-    #[serde(default)]
-    ver: i64,
-    base_path: String,
-}
+use crate::metadata::references::named::Manifest;
 
 /// What the keys of one revision say about the folders of segments.
 #[derive(Clone, Debug, Default)]
@@ -28,7 +19,7 @@ impl SegmentFolders {
         if manifest_path.is_empty() || self.newest.as_ref().is_some_and(|(newest, _)| *newest > path.segment) {
             return;
         }
-        if let Ok(ManifestPath { base_path, .. }) = serde_json::from_str::<ManifestPath>(manifest_path)
+        if let Ok(Manifest { base_path, .. }) = serde_json::from_str::<Manifest>(manifest_path)
             && let Some(root) = base_path.strip_suffix(&folder_below("", path))
         {
             self.newest = Some((path.segment, root.to_owned()));
@@ -49,7 +40,7 @@ impl SegmentFolders {
 
 /// The `manifest_path` of a segment that has no files yet.
 pub(super) fn describe_empty_folder(root: &str, path: SegmentPath) -> Option<String> {
-    serde_json::to_string(&ManifestPath { ver: 0, base_path: folder_below(root, path) }).ok()
+    serde_json::to_string(&Manifest { ver: 0, base_path: folder_below(root, path) }).ok()
 }
 
 fn folder_below(root: &str, path: SegmentPath) -> String {

@@ -1,5 +1,6 @@
 //! The objects referenced by a single value: of a segment, its logs, an index or a snapshot.
 
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::data::object::{
@@ -22,6 +23,19 @@ pub(crate) enum Unnamed {
     /// It has a path that cannot be archived, however the object is found.
     #[error("{0}")]
     Path(String),
+}
+
+/// The JSON with which Milvus refers to a manifest: the `manifest_path` of a segment.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Manifest {
+    /// Not positive while the segment has no files.
+    #[serde(default = "first_version")]
+    pub(crate) ver: i64,
+    pub(crate) base_path: String,
+}
+
+fn first_version() -> i64 {
+    1
 }
 
 impl Unnamed {
@@ -125,15 +139,6 @@ pub(super) fn of_snapshot(snapshot: &proto::SnapshotInfo, at: &ObjectRoot) -> Na
 
 /// The manifest named in a segment's value, or `None` if the segment has no manifest or no rows yet.
 pub(crate) fn manifest(json: &str, at: &ObjectRoot) -> Result<Option<ObjectName>, Unnamed> {
-    #[derive(serde::Deserialize)]
-    struct Manifest {
-        base_path: String,
-        #[serde(default = "first")]
-        ver: i64,
-    }
-    fn first() -> i64 {
-        1
-    }
     if json.is_empty() {
         return Ok(None);
     }
