@@ -23,10 +23,10 @@ fn none<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// Declares a message. All fields are optional when reading; those marked `always` are written even if zero.
+/// Declares messages. All fields are optional when reading; those marked `always` are written even if zero.
 macro_rules! message {
-    ($(#[$doc:meta])* $name:ident { $( $(#[$fdoc:meta])* $($json:literal)? $field:ident : $type:ty $(, $always:ident)? ; )* }) => {
-        message!(@build [$(#[$doc])* $name] [] $( { [$(#[$fdoc])*] [$($json)?] $field [$type] [$($always)?] } )*);
+    ($( $(#[$doc:meta])* $name:ident { $( $(#[$fdoc:meta])* $($json:literal)? $field:ident : $type:ty $(, $always:ident)? ; )* } )*) => {
+        $( message!(@build [$(#[$doc])* $name] [] $( { [$(#[$fdoc])*] [$($json)?] $field [$type] [$($always)?] } )*); )*
     };
     (@build [$(#[$doc:meta])* $name:ident] [$($done:tt)*]) => {
         $(#[$doc])*
@@ -85,9 +85,7 @@ message! {
         /// Empty for copied logs, else [`FORMAT_SNAPSHOT`] or [`FORMAT_SEALED`].
         format: String;
     }
-}
 
-message! {
     /// A database.
     DatabaseBackup {
         /// The name.
@@ -99,9 +97,7 @@ message! {
         /// The key of the encryption zone.
         ezk: String;
     }
-}
 
-message! {
     /// A key-value pair.
     KeyValue {
         /// The key.
@@ -109,9 +105,7 @@ message! {
         /// The value.
         value: String;
     }
-}
 
-message! {
     /// A collection.
     CollectionBackup {
         /// ID within the backup; only written by old releases.
@@ -171,9 +165,7 @@ message! {
         /// The export by Milvus (3.0).
         snapshot_backup: Option<SnapshotBackup>;
     }
-}
 
-message! {
     /// A collection exported by Milvus itself.
     SnapshotBackup {
         /// Path of the metadata file, below the backup's folder.
@@ -183,9 +175,7 @@ message! {
         /// Size of the copied files in bytes.
         total_bytes: i64;
     }
-}
 
-message! {
     /// The schema of a collection.
     CollectionSchema {
         /// The collection's name.
@@ -205,9 +195,7 @@ message! {
         /// Arrays of structs (2.6).
         struct_array_fields: Vec<StructArrayField>;
     }
-}
 
-message! {
     /// A field.
     FieldSchema {
         /// The field ID, which is part of log paths.
@@ -247,9 +235,7 @@ message! {
         /// Encoded default value in base64; preferred.
         default_value_base64: String;
     }
-}
 
-message! {
     /// A function that computes fields.
     FunctionSchema {
         /// The name.
@@ -271,9 +257,7 @@ message! {
         /// The parameters.
         params: Vec<KeyValue>;
     }
-}
 
-message! {
     /// An array of structs.
     StructArrayField {
         /// The field ID.
@@ -289,9 +273,7 @@ message! {
         /// Whether values may be null.
         nullable: bool;
     }
-}
 
-message! {
     /// An index.
     IndexInfo {
         /// Name of the indexed field.
@@ -321,9 +303,7 @@ message! {
         /// Maximum version of the index engine.
         max_index_version: i32;
     }
-}
 
-message! {
     /// A partition.
     PartitionBackup {
         /// The partition ID in Milvus.
@@ -339,9 +319,7 @@ message! {
         /// The load state, as for a collection.
         load_state: String;
     }
-}
 
-message! {
     /// A segment.
     SegmentBackup {
         /// The segment ID in Milvus.
@@ -375,9 +353,7 @@ message! {
         /// For storage version 3, what its manifest says beside the logs; only written by Eyrie.
         "eyrie_folder" folder: Option<SegmentFolder>;
     }
-}
 
-message! {
     /// The files of a segment with storage version 3.
     SegmentFolder {
         /// The path of its manifest, below Milvus's root path.
@@ -387,9 +363,7 @@ message! {
         /// The files with the long texts of each TEXT field. Other segments of its partition may have them, too.
         long_texts: Vec<FieldLogs>;
     }
-}
 
-message! {
     /// The logs of one field.
     FieldLogs {
         /// ID of the field or column group; 0 for deletes.
@@ -397,9 +371,7 @@ message! {
         /// The logs.
         binlogs: Vec<Log>;
     }
-}
 
-message! {
     /// A log.
     Log {
         /// Number of rows, if known.
@@ -415,9 +387,7 @@ message! {
         /// The log ID, which is the last component of the path.
         log_id: i64;
     }
-}
 
-message! {
     /// Users, roles and grants.
     RbacMeta {
         /// Users with password hashes.
@@ -429,17 +399,13 @@ message! {
         /// Privilege groups (2.5).
         privilege_groups: Vec<PrivilegeGroup>;
     }
-}
 
-message! {
     /// A message with only a name.
     Named {
         /// The name.
         name: String;
     }
-}
 
-message! {
     /// A user.
     UserInfo {
         /// The name.
@@ -449,9 +415,7 @@ message! {
         /// The roles.
         roles: Vec<Named>;
     }
-}
 
-message! {
     /// A privilege of a role.
     Grant {
         /// The role.
@@ -465,9 +429,7 @@ message! {
         /// The database.
         db_name: String;
     }
-}
 
-message! {
     /// A grantor and the granted privilege.
     Grantor {
         /// The user who granted the privilege.
@@ -475,9 +437,7 @@ message! {
         /// The privilege.
         privilege: Option<Named>;
     }
-}
 
-message! {
     /// A privilege group.
     PrivilegeGroup {
         /// The name.
