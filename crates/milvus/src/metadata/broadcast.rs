@@ -95,9 +95,8 @@ impl Broadcast {
     pub fn of_message(properties: &Properties) -> Option<Self> {
         use BroadcastKind as Kind;
 
-        let decode = |name| Some(STANDARD.decode(properties.get(name)?).unwrap_or_default());
-        let broadcast = decode(BROADCAST)?;
-        let header = decode(HEADER).unwrap_or_default();
+        let broadcast = STANDARD.decode(properties.get(BROADCAST)?).unwrap_or_default();
+        let header = decode_property(properties, HEADER);
         let id_in_header = |field| read_id(&header, field);
 
         // Each type has the ID of its collection in another field of its header.
@@ -233,6 +232,6 @@ fn read_properties(task: &[u8]) -> Properties {
 }
 
 /// The protobuf message in a property; empty if there is none.
-fn decode_property(properties: &Properties, name: &str) -> Vec<u8> {
+pub(crate) fn decode_property(properties: &Properties, name: &str) -> Vec<u8> {
     properties.get(name).and_then(|text| STANDARD.decode(text).ok()).unwrap_or_default()
 }

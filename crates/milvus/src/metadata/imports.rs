@@ -22,7 +22,7 @@ use crate::{Error, Key, proto};
 /// Protobuf numbers of the states of a job.
 const FAILED: i32 = 4;
 const COMPLETED: i32 = 5;
-const UNCOMMITTED: i32 = 8;
+pub(crate) const UNCOMMITTED: i32 = 8;
 pub(crate) const COMMITTING: i32 = 9;
 
 const CLEANUP_OF_JOB: u32 = 9;
@@ -158,11 +158,6 @@ impl ImportKeys {
         }
         imports
     }
-}
-
-/// Whether a job in this state waits for its commit.
-pub(crate) fn is_uncommitted(state: i32) -> bool {
-    state == UNCOMMITTED
 }
 
 /// Whether neither a commit nor a rollback changes the outcome of a job in this state.

@@ -145,11 +145,6 @@ impl<'b> Log<'b> {
     }
 }
 
-struct Header {
-    kind: i8,
-    len: usize,
-}
-
 struct Cursor<'b> {
     bytes: &'b [u8],
     at: usize,
@@ -157,13 +152,9 @@ struct Cursor<'b> {
 
 impl<'b> Cursor<'b> {
     fn take(&mut self, len: usize) -> Result<&'b [u8], Error> {
-        let end = self
-            .at
-            .checked_add(len)
-            .filter(|end| *end <= self.bytes.len())
-            .ok_or(Error::binlog("the file is truncated"))?;
-        let taken = &self.bytes[self.at..end];
-        self.at = end;
+        let rest = self.bytes.get(self.at..).unwrap_or_default();
+        let taken = rest.get(..len).ok_or(Error::binlog("the file is truncated"))?;
+        self.at += len;
         Ok(taken)
     }
 
@@ -183,8 +174,8 @@ impl<'b> Cursor<'b> {
         self.array().map(i64::from_le_bytes)
     }
 
-    /// Reads an event header and checks that the event lies within the bytes.
-    fn header(&mut self) -> Result<Header, Error> {
+    /// Reads the type and the length of an event, and checks that it lies within the bytes.
+    fn header(&mut self) -> Result<(i8, usize), Error> {
         let start = self.at;
         self.u64()?;
         let kind = self.take(1)?[0] as i8;
@@ -193,15 +184,15 @@ impl<'b> Cursor<'b> {
         if len < HEADER_LEN || start.checked_add(len).is_none_or(|end| end > self.bytes.len()) {
             return Err(Error::binlog("an event is longer than the remaining data"));
         }
-        Ok(Header { kind, len })
+        Ok((kind, len))
     }
 
     fn descriptor(&mut self) -> Result<Descriptor, Error> {
         if self.u32()? != MAGIC {
             return Err(Error::binlog("the magic number at the start is wrong"));
         }
-        let head = self.header()?;
-        if head.kind != 0 {
+        let (kind, len) = self.header()?;
+        if kind != 0 {
             return Err(Error::binlog("the first event is not a descriptor"));
         }
         let descriptor = Descriptor {
@@ -213,19 +204,19 @@ impl<'b> Cursor<'b> {
             to: self.u64()?,
             data_type: self.u32()? as i32,
         };
-        if head.len < HEADER_LEN + DESCRIPTOR_LEN + POST_HEADERS_LEN {
+        if len < HEADER_LEN + DESCRIPTOR_LEN + POST_HEADERS_LEN {
             return Err(Error::binlog("the descriptor is too short"));
         }
-        self.at = MAGIC_LEN + head.len;
+        self.at = MAGIC_LEN + len;
         Ok(descriptor)
     }
 
     fn event(&mut self) -> Result<Event<'b>, Error> {
-        let head = self.header()?;
-        let rest = head.len.checked_sub(HEADER_LEN + TIMES_LEN).ok_or(Error::binlog("an event is too short"))?;
+        let (kind, len) = self.header()?;
+        let rest = len.checked_sub(HEADER_LEN + TIMES_LEN).ok_or(Error::binlog("an event is too short"))?;
         let (from, to) = (self.u64()?, self.u64()?);
         let payload = self.take(rest)?;
-        let kind = match head.kind {
+        let kind = match kind {
             1 => EventKind::Insert,
             2 => EventKind::Delete,
             other => EventKind::Other(other),

@@ -74,22 +74,14 @@ impl Values {
     }
 
     /// Appends `more`.
-    pub(crate) fn and(self, more: Values) -> Result<Values, Error> {
+    pub(crate) fn append(&mut self, more: Values) -> Result<(), Error> {
         match (self, more) {
-            (Values::Numbers(mut all), Values::Numbers(more)) => {
-                all.extend(more);
-                Ok(Values::Numbers(all))
-            }
-            (Values::Texts(mut all), Values::Texts(more)) => {
-                all.extend(more);
-                Ok(Values::Texts(all))
-            }
-            (Values::Fixed(width, mut all), Values::Fixed(other, more)) if width == other => {
-                all.extend(more);
-                Ok(Values::Fixed(width, all))
-            }
-            _ => Err(Error::binlog("the column changes its type")),
+            (Values::Numbers(all), Values::Numbers(more)) => all.extend(more),
+            (Values::Texts(all), Values::Texts(more)) => all.extend(more),
+            (Values::Fixed(width, all), Values::Fixed(other, more)) if *width == other => all.extend(more),
+            _ => return Err(Error::binlog("the column changes its type")),
         }
+        Ok(())
     }
 
     /// The bytes of each value; numbers are little endian.
@@ -138,7 +130,8 @@ impl Column {
     /// It has another type.
     pub fn and(mut self, more: Column) -> Result<Column, Error> {
         self.valid.extend(more.valid);
-        Ok(Column { values: self.values.and(more.values)?, valid: self.valid })
+        self.values.append(more.values)?;
+        Ok(self)
     }
 
     /// The rows for which `keep` returns true, in order.

@@ -7,14 +7,12 @@ use crate::data::logical::hidden_dynamic_field;
 use crate::data::logical::meta::{CollectionSchema, FieldSchema};
 use crate::data::salvage::PrimaryKey;
 use crate::data::salvage::schema::type_name;
-use crate::data::undo::RowLayout;
+use crate::data::undo::{RowLayout, decode_floats, take_value};
 use crate::data::wal::columns::{COLUMNS_OF_INSERT, Column, GEOMETRY, TIMESTAMPTZ};
 use crate::data::wal::{Body, LogMessage, Rows};
 use crate::ids::{HybridTs, SegmentPath};
 use crate::metadata::wire::{Content, fields, put_bytes};
 
-/// The bytes before a value in a row of a [`RowLayout`].
-const PREFIX_LEN: usize = 4;
 /// The rounding error of a component of a vector of length 1.
 const NORMALIZED_TOLERANCE: f64 = 1e-5;
 
@@ -100,11 +98,13 @@ impl ComparedFields {
 
 impl ComparedField {
     /// Whether Milvus may serve the archived value in this form.
-    pub(super) fn is_same(&self, archived: &[u8], served: &[u8]) -> bool {
+    pub(super) fn is_same(&self, mut archived: &[u8], mut served: &[u8]) -> bool {
         if archived == served {
             return true;
         }
-        let (Some(archived), Some(served)) = (strip_length(archived), strip_length(served)) else { return false };
+        let (Ok(Some(archived)), Ok(Some(served))) = (take_value(&mut archived), take_value(&mut served)) else {
+            return false;
+        };
 
         let parse = |json| serde_json::from_slice::<serde_json::Value>(json).ok();
         match type_name(self.schema.data_type).as_str() {
@@ -116,12 +116,6 @@ impl ComparedField {
     }
 }
 
-/// `None` for a null.
-fn strip_length(row: &[u8]) -> Option<&[u8]> {
-    let (len, value) = row.split_first_chunk::<PREFIX_LEN>()?;
-    (u32::from_le_bytes(*len) as usize == value.len()).then_some(value)
-}
-
 /// An empty array may or may not name the type of its elements.
 fn unwrap_elements(array: &[u8]) -> Vec<u8> {
     let parts = fields(array).flatten().map(|field| match field.content {
@@ -129,10 +123,6 @@ fn unwrap_elements(array: &[u8]) -> Vec<u8> {
         Content::Number(_) | Content::Fixed => &[],
     });
     parts.flatten().copied().collect()
-}
-
-fn decode_floats(bytes: &[u8]) -> Vec<f64> {
-    bytes.as_chunks().0.iter().map(|float| f64::from(f32::from_le_bytes(*float))).collect()
 }
 
 /// An index for the cosine may keep only the direction of a vector.

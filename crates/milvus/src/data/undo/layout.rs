@@ -221,7 +221,7 @@ impl RowLayout {
 }
 
 /// Removes the next value from the rest of a row; `None` for a null.
-pub(super) fn take_value<'r>(rest: &mut &'r [u8]) -> Result<Option<&'r [u8]>, Error> {
+pub(crate) fn take_value<'r>(rest: &mut &'r [u8]) -> Result<Option<&'r [u8]>, Error> {
     let cut = || invalid("a row has too few values");
     let (len, after) = rest.split_first_chunk().ok_or_else(cut)?;
     *rest = after;
@@ -236,10 +236,14 @@ fn append_value(row: &mut Vec<u8>, value: Option<&[u8]>) {
     row.extend_from_slice(value.unwrap_or_default());
 }
 
+pub(crate) fn decode_floats(vector: &[u8]) -> Vec<f64> {
+    vector.as_chunks().0.iter().map(|bytes| f64::from(f32::from_le_bytes(*bytes))).collect()
+}
+
 /// A model's vectors have floats or bytes.
 fn read_numbers(field: &Field, vector: &[u8]) -> Vec<f64> {
     if type_name(field.schema.data_type) == "FloatVector" {
-        vector.as_chunks().0.iter().map(|bytes| f64::from(f32::from_le_bytes(*bytes))).collect()
+        decode_floats(vector)
     } else {
         vector.iter().map(|byte| f64::from(byte.cast_signed())).collect()
     }

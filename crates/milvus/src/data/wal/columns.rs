@@ -17,9 +17,8 @@ use crate::{Error, ErrorKind};
 
 const ROW_IDS_OF_INSERT: u32 = 11;
 pub(crate) const COLUMNS_OF_INSERT: u32 = 13;
-pub(super) const KEYS_OF_DELETE: u32 = 12;
-const NUMBERS_OF_KEYS: u32 = 1;
-const TEXTS_OF_KEYS: u32 = 2;
+const KEYS_OF_DELETE: u32 = 12;
+const NUMBERS_AND_TEXTS_OF_KEYS: [u32; 2] = [1, 2];
 pub(crate) const SCALARS: u32 = 3;
 pub(crate) const VECTORS: u32 = 4;
 pub(crate) const VALID_OF_COLUMN: u32 = 7;
@@ -133,8 +132,7 @@ impl Column {
         if let Some(all) = &mut self.valid {
             all.extend(valid);
         }
-        self.values = std::mem::replace(&mut self.values, self.physical.none()).and(values)?;
-        Ok(())
+        self.values.append(values)
     }
 
     /// The values that a message with this number of rows has for the field.
@@ -191,12 +189,8 @@ impl Column {
     pub(super) fn take_log(&mut self, at: Descriptor) -> Result<Vec<u8>, Error> {
         let values = std::mem::replace(&mut self.values, self.physical.none());
         if let Source::Deletes = self.source {
-            return binlog::log(
-                &Descriptor { field: -1, data_type: STRING, ..at },
-                EventKind::Delete,
-                self.physical,
-                &values,
-            );
+            let at = Descriptor { field: -1, data_type: STRING, ..at };
+            return binlog::log(&at, EventKind::Delete, self.physical, &values);
         }
 
         let valid = self.valid.as_mut().map_or_else(|| vec![true; values.len()], std::mem::take);
@@ -337,7 +331,7 @@ fn decode_times<'m>(message: &LogMessage<'m>) -> impl Iterator<Item = u64> + use
     read_packed(message.payload, TIMES).map(move |own| assigned.unwrap_or(own))
 }
 
-fn find_column(payload: &[u8], field: i64) -> Option<&[u8]> {
+pub(super) fn find_column(payload: &[u8], field: i64) -> Option<&[u8]> {
     read_bytes(payload, COLUMNS_OF_INSERT).find(|column| read_id(column, FIELD_OF_COLUMN) == field)
 }
 
@@ -379,8 +373,13 @@ pub(crate) fn decode_deleted_keys(message: &LogMessage<'_>) -> Vec<PrimaryKey> {
 
 /// The keys in an encoded `IDs`.
 pub fn decode_keys(keys: &[u8]) -> Vec<PrimaryKey> {
-    let numbers = read_bytes(keys, NUMBERS_OF_KEYS).flat_map(|array| read_packed(array, VALUES));
-    let texts = read_bytes(keys, TEXTS_OF_KEYS).flat_map(|array| read_bytes(array, VALUES));
+    decode_keys_at(keys, NUMBERS_AND_TEXTS_OF_KEYS)
+}
+
+/// The keys in a message that has its numbers and its texts in these fields.
+pub(super) fn decode_keys_at(message: &[u8], [numbers, texts]: [u32; 2]) -> Vec<PrimaryKey> {
+    let numbers = read_bytes(message, numbers).flat_map(|array| read_packed(array, VALUES));
+    let texts = read_bytes(message, texts).flat_map(|array| read_bytes(array, VALUES));
     let numbers = numbers.map(|number| PrimaryKey::Number(number.cast_signed()));
     numbers.chain(texts.map(|text| PrimaryKey::Text(text.into()))).collect()
 }

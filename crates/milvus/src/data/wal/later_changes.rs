@@ -11,7 +11,7 @@ use super::streaming::{CONFIRMED_ID, Properties, SHARD};
 use super::{Body, LogMessage, Replay};
 use crate::broadcast::{Broadcast, BroadcastKind, collection_of_channel, drops_fields, encode_delivered_task};
 use crate::ids::{CollectionId, HybridTs, physical_of};
-use crate::imports::{fail_job, is_uncommitted};
+use crate::imports::{UNCOMMITTED, fail_job};
 use crate::{Key, QueueKind, proto};
 
 /// Follows the messages of one replay, each channel in its order.
@@ -122,7 +122,7 @@ impl LaterChanges {
                 }
                 BroadcastKind::CommitImport(job) => {
                     let follows_left_out = waiting.get(&collection).is_some_and(|earlier| !earlier.is_empty());
-                    if replay.import_state(job).is_some_and(is_uncommitted) && !follows_left_out {
+                    if replay.import_state(job) == Some(UNCOMMITTED) && !follows_left_out {
                         applicable.push(change);
                     }
                 }

@@ -282,7 +282,7 @@ impl LogPositions {
     /// The segments of a physical channel's log, if Woodpecker runs as a service.
     pub fn served_segments(&self, physical: &str) -> WoodpeckerSegments {
         let Some(log) = self.woodpecker.get(physical) else { return WoodpeckerSegments::default() };
-        if self.later_servers(physical).is_some() { log.segments().clone() } else { log.served_segments() }
+        if self.later_servers(physical).is_some() { log.segments.clone() } else { log.served_segments() }
     }
 
     /// Every server that a key or one of Milvus's settings names. `None` if Woodpecker is no service.
@@ -296,7 +296,7 @@ impl LogPositions {
         }
 
         let mut servers: BTreeSet<String> = seeds.into_iter().flatten().collect();
-        for segment in self.own_logs().flat_map(|log| log.segments().values()) {
+        for segment in self.own_logs().flat_map(|log| log.segments.values()) {
             servers.extend(segment.servers.iter().cloned());
         }
         Some(servers.into_iter().collect())

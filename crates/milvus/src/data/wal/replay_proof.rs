@@ -50,7 +50,7 @@ pub enum Presence {
 }
 
 /// What a physical channel has of a replay, read from its start.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct ReplayScan {
     /// The millisecond of the closing tick.
     closing_ms: u64,
@@ -69,12 +69,7 @@ impl ReplayedShard {
 impl ReplayScan {
     /// For a replay that ends with this millisecond of Milvus's clock. A scan without messages proves nothing.
     pub fn new(end_ms: u64) -> Self {
-        Self {
-            closing_ms: end_ms.saturating_add(1),
-            rows: BTreeMap::new(),
-            has_closing_tick: false,
-            has_later_message: false,
-        }
+        Self { closing_ms: end_ms.saturating_add(1), ..Self::default() }
     }
 
     /// Takes the next message. Returns whether the scan is complete.

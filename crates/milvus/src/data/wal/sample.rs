@@ -3,17 +3,16 @@
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
-use super::columns::{COLUMNS_OF_INSERT, KEYS_OF_DELETE, SCALARS, VALUES};
-use super::message::FIELD_OF_COLUMN;
+use super::columns::{SCALARS, decode_deleted_keys, decode_keys_at, find_column};
 use super::{Body, LogMessage};
+use crate::data::salvage::PrimaryKey;
 use crate::ids::HybridTs;
 use crate::limits::SAMPLED_KEYS_MAX;
-use crate::metadata::wire::{read_bytes, read_id, read_packed};
+use crate::metadata::wire::read_bytes;
 use crate::proto;
 
-/// Field numbers of `msg.proto` and `schema.proto`.
+/// Field numbers of `schema.proto`.
 const NUMBERS_AND_TEXTS_OF_SCALARS: [u32; 2] = [3, 6];
-const NUMBERS_AND_TEXTS_OF_KEYS: [u32; 2] = [1, 2];
 
 /// The keys with the lowest hashes. A key that is in the sample at the end was in it since its first message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -45,34 +44,26 @@ impl KeySample {
 
     pub(super) fn observe(&mut self, field: &proto::FieldSchema, message: &LogMessage<'_>) {
         self.field.clone_from(&field.name);
-        match message.body {
+        let (keys, presence) = match message.body {
             Body::Insert(_) => {
-                let is_key = |column: &&[u8]| read_id(column, FIELD_OF_COLUMN) == field.field_id;
-                let column = read_bytes(message.payload, COLUMNS_OF_INSERT).filter(is_key);
-                for scalars in column.flat_map(|column| read_bytes(column, SCALARS)) {
-                    self.add_all(scalars, NUMBERS_AND_TEXTS_OF_SCALARS, (message.time, Presence::Present));
-                }
+                let column = find_column(message.payload, field.field_id).unwrap_or_default();
+                let scalars = read_bytes(column, SCALARS).next().unwrap_or_default();
+                (decode_keys_at(scalars, NUMBERS_AND_TEXTS_OF_SCALARS), Presence::Present)
             }
-            Body::Delete(rows) => {
-                let presence = if rows.path.partition.0 <= 0 { Presence::Absent } else { Presence::Unknown };
-                for keys in read_bytes(message.payload, KEYS_OF_DELETE) {
-                    self.add_all(keys, NUMBERS_AND_TEXTS_OF_KEYS, (message.time, presence));
-                }
-            }
-            _ => {}
-        }
-    }
-
-    fn add_all(&mut self, values: &[u8], [numbers, texts]: [u32; 2], change: (HybridTs, Presence)) {
-        for number in read_bytes(values, numbers).flat_map(|array| read_packed(array, VALUES)) {
-            self.add(number.cast_signed().to_string(), change);
-        }
+            Body::Delete(rows) if rows.path.partition.0 <= 0 => (decode_deleted_keys(message), Presence::Absent),
+            Body::Delete(_) => (decode_deleted_keys(message), Presence::Unknown),
+            _ => return,
+        };
 
         // the releases of Milvus differ in how they read escapes
-        let needs_no_escape =
-            |text: &&[u8]| text.iter().all(|byte| matches!(byte, b' '..=b'~') && !b"\"'\\".contains(byte));
-        for text in read_bytes(values, texts).flat_map(|array| read_bytes(array, VALUES)).filter(needs_no_escape) {
-            self.add(format!("\"{}\"", String::from_utf8_lossy(text)), change);
+        let needs_no_escape = |byte: &u8| matches!(byte, b' '..=b'~') && !b"\"'\\".contains(byte);
+        for key in &keys {
+            let literal = match key {
+                PrimaryKey::Number(number) => number.to_string(),
+                PrimaryKey::Text(text) if text.iter().all(needs_no_escape) => format!("\"{key}\""),
+                PrimaryKey::Text(_) => continue,
+            };
+            self.add(literal, (message.time, presence));
         }
     }
 

@@ -5,12 +5,10 @@
 //! new queue   … what an earlier use has left                         ─ opening tick ─ writes …
 //! ```
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-
 use super::streaming::{CONFIRMED_ID, HEADER, Properties, TYPE, parse_id};
 use super::{Body, LogMessage};
 use crate::ids::HybridTs;
+use crate::metadata::broadcast::decode_property;
 use crate::metadata::queue::QueueKind;
 use crate::metadata::wire::read_number;
 
@@ -32,8 +30,7 @@ impl NamedQueue {
         if properties.get(TYPE)? != ANNOUNCEMENT {
             return None;
         }
-        let header = properties.get(HEADER).and_then(|text| STANDARD.decode(text).ok()).unwrap_or_default();
-        let number = read_number(&header, TARGET_OF_HEADER).try_into().ok();
+        let number = read_number(&decode_property(properties, HEADER), TARGET_OF_HEADER).try_into().ok();
         Some(Self { kind: number.and_then(QueueKind::from_number), time })
     }
 

@@ -85,7 +85,8 @@ pub(super) struct Log {
     newest: Option<(i64, Writer)>,
     /// When that was created.
     newest_ms: u64,
-    segments: WoodpeckerSegments,
+    /// Its segments, whoever has written them.
+    pub(super) segments: WoodpeckerSegments,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -187,11 +188,6 @@ impl Log {
     /// Its segments if it is of a service; otherwise none, since its files show them.
     pub(super) fn served_segments(&self) -> WoodpeckerSegments {
         if self.is_of_service() { self.segments.clone() } else { WoodpeckerSegments::default() }
-    }
-
-    /// Its segments, whoever has written them.
-    pub(super) fn segments(&self) -> &WoodpeckerSegments {
-        &self.segments
     }
 
     /// What precedes the number in the keys of its segments.
