@@ -118,10 +118,9 @@ impl Catalog {
         let mut imports = ImportKeys::default();
         for (raw, value) in pairs {
             let (raw, value) = (raw.as_ref(), value.as_ref());
-            let inside = std::str::from_utf8(raw).is_ok_and(|key| roots.split(key).is_some());
             let key = match Key::parse(roots, raw) {
                 Ok(key) => key,
-                Err(unknown) if inside => {
+                Err(unknown) if roots.claim(raw).is_some() => {
                     catalog.unparsed_keys.push(unknown.into());
                     continue;
                 }
@@ -155,11 +154,13 @@ impl Catalog {
     pub fn name_of(&self, collection: CollectionId) -> String {
         let Some(found) = self.collections.get(&collection) else { return format!("collection {collection}") };
         let database = found.database.filter(|db| db.0 != 0).unwrap_or(DEFAULT_DATABASE);
-        match self.databases.get(&database) {
-            Some(name) => format!("{name}.{}", found.name),
-            None if database == DEFAULT_DATABASE => format!("default.{}", found.name),
-            None => format!("database {database}.{}", found.name),
-        }
+        format!("{}.{}", self.name_of_database(database), found.name)
+    }
+
+    /// A database's name, for messages.
+    pub(crate) fn name_of_database(&self, id: DatabaseId) -> String {
+        let unnamed = || if id == DEFAULT_DATABASE { "default".into() } else { format!("database {id}") };
+        self.databases.get(&id).cloned().unwrap_or_else(unnamed)
     }
 
     fn take(&mut self, key: Key, value: Value) {

@@ -116,10 +116,7 @@ impl Description {
         }
         for (id, collection) in catalog.collections.iter().filter(|(_, c)| !c.name.is_empty()) {
             let database = collection.database.filter(|db| db.0 != 0).unwrap_or(DEFAULT_DATABASE);
-            let unnamed = || {
-                let name = if database == DEFAULT_DATABASE { "default".into() } else { format!("database {database}") };
-                DatabaseDescription { name, collections: Vec::new() }
-            };
+            let unnamed = || DatabaseDescription { name: catalog.name_of_database(database), collections: Vec::new() };
             let collections = &mut databases.entry(database).or_insert_with(unnamed).collections;
             collections.push(CollectionDescription::of(*id, catalog));
         }
@@ -203,11 +200,10 @@ fn needs(catalog: &Catalog) -> Vec<String> {
         let place = collection.external.as_ref()?;
         Some(format!("the rows of {} in {place}", catalog.name_of(*id)))
     });
-    let name = |id: &DatabaseId| catalog.databases.get(id).cloned().unwrap_or_else(|| format!("database {id}"));
     let encrypted = catalog.encrypted.iter().map(|id| {
         format!(
             "the encryption plug-in and the key service of database {}: its objects cannot be read without them",
-            name(id)
+            catalog.name_of_database(*id)
         )
     });
     external.chain(encrypted).collect()

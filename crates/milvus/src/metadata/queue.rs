@@ -108,13 +108,8 @@ impl QueueKind {
 
     /// Converts Milvus's `WALName`.
     pub(crate) fn from_number(number: i32) -> Option<QueueKind> {
-        match number {
-            1 => Some(QueueKind::RocksMq),
-            2 => Some(QueueKind::Pulsar),
-            3 => Some(QueueKind::Kafka),
-            4 => Some(QueueKind::Woodpecker),
-            _ => None,
-        }
+        let all = [QueueKind::RocksMq, QueueKind::Pulsar, QueueKind::Kafka, QueueKind::Woodpecker];
+        all.into_iter().find(|kind| u64::try_from(number) == Ok(kind.number()))
     }
 
     /// Guesses the queue from the encoding of a message ID. A rocksmq ID can look like protobuf, so callers compare

@@ -99,14 +99,13 @@ impl Roots {
         std::str::from_utf8(key).is_ok_and(|key| self.split(key).is_some() || self.is_in_unknown_part(key))
     }
 
-    /// Whether a key is below the root, but neither in a known part nor of another deployment below it. A later
+    /// Whether a key outside of the known parts is below the root, and not of another deployment below it. A later
     /// release may have added such a part.
     fn is_in_unknown_part(&self, key: &str) -> bool {
         let is_part = |name: &str| ["meta", "kv", "config", "woodpecker", "wp", &self.meta, &self.kv].contains(&name);
         let rest = below_root(key, &self.root).filter(|_| !matches!(self.root.as_str(), "" | "/"));
         // Woodpecker may have begun to write since these roots were found
         rest.is_some_and(|rest| !rest.split('/').any(is_part) && !has_woodpecker_form(rest))
-            && self.split(key).is_none()
     }
 
     /// The full prefix of a part, without a trailing slash.

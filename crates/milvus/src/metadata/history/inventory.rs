@@ -79,8 +79,7 @@ impl Inventory {
         tasks.join(&mut events);
         self.tasks = tasks;
 
-        events.extend(before.tasks.iter().filter_map(|task| self.truncate_event(task)));
-        events.extend(before.tasks.iter().filter_map(|task| self.bulk_event(task)));
+        events.extend(before.tasks.iter().filter_map(|task| self.task_event(task)));
         events.iter_mut().for_each(|event| self.follow_drop(event, revision, at_ms));
         events
     }
@@ -294,33 +293,27 @@ impl Inventory {
         Some((format!("{}.{}", self.database_name(collection.database()), collection.name), doubt))
     }
 
-    /// The event of a finished task, if that is a truncate.
-    fn truncate_event(&self, task: &OpenTask) -> Option<MilvusEvent> {
-        let collection = self.collection(task.change.collection?)?;
-        (task.change.kind == BroadcastKind::Truncate).then(|| MilvusEvent {
-            rows: Some(task.rows),
-            // Milvus finishes seconds later, so writes that it keeps can precede this event.
-            detail: task.first_revision.map(|first| format!("began at revision {first}")).unwrap_or_default(),
-            first_revision: task.first_revision,
-            is_task: true,
-            ..self.event(Subject::Collection, Action::Truncated, Some(collection))
-        })
-    }
-
     /// The event of a finished task that decides an import, or changes rows without a message for each.
-    fn bulk_event(&self, task: &OpenTask) -> Option<MilvusEvent> {
-        let detail = match task.change.kind {
-            BroadcastKind::CommitImport(job) => format!("import {job} committed"),
-            BroadcastKind::RollbackImport(job) => format!("import {job} aborted"),
-            BroadcastKind::Backfill => "values of its rows backfilled".to_owned(),
+    fn task_event(&self, task: &OpenTask) -> Option<MilvusEvent> {
+        let (action, detail) = match task.change.kind {
+            BroadcastKind::Truncate => {
+                // Milvus finishes seconds later, so writes that it keeps can precede this event.
+                let began = task.first_revision.map(|first| format!("began at revision {first}"));
+                (Action::Truncated, began.unwrap_or_default())
+            }
+            BroadcastKind::CommitImport(job) => (Action::Altered, format!("import {job} committed")),
+            BroadcastKind::RollbackImport(job) => (Action::Altered, format!("import {job} aborted")),
+            BroadcastKind::Backfill => (Action::Altered, "values of its rows backfilled".to_owned()),
             _ => return None,
         };
+
         let collection = self.collection(task.change.collection?)?;
         Some(MilvusEvent {
+            rows: (action == Action::Truncated).then_some(task.rows),
             detail,
             first_revision: task.first_revision,
             is_task: true,
-            ..self.event(Subject::Collection, Action::Altered, Some(collection))
+            ..self.event(Subject::Collection, action, Some(collection))
         })
     }
 

@@ -15,7 +15,7 @@ pub(super) struct Documents {
     /// External folders listed by each document that was read.
     read: BTreeMap<ObjectName, BTreeSet<String>>,
     /// Documents that could not be parsed. Expected to be few, since they are queried at every revision.
-    unparsed_keys: BTreeMap<ObjectName, UnparsedKey>,
+    pub(super) unparsed_keys: BTreeMap<ObjectName, UnparsedKey>,
 }
 
 impl Documents {
@@ -27,10 +27,6 @@ impl Documents {
         self.unread.remove(name);
         self.read.remove(name);
         self.unparsed_keys.remove(name);
-    }
-
-    pub(super) fn unparsed_keys(&self) -> impl Iterator<Item = &UnparsedKey> {
-        self.unparsed_keys.values()
     }
 }
 

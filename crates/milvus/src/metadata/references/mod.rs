@@ -20,7 +20,7 @@ mod need;
 mod referrer;
 mod values;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use eyrie_paged::PagedMap;
 use serde::{Deserialize, Serialize};
@@ -49,16 +49,17 @@ pub struct References {
     /// The referenced objects, with one entry per referencing key or document.
     objects: PagedMap<ObjectName, Vec<Reference>>,
     segments: PagedMap<SegmentPath, SegmentState>,
-    indexes: BTreeMap<(CollectionId, IndexId), Wanted>,
-    builds: PagedMap<(SegmentPath, BuildId), (IndexId, Wanted)>,
+    /// Whether each index is live, and not deleted.
+    indexes: BTreeMap<(CollectionId, IndexId), bool>,
+    /// The same for each build, with its index.
+    builds: PagedMap<(SegmentPath, BuildId), (IndexId, bool)>,
     documents: Documents,
     /// Segments whose files are listed by a manifest, so that their log IDs do not name objects.
     manifests: BTreeMap<SegmentPath, InFolder>,
     /// The segments and builds retained by each complete snapshot; empty until the snapshot's files are read.
     snapshots: BTreeMap<(CollectionId, i64), Holds>,
-    /// Number of segments with JSON indexes of each format. Once a newer format exists, Milvus rebuilds indexes of
-    /// older ones.
-    json_formats: BTreeMap<i64, usize>,
+    /// The segments with JSON indexes, by format. Once a newer format exists, Milvus rebuilds indexes of older ones.
+    json_formats: BTreeSet<(i64, SegmentPath)>,
     /// The newest JSON index format of each segment.
     json_format_of: BTreeMap<SegmentPath, i64>,
     unparsed_keys: BTreeMap<Vec<u8>, UnparsedKey>,
@@ -160,12 +161,6 @@ struct Reference {
     segment: Option<SegmentPath>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum Wanted {
-    Yes,
-    No,
-}
-
 impl ObjectRef {
     /// Whether a point in time is incomplete without the object: it is required, and Milvus cannot compute it again.
     #[must_use]
@@ -188,7 +183,7 @@ impl References {
             documents: Documents::default(),
             manifests: BTreeMap::new(),
             snapshots: BTreeMap::new(),
-            json_formats: BTreeMap::new(),
+            json_formats: BTreeSet::new(),
             json_format_of: BTreeMap::new(),
             unparsed_keys: BTreeMap::new(),
             unknown_releases: BTreeMap::new(),
@@ -315,7 +310,7 @@ impl References {
     /// Keys, values and documents that cannot be parsed. The references are complete if there are none and no document
     /// is unread.
     pub fn unparsed_keys(&self) -> impl Iterator<Item = &UnparsedKey> {
-        self.unparsed_keys.values().chain(self.documents.unparsed_keys())
+        self.unparsed_keys.values().chain(self.documents.unparsed_keys.values())
     }
 
     /// A value that names an object which no listing of the root path can archive.

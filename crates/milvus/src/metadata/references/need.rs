@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Change, InFolder, LossImpact, ObjectRef, Reference, References, Referrer, Wanted};
+use super::{Change, InFolder, LossImpact, ObjectRef, Reference, References, Referrer};
 use crate::data::documents::Holds;
 use crate::data::object::ObjectName;
 use crate::ids::{BuildId, CollectionId, SegmentPath};
@@ -12,7 +12,7 @@ use crate::metadata::value::SegmentState;
 impl References {
     /// The newest format among all JSON indexes.
     pub(super) fn newest_json(&self) -> Option<i64> {
-        self.json_formats.last_key_value().map(|(format, _)| *format)
+        self.json_formats.last().map(|(format, _)| *format)
     }
 
     /// If the newest JSON indexes were removed, those of the previous format are required again.
@@ -36,7 +36,7 @@ impl References {
                 let state = self.segments.get(path);
                 state.is_some_and(|state| state != SegmentState::Dropped || self.is_held(path))
             }
-            Key::FieldIndex(collection, index) => self.indexes.get(&(*collection, *index)) == Some(&Wanted::Yes),
+            Key::FieldIndex(collection, index) => self.indexes.get(&(*collection, *index)) == Some(&true),
             Key::SegmentIndex(path, build) => {
                 let is_known = self.builds.contains_key(&(*path, *build));
                 is_known && (self.is_build_held(*path, *build) || self.is_wanted(*path, *build))
@@ -167,7 +167,7 @@ impl References {
     }
 
     fn is_wanted(&self, segment: SegmentPath, build: BuildId) -> bool {
-        let Some((index, Wanted::Yes)) = self.builds.get(&(segment, build)) else { return false };
-        self.indexes.get(&(segment.collection, index)) == Some(&Wanted::Yes)
+        let Some((index, true)) = self.builds.get(&(segment, build)) else { return false };
+        self.indexes.get(&(segment.collection, index)) == Some(&true)
     }
 }

@@ -1,7 +1,7 @@
 //! Reads the values of keys: the objects that they reference, and the state on which other keys' objects depend.
 
 use super::named::{Unnamed, of_index, of_logs, of_segment, of_snapshot, safe, written};
-use super::{InFolder, References, UnparsedKey, Wanted};
+use super::{InFolder, References, UnparsedKey};
 use crate::data::object::ObjectName;
 use crate::ids::{IndexId, SegmentPath};
 use crate::metadata::key::Key;
@@ -36,7 +36,7 @@ impl References {
                     true => self.manifests.insert(*path, in_folder),
                     false => self.manifests.remove(path),
                 };
-                self.count_json(*path, segment.json_key_stats.values().map(|json| json.data_format).max());
+                self.set_json_format(*path, segment.json_key_stats.values().map(|json| json.data_format).max());
                 Ok(named)
             }
             (Key::Logs(kind, path, field), Value::Logs(logs)) => {
@@ -47,11 +47,11 @@ impl References {
             }
             (Key::SegmentIndex(path, build), Value::SegmentIndex(index)) => {
                 let named = of_index(*path, *build, &index).map_err(unparsed)?;
-                self.builds.insert((*path, *build), (IndexId(index.index_id), wanted(!index.deleted)));
+                self.builds.insert((*path, *build), (IndexId(index.index_id), !index.deleted));
                 Ok(named)
             }
             (Key::FieldIndex(collection, index), Value::FieldIndex(field_index)) => {
-                self.indexes.insert((*collection, *index), wanted(!field_index.deleted));
+                self.indexes.insert((*collection, *index), !field_index.deleted);
                 Ok(Vec::new())
             }
             (Key::PartitionStats(c, p, channel, version), _) => {
@@ -84,7 +84,7 @@ impl References {
             Key::Segment(path) => {
                 self.segments.remove(path);
                 self.manifests.remove(path);
-                self.count_json(*path, None);
+                self.set_json_format(*path, None);
             }
             Key::Snapshot(collection, id) => {
                 self.snapshots.remove(&(*collection, *id));
@@ -100,27 +100,15 @@ impl References {
     }
 
     /// Updates the newest format of a segment's JSON indexes.
-    fn count_json(&mut self, segment: SegmentPath, format: Option<i64>) {
-        let before = match format {
-            Some(format) => self.json_format_of.insert(segment, format),
-            None => self.json_format_of.remove(&segment),
-        };
-        if let Some(before) = before
-            && let Some(count) = self.json_formats.get_mut(&before)
-        {
-            *count -= 1;
-            if *count == 0 {
-                self.json_formats.remove(&before);
-            }
+    fn set_json_format(&mut self, segment: SegmentPath, format: Option<i64>) {
+        if let Some(before) = self.json_format_of.remove(&segment) {
+            self.json_formats.remove(&(before, segment));
         }
         if let Some(format) = format {
-            *self.json_formats.entry(format).or_default() += 1;
+            self.json_format_of.insert(segment, format);
+            self.json_formats.insert((format, segment));
         }
     }
-}
-
-fn wanted(yes: bool) -> Wanted {
-    if yes { Wanted::Yes } else { Wanted::No }
 }
 
 fn names_objects(key: &Key) -> bool {

@@ -296,46 +296,35 @@ impl Transform {
             return Ok(new.inspect(|_| self.report.count(ChangeReason::Replication)));
         }
 
-        let unpinned = self.snapshot_jobs.release_pins(key, value).map_err(wrong)?;
-        let mut new = unpinned.inspect(|_| self.report.count(ChangeReason::SnapshotPins));
-        if let Key::Segment(path) = key
-            && self.orphans.contains(path)
-            && let Some(unmarked) = remove_fields(value, &[CREATED_BY_STREAMING]).map_err(wrong)?
-        {
-            new = Some(unmarked);
-            self.report.count(ChangeReason::SegmentFlush);
+        let ended = if let Key::Segment(path) = key { self.why_ended(path) } else { None };
+        let mut new: Option<Vec<u8>> = None;
+        let mut edit = |reason, step: &dyn Fn(&[u8]) -> Result<Option<Vec<u8>>, Error>| -> Result<(), BadValue> {
+            if let Some(edited) = step(new.as_deref().unwrap_or(value)).map_err(wrong)? {
+                new = Some(edited);
+                self.report.count(reason);
+            }
+            Ok(())
+        };
+
+        edit(ChangeReason::SnapshotPins, &|current| self.snapshot_jobs.release_pins(key, current))?;
+        if matches!(key, Key::Segment(path) if self.orphans.contains(path)) {
+            edit(ChangeReason::SegmentFlush, &|current| remove_fields(current, &[CREATED_BY_STREAMING]))?;
         }
-        if let Key::Segment(path) = key
-            && let Some(reason) = self.why_ended(path)
-        {
-            new = Some(set_number(value, STATE_OF_SEGMENT, SegmentState::DROPPED as u64).map_err(wrong)?);
-            self.report.count(reason);
+        if let Some(reason) = ended {
+            edit(reason, &|_| set_number(value, STATE_OF_SEGMENT, SegmentState::DROPPED as u64).map(Some))?;
         }
-        if let Some(edited) = self.imports.edit(key, new.as_deref().unwrap_or(value)).map_err(wrong)? {
-            new = Some(edited);
-            self.report.count(ChangeReason::ImportCommit);
-        }
+        edit(ChangeReason::ImportCommit, &|current| self.imports.edit(key, current))?;
         for rebuild in Rebuild::select(&self.options.strip.rebuilds, key) {
-            new = Some(rebuild.edit(new.as_deref().unwrap_or(value)).map_err(wrong)?);
-            self.report.count(ChangeReason::Rebuild);
+            edit(ChangeReason::Rebuild, &|current| rebuild.edit(current).map(Some))?;
         }
-        if let Queue::Lost(kind) = self.options.queue
-            && let Some(reset) = queue::reset(key, new.as_deref().unwrap_or(value), kind).map_err(wrong)?
-        {
-            new = Some(reset);
-            self.report.count(ChangeReason::QueueStart);
+        if let Queue::Lost(kind) = self.options.queue {
+            edit(ChangeReason::QueueStart, &|current| queue::reset(key, current, kind))?;
         }
-        if self.options.one_node
-            && let Some(adapted) = one_node::adapt(key, new.as_deref().unwrap_or(value)).map_err(wrong)?
-        {
-            new = Some(adapted);
-            self.report.count(ChangeReason::OneNode);
+        if self.options.one_node {
+            edit(ChangeReason::OneNode, &|current| one_node::adapt(key, current))?;
         }
-        if let Some((from, to)) = &self.options.objects
-            && let Some(moved) = move_paths(key, new.as_deref().unwrap_or(value), from, to).map_err(wrong)?
-        {
-            new = Some(moved);
-            self.report.count(ChangeReason::MovedObjects);
+        if let Some((from, to)) = &self.options.objects {
+            edit(ChangeReason::MovedObjects, &|current| move_paths(key, current, from, to))?;
         }
         Ok(new)
     }
