@@ -10,6 +10,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::ids::CollectionId;
+use crate::metadata::catalog::DEFAULT_DATABASE;
 use crate::metadata::key::{Key, LogKind, UnknownKey};
 use crate::metadata::roots::{Roots, SHARED_WOODPECKER, below_root};
 use crate::release::Release;
@@ -107,8 +109,14 @@ impl Layout {
     /// [`UnsupportedLayout`] names what is not supported.
     pub fn check(&self) -> Result<(), UnsupportedLayout> {
         let root = self.roots.root.clone();
-        let has = |class| self.classes.contains_key(class);
-        if has("session") && !has("database") && !has("collection") && !has("user") && !has("role") {
+        let has = |example: &Key| self.classes.contains_key(example.class());
+        let stored = [
+            Key::Database(DEFAULT_DATABASE),
+            Key::Collection(None, CollectionId(0)),
+            Key::User(String::new()),
+            Key::Role(String::new()),
+        ];
+        if has(&Key::Session(String::new())) && !stored.iter().any(has) {
             return Err(UnsupportedLayout::MetadataElsewhere { root });
         }
         if let Some(first) = &self.unknown {
