@@ -135,7 +135,11 @@ impl Description {
             woodpecker_prefix: layout.roots.woodpecker_setting().map(str::to_owned),
             users: catalog.users.len(),
             roles: catalog.roles.len(),
-            segments: all().fold(SegmentCounts::default(), |sum, c| sum.and(c.segments)),
+            segments: SegmentCounts {
+                live: all().map(|c| c.segments.live).sum(),
+                growing: all().map(|c| c.segments.growing).sum(),
+                dropped: all().map(|c| c.segments.dropped).sum(),
+            },
             rows: all().map(|c| c.rows).sum(),
             log_bytes: all().map(|c| c.log_bytes).sum(),
             channels: catalog.checkpoints.iter().map(|(name, at)| (name.clone(), at.unix_ms())).collect(),
@@ -236,16 +240,6 @@ impl CollectionDescription {
             rows,
             deletes,
             log_bytes,
-        }
-    }
-}
-
-impl SegmentCounts {
-    fn and(self, other: SegmentCounts) -> SegmentCounts {
-        SegmentCounts {
-            live: self.live + other.live,
-            growing: self.growing + other.growing,
-            dropped: self.dropped + other.dropped,
         }
     }
 }

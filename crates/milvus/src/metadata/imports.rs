@@ -110,7 +110,8 @@ impl ImportKeys {
     pub fn add(&mut self, key: &Key, value: &[u8]) {
         match key {
             Key::ImportJob(_) => {
-                self.jobs.extend(proto::ImportJob::decode(value).ok().filter(|job| is_open(job.state)));
+                let job = proto::ImportJob::decode(value).ok();
+                self.jobs.extend(job.filter(|job| !matches!(job.state, FAILED | COMPLETED)));
             }
             Key::ImportTask(_) => {
                 let Ok(task) = proto::ImportTask::decode(value) else { return };
@@ -177,8 +178,4 @@ pub(crate) fn fail_job(value: &[u8], at: HybridTs) -> Result<Vec<u8>, Error> {
     let mut failed = set_number(&failed, CLEANUP_OF_JOB, cleanup.0)?;
     put_bytes(&mut failed, REASON_OF_JOB, b"the metadata was restored to a time before the end of this import");
     Ok(failed)
-}
-
-fn is_open(state: i32) -> bool {
-    !matches!(state, FAILED | COMPLETED)
 }

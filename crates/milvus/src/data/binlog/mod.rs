@@ -122,17 +122,13 @@ impl<'b> Log<'b> {
     /// # Errors
     /// An event contains no valid Parquet file with one column, or one with an unsupported type or encoding.
     pub fn column(&self) -> Result<Column, Error> {
-        let mut all: Option<Column> = None;
-        for event in &self.events {
+        let mut columns = self.events.iter().map(|event| {
             let parquet = Parquet::read(event.payload)?;
             parquet.physical().ok_or(parquet::UNSUPPORTED)?;
-            let column = parquet.read_column(0, event.payload)?;
-            all = Some(match all {
-                None => column,
-                Some(all) => all.and(column)?,
-            });
-        }
-        all.ok_or(Error::binlog("there are no rows"))
+            parquet.read_column(0, event.payload)
+        });
+        let first = columns.next().ok_or(Error::binlog("there are no rows"))??;
+        columns.try_fold(first, |all, more| all.and(more?))
     }
 
     /// Number of rows.

@@ -34,11 +34,8 @@ macro_rules! message {
         #[serde(default)]
         pub struct $name { $($done)* }
     };
-    (@build $head:tt [$($done:tt)*] { [$($fdoc:tt)*] [] $field:ident [$type:ty] [] } $($rest:tt)*) => {
-        message!(@build $head [$($done)* $($fdoc)* #[serde(skip_serializing_if = "none")] pub $field: $type,] $($rest)*);
-    };
-    (@build $head:tt [$($done:tt)*] { [$($fdoc:tt)*] [$json:literal] $field:ident [$type:ty] [] } $($rest:tt)*) => {
-        message!(@build $head [$($done)* $($fdoc)* #[serde(rename = $json, skip_serializing_if = "none")] pub $field: $type,] $($rest)*);
+    (@build $head:tt [$($done:tt)*] { [$($fdoc:tt)*] [$($json:literal)?] $field:ident [$type:ty] [] } $($rest:tt)*) => {
+        message!(@build $head [$($done)* $($fdoc)* $(#[serde(rename = $json)])? #[serde(skip_serializing_if = "none")] pub $field: $type,] $($rest)*);
     };
     (@build $head:tt [$($done:tt)*] { [$($fdoc:tt)*] [] $field:ident [$type:ty] [always] } $($rest:tt)*) => {
         message!(@build $head [$($done)* $($fdoc)* pub $field: $type,] $($rest)*);

@@ -137,10 +137,6 @@ impl Rules {
     pub fn target_in(&self, partition: PartitionId) -> PartitionId {
         if self.has_partition_key { ANY_PARTITION } else { partition }
     }
-
-    fn target_of(&self, row: &Change) -> PartitionId {
-        self.target_in(row.partition)
-    }
 }
 
 impl Change {
@@ -230,10 +226,11 @@ impl KeyHistory {
             rows.retain(|row| rules.partitions.contains(&row.partition) && row.time >= rules.expired_before);
         }
 
-        let targets: BTreeSet<PartitionId> = wanted.iter().chain(&actual).map(|row| rules.target_of(row)).collect();
+        let targets: BTreeSet<PartitionId> =
+            wanted.iter().chain(&actual).map(|row| rules.target_in(row.partition)).collect();
         let step_in = |partition| {
             let select = |rows: &[Change]| -> Vec<Change> {
-                rows.iter().filter(|row| rules.target_of(row) == partition).copied().collect()
+                rows.iter().filter(|row| rules.target_in(row.partition) == partition).copied().collect()
             };
             let wanted = select(&wanted);
             let actual = select(&actual);
@@ -322,7 +319,7 @@ fn is_same_row(rules: &Rules, one: &Change, other: &Change) -> bool {
     let find_computed = |change: &Change| Some(rules.computed.get(&change.row?.offset)?.digest);
     // A model need not return the same bits twice, so writing a row again would never end.
     let is_own = |change: &Change| rules.own.contains(&change.time);
-    rules.target_of(one) == rules.target_of(other)
+    rules.target_in(one.partition) == rules.target_in(other.partition)
         && one.row.map(|row| row.digest) == other.row.map(|row| row.digest)
         && (find_computed(one) == find_computed(other) || is_own(one) || is_own(other))
 }

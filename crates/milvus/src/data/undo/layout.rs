@@ -236,6 +236,7 @@ fn append_value(row: &mut Vec<u8>, value: Option<&[u8]>) {
     row.extend_from_slice(value.unwrap_or_default());
 }
 
+/// The components of a vector of floats.
 pub(crate) fn decode_floats(vector: &[u8]) -> Vec<f64> {
     vector.as_chunks().0.iter().map(|bytes| f64::from(f32::from_le_bytes(*bytes))).collect()
 }

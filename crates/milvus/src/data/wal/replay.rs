@@ -268,8 +268,9 @@ impl Replay {
         };
 
         let replayed = self.replayed.entry(rows.path.collection).or_default();
-        let of_shard =
-            self.replayed_shards.entry(shard.channel.clone()).or_insert_with(|| ReplayedShard::new(shard.collection));
+        let empty =
+            ReplayedShard { collection: shard.collection, inserts: 0, deletes: 0, newest_ts: 0, segments: Vec::new() };
+        let of_shard = self.replayed_shards.entry(shard.channel.clone()).or_insert(empty);
         of_shard.newest_ts = of_shard.newest_ts.max(message.time.0);
         if matches!(message.body, Body::Delete(_)) {
             of_shard.deletes = of_shard.deletes.saturating_add(rows.count);

@@ -60,12 +60,6 @@ pub struct ReplayScan {
     has_later_message: bool,
 }
 
-impl ReplayedShard {
-    pub(super) fn new(collection: CollectionId) -> Self {
-        Self { collection, inserts: 0, deletes: 0, newest_ts: 0, segments: Vec::new() }
-    }
-}
-
 impl ReplayScan {
     /// For a replay that ends with this millisecond of Milvus's clock. A scan without messages proves nothing.
     pub fn new(end_ms: u64) -> Self {

@@ -209,7 +209,16 @@ impl References {
     /// A value that cannot be parsed references nothing and is reported by [`References::unparsed_keys`] until the key
     /// changes.
     pub fn put(&mut self, raw: &[u8], value: &[u8]) -> Change {
-        let Some(key) = self.parse_key(raw) else { return Change::default() };
+        let key = match Key::parse(&self.roots, raw) {
+            Ok(key) => key,
+            Err(unknown) => {
+                if self.roots.may_own(raw) {
+                    self.unparsed_keys.insert(raw.to_vec(), unknown.into());
+                }
+                return Change::default();
+            }
+        };
+
         match version_in(&key, value).filter(|version| !is_known(version)) {
             Some(version) => drop(self.unknown_releases.insert(key.clone(), version)),
             None => drop(self.unknown_releases.remove(&key)),
@@ -219,8 +228,7 @@ impl References {
         }
         let (before, json) = (self.is_in_use(&key), self.newest_json());
         let had_manifest = self.has_manifest(&key);
-        let read = self.read(&key, value);
-        let named = match read {
+        let named = match self.read(&key, value) {
             Ok(named) => {
                 self.unparsed_keys.remove(raw);
                 named
@@ -362,19 +370,6 @@ impl References {
     /// The location of the objects.
     pub fn objects_at(&self) -> &ObjectRoot {
         &self.objects_at
-    }
-
-    /// Parses a key. `None` if it belongs to another program, or if it is invalid and was recorded as such.
-    fn parse_key(&mut self, raw: &[u8]) -> Option<Key> {
-        match Key::parse(&self.roots, raw) {
-            Ok(key) => Some(key),
-            Err(unknown) => {
-                if self.roots.may_own(raw) {
-                    self.unparsed_keys.insert(raw.to_vec(), unknown.into());
-                }
-                None
-            }
-        }
     }
 
     /// The objects that a key references before and after it is written again, and whose content may have changed.

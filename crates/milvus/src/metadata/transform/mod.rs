@@ -311,6 +311,7 @@ impl Transform {
             edit(ChangeReason::SegmentFlush, &|current| remove_fields(current, &[CREATED_BY_STREAMING]))?;
         }
         if let Some(reason) = ended {
+            // A dropped segment needs no flush, so this replaces the edit above.
             edit(reason, &|_| set_number(value, STATE_OF_SEGMENT, SegmentState::DROPPED as u64).map(Some))?;
         }
         edit(ChangeReason::ImportCommit, &|current| self.imports.edit(key, current))?;
