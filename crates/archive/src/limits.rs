@@ -105,9 +105,6 @@ pub const TRAFFIC_PERIOD_MIN_MS: u64 = 10 * 60 * 1000;
 /// then about a thousand files.
 pub const MERGE_SPAN_MS: i64 = 10 * 60 * 1000;
 
-/// Maximum uncompressed size of a merged segment in bytes, so that a restore can hold one in memory.
-pub const MERGE_BYTES_MAX: u64 = 64 << 20;
-
 /// Number of index files above which they should be merged: a writer must fetch all of them before it mirrors objects.
 pub const INDEX_PIECES_MAX: usize = 64;
 

@@ -347,7 +347,7 @@ proptest! {
         archive.checkpoint_forged(&state);
         let Ok(reading) = archive.load(None) else { return Ok(()) };
         let catalog = reading.catalog;
-        let _ = (catalog.view(), catalog.merges(), catalog.totals(), catalog.checkpoint_due());
+        let _ = (catalog.view(), catalog.totals(), catalog.checkpoint_due());
         for scope in [Scope::Everything, Scope::Partial, Scope::MetadataOnly] {
             let ats = [10, 15, 30, 45, i64::MAX].map(|at| PointInTime::Revision(Revision(at)));
             let times = [archive.now, UnixMillis(i64::MIN), UnixMillis(i64::MAX)].map(PointInTime::Time);

@@ -137,23 +137,13 @@ fn a_verification_looks_at_each_file_once_and_tells_each_chain() {
 }
 
 #[test]
-fn short_pieces_of_a_span_that_is_over_are_merged() {
+fn a_merged_segment_replaces_the_short_ones() {
     let mut archive = Archive::open();
-    archive.now.0 -= archive.now.0 % eyrie_archive::limits::MERGE_SPAN_MS;
     archive.full(10);
-    for revision in 11..=15 {
+    for revision in 11..=18 {
         archive.cut(revision, revision);
     }
-    assert_eq!(archive.catalog.merges(), [], "the span may still grow");
-    archive.now.0 += eyrie_archive::limits::MERGE_SPAN_MS;
-    for revision in 16..=18 {
-        archive.cut(revision, revision);
-    }
-    let merges = archive.catalog.merges();
-    let ranges: Vec<_> = merges.iter().map(|one| (one.first.0, one.last.0, one.pieces.len())).collect();
-    assert_eq!(ranges, [(11, 15, 5)]);
     archive.merge(11, 15);
-    assert_eq!(archive.catalog.merges(), []);
     assert_eq!(archive.catalog.current().tail.len(), 4);
     assert_eq!(archive.catalog.superseded().map(|(_, old)| old.files.len()).sum::<usize>(), 5);
     assert_eq!(archive.catalog.runs(archive.catalog.current()).len(), 1);

@@ -1,4 +1,4 @@
-//! Selects the short files of a row log to join into longer ones, as `merge` does for the change log.
+//! Selects the short files of a row log to join into longer ones.
 
 use super::RowLogFile;
 use crate::catalog::Catalog;
