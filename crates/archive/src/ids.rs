@@ -9,16 +9,6 @@ use serde::{Deserialize, Serialize};
 use crate::Error;
 use crate::limits::{PATH_BYTES_MAX, WORD_BYTES_MAX};
 
-/// Declares a newtype for a number.
-macro_rules! id {
-    ($(#[$doc:meta])* $name:ident($inner:ty)) => {
-        $(#[$doc])*
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
-        #[serde(transparent)]
-        pub struct $name(pub $inner);
-    };
-}
-
 /// Implements `Display` as the plain number.
 macro_rules! plain {
     ($($name:ident),*) => {
@@ -51,19 +41,21 @@ macro_rules! stored_as_text {
 
 pub(crate) use stored_as_text;
 
-id!(
-    /// Sequence number of a record in the catalog. The first is 1, and there are no gaps.
-    Seq(u64)
-);
-id!(
-    /// A timeline: a continuous revision history without a restore. The first is 1; each restore begins the next one.
-    TimelineId(u32)
-);
-id!(
-    /// Age of the archive in milliseconds: the sum of the intervals between its records, each limited by
-    /// [`SILENCE_MAX`](crate::limits::SILENCE_MAX). It never decreases.
-    LivedMillis(u64)
-);
+/// Sequence number of a record in the catalog. The first is 1, and there are no gaps.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Seq(pub u64);
+
+/// A timeline: a continuous revision history without a restore. The first is 1; each restore begins the next one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct TimelineId(pub u32);
+
+/// Age of the archive in milliseconds: the sum of the intervals between its records, each limited by
+/// [`SILENCE_MAX`](crate::limits::SILENCE_MAX). It never decreases.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct LivedMillis(pub u64);
 
 impl Seq {
     /// Sequence number of the first record.
@@ -85,75 +77,47 @@ impl LivedMillis {
     }
 }
 
-/// A SHA-256 hash; serialized as 64 lowercase hexadecimal digits.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub struct Sha256(pub [u8; 32]);
+/// Declares a newtype for a hash, whose text is 64 lowercase hexadecimal digits.
+macro_rules! hash {
+    ($(#[$doc:meta])* $name:ident, $what:literal) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+        #[serde(try_from = "String", into = "String")]
+        pub struct $name(pub [u8; 32]);
+        impl fmt::Display for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(&hex(&self.0))
+            }
+        }
+        impl fmt::Debug for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                fmt::Display::fmt(self, f)
+            }
+        }
+        impl std::str::FromStr for $name {
+            type Err = Error;
+            fn from_str(text: &str) -> Result<Self, Error> {
+                parse_hash($what, text).map(Self)
+            }
+        }
+        stored_as_text!($name);
+    };
+}
+
+hash!(
+    /// A SHA-256 hash; serialized as 64 lowercase hexadecimal digits.
+    Sha256, "a sha256"
+);
+hash!(
+    /// A BLAKE3 hash; serialized like [`Sha256`].
+    Blake3, "a blake3"
+);
 
 impl Sha256 {
     /// Computes the hash of `bytes`.
     pub fn of(bytes: &[u8]) -> Self {
         use sha2::Digest as _;
         Self(sha2::Sha256::digest(bytes).into())
-    }
-}
-
-impl fmt::Display for Sha256 {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&String::from(*self))
-    }
-}
-
-impl fmt::Debug for Sha256 {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
-
-impl From<Sha256> for String {
-    fn from(hash: Sha256) -> Self {
-        hex(&hash.0)
-    }
-}
-
-impl std::str::FromStr for Sha256 {
-    type Err = Error;
-
-    fn from_str(text: &str) -> Result<Self, Error> {
-        parse_hash("a sha256", text).map(Self)
-    }
-}
-
-impl TryFrom<String> for Sha256 {
-    type Error = Error;
-
-    fn try_from(text: String) -> Result<Self, Error> {
-        text.parse()
-    }
-}
-
-/// A BLAKE3 hash; serialized like [`Sha256`].
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub struct Blake3(pub [u8; 32]);
-
-impl fmt::Debug for Blake3 {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&String::from(*self))
-    }
-}
-
-impl From<Blake3> for String {
-    fn from(hash: Blake3) -> Self {
-        hex(&hash.0)
-    }
-}
-
-impl TryFrom<String> for Blake3 {
-    type Error = Error;
-
-    fn try_from(text: String) -> Result<Self, Error> {
-        parse_hash("a blake3", &text).map(Self)
     }
 }
 
