@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned, de::IgnoredAny};
+use strum::VariantNames;
 
 use crate::{
     Error, ErrorKind,
@@ -49,7 +50,7 @@ pub fn decode_record(bytes: &[u8]) -> Result<Record, Error> {
     let inner = unframe("record", bytes)?;
     newer_version(inner)?;
     let peek: Peek = parse(inner)?;
-    if let Some(kind) = peek.what.keys().find(|kind| !RecordBody::NAMES.contains(&kind.as_str())) {
+    if let Some(kind) = peek.what.keys().find(|kind| !RecordBody::VARIANTS.contains(&kind.as_str())) {
         return Err(newer(&format!("record type {kind:?}")));
     }
 

@@ -9,11 +9,13 @@ use crate::ids::{Blake3, Sha256};
 use crate::limits::{BLAKE3_FORMAT, BLAKE3_LEN_MIN};
 
 /// A hash function.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, strum::Display)]
 pub enum HashKind {
     /// For all but the large objects of format 3.
+    #[strum(to_string = "SHA-256")]
     Sha256,
     /// Several times as fast, and a tree, whose inner nodes verify parts of a content.
+    #[strum(to_string = "BLAKE3")]
     Blake3,
 }
 
@@ -130,14 +132,5 @@ impl From<Sha256> for FileHash {
 impl fmt::Display for FileHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&eyrie_basics::hex(&self.bytes()))
-    }
-}
-
-impl fmt::Display for HashKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Sha256 => "SHA-256",
-            Self::Blake3 => "BLAKE3",
-        })
     }
 }

@@ -19,12 +19,14 @@ pub struct Installation {
 }
 
 /// Extent of the backup of a Milvus instance.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, strum::Display)]
 #[serde(rename_all = "snake_case")]
 pub enum Archived {
     /// Its keys and the objects that they reference.
+    #[strum(to_string = "keys and objects")]
     KeysAndObjects,
     /// Its keys only.
+    #[strum(to_string = "keys only")]
     KeysOnly,
 }
 
@@ -60,14 +62,5 @@ impl Timeline {
     pub fn installations_at(&self, roots: impl IntoIterator<Item = String>) -> Installations {
         let one = |root: String| Installation { archived: self.archived(&root), root };
         Installations { known: roots.into_iter().map(one).collect(), complete: true }
-    }
-}
-
-impl std::fmt::Display for Archived {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Self::KeysAndObjects => "keys and objects",
-            Self::KeysOnly => "keys only",
-        })
     }
 }

@@ -68,8 +68,9 @@ pub struct Link {
 }
 
 /// The event that a record describes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, strum::VariantNames)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum RecordBody {
     /// The archive was created. Always the first record, and only the first.
     Opened(Opened),
@@ -137,45 +138,6 @@ pub enum RecordBody {
     WriteCheck(WriteCheck),
     /// The user has confirmed that the source is meant to be without what it has lost so far.
     Acknowledged(Acknowledged),
-}
-
-impl RecordBody {
-    /// The names of all record types as stored.
-    pub const NAMES: &'static [&'static str] = &[
-        "opened",
-        "timeline_began",
-        "writer_took_over",
-        "full_taken",
-        "tail_cut",
-        "tail_merged",
-        "tail_stored",
-        "history_closed",
-        "migrated",
-        "gap_found",
-        "progress",
-        "objects_mirrored",
-        "index_merged",
-        "hole_found",
-        "hole_closed",
-        "hole_healed",
-        "copied",
-        "held",
-        "released",
-        "keys_changed",
-        "verified",
-        "drilled",
-        "expired",
-        "swept",
-        "repacked",
-        "checkpoint",
-        "rows_cut",
-        "rows_merged",
-        "rows_stopped",
-        "unnamed",
-        "segment_fault",
-        "write_check",
-        "acknowledged",
-    ];
 }
 
 /// A complete file of the archive.

@@ -128,10 +128,11 @@ pub struct UnrecoverableRange {
 }
 
 /// Why revisions can't be restored.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, thiserror::Error)]
 #[serde(rename_all = "snake_case", tag = "kind")]
 pub enum Cause {
     /// They were never read from the source.
+    #[error("the revisions were never read from the source: {detail}")]
     Gap {
         /// The cause.
         cause: GapCause,
@@ -139,6 +140,7 @@ pub enum Cause {
         detail: String,
     },
     /// A file is damaged.
+    #[error("{path} is damaged: {what}")]
     Damaged {
         /// The file.
         path: StoredPath,
@@ -146,20 +148,11 @@ pub enum Cause {
         what: String,
     },
     /// Retention deleted them.
+    #[error("the revisions were deleted by the retention policy")]
     Expired,
     /// Their catalog records are lost.
+    #[error("the catalog records of the revisions are lost")]
     RecordsLost,
-}
-
-impl std::fmt::Display for Cause {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Gap { detail, .. } => write!(f, "the revisions were never read from the source: {detail}"),
-            Self::Damaged { path, what } => write!(f, "{path} is damaged: {what}"),
-            Self::Expired => f.write_str("the revisions were deleted by the retention policy"),
-            Self::RecordsLost => f.write_str("the catalog records of the revisions are lost"),
-        }
-    }
 }
 
 /// A range of a timeline, recoverable or not.

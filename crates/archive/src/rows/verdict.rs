@@ -1,7 +1,5 @@
 //! The verdict on the rows that Milvus had not flushed.
 
-use std::fmt;
-
 use serde::Serialize;
 
 use super::{RowLog, RowLogs};
@@ -27,15 +25,17 @@ pub enum RowVerdict {
 }
 
 /// Why messages are not in the archive.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, thiserror::Error)]
 #[serde(rename_all = "snake_case", tag = "kind")]
 pub enum RowGap {
     /// They were not read from the queue.
+    #[error("{cause}")]
     Unread {
         /// The cause, as text.
         cause: String,
     },
     /// A file is damaged.
+    #[error("{path} is damaged: {what}")]
     Damaged {
         /// The file.
         path: StoredPath,
@@ -43,6 +43,7 @@ pub enum RowGap {
         what: String,
     },
     /// Files have expired, or their records are lost.
+    #[error("files of the row log have expired, or their records are lost")]
     Missing,
 }
 
@@ -67,16 +68,6 @@ pub struct RowSpan {
     /// What a restore to a time in it gives.
     #[serde(flatten)]
     pub verdict: RowVerdict,
-}
-
-impl fmt::Display for RowGap {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unread { cause } => f.write_str(cause),
-            Self::Damaged { path, what } => write!(f, "{path} is damaged: {what}"),
-            Self::Missing => f.write_str("files of the row log have expired, or their records are lost"),
-        }
-    }
 }
 
 impl Catalog {
