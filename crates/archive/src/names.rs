@@ -14,6 +14,7 @@
 //! ```
 //! Each writer generates its own nonce, so a file that a killed writer left behind never collides with a new one.
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 
 use crate::Error;
@@ -44,6 +45,16 @@ const NONCE: &str = "%r";
 const PACKED: &str = "%p";
 /// Ending of the list of an index file's parts.
 const PARTS: &str = ".parts";
+/// The bytes of a source path that are escaped in an object's name.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'_')
+    .remove(b'.')
+    .remove(b'=')
+    .remove(b'+')
+    .remove(b',')
+    .remove(b'@')
+    .remove(b'/');
 
 /// Compression and encryption of a stored file, as given by the suffixes of its name; the outermost comes last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -247,16 +258,10 @@ pub fn object_file(
 
 /// `copy` distinguishes several copies of the same version.
 fn object_name(source: &SourcePath, copy: &str, version: Option<Version>, wrap: Encoding) -> Result<StoredPath, Error> {
-    let mut name = String::from(OBJECTS);
-    let source = source.as_str();
-    let dot = [".zst", ".age"].iter().any(|ending| source.ends_with(ending)).then(|| source.len() - 4);
-    for (at, byte) in source.bytes().enumerate() {
-        let plain = Some(at) != dot;
-        if plain && (byte.is_ascii_alphanumeric() || b"-_.=+,@/".contains(&byte)) {
-            name.push(char::from(byte));
-        } else {
-            name.push_str(&format!("%{byte:02X}"));
-        }
+    let mut name = format!("{OBJECTS}{}", utf8_percent_encode(source.as_str(), ESCAPED));
+    if name.ends_with(".zst") || name.ends_with(".age") {
+        let dot = name.len() - ".zst".len();
+        name.replace_range(dot..=dot, "%2E");
     }
     name.push_str(copy);
     if let Some(Version { timeline, revision }) = version {
@@ -282,30 +287,22 @@ pub fn object_nonce(name: &StoredPath) -> Option<Nonce> {
 /// Parses the source path in an object's name, the inverse of [`object`]. Returns `None` for names that
 /// neither [`object_file`] nor [`packed_object`] produces.
 pub fn object_source(name: &StoredPath) -> Option<SourcePath> {
-    let (wrap, version) = (Encoding::of(name), object_version(name));
-    let escaped = name.as_str().strip_prefix(OBJECTS)?.strip_suffix(wrap.ending())?;
+    let escaped = name.as_str().strip_prefix(OBJECTS)?.strip_suffix(Encoding::of(name).ending())?;
     let escaped = escaped.split(VERSION).next()?.split(NONCE).next()?.split(PACKED).next()?;
-    let mut bytes = Vec::with_capacity(escaped.len());
-    let mut rest = escaped.as_bytes();
-    while let Some((first, after)) = rest.split_first() {
-        rest = match (first, after) {
-            (b'%', [high, low, after @ ..]) => {
-                let digit = |byte: &u8| char::from(*byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
-                bytes.push(digit(high)? << 4 | digit(low)?);
-                after
-            }
-            (plain, after) => {
-                bytes.push(*plain);
-                after
-            }
-        };
+    let source = SourcePath::new(percent_decode_str(escaped).decode_utf8().ok()?).ok()?;
+    (object_like(name, &source, object_version(name)).as_ref() == Ok(name)).then_some(source)
+}
+
+/// The name of an object with the encoding of `other`, and with its nonce or its place in a pack.
+pub(crate) fn object_like(
+    other: &StoredPath,
+    source: &SourcePath,
+    version: Option<Version>,
+) -> Result<StoredPath, Error> {
+    match packed_at(other) {
+        Some(at) => packed_object(source, at, version, Encoding::of(other)),
+        None => object_file(source, object_nonce(other), version, Encoding::of(other)),
     }
-    let source = SourcePath::new(String::from_utf8(bytes).ok()?).ok()?;
-    let again = match packed_at(name) {
-        Some(at) => packed_object(&source, at, version, wrap),
-        None => object_file(&source, object_nonce(name), version, wrap),
-    };
-    (again.as_ref() == Ok(name)).then_some(source)
 }
 
 /// Whether a name has the form of a full snapshot, a segment, a file of a row log, an index file, a checkpoint or a pack.

@@ -14,7 +14,7 @@ use crate::{
     catalog::{Catalog, Timeline, Totals},
     ids::{Revision, SourcePath, StoredPath, TimelineId},
     index::{Entry, Index, Line, ReferencedRange, apply_line},
-    names::{self, Encoding, Version},
+    names::{self, Version},
     record::{DamagedFile, Stored},
     retention::{ByUse, Kept, References},
     spans::{Run, subtract},
@@ -266,14 +266,10 @@ fn free_version(entry: &Entry, earlier: &[Entry], own: &[Entry]) -> Option<Versi
 }
 
 fn renamed(entry: &Entry, version: Option<Version>) -> Result<Stored, Error> {
-    let name = &entry.stored.path;
     if version == entry.version() {
         return Ok(entry.stored.clone());
     }
-    let path = match names::packed_at(name) {
-        Some(at) => names::packed_object(&entry.source, at, version, Encoding::of(name))?,
-        None => names::object_file(&entry.source, names::object_nonce(name), version, Encoding::of(name))?,
-    };
+    let path = names::object_like(&entry.stored.path, &entry.source, version)?;
     Ok(Stored { path, ..entry.stored.clone() })
 }
 
