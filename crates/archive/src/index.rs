@@ -282,6 +282,11 @@ impl ReferencedRange {
     pub fn meets(&self, timeline: TimelineId, from: Revision, to: Revision) -> bool {
         self.timeline == timeline && self.from <= to && self.to.is_none_or(|end| end >= from)
     }
+
+    /// Whether both include a revision.
+    pub(crate) fn overlaps(&self, other: &Self) -> bool {
+        self.meets(other.timeline, other.from, other.to.unwrap_or(Revision(i64::MAX)))
+    }
 }
 
 impl Entry {

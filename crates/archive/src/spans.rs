@@ -186,6 +186,16 @@ pub struct Run {
 }
 
 impl Run {
+    /// A range whose end may be open.
+    pub(crate) fn new(from: Revision, to: Option<Revision>) -> Self {
+        Self { from, to: to.unwrap_or(Revision(i64::MAX)) }
+    }
+
+    /// The last revision; `None` if the end is open.
+    pub(crate) fn end(self) -> Option<Revision> {
+        (self.to.0 < i64::MAX).then_some(self.to)
+    }
+
     /// Whether the range contains the revision.
     pub fn has(self, revision: Revision) -> bool {
         (self.from..=self.to).contains(&revision)

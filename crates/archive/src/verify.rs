@@ -72,9 +72,8 @@ pub struct Loss {
 /// The revisions whose metadata can be restored with the `damaged` files, and not without them. A full snapshot that the
 /// previous chain covers causes no loss; a change-log segment affects all revisions up to the next intact snapshot.
 pub fn lost_metadata<'a>(catalog: &Catalog, damaged: impl Iterator<Item = &'a StoredPath>) -> Vec<ReferencedRange> {
-    let mut intact = catalog.clone();
-    intact.damaged.clear();
-    let mut without = intact.clone();
+    let intact = catalog.ignoring_damage();
+    let mut without = Catalog::clone(&intact);
     without.damaged.extend(damaged.map(|path| (path.clone(), String::new())));
 
     let mut lost = Vec::new();

@@ -5,7 +5,7 @@
 
 use crate::{
     catalog::{Catalog, Hole, Timeline},
-    ids::{Revision, Seq, TimelineId},
+    ids::{Seq, TimelineId},
     names::OBJECTS,
     record::{CopiedItem, HoleFound},
     spans::{Run, subtract},
@@ -78,7 +78,7 @@ impl Catalogs<'_> {
     fn listed_by_origin(&self, theirs: &Timeline) -> Vec<Run> {
         let of_index = self.origin.damaged_uses.iter().filter(|(path, _)| !path.as_str().starts_with(OBJECTS));
         let uses = of_index.flat_map(|(_, uses)| uses).filter(|one| one.timeline == theirs.id);
-        let damaged = uses.map(|one| Run { from: one.from, to: one.to.unwrap_or(Revision(i64::MAX)) });
+        let damaged = uses.map(|one| Run::new(one.from, one.to));
         let holes = theirs.holes.values().filter(|hole| is_of_index(hole)).map(range);
         subtract(self.origin.runs(theirs), damaged.chain(holes))
     }
@@ -87,7 +87,7 @@ impl Catalogs<'_> {
 /// The revisions of a timeline that lack no object, except for damaged files. `replica` must be without those.
 pub(super) fn complete_runs(replica: &Catalog, timeline: TimelineId) -> Vec<Run> {
     let Some(line) = replica.timeline(timeline) else { return Vec::new() };
-    let pending = Run { from: line.mirrored_to.unwrap_or_default().next(), to: Revision(i64::MAX) };
+    let pending = Run::new(line.mirrored_to.unwrap_or_default().next(), None);
     let holes = line.holes.values().filter(|hole| !hole.found.is_void());
     subtract(replica.runs(line), holes.map(range).chain([pending]))
 }
@@ -99,10 +99,7 @@ pub(super) fn has_forgotten(origin: &Catalog, line: &Timeline) -> bool {
 
 /// The parts of a hole outside of these revisions.
 fn outside_of(hole: &Hole, complete: &[Run]) -> Vec<Hole> {
-    let part = |Run { from, to }| {
-        let to = (to.0 < i64::MAX).then_some(to);
-        Hole { found: HoleFound { from, to, ..hole.found.clone() }, at_ms: hole.at_ms }
-    };
+    let part = |run: Run| Hole { found: HoleFound { from: run.from, to: run.end(), ..hole.found.clone() }, ..*hole };
     subtract(vec![range(hole)], complete.iter().copied()).into_iter().map(part).collect()
 }
 
@@ -111,5 +108,5 @@ fn is_of_index(hole: &Hole) -> bool {
 }
 
 fn range(hole: &Hole) -> Run {
-    Run { from: hole.found.from, to: hole.found.to.unwrap_or(Revision(i64::MAX)) }
+    Run::new(hole.found.from, hole.found.to)
 }

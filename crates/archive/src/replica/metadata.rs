@@ -1,6 +1,6 @@
 //! Plans the copy of everything but objects.
 
-use super::{FileChanges, FileCopy, Unusable, describe_unusable, holes, ignoring_damage, position};
+use super::{FileChanges, FileCopy, Unusable, describe_unusable, holes, position};
 use crate::{
     catalog::{Catalog, Gap, Outage, Timeline},
     holds::Hold,
@@ -34,12 +34,12 @@ pub fn plan_metadata(origin: &Catalog, replica: &Catalog, unusable: &Unusable) -
     plan.add_repairs(replica, unusable);
     plan.add_holds(origin, replica);
 
-    let before = ignoring_damage(replica);
-    let mut after = before.clone();
+    let before = replica.ignoring_damage();
+    let mut after = Catalog::clone(&before);
     let timelines = origin.timelines().map(|theirs| timeline_item(theirs, replica.timeline(theirs.id)));
     after.apply_items((replica.head.seq.0 + 1..).map(Seq).zip(timelines.chain(plan.items.clone())).collect());
 
-    let catalogs = holes::Catalogs { origin: &ignoring_damage(origin), before: &before, after: &after };
+    let catalogs = holes::Catalogs { origin: &origin.ignoring_damage(), before: &before, after: &after };
     for theirs in origin.timelines() {
         let Some(line) = after.timeline(theirs.id) else { continue };
         plan.items.extend(catalogs.plan_holes(theirs, line));

@@ -98,10 +98,3 @@ fn position(replica: &Catalog) -> Option<Position> {
 fn describe_unusable(what: &str) -> String {
     format!("it was not copied, because the origin's file is damaged: {what}")
 }
-
-/// The catalog as if no file were damaged. Retention keeps the objects of all its revisions.
-fn ignoring_damage(catalog: &Catalog) -> Catalog {
-    let mut intact = catalog.clone();
-    intact.damaged.clear();
-    intact
-}

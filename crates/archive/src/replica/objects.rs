@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use eyrie_paged::{PagedList, PagedSet};
 
 use super::holes::{complete_runs, has_forgotten};
-use super::{CopyCollector, FileChanges, ObjectCopies, Unusable, describe_unusable, ignoring_damage, position};
+use super::{CopyCollector, FileChanges, ObjectCopies, Unusable, describe_unusable, position};
 use crate::{
     Error,
     catalog::{Catalog, Timeline, Totals},
@@ -62,7 +62,7 @@ pub fn plan_objects(
     scope: ObjectScope<'_>,
 ) -> Result<ObjectChanges, Error> {
     let references = ByUse { current: origin.current };
-    let intact = ignoring_damage(replica);
+    let intact = replica.ignoring_damage();
     let mut planner = ObjectPlanner {
         replica,
         complete: replica.timelines().map(|line| (line.id, complete_runs(&intact, line.id))).collect(),
@@ -198,13 +198,13 @@ impl ObjectPlanner<'_> {
     /// The origin's uses of a damaged object, without the revisions that the replica has complete without it. A rebuilt
     /// index has uses that are only possible.
     fn limit_to_incomplete(&self, theirs: &[ReferencedRange], own: &[ReferencedRange]) -> Vec<ReferencedRange> {
-        let run = |one: &ReferencedRange| Run { from: one.from, to: one.to.unwrap_or(Revision(i64::MAX)) };
+        let run = |one: &ReferencedRange| Run::new(one.from, one.to);
         let limit = |one: &ReferencedRange| {
             let timeline = one.timeline;
             let complete = self.complete.get(&timeline).cloned().unwrap_or_default();
             let needless = subtract(complete, own.iter().filter(|own| own.timeline == timeline).map(run));
             let parts = subtract(vec![run(one)], needless.into_iter()).into_iter();
-            parts.map(move |Run { from, to }| ReferencedRange { timeline, from, to: (to.0 < i64::MAX).then_some(to) })
+            parts.map(move |part| ReferencedRange { timeline, from: part.from, to: part.end() })
         };
         theirs.iter().flat_map(limit).collect()
     }
@@ -233,9 +233,7 @@ impl ObjectPlanner<'_> {
 /// For each version of the origin, the position of the same one in `own`.
 fn find_partners(theirs: &[Entry], own: &[Entry]) -> Vec<Option<usize>> {
     let share_revision = |one: &Entry, other: &Entry| {
-        let meets = |range: &ReferencedRange| {
-            other.uses.iter().any(|used| used.meets(range.timeline, range.from, range.to.unwrap_or(Revision(i64::MAX))))
-        };
+        let meets = |range: &ReferencedRange| other.uses.iter().any(|used| used.overlaps(range));
         let is_unknown = one.uses.is_empty() || other.uses.is_empty();
         one.uses.iter().any(meets) || (is_unknown && one.version() == other.version())
     };

@@ -116,10 +116,8 @@ impl<'a> ObjectSelection<'a> {
 
     /// A result with the depth `data` withdraws such reports, which may be newer than the shards or slices.
     fn may_have_unnamed_damage(&self, entry: &Entry) -> bool {
-        self.catalog.damaged_unnamed.values().flatten().any(|range| {
-            let to = range.to.unwrap_or(crate::Revision(i64::MAX));
-            entry.uses.is_empty() || entry.uses.iter().any(|one| one.meets(range.timeline, range.from, to))
-        })
+        let mut ranges = self.catalog.damaged_unnamed.values().flatten();
+        ranges.any(|range| entry.uses.is_empty() || entry.uses.iter().any(|one| one.overlaps(range)))
     }
 }
 

@@ -1,5 +1,6 @@
 //! Applies what verifications, drills and replays find out about damage.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use crate::{
@@ -33,6 +34,15 @@ impl Catalog {
     pub fn without_damage<'a>(mut self, paths: impl IntoIterator<Item = &'a StoredPath>) -> Self {
         paths.into_iter().for_each(|path| self.found_well(path));
         self
+    }
+
+    /// The state as if no file were damaged. Retention keeps the objects of all its revisions.
+    pub(crate) fn ignoring_damage(&self) -> Cow<'_, Self> {
+        let mut intact = Cow::Borrowed(self);
+        if !self.damaged.is_empty() {
+            intact.to_mut().damaged.clear();
+        }
+        intact
     }
 
     /// Whether it has this report already.
