@@ -159,16 +159,11 @@ struct Header {
     index: u32,
 }
 
-impl Header {
-    fn of(line_formats: impl Iterator<Item = u32>) -> Self {
-        Self { index: line_formats.max().unwrap_or(FIRST_INDEX_FORMAT) }
-    }
-}
-
 /// Encodes sorted lines as one index file, in small portions. `lines` is called twice.
-pub fn encode_sorted<I: Iterator<Item = Line>>(lines: impl Fn() -> I) -> impl Iterator<Item = Vec<u8>> {
+pub fn encode_sorted<L: Borrow<Line>, I: Iterator<Item = L>>(lines: impl Fn() -> I) -> impl Iterator<Item = Vec<u8>> {
+    let index = lines().map(|line| Line::format(line.borrow())).max().unwrap_or(FIRST_INDEX_FORMAT);
     let mut header = Vec::new();
-    write_line(&mut header, &Header::of(lines().map(|line| line.format())));
+    write_line(&mut header, &Header { index });
 
     let mut lines = lines();
     let portions = std::iter::from_fn(move || {
@@ -176,7 +171,7 @@ pub fn encode_sorted<I: Iterator<Item = Line>>(lines: impl Fn() -> I) -> impl It
         while portion.len() < PORTION_LEN
             && let Some(line) = lines.next()
         {
-            write_line(&mut portion, &line);
+            write_line::<Line>(&mut portion, line.borrow());
         }
         (!portion.is_empty()).then_some(portion)
     });
@@ -187,12 +182,7 @@ pub fn encode_sorted<I: Iterator<Item = Line>>(lines: impl Fn() -> I) -> impl It
 pub fn encode_piece(lines: &[Line]) -> Vec<u8> {
     let mut sorted: Vec<&Line> = lines.iter().collect();
     sorted.sort_by_key(|line| line.source());
-    let mut bytes = Vec::new();
-    write_line(&mut bytes, &Header::of(lines.iter().map(Line::format)));
-    for line in sorted {
-        write_line(&mut bytes, line);
-    }
-    bytes
+    encode_sorted(|| sorted.iter().copied()).collect::<Vec<_>>().concat()
 }
 
 /// Decodes the lines of an index file.

@@ -104,11 +104,13 @@ impl Load {
             }
             match (self.replay(start), start) {
                 (Err(Error { kind: ErrorKind::NoBeginning, damage, .. }), Some(seq)) => {
-                    corrupt.extend(damage.into_iter().filter(|damage| is_about(damage, seq)));
+                    corrupt.extend(
+                        damage.into_iter().filter(|one| matches!(one, Damage::Checkpoint { .. }) && one.place() == seq),
+                    );
                     below = Seq(seq.0 - 1);
                 }
                 (Ok(mut reading), _) => {
-                    reading.damage.extend(corrupt.into_iter().filter(|one| matches!(one, Damage::Checkpoint { .. })));
+                    reading.damage.extend(corrupt);
                     return Step::Done(Box::new(Ok(reading)));
                 }
                 (Err(error), _) => return Step::Done(Box::new(Err(error))),
@@ -220,8 +222,4 @@ impl Load {
             .collect();
         if names.is_empty() { None } else { Some(names) }
     }
-}
-
-fn is_about(damage: &Damage, seq: Seq) -> bool {
-    matches!(damage, Damage::Checkpoint { seq: place, .. } if *place == seq)
 }

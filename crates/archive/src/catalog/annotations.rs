@@ -112,9 +112,7 @@ impl Timeline {
             is_copied && !self.holes.values().any(|hole| hole.found.contains(second) && !hole.found.is_void());
         self.summaries.remove(usize::from(!is_complete));
     }
-}
 
-impl Timeline {
     /// The segments that Milvus has stored wrongly and not mended, acknowledged or not.
     pub fn all_segment_faults(&self) -> impl Iterator<Item = &SegmentFault> {
         self.accepted_faults.iter().chain(&self.segment_faults)

@@ -186,12 +186,8 @@ impl Catalog {
             }
             RecordBody::IndexMerged(merged) => {
                 self.check_new(&merged.piece)?;
-                if let Some(unknown) = merged
-                    .from
-                    .into_iter()
-                    .flat_map(|from| [from, merged.up_to])
-                    .find(|seq| !self.pieces.contains_key(seq))
-                {
+                let mut ends = merged.from.into_iter().flat_map(|from| [from, merged.up_to]);
+                if let Some(unknown) = ends.find(|seq| !self.pieces.contains_key(seq)) {
                     return Err(Fault::Unknown(unknown));
                 }
                 if merged.up_to > self.head.seq { Err(Fault::Unknown(merged.up_to)) } else { Ok(()) }
@@ -333,12 +329,10 @@ impl Catalog {
             if expired.fulls.contains(&full.seq) {
                 return Err(Fault::LastChain { full: full.seq });
             }
-            let goes = |range: &&TailRange, first, last| {
-                range.timeline == line.id && range.first <= last && range.last >= first
-            };
             for piece in line.chain(full) {
                 let (first, last) = (piece.segment.first, piece.segment.last);
-                if expired.tails.iter().any(|range| goes(&range, first, last)) {
+                let goes = |range: &TailRange| range.timeline == line.id && range.first <= last && range.last >= first;
+                if expired.tails.iter().any(goes) {
                     return Err(Fault::LastChainTail { first, last });
                 }
             }

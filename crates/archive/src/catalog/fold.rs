@@ -248,10 +248,9 @@ impl Catalog {
     }
 
     fn add_mirrored(&mut self, seq: Seq, mirrored: &ObjectsMirrored) {
-        self.names.insert(mirrored.piece.path.clone());
         let (objects, bytes, stored_bytes) = (mirrored.objects, mirrored.bytes, mirrored.stored_bytes);
         let stored = mirrored.piece.clone();
-        self.pieces.insert(seq, Piece { stored, removes: false, objects, bytes, stored_bytes, merged: None });
+        self.add_piece(seq, Piece { stored, removes: false, objects, bytes, stored_bytes, merged: None });
         for path in &mirrored.repaired {
             self.found_well(path);
         }
@@ -266,19 +265,23 @@ impl Catalog {
         self.supersede(seq, before.into_iter().map(|(_, piece)| piece.stored).collect());
         let (objects, bytes, stored_bytes) = (merged.objects, merged.bytes, merged.stored_bytes);
         let piece = Piece { stored: merged.piece.clone(), removes: false, objects, bytes, stored_bytes, merged: range };
-        self.names.insert(merged.piece.path.clone());
-        self.pieces.insert(merged.up_to, piece);
+        self.add_piece(merged.up_to, piece);
 
         let covered: Vec<Seq> = self.lost_records().filter(|lost| range.is_none() && *lost <= merged.up_to).collect();
         covered.into_iter().for_each(|lost| self.found_well(&names::record(lost)));
     }
 
     fn repack(&mut self, seq: Seq, repacked: &Repacked) {
-        self.names.extend(repacked.packs.iter().chain([&repacked.piece]).map(|file| file.path.clone()));
+        self.names.extend(repacked.packs.iter().map(|file| file.path.clone()));
         let stored = repacked.piece.clone();
-        self.pieces.insert(seq, Piece { stored, removes: false, objects: 0, bytes: 0, stored_bytes: 0, merged: None });
+        self.add_piece(seq, Piece { stored, removes: false, objects: 0, bytes: 0, stored_bytes: 0, merged: None });
         self.last_repack = Some(seq);
         self.supersede(seq, repacked.packs.clone());
+    }
+
+    fn add_piece(&mut self, seq: Seq, piece: Piece) {
+        self.names.insert(piece.stored.path.clone());
+        self.pieces.insert(seq, piece);
     }
 
     fn supersede(&mut self, seq: Seq, files: Vec<Stored>) {
@@ -314,10 +317,9 @@ impl Catalog {
         }
         self.forget_unneeded_objects(expired);
         if let Some(removed) = &expired.objects {
-            self.names.insert(removed.list.path.clone());
             let (objects, bytes, stored_bytes) = (removed.objects, removed.bytes, removed.stored_bytes);
             let stored = removed.list.clone();
-            self.pieces.insert(seq, Piece { stored, removes: true, objects, bytes, stored_bytes, merged: None });
+            self.add_piece(seq, Piece { stored, removes: true, objects, bytes, stored_bytes, merged: None });
         }
         let records = expired.records_before.map(|before| {
             let gone = self.checkpoints.iter().map(|(seq, _)| *seq).filter(|seq| *seq < before).collect();

@@ -30,13 +30,11 @@ impl Catalog {
             .filter_map(|(name, bytes)| Some((names::record_seq(name.as_str())?, bytes.as_slice())))
             .filter(|(seq, _)| *seq <= self.head.seq)
             .collect();
-        let mut damage = self.check_first(&records);
-        let file = files.get(&names::checkpoint(start));
-        let begin = match file {
-            Some(file) if start > Seq::FIRST => Start::Checkpoint { seq: start, file },
-            _ => Start::First,
+        let mut damage = Vec::from_iter(self.check_first(&records));
+        let (begin, from) = match files.get(&names::checkpoint(start)) {
+            Some(file) if start > Seq::FIRST => (Start::Checkpoint { seq: start, file }, start),
+            _ => (Start::First, Seq::FIRST),
         };
-        let from = if matches!(begin, Start::First) { Seq::FIRST } else { start };
         // Ignore an older pin: the records between it and the start were deleted.
         let pin = pin.filter(|pin| pin.seq >= from);
         let history = self.history_files().map(|file| (file.path.clone(), files.get(&file.path).cloned())).collect();
@@ -69,11 +67,11 @@ impl Catalog {
             damage.push(Damage::Checkpoint { seq, what: "its state does not match the earlier records".into() });
         }
         let mut all: Vec<Damage> = Vec::new();
-        damage.into_iter().for_each(|one| {
+        for one in damage {
             if !all.contains(&one) {
-                all.push(one)
+                all.push(one);
             }
-        });
+        }
         all.sort_by_key(Damage::place);
         all
     }
@@ -103,9 +101,9 @@ impl Catalog {
 
     /// Checks the first record. It is kept forever so that an archive is never created twice, but reads that start at a
     /// checkpoint skip it.
-    fn check_first(&self, records: &BTreeMap<Seq, &[u8]>) -> Vec<Damage> {
+    fn check_first(&self, records: &BTreeMap<Seq, &[u8]>) -> Option<Damage> {
         let seq = Seq::FIRST;
-        let found = match records.get(&seq).map(|bytes| codec::decode_record(bytes)) {
+        match records.get(&seq).map(|bytes| codec::decode_record(bytes)) {
             None => Some(Damage::Missing { from: seq, to: seq }),
             Some(Err(error)) => Some(Damage::Changed { seq, what: error.to_string() }),
             Some(Ok(record)) if record.seq != seq => Some(Damage::Misplaced { seq, found: record.seq }),
@@ -114,8 +112,7 @@ impl Catalog {
             }
             Some(Ok(record)) if !matches!(record.what, RecordBody::Opened(_)) => Some(Damage::Replaced { seq }),
             Some(Ok(_)) => None,
-        };
-        found.into_iter().collect()
+        }
     }
 }
 

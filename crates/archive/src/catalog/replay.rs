@@ -337,15 +337,11 @@ fn fold_all(
             catalog.adopt(record);
             lost = false;
         }
-        match catalog.check(record) {
-            Ok(()) => catalog.fold(record, link),
-            Err(fault) => {
-                if fault.is_usable() {
-                    catalog.fold(record, link);
-                }
-                damage.push(Damage::Unfit { seq, fault });
-            }
+        let fault = catalog.check(record).err();
+        if fault.as_ref().is_none_or(Fault::is_usable) {
+            catalog.fold(record, link);
         }
+        damage.extend(fault.map(|fault| Damage::Unfit { seq, fault }));
     }
     if expected <= head {
         note_missing(expected, head.next(), damage);

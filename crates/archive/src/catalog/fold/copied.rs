@@ -205,18 +205,8 @@ impl Catalog {
             CopiedItem::KeyState(keys) => self.key_state = self.key_state.with(&keys),
             CopiedItem::Hold(hold) => _ = self.holds.insert(hold.held.label, hold),
             CopiedItem::Released(label) => _ = self.holds.remove(&label),
-            CopiedItem::Index(piece) => {
-                self.names.insert(piece.stored.path.clone());
-                self.pieces.insert(seq, piece);
-            }
-            CopiedItem::Damaged(files) => {
-                for file in files {
-                    if !file.uses.is_empty() {
-                        self.damaged_uses.insert(file.path.clone(), file.uses);
-                    }
-                    self.damaged.insert(file.path, file.what);
-                }
-            }
+            CopiedItem::Index(piece) => self.add_piece(seq, piece),
+            CopiedItem::Damaged(files) => files.iter().for_each(|file| self.note_damaged(file)),
             CopiedItem::Repaired(paths) => paths.iter().for_each(|path| self.found_well(path)),
         }
         Some(())

@@ -85,12 +85,7 @@ impl Catalog {
         if verified.depth == Depth::Data {
             self.forget_damaged_objects(verified);
         }
-        for file in &verified.damaged {
-            self.damaged.insert(file.path.clone(), file.what.clone());
-            if !file.uses.is_empty() {
-                self.damaged_uses.insert(file.path.clone(), file.uses.clone());
-            }
-        }
+        verified.damaged.iter().for_each(|file| self.note_damaged(file));
         if let Some(intact) = &verified.addendum {
             return intact.iter().for_each(|path| self.found_well(path));
         }
@@ -121,6 +116,13 @@ impl Catalog {
             self.damaged_uses.iter().filter(|(path, uses)| path.as_str().starts_with(OBJECTS) && of_chain(uses));
         let known: Vec<StoredPath> = known.map(|(path, _)| path.clone()).collect();
         known.iter().chain(&rows).for_each(|path| self.found_well(path));
+    }
+
+    pub(super) fn note_damaged(&mut self, file: &DamagedFile) {
+        self.damaged.insert(file.path.clone(), file.what.clone());
+        if !file.uses.is_empty() {
+            self.damaged_uses.insert(file.path.clone(), file.uses.clone());
+        }
     }
 
     pub(super) fn found_well(&mut self, path: &StoredPath) {
