@@ -29,5 +29,6 @@ pub use message::{Channel, Message, compare_ids};
 pub use network::BrokerTls;
 pub use numbering::Numbering;
 pub use pulsar::PulsarConfig;
-pub use queue::{Queue, QueueReader, QueueWriter, Rebuilt};
+pub use queue::{Queue, QueueReader, Rebuilt};
+pub use rebuild::QueueWriter;
 pub use retention::Retention;

@@ -9,7 +9,7 @@ use eyrie_object_storage::bucket::Bucket;
 
 use crate::backend::Backend;
 use crate::network::Retries;
-use crate::rebuild::{Discard, Rebuilder, Sink, other_messages, read_after};
+use crate::rebuild::{QueueWriter, other_messages, read_after};
 use crate::rocksmq::RocksMq;
 use crate::woodpecker::{self, Store};
 use crate::{Batch, Channel, Error, IdleChannel, Message, Needs, Preparation, QueueConfig, Result, Retention, limits};
@@ -19,7 +19,7 @@ use crate::{Batch, Channel, Error, IdleChannel, Message, Needs, Preparation, Que
 pub struct Queue {
     backend: Arc<dyn Backend>,
     pub(crate) kind: QueueKind,
-    needs: Needs,
+    pub(crate) needs: Needs,
     /// The logs of a Woodpecker in Milvus's bucket.
     logs: Option<Bucket>,
 }
@@ -82,32 +82,6 @@ pub trait QueueReader: Send {
     fn ends_with(&self, _channel: &Channel, _id: &[u8]) -> bool {
         false
     }
-}
-
-/// Rebuilds a queue. What an earlier writer left of the same messages is continued.
-#[async_trait]
-pub trait QueueWriter: Send {
-    /// Appends messages with their IDs, in the queue's order. Kafka numbers them from 0, as [`crate::Numbering`] does.
-    /// Pulsar chooses others.
-    ///
-    /// # Errors
-    /// [`ErrorKind::NotEmpty`](crate::ErrorKind::NotEmpty) if the channel has other messages. After any error, the
-    /// writer refuses all calls.
-    async fn append(&mut self, channel: &Channel, messages: Vec<Message>) -> Result<()> {
-        self.append_all(vec![(channel.clone(), messages)]).await
-    }
-
-    /// Appends to several channels. Woodpecker's objects of one call are uploaded side by side.
-    ///
-    /// # Errors
-    /// As [`QueueWriter::append`].
-    async fn append_all(&mut self, batches: Vec<(Channel, Vec<Message>)>) -> Result<()>;
-
-    /// Makes all messages durable, reads them back and compares them.
-    ///
-    /// # Errors
-    /// [`ErrorKind::NotEmpty`](crate::ErrorKind::NotEmpty) if a channel has more messages than were appended.
-    async fn finish(self: Box<Self>) -> Result<Rebuilt>;
 }
 
 /// What Milvus needs in addition to a rebuilt queue.
@@ -222,24 +196,24 @@ impl Queue {
     ///
     /// # Errors
     /// [`ErrorKind::NotEmpty`](crate::ErrorKind::NotEmpty) if it is clear already that the queue cannot be continued.
-    pub async fn writer(&self, channels: &[Channel]) -> Result<Box<dyn QueueWriter>> {
+    pub async fn writer(&self, channels: &[Channel]) -> Result<QueueWriter> {
         let sink = self.backend.open_sink(channels, &self.needs).await?;
 
         // Only now do the writers of rocksmq and Pulsar hold their locks.
         let is_empty = self.is_empty(channels).await?;
-        Ok(Box::new(Rebuilder::new(self.clone(), sink, channels, is_empty)))
+        Ok(QueueWriter::new(self, sink, channels, is_empty))
     }
 
     /// Returns a writer that stores nothing, and gives the keys that a real one would give in an empty queue.
-    pub fn dry_writer(&self, channels: &[Channel]) -> Box<dyn QueueWriter> {
-        Box::new(Rebuilder::new(self.clone(), self.open_dry_sink(channels), channels, true).into_dry())
+    pub fn dry_writer(&self, channels: &[Channel]) -> QueueWriter {
+        QueueWriter::dry(self, channels, true)
     }
 
     /// Like [`Queue::dry_writer`], but refuses other messages in these channels, as a real writer would.
     ///
     /// # Errors
     /// As [`Queue::writer`].
-    pub async fn comparing_writer(&self, channels: &[Channel]) -> Result<Box<dyn QueueWriter>> {
+    pub async fn comparing_writer(&self, channels: &[Channel]) -> Result<QueueWriter> {
         // A topic whose messages have expired has nothing to compare, but no longer begins at offset 0.
         if self.kind == QueueKind::Kafka {
             let mut reader = self.reader();
@@ -252,7 +226,7 @@ impl Queue {
         }
 
         let is_empty = self.is_empty(channels).await?;
-        Ok(Box::new(Rebuilder::new(self.clone(), self.open_dry_sink(channels), channels, is_empty).into_dry()))
+        Ok(QueueWriter::dry(self, channels, is_empty))
     }
 
     /// Checks that the queue exists. A broker gets a request with the login.
@@ -286,12 +260,5 @@ impl Queue {
     /// The broker does not tell.
     pub async fn read_retention(&self, channels: &[Channel]) -> Result<Option<Retention>> {
         self.backend.read_retention(channels).await
-    }
-
-    fn open_dry_sink(&self, channels: &[Channel]) -> Box<dyn Sink> {
-        match self.kind {
-            QueueKind::Woodpecker => Box::new(woodpecker::Writer::new(None, &self.needs, channels)),
-            QueueKind::RocksMq | QueueKind::Kafka | QueueKind::Pulsar => Box::new(Discard),
-        }
     }
 }

@@ -10,8 +10,8 @@ use sha2::{Digest, Sha256};
 
 use crate::message::encode_number;
 use crate::network::Retries;
-use crate::woodpecker::Position;
-use crate::{Channel, Error, Message, Queue, QueueReader, QueueWriter, Rebuilt, Result, compare_ids, limits};
+use crate::woodpecker::{self, Position};
+use crate::{Channel, Error, Message, Queue, QueueReader, Rebuilt, Result, compare_ids, limits};
 
 /// Stores messages in one kind of queue.
 #[async_trait]
@@ -30,10 +30,10 @@ pub(crate) trait Sink: Send {
 }
 
 /// The sink of a dry run, for a queue without keys.
-pub(crate) struct Discard;
+struct Discard;
 
-/// The writer of every kind of queue.
-pub(crate) struct Rebuilder {
+/// Rebuilds a queue of any kind. What an earlier writer left of the same messages is continued.
+pub struct QueueWriter {
     queue: Queue,
     sink: Box<dyn Sink>,
     existing: Box<dyn QueueReader>,
@@ -54,16 +54,82 @@ struct Progress {
     is_past_existing: bool,
 }
 
-impl Rebuilder {
-    pub(crate) fn new(queue: Queue, sink: Box<dyn Sink>, channels: &[Channel], is_empty: bool) -> Self {
+impl QueueWriter {
+    pub(crate) fn new(queue: &Queue, sink: Box<dyn Sink>, channels: &[Channel], is_empty: bool) -> Self {
         let progress = || Progress { is_past_existing: is_empty, ..Progress::default() };
         let channels = channels.iter().map(|channel| (channel.clone(), progress())).collect();
-        Self { existing: queue.reader(), queue, sink, channels, is_incomplete: false, is_dry: false }
+        Self { existing: queue.reader(), queue: queue.clone(), sink, channels, is_incomplete: false, is_dry: false }
     }
 
-    /// For a sink that stores nothing: it gets all messages as new ones, and none is read back.
-    pub(crate) fn into_dry(self) -> Self {
-        Self { is_dry: true, ..self }
+    /// A writer whose sink stores nothing: it gets all messages as new ones, and none is read back.
+    pub(crate) fn dry(queue: &Queue, channels: &[Channel], is_empty: bool) -> Self {
+        let sink: Box<dyn Sink> = match queue.kind {
+            QueueKind::Woodpecker => Box::new(woodpecker::Writer::new(None, &queue.needs, channels)),
+            QueueKind::RocksMq | QueueKind::Kafka | QueueKind::Pulsar => Box::new(Discard),
+        };
+        Self { is_dry: true, ..Self::new(queue, sink, channels, is_empty) }
+    }
+
+    /// Appends messages with their IDs, in the queue's order. Kafka numbers them from 0, as [`crate::Numbering`] does.
+    /// Pulsar chooses others.
+    ///
+    /// # Errors
+    /// [`ErrorKind::NotEmpty`](crate::ErrorKind::NotEmpty) if the channel has other messages. After any error, the
+    /// writer refuses all calls.
+    pub async fn append(&mut self, channel: &Channel, messages: Vec<Message>) -> Result<()> {
+        self.append_all(vec![(channel.clone(), messages)]).await
+    }
+
+    /// Appends to several channels. Woodpecker's objects of one call are uploaded side by side.
+    ///
+    /// # Errors
+    /// As [`QueueWriter::append`].
+    pub async fn append_all(&mut self, batches: Vec<(Channel, Vec<Message>)>) -> Result<()> {
+        self.check_complete()?;
+        self.is_incomplete = true;
+
+        for (channel, messages) in batches {
+            self.write(&channel, messages).await?;
+        }
+        self.sink.flush().await?;
+        self.is_incomplete = false;
+        Ok(())
+    }
+
+    /// Makes all messages durable, reads them back and compares them.
+    ///
+    /// # Errors
+    /// [`ErrorKind::NotEmpty`](crate::ErrorKind::NotEmpty) if a channel has more messages than were appended.
+    pub async fn finish(self) -> Result<Rebuilt> {
+        self.check_complete()?;
+        let Self { queue, mut sink, mut existing, channels, is_dry, .. } = self;
+        let kind = queue.kind;
+
+        for (channel, progress) in &channels {
+            if !progress.is_past_existing
+                && !read_after(&mut *existing, kind, channel, progress.last_id.as_ref(), 0).await?.is_empty()
+            {
+                return Err(other_messages(channel));
+            }
+        }
+        drop(existing);
+
+        let rebuilt = sink.commit().await?;
+        if is_dry {
+            return Ok(rebuilt);
+        }
+
+        let mut readers = queue.readers();
+        let max_bytes = (limits::COMPARE_BYTES / readers.len()).max(limits::WRITE_BYTES);
+        let channels: Vec<(Channel, Progress)> = channels.into_iter().collect();
+        for group in channels.chunks(readers.len()) {
+            let mut checks = Vec::new();
+            for ((channel, written), reader) in group.iter().zip(&mut readers) {
+                checks.push(verify(&mut **reader, kind, channel, written, max_bytes));
+            }
+            futures::future::try_join_all(checks).await?;
+        }
+        Ok(rebuilt)
     }
 
     fn check_complete(&self) -> Result<()> {
@@ -106,53 +172,6 @@ impl Rebuilder {
             progress.last_id = Some(last.id.clone());
         }
         self.sink.write(channel, messages, if self.is_dry { 0 } else { present }).await
-    }
-}
-
-#[async_trait]
-impl QueueWriter for Rebuilder {
-    async fn append_all(&mut self, batches: Vec<(Channel, Vec<Message>)>) -> Result<()> {
-        self.check_complete()?;
-        self.is_incomplete = true;
-
-        for (channel, messages) in batches {
-            self.write(&channel, messages).await?;
-        }
-        self.sink.flush().await?;
-        self.is_incomplete = false;
-        Ok(())
-    }
-
-    async fn finish(self: Box<Self>) -> Result<Rebuilt> {
-        self.check_complete()?;
-        let Self { queue, mut sink, mut existing, channels, is_dry, .. } = *self;
-        let kind = queue.kind;
-
-        for (channel, progress) in &channels {
-            if !progress.is_past_existing
-                && !read_after(&mut *existing, kind, channel, progress.last_id.as_ref(), 0).await?.is_empty()
-            {
-                return Err(other_messages(channel));
-            }
-        }
-        drop(existing);
-
-        let rebuilt = sink.commit().await?;
-        if is_dry {
-            return Ok(rebuilt);
-        }
-
-        let mut readers = queue.readers();
-        let max_bytes = (limits::COMPARE_BYTES / readers.len()).max(limits::WRITE_BYTES);
-        let channels: Vec<(Channel, Progress)> = channels.into_iter().collect();
-        for group in channels.chunks(readers.len()) {
-            let mut checks = Vec::new();
-            for ((channel, written), reader) in group.iter().zip(&mut readers) {
-                checks.push(verify(&mut **reader, kind, channel, written, max_bytes));
-            }
-            futures::future::try_join_all(checks).await?;
-        }
-        Ok(rebuilt)
     }
 }
 

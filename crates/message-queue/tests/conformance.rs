@@ -102,7 +102,7 @@ async fn other_messages_are_refused_and_kept(kind: QueueKind, queue: &Queue) {
 async fn dry_run_predicts_the_result_and_writes_nothing(kind: QueueKind, queue: &Queue) {
     let channels = [channel(77)];
     let all = messages(kind, 1, 30);
-    let feed = async |mut writer: Box<dyn QueueWriter>, messages: &[Message]| {
+    let feed = async |mut writer: QueueWriter, messages: &[Message]| {
         for part in messages.chunks(5) {
             writer.append(&channels[0], part.to_vec()).await?;
         }
