@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::Message;
 
 /// Consecutive messages of one channel.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Batch {
     /// The messages in the queue's order.
     pub messages: Vec<Message>,
@@ -31,58 +31,55 @@ pub(crate) struct BatchBuilder {
     from: Bytes,
     max_bytes: usize,
     bytes: usize,
-    messages: Vec<Message>,
-    lacks_beginning: bool,
-    warning: Option<String>,
+    batch: Batch,
 }
 
 impl BatchBuilder {
     /// `from` is the requested ID, encoded as the reader encodes IDs.
     pub(crate) fn new(from: Bytes, max_bytes: usize) -> Self {
-        Self { from, max_bytes, bytes: 0, messages: Vec::new(), lacks_beginning: false, warning: None }
+        Self { from, max_bytes, bytes: 0, batch: Batch::default() }
     }
 
     pub(crate) fn push(&mut self, message: Message) {
         self.bytes += message.size();
-        self.messages.push(message);
+        self.batch.messages.push(message);
     }
 
     pub(crate) fn note_lost_beginning(&mut self) {
-        self.lacks_beginning = true;
+        self.batch.lacks_beginning = true;
     }
 
     pub(crate) fn warn(&mut self, warning: Option<String>) {
-        self.warning = self.warning.take().or(warning);
+        self.batch.warning = self.batch.warning.take().or(warning);
     }
 
     pub(crate) fn last(&self) -> Option<&Message> {
-        self.messages.last()
+        self.batch.messages.last()
     }
 
     /// The first message repeats the last one of the batch before, so only a second one is progress.
     pub(crate) fn is_full(&self) -> bool {
-        self.messages.len() >= 2 && self.bytes >= self.max_bytes
+        self.batch.messages.len() >= 2 && self.bytes >= self.max_bytes
     }
 
     /// Records that messages are missing after those so far, and returns whether the batch may continue behind them.
     ///
     /// A batch of only the requested message would never advance. That message is dropped, which shows the gap.
     pub(crate) fn try_skip_gap(&mut self) -> bool {
-        if matches!(&self.messages[..], [only] if only.id == self.from) {
-            self.messages.clear();
+        if matches!(&self.batch.messages[..], [only] if only.id == self.from) {
+            self.batch.messages.clear();
             self.bytes = 0;
         }
-        self.messages.is_empty()
+        self.batch.messages.is_empty()
     }
 
     /// Ends the batch at the end of the channel.
     pub(crate) fn finish_at_end(self) -> Batch {
-        Batch { is_at_end: true, ..self.finish_early() }
+        Batch { is_at_end: true, ..self.batch }
     }
 
     /// Ends the batch where more may follow.
     pub(crate) fn finish_early(self) -> Batch {
-        let Self { messages, lacks_beginning, warning, .. } = self;
-        Batch { messages, is_at_end: false, lacks_beginning, warning }
+        self.batch
     }
 }

@@ -1,9 +1,9 @@
 //! Converts between messages and Kafka's batches of records.
 
 use std::collections::BTreeMap;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::{Bytes, BytesMut};
+use eyrie_basics::UnixMillis;
 use kafka_protocol::records::{
     Compression, NO_PARTITION_LEADER_EPOCH, Record, RecordBatchDecoder, RecordBatchEncoder, RecordEncodeOptions,
     TimestampType,
@@ -24,7 +24,7 @@ pub(super) struct Producer {
 
 /// Encodes one batch. It has the current time, from which Kafka's retention counts.
 pub(super) fn encode(messages: &[Message], producer: Producer, first_sequence: i32) -> Result<Bytes> {
-    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_millis());
+    let now = UnixMillis::now();
     let to_record = |(message, index): (&Message, i32)| Record {
         transactional: false,
         control: false,
@@ -35,7 +35,7 @@ pub(super) fn encode(messages: &[Message], producer: Producer, first_sequence: i
         timestamp_type: TimestampType::Creation,
         offset: index.into(),
         sequence: first_sequence.wrapping_add(index),
-        timestamp: i64::try_from(now_ms).unwrap_or(0),
+        timestamp: now.0,
         key: None,
         value: Some(message.payload.clone()),
         headers: message

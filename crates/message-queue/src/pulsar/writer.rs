@@ -1,10 +1,10 @@
 //! Writes topics as their only producer, through restarts and unloads, and each message once.
 
 use std::collections::HashMap;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use eyrie_basics::UnixMillis;
 use eyrie_milvus::QueueKind;
 use magnetar_proto::pb::base_command::Type;
 use magnetar_proto::pb::{
@@ -214,13 +214,12 @@ impl Producer {
         let body = zstd::bulk::compress(&message.payload, 0).map_err(|error| Error::config(error.to_string()))?;
         check_size(&self.connection, &self.topic, body.len())?;
 
-        // retention counts from the time of the write
-        let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_millis());
         let to_pair = |(key, value): (&String, &String)| KeyValue { key: key.clone(), value: value.clone() };
         let metadata = MessageMetadata {
             producer_name: self.name.clone(),
             sequence_id: sequence,
-            publish_time: now_ms.try_into().unwrap_or(0),
+            // retention counts from the time of the write
+            publish_time: UnixMillis::now().unsigned(),
             properties: message.properties.iter().map(to_pair).collect(),
             compression: Some(CompressionType::Zstd.into()),
             uncompressed_size: Some(message.payload.len().try_into().map_err(too_large)?),

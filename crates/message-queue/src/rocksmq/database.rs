@@ -132,8 +132,8 @@ impl Database {
             scan.add_deletions(&log.deletions);
         }
 
-        let mut indexes = self.logs.values().filter_map(|log| log.topics.get(scan.topic()));
-        let begins_in_logs = indexes.any(|index| index.first_id <= scan.next_id());
+        let mut indexes = self.logs.values().filter_map(|log| log.topics.get(&scan.topic));
+        let begins_in_logs = indexes.any(|index| index.first_id <= scan.next_id);
         if !begins_in_logs && self.scan_tables(&mut scan)?.is_break() {
             return Ok(scan.batch.finish_early());
         }
@@ -148,8 +148,8 @@ impl Database {
 
     fn scan_tables(&mut self, scan: &mut Scan) -> Result<ControlFlow<()>> {
         let candidates = self.open_tables(scan)?;
-        let from = scan.next_id();
-        if let Some(end) = self.table_ends.get(scan.topic())
+        let from = scan.next_id;
+        if let Some(end) = self.table_ends.get(&scan.topic)
             && end.from == from
         {
             let entry = end.entry.as_ref();
@@ -157,7 +157,7 @@ impl Database {
         }
 
         let mut end = Some(TableEnd { from, entry: None });
-        let keys = scan.keys().clone();
+        let keys = scan.keys.clone();
         let flow = self.merge_tables(candidates, &keys.end, |key, value| {
             let is_small = value.len() <= limits::CACHED_MESSAGE_BYTES_MAX;
             match &mut end {
@@ -172,7 +172,7 @@ impl Database {
         if flow.is_continue()
             && let Some(end) = end
         {
-            self.table_ends.insert(scan.topic().to_owned(), end);
+            self.table_ends.insert(scan.topic.clone(), end);
         }
         Ok(flow)
     }
@@ -181,7 +181,7 @@ impl Database {
     fn open_tables(&mut self, scan: &mut Scan) -> Result<Vec<(Vec<u8>, u64)>> {
         let mut candidates = Vec::new();
         for (number, bounds) in self.manifest.iter().flat_map(|manifest| &manifest.tables) {
-            if bounds.largest < scan.keys().start || bounds.smallest >= scan.keys().end {
+            if bounds.largest < scan.keys.start || bounds.smallest >= scan.keys.end {
                 continue;
             }
             let table = match self.tables.entry(*number) {
@@ -192,7 +192,7 @@ impl Database {
             candidates.push((&bounds.smallest, *number));
         }
 
-        let start = &scan.keys().start;
+        let start = &scan.keys.start;
         Ok(candidates.into_iter().map(|(smallest, number)| (smallest.max(start).clone(), number)).collect())
     }
 

@@ -54,8 +54,8 @@ impl IndexedLog {
 
     /// Offers the topic's messages to `scan`, until it breaks.
     pub(super) fn scan(&mut self, scan: &mut Scan) -> Result<ControlFlow<()>> {
-        let Some(index) = self.topics.get(scan.topic()) else { return Ok(ControlFlow::Continue(())) };
-        let first = index.records.partition_point(|(last_id, _)| *last_id < scan.next_id());
+        let Some(index) = self.topics.get(&scan.topic) else { return Ok(ControlFlow::Continue(())) };
+        let first = index.records.partition_point(|(last_id, _)| *last_id < scan.next_id);
 
         for (_, offset) in &index.records[first..] {
             let (batch, _) = read_batch(&mut self.log, *offset)?.ok_or_else(|| {

@@ -13,10 +13,10 @@ use crate::message::encode_number;
 const SORTABLE_ID_MIN: i64 = 10_i64.pow(17);
 
 pub(super) struct Scan {
-    topic: String,
-    next_id: i64,
+    pub(super) topic: String,
+    pub(super) next_id: i64,
     /// The topic's keys from the requested one on, without those that are deleted at their start.
-    keys: Range<Vec<u8>>,
+    pub(super) keys: Range<Vec<u8>>,
     /// The deletions that reach into `keys`.
     deletions: Vec<Deletion>,
     previous_key: Vec<u8>,
@@ -35,18 +35,6 @@ impl Scan {
             previous_key: Vec::new(),
             batch: BatchBuilder::new(encode_number(from), max_bytes),
         }
-    }
-
-    pub(super) fn topic(&self) -> &str {
-        &self.topic
-    }
-
-    pub(super) fn next_id(&self) -> i64 {
-        self.next_id
-    }
-
-    pub(super) fn keys(&self) -> &Range<Vec<u8>> {
-        &self.keys
     }
 
     /// Hides deleted keys. Compactions remove them in any order, so those that are left may have gaps.

@@ -7,10 +7,10 @@ use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use eyrie_basics::UnixMillis;
 
 use super::database::Database;
 use super::folder::{self, FileKind};
@@ -163,7 +163,7 @@ impl NewDatabase {
 
     /// Replaces the folder's database. After each step it has the old messages, or the new ones that continue them.
     fn commit(&mut self) -> Result<()> {
-        let output = self.log.output();
+        let output = &mut self.log.output;
         let synced = output.flush().and_then(|()| output.get_ref().sync_all());
         synced.map_err(|error| Error::io("write in", &self.folder, &error))?;
 
@@ -191,7 +191,7 @@ impl NewDatabase {
         let failed = |error: std::io::Error| Error::io("write in", &self.folder, &error);
         let name = format!("MANIFEST-{manifest_number:06}");
         let mut log = LogWriter::new(files::create_file(&self.folder, &name)?);
-        log.append(&manifest::encode_first_edit(log_number)).and_then(|()| log.output().sync_all()).map_err(failed)?;
+        log.append(&manifest::encode_first_edit(log_number)).and_then(|()| log.output.sync_all()).map_err(failed)?;
 
         let mut current = files::create_file(&self.folder, TEMPORARY_CURRENT)?;
         writeln!(current, "{name}").and_then(|()| current.sync_all()).map_err(failed)?;
@@ -209,5 +209,5 @@ impl Drop for NewDatabase {
 }
 
 fn now_in_secs() -> Bytes {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_secs()).to_string().into()
+    UnixMillis::now().seconds().to_string().into()
 }

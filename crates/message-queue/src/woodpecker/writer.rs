@@ -207,7 +207,7 @@ impl NewLog {
 
         let mut open = match self.segment.take() {
             Some(open) => open,
-            None => read_open_segment(&output.log, channel, first.segment).await?,
+            None => output.log.read_open_segment(first.segment).await?.ok_or_else(|| other_messages(channel))?,
         };
         let entries: Vec<_> = messages.iter().map(|message| message.envelope().encode_to_vec()).collect();
         let (index, object) = encode_block(output.format, next_number(&open.blocks), first.entry, &entries)?;
@@ -229,7 +229,7 @@ impl NewLog {
         let open = match self.segment.take() {
             Some(open) => open,
             None if log.read_footer(segment).await?.is_some() => return Ok(()),
-            None => read_open_segment(log, channel, segment).await?,
+            None => log.read_open_segment(segment).await?.ok_or_else(|| other_messages(channel))?,
         };
         if !open.strays.is_empty() {
             return Err(other_messages(channel));
@@ -247,10 +247,6 @@ impl NewLog {
         let created_secs = self.newest_ms / 1000;
         LogMetadata { id, created_secs, truncated_segment, truncated_entry }
     }
-}
-
-async fn read_open_segment(log: &StoredLog, channel: &Channel, segment: i64) -> Result<OpenSegment> {
-    log.read_open_segment(segment).await?.ok_or_else(|| other_messages(channel))
 }
 
 fn describe_quorum(servers: &[String]) -> Quorum {

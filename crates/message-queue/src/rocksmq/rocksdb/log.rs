@@ -161,17 +161,13 @@ impl LogReader {
 
 /// Writes a new log.
 pub(crate) struct LogWriter<W> {
-    output: W,
+    pub(crate) output: W,
     offset: u64,
 }
 
 impl<W: Write> LogWriter<W> {
     pub(crate) fn new(output: W) -> Self {
         Self { output, offset: 0 }
-    }
-
-    pub(crate) fn output(&mut self) -> &mut W {
-        &mut self.output
     }
 
     pub(crate) fn append(&mut self, mut record: &[u8]) -> io::Result<()> {
