@@ -49,6 +49,8 @@ pub(crate) struct Credentials {
 pub(crate) struct Socket {
     stream: Box<dyn Stream>,
     received: BytesMut,
+    /// Its `host:port`.
+    pub(crate) address: String,
     /// The broker, for messages.
     pub(crate) name: String,
 }
@@ -114,12 +116,12 @@ impl Socket {
         let _ = plain.set_nodelay(true);
 
         let Some(tls) = &credentials.tls else {
-            return Ok(Self { stream: Box::new(plain), received: BytesMut::new(), name });
+            return Ok(Self { stream: Box::new(plain), received: BytesMut::new(), address: address.into(), name });
         };
         let host = ServerName::try_from(host_of(address).trim_matches(['[', ']']).to_owned());
         let host = host.map_err(|_| Error::config(format!("{name} has no valid name for a certificate")))?;
         let secure = finish_within(&name, limit, TlsConnector::from(Arc::clone(tls)).connect(host, plain)).await?;
-        Ok(Self { stream: Box::new(secure), received: BytesMut::new(), name })
+        Ok(Self { stream: Box::new(secure), received: BytesMut::new(), address: address.into(), name })
     }
 
     /// Sends frames, which have their lengths already.

@@ -70,7 +70,7 @@ impl Connection {
 
             connection = match found.proxy_through_service_url() {
                 true => Self::open_any(config, &credentials, Some(address)).await?,
-                false if connection.socket.name == format!("Pulsar at {address}") => connection,
+                false if connection.socket.address == address => connection,
                 false => Self::log_in(address, config, &credentials, None).await?,
             };
             if found.response() == LookupType::Connect {
