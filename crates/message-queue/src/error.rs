@@ -14,6 +14,8 @@ pub struct Error {
     pub kind: ErrorKind,
     /// What failed, and why.
     pub cause: String,
+    /// The error of a bucket, which may have the original text of its server.
+    source: Option<Box<eyrie_object_storage::Error>>,
 }
 
 /// Kinds of errors, by the action that the user must take.
@@ -51,7 +53,7 @@ impl ErrorKind {
 
 impl Error {
     pub(crate) fn new(kind: ErrorKind, cause: impl Into<String>) -> Self {
-        Self { kind, cause: cause.into() }
+        Self { kind, cause: cause.into(), source: None }
     }
 
     /// An ID that is not one of the `expected` queue.
@@ -93,7 +95,7 @@ impl Error {
 
     /// Names the file or object in which a decoder found this error.
     pub(crate) fn within(self, name: impl std::fmt::Display) -> Self {
-        Self::new(self.kind, format!("{name}: {}", self.cause))
+        Self { cause: format!("{name}: {}", self.cause), ..self }
     }
 }
 
@@ -108,6 +110,7 @@ impl From<eyrie_object_storage::Error> for Error {
             _ => ErrorKind::Unavailable,
         };
         // Its second line is advice, which the caller takes from the kind.
-        Self::new(kind, error.to_string().lines().next().unwrap_or_default())
+        let cause = error.to_string().lines().next().unwrap_or_default().to_owned();
+        Self { kind, cause, source: Some(Box::new(error)) }
     }
 }
