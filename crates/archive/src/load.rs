@@ -104,9 +104,8 @@ impl Load {
             }
             match (self.replay(start), start) {
                 (Err(Error { kind: ErrorKind::NoBeginning, damage, .. }), Some(seq)) => {
-                    corrupt.extend(
-                        damage.into_iter().filter(|one| matches!(one, Damage::Checkpoint { .. }) && one.place() == seq),
-                    );
+                    let is_about = |one: &Damage| matches!(one, Damage::Checkpoint { seq: of, .. } if *of == seq);
+                    corrupt.extend(damage.into_iter().filter(is_about));
                     below = Seq(seq.0 - 1);
                 }
                 (Ok(mut reading), _) => {
