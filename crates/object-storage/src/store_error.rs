@@ -105,6 +105,11 @@ impl StoreError {
         Self { is_frozen: true, ..Self::permanent(ErrorKind::Config, cause).advising(THAW) }
     }
 
+    /// Creates the error for a task that has panicked or was cancelled.
+    pub(crate) fn of_task(task: &str, error: &tokio::task::JoinError) -> Self {
+        Self::permanent(ErrorKind::Unavailable, format!("internal error: {task} failed: {error}"))
+    }
+
     /// Prepends context to the cause.
     pub(crate) fn context(self, context: &str) -> Self {
         Self { cause: format!("{context}: {}", self.cause), ..self }

@@ -10,20 +10,13 @@ use crate::store_error::StoreError;
 
 /// A complete element.
 pub(crate) struct Element<'a> {
-    /// Names of the enclosing elements, outermost first.
-    pub(crate) within: &'a [String],
+    /// The name of the enclosing element; empty for the root.
+    pub(crate) parent: &'a str,
     pub(crate) name: &'a str,
     /// Its text, without that of nested elements.
     pub(crate) text: String,
     /// Whether Azure percent-encoded the text because it contains characters that XML does not allow.
     pub(crate) is_escaped: bool,
-}
-
-impl<'a> Element<'a> {
-    /// The name of the enclosing element.
-    pub(crate) fn parent(&self) -> &'a str {
-        self.within.last().map_or("", String::as_str)
-    }
 }
 
 /// Parses a document with the root element `root` and calls `ended` at the end of each element.
@@ -65,7 +58,7 @@ pub(crate) fn read(text: &str, root: &str, mut ended: impl FnMut(Element<'_>)) -
         };
         is_whole |= within.is_empty() && name == root;
         let text = unescape(&value).map_err(|error| StoreError::transient(error.to_string()))?.into_owned();
-        ended(Element { within: &within, name: &name, text, is_escaped });
+        ended(Element { parent: within.last().map_or("", String::as_str), name: &name, text, is_escaped });
         value.clear();
     }
 }
@@ -83,7 +76,7 @@ mod tests {
         let text = "\u{feff}<?xml version=\"1.0\"?>\n<List a='b'><Item><Name> a&amp;b&#10;</Name><Empty/></Item><Item>x<![CDATA[<&>]]></Item></List>\n";
         let mut found = Vec::new();
         read(text, "List", |element| {
-            found.push(format!("{}/{}={}", element.parent(), element.name, element.text));
+            found.push(format!("{}/{}={}", element.parent, element.name, element.text));
         })
         .unwrap();
         assert_eq!(found[..2], ["Item/Name= a&b\n", "Item/Empty="]);

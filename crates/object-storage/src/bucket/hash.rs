@@ -5,7 +5,6 @@ use ring::digest::{Context, SHA256};
 
 use super::blocks::{BlockHasher, TreeHasher};
 use super::write::Written;
-use crate::ErrorKind;
 use crate::limits::HASHED_APART_BYTES;
 use crate::store_error::StoreError;
 
@@ -81,9 +80,7 @@ pub(crate) async fn run_hashing<T: Send + 'static>(
     if len < HASHED_APART_BYTES {
         return Ok(work());
     }
-    tokio::task::spawn_blocking(work).await.map_err(|error| {
-        StoreError::permanent(ErrorKind::Unavailable, format!("internal error: the hashing task failed: {error}"))
-    })
+    tokio::task::spawn_blocking(work).await.map_err(|error| StoreError::of_task("the hashing task", &error))
 }
 
 /// Computes length, hash and checksum of a content.

@@ -61,12 +61,8 @@ impl Folder {
 fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> impl Future<Output = Result<T, StoreError>> {
-    tokio::task::spawn_blocking(work).map(|joined| {
-        joined.unwrap_or_else(|error| {
-            let cause = format!("internal error: a file I/O task failed: {error}");
-            Err(StoreError::permanent(ErrorKind::Unavailable, cause))
-        })
-    })
+    tokio::task::spawn_blocking(work)
+        .map(|joined| joined.map_err(|error| StoreError::of_task("a file I/O task", &error))?)
 }
 
 #[async_trait]

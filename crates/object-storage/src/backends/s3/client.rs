@@ -3,8 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use http::request::Parts;
+use md5::{Digest, Md5};
 use parking_lot::RwLock;
 use reqsign_aws_v4::{Credential, RequestSigner};
 use reqsign_core::{Context, SignRequest};
@@ -17,6 +19,7 @@ use super::response::ErrorResponse;
 use crate::ErrorKind;
 use crate::backends::http::{broken, chain, client};
 use crate::bucket::BucketConfig;
+use crate::bucket::hash::run_hashing;
 use crate::bucket::link::Link;
 use crate::bucket::traffic::Request;
 use crate::limits::RESPONSE_BYTES_MAX;
@@ -58,8 +61,16 @@ pub(super) struct Call<'a> {
 }
 
 impl<'a> Call<'a> {
-    pub(super) fn new(method: Method, key: &'a str) -> Self {
-        Self { method, key, query: Vec::new(), headers: Vec::new(), body: Bytes::new() }
+    pub(super) fn new(method: Method, key: &'a str, query: &[(&'a str, &'a str)]) -> Self {
+        Self { method, key, query: query.to_vec(), headers: Vec::new(), body: Bytes::new() }
+    }
+
+    /// Adds a body with its Content-MD5. Stores verify uploads with that, and buckets with Object Lock require it.
+    pub(super) async fn with_checked_body(mut self, body: Bytes) -> Result<Self, StoreError> {
+        self.body = body.clone();
+        let md5 = run_hashing(body.len(), move || STANDARD.encode(Md5::digest(&body[..]))).await?;
+        self.headers.push(("content-md5", md5));
+        Ok(self)
     }
 
     fn class(&self) -> Request {
@@ -192,7 +203,10 @@ impl Client {
         }
         let request = request.body(()).map_err(|error| wrong(error.to_string()))?;
         let (mut parts, ()) = request.into_parts();
-        sign(&mut parts, region, credential).await.map_err(wrong)?;
+        let signer = RequestSigner::new("s3", region);
+        let signed = signer.sign_request(&Context::new(), &mut parts, Some(credential), None).await;
+        signed.map_err(|error| wrong(chain(&error)))?;
+
         let body = call.body.clone();
         let request = self.0.http.request(parts.method, parts.uri.to_string()).headers(parts.headers);
         // Some stores require the length of an empty body, too.
@@ -229,10 +243,4 @@ impl Client {
         }
         Ok(String::from_utf8_lossy(&text).into_owned())
     }
-}
-
-async fn sign(parts: &mut Parts, region: &str, credential: &Credential) -> Result<(), String> {
-    let signer = RequestSigner::new("s3", region);
-    let signed = signer.sign_request(&Context::new(), parts, Some(credential), None).await;
-    signed.map_err(|error| chain(&error))
 }

@@ -1,12 +1,10 @@
 //! Deletes many objects with one request.
 
-use bytes::Bytes;
 use quick_xml::escape::escape;
 use reqwest::Method;
 
 use super::client::{Call, Client};
 use super::place::no_address;
-use super::store::content_md5;
 use crate::backends::xml;
 use crate::key::Key;
 use crate::store_error::StoreError;
@@ -25,10 +23,7 @@ pub(super) async fn delete_batch(client: &Client, keys: &[Key]) -> Result<bool, 
     for key in keys {
         body.extend(["<Object><Key>", &*escape(key.as_str()), "</Key></Object>"]);
     }
-    let mut call = Call::new(Method::POST, "");
-    call.query = vec![("delete", "")];
-    call.body = Bytes::from(body + "</Delete>");
-    call.headers = vec![("content-md5", content_md5(&call.body).await?)];
+    let call = Call::new(Method::POST, "", &[("delete", "")]).with_checked_body((body + "</Delete>").into()).await?;
 
     let response = client.text(&call).await?;
     let mut has_errors = false;

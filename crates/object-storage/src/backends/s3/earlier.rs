@@ -22,12 +22,10 @@ use crate::bucket::BucketConfig;
 use crate::bucket::retry::Attempts;
 use crate::key::Key;
 use crate::limits::VERSIONS_REMEMBERED_MAX;
-use crate::object_store::{
-    ByteRange, CopySource, Entry, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreId, empty,
-};
+use crate::object_store::{ByteRange, CopySource, Entry, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreId};
 use crate::store_error::StoreError;
 
-/// See the module. Clones share what they have found.
+/// A versioned bucket at an earlier time. Clones share what they have found.
 #[derive(Clone)]
 pub(crate) struct EarlierState {
     client: Client,
@@ -76,8 +74,7 @@ impl EarlierState {
     /// Refuses a bucket that never kept versions. Whoever may not ask for this setting may still read versions.
     async fn check_versioning(&self) -> Result<(), StoreError> {
         let ask = || async {
-            let mut call = Call::new(Method::GET, "");
-            call.query = vec![("versioning", "")];
+            let call = Call::new(Method::GET, "", &[("versioning", "")]);
             let Ok(text) = self.client.text(&call).await else { return false };
             let mut has_status = false;
             xml::read(&text, "VersioningConfiguration", |element| has_status |= element.name == "Status").is_ok()
@@ -108,8 +105,8 @@ impl EarlierState {
     /// Reads one page, and returns the objects that existed, of the names whose versions are all known now.
     async fn next_page(&self, search: &mut Search) -> Result<Vec<Version>, StoreError> {
         self.check_versioning().await?;
-        let mut call = Call::new(Method::GET, "");
-        call.query = vec![("encoding-type", "url"), ("prefix", &search.prefix), ("versions", "")];
+        let query = [("encoding-type", "url"), ("prefix", search.prefix.as_str()), ("versions", "")];
+        let mut call = Call::new(Method::GET, "", &query);
         if let Some((key, id)) = &search.after {
             call.query.push(("key-marker", key));
             call.query.extend(Some(("version-id-marker", id.as_str())).filter(|_| !id.is_empty()));
@@ -155,10 +152,7 @@ impl ObjectStore for EarlierState {
     async fn read(&self, key: &Key, range: ByteRange) -> Result<ObjectReader, StoreError> {
         let missing = || StoreError::permanent(ErrorKind::NotFound, "the object did not exist at that time");
         let id = self.find_version(key).await?.ok_or_else(missing)?;
-        match read_version(&self.client, key, Some(&id), range).await? {
-            Some(reader) => Ok(reader),
-            None => empty(self, key).await,
-        }
+        read_version(self, &self.client, key, Some(&id), range).await
     }
 
     async fn stat(&self, key: &Key) -> Result<Option<Stat>, StoreError> {
@@ -220,7 +214,7 @@ type VersionsPage = (Vec<Version>, Option<(String, String)>);
 fn parse_page(text: &str) -> Result<VersionsPage, StoreError> {
     let (mut versions, mut version, mut next) = (Vec::new(), Version::default(), (String::new(), String::new()));
     let (mut is_escaped, mut is_cut) = (false, false);
-    xml::read(text, "ListVersionsResult", |element| match (element.parent(), element.name) {
+    xml::read(text, "ListVersionsResult", |element| match (element.parent, element.name) {
         ("Version" | "DeleteMarker", "Key") => version.key = element.text,
         ("Version" | "DeleteMarker", "VersionId") => version.id = element.text,
         ("Version" | "DeleteMarker", "LastModified") => version.stat.modified = time(element.text.parse()),

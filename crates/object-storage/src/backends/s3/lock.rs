@@ -1,12 +1,10 @@
 //! Extends the Object Lock retention of an existing object.
 
-use bytes::Bytes;
 use chrono::{DateTime, Utc};
 use eyrie_basics::UnixMillis;
 use reqwest::Method;
 
 use super::client::{Call, Client};
-use super::store::content_md5;
 use crate::ErrorKind;
 use crate::backends::xml;
 use crate::key::Key;
@@ -16,15 +14,13 @@ use crate::write_settings::{ObjectLock, lock_date};
 /// Locks the current version as a new one would be. A lock that lasts longer stays.
 pub(super) async fn extend_lock(client: &Client, key: &Key, lock: ObjectLock) -> Result<(), StoreError> {
     let until = lock.end(UnixMillis::now());
-    let mut call = Call::new(Method::PUT, key.as_str());
-    call.query = vec![("retention", "")];
-    call.body = Bytes::from(format!(
+    let body = format!(
         "<Retention xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><Mode>{}</Mode>\
          <RetainUntilDate>{}</RetainUntilDate></Retention>",
         lock.mode.as_str(),
         lock_date(until)
-    ));
-    call.headers = vec![("content-md5", content_md5(&call.body).await?)];
+    );
+    let call = Call::new(Method::PUT, key.as_str(), &[("retention", "")]).with_checked_body(body.into()).await?;
 
     let fault = match client.text(&call).await {
         Ok(_) => return Ok(()),
@@ -40,9 +36,7 @@ pub(super) async fn extend_lock(client: &Client, key: &Key, lock: ObjectLock) ->
 
 /// The end of the present lock; `None` if there is none, or it can't be read.
 async fn read_end(client: &Client, key: &Key) -> Option<DateTime<Utc>> {
-    let mut call = Call::new(Method::GET, key.as_str());
-    call.query = vec![("retention", "")];
-    let response = client.text(&call).await.ok()?;
+    let response = client.text(&Call::new(Method::GET, key.as_str(), &[("retention", "")])).await.ok()?;
 
     let mut end = None;
     let parsed = xml::read(&response, "Retention", |element| {

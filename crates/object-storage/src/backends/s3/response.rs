@@ -34,7 +34,7 @@ impl ErrorResponse {
             retry_after: seconds.map(Duration::from_secs),
             ..Self::default()
         };
-        let read = xml::read(body, "Error", |element| match (element.parent(), element.name) {
+        let read = xml::read(body, "Error", |element| match (element.parent, element.name) {
             ("Error", "Code") => refusal.code = element.text,
             ("Error", "Message") => refusal.message = element.text,
             ("Error", "Region") => refusal.region = Some(element.text),
@@ -188,7 +188,7 @@ impl Page {
     pub(super) fn read(text: &str) -> Result<Self, StoreError> {
         let (mut page, mut key, mut stat) = (Self::default(), String::new(), Stat::default());
         let (mut is_escaped, mut is_cut, mut wrong) = (false, false, None);
-        xml::read(text, "ListBucketResult", |element| match (element.parent(), element.name) {
+        xml::read(text, "ListBucketResult", |element| match (element.parent, element.name) {
             ("Contents", "Key") => key = element.text,
             ("Contents", "ETag") => stat.etag = Some(element.text),
             ("Contents", "LastModified") => stat.modified = time(element.text.parse()),
@@ -233,7 +233,7 @@ pub(super) fn unescaped(name: &str) -> Result<String, StoreError> {
 pub(super) fn value(text: &str, root: &str, name: &str) -> Result<String, StoreError> {
     let mut found = None;
     let read = xml::read(text, root, |element| {
-        if (element.parent(), element.name) == (root, name) {
+        if (element.parent, element.name) == (root, name) {
             found = Some(element.text);
         }
     });

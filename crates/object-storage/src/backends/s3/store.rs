@@ -1,16 +1,12 @@
 //! Implements [`ObjectStore`] for S3.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use eyrie_basics::UnixMillis;
 use futures::stream::{BoxStream, try_unfold};
 use futures::{StreamExt, TryStreamExt};
-use md5::{Digest, Md5};
 use percent_encoding::utf8_percent_encode;
 use reqwest::Method;
 
@@ -21,7 +17,6 @@ use super::upload::Upload;
 use crate::ErrorKind;
 use crate::backends::http::{PATH, broken};
 use crate::bucket::BucketConfig;
-use crate::bucket::hash::run_hashing;
 use crate::bucket::retry::Attempts;
 use crate::key::Key;
 use crate::limits::{SERVER_COPY_BYTES_MAX, SERVER_COPY_PART_BYTES};
@@ -68,11 +63,9 @@ impl S3 {
     }
 
     async fn put_with(&self, key: &Key, bytes: Bytes, more: Option<(&'static str, String)>) -> Result<(), Failure> {
-        let mut call = Call::new(Method::PUT, key.as_str());
-        call.headers = vec![("content-md5", content_md5(&bytes).await?)];
+        let mut call = Call::new(Method::PUT, key.as_str(), &[]).with_checked_body(bytes).await?;
         call.headers.extend(more);
-        call.headers.extend(self.settings.headers(Some(bytes.len() as u64), UnixMillis::now()));
-        call.body = bytes;
+        call.headers.extend(self.settings.headers(Some(call.body.len() as u64), UnixMillis::now()));
         self.client.text(&call).await.map(drop)
     }
 
@@ -81,7 +74,7 @@ impl S3 {
     }
 
     async fn copy_whole(&self, from: &CopySource<'_>, source: String, key: &Key) -> Result<(), StoreError> {
-        let mut call = Call::new(Method::PUT, key.as_str());
+        let mut call = Call::new(Method::PUT, key.as_str(), &[]);
         call.headers = copy_headers(source, from.stat);
         call.headers.extend(self.settings.headers(Some(from.stat.len), UnixMillis::now()));
         Ok(self.client.text(&call).await.map(drop)?)
@@ -111,30 +104,25 @@ fn copy_headers(source: String, stat: &Stat) -> Vec<(&'static str, String)> {
     [("x-amz-copy-source", source)].into_iter().chain(etag).collect()
 }
 
-/// The value of the Content-MD5 header. Stores verify uploads with it, and buckets with Object Lock require it.
-pub(super) async fn content_md5(bytes: &Bytes) -> Result<String, StoreError> {
-    let bytes = bytes.clone();
-    run_hashing(bytes.len(), move || STANDARD.encode(Md5::digest(&bytes[..]))).await
-}
-
-/// Opens a version of an object, by default the current one. Returns `None` if the range has no bytes.
+/// Opens a version of an object, by default the current one. If the range has no bytes, `store` gives the metadata.
 pub(super) async fn read_version(
+    store: &impl ObjectStore,
     client: &Client,
     key: &Key,
     version: Option<&str>,
     range: ByteRange,
-) -> Result<Option<ObjectReader>, StoreError> {
+) -> Result<ObjectReader, StoreError> {
     if range.end.is_some_and(|end| end <= range.start) {
-        return Ok(None);
+        return empty(store, key).await;
     }
-    let mut call = Call::new(Method::GET, key.as_str());
+    let mut call = Call::new(Method::GET, key.as_str(), &[]);
     call.query.extend(version.map(|id| ("versionId", id)));
     if range != ByteRange::ALL {
         let end = range.end.map(|end| (end - 1).to_string()).unwrap_or_default();
         call.headers = vec![("range", format!("bytes={}-{end}", range.start))];
     }
     let response = match client.send(&call).await {
-        Err(Failure::Refused(refusal)) if refusal.status == 416 => return Ok(None),
+        Err(Failure::Refused(refusal)) if refusal.status == 416 => return empty(store, key).await,
         response => response?,
     };
 
@@ -143,7 +131,7 @@ pub(super) async fn read_version(
         return Err(StoreError::config("the object store does not support range requests"));
     }
     let bytes = response.bytes_stream().map_err(move |error| broken(&server, error));
-    Ok(Some(ObjectReader { stat, bytes: bytes.try_filter(|piece| std::future::ready(!piece.is_empty())).boxed() }))
+    Ok(ObjectReader { stat, bytes: bytes.try_filter(|piece| std::future::ready(!piece.is_empty())).boxed() })
 }
 
 /// The metadata of a version of an object, by default the current one.
@@ -152,7 +140,7 @@ pub(super) async fn stat_version(
     key: &Key,
     version: Option<&str>,
 ) -> Result<Option<Stat>, StoreError> {
-    let mut call = Call::new(Method::HEAD, key.as_str());
+    let mut call = Call::new(Method::HEAD, key.as_str(), &[]);
     call.query.extend(version.map(|id| ("versionId", id)));
     let response = match client.send(&call).await {
         Err(Failure::Refused(refusal)) if refusal.status == 404 => return Ok(None),
@@ -176,10 +164,7 @@ pub(super) async fn stat_version(
 #[async_trait]
 impl ObjectStore for S3 {
     async fn read(&self, key: &Key, range: ByteRange) -> Result<ObjectReader, StoreError> {
-        match read_version(&self.client, key, None, range).await? {
-            Some(reader) => Ok(reader),
-            None => empty(self, key).await,
-        }
+        read_version(self, &self.client, key, None, range).await
     }
 
     async fn stat(&self, key: &Key) -> Result<Option<Stat>, StoreError> {
@@ -202,33 +187,25 @@ impl ObjectStore for S3 {
     }
 
     async fn write(&self, key: &Key) -> Result<Box<dyn Parts>, StoreError> {
-        let upload = self.begin_upload(key).await?;
-        Ok(Box::new(upload) as Box<dyn Parts>)
+        Ok(Box::new(self.begin_upload(key).await?) as Box<dyn Parts>)
     }
 
     async fn list(&self, prefix: &str) -> Result<BoxStream<'static, Result<Listed, StoreError>>, StoreError> {
         let start = self.start_after.as_deref().map(|name| ("start-after", name));
-        let mut first = page(&self.client, prefix, start, None).await?;
-        let (client, prefix, attempts) = (self.client.clone(), prefix.to_owned(), self.attempts);
-        let objects = |page: &mut Page| std::mem::take(&mut page.objects).into_iter().collect::<VecDeque<_>>();
-        let state = (objects(&mut first), first.next);
-        let listed = try_unfold(state, move |(mut waiting, mut next)| {
-            let (client, prefix) = (client.clone(), prefix.clone());
-            async move {
-                loop {
-                    if let Some(entry) = waiting.pop_front() {
-                        return Ok(Some((Listed::Object(entry), (waiting, next))));
-                    }
-                    let Some(token) = next.take() else { return Ok(None) };
-                    let mut page = attempts.run(|| page(&client, &prefix, None, Some(&token))).await?;
-                    if page.next.as_ref() == Some(&token) {
-                        return Err(repeated_page());
-                    }
-                    (waiting, next) = (objects(&mut page), page.next);
-                }
+        let first = page(&self.client, prefix, start, None).await?;
+
+        let state = (self.client.clone(), prefix.to_owned(), self.attempts, first.next);
+        let later = try_unfold(state, |(client, prefix, attempts, token)| async move {
+            let Some(token) = token else { return Ok(None) };
+            let page = attempts.run(|| page(&client, &prefix, None, Some(token.as_str()))).await?;
+            if page.next.as_ref() == Some(&token) {
+                return Err(repeated_page());
             }
+            Ok(Some((page.objects, (client, prefix, attempts, page.next))))
         });
-        Ok(listed.boxed())
+        let pages = futures::stream::iter([Ok::<_, StoreError>(first.objects)]).chain(later);
+        let objects = pages.map_ok(|objects| futures::stream::iter(objects).map(Ok::<_, StoreError>)).try_flatten();
+        Ok(objects.map_ok(Listed::Object).boxed())
     }
 
     fn listing_after(&self, name: &str) -> Option<Arc<dyn ObjectStore>> {
@@ -242,18 +219,13 @@ impl ObjectStore for S3 {
     }
 
     async fn folders(&self, prefix: &str) -> Result<Option<Vec<String>>, StoreError> {
-        let (mut folders, mut next) = (Vec::new(), None::<String>);
-        loop {
-            let page =
-                self.attempts.run(|| page(&self.client, prefix, Some(("delimiter", "/")), next.as_deref())).await?;
-            let names = page.folders.iter().filter_map(|name| name.strip_prefix(prefix)?.strip_suffix('/'));
-            folders.extend(names.filter(|name| !name.is_empty()).map(str::to_owned));
-            match page.next {
-                Some(token) if next.as_ref() == Some(&token) => return Err(repeated_page()),
-                Some(token) => next = Some(token),
-                None => return Ok(Some(folders)),
-            }
-        }
+        let read_page = |token: Option<String>| async move {
+            let page = page(&self.client, prefix, Some(("delimiter", "/")), token.as_deref()).await?;
+            Ok::<_, StoreError>((page.folders, page.next))
+        };
+        let folders = collect_pages(self.attempts, read_page).await?;
+        let names = folders.iter().filter_map(|name| name.strip_prefix(prefix)?.strip_suffix('/'));
+        Ok(Some(names.filter(|name| !name.is_empty()).map(str::to_owned).collect()))
     }
 
     async fn unfinished_uploads(&self, prefix: &str) -> Result<Option<Vec<UnfinishedUpload>>, StoreError> {
@@ -261,7 +233,7 @@ impl ObjectStore for S3 {
     }
 
     async fn delete(&self, key: &Key) -> Result<(), StoreError> {
-        match self.client.text(&Call::new(Method::DELETE, key.as_str())).await {
+        match self.client.text(&Call::new(Method::DELETE, key.as_str(), &[])).await {
             Ok(_) => Ok(()),
             Err(Failure::Refused(refusal)) if refusal.code == "NoSuchKey" => Ok(()),
             Err(failure) => Err(failure.into()),
@@ -303,7 +275,7 @@ impl ObjectStore for S3 {
     }
 
     async fn create_bucket(&self) -> Result<(), StoreError> {
-        let mut call = Call::new(Method::PUT, "");
+        let mut call = Call::new(Method::PUT, "", &[]);
         let region = self.client.region();
         // S3 rejects its default region as a constraint.
         if region != "us-east-1" {
@@ -325,6 +297,29 @@ impl ObjectStore for S3 {
     }
 }
 
+/// Requests all pages of a listing, each with retries. `read_page` gets the marker after which a page begins, and returns
+/// its items and the marker of the next one.
+pub(super) async fn collect_pages<T, M, F>(
+    attempts: Attempts,
+    read_page: impl Fn(Option<M>) -> F,
+) -> Result<Vec<T>, StoreError>
+where
+    M: Clone + PartialEq,
+    F: Future<Output = Result<(Vec<T>, Option<M>), StoreError>>,
+{
+    let mut all = Vec::new();
+    let mut after: Option<M> = None;
+    loop {
+        let (items, next) = attempts.run(|| read_page(after.clone())).await?;
+        all.extend(items);
+        match next {
+            None => return Ok(all),
+            Some(_) if next == after => return Err(repeated_page()),
+            Some(_) => after = next,
+        }
+    }
+}
+
 pub(super) fn repeated_page() -> StoreError {
     StoreError::permanent(ErrorKind::Damaged, "the object store's listing repeats the same page")
 }
@@ -336,8 +331,7 @@ async fn page(
     option: Option<(&str, &str)>,
     token: Option<&str>,
 ) -> Result<Page, StoreError> {
-    let mut call = Call::new(Method::GET, "");
-    call.query = vec![("encoding-type", "url"), ("list-type", "2"), ("prefix", prefix)];
+    let mut call = Call::new(Method::GET, "", &[("encoding-type", "url"), ("list-type", "2"), ("prefix", prefix)]);
     call.query.extend(option);
     call.query.extend(token.map(|token| ("continuation-token", token)));
     let text = match client.text(&call).await {

@@ -3,7 +3,7 @@
 use reqwest::Method;
 
 use super::client::{Call, Client};
-use super::store::repeated_page;
+use super::store::collect_pages;
 use crate::ErrorKind;
 use crate::backends::xml;
 use crate::bucket::retry::Attempts;
@@ -19,40 +19,35 @@ pub(super) async fn list(
     prefix: &str,
     attempts: Attempts,
 ) -> Result<Vec<UnfinishedUpload>, StoreError> {
-    let (mut uploads, mut after) = (Vec::new(), None);
-    loop {
-        let (names, next) = attempts.run(|| uploads_page(client, prefix, after.as_ref())).await?;
-        for name in names {
-            match parts_len(client, &name, attempts).await {
-                Ok(len) => uploads.push(UnfinishedUpload { key: name.0, len }),
-                // completed or aborted since it was listed
-                Err(fault) if fault.kind == ErrorKind::NotFound => {}
-                Err(fault) => return Err(fault),
+    let mut uploads = Vec::new();
+    for name in collect_pages(attempts, |after| uploads_page(client, prefix, after)).await? {
+        let sizes = collect_pages(attempts, |after| parts_page(client, &name, after)).await;
+        match sizes {
+            Ok(sizes) => {
+                uploads.push(UnfinishedUpload { key: name.0, len: sizes.into_iter().fold(0, u64::saturating_add) })
             }
-        }
-        match next {
-            None => return Ok(uploads),
-            Some(_) if next == after => return Err(repeated_page()),
-            Some(_) => after = next,
+            // completed or aborted since it was listed
+            Err(fault) if fault.kind == ErrorKind::NotFound => {}
+            Err(fault) => return Err(fault),
         }
     }
+    Ok(uploads)
 }
 
 /// One page of uploads, and where the next one begins.
 async fn uploads_page(
     client: &Client,
     prefix: &str,
-    after: Option<&UploadName>,
+    after: Option<UploadName>,
 ) -> Result<(Vec<UploadName>, Option<UploadName>), StoreError> {
-    let mut call = Call::new(Method::GET, "");
-    call.query = vec![("prefix", prefix), ("uploads", "")];
-    if let Some((key, id)) = after {
+    let mut call = Call::new(Method::GET, "", &[("prefix", prefix), ("uploads", "")]);
+    if let Some((key, id)) = &after {
         call.query.extend([("key-marker", key.as_str()), ("upload-id-marker", id.as_str())]);
     }
     let text = client.text(&call).await?;
 
     let (mut names, mut name, mut next, mut is_cut) = (Vec::new(), UploadName::default(), UploadName::default(), false);
-    let read = xml::read(&text, "ListMultipartUploadsResult", |element| match (element.parent(), element.name) {
+    let read = xml::read(&text, "ListMultipartUploadsResult", |element| match (element.parent, element.name) {
         ("Upload", "Key") => name.0 = element.text,
         ("Upload", "UploadId") => name.1 = element.text,
         (_, "Upload") => names.push(std::mem::take(&mut name)),
@@ -65,32 +60,18 @@ async fn uploads_page(
     Ok((names, is_cut.then_some(next)))
 }
 
-async fn parts_len(client: &Client, name: &UploadName, attempts: Attempts) -> Result<u64, StoreError> {
-    let (mut total, mut after) = (0u64, None::<String>);
-    loop {
-        let (len, next) = attempts.run(|| parts_page(client, name, after.as_deref())).await?;
-        total = total.saturating_add(len);
-        match next {
-            None => return Ok(total),
-            Some(_) if next == after => return Err(repeated_page()),
-            Some(_) => after = next,
-        }
-    }
-}
-
-/// The length of one page of parts, and where the next one begins.
+/// The sizes of one page of parts, and where the next one begins.
 async fn parts_page(
     client: &Client,
     name: &UploadName,
-    after: Option<&str>,
-) -> Result<(u64, Option<String>), StoreError> {
-    let mut call = Call::new(Method::GET, &name.0);
-    call.query = vec![("uploadId", name.1.as_str())];
-    call.query.extend(after.map(|part| ("part-number-marker", part)));
+    after: Option<String>,
+) -> Result<(Vec<u64>, Option<String>), StoreError> {
+    let mut call = Call::new(Method::GET, &name.0, &[("uploadId", name.1.as_str())]);
+    call.query.extend(after.as_deref().map(|part| ("part-number-marker", part)));
     let text = client.text(&call).await?;
 
     let (mut sizes, mut next, mut is_cut) = (Vec::new(), String::new(), false);
-    let mut take = |element: xml::Element<'_>| match (element.parent(), element.name) {
+    let mut take = |element: xml::Element<'_>| match (element.parent, element.name) {
         ("Part", "Size") => sizes.push(element.text.trim().parse::<u64>()),
         (_, "NextPartNumberMarker") => next = element.text,
         (_, "IsTruncated") => is_cut = element.text == "true",
@@ -99,8 +80,8 @@ async fn parts_page(
     // some stores name the root element after the response
     let root = if text.contains("<ListPartsResponse") { "ListPartsResponse" } else { "ListPartsResult" };
     xml::read(&text, root, &mut take).map_err(unreadable)?;
-    let len = sizes.into_iter().try_fold(0u64, |sum, size| size.map(|size| sum.saturating_add(size)));
-    Ok((len.map_err(|error| unreadable(StoreError::transient(error.to_string())))?, is_cut.then_some(next)))
+    let sizes: Result<Vec<u64>, _> = sizes.into_iter().collect();
+    Ok((sizes.map_err(|error| unreadable(StoreError::transient(error.to_string())))?, is_cut.then_some(next)))
 }
 
 fn unreadable(error: StoreError) -> StoreError {

@@ -14,7 +14,6 @@ use tokio::task::JoinSet;
 
 use super::client::{Call, Client, Failure};
 use super::response::{stat, value};
-use super::store::content_md5;
 use crate::ErrorKind;
 use crate::bucket::hash::crc32c_append;
 use crate::bucket::retry::Attempts;
@@ -47,9 +46,7 @@ impl Upload {
         headers: Vec<(&'static str, String)>,
         attempts: Attempts,
     ) -> Result<Self, StoreError> {
-        let mut call = Call::new(Method::POST, key.as_str());
-        call.query = vec![("uploads", "")];
-        call.headers = headers;
+        let call = Call { headers, ..Call::new(Method::POST, key.as_str(), &[("uploads", "")]) };
         let text = client.text(&call).await?;
         // rclone has another name for the root element
         let of_rclone = |error| value(&text, "InitiateMultipartUpload", "UploadId").or(Err(error));
@@ -68,8 +65,8 @@ impl Upload {
     pub(super) async fn copy_part(&mut self, headers: Vec<(&'static str, String)>, len: u64) -> Result<(), StoreError> {
         self.begun += 1;
         let number = self.begun.to_string();
-        let mut call = Call::new(Method::PUT, self.key.as_str());
-        (call.query, call.headers) = (vec![("partNumber", &*number), ("uploadId", &self.id)], headers);
+        let query = [("partNumber", number.as_str()), ("uploadId", self.id.as_str())];
+        let call = Call { headers, ..Call::new(Method::PUT, self.key.as_str(), &query) };
         let attempts = self.attempts.waiting(10, len / SLOWEST_SERVER_COPY_BYTES_PER_SEC);
         let copied = attempts.run(|| async {
             let text = self.client.text(&call).await?;
@@ -82,18 +79,11 @@ impl Upload {
 
     /// Waits for one of the parts in flight.
     async fn wait(&mut self) -> Result<(), StoreError> {
-        match self.sending.join_next().await {
-            None => Ok(()),
-            Some(Ok(sent)) => {
-                let (number, mark) = sent?;
-                self.arrived.insert(number, mark);
-                Ok(())
-            }
-            Some(Err(error)) => Err(StoreError::permanent(
-                ErrorKind::Unavailable,
-                format!("internal error: an upload task failed: {error}"),
-            )),
+        if let Some(joined) = self.sending.join_next().await {
+            let (number, mark) = joined.map_err(|error| StoreError::of_task("an upload task", &error))??;
+            self.arrived.insert(number, mark);
         }
+        Ok(())
     }
 
     /// Completes the upload.
@@ -102,8 +92,7 @@ impl Upload {
             format!("<Part><PartNumber>{number}</PartNumber><ETag>{}</ETag></Part>", escape(mark))
         };
         let parts: String = self.arrived.iter().map(part).collect();
-        let mut call = Call::new(Method::POST, self.key.as_str());
-        call.query = vec![("uploadId", &self.id)];
+        let mut call = Call::new(Method::POST, self.key.as_str(), &[("uploadId", self.id.as_str())]);
         call.body = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>").into();
         let attempts = self.attempts.waiting(10, 0);
         let completed = attempts.run(|| async {
@@ -124,8 +113,7 @@ impl Upload {
 
     /// Whether the object consists of these parts.
     async fn is_there(&self) -> Result<bool, StoreError> {
-        let response = self.client.send(&Call::new(Method::HEAD, self.key.as_str())).await;
-        match response {
+        match self.client.send(&Call::new(Method::HEAD, self.key.as_str(), &[])).await {
             Ok(response) => Ok(stat(response.headers())?.etag.is_some_and(|mark| self.is_mark_of_all(&mark))),
             Err(Failure::Refused(refusal)) if refusal.status == 404 => Ok(false),
             Err(failure) => Err(failure.into()),
@@ -155,13 +143,11 @@ fn sum_of(mark: &str) -> Option<u128> {
 /// encryption and SHA-256 together.
 async fn send(client: &Client, key: &str, id: &str, number: usize, part: Bytes) -> Result<String, StoreError> {
     let number = number.to_string();
-    let mut call = Call::new(Method::PUT, key);
-    call.query = vec![("partNumber", &*number), ("uploadId", id)];
-    call.body = part;
+    let call = Call::new(Method::PUT, key, &[("partNumber", number.as_str()), ("uploadId", id)]);
 
     if client.checks_crc() {
-        let sum = STANDARD.encode(crc32c_append(0, &call.body).to_be_bytes());
-        call.headers = vec![(CRC_HEADER, sum.clone())];
+        let sum = STANDARD.encode(crc32c_append(0, &part).to_be_bytes());
+        let call = Call { headers: vec![(CRC_HEADER, sum.clone())], body: part.clone(), ..call.clone() };
         match client.send(&call).await {
             Ok(response) if response.headers().get(CRC_HEADER).is_some_and(|checked| checked == sum.as_str()) => {
                 return entity_tag(&response);
@@ -172,7 +158,7 @@ async fn send(client: &Client, key: &str, id: &str, number: usize, part: Bytes) 
         }
     }
 
-    call.headers = vec![("content-md5", content_md5(&call.body).await?)];
+    let call = call.with_checked_body(part).await?;
     entity_tag(&client.send(&call).await?)
 }
 
@@ -213,8 +199,7 @@ impl Parts for Upload {
 
     async fn abort(&mut self) -> Result<(), StoreError> {
         self.sending.shutdown().await;
-        let mut call = Call::new(Method::DELETE, self.key.as_str());
-        call.query = vec![("uploadId", &self.id)];
+        let call = Call::new(Method::DELETE, self.key.as_str(), &[("uploadId", self.id.as_str())]);
         Ok(self.client.text(&call).await.map(drop)?)
     }
 }
