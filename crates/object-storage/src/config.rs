@@ -19,7 +19,7 @@ use crate::bucket::{Bucket, BucketUrl};
 use crate::object_store::ObjectStore;
 use crate::secret::SecretSource;
 use crate::store_error::{Action, StoreError};
-use crate::write_settings::{ObjectLock, ServerSideEncryption, WriteSettings};
+use crate::write_settings::{ObjectLock, ServerSideEncryption};
 use crate::{Result, limits};
 
 /// Configuration of a bucket. Only the address is required; the rest has defaults or comes from the environment.
@@ -137,6 +137,29 @@ fn parallel() -> usize {
 /// Named in-memory buckets of this process.
 static NAMED: Mutex<BTreeMap<String, Arc<Memory>>> = Mutex::new(BTreeMap::new());
 
+impl Bucket {
+    /// Opens a bucket without accessing the store.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Config`](crate::ErrorKind::Config) if the settings are invalid or a secret is missing.
+    pub fn open(config: &BucketConfig) -> Result<Self> {
+        let root = match &config.url {
+            BucketUrl::File(_) => config.url.to_string(),
+            url => url.to_string().trim_end_matches(url.prefix()).trim_end_matches('/').to_owned(),
+        };
+        let wrong = |fault: StoreError| fault.at(&config.url.to_string(), Action::Open, "");
+        config.check().map_err(wrong)?;
+        let body: Arc<dyn ObjectStore> = match (&config.url, config.as_of) {
+            (BucketUrl::File(path), _) => Arc::new(Folder::new(path, config.bypass_page_cache)),
+            (BucketUrl::Memory { bucket, .. }, _) => memory_named(bucket),
+            (BucketUrl::S3 { bucket, .. }, Some(at)) => Arc::new(EarlierState::new(config, bucket, at).map_err(wrong)?),
+            (BucketUrl::S3 { bucket, .. }, None) => Arc::new(S3::new(config, bucket).map_err(wrong)?),
+            (BucketUrl::Gcs { .. } | BucketUrl::Azure { .. }, _) => Arc::new(Remote::new(config).map_err(wrong)?),
+        };
+        Self::over(body, root, config).below(config.url.prefix())
+    }
+}
+
 impl Default for BucketConfig {
     fn default() -> Self {
         Self::new(BucketUrl::Memory { bucket: String::new(), prefix: String::new() })
@@ -170,24 +193,6 @@ impl BucketConfig {
         }
     }
 
-    /// Opens the bucket.
-    pub(crate) fn open(&self) -> Result<Bucket> {
-        let root = match &self.url {
-            BucketUrl::File(_) => self.url.to_string(),
-            url => url.to_string().trim_end_matches(url.prefix()).trim_end_matches('/').to_owned(),
-        };
-        let wrong = |fault: StoreError| fault.at(&self.url.to_string(), Action::Open, "");
-        self.check().map_err(wrong)?;
-        let body: Arc<dyn ObjectStore> = match (&self.url, self.as_of) {
-            (BucketUrl::File(path), _) => Arc::new(Folder::new(path, self.bypass_page_cache)),
-            (BucketUrl::Memory { bucket, .. }, _) => memory_named(bucket),
-            (BucketUrl::S3 { bucket, .. }, Some(at)) => Arc::new(EarlierState::new(self, bucket, at).map_err(wrong)?),
-            (BucketUrl::S3 { bucket, .. }, None) => Arc::new(S3::new(self, bucket).map_err(wrong)?),
-            (BucketUrl::Gcs { .. } | BucketUrl::Azure { .. }, _) => Arc::new(Remote::new(self).map_err(wrong)?),
-        };
-        Bucket::over(body, root, self).below(self.url.prefix())
-    }
-
     fn check(&self) -> Result<(), StoreError> {
         let zero = [
             ("timeout-secs", self.timeout_secs),
@@ -200,16 +205,13 @@ impl BucketConfig {
             return Err(StoreError::config(format!("`{name}` is 0; it must be at least 1")));
         }
         if self.parallel > limits::PARALLEL_MAX {
-            return Err(StoreError::config(format!(
-                "`parallel` is {}, more than {}",
-                self.parallel,
-                limits::PARALLEL_MAX
-            )));
+            let cause = format!("`parallel` is {}, more than {}", self.parallel, limits::PARALLEL_MAX);
+            return Err(StoreError::config(cause));
         }
         if self.as_of.is_some() && !matches!(self.url, BucketUrl::S3 { .. }) {
             return Err(StoreError::config("--as-of needs an S3 bucket with versioning"));
         }
-        WriteSettings::of(self).check(&self.url)?;
+        self.check_write_settings()?;
         match &self.endpoint {
             Some(endpoint) if !endpoint.starts_with("http://") && !endpoint.starts_with("https://") => {
                 Err(StoreError::config("`endpoint` must begin with http:// or https://"))

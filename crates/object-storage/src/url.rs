@@ -175,13 +175,6 @@ impl fmt::Display for BucketUrl {
     }
 }
 
-impl std::str::FromStr for BucketUrl {
-    type Err = Error;
-    fn from_str(text: &str) -> Result<Self> {
-        Self::parse(text)
-    }
-}
-
 /// For deserialization, whose errors are part of longer messages.
 impl TryFrom<String> for BucketUrl {
     type Error = String;

@@ -46,15 +46,6 @@ pub enum ServerSideEncryption {
     Kms,
 }
 
-/// These settings of a bucket.
-#[derive(Debug, Clone)]
-pub(crate) struct WriteSettings {
-    lock: Option<ObjectLock>,
-    storage_class: Option<String>,
-    encryption: Option<ServerSideEncryption>,
-    kms_key: Option<String>,
-}
-
 impl ObjectLock {
     /// The end of a lock that is set at `now`.
     pub(crate) fn end(self, now: UnixMillis) -> DateTime<Utc> {
@@ -73,51 +64,42 @@ impl LockMode {
     }
 }
 
-impl WriteSettings {
-    pub(crate) fn of(config: &BucketConfig) -> Self {
-        Self {
-            lock: config.object_lock,
-            storage_class: config.storage_class.clone(),
-            encryption: config.server_side_encryption,
-            kms_key: config.kms_key.clone(),
-        }
-    }
-
+impl BucketConfig {
     /// A setting that another store would ignore is refused: its user relies on it.
-    pub(crate) fn check(&self, url: &BucketUrl) -> Result<(), StoreError> {
-        let is_set = self.lock.is_some() || self.storage_class.is_some() || self.encryption.is_some();
-        if is_set && !matches!(url, BucketUrl::S3 { .. }) {
+    pub(crate) fn check_write_settings(&self) -> Result<(), StoreError> {
+        let is_set =
+            self.object_lock.is_some() || self.storage_class.is_some() || self.server_side_encryption.is_some();
+        if is_set && !matches!(self.url, BucketUrl::S3 { .. }) {
             return Err(StoreError::config(
                 "`object-lock`, `storage-class` and `server-side-encryption` are supported only for S3",
             ));
         }
-        if self.kms_key.is_some() && self.encryption != Some(ServerSideEncryption::Kms) {
+        if self.kms_key.is_some() && self.server_side_encryption != Some(ServerSideEncryption::Kms) {
             return Err(StoreError::config("`kms-key` needs `server-side-encryption: kms`"));
         }
-        if self.lock.is_some_and(|lock| !(1..=LOCK_DAYS_MAX).contains(&lock.days)) {
+        if self.object_lock.is_some_and(|lock| !(1..=LOCK_DAYS_MAX).contains(&lock.days)) {
             return Err(StoreError::config(format!("`object-lock.days` must be between 1 and {LOCK_DAYS_MAX}")));
         }
-        match &self.storage_class {
-            Some(class) if OFFLINE_CLASSES.iter().any(|offline| offline.eq_ignore_ascii_case(class)) => {
-                Err(StoreError::config(format!(
-                    "objects of `storage-class: {class}` cannot be read immediately; use GLACIER_IR"
-                )))
-            }
-            _ => Ok(()),
+        if let Some(class) = &self.storage_class
+            && OFFLINE_CLASSES.iter().any(|offline| offline.eq_ignore_ascii_case(class))
+        {
+            let cause = format!("objects of `storage-class: {class}` cannot be read immediately; use GLACIER_IR");
+            return Err(StoreError::config(cause));
         }
+        Ok(())
     }
 
     /// The headers of a request that creates an object of `len` bytes; `None` for one that is uploaded in parts.
-    pub(crate) fn headers(&self, len: Option<u64>, now: UnixMillis) -> Vec<(&'static str, String)> {
+    pub(crate) fn write_headers(&self, len: Option<u64>, now: UnixMillis) -> Vec<(&'static str, String)> {
         let mut headers = Vec::new();
-        if let Some(lock) = self.lock {
+        if let Some(lock) = self.object_lock {
             headers.push(("x-amz-object-lock-mode", lock.mode.as_str().into()));
             headers.push(("x-amz-object-lock-retain-until-date", lock_date(lock.end(now))));
         }
         if len.is_none_or(|len| len >= STORAGE_CLASS_BYTES_MIN) {
             headers.extend(self.storage_class.clone().map(|class| ("x-amz-storage-class", class)));
         }
-        if let Some(encryption) = self.encryption {
+        if let Some(encryption) = self.server_side_encryption {
             let name = if encryption == ServerSideEncryption::Kms { "aws:kms" } else { "AES256" };
             headers.push(("x-amz-server-side-encryption", name.into()));
         }
@@ -137,14 +119,17 @@ mod tests {
 
     #[test]
     fn settings_that_would_not_work_are_refused() {
-        let none = WriteSettings { lock: None, storage_class: None, encryption: None, kms_key: None };
-        let lock = |days| WriteSettings { lock: Some(ObjectLock { mode: LockMode::Compliance, days }), ..none.clone() };
-        let (s3, folder) = ("s3://archive".parse().unwrap(), "/archive".parse().unwrap());
+        let [s3, folder] = ["s3://archive", "/archive"].map(|url| BucketConfig::new(BucketUrl::parse(url).unwrap()));
+        let lock = |days, bucket: &BucketConfig| BucketConfig {
+            object_lock: Some(ObjectLock { mode: LockMode::Compliance, days }),
+            ..bucket.clone()
+        };
+        let is_valid = |config: BucketConfig| config.check_write_settings().is_ok();
 
-        assert!(none.check(&folder).is_ok() && lock(30).check(&s3).is_ok());
-        assert!(lock(30).check(&folder).is_err());
-        assert!(lock(0).check(&s3).is_err() && lock(36500).check(&s3).is_err());
-        assert!(WriteSettings { kms_key: Some("key".into()), ..none.clone() }.check(&s3).is_err());
-        assert!(WriteSettings { storage_class: Some("glacier".into()), ..none.clone() }.check(&s3).is_err());
+        assert!(is_valid(folder.clone()) && is_valid(lock(30, &s3)));
+        assert!(!is_valid(lock(30, &folder)));
+        assert!(!is_valid(lock(0, &s3)) && !is_valid(lock(36500, &s3)));
+        assert!(!is_valid(BucketConfig { kms_key: Some("key".into()), ..s3.clone() }));
+        assert!(!is_valid(BucketConfig { storage_class: Some("glacier".into()), ..s3 }));
     }
 }

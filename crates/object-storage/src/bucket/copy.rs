@@ -1,7 +1,5 @@
 //! Copies between buckets: server-side if possible, otherwise streamed, and verified afterwards.
 
-use std::time::Duration;
-
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::index::Blocks;
 use eyrie_archive::{FileHash, HashKind};
@@ -163,7 +161,7 @@ impl Bucket {
         let body = &self.shared.body;
         let copy = || body.copy(CopySource { body: &*source.shared.body, key: &from_key, stat: &stat }, &to_key);
         // Server-side copies of large objects take long, so the timeout is longer than for other calls.
-        let time_limit = self.shared.timeout * 10 + Duration::from_secs(stat.len / SLOWEST_SERVER_COPY_BYTES_PER_SEC);
+        let time_limit = self.shared.attempts.waiting(10, stat.len / SLOWEST_SERVER_COPY_BYTES_PER_SEC).timeout;
         if !self.attempts_within(time_limit, Action::Copy, to, copy).await? {
             return Ok(None);
         }

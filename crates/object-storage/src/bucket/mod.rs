@@ -95,8 +95,8 @@ pub(crate) struct Shared {
     /// The address without prefix and secrets, for messages.
     place: String,
     link: &'static Link,
-    retry: RetryConfig,
-    timeout: Duration,
+    /// Calls through [`Attempts::run`] don't count against the request limit.
+    attempts: Attempts,
     parallel: usize,
     pace: Option<RateLimiter>,
     /// Limits calls per second.
@@ -108,22 +108,7 @@ pub(crate) struct Shared {
     is_earlier_state: bool,
 }
 
-impl Shared {
-    /// Retry settings for calls that don't count against the request limit.
-    fn attempts(&self) -> Attempts {
-        Attempts { retry: self.retry, timeout: self.timeout, link: self.link }
-    }
-}
-
 impl Bucket {
-    /// Opens a bucket without accessing the store.
-    ///
-    /// # Errors
-    /// [`ErrorKind::Config`] if the settings are invalid or a secret is missing.
-    pub fn open(config: &BucketConfig) -> Result<Self> {
-        config.open()
-    }
-
     /// Opens the bucket at `url`, with all other settings from the environment.
     ///
     /// # Errors
@@ -143,14 +128,12 @@ impl Bucket {
     pub(crate) fn over(body: Arc<dyn ObjectStore>, place: String, config: &BucketConfig) -> Self {
         let link = Link::of(config);
         let pace = config.bytes_per_sec.map(|rate| link.limiter(Unit::Bytes, rate));
-        let timeout = Duration::from_secs(config.timeout_secs.max(1));
         let parallel = config.parallel.clamp(1, limits::PARALLEL_MAX);
         let shared = Shared {
             body,
             place,
             link,
-            retry: config.retry,
-            timeout,
+            attempts: Attempts::of(config),
             parallel,
             pace,
             requests: config.requests_per_sec.map(|rate| link.limiter(Unit::Requests, rate)),
@@ -231,11 +214,6 @@ impl Bucket {
         let mut shared = Shared::clone(&self.shared);
         change(&mut shared);
         Self { shared: Arc::new(shared), ..self.clone() }
-    }
-
-    /// Timeout of one attempt that sends `bytes` bytes, long enough for slow connections.
-    fn time_limit(&self, bytes: usize) -> Duration {
-        self.shared.timeout + Duration::from_secs(bytes as u64 / limits::SLOWEST_BYTES_PER_SEC)
     }
 
     /// Recommended number of concurrent calls.
@@ -371,7 +349,7 @@ impl Bucket {
         let stream = async move {
             let body = bucket.shared.body.clone();
             let listing = bucket.attempts(Action::List, &asked, || body.list(&wanted)).await?;
-            let (silence, link) = (bucket.shared.timeout, bucket.shared.link);
+            let (silence, link) = (bucket.shared.attempts.timeout, bucket.shared.link);
             let listing = futures::stream::try_unfold(listing, move |mut listing| async move {
                 let next = link.throttling.within(silence, async { listing.next().await.transpose() }).await?;
                 Ok::<_, StoreError>(next.map(|item| (item, listing)))
@@ -428,7 +406,7 @@ impl Bucket {
         key: &str,
         attempt: impl Fn() -> futures::future::BoxFuture<'a, Result<T, StoreError>>,
     ) -> Result<T> {
-        self.attempts_within(self.shared.timeout, action, key, attempt).await
+        self.attempts_within(self.shared.attempts.timeout, action, key, attempt).await
     }
 
     /// Like [`Bucket::attempts`], with another timeout per attempt.
@@ -441,7 +419,7 @@ impl Bucket {
     ) -> Result<T> {
         let throttling = &self.shared.link.throttling;
         throttling.slow_down().await;
-        let mut budget = self.shared.attempts().budget();
+        let mut budget = self.shared.attempts.budget();
         loop {
             self.admit(action).await;
             let began = std::time::Instant::now();

@@ -70,7 +70,7 @@ impl Bucket {
             next: span.start,
             end: span.end,
             body: Some(opened),
-            budget: self.shared.attempts().budget(),
+            budget: self.shared.attempts.budget(),
         };
         let bytes = futures::stream::try_unfold(resume, Resume::step).boxed();
         Ok(Reading { stat, len: span.end - span.start, bytes })
@@ -113,7 +113,7 @@ impl Resume {
     }
 
     async fn attempt(&mut self) -> Result<Bytes, StoreError> {
-        let silence = self.bucket.shared.timeout;
+        let silence = self.bucket.shared.attempts.timeout;
         if self.body.is_none() {
             let rest = ByteRange::from(self.next..self.end);
             let opened = within(silence, self.bucket.shared.body.read(&self.key, rest)).await?;

@@ -118,7 +118,7 @@ impl Budget {
     }
 }
 
-/// Retry settings for calls outside of [`super::Bucket`]'s own retry loop.
+/// Retry settings and time limit of the calls to one bucket.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Attempts {
     pub(crate) retry: RetryConfig,

@@ -61,7 +61,7 @@ impl Bucket {
         let full = self.key(key, Action::Write)?;
         self.pay(bytes.len()).await;
         let put = || self.shared.body.put(&full, bytes.clone());
-        self.attempts_within(self.time_limit(bytes.len()), Action::Write, key, put).await
+        self.attempts_within(self.shared.attempts.sending(bytes.len()).timeout, Action::Write, key, put).await
     }
 
     /// Writes an object unless the name exists. Of concurrent writers, exactly one gets [`Created::New`].
@@ -88,10 +88,11 @@ impl Bucket {
             return self.create_claimed(key, bytes).await;
         }
         self.pay(bytes.len()).await;
-        let mut budget = Budget::new(self.shared.retry);
+        let time_limit = self.shared.attempts.sending(bytes.len()).timeout;
+        let mut budget = Budget::new(self.shared.attempts.retry);
         loop {
             let create = || self.shared.body.create(&full, bytes.clone());
-            if self.attempts_within(self.time_limit(bytes.len()), Action::Create, key, create).await? {
+            if self.attempts_within(time_limit, Action::Create, key, create).await? {
                 return Ok(Created::New);
             }
             match self.holds(key, &bytes).await {
@@ -356,7 +357,7 @@ impl<'a> StreamWriter<'a> {
         let sent = async {
             if self.parts.is_none() {
                 let (body, key) = (&self.bucket.shared.body, &self.key);
-                self.parts = Some(self.bucket.shared.attempts().run(|| body.write(key)).await?);
+                self.parts = Some(self.bucket.shared.attempts.run(|| body.write(key)).await?);
             }
             match &mut self.parts {
                 Some(parts) => self.bucket.shared.link.throttling.within(time_limit, parts.push(part)).await,
@@ -401,7 +402,7 @@ impl<'a> StreamWriter<'a> {
 
     /// A call may wait for all parts in flight, each with its own retries.
     fn time_limit(&self) -> Duration {
-        self.bucket.time_limit(self.part_len * (PARTS_AT_ONCE + 1)) * 2
+        self.bucket.shared.attempts.sending(self.part_len * (PARTS_AT_ONCE + 1)).timeout * 2
     }
 
     fn wrong_length(&self, than: &str) -> StoreError {
@@ -422,7 +423,7 @@ impl<'a> StreamWriter<'a> {
     #[boxed]
     async fn abort(&mut self) {
         if let Some(mut parts) = self.parts.take() {
-            let _ = within(self.bucket.shared.timeout, parts.abort()).await;
+            let _ = within(self.bucket.shared.attempts.timeout, parts.abort()).await;
         }
     }
 }

@@ -24,14 +24,14 @@ use crate::object_store::{
     ByteRange, CopySource, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreId, UnfinishedUpload, empty,
 };
 use crate::store_error::{StoreError, lacks_conditions};
-use crate::write_settings::{ObjectLock, WriteSettings};
+use crate::write_settings::ObjectLock;
 
 /// A bucket at an S3 endpoint.
 #[derive(Clone)]
 pub(crate) struct S3 {
     client: Client,
     store: StoreId,
-    settings: WriteSettings,
+    config: BucketConfig,
     /// Retry settings for parts and listing pages, which the caller can't repeat.
     attempts: Attempts,
     /// Objects larger than this are copied in parts of `copy_part` bytes.
@@ -52,8 +52,7 @@ impl S3 {
             StoreId::S3 { endpoint: client.server(), bucket: bucket.to_owned(), access_key: client.identity()? };
         let attempts = Attempts::of(config);
         let (copy_whole_max, copy_part) = (SERVER_COPY_BYTES_MAX, SERVER_COPY_PART_BYTES);
-        let settings = WriteSettings::of(config);
-        Ok(Self { client, store, settings, attempts, copy_whole_max, copy_part, start_after: None })
+        Ok(Self { client, store, config: config.clone(), attempts, copy_whole_max, copy_part, start_after: None })
     }
 
     /// Sets smaller limits, to test multipart copies with small objects.
@@ -65,18 +64,18 @@ impl S3 {
     async fn put_with(&self, key: &Key, bytes: Bytes, more: Option<(&'static str, String)>) -> Result<(), Failure> {
         let mut call = Call::new(Method::PUT, key.as_str(), &[]).with_checked_body(bytes).await?;
         call.headers.extend(more);
-        call.headers.extend(self.settings.headers(Some(call.body.len() as u64), UnixMillis::now()));
+        call.headers.extend(self.config.write_headers(Some(call.body.len() as u64), UnixMillis::now()));
         self.client.text(&call).await.map(drop)
     }
 
     async fn begin_upload(&self, key: &Key) -> Result<Upload, StoreError> {
-        Upload::begin(&self.client, key, self.settings.headers(None, UnixMillis::now()), self.attempts).await
+        Upload::begin(&self.client, key, self.config.write_headers(None, UnixMillis::now()), self.attempts).await
     }
 
     async fn copy_whole(&self, from: &CopySource<'_>, source: String, key: &Key) -> Result<(), StoreError> {
         let mut call = Call::new(Method::PUT, key.as_str(), &[]);
         call.headers = copy_headers(source, from.stat);
-        call.headers.extend(self.settings.headers(Some(from.stat.len), UnixMillis::now()));
+        call.headers.extend(self.config.write_headers(Some(from.stat.len), UnixMillis::now()));
         Ok(self.client.text(&call).await.map(drop)?)
     }
 

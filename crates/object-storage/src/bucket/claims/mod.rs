@@ -199,7 +199,7 @@ impl<'a> Claims<'a> {
     async fn list(&self) -> Result<Vec<(String, Option<SystemTime>)>> {
         let shared = &self.bucket.shared;
         let listing = || async { shared.body.list(&self.folder).await?.try_collect::<Vec<_>>().await };
-        let listed = match shared.attempts().run(listing).await {
+        let listed = match shared.attempts.run(listing).await {
             Err(fault) if fault.kind == ErrorKind::NotFound => Vec::new(),
             listed => listed.map_err(|fault| self.bucket.error(fault, Action::List, &self.folder))?,
         };
