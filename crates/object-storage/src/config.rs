@@ -135,7 +135,7 @@ fn parallel() -> usize {
 }
 
 /// Named in-memory buckets of this process.
-static NAMED: Mutex<BTreeMap<String, Arc<Memory>>> = Mutex::new(BTreeMap::new());
+static NAMED: Mutex<BTreeMap<String, Memory>> = Mutex::new(BTreeMap::new());
 
 impl Bucket {
     /// Opens a bucket without accessing the store.
@@ -151,7 +151,7 @@ impl Bucket {
         config.check().map_err(wrong)?;
         let body: Arc<dyn ObjectStore> = match (&config.url, config.as_of) {
             (BucketUrl::File(path), _) => Arc::new(Folder::new(path, config.bypass_page_cache)),
-            (BucketUrl::Memory { bucket, .. }, _) => memory_named(bucket),
+            (BucketUrl::Memory { bucket, .. }, _) => Arc::new(memory_named(bucket)),
             (BucketUrl::S3 { bucket, .. }, Some(at)) => Arc::new(EarlierState::new(config, bucket, at).map_err(wrong)?),
             (BucketUrl::S3 { bucket, .. }, None) => Arc::new(S3::new(config, bucket).map_err(wrong)?),
             (BucketUrl::Gcs { .. } | BucketUrl::Azure { .. }, _) => Arc::new(Remote::new(config).map_err(wrong)?),
@@ -224,9 +224,9 @@ impl BucketConfig {
     }
 }
 
-fn memory_named(name: &str) -> Arc<Memory> {
+fn memory_named(name: &str) -> Memory {
     if name.is_empty() {
-        return Arc::default();
+        return Memory::default();
     }
     NAMED.lock().entry(name.to_owned()).or_default().clone()
 }

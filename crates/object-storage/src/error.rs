@@ -145,7 +145,8 @@ impl ErrorKind {
 /// A failed operation: its kind, what failed and why, and advice.
 ///
 /// Formats as what failed, what is safe, and on a second line the next step for the user.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{}", eyrie_text::error_message(&self.what(), self.kind.safe(), self.next_step()))]
 pub struct Error {
     /// Kind of error.
     pub kind: ErrorKind,
@@ -156,11 +157,13 @@ pub struct Error {
     /// Overrides the advice of `kind`.
     next: Option<&'static str>,
     pub(crate) is_frozen: bool,
+    #[source]
     pub(crate) original: Option<Box<OriginalCause>>,
 }
 
 /// The text of a server or a library that a plain cause has replaced.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub(crate) struct OriginalCause(pub(crate) String);
 
 /// An operation on a bucket or one of its objects.
@@ -231,26 +234,6 @@ impl Error {
         self.operation.as_ref().is_some_and(|operation| operation.bucket == bucket.to_string())
     }
 }
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&eyrie_text::error_message(&self.what(), self.kind.safe(), self.next_step()))
-    }
-}
-
-impl std::error::Error for Error {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        self.original.as_deref().map(|original| original as _)
-    }
-}
-
-impl fmt::Display for OriginalCause {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for OriginalCause {}
 
 /// Formats as `read s3://bucket/name`.
 impl fmt::Display for Operation {

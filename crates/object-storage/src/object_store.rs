@@ -105,18 +105,6 @@ impl From<std::ops::Range<u64>> for ByteRange {
     }
 }
 
-impl From<std::ops::RangeFull> for ByteRange {
-    fn from(_: std::ops::RangeFull) -> Self {
-        Self::ALL
-    }
-}
-
-impl From<std::ops::RangeFrom<u64>> for ByteRange {
-    fn from(range: std::ops::RangeFrom<u64>) -> Self {
-        Self { start: range.start, end: None }
-    }
-}
-
 /// An open object: metadata of the complete object and the bytes of the requested range.
 pub(crate) struct ObjectReader {
     pub(crate) stat: Stat,
@@ -204,7 +192,7 @@ pub(crate) trait ObjectStore: Send + Sync + 'static {
     }
     /// Whether names are file paths, so that `a` and `a/b` can't both exist.
     fn is_tree(&self) -> bool {
-        false
+        self.folder().is_some()
     }
     /// Smallest part size in bytes that is worth a separate call.
     fn part_len(&self) -> usize {
@@ -221,14 +209,6 @@ pub(crate) trait ObjectStore: Send + Sync + 'static {
     /// The local folder that has the objects, if there is one.
     fn folder(&self) -> Option<&Path> {
         None
-    }
-    /// The store whose subfolders this one shows, if it does that.
-    fn without_subfolders(&self) -> Option<Arc<dyn ObjectStore>> {
-        None
-    }
-    /// Those subfolders, in their order.
-    fn subfolders(&self) -> &[String] {
-        &[]
     }
 }
 

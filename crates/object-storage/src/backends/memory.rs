@@ -19,28 +19,21 @@ use crate::store_error::StoreError;
 /// All objects of a store by name. Accepts any name that an object store supports.
 #[derive(Default, Clone)]
 pub(crate) struct Memory {
-    kept: Arc<Mutex<Kept>>,
+    objects: Arc<Mutex<BTreeMap<String, (Stat, Bytes)>>>,
 }
 
-#[derive(Default)]
-struct Kept {
-    objects: BTreeMap<String, (Stat, Bytes)>,
-}
-
-impl Kept {
-    fn put(&mut self, key: &Key, bytes: Bytes) {
-        // no two stores have the same tag
-        static WRITES: AtomicU64 = AtomicU64::new(1);
-        let etag = Some(format!("\"memory-{}\"", WRITES.fetch_add(1, Ordering::Relaxed)));
-        let stat = Stat { len: bytes.len() as u64, etag, modified: Some(SystemTime::now()), ..Stat::default() };
-        self.objects.insert(key.as_str().to_owned(), (stat, bytes));
-    }
+/// A content with the metadata of a new write.
+fn add_stat(bytes: Bytes) -> (Stat, Bytes) {
+    // no two stores have the same tag
+    static WRITES: AtomicU64 = AtomicU64::new(1);
+    let etag = Some(format!("\"memory-{}\"", WRITES.fetch_add(1, Ordering::Relaxed)));
+    (Stat { len: bytes.len() as u64, etag, modified: Some(SystemTime::now()), ..Stat::default() }, bytes)
 }
 
 #[async_trait]
 impl ObjectStore for Memory {
     async fn read(&self, key: &Key, range: ByteRange) -> Result<ObjectReader, StoreError> {
-        let found = self.kept.lock().objects.get(key.as_str()).cloned();
+        let found = self.objects.lock().get(key.as_str()).cloned();
         let (stat, bytes) = found.ok_or_else(StoreError::missing)?;
         let span = range.within(stat.len);
         let mut rest = bytes.slice(span.start as usize..span.end as usize);
@@ -50,20 +43,20 @@ impl ObjectStore for Memory {
     }
 
     async fn stat(&self, key: &Key) -> Result<Option<Stat>, StoreError> {
-        Ok(self.kept.lock().objects.get(key.as_str()).map(|(stat, _)| stat.clone()))
+        Ok(self.objects.lock().get(key.as_str()).map(|(stat, _)| stat.clone()))
     }
 
     async fn put(&self, key: &Key, bytes: Bytes) -> Result<(), StoreError> {
-        self.kept.lock().put(key, bytes);
+        self.objects.lock().insert(key.to_string(), add_stat(bytes));
         Ok(())
     }
 
     async fn create(&self, key: &Key, bytes: Bytes) -> Result<bool, StoreError> {
-        let mut kept = self.kept.lock();
-        if kept.objects.contains_key(key.as_str()) {
+        let mut objects = self.objects.lock();
+        if objects.contains_key(key.as_str()) {
             return Ok(false);
         }
-        kept.put(key, bytes);
+        objects.insert(key.to_string(), add_stat(bytes));
         Ok(true)
     }
 
@@ -72,15 +65,15 @@ impl ObjectStore for Memory {
     }
 
     async fn list(&self, prefix: &str) -> Result<BoxStream<'static, Result<Listed, StoreError>>, StoreError> {
-        let kept = self.kept.lock();
-        let below = kept.objects.range(prefix.to_owned()..).take_while(|(key, _)| key.starts_with(prefix));
+        let objects = self.objects.lock();
+        let below = objects.range(prefix.to_owned()..).take_while(|(key, _)| key.starts_with(prefix));
         let listed: Vec<_> =
             below.map(|(key, (stat, _))| Ok(Listed::Object(Entry { key: key.clone(), stat: stat.clone() }))).collect();
         Ok(futures::stream::iter(listed).boxed())
     }
 
     async fn delete(&self, key: &Key) -> Result<(), StoreError> {
-        self.kept.lock().objects.remove(key.as_str());
+        self.objects.lock().remove(key.as_str());
         Ok(())
     }
 
@@ -104,8 +97,7 @@ impl Parts for MemoryParts {
 
     async fn finish(&mut self) -> Result<(), StoreError> {
         let whole = std::mem::take(&mut self.gathered);
-        self.memory.kept.lock().put(&self.key, whole.into());
-        Ok(())
+        self.memory.put(&self.key, whole.into()).await
     }
 
     async fn abort(&mut self) -> Result<(), StoreError> {

@@ -50,16 +50,16 @@ impl Remote {
     /// A description of the invalid setting or secret.
     pub(crate) fn new(config: &BucketConfig) -> Result<Self, StoreError> {
         let sender = ReqwestTransport::new(client(config, reqwest::redirect::Policy::default())?);
-        let built = match &config.url {
+        let (operator, store, cloud) = match &config.url {
             BucketUrl::Gcs { bucket, .. } => gcs(config, bucket)?,
             BucketUrl::Azure { bucket, .. } => azure(config, bucket)?,
             _ => return Err(StoreError::config("internal error: wrong client for this address")),
         };
         let attempts = Attempts::of(config);
         let sender = Counting { sender, link: attempts.link };
-        let transport = HttpTransporter::new(ExactNames { sender, cloud: built.cloud });
-        let once = built.operator.with_context(OperationContext::new().with_http_transport(transport));
-        Ok(Self { again: with_retries(&once, attempts).0, once, attempts, store: built.store })
+        let transport = HttpTransporter::new(ExactNames { sender, cloud });
+        let once = operator.with_context(OperationContext::new().with_http_transport(transport));
+        Ok(Self { again: with_retries(&once, attempts).0, once, attempts, store })
     }
 }
 
@@ -103,13 +103,7 @@ fn count_retries(retry: &RetryConfig) -> usize {
     if retry.attempts == 1 { 0 } else { times }
 }
 
-struct Built {
-    operator: Operator,
-    store: StoreId,
-    cloud: Cloud,
-}
-
-fn gcs(config: &BucketConfig, bucket: &str) -> Result<Built, StoreError> {
+fn gcs(config: &BucketConfig, bucket: &str) -> Result<(Operator, StoreId, Cloud), StoreError> {
     if config.access_key.is_some() || config.session_token.is_some() {
         return Err(StoreError::config(
             "for gs://, set `secret-key` to the service account's JSON; `access-key` and `session-token` are not supported",
@@ -135,7 +129,7 @@ fn gcs(config: &BucketConfig, bucket: &str) -> Result<Built, StoreError> {
     }
     let endpoint = config.endpoint.clone().unwrap_or_default();
     let store = StoreId::Other { scheme: "gs", endpoint, bucket: bucket.to_owned() };
-    Ok(Built { operator: operator(builder)?, store, cloud: Cloud::Google })
+    Ok((operator(builder)?, store, Cloud::Google))
 }
 
 /// Whether the text is a Google credentials file: a JSON object with a type.
@@ -143,7 +137,7 @@ fn is_google_account(text: &str) -> bool {
     serde_json::from_str::<serde_json::Value>(text).is_ok_and(|account| account["type"].is_string())
 }
 
-fn azure(config: &BucketConfig, bucket: &str) -> Result<Built, StoreError> {
+fn azure(config: &BucketConfig, bucket: &str) -> Result<(Operator, StoreId, Cloud), StoreError> {
     if config.session_token.is_some() {
         return Err(StoreError::config(
             "for az://, set `access-key` to the storage account and `secret-key` to its key; `session-token` is not supported",
@@ -170,13 +164,12 @@ fn azure(config: &BucketConfig, bucket: &str) -> Result<Built, StoreError> {
     if let Some(account) = account {
         builder = builder.account_name(&account);
     }
-    let mut signing = None;
-    if let Some(key) = key {
-        builder = builder.account_key(&key);
-        signing = Some(SharedKey::new(&key)?);
+    if let Some(key) = &key {
+        builder = builder.account_key(key);
     }
+    let signing = key.as_deref().map(SharedKey::new).transpose()?;
     let store = StoreId::Other { scheme: "az", endpoint, bucket: bucket.to_owned() };
-    Ok(Built { operator: operator(builder)?, store, cloud: Cloud::Azure(signing) })
+    Ok((operator(builder)?, store, Cloud::Azure(signing)))
 }
 
 fn operator(builder: impl opendal::Builder) -> Result<Operator, StoreError> {

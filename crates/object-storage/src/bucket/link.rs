@@ -31,19 +31,15 @@ pub(super) enum Unit {
 
 impl Link {
     pub(crate) fn of(config: &BucketConfig) -> &'static Self {
-        let name = (config.endpoint.clone(), config.url.to_string());
-        let mut links = LINKS.lock();
-        if let Some(link) = links.get(&name).copied() {
-            return link;
-        }
-        let link: &'static Self = Box::leak(Box::new(Self {
-            is_local: matches!(config.url, BucketUrl::File(_) | BucketUrl::Memory { .. }),
-            throttling: Throttling::new(name.1.clone()),
-            limiters: Mutex::default(),
-            traffic: Mutex::default(),
-        }));
-        links.insert(name, link);
-        link
+        let create = || -> &'static Self {
+            Box::leak(Box::new(Self {
+                is_local: matches!(config.url, BucketUrl::File(_) | BucketUrl::Memory { .. }),
+                throttling: Throttling::new(config.url.to_string()),
+                limiters: Mutex::default(),
+                traffic: Mutex::default(),
+            }))
+        };
+        LINKS.lock().entry((config.endpoint.clone(), config.url.to_string())).or_insert_with(create)
     }
 
     /// The limit that all handles with this setting share.

@@ -92,6 +92,8 @@ pub struct Bucket {
 #[derive(Clone)]
 pub(crate) struct Shared {
     pub(crate) body: Arc<dyn ObjectStore>,
+    /// The same store as `body`, if that shows subfolders of another.
+    subfolders: Option<Arc<subfolders::Subfolders>>,
     /// The address without prefix and secrets, for messages.
     place: String,
     link: &'static Link,
@@ -131,6 +133,7 @@ impl Bucket {
         let parallel = config.parallel.clamp(1, limits::PARALLEL_MAX);
         let shared = Shared {
             body,
+            subfolders: None,
             place,
             link,
             attempts: Attempts::of(config),
@@ -206,6 +209,7 @@ impl Bucket {
     pub(crate) fn with_body(&self, body: Arc<dyn ObjectStore>) -> Self {
         self.changed(|shared| {
             shared.body = body;
+            shared.subfolders = None;
             shared.conditional = OnceCell::new();
         })
     }

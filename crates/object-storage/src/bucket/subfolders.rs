@@ -33,28 +33,30 @@ impl Bucket {
     ) -> Self {
         let places = Arc::new(Places { subfolders, applies: Box::new(applies) });
         self.without_subfolders().changed(|shared| {
-            let inner = shared.body.clone();
-            shared.body = Arc::new(Subfolders { inner, places });
+            let view = Arc::new(Subfolders { inner: shared.body.clone(), places });
+            shared.subfolders = Some(view.clone());
+            shared.body = view;
         })
     }
 
     /// What was passed to [`Bucket::with_subfolders`]; otherwise nothing.
     pub fn subfolders(&self) -> &[String] {
-        self.shared.body.subfolders()
+        self.shared.subfolders.as_ref().map(|view| view.places.subfolders.as_slice()).unwrap_or_default()
     }
 
     /// Returns this bucket with each object under its real name.
     #[must_use]
     pub fn without_subfolders(&self) -> Self {
-        match self.shared.body.without_subfolders() {
-            Some(inner) => self.changed(|shared| shared.body = inner),
-            None => self.clone(),
-        }
+        self.changed(|shared| {
+            if let Some(view) = shared.subfolders.take() {
+                shared.body = view.inner.clone();
+            }
+        })
     }
 }
 
 /// A store whose objects may be in subfolders of another.
-struct Subfolders {
+pub(super) struct Subfolders {
     inner: Arc<dyn ObjectStore>,
     places: Arc<Places>,
 }
@@ -171,10 +173,6 @@ impl ObjectStore for Subfolders {
         self.inner.cannot_hold(key)
     }
 
-    fn is_tree(&self) -> bool {
-        self.inner.is_tree()
-    }
-
     fn part_len(&self) -> usize {
         self.inner.part_len()
     }
@@ -185,14 +183,6 @@ impl ObjectStore for Subfolders {
 
     fn folder(&self) -> Option<&Path> {
         self.inner.folder()
-    }
-
-    fn without_subfolders(&self) -> Option<Arc<dyn ObjectStore>> {
-        Some(self.inner.clone())
-    }
-
-    fn subfolders(&self) -> &[String] {
-        &self.places.subfolders
     }
 }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use eyrie_test_support::assert_says;
 use futures::{StreamExt, TryStreamExt};
 
-use super::{Action, Bucket, BucketConfig, BucketUrl, CopyCheck, Created, Listed, RetryConfig};
+use super::{Action, Bucket, BucketConfig, BucketUrl, ByteRange, CopyCheck, Created, Listed, RetryConfig};
 use crate::limits::PART_BYTES;
 use crate::testing::faults::{Fault, FaultInjector};
 use crate::{Error, ErrorKind};
@@ -113,7 +113,7 @@ async fn a_read_continues_where_it_broke_off_and_is_never_short() {
         assert!(bucket.read("x").await.unwrap() == body, "{fault:?}");
         assert_eq!(faults.calls(), 4, "{fault:?}");
         faults.on(Action::Read, fault);
-        let reading = async { bucket.read_stream("x", ..).await?.bytes.try_collect::<Vec<_>>().await };
+        let reading = async { bucket.read_stream("x", ByteRange::ALL).await?.bytes.try_collect::<Vec<_>>().await };
         let ended = tokio::time::timeout(Duration::from_secs(60), reading).await.unwrap();
         // Each attempt delivers half of the remaining bytes, so these reads complete. All others must fail.
         match fault {

@@ -132,18 +132,16 @@ pub async fn mirror(
         };
 
         // An expiry has deleted files that the listed records name. Its own record is in the next listing.
-        match (pass < PASSES_MAX, report.is_complete()) {
-            (true, true) => match run.plan(&survey).await {
-                Ok(next) => plan = next,
-                Err(error) => {
-                    run.note(&mut report, failure("", &error));
-                    break;
-                }
-            },
-            _ => {
-                report.stop(format!(
-                    "the newest records of the backup in {outdated} were not copied, because the backup keeps changing"
-                ));
+        if pass == PASSES_MAX || !report.is_complete() {
+            report.stop(format!(
+                "the newest records of the backup in {outdated} were not copied, because the backup keeps changing"
+            ));
+            break;
+        }
+        match run.plan(&survey).await {
+            Ok(next) => plan = next,
+            Err(error) => {
+                run.note(&mut report, failure("", &error));
                 break;
             }
         }

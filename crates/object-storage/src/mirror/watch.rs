@@ -1,12 +1,8 @@
 //! Continuous mirroring in repeated rounds.
 
-use std::future::Future;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
 use eyrie_api::backoff::Backoff;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::Event;
@@ -45,28 +41,16 @@ pub async fn watch(
     every: Duration,
     reporter: &Reporter<Event>,
     ended: &(dyn Fn(Round) + Sync),
-    stop: impl Future<Output = ()> + Send,
+    stop: impl Future<Output = ()>,
 ) -> Result<()> {
-    watch_until(source, target, options, every, reporter, ended, &mut stop.boxed()).await
-}
-
-#[boxed(?Send)]
-async fn watch_until(
-    source: &Bucket,
-    target: &Bucket,
-    options: &Options,
-    every: Duration,
-    reporter: &Reporter<Event>,
-    ended: &(dyn Fn(Round) + Sync),
-    stop: &mut BoxFuture<'_, ()>,
-) -> Result<()> {
+    let mut stop = std::pin::pin!(stop);
     let mut backoff = Backoff::new(every.saturating_mul(2), WATCH_PAUSE_MAX);
     let mut first = true;
     loop {
         let began = Instant::now();
         let round = tokio::select! {
             round = mirror(source, target, options, reporter) => round,
-            () = &mut *stop => return Ok(()),
+            () = &mut stop => return Ok(()),
         };
         let took = began.elapsed();
         let pause = match round {
@@ -85,7 +69,7 @@ async fn watch_until(
         first = false;
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
-            () = &mut *stop => return Ok(()),
+            () = &mut stop => return Ok(()),
         }
     }
 }

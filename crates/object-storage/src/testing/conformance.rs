@@ -49,11 +49,11 @@ pub(crate) async fn ranges_are_exact(bucket: &Bucket) {
         assert_eq!(reading.len, bytes.len() as u64);
         String::from_utf8(bytes).unwrap()
     };
-    assert_eq!(read((..).into()).await, "0123456789");
+    assert_eq!(read(ByteRange::ALL).await, "0123456789");
     assert_eq!(read((2..5).into()).await, "234");
-    assert_eq!(read((7..).into()).await, "789");
+    assert_eq!(read(ByteRange { start: 7, end: None }).await, "789");
     assert_eq!(read((7..99).into()).await, "789");
-    assert_eq!(read((10..).into()).await, "");
+    assert_eq!(read(ByteRange { start: 10, end: None }).await, "");
     assert_eq!(read((50..60).into()).await, "");
     assert_eq!(read((3..3).into()).await, "");
 }

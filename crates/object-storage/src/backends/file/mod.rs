@@ -144,10 +144,6 @@ impl ObjectStore for Folder {
         no_path(key.as_str())
     }
 
-    fn is_tree(&self) -> bool {
-        true
-    }
-
     fn part_len(&self) -> usize {
         BUFFER_BYTES
     }

@@ -6,7 +6,7 @@ use eyrie_test_support::assert_says;
 use futures::TryStreamExt;
 
 use crate::ErrorKind;
-use crate::bucket::{Bucket, BucketConfig, BucketUrl, Listed};
+use crate::bucket::{Bucket, BucketConfig, BucketUrl, ByteRange, Listed};
 
 fn folder() -> (tempfile::TempDir, Bucket) {
     let dir = tempfile::tempdir().unwrap();
@@ -106,7 +106,7 @@ async fn files_and_folders_of_one_name_do_not_mix() {
 async fn a_file_that_changes_under_a_reader_is_an_error_not_a_mixture() {
     let (dir, bucket) = folder();
     bucket.put("big", vec![1; 3 << 20]).await.unwrap();
-    let mut reading = bucket.read_stream("big", ..).await.unwrap();
+    let mut reading = bucket.read_stream("big", ByteRange::ALL).await.unwrap();
     assert!(reading.bytes.try_next().await.unwrap().is_some());
     std::fs::write(dir.path().join("root/big"), vec![2; 100]).unwrap();
     let rest: Result<Vec<_>, _> = reading.bytes.try_collect().await;
