@@ -156,9 +156,16 @@ pub struct Error {
     pub cause: String,
     /// Overrides the advice of `kind`.
     next: Option<&'static str>,
-    pub(crate) is_frozen: bool,
+    pub(crate) obstacle: Option<Obstacle>,
     #[source]
     pub(crate) original: Option<Box<OriginalCause>>,
+}
+
+/// The errors of the kind [`ErrorKind::Config`] that callers tell apart.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Obstacle {
+    Frozen,
+    MissingBucket,
 }
 
 /// The text of a server or a library that a plain cause has replaced.
@@ -180,7 +187,7 @@ pub struct Operation {
 impl Error {
     /// Creates an error that concerns no bucket.
     pub fn new(kind: ErrorKind, cause: impl Into<String>) -> Self {
-        Self { kind, operation: None, cause: cause.into(), next: None, is_frozen: false, original: None }
+        Self { kind, operation: None, cause: cause.into(), next: None, obstacle: None, original: None }
     }
 
     /// Sets the failed operation.
@@ -221,7 +228,12 @@ impl Error {
 
     /// Whether the object is in an archive tier, and must be thawed first.
     pub fn is_frozen(&self) -> bool {
-        self.is_frozen
+        self.obstacle == Some(Obstacle::Frozen)
+    }
+
+    /// Whether the store is reachable, but has no bucket of this name.
+    pub fn is_missing_bucket(&self) -> bool {
+        self.obstacle == Some(Obstacle::MissingBucket)
     }
 
     /// Name of the object that the failed operation concerns. Empty if it concerns no object.

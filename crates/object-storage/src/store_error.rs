@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::error::{Error, ErrorKind, OriginalCause};
+use crate::error::{Error, ErrorKind, Obstacle, OriginalCause};
 
 /// Advice for an object that is frozen.
 const THAW: &str = "restore the object from its archive tier (Glacier) with the provider's tools, then run again";
@@ -58,8 +58,7 @@ pub(crate) struct StoreError {
     pub(crate) retry_after: Option<Duration>,
     /// Whether the store has said that it works, and only limits the rate of requests.
     pub(crate) is_throttled: bool,
-    /// Whether the object is in an archive tier.
-    pub(crate) is_frozen: bool,
+    pub(crate) obstacle: Option<Obstacle>,
     /// Overrides the advice of `kind`.
     pub(crate) advice: Option<&'static str>,
     pub(crate) original: Option<Box<OriginalCause>>,
@@ -74,7 +73,7 @@ impl StoreError {
             passing: false,
             retry_after: None,
             is_throttled: false,
-            is_frozen: false,
+            obstacle: None,
             advice: None,
             original: None,
         }
@@ -102,7 +101,12 @@ impl StoreError {
 
     /// Creates the error for an object that must be thawed first.
     pub(crate) fn frozen(cause: impl Into<String>) -> Self {
-        Self { is_frozen: true, ..Self::permanent(ErrorKind::Config, cause).advising(THAW) }
+        Self { obstacle: Some(Obstacle::Frozen), ..Self::permanent(ErrorKind::Config, cause).advising(THAW) }
+    }
+
+    /// Creates the error for a bucket that does not exist.
+    pub(crate) fn missing_bucket(cause: impl Into<String>) -> Self {
+        Self { obstacle: Some(Obstacle::MissingBucket), ..Self::config(cause) }
     }
 
     /// Creates the error for a task that has panicked or was cancelled.
@@ -128,7 +132,7 @@ impl StoreError {
     /// Adds the bucket, operation and object.
     pub(crate) fn at(self, bucket: &str, action: Action, key: &str) -> Error {
         let mut error = Error::new(self.kind, self.cause).of(action, bucket, key).advise(self.advice);
-        error.is_frozen = self.is_frozen;
+        error.obstacle = self.obstacle;
         error.original = self.original;
         error
     }

@@ -377,7 +377,11 @@ fn classify(error: &opendal::Error) -> StoreError {
     if code == "BlobArchived" {
         return StoreError::frozen(text);
     }
-    if let Some(kind) = kind_of(&code, &text) {
+    // GCS has no reason of its own for this. No name can occur at the start of its text.
+    if code == "ContainerNotFound" || text.starts_with("The specified bucket does not exist") {
+        return StoreError::missing_bucket(text);
+    }
+    if let Some(kind) = kind_of(&code) {
         return StoreError::permanent(kind, text);
     }
     let kind = match error.kind() {
@@ -402,11 +406,11 @@ impl From<opendal::Error> for StoreError {
     }
 }
 
-/// Classifies Azure's codes and GCS's reasons. Only the start of the text is compared, where no names can occur.
-fn kind_of(code: &str, text: &str) -> Option<ErrorKind> {
+/// Classifies Azure's codes and GCS's reasons.
+fn kind_of(code: &str) -> Option<ErrorKind> {
     let code_has = |words: &[&str]| words.iter().any(|word| code.to_ascii_lowercase().contains(word));
     match code {
-        "ContainerNotFound" | "ContainerDisabled" => Some(ErrorKind::Config),
+        "ContainerDisabled" => Some(ErrorKind::Config),
         "AuthenticationFailed"
         | "AuthorizationFailure"
         | "AuthorizationPermissionMismatch"
@@ -414,7 +418,6 @@ fn kind_of(code: &str, text: &str) -> Option<ErrorKind> {
         "quotaExceeded" => Some(ErrorKind::Full),
         // BlobImmutableDueToPolicy, retentionPolicyNotMet, objectUnderActiveHold
         _ if code_has(&["immutable", "retention", "hold"]) => Some(ErrorKind::Locked),
-        _ if text.starts_with("The specified bucket does not exist") => Some(ErrorKind::Config),
         _ => None,
     }
 }

@@ -20,7 +20,6 @@ mod delete;
 pub(crate) mod hash;
 pub(crate) mod link;
 mod list_ahead;
-mod missing;
 pub(crate) mod part_buffers;
 mod rate_limit;
 mod read;

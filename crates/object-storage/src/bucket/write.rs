@@ -109,6 +109,16 @@ impl Bucket {
         }
     }
 
+    /// Creates the bucket itself, with the store's default settings. Succeeds if the caller owns it already.
+    ///
+    /// # Errors
+    /// The store is neither S3 nor Azure, or refuses.
+    pub async fn create_bucket(&self) -> Result<()> {
+        let advice = "create the bucket with the tools of its provider, then run the same command again";
+        let created = self.attempts(Action::Create, "", || self.shared.body.create_bucket()).await;
+        created.map_err(|error| error.advise(Some(advice)))
+    }
+
     /// Whether the store enforces create-if-absent. A remote store is tested once.
     ///
     /// # Errors

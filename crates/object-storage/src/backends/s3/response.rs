@@ -104,6 +104,9 @@ impl ErrorResponse {
         if self.is_lock() {
             return StoreError::permanent(ErrorKind::Locked, cause);
         }
+        if self.code == "NoSuchBucket" {
+            return StoreError::missing_bucket(cause);
+        }
         let busy = |cause: String| StoreError {
             retry_after: Some(self.retry_after.unwrap_or_default()),
             is_throttled: self.is_throttling(),
@@ -153,7 +156,7 @@ fn kind_of(code: &str) -> Option<(ErrorKind, Option<&'static str>)> {
     const CLOCK: &str = "set this machine's clock (`timedatectl` shows whether it is synchronized), then run again";
     const KEYS: &str = "check the access key and the secret key for this bucket, then run again";
     Some(match code {
-        "NoSuchBucket" | "InvalidBucketName" | "AllAccessDisabled" => (ErrorKind::Config, None),
+        "InvalidBucketName" | "AllAccessDisabled" => (ErrorKind::Config, None),
         "ExpiredToken" | "ExpiredTokenException" | "TokenRefreshRequired" | "InvalidToken" | "RequestExpired" => {
             (ErrorKind::Expired, None)
         }
@@ -318,6 +321,8 @@ mod tests {
         ] {
             assert_eq!(refusal(status, code, message).fault().kind, kind, "{code}: {message}");
         }
+        let of_code = |code| refusal(404, code, "NoSuchBucket").fault().at("s3://b", crate::bucket::Action::Read, "a");
+        assert!(of_code("NoSuchBucket").is_missing_bucket() && !of_code("InvalidBucketName").is_missing_bucket());
         let clock = refusal(403, "RequestTimeTooSkewed", "The difference is too large.").fault();
         assert_says!(clock.advice.unwrap(), "set_the_clock");
         let glacier = refusal(403, "InvalidObjectState", "not valid for the object's storage class").fault();
