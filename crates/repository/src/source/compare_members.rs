@@ -34,8 +34,6 @@ pub struct MemberDigest {
 /// The result of a comparison without differences.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberComparison {
-    /// The compared revision.
-    pub revision: Revision,
     /// Members whose hash matches the file.
     pub same: Vec<MemberDigest>,
     /// Members that could not be compared, with the reason.
@@ -102,32 +100,23 @@ impl Source {
 /// Different hashes at the same compacted revision are a difference; different compacted revisions are inconclusive.
 fn compare(file: &HashKv, digests: Vec<MemberDigest>, mut not_compared: Vec<String>) -> Result<MemberComparison> {
     let revision = Revision(file.revision);
-    let row = |digest: &MemberDigest| {
-        format!("{} has {:08x} (compacted {})", digest.endpoint, digest.hash, digest.compact_revision)
-    };
-    let differs = |a: (u32, i64), b: (u32, i64)| a.1 == b.1 && a.0 != b.0;
+    let row = |name: &str, hash: u32, compacted: i64| format!("{name} has {hash:08x} (compacted {compacted})");
     for (at, one) in digests.iter().enumerate() {
-        let mine = (one.hash, one.compact_revision);
-        let other = digests[..at].iter().find(|other| differs(mine, (other.hash, other.compact_revision)));
-        let table = match other {
-            Some(other) => Some(format!("{}, {}", row(other), row(one))),
-            None if differs(mine, (file.hash, file.compact_revision)) => {
-                Some(format!("the snapshot has {:08x} (compacted {}), {}", file.hash, file.compact_revision, row(one)))
+        let earlier = digests[..at].iter().map(|other| (other.endpoint.as_str(), other.hash, other.compact_revision));
+        for (name, hash, compacted) in earlier.chain([("the snapshot", file.hash, file.compact_revision)]) {
+            if compacted == one.compact_revision && hash != one.hash {
+                let rows = [row(name, hash, compacted), row(&one.endpoint, one.hash, compacted)];
+                return Err(members_differ(revision, &rows.join(", ")));
             }
-            None => None,
-        };
-        if let Some(table) = table {
-            return Err(members_differ(revision, &table));
         }
     }
-    let (same, other): (Vec<_>, Vec<_>) =
+
+    let (same, others): (Vec<_>, Vec<_>) =
         digests.into_iter().partition(|digest| digest.compact_revision == file.compact_revision);
-    not_compared.extend(
-        other.iter().map(|digest| {
-            format!("{}: history was compacted meanwhile ({})", digest.endpoint, digest.compact_revision)
-        }),
-    );
-    Ok(MemberComparison { revision, same, not_compared })
+    for MemberDigest { endpoint, compact_revision, .. } in others {
+        not_compared.push(format!("{endpoint}: history was compacted meanwhile ({compact_revision})"));
+    }
+    Ok(MemberComparison { same, not_compared })
 }
 
 fn members_differ(revision: Revision, table: &str) -> Error {

@@ -22,8 +22,6 @@ pub struct Member {
     pub id: MemberId,
     /// Its cluster.
     pub cluster: ClusterId,
-    /// Its server version.
-    pub version: String,
     /// Its revision at the time of the request.
     pub revision: Revision,
     /// Its Raft term.
@@ -47,10 +45,8 @@ impl Source {
     /// No endpoint responds.
     #[boxed]
     pub(crate) async fn members(&self) -> Result<(Vec<Member>, Vec<String>)> {
-        let asked = self.client.endpoints().iter().map(|address| async move {
-            let client = self.client.to_endpoint(address.clone());
-            status(&client, address).await
-        });
+        let asked =
+            self.client.endpoints().iter().map(|address| status(self.client.to_endpoint(address.clone()), address));
         let (mut members, mut silent, mut last): (Vec<Member>, _, _) = (Vec::new(), Vec::new(), None);
         for (address, response) in self.client.endpoints().iter().zip(futures::future::join_all(asked).await) {
             match response {
@@ -74,7 +70,7 @@ impl Source {
     /// No member is suitable, one reports corrupt data, or the endpoints belong to different clusters.
     #[boxed]
     pub async fn fit_members(&self) -> Result<Vec<Member>> {
-        let (members, silent) = self.members().await?;
+        let (members, mut unfit) = self.members().await?;
         if let Some(corrupt) = members.iter().find(|member| member.corrupt) {
             let cause = format!("the alarm CORRUPT is raised at {}. No full snapshot was written", corrupt.endpoint);
             return Err(Error::new(ErrorKind::SourceUnusable, cause)
@@ -88,21 +84,16 @@ impl Source {
             return Err(failure::unusable_settings(cause).advise("use the endpoints of only one cluster"));
         }
         let newest_applied = members.iter().map(|member| member.applied).max().unwrap_or_default();
-        let mut unfit = silent;
         let mut fit = Vec::new();
         for member in members {
-            let why = if member.learner {
-                Some("is a learner")
+            if member.learner {
+                unfit.push(format!("{} is a learner", member.endpoint));
             } else if !member.has_leader {
-                Some("has no leader")
+                unfit.push(format!("{} has no leader", member.endpoint));
             } else if member.applied.saturating_add(LAG_MAX) < newest_applied {
-                Some("is far behind the others")
+                unfit.push(format!("{} is far behind the others", member.endpoint));
             } else {
-                None
-            };
-            match why {
-                Some(why) => unfit.push(format!("{} {why}", member.endpoint)),
-                None => fit.push(member),
+                fit.push(member);
             }
         }
         if fit.is_empty() {
@@ -120,7 +111,7 @@ impl Source {
     }
 }
 
-async fn status(client: &Client, address: &Address) -> Result<Member, CallError> {
+async fn status(client: Client, address: &Address) -> Result<Member, CallError> {
     let status = client.call(Some(Instant::now() + STATUS_LIMIT), Repeat::Read, StatusRequest {}).await?;
     let header = status.header.unwrap_or_default();
     let corrupt = status.errors.iter().any(|error| error.contains(AlarmType::Corrupt.as_str_name()));
@@ -128,7 +119,6 @@ async fn status(client: &Client, address: &Address) -> Result<Member, CallError>
         endpoint: address.typed().to_owned(),
         id: MemberId(header.member_id),
         cluster: ClusterId(header.cluster_id),
-        version: status.version,
         revision: Revision(header.revision),
         term: Term(status.raft_term),
         applied: status.raft_applied_index,

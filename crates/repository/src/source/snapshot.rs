@@ -91,7 +91,7 @@ impl Source {
             }
             check.update(&part.blob);
             scratch.write(&part.blob)?;
-            progress(check.len(), check.len().saturating_add(part.remaining_bytes));
+            progress(check.len, check.len.saturating_add(part.remaining_bytes));
         }
         let (len, sha256) = check.finish().map_err(|error| damaged(&member.endpoint, &error.cause))?;
         let member = member.clone();
@@ -107,12 +107,8 @@ impl DownloadedSnapshot {
     /// # Errors
     /// The temporary file failed.
     pub fn reader(&self) -> Result<File> {
-        let copy = || -> std::io::Result<File> {
-            let mut file = self.file.try_clone()?;
-            file.rewind()?;
-            Ok(file)
-        };
-        copy().map_err(|cause| failed("read", "of the snapshot", cause))
+        let copy = self.file.try_clone().and_then(|mut file| file.rewind().map(|()| file));
+        copy.map_err(|cause| failed("read", "of the snapshot", cause))
     }
 
     /// Visits the complete history in the file, revision by revision.
@@ -186,28 +182,10 @@ impl TrailerCheck {
     /// Processes the next bytes.
     pub fn update(&mut self, bytes: &[u8]) {
         self.len += bytes.len() as u64;
-        if bytes.len() >= HASH_LEN {
-            let (body, tail) = bytes.split_at(bytes.len() - HASH_LEN);
-            self.body.update(&self.held);
-            self.body.update(body);
-            self.held.clear();
-            self.held.extend_from_slice(tail);
-        } else {
-            self.held.extend_from_slice(bytes);
-            let out = self.held.len().saturating_sub(HASH_LEN);
-            self.body.update(&self.held[..out]);
-            self.held.drain(..out);
-        }
-    }
-
-    /// Bytes processed so far.
-    pub fn len(&self) -> u64 {
-        self.len
-    }
-
-    /// Whether no bytes were processed.
-    pub fn is_empty(&self) -> bool {
-        self.len == 0
+        self.held.extend_from_slice(bytes);
+        let body_len = self.held.len().saturating_sub(HASH_LEN);
+        self.body.update(&self.held[..body_len]);
+        self.held.drain(..body_len);
     }
 
     /// Length and SHA-256 of all bytes.
