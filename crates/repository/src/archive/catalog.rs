@@ -348,13 +348,9 @@ impl Writer {
                 return Ok(());
             }
             self.follow_guest().await?;
-            if let RecordBody::WriterTookOver(took) = what {
-                let again = self.takeover(&took.why, took.sealed_to);
-                what = RecordBody::WriterTookOver(WriterTookOver {
-                    accepted: took.accepted.clone(),
-                    retention: took.retention,
-                    ..again
-                });
+            if let RecordBody::WriterTookOver(took) = &mut what {
+                took.fence = self.catalog.fence().saturating_add(1);
+                took.was = self.catalog.writer().clone();
             }
         }
         Err(self.stop_writing(Error::new(ErrorKind::Internal, "other commands keep writing to the archive")))

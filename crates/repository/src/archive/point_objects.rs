@@ -70,15 +70,9 @@ impl PointObjects {
                 .advise("choose a file name that does not exist yet"));
         }
         let unfinished = to.with_file_name(format!(".eyrie-{}", ids::random_hex(4)));
-        let outcome = self.write_object(entry, &unfinished).await;
-        let outcome = outcome.and_then(|sha256| {
-            std::fs::rename(&unfinished, to).map_err(|cause| Error::local("write", to, cause))?;
-            Ok(sha256)
-        });
-        if outcome.is_err() {
-            let _ = std::fs::remove_file(&unfinished);
-        }
-        outcome
+        let rename = || std::fs::rename(&unfinished, to).map_err(|cause| Error::local("write", to, cause));
+        let outcome = self.write_object(entry, &unfinished).await.and_then(|sha256| rename().map(|()| sha256));
+        outcome.inspect_err(|_| drop(std::fs::remove_file(&unfinished)))
     }
 
     async fn write_object(&self, entry: &Entry, path: &Path) -> Result<FileHash> {

@@ -63,12 +63,8 @@ impl UnusableFiles {
 
 impl fmt::Display for UnusableFiles {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "at least {} in the archive cannot be used, such as {}",
-            plural(self.count(), "file"),
-            self.describe_first()
-        )
+        let files = plural(self.count(), "file");
+        write!(f, "at least {files} in the archive cannot be used, such as {}", self.describe_first())
     }
 }
 

@@ -1,6 +1,6 @@
 //! Encodes and decodes change-log segments. Format: `docs/format/tail.md`.
 
-use bytes::{Buf, Bytes};
+use bytes::{Buf, BufMut, Bytes};
 use eyrie_basics::UnixMillis;
 use eyrie_state::{LeaseId, Revision};
 use sha2::{Digest, Sha256};
@@ -47,7 +47,7 @@ impl Segment {
             assert!(!revised.events.is_empty(), "a revision has events");
             out.extend_from_slice(&revised.revision.0.to_le_bytes());
             out.extend_from_slice(&revised.received_at.unsigned().to_le_bytes());
-            out.extend_from_slice(&len_u32(revised.events.len()));
+            out.put_u32_le(len_u32(revised.events.len()));
             revised.events.iter().for_each(|event| put_event(&mut out, event));
         }
         let hash: [u8; 32] = Sha256::digest(&out).into();
@@ -115,20 +115,24 @@ fn put_event(out: &mut Vec<u8>, event: &Event) {
     let key = event.key();
     assert!(!key.is_empty(), "an event has a key");
     out.push(if matches!(event, Event::Put { .. }) { PUT } else { DELETE });
-    out.extend_from_slice(&len_u32(key.len()));
-    out.extend_from_slice(key);
+    put_bytes(out, key);
     if let Event::Put { value, create_revision, version, lease, .. } = event {
         out.extend_from_slice(&create_revision.0.to_le_bytes());
         out.extend_from_slice(&version.to_le_bytes());
         out.extend_from_slice(&lease.0.to_le_bytes());
-        out.extend_from_slice(&len_u32(value.len()));
-        out.extend_from_slice(value);
+        put_bytes(out, value);
     }
 }
 
-/// Requests to etcd are far smaller than 4 GiB.
-fn len_u32(len: usize) -> [u8; 4] {
-    u32::try_from(len).expect("shorter than 4 GiB").to_le_bytes()
+/// Appends bytes after their length.
+pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+    out.put_u32_le(len_u32(bytes.len()));
+    out.put_slice(bytes);
+}
+
+/// Protobuf limits a request to etcd, and a message of Milvus, to 2 GiB.
+pub(super) fn len_u32(len: usize) -> u32 {
+    u32::try_from(len).expect("shorter than 4 GiB")
 }
 
 fn take_revision(rest: &mut Bytes) -> Option<RevisionChanges> {
@@ -138,10 +142,7 @@ fn take_revision(rest: &mut Bytes) -> Option<RevisionChanges> {
     if count == 0 {
         return None;
     }
-    let mut events = Vec::new();
-    for _ in 0..count {
-        events.push(take_event(rest)?);
-    }
+    let events = (0..count).map(|_| take_event(rest)).collect::<Option<_>>()?;
     Some(RevisionChanges { revision, received_at, events })
 }
 
@@ -160,7 +161,8 @@ fn take_event(rest: &mut Bytes) -> Option<Event> {
     }
 }
 
-fn take_bytes(rest: &mut Bytes) -> Option<Bytes> {
+/// Takes what [`put_bytes`] has appended.
+pub(super) fn take_bytes(rest: &mut Bytes) -> Option<Bytes> {
     let len = rest.try_get_u32_le().ok()? as usize;
     (len <= rest.len()).then(|| rest.split_to(len))
 }

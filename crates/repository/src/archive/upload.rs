@@ -83,11 +83,13 @@ pub async fn bytes(
     name: impl FnOnce(Encoding) -> Result<StoredPath, eyrie_archive::Error>,
     plain: Bytes,
 ) -> Result<Packed> {
-    let blocks: Vec<Result<Bytes>> = (0..plain.len())
-        .step_by(PACK_BLOCK_LEN)
-        .map(|at| Ok(plain.slice(at..plain.len().min(at + PACK_BLOCK_LEN))))
-        .collect();
-    stream(bucket, to, name, futures::stream::iter(blocks)).await
+    stream(bucket, to, name, split_into_blocks(plain)).await
+}
+
+/// The bytes as a stream of blocks, without a copy.
+pub(super) fn split_into_blocks(plain: Bytes) -> impl Stream<Item = Result<Bytes>> + Send + 'static {
+    let starts = (0..plain.len()).step_by(PACK_BLOCK_LEN);
+    futures::stream::iter(starts.map(move |at| Ok(plain.slice(at..plain.len().min(at + PACK_BLOCK_LEN)))))
 }
 
 /// Uploads a local file from its current position. Calls `sent` with the number of bytes read so far.

@@ -15,8 +15,8 @@ use crate::Result;
 const NEVER: &str = "never";
 
 /// Schedule in cron syntax (minute, hour, day, month, weekday), or `never`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[derive(Debug, Clone, Serialize)]
+#[serde(into = "String")]
 pub struct When {
     text: String,
     cron: Option<Cron>,
@@ -64,10 +64,9 @@ impl When {
         let after: DateTime<Utc> = DateTime::from_timestamp_millis(after_ms)?;
         let cron = self.cron.as_ref()?;
         match zone {
-            Zone::Utc => cron.find_next_occurrence(&after, false).ok().map(|at| at.timestamp_millis()),
+            Zone::Utc => Some(cron.find_next_occurrence(&after, false).ok()?.timestamp_millis()),
             Zone::Local => {
-                let after = after.with_timezone(&Local);
-                cron.find_next_occurrence(&after, false).ok().map(|at| at.timestamp_millis())
+                Some(cron.find_next_occurrence(&after.with_timezone(&Local), false).ok()?.timestamp_millis())
             }
         }
     }
@@ -97,14 +96,6 @@ impl PartialEq for When {
 }
 
 impl Eq for When {}
-
-impl TryFrom<String> for When {
-    type Error = String;
-
-    fn try_from(text: String) -> Result<Self, String> {
-        Self::parse(&text).map_err(|error| error.what())
-    }
-}
 
 impl From<When> for String {
     fn from(when: When) -> Self {

@@ -122,23 +122,14 @@ impl OtherLocation {
 
     /// Says what the bucket has.
     pub fn describe(&self) -> String {
-        match self {
-            Self { own: Some(own), .. } if own.is_empty() => {
-                "the objects are at the top of the bucket, without a root path".into()
-            }
-            Self { own: Some(own), .. } => format!("the objects are under `{own}`"),
-            Self { there: ObjectRoots { error: Some(error), .. }, .. } => {
-                format!("cannot list the bucket: {error}")
-            }
-            Self { there: ObjectRoots { roots, .. }, .. } if !roots.is_empty() => {
-                format!("the bucket has only objects of another Milvus, under {}", quoted(roots))
-            }
-            Self { there: ObjectRoots { folders, .. }, .. } if folders.is_empty() => {
-                "the bucket is empty or has no prefixes".into()
-            }
-            Self { there: ObjectRoots { folders, .. }, .. } => {
-                format!("the bucket has no Milvus objects, only the prefixes {}", quoted(folders))
-            }
+        let ObjectRoots { error, roots, folders, .. } = &self.there;
+        match (self.own.as_deref(), error) {
+            (Some(""), _) => "the objects are at the top of the bucket, without a root path".into(),
+            (Some(own), _) => format!("the objects are under `{own}`"),
+            (None, Some(error)) => format!("cannot list the bucket: {error}"),
+            _ if !roots.is_empty() => format!("the bucket has only objects of another Milvus, under {}", quoted(roots)),
+            _ if folders.is_empty() => "the bucket is empty or has no prefixes".into(),
+            _ => format!("the bucket has no Milvus objects, only the prefixes {}", quoted(folders)),
         }
     }
 }
@@ -146,13 +137,10 @@ impl OtherLocation {
 /// How many of these objects or non-empty directories exist.
 async fn count(bucket: &Bucket, paths: Vec<String>) -> storage::Result<usize> {
     let there = futures::stream::iter(paths).map(|path| async move {
-        if !path.ends_with('/') {
-            return Ok(bucket.stat(&path).await?.is_some());
-        }
-        match bucket.list(&path).try_next().await {
-            Ok(entry) => Ok(entry.is_some()),
-            Err(error) if error.is_not_found() => Ok(false),
-            Err(error) => Err(error),
+        if path.ends_with('/') {
+            bucket.list_if_any(&path).try_next().await.map(|entry| entry.is_some())
+        } else {
+            bucket.stat(&path).await.map(|stat| stat.is_some())
         }
     });
     there.buffer_unordered(bucket.parallel()).try_fold(0, async |sum, there| Ok(sum + usize::from(there))).await

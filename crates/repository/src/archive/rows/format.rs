@@ -8,6 +8,7 @@ use eyrie_archive::names::Encoding;
 use eyrie_message_queue::Message;
 use eyrie_milvus::ids::{CollectionId, HybridTs};
 
+use crate::archive::segment::{len_u32, put_bytes, take_bytes};
 use crate::{Error, ErrorKind, Result};
 
 const MAGIC: [u8; 8] = *b"EYRROWS\0";
@@ -130,21 +131,6 @@ pub(crate) fn decode_messages(mut rest: Bytes) -> Option<Vec<(String, Message)>>
         messages.push((channel, Message { id, properties, payload: take_bytes(&mut rest)? }));
     }
     Some(messages)
-}
-
-fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
-    out.put_u32_le(len_u32(bytes.len()));
-    out.put_slice(bytes);
-}
-
-/// Protobuf limits a message to 2 GiB.
-fn len_u32(len: usize) -> u32 {
-    u32::try_from(len).expect("shorter than 4 GiB")
-}
-
-fn take_bytes(rest: &mut Bytes) -> Option<Bytes> {
-    let len = rest.try_get_u32_le().ok()? as usize;
-    (len <= rest.len()).then(|| rest.split_to(len))
 }
 
 fn take_text(rest: &mut Bytes) -> Option<String> {

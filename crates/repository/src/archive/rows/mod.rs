@@ -26,6 +26,7 @@ pub(crate) use self::format::decode_messages;
 pub use self::format::{RowCount, encode_message};
 pub use self::temporary::TemporaryRows;
 use crate::archive::download::{self, Check};
+use crate::archive::upload::split_into_blocks;
 use crate::limits::{PACK_BLOCK_LEN, ROWS_PART_LEN_MAX, ROWS_PART_RESERVED_LEN_MAX, TAIL_FETCHES};
 pub use crate::point::{last_of, millis_of};
 use crate::{Error, ErrorKind, Result};
@@ -61,10 +62,7 @@ pub struct PartReader<'a> {
 /// The part can't be encoded or stored.
 pub async fn write(archive: &Bucket, to: &Recipients, timeline: TimelineId, part: Part) -> Result<RowFile> {
     let Part { number, oldest_ms, before_ms, newest_ms, counts, content } = part;
-    let content = Bytes::from(content);
-    let starts = (0..content.len()).step_by(PACK_BLOCK_LEN);
-    let blocks = starts.map(move |at| Ok::<_, Error>(content.slice(at..content.len().min(at + PACK_BLOCK_LEN))));
-    let sealed = seal(futures::stream::iter(blocks), to, Compress::IfItPays).await?;
+    let sealed = seal(split_into_blocks(content.into()), to, Compress::IfItPays).await?;
     let (encoding, blocks) = (sealed.encoding, sealed.bytes.try_collect::<Vec<Bytes>>().await?);
 
     let frame = Bytes::from(format::encode_frame(encoding, blocks.iter().map(Bytes::len).sum()));
