@@ -77,7 +77,7 @@ async fn list(bucket: &Bucket, prefix: &str, limit: usize) -> Result<Vec<String>
 
 /// Whether the store itself selects names by a prefix. A folder would be read completely for each one.
 fn lists_by_prefix(bucket: &Bucket) -> bool {
-    !bucket.to_string().starts_with("file:")
+    bucket.local_folder().is_none()
 }
 
 /// Reads a listing, and begins again if it breaks off at once. A store that is slow to fail has had its retries.
@@ -94,4 +94,22 @@ where
         }
     }
     listing().try_collect().await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_folder_with_many_records_is_listed_once() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::create_dir(folder.path().join(names::CATALOG)).unwrap();
+        for seq in 1..=RECORDS_LISTED_MAX as u64 {
+            std::fs::write(folder.path().join(names::record(eyrie_archive::Seq(seq)).as_str()), "").unwrap();
+        }
+
+        let bucket = Bucket::at(folder.path().to_str().unwrap()).unwrap();
+        let listing = list_newest(&bucket).await.unwrap();
+        assert_eq!((listing.names.len(), listing.is_partial), (RECORDS_LISTED_MAX, false));
+    }
 }
