@@ -1,7 +1,6 @@
 //! Copies between buckets: server-side if possible, otherwise streamed, and verified afterwards.
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::index::Blocks;
 use eyrie_archive::{FileHash, HashKind};
 use futures::TryStreamExt;
 
@@ -29,14 +28,8 @@ pub enum CopyCheck {
 pub struct Copied {
     /// Length in bytes.
     pub len: u64,
-    /// Hash of the content. `None` only for server-side copies with [`CopyCheck::Length`].
-    pub hash: Option<[u8; 32]>,
-    /// SHA-256 of the content, if it was hashed with [`Hash::Blake3WithBlocks`].
-    pub sha256: Option<[u8; 32]>,
-    /// CRC-32C of the content, if it was hashed with [`Hash::Sha256WithBlocks`].
-    pub crc32c: Option<u32>,
-    /// Hashes of its blocks, if it was hashed with a hash that has them.
-    pub blocks: Option<Blocks>,
+    /// The hashes of the content. `None` only for server-side copies with [`CopyCheck::Length`].
+    pub content: Option<Written>,
     /// Whether the store copied the object itself.
     pub server_side: bool,
     /// Metadata of the copy.
@@ -81,15 +74,6 @@ impl Bucket {
                 done => return done,
             }
         }
-    }
-
-    /// Reads an object and returns its length and SHA-256.
-    ///
-    /// # Errors
-    /// See [`Bucket::read_stream`].
-    #[boxed]
-    pub async fn sha256(&self, key: &str) -> Result<(u64, [u8; 32])> {
-        self.hash(key, Hash::Sha256).await
     }
 
     /// Reads an object and returns its length and hash.
@@ -138,12 +122,7 @@ impl Bucket {
                 (written.len, Some(written), reading.stat, stat)
             }
         };
-
-        let hash = content.as_ref().map(|content| content.hash);
-        let sha256 = content.as_ref().and_then(|content| content.sha256);
-        let crc32c = content.as_ref().and_then(|content| content.crc32c);
-        let blocks = content.and_then(|content| content.blocks);
-        Ok(Copied { len, hash, sha256, crc32c, blocks, server_side, stat, source_stat })
+        Ok(Copied { len, content, server_side, stat, source_stat })
     }
 
     /// Copies server-side, and returns the metadata of source and copy; `None` if the store can't do this.

@@ -187,7 +187,7 @@ async fn a_copy_that_breaks_in_its_middle_begins_again() {
     faults.at(3, Fault::Busy);
     let copied = target.copy_from(&source, "big", "big", CopyCheck::Length).await.unwrap();
     assert_eq!(copied.len, 3 * PART_BYTES as u64);
-    assert_eq!(target.sha256("big").await.unwrap().1, copied.hash.unwrap());
+    assert_eq!(target.hash("big", super::Hash::Sha256).await.unwrap().1, copied.content.unwrap().hash);
     faults.on(Action::Write, Fault::Busy);
     assert_eq!(
         target.copy_from(&source, "big", "other", CopyCheck::Length).await.unwrap_err().kind,

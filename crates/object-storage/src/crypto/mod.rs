@@ -23,7 +23,7 @@ pub use self::keys::{Identities, Recipient, Recipients, keygen};
 pub use self::open::open;
 pub use self::range::{ChunkKey, ChunkLayout};
 pub use self::rings::ring_file;
-pub use self::write::{Compress, Sealed, seal, seal_hashed};
+pub use self::write::{Compress, Sealed, seal};
 
 #[cfg(test)]
 mod tests;

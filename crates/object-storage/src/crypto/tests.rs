@@ -11,6 +11,7 @@ use proptest::prelude::*;
 use sha2::Digest;
 
 use super::{Compress, Encoding, Identities, Recipients, keygen, open, ring_file, seal};
+use crate::bucket::{Hash, Written};
 use crate::limits::SEAL_HEADER_BYTES_MAX;
 use crate::{Error, ErrorKind, Result};
 
@@ -33,11 +34,11 @@ fn pieces(bytes: &[u8], len: usize) -> impl futures::Stream<Item = Result<Bytes>
 }
 
 async fn sealed(plain: &[u8], to: &Recipients, compress: Compress) -> (Encoding, Vec<u8>) {
-    let sealed = seal(pieces(plain, 70_001), to, compress).await.unwrap();
-    let (wrap, digest) = (sealed.encoding, sealed.plain());
+    let sealed = seal(pieces(plain, 70_001), to, compress, Some(Hash::Sha256)).await.unwrap();
+    let (wrap, digest) = (sealed.encoding, sealed.content());
     assert_eq!(digest(), None);
     let stored: Vec<Bytes> = sealed.bytes.try_collect().await.unwrap();
-    let (len, sha256) = digest().unwrap();
+    let Written { len, hash: sha256, .. } = digest().unwrap();
     assert_eq!((len, sha256[..].to_vec()), (plain.len() as u64, sha2::Sha256::digest(plain).to_vec()));
     (wrap, stored.concat())
 }
@@ -183,8 +184,8 @@ async fn the_sources_own_failure_is_reported() {
     let key = key();
     let lost = Error::new(ErrorKind::Unavailable, "the bucket is gone");
     let broken = pieces(&noise(200_000), 50_000).chain(futures::stream::iter([Err(lost.clone())]));
-    let sealed_broken = seal(broken, &key.public, Compress::Never).await.unwrap();
-    let digest = sealed_broken.plain();
+    let sealed_broken = seal(broken, &key.public, Compress::Never, None).await.unwrap();
+    let digest = sealed_broken.content();
     let result: Result<Vec<_>> = sealed_broken.bytes.try_collect().await;
     assert_eq!(result.unwrap_err(), lost);
     assert_eq!(digest(), None);

@@ -35,43 +35,20 @@ pub struct Sealed<E> {
 }
 
 impl<E> Sealed<E> {
-    /// Returns length and hash of the plain bytes, or `None` until `bytes` has ended without an error.
-    pub fn plain(&self) -> impl Fn() -> Option<(u64, [u8; 32])> + Send + 'static {
-        let plain = self.plain.clone();
-        move || plain.lock().as_ref().map(|plain| (plain.len, plain.hash))
-    }
-
-    /// The same with all that the chosen hash computes.
+    /// Returns length and hashes of the plain bytes, or `None` until `bytes` has ended without an error.
     pub fn content(&self) -> impl Fn() -> Option<Written> + Send + 'static {
         let plain = self.plain.clone();
         move || plain.lock().clone()
     }
 }
 
-/// Compresses a stream, if useful, and encrypts it for the recipients `to`, if there are any. Computes its SHA-256.
+/// Compresses a stream, if useful, and encrypts it for the recipients `to`, if there are any.
 ///
-/// Reads the beginning of the stream to decide about compression.
+/// Reads the beginning of the stream to decide about compression. Without `hash`, the hash of the plain bytes is zeros.
 ///
 /// # Errors
 /// [`ErrorKind::Encryption`] and errors of the stream.
-pub async fn seal<S, E>(plain: S, to: &Recipients, compress: Compress) -> Result<Sealed<E>, E>
-where
-    S: Stream<Item = Result<Bytes, E>> + Send + 'static,
-    E: From<Error> + Send + 'static,
-{
-    seal_hashed(plain, to, compress, Some(Hash::Sha256)).await
-}
-
-/// Like [`seal`], with a choice of hash. Without one, the hash of the plain bytes is zeros.
-///
-/// # Errors
-/// See [`seal`].
-pub async fn seal_hashed<S, E>(
-    plain: S,
-    to: &Recipients,
-    compress: Compress,
-    hash: Option<Hash>,
-) -> Result<Sealed<E>, E>
+pub async fn seal<S, E>(plain: S, to: &Recipients, compress: Compress, hash: Option<Hash>) -> Result<Sealed<E>, E>
 where
     S: Stream<Item = Result<Bytes, E>> + Send + 'static,
     E: From<Error> + Send + 'static,

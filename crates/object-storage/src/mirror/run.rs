@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::plan::{CopyStep, Gap, MirrorPlan, Side, SkipReason};
 use super::survey::Survey;
 use super::{Event, records};
-use crate::bucket::{Action, Bucket, CopyCheck, Entry, Listed, RateLimiter};
+use crate::bucket::{Action, Bucket, CopyCheck, Entry, Hash, Listed, RateLimiter};
 use crate::limits::{FAILURES_KEPT, LISTED_FOR_ONE, MIRROR_PROGRESS_EVERY as PROGRESS_EVERY};
 use crate::progress::Reporter;
 use crate::{Error, ErrorKind, Result};
@@ -219,7 +219,7 @@ impl Run<'_> {
     /// Compares the contents of an object on both sides.
     async fn compare_one(&self, entry: Entry) -> Result<Option<CopyStep>> {
         let (len, key) = (entry.stat.len, &entry.key);
-        let why = match futures::try_join!(self.source.sha256(key), self.target.sha256(key)) {
+        let why = match futures::try_join!(self.source.hash(key, Hash::Sha256), self.target.hash(key, Hash::Sha256)) {
             Ok((ours, theirs)) if ours == theirs => return Ok(None),
             Ok(_) => SkipReason::Content,
             // Listed but not found on one side. The copy determines whether the object is gone.

@@ -113,7 +113,7 @@ async fn streams_of_every_length(bucket: &Bucket) {
         assert_eq!(written.hash[..], sha2::Sha256::digest(&body)[..]);
         assert_eq!(written.crc32c, Some(crc32c::crc32c(&body)));
         assert!(bucket.read("stream").await.unwrap() == body, "{len}");
-        assert_eq!(bucket.sha256("stream").await.unwrap(), (len as u64, written.hash));
+        assert_eq!(bucket.hash("stream", Hash::Sha256).await.unwrap(), (len as u64, written.hash));
         let other = Hash::Blake3;
         let again: Result<_, Error> = bucket.write_hashed("stream", stream(&body), None, other).await;
         assert_eq!(again.unwrap().hash, other.of(&body));
@@ -137,13 +137,13 @@ async fn copies_are_equal(bucket: &Bucket) {
         assert_eq!((copied.len, copied.stat.len), (7, 7));
         assert_eq!(bucket.read(to).await.unwrap(), "content");
         if check == CopyCheck::Hash {
-            assert_eq!(copied.hash.unwrap()[..], sha2::Sha256::digest("content")[..]);
+            assert_eq!(copied.content.unwrap().hash[..], sha2::Sha256::digest("content")[..]);
         }
     }
     let copied = bucket.copy_hashed(bucket, "copy/from", "copy/to", CopyCheck::Hash, Hash::Sha256WithBlocks(4)).await;
-    assert_eq!(copied.unwrap().crc32c, Some(crc32c::crc32c(b"content")));
+    assert_eq!(copied.unwrap().content.unwrap().crc32c, Some(crc32c::crc32c(b"content")));
     let copied = bucket.copy_hashed(bucket, "copy/from", "copy/to", CopyCheck::Hash, Hash::Blake3WithBlocks(4)).await;
-    assert_eq!(copied.unwrap().sha256.unwrap()[..], sha2::Sha256::digest("content")[..]);
+    assert_eq!(copied.unwrap().content.unwrap().sha256.unwrap()[..], sha2::Sha256::digest("content")[..]);
 
     let other = Bucket::memory();
     other.copy_from(bucket, "copy/from", "x", CopyCheck::Length).await.unwrap();

@@ -70,13 +70,13 @@ async fn copies_between_buckets_are_the_stores_work(moto: &Moto) {
     one.put("a/ü +%.bin", "content").await.unwrap();
     let copied = two.copy_from(&one, "a/ü +%.bin", "b/ü +%.bin", CopyCheck::Hash).await.unwrap();
     assert!(copied.server_side && copied.len == 7);
-    assert_eq!(copied.hash.unwrap()[..], sha2::Sha256::digest("content")[..]);
+    assert_eq!(copied.content.unwrap().hash[..], sha2::Sha256::digest("content")[..]);
     assert_eq!(two.read("b/ü +%.bin").await.unwrap(), "content");
     // Other credentials may not be able to read the source, so the copy is streamed.
     let config = BucketConfig { access_key: Some(moto.0.secret("other", "test-other")), ..moto.config("s3://two/to") };
     let stranger = Bucket::open(&config).unwrap();
     let copied = stranger.copy_from(&one, "a/ü +%.bin", "c", CopyCheck::Length).await.unwrap();
-    assert!(!copied.server_side && copied.hash.is_some());
+    assert!(!copied.server_side && copied.content.is_some());
     let gone = two.copy_from(&one, "none", "d", CopyCheck::Length).await.unwrap_err();
     assert_eq!((gone.kind, gone.operation.unwrap().bucket.as_str()), (ErrorKind::NotFound, "s3://one/from"));
 }

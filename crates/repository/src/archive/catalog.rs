@@ -16,9 +16,7 @@ use std::time::Instant;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::record::{Opened, WriterTookOver};
-use eyrie_archive::{
-    ArchiveId, Catalog, Damage, Link, Policy, Reading, RecordBody, Sha256, StoredPath, UnixMillis, WriterId,
-};
+use eyrie_archive::{ArchiveId, Catalog, Damage, Link, Policy, Reading, RecordBody, StoredPath, UnixMillis, WriterId};
 use eyrie_object_storage::bucket::{Bucket, Created};
 use eyrie_object_storage::ids;
 
@@ -72,7 +70,7 @@ pub struct Writer {
     closes_history: bool,
     pin: Option<PinFile>,
     pinned_at: Option<Instant>,
-    pin_error: Option<String>,
+    pin_error: Option<Error>,
     wrote_at: Instant,
 }
 
@@ -151,7 +149,7 @@ impl Writer {
 
     fn new(bucket: &Bucket, catalog: Catalog, me: WriterId, options: &OpenOptions) -> Self {
         let pin = options.pin.clone();
-        let pin_error = pin.as_ref().and_then(|pin| pin.read().err()).map(|error| error.to_string());
+        let pin_error = pin.as_ref().and_then(|pin| pin.read().err());
         let (bucket, wrote_at) = (bucket.clone(), Instant::now());
         Self {
             bucket,
@@ -264,12 +262,12 @@ impl Writer {
         if let Some(pin) = &self.pin
             && let Err(error) = pin.keep(&self.catalog, accepted)
         {
-            self.pin_error = Some(error.to_string());
+            self.pin_error = Some(error);
         }
     }
 
     /// Returns the error of the pin file, once.
-    pub fn take_pin_error(&mut self) -> Option<String> {
+    pub fn take_pin_error(&mut self) -> Option<Error> {
         self.pin_error.take()
     }
 
@@ -461,9 +459,4 @@ async fn taken_over(bucket: &Bucket, me: &WriterId, name: &StoredPath) -> Error 
          recorded nothing since"
     );
     Error::new(ErrorKind::TakenOver, cause)
-}
-
-/// Converts a hash to the archive's type.
-pub fn sha(bytes: [u8; 32]) -> Sha256 {
-    Sha256(bytes)
 }

@@ -78,7 +78,8 @@ impl Setup {
             tokio::task::spawn_blocking(move || Installation::observe(&config, embedded_dir.as_deref())).await?;
         let settings_sha256 = (!self.installation.is_unknown()).then_some(settings_sha256);
 
-        let sealed = seal(futures::stream::iter([Ok::<_, Error>(self.to_json())]), to, Compress::IfItPays).await?;
+        let plain = futures::stream::iter([Ok::<_, Error>(self.to_json())]);
+        let sealed = seal(plain, to, Compress::IfItPays, None).await?;
         let (Encoding { zstd, age }, stored) = (sealed.encoding, download::joined(sealed.bytes).await?);
         if stored.len() > SETUP_STORED_LEN_MAX {
             return Err(Error::new(ErrorKind::Config, "Milvus's settings are too large for the archive"));

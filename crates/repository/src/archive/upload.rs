@@ -14,7 +14,7 @@ use eyrie_archive::record::{Plain, Stored};
 use eyrie_archive::{FileHash, Sha256, StoredPath};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::{Bucket, Hash, Written};
-use eyrie_object_storage::crypto::{Compress, Recipients, seal_hashed};
+use eyrie_object_storage::crypto::{Compress, Recipients, seal};
 use futures::Stream;
 
 use crate::limits::PACK_BLOCK_LEN;
@@ -61,7 +61,7 @@ pub async fn hashed(
     plain_len: Option<u64>,
     hash: Hash,
 ) -> Result<(Written, Stored)> {
-    let sealed = seal_hashed(plain, to, Compress::IfItPays, Some(hash)).await?;
+    let sealed = seal(plain, to, Compress::IfItPays, Some(hash)).await?;
     let path = name(sealed.encoding)?;
     let content = sealed.content();
     let kind = hash.kind();

@@ -62,7 +62,7 @@ pub struct PartReader<'a> {
 /// The part can't be encoded or stored.
 pub async fn write(archive: &Bucket, to: &Recipients, timeline: TimelineId, part: Part) -> Result<RowFile> {
     let Part { number, oldest_ms, before_ms, newest_ms, counts, content } = part;
-    let sealed = seal(split_into_blocks(content.into()), to, Compress::IfItPays).await?;
+    let sealed = seal(split_into_blocks(content.into()), to, Compress::IfItPays, None).await?;
     let (encoding, blocks) = (sealed.encoding, sealed.bytes.try_collect::<Vec<Bytes>>().await?);
 
     let frame = Bytes::from(format::encode_frame(encoding, blocks.iter().map(Bytes::len).sum()));
