@@ -78,7 +78,7 @@ fn is_own(milvus: &StorageSettings, backups: &StorageSettings) -> bool {
     cloud(milvus) == cloud(backups)
         && endpoint(milvus) == endpoint(backups)
         && region(milvus) == region(backups)
-        && format!("{:?}", account(milvus)) == format!("{:?}", account(backups))
+        && account(milvus) == account(backups)
 }
 
 /// Milvus's name of the storage provider; `None` if Milvus can't copy there.
@@ -176,6 +176,17 @@ mod tests {
         let spec: Value = serde_json::from_str(&spec).unwrap();
         assert_eq!(spec["extfs"]["cloud_provider"], "minio");
         assert_eq!((&spec["extfs"]["access_key_id"], &spec["extfs"]["use_ssl"]), (&json!("me"), &json!("false")));
+    }
+
+    #[test]
+    fn milvus_gets_the_credentials_of_another_azure_account() {
+        let azure = ["minio.storageType=azure", "milvus.storage.accountName=first"];
+        assert_eq!(location(&azure).1, "", "Milvus has the credentials of its own account");
+
+        let (address, spec) = location(&[azure[0], azure[1], "backup.storage.accountName=second"]);
+        assert_eq!(address, "azure://second.blob.core.windows.net/a-bucket/backup/one");
+        let spec: Value = serde_json::from_str(&spec).unwrap();
+        assert_eq!(spec["extfs"]["access_key_id"], "second");
     }
 
     #[test]
