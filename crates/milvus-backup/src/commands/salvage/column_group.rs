@@ -1,14 +1,16 @@
-//! Reads a file of storage version 2: a plain Parquet file with the columns of several fields. It can be as large as a
-//! segment, so only its footer and the needed rows are fetched.
+//! Reads the fields of a segment. A file of storage version 2 is a plain Parquet file with the columns of several
+//! fields. It can be as large as a segment, so only its footer and the needed rows are fetched.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
-use eyrie_milvus::binlog::{Chunk, Column, Parquet, Physical, Values};
+use eyrie_milvus::binlog::{self, Chunk, Column, Parquet, Physical, Values};
 use eyrie_object_storage::bucket::Bucket;
 
-use super::unread::{Read, Unread, read_range};
+use super::FoundSegment;
+use super::source::insert_key;
+use super::unread::{Read, Unread, read_log, read_range};
 use crate::limits::{COLUMN_PART_LEN, COLUMN_PART_ROWS, LOG_LEN_MAX, LOG_TAIL_LEN};
 
 /// One file of a column group, with its footer.
@@ -18,18 +20,43 @@ pub(super) struct GroupFile<'b> {
     pub(super) parquet: Parquet,
 }
 
-/// The files of a bucket whose footers were read, by their keys.
-#[derive(Default)]
-pub(super) struct GroupFiles<'b>(BTreeMap<String, GroupFile<'b>>);
+/// Reads fields from the nth files of a segment, which have the same rows. Each footer is fetched once.
+pub(super) struct BatchReader<'b> {
+    bucket: &'b Bucket,
+    segment: &'b FoundSegment,
+    batch: usize,
+    groups: BTreeMap<String, GroupFile<'b>>,
+}
 
-impl<'b> GroupFiles<'b> {
-    /// Like [`GroupFile::open`], unless the file is known.
-    pub(super) async fn open(&mut self, bucket: &'b Bucket, key: &str, len: u64) -> Read<&GroupFile<'b>> {
-        if !self.0.contains_key(key) {
-            let file = GroupFile::open(bucket, key, len).await?;
-            self.0.insert(key.to_owned(), file);
+impl<'b> BatchReader<'b> {
+    pub(super) fn new(bucket: &'b Bucket, segment: &'b FoundSegment, batch: usize) -> Self {
+        Self { bucket, segment, batch, groups: BTreeMap::new() }
+    }
+
+    /// Reads all values of a field without nulls.
+    pub(super) async fn read_values(&mut self, field: i64) -> Read<Values> {
+        let missing = || Unread::Damage(format!("a binlog of field {field} is missing"));
+        match self.segment.logs.is_grouped() {
+            true => self.open_group(field).await?.ok_or_else(missing)?.read_values(field).await,
+            false => read_values(self.bucket, &self.find_file(field).ok_or_else(missing)?.0, field).await,
         }
-        Ok(&self.0[key])
+    }
+
+    /// The column group that has a field, if there is one.
+    pub(super) async fn open_group(&mut self, field: i64) -> Read<Option<&GroupFile<'b>>> {
+        let Some((key, len)) = self.find_file(field) else { return Ok(None) };
+        if !self.groups.contains_key(&key) {
+            let file = GroupFile::open(self.bucket, &key, len).await?;
+            self.groups.insert(key.clone(), file);
+        }
+        Ok(self.groups.get(&key))
+    }
+
+    /// The key and the length of the file that has the values of a field.
+    fn find_file(&self, field: i64) -> Option<(String, u64)> {
+        let (folder, logs) = self.segment.logs.of_field(field)?;
+        let (log, len) = logs.iter().nth(self.batch)?;
+        Some((insert_key(&self.segment.path, folder, *log), *len))
     }
 }
 
@@ -50,10 +77,9 @@ impl<'b> GroupFile<'b> {
 
     /// The position of a field among the columns, and its type.
     pub(super) fn find(&self, field: i64) -> Read<(usize, Physical)> {
-        let mut columns = self.parquet.columns.iter().enumerate();
-        let found = columns.find(|(_, column)| column.field == Some(field));
         // A list of vectors is read as their bytes.
-        let found = found.and_then(|(position, column)| {
+        let found = self.parquet.position_of(field).and_then(|position| {
+            let column = &self.parquet.columns[position];
             Some((position, column.physical.or(column.item_len.and(Some(Physical::Text)))?))
         });
         found.ok_or_else(|| Unread::damage(&self.key, format!("it has no readable column of field {field}")))
@@ -115,6 +141,11 @@ impl<'b> GroupFile<'b> {
         let bytes = read_range(self.bucket, &self.key, span).await?;
         if bytes.len() as u64 == len { Ok(bytes) } else { Err(Unread::damage(&self.key, "it is truncated")) }
     }
+}
+
+/// Reads all values of a field without nulls from its binlog.
+pub(super) async fn read_values(bucket: &Bucket, key: &str, field: i64) -> Read<Values> {
+    binlog::read_values(&read_log(bucket, key).await?, field).map_err(|bad| Unread::damage(key, bad))
 }
 
 /// The number of first chunks that one request can fetch: at least one.

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eyrie_milvus::binlog::{self, Parquet, Values};
+use eyrie_milvus::binlog::{Parquet, Values};
 use eyrie_milvus::ids::SegmentPath;
 use eyrie_milvus::salvage::schema::{ObservedSchema, ROW_ID_FIELD, TIME_FIELD};
 use eyrie_milvus::salvage::{
@@ -13,7 +13,7 @@ use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
 use futures::{StreamExt, TryStreamExt};
 
-use super::column_group::{GroupFile, GroupFiles};
+use super::column_group::{BatchReader, GroupFile, read_values};
 use super::source::{Source, delta_key, insert_folder};
 use super::unread::{Read, Unread, ignore_damage, read_log, read_range};
 use super::{ALL_PARTITIONS, Counted, FoundCollection, FoundSegment, Verdict};
@@ -33,29 +33,6 @@ struct Columns {
     ids: Vec<i64>,
 }
 
-/// Reads fields from the nth binlogs of a segment.
-struct BatchReader<'b> {
-    bucket: &'b Bucket,
-    segment: &'b FoundSegment,
-    batch: usize,
-    groups: GroupFiles<'b>,
-}
-
-impl<'b> BatchReader<'b> {
-    fn new(bucket: &'b Bucket, segment: &'b FoundSegment, batch: usize) -> Self {
-        Self { bucket, segment, batch, groups: GroupFiles::default() }
-    }
-
-    async fn read(&mut self, field: i64) -> Read<Values> {
-        let missing = || Unread::Damage(format!("a binlog of field {field} is missing"));
-        let (key, len) = self.segment.find_file(field, self.batch).ok_or_else(missing)?;
-        match self.segment.logs.is_grouped() {
-            true => self.groups.open(self.bucket, &key, len).await?.read_values(field).await,
-            false => read_values(self.bucket, &key).await,
-        }
-    }
-}
-
 /// Reads one segment to detect whether Milvus generated the keys.
 pub(super) async fn detect_generated_keys(
     source: &Source,
@@ -67,7 +44,7 @@ pub(super) async fn detect_generated_keys(
     let with_rows = |segment| Some((segment, FoundSegment::first_batch_with_rows(segment)?));
     let Some((segment, batch)) = segments.iter().filter(sound).find_map(with_rows) else { return Ok(()) };
     let mut reader = BatchReader::new(source.bucket(), segment, batch);
-    let are_equal = async { Ok(reader.read(key).await? == reader.read(ROW_ID_FIELD).await?) };
+    let are_equal = async { Ok(reader.read_values(key).await? == reader.read_values(ROW_ID_FIELD).await?) };
     seen.keys_are_row_ids = ignore_damage(are_equal.await)?;
     Ok(())
 }
@@ -336,27 +313,27 @@ async fn columns(bucket: &Bucket, segment: &FoundSegment, key: i64) -> Read<Colu
     let mut columns = Columns { keys: Vec::new(), times: Vec::new(), ids: Vec::new() };
     for batch in 0..segment.logs.batches.len() {
         let mut reader = BatchReader::new(bucket, segment, batch);
-        let keys = reader.read(key).await?;
-        let times = reader.read(TIME_FIELD).await?;
-        match (&keys, times) {
-            (Values::Numbers(_) | Values::Texts(_), Values::Numbers(times)) if keys.len() == times.len() => {
-                columns.times.extend(times);
-                columns.keys.push(keys);
-                if segment.logs.is_grouped() {
-                    // Keys and timestamps tell most rows apart, even if the IDs cannot be read.
-                    if let Some(Values::Numbers(ids)) =
-                        ignore_damage(reader.read(ROW_ID_FIELD).await).map_err(Unread::Store)?
-                    {
-                        columns.ids.extend(ids);
-                    }
-                    columns.ids.resize(columns.times.len(), 0);
-                }
-            }
+        let keys = reader.read_values(key).await?;
+        let times = reader.read_values(TIME_FIELD).await?;
+        let times = match (&keys, times) {
+            (Values::Numbers(_) | Values::Texts(_), Values::Numbers(times)) if keys.len() == times.len() => times,
             _ => {
                 return Err(Unread::Damage(format!(
                     "the keys in field {key} and the timestamps differ in number, or have unexpected types"
                 )));
             }
+        };
+        columns.times.extend(times);
+        columns.keys.push(keys);
+
+        if segment.logs.is_grouped() {
+            // Keys and timestamps tell most rows apart, even if the IDs cannot be read.
+            match reader.read_values(ROW_ID_FIELD).await {
+                Ok(Values::Numbers(ids)) => columns.ids.extend(ids),
+                Ok(_) | Err(Unread::Damage(_)) => {}
+                Err(failure) => return Err(failure),
+            }
+            columns.ids.resize(columns.times.len(), 0);
         }
     }
     if columns.times.len() as u64 == segment.rows {
@@ -364,11 +341,6 @@ async fn columns(bucket: &Bucket, segment: &FoundSegment, key: i64) -> Read<Colu
     } else {
         Err(Unread::Damage(format!("there are {} keys, but {} rows", columns.times.len(), segment.rows)))
     }
-}
-
-async fn read_values(bucket: &Bucket, key: &str) -> Read<Values> {
-    let bytes = read_log(bucket, key).await?;
-    binlog::Log::read(&bytes).and_then(|log| log.values()).map_err(|bad| Unread::damage(key, bad))
 }
 
 /// The checksum of all keys that a segment has in one field; `None` if a binlog cannot be read.
@@ -393,7 +365,7 @@ pub(super) async fn keys_in(bucket: &Bucket, path: &SegmentPath, field: i64) -> 
                 }
                 file.read_values(field).await?
             } else {
-                read_values(bucket, &entry.key).await?
+                read_values(bucket, &entry.key, field).await?
             };
             let keys = PrimaryKey::from_values(values).ok_or_else(|| Unread::damage(&entry.key, "it has no keys"))?;
             keys.iter().for_each(|key| sum.add(key));

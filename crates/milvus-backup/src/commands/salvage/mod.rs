@@ -314,13 +314,6 @@ impl FoundSegment {
         self.logs.batches.iter().position(|rows| *rows > 0)
     }
 
-    /// The key and the length of the nth file that has the values of a field.
-    fn find_file(&self, field: i64, batch: usize) -> Option<(String, u64)> {
-        let (folder, logs) = self.logs.of_field(field)?;
-        let (log, len) = logs.iter().nth(batch)?;
-        Some((source::insert_key(&self.path, folder, *log), *len))
-    }
-
     /// Whether its rows are scanned.
     fn is_counted(&self) -> bool {
         !self.logs.inserts.is_empty() && !matches!(self.verdict, Verdict::Damaged(_) | Verdict::NotChosen)

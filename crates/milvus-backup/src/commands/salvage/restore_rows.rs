@@ -220,7 +220,7 @@ pub async fn restore_collection(
     let all = async {
         let fields = map_fields(&wanted.schema, filling.create().await?, &plan)?;
         reporter.found(plan.steps.len() as u64, 0);
-        let import_context = ImportContext {
+        let import_context = &ImportContext {
             clients,
             settings,
             source,
@@ -228,11 +228,10 @@ pub async fn restore_collection(
             some: &some,
             found: &plan.found,
             schema: &wanted.schema,
-            fields: &fields,
+            fields,
             task,
             reporter,
         };
-        let import_context = &import_context;
         let steps =
             futures::stream::iter(plan.steps.clone()).map(|step| async move { import_context.step(&step).await });
         steps.buffer_unordered(SALVAGE_IMPORTS).try_collect::<()>().await?;
@@ -302,16 +301,18 @@ fn item(wanted: &Wanted, plan: &SalvagePlan) -> Item {
 }
 
 /// State shared by all imports.
-struct ImportContext<'r> {
-    clients: &'r Clients,
+pub(super) struct ImportContext<'r> {
+    pub(super) clients: &'r Clients,
     settings: &'r Settings,
-    source: &'r Source,
+    pub(super) source: &'r Source,
     filling: &'r Filling<'r>,
     some: &'r BTreeMap<SegmentPath, Rows>,
     found: &'r FoundCollection,
-    schema: &'r Schema,
-    fields: &'r BTreeMap<i64, FieldSchema>,
-    task: String,
+    pub(super) schema: &'r Schema,
+    /// The fields of the new collection, by their IDs in the source.
+    pub(super) fields: BTreeMap<i64, FieldSchema>,
+    /// The folder for new binlogs in Milvus's storage.
+    pub(super) task: String,
     reporter: &'r Reporter,
 }
 
@@ -369,18 +370,7 @@ impl ImportContext<'_> {
             let what = format!("segment {} was not scanned", segment.path.segment);
             return Err(Error::new(ErrorKind::Damaged, what).advise("run the same command again"));
         }
-        let source = self.source.bucket();
-        Rewrite {
-            source,
-            segment,
-            rows,
-            schema: self.schema,
-            fields: self.fields,
-            target: &self.clients.storage,
-            folder: &self.task,
-        }
-        .run()
-        .await
+        Rewrite { context: self, segment, rows }.run().await
     }
 }
 

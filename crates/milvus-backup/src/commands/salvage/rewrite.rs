@@ -1,18 +1,16 @@
 //! Writes selected rows of a segment as binlogs with one field each, which every Milvus imports. The nth binlog of every
 //! field has the same rows.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
-use bytes::Bytes;
 use eyrie_milvus::binlog::{self, Column, Descriptor, Values};
-use eyrie_milvus::logical::meta::FieldSchema;
 use eyrie_milvus::salvage::Rows;
 use eyrie_milvus::salvage::schema::{Schema, TIME_FIELD};
 use eyrie_object_storage::bucket::Bucket;
 
 use super::FoundSegment;
-use super::column_group::{GroupFile, GroupFiles};
+use super::column_group::BatchReader;
+use super::restore_rows::ImportContext;
 use super::source::insert_key;
 use super::unread::{Read, Unread, read_log};
 use crate::{Error, ErrorKind, Result};
@@ -22,16 +20,10 @@ const SAMPLE_ROWS: u64 = 100;
 
 /// The rewriting of one segment.
 pub(super) struct Rewrite<'r> {
-    pub(super) source: &'r Bucket,
+    pub(super) context: &'r ImportContext<'r>,
     pub(super) segment: &'r FoundSegment,
     /// The selected rows; `None` for all.
     pub(super) rows: Option<&'r Rows>,
-    pub(super) schema: &'r Schema,
-    /// The fields of the new collection, by their IDs in the source.
-    pub(super) fields: &'r BTreeMap<i64, FieldSchema>,
-    /// Milvus's storage, and the folder in it for the new binlogs.
-    pub(super) target: &'r Bucket,
-    pub(super) folder: &'r str,
 }
 
 impl Rewrite<'_> {
@@ -47,7 +39,7 @@ impl Rewrite<'_> {
             let mut first_row = 0;
             for (log, count) in logs.keys().zip(&self.segment.logs.batches) {
                 let key = insert_key(&self.segment.path, *field, *log);
-                let bytes = read_log(self.source, &key).await?;
+                let bytes = read_log(self.context.source.bucket(), &key).await?;
                 let filtered = binlog::only(&bytes, &|row| self.is_selected(first_row + row as u64));
                 if let Some(filtered) = filtered.map_err(|bad| Unread::damage(&key, bad))? {
                     written.push(self.put(*field, *log, filtered).await?);
@@ -63,22 +55,16 @@ impl Rewrite<'_> {
         let mut written = Vec::new();
         let mut first_row = 0;
         for (batch, count) in logs.batches.iter().copied().enumerate() {
-            let mut files = BTreeMap::new();
-            for (group, files_of_group) in &logs.inserts {
-                if let Some((log, len)) = files_of_group.iter().nth(batch) {
-                    let key = insert_key(&self.segment.path, *group, *log);
-                    files.insert(*group, GroupFile::open(self.source, &key, *len).await?);
+            let mut reader = BatchReader::new(self.context.source.bucket(), self.segment, batch);
+            let mut part_rows = count.max(1);
+            for field in logs.groups.keys() {
+                if let Some(file) = reader.open_group(*field).await? {
+                    part_rows = part_rows.min(file.rows_per_part(*field)?);
                 }
             }
-            let fields: BTreeMap<i64, &GroupFile<'_>> =
-                logs.groups.iter().filter_map(|(field, group)| Some((*field, files.get(group)?))).collect();
 
-            let mut part_rows = count.max(1);
-            for (field, file) in &fields {
-                part_rows = part_rows.min(file.rows_per_part(*field)?);
-            }
             for start in (0..count).step_by(part_rows as usize) {
-                written.extend(self.write_part(&fields, first_row, start..count.min(start + part_rows)).await?);
+                written.extend(self.write_part(&mut reader, first_row, start..count.min(start + part_rows)).await?);
             }
             first_row += count;
         }
@@ -86,15 +72,12 @@ impl Rewrite<'_> {
     }
 
     /// Writes one binlog for each field from `rows` of its file, which begins at `first_row` of the segment.
-    async fn write_part(
-        &self,
-        fields: &BTreeMap<i64, &GroupFile<'_>>,
-        first_row: u64,
-        rows: Range<u64>,
-    ) -> Read<Vec<String>> {
+    async fn write_part(&self, reader: &mut BatchReader<'_>, first_row: u64, rows: Range<u64>) -> Read<Vec<String>> {
         let offset = first_row + rows.start;
         let keep = |row: usize| self.is_selected(offset + row as u64);
-        let times = fields[&TIME_FIELD].read(TIME_FIELD, rows.clone()).await?.only(&keep);
+        let missing = || Unread::Damage(format!("a binlog of field {TIME_FIELD} is missing"));
+        let times =
+            reader.open_group(TIME_FIELD).await?.ok_or_else(missing)?.read(TIME_FIELD, rows.clone()).await?.only(&keep);
         let Values::Numbers(times) = times.values else { return Ok(Vec::new()) };
         let (Some(from), Some(to)) = (times.iter().min(), times.iter().max()) else { return Ok(Vec::new()) };
 
@@ -109,8 +92,8 @@ impl Rewrite<'_> {
             to: to.cast_unsigned(),
             data_type: 0,
         };
-        for (id, field) in self.fields {
-            let column = match fields.get(id) {
+        for (id, field) in &self.context.fields {
+            let column = match reader.open_group(*id).await? {
                 Some(file) => file.read(*id, rows.clone()).await?.only(&keep),
                 None => field.fill_older_rows(times.len()).map_err(|cause| Unread::damage(&field.name, cause))?,
             };
@@ -121,8 +104,8 @@ impl Rewrite<'_> {
     }
 
     fn encode(&self, at: &Descriptor, id: i64, column: Column) -> Result<Vec<u8>> {
-        self.schema.check_rows(id, &column).map_err(|problem| wrong_schema(self.segment, &problem.cause))?;
-        Ok(self.fields[&id].encode_log(at, column)?)
+        self.context.schema.check_rows(id, &column).map_err(|problem| wrong_schema(self.segment, &problem.cause))?;
+        Ok(self.context.fields[&id].encode_log(at, column)?)
     }
 
     fn is_selected(&self, row: u64) -> bool {
@@ -130,8 +113,8 @@ impl Rewrite<'_> {
     }
 
     async fn put(&self, field: i64, log: i64, bytes: Vec<u8>) -> Read<String> {
-        let key = format!("{}/{}", self.folder, insert_key(&self.segment.path, field, log));
-        self.target.put(&key, Bytes::from(bytes)).await.map_err(|error| Unread::Store(error.into()))?;
+        let key = format!("{}/{}", self.context.task, insert_key(&self.segment.path, field, log));
+        self.context.clients.storage.put(&key, bytes).await.map_err(|error| Unread::Store(error.into()))?;
         Ok(key)
     }
 }
@@ -141,10 +124,9 @@ impl Rewrite<'_> {
 pub(super) async fn check_first_rows(source: &Bucket, segment: &FoundSegment, schema: &Schema) -> Result<()> {
     let Some(batch) = segment.first_batch_with_rows() else { return Ok(()) };
     let rows = 0..segment.logs.batches[batch].min(SAMPLE_ROWS);
-    let mut files = GroupFiles::default();
+    let mut reader = BatchReader::new(source, segment, batch);
     for field in schema.fields.iter().map(|field| field.id) {
-        let Some((key, len)) = segment.find_file(field, batch) else { continue };
-        let file = files.open(source, &key, len).await.map_err(into_error)?;
+        let Some(file) = reader.open_group(field).await.map_err(into_error)? else { continue };
         let column = file.read(field, rows.clone()).await.map_err(into_error)?;
         schema.check_rows(field, &column).map_err(|problem| wrong_schema(segment, &problem.cause))?;
     }
