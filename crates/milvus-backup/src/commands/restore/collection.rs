@@ -1,7 +1,6 @@
 //! Restores one collection: creates, fills, counts and loads it.
 
-use eyrie_milvus::logical::meta::CollectionSchema;
-use eyrie_milvus::logical::{CollectionName, is_load_wanted};
+use eyrie_milvus::logical::is_load_wanted;
 use eyrie_object_storage::ids;
 
 use super::left_to_do::LeftToDo;
@@ -15,7 +14,7 @@ use crate::{Error, ErrorKind, Result};
 impl Run<'_> {
     /// Restores one collection; returns its number of rows, and what Milvus has rejected beside them.
     pub(super) async fn collection(&self, item: &Item) -> Result<(u64, LeftToDo)> {
-        let (target, journal) = (&item.target, self.journal(item)?);
+        let (target, journal) = (&item.target, &self.journals[&item.target]);
         if let (Action::Keep, Some(rows)) = (item.action, journal.head().and_then(|head| head.rows)) {
             self.reporter.info(format!("{target} was restored by an earlier run; skipping it"));
             self.unstage(item).await?;
@@ -40,7 +39,6 @@ impl Run<'_> {
 
     /// Creates the collection, or what it lacks, and imports its rows; returns their number.
     pub(super) async fn create_and_import(&self, item: &Item, journal: &Journal) -> Result<(u64, LeftToDo)> {
-        let target = &item.target;
         if item.as_exported.is_some() {
             let rows = self.restored_by_milvus(item, journal).await?;
             // Not every release puts the properties into its snapshots.
@@ -48,12 +46,10 @@ impl Run<'_> {
             self.complete_properties(item, &mut left).await?;
             return self.finish_restore(item, journal, rows, left).await;
         }
-        let nothing = || Error::new(ErrorKind::Damaged, format!("the backup has no schema for {}", item.source));
-        let schema = item.collection.schema.as_ref().ok_or_else(nothing)?;
-        self.ensure_collection(item, schema, journal).await?;
+        self.ensure_collection(item, journal).await?;
         self.partitions(item).await?;
         if self.options.drop_exist_index {
-            self.drop_indexes(target).await?;
+            self.drop_indexes(&item.target).await?;
         }
         let left = self.complete_settings(item).await?;
 
@@ -113,7 +109,7 @@ impl Run<'_> {
     }
 
     /// Creates the collection if necessary, and records it in the journal.
-    async fn ensure_collection(&self, item: &Item, schema: &CollectionSchema, journal: &Journal) -> Result<()> {
+    async fn ensure_collection(&self, item: &Item, journal: &Journal) -> Result<()> {
         let target = &item.target;
         let temporary = || format!("{TEMPORARY}{}", ids::random_hex(6));
         let head = || Head::new(self.milvus.place(), target, temporary(), self.options.wanted());
@@ -121,11 +117,11 @@ impl Run<'_> {
         match item.action {
             Action::GoOn | Action::Keep => {
                 self.reporter.info(format!("{target}: resuming the restore of an earlier run"));
-                let id = self.same_schema(target, schema).await?;
+                let id = self.same_schema(item).await?;
                 return journal.change(|head| (head.collection_id, head.rows) = (id, None)).await;
             }
             Action::Fill if goes_on => {
-                let id = self.same_schema(target, schema).await?;
+                let id = self.same_schema(item).await?;
                 if journal.head().is_some_and(|head| head.collection_id == id) {
                     self.reporter.info(format!("{target}: resuming the import of an earlier run"));
                     return Ok(());
@@ -139,28 +135,21 @@ impl Run<'_> {
             journal.clear().await?;
         }
         if item.action == Action::Fill {
-            let collection_id = self.same_schema(target, schema).await?;
+            let collection_id = self.same_schema(item).await?;
             let before = self.milvus.count_stored(target).await?;
             return journal.begin(self.choose_new_time(item, Head { collection_id, before, ..head() }).await?).await;
         }
         journal.begin(head()).await?;
-        let id = self.create(item, schema).await?;
+        let id = self.create(item).await?;
         journal.change(|head| head.collection_id = id).await
     }
 
-    fn journal(&self, item: &Item) -> Result<&Journal> {
-        let nothing = || {
-            Error::new(ErrorKind::Refused, format!("{} is not in the restore plan", item.target))
-                .advise("run the same command again")
-        };
-        self.journals.get(&item.target).ok_or_else(nothing)
-    }
-
     /// Checks that the existing collection can take the backup's rows; returns its id.
-    pub(super) async fn same_schema(&self, target: &CollectionName, schema: &CollectionSchema) -> Result<i64> {
+    pub(super) async fn same_schema(&self, item: &Item) -> Result<i64> {
+        let target = &item.target;
         let described = self.milvus.collection(target).await?;
         let found = schema::schema(described.schema.unwrap_or_default());
-        match schema::difference(schema, &found) {
+        match schema::difference(item.schema()?, &found) {
             None => Ok(described.collection_id),
             Some(difference) => Err(Error::new(
                 ErrorKind::Refused,

@@ -3,7 +3,6 @@
 use eyrie_api::milvus as pb;
 use eyrie_milvus::broadcast::TRUNCATING;
 use eyrie_milvus::logical::MAX_FIELD_ID;
-use eyrie_milvus::logical::meta::CollectionSchema;
 use eyrie_milvus::snapshot_jobs::PRESERVE_FIELD_IDS;
 use prost::Message;
 
@@ -25,10 +24,10 @@ const OF_ORIGINAL: [&str; 3] = [TRUNCATING, PRESERVE_FIELD_IDS, MAX_FIELD_ID];
 
 impl Run<'_> {
     /// Creates the collection; returns its ID. [`Run::complete_properties`] must follow.
-    pub(super) async fn create(&self, item: &Item, schema: &CollectionSchema) -> Result<i64> {
+    pub(super) async fn create(&self, item: &Item) -> Result<i64> {
         let target = &item.target;
         self.reporter.step(format!("{target}: creating the collection"));
-        let mut made = schema::schema_back(schema, &target.name)?;
+        let mut made = schema::schema_back(item.schema()?, &target.name)?;
         let later = schema::fields_added_later(&mut made);
         made.properties.retain(|pair| !OF_ORIGINAL.contains(&pair.key.as_str()));
 
@@ -45,7 +44,7 @@ impl Run<'_> {
             let request = request!(target, AddCollectionFieldRequest { schema: field.encode_to_vec() });
             self.milvus.add_collection_field(request).await?;
         }
-        self.same_schema(target, schema).await
+        self.same_schema(item).await
     }
 
     /// Sets the properties that the new collection lacks, and removes the one that only its creation has needed.

@@ -27,7 +27,7 @@ impl L0Deletes {
 
 impl Run<'_> {
     /// Reads all L0 deletes of a collection.
-    pub(super) async fn read_l0_deletes(&self, item: &Item) -> Result<L0Deletes> {
+    pub(crate) async fn read_l0_deletes(&self, item: &Item) -> Result<L0Deletes> {
         let mut all = L0Deletes::default();
         if item.key.is_some() {
             return Ok(all);

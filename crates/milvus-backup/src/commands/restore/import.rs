@@ -65,11 +65,11 @@ impl Run<'_> {
         let (mut last, mut since) = (String::new(), Instant::now());
         loop {
             let (state, progress) = match self.milvus.version() >= REST_IMPORTS {
-                true => match self.ask_about("describe", item, task).await {
+                true => match self.describe_import(item, task).await {
                     Err(failure) if failure.reason == Some(Reason::NoImport) => {
                         return Err(self.describe_forgotten(item, journal, segments).caused_by(failure));
                     }
-                    described => ImportState::parse(&described?),
+                    described => described?,
                 },
                 false => self.state(task).await?,
             };

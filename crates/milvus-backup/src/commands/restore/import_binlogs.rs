@@ -7,11 +7,11 @@ use eyrie_object_storage::progress::Reporter;
 use super::import::{Import, segment_path};
 use super::left_to_do::LeftToDo;
 use super::{Item, Options, Origin, Run};
+use crate::Result;
 use crate::client::schema;
 use crate::clients::Clients;
 use crate::config::Settings;
 use crate::repository::journal::Journal;
-use crate::{Error, ErrorKind, Result};
 
 /// A collection that is created and filled from folders of binlogs.
 pub(crate) struct Filling<'r> {
@@ -32,20 +32,6 @@ impl<'r> Filling<'r> {
         Filling { run, item, journal: Journal::of_nothing(&clients.storage) }
     }
 
-    /// Checks that the collection name is free.
-    ///
-    /// # Errors
-    /// The name is taken, or Milvus is unreachable.
-    pub(crate) async fn free(&self) -> Result<()> {
-        let target = &self.item.target;
-        if !self.run.milvus.select_existing(std::slice::from_ref(target)).await?.is_empty() {
-            let what = format!("Milvus already has a collection {target}; nothing was changed");
-            return Err(Error::new(ErrorKind::Exists, what)
-                .advise("choose another name with --to, or drop that collection first"));
-        }
-        Ok(())
-    }
-
     /// Creates the collection and, if missing, its database and partitions. Returns the fields of the collection.
     ///
     /// # Errors
@@ -56,8 +42,7 @@ impl<'r> Filling<'r> {
             let request = pb::CreateDatabaseRequest { db_name: database.clone(), ..Default::default() };
             self.run.milvus.create_database(request).await?;
         }
-        let none = || Error::new(ErrorKind::Request, "no schema was provided").advise("pass --schema FILE");
-        self.run.create(self.item, self.item.collection.schema.as_ref().ok_or_else(none)?).await?;
+        self.run.create(self.item).await?;
         self.run.partitions(self.item).await?;
 
         let mut left = LeftToDo::default();
@@ -76,22 +61,5 @@ impl<'r> Filling<'r> {
         let files = vec![vec![segment_path(self.run.milvus.version(), folder)]];
         let import = Import { partition, files, segments: vec![segment], ..Import::default() };
         self.run.run_import(self.item, &self.journal, &import).await
-    }
-
-    /// Milvus's row count of the collection.
-    ///
-    /// # Errors
-    /// Milvus is unreachable.
-    pub(crate) async fn count(&self) -> Result<u64> {
-        self.run.milvus.count_stored(&self.item.target).await
-    }
-
-    /// The id of the collection and its persisted segments.
-    ///
-    /// # Errors
-    /// Milvus is unreachable.
-    pub(crate) async fn segments(&self) -> Result<(i64, Vec<pb::PersistentSegmentInfo>)> {
-        let id = self.run.milvus.collection(&self.item.target).await?.collection_id;
-        Ok((id, self.run.milvus.list_segments(&self.item.target).await?))
     }
 }

@@ -11,31 +11,25 @@ use eyrie_object_storage::progress::Reporter;
 use super::counts::rows_expire;
 use super::integrity::Folders;
 use super::{Item, L0Deletes, Options, Origin, Run, TEMPORARY, integrity, known};
-use crate::client::rest::ImportState;
 use crate::clients::Clients;
 use crate::config::Settings;
 use crate::repository::journal::{Head, Journal};
 use crate::repository::store::Backup;
 use crate::{Error, ErrorKind, Result};
 
-/// Segments of a backup, ready to be imported.
-pub(crate) struct ImportSource<'r> {
-    run: Run<'r>,
-}
-
-impl<'r> ImportSource<'r> {
-    /// Checks that all binlogs exist.
+impl<'r> Run<'r> {
+    /// Prepares a run that stages segments, and checks that all binlogs exist.
     ///
     /// # Errors
     /// Binlogs are missing or have the wrong length, or this Milvus can't import them.
-    pub(crate) async fn new(
+    pub(crate) async fn for_staging(
         clients: &'r Clients,
         settings: &'r Settings,
         name: &'r BackupName,
         backup: &'r Backup,
         items: &[Item],
         reporter: &'r Reporter,
-    ) -> Result<ImportSource<'r>> {
+    ) -> Result<Run<'r>> {
         static OPTIONS: std::sync::LazyLock<Options> = std::sync::LazyLock::new(Options::default);
         let Clients { milvus, storage, store } = clients;
         let manifest = backup.manifest.as_ref();
@@ -55,15 +49,7 @@ impl<'r> ImportSource<'r> {
         let origin = Origin::Backup(name, manifest);
         let mut run = Run { journals, ..Run::new(clients, settings, &OPTIONS, origin, store.folder(name)?, reporter) };
         run.in_place &= folders == Folders::OnlyBinlogs;
-        Ok(ImportSource { run })
-    }
-
-    /// Reads the L0 deletes of a collection.
-    ///
-    /// # Errors
-    /// A delta log can't be read.
-    pub(crate) async fn read_l0_deletes(&self, item: &Item) -> Result<L0Deletes> {
-        self.run.read_l0_deletes(item).await
+        Ok(run)
     }
 
     /// Provides a segment with its deletes to Milvus. Returns the number of rows that its import adds, and its paths
@@ -71,23 +57,15 @@ impl<'r> ImportSource<'r> {
     ///
     /// # Errors
     /// A binlog can't be read or copied.
-    pub(crate) async fn stage(
+    pub(crate) async fn select_and_stage(
         &self,
         item: &Item,
         segment: &SegmentBackup,
         l0: &L0Deletes,
     ) -> Result<(RangeInclusive<u64>, Option<Vec<String>>)> {
-        let selection = self.run.select_rows(item, segment, l0).await?;
-        let paths = if selection.is_empty() { None } else { Some(self.run.stage(item, segment, &selection).await?) };
+        let selection = self.select_rows(item, segment, l0).await?;
+        let paths = if selection.is_empty() { None } else { Some(self.stage(item, segment, &selection).await?) };
         Ok((selection.rows(), paths))
-    }
-
-    /// The state of an import, from Milvus's REST API.
-    ///
-    /// # Errors
-    /// Milvus is unreachable or does not know the import.
-    pub(crate) async fn job(&self, item: &Item, job: i64) -> Result<(ImportState, String)> {
-        Ok(ImportState::parse(&self.run.ask_about("describe", item, &job.to_string()).await?))
     }
 
     /// Milvus's row count of a collection, or `None` if it does not match the imported rows. It may be lower if rows
@@ -96,7 +74,7 @@ impl<'r> ImportSource<'r> {
     /// # Errors
     /// Milvus is unreachable.
     pub(crate) async fn counted(&self, item: &Item, imported: u64) -> Result<Option<u64>> {
-        let rows = self.run.milvus.count_stored(&item.target).await?;
+        let rows = self.milvus.count_stored(&item.target).await?;
         Ok((rows == imported || rows_expire(item) && rows < imported).then_some(rows))
     }
 
@@ -106,7 +84,7 @@ impl<'r> ImportSource<'r> {
     /// The storage failed.
     pub(crate) async fn clean(&self, items: &[Item]) -> Result<()> {
         for item in items {
-            self.run.unstage(item).await?;
+            self.unstage(item).await?;
         }
         Ok(())
     }

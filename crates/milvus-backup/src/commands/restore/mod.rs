@@ -56,7 +56,6 @@ pub use self::changes::{Changes, Single, Without};
 pub(crate) use self::counts::TTL;
 pub(crate) use self::deletes::L0Deletes;
 pub(crate) use self::import::COMMITS_IMPORTS;
-pub(crate) use self::import_source::ImportSource;
 use self::integrity::Folders;
 pub(crate) use self::known::check_unconverted;
 pub use self::load::LoadSettings;
@@ -90,7 +89,7 @@ pub struct Restored {
 }
 
 /// State shared by all collections of a run.
-struct Run<'r> {
+pub(crate) struct Run<'r> {
     milvus: &'r Milvus,
     /// Origin of the binlogs.
     origin: Origin<'r>,

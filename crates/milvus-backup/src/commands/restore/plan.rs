@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eyrie_milvus::logical::meta::{BackupInfo, CollectionBackup, FORMAT_SNAPSHOT, SegmentBackup};
+use eyrie_milvus::logical::meta::{BackupInfo, CollectionBackup, CollectionSchema, FORMAT_SNAPSHOT, SegmentBackup};
 use eyrie_milvus::logical::{CollectionName, Filter, Grouping, Renames};
 
 use super::changes::Changes;
@@ -91,6 +91,14 @@ impl Item {
         self.replaces.as_ref().unwrap_or(&self.target)
     }
 
+    /// Its schema, which only a snapshot export may lack.
+    pub(super) fn schema(&self) -> Result<&CollectionSchema> {
+        self.collection.schema.as_ref().ok_or_else(|| {
+            Error::new(ErrorKind::Damaged, format!("the backup has no schema for {}", self.source))
+                .advise("exclude it with --filter, or take another backup")
+        })
+    }
+
     /// The time limit for a segment's rows; `None` for no limit.
     pub(super) fn until(&self, segment: &SegmentBackup) -> Option<u64> {
         self.ends.get(&segment.v_channel).copied()
@@ -130,13 +138,7 @@ pub fn items(info: &BackupInfo, options: &Options) -> Result<Vec<Item>> {
                 let what = format!("two collections of the backup would both be restored as {target}");
                 return Err(Error::new(ErrorKind::Request, what).advise("choose different names with --rename"));
             }
-            if collection.schema.is_none() && !is_exported {
-                let what = format!("the backup has no schema for {source}");
-                return Err(
-                    Error::new(ErrorKind::Damaged, what).advise("exclude it with --filter, or take another backup")
-                );
-            }
-            items.push(Item {
+            let item = Item {
                 source: source.clone(),
                 action: Action::Create,
                 collection: options.changes.apply(&target, collection),
@@ -146,7 +148,11 @@ pub fn items(info: &BackupInfo, options: &Options) -> Result<Vec<Item>> {
                 ends: options.changes.ends(info, collection)?,
                 replaces: None,
                 target,
-            });
+            };
+            if !is_exported {
+                item.schema()?;
+            }
+            items.push(item);
         }
     }
     let new = options.filter.named().filter(|name| !targets.contains(name));

@@ -6,7 +6,7 @@ use super::Run;
 use super::import::Import;
 use super::plan::Item;
 use crate::client::reason::Reason;
-use crate::client::rest::number;
+use crate::client::rest::{ImportState, number};
 use crate::limits::MILVUS_CALL_LIMIT;
 use crate::{Error, ErrorKind, Result};
 
@@ -39,6 +39,11 @@ impl Run<'_> {
         let job = data["jobId"].as_str().map(str::to_owned).or_else(|| number(&data["jobId"]).map(|id| id.to_string()));
         // Don't include the response in the error: it may repeat secrets of the request.
         job.ok_or_else(|| Error::new(ErrorKind::Refused, "Milvus did not start the import and gave no reason"))
+    }
+
+    /// The state of an import, and a value that changes as it progresses.
+    pub(crate) async fn describe_import(&self, item: &Item, job: &str) -> Result<(ImportState, String)> {
+        Ok(ImportState::parse(&self.ask_about("describe", item, job).await?))
     }
 
     /// Describes or commits an import; returns the `data` of the response.

@@ -9,10 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use async_recursion::async_recursion as boxed;
 use eyrie_milvus::ids::SegmentPath;
-use eyrie_milvus::logical::meta::{CollectionBackup, FieldSchema, KeyValue, PartitionBackup};
-use eyrie_milvus::logical::{CollectionName, Grouping};
+use eyrie_milvus::logical::CollectionName;
+use eyrie_milvus::logical::meta::{BackupInfo, CollectionBackup, FieldSchema, KeyValue, PartitionBackup};
 use eyrie_milvus::salvage::schema::Schema;
 use eyrie_milvus::salvage::{KeyChecksum, Rows};
+use eyrie_milvus::value::SegmentState;
 use eyrie_object_storage::bucket::CopyCheck;
 use eyrie_object_storage::ids;
 use eyrie_object_storage::progress::Reporter;
@@ -24,13 +25,11 @@ use super::source::{Source, insert_folder, insert_key, path_of};
 use super::{ALL_PARTITIONS, FoundCollection, FoundSegment, Pick, key_scan, look, nothing};
 use crate::clients::Clients;
 use crate::commands::restore::import_binlogs::Filling;
-use crate::commands::restore::{Action, Item, Options};
+use crate::commands::restore::{self, Item, Options};
 use crate::config::Settings;
 use crate::limits::{MILVUS_POLL, READ_BACK_LIMIT, SALVAGE_IMPORTS};
 use crate::{Error, ErrorKind, Result};
 
-/// State of a persisted segment in Milvus.
-const FLUSHED: i32 = 4;
 /// Name prefix of partitions in a collection with a partition key.
 const BY_KEY: &str = "_default_";
 
@@ -204,10 +203,15 @@ pub async fn restore_collection(
     mut plan: SalvagePlan,
     reporter: &Reporter,
 ) -> Result<RecoveryReport> {
-    let (options, item) = (Options::default(), item(wanted, &plan));
+    let (options, item) = (Options::default(), item(wanted, &plan)?);
     let task = format!("salvage-temp-{}", ids::random_hex(6));
     let filling = Filling::new(clients, settings, &options, &item, reporter);
-    filling.free().await?;
+    if !clients.milvus.select_existing(std::slice::from_ref(&wanted.name)).await?.is_empty() {
+        let what = format!("Milvus already has a collection {}; nothing was changed", wanted.name);
+        let next = "choose another name with --to, or drop that collection first";
+        return Err(Error::new(ErrorKind::Exists, what).advise(next));
+    }
+
     let key = wanted.schema.key().unwrap_or_default();
     reporter.step("selecting rows");
     let (some, sum) = key_scan::taken(source, key, &mut plan.found).await?;
@@ -235,7 +239,7 @@ pub async fn restore_collection(
         let steps =
             futures::stream::iter(plan.steps.clone()).map(|step| async move { import_context.step(&step).await });
         steps.buffer_unordered(SALVAGE_IMPORTS).try_collect::<()>().await?;
-        compare(clients, &filling, key, sum, reporter).await
+        compare(clients, &wanted.name, key, sum, reporter).await
     };
     all.await.map_err(|failure| incomplete(failure, &wanted.name))?;
     Ok(RecoveryReport { rows: sum.keys, imports: plan.steps.len() as u64 })
@@ -266,7 +270,7 @@ fn incomplete(error: Error, name: &CollectionName) -> Error {
 }
 
 /// The new collection as a restore item.
-fn item(wanted: &Wanted, plan: &SalvagePlan) -> Item {
+fn item(wanted: &Wanted, plan: &SalvagePlan) -> Result<Item> {
     let schema = &wanted.schema;
     let names: Vec<String> = match schema.num_partitions {
         Some(count) => (0..count).map(|n| format!("{BY_KEY}{n}")).collect(),
@@ -286,18 +290,8 @@ fn item(wanted: &Wanted, plan: &SalvagePlan) -> Item {
         partition_backups: partitions.collect(),
         ..CollectionBackup::default()
     };
-    let name = wanted.name.clone();
-    Item {
-        source: name.clone(),
-        target: name,
-        action: Action::Create,
-        collection,
-        grouping: Grouping::Flat,
-        as_exported: None,
-        key: None,
-        ends: BTreeMap::new(),
-        replaces: None,
-    }
+    let info = BackupInfo { collection_backups: vec![collection], ..BackupInfo::default() };
+    Ok(restore::plan::items(&info, &Options::default())?.remove(0))
 }
 
 /// State shared by all imports.
@@ -377,12 +371,12 @@ impl ImportContext<'_> {
 /// Compares the row count and the keys in Milvus's storage with the selection.
 async fn compare(
     clients: &Clients,
-    filling: &Filling<'_>,
+    name: &CollectionName,
     key: i64,
     chosen: KeyChecksum,
     reporter: &Reporter,
 ) -> Result<()> {
-    let counted = filling.count().await?;
+    let counted = clients.milvus.count_stored(name).await?;
     if counted != chosen.keys {
         let what = format!("Milvus counts {counted} rows, but {} were selected", chosen.keys);
         return Err(Error::new(ErrorKind::Damaged, what).advise("check Milvus's log"));
@@ -390,7 +384,7 @@ async fn compare(
     reporter.step("comparing the keys in Milvus's storage with the selected ones");
     let began = Instant::now();
     loop {
-        let stored = stored(clients, filling, key).await?;
+        let stored = stored(clients, name, key).await?;
         if stored == Some(chosen) {
             return Ok(());
         }
@@ -409,10 +403,12 @@ async fn compare(
 }
 
 /// Checksum of the new collection's keys in Milvus's storage; `None` while compaction changes it.
-async fn stored(clients: &Clients, filling: &Filling<'_>, key: i64) -> Result<Option<KeyChecksum>> {
-    let (collection, segments) = filling.segments().await?;
+async fn stored(clients: &Clients, name: &CollectionName, key: i64) -> Result<Option<KeyChecksum>> {
+    let collection = clients.milvus.collection(name).await?.collection_id;
+    let mut segments = clients.milvus.list_segments(name).await?;
+    segments.retain(|one| SegmentState::from_number(one.state) == SegmentState::Flushed);
     let mut sum = KeyChecksum::default();
-    for segment in segments.iter().filter(|one| one.state == FLUSHED && one.partition_id != ALL_PARTITIONS) {
+    for segment in segments.iter().filter(|one| one.partition_id != ALL_PARTITIONS) {
         let path = path_of(collection, segment.partition_id, segment.segment_id);
         match key_scan::keys_in(&clients.storage, &path, key).await? {
             Some(keys) => sum.and(keys),

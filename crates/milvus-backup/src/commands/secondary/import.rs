@@ -80,7 +80,7 @@ impl Run<'_> {
         let mut ranges = Vec::new();
         let mut files = Vec::new();
         for segment in &batch.segments {
-            let (rows, paths) = self.segments.stage(item, segment, l0).await?;
+            let (rows, paths) = self.segments.select_and_stage(item, segment, l0).await?;
             ranges.push(rows);
             files.extend(paths);
         }
@@ -111,7 +111,7 @@ impl Run<'_> {
         let (mut unknown_since, mut committed) = (None, None);
         loop {
             let confirmed = self.stream.has_confirmed(committed.as_ref().unwrap_or(sent))?;
-            let (state, progress) = match self.segments.job(item, job).await {
+            let (state, progress) = match self.segments.describe_import(item, &job.to_string()).await {
                 Ok((ImportState::Failed(_, Some(Reason::NoImport)), progress)) => (ImportState::Unknown, progress),
                 Err(failure) if failure.reason == Some(Reason::NoImport) => (ImportState::Unknown, String::new()),
                 // Milvus may be restarting: the import continues afterwards.

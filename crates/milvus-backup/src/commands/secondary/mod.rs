@@ -33,7 +33,7 @@ use self::backup::Flushed;
 use self::ddl::Source;
 use self::stream::ReplicateStream;
 use self::target::{NEW_TARGET, applied, used_target};
-use super::restore::{ImportSource, Item, check_unconverted, plan as restore_plan};
+use super::restore::{Item, Run as RestoreRun, check_unconverted, plan as restore_plan};
 use crate::client::milvus::Milvus;
 use crate::client::rbac;
 use crate::clients::Clients;
@@ -161,7 +161,7 @@ async fn restore_until(
     warnings(&backup.info).into_iter().for_each(|warning| reporter.warn(warning));
     let items = items(&clients.milvus, settings, &backup.info, &flushed)?;
     reporter.step("checking that all binlogs of the backup exist");
-    let segments = ImportSource::new(clients, settings, name, &backup, &items, reporter).await?;
+    let segments = RestoreRun::for_staging(clients, settings, name, &backup, &items, reporter).await?;
     for item in &items {
         let with_rows = || item.collection.segments().filter(|segment| !segment.is_l0);
         reporter.found(with_rows().count() as u64, with_rows().map(|segment| segment.size.unsigned_abs()).sum());
@@ -204,7 +204,7 @@ struct Run<'r> {
     milvus: &'r Milvus,
     stream: ReplicateStream,
     /// Binlogs that Milvus can read.
-    segments: ImportSource<'r>,
+    segments: RestoreRun<'r>,
     info: &'r BackupInfo,
     flushed: &'r Flushed,
     options: &'r Options,
