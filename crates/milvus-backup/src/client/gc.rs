@@ -5,64 +5,47 @@
 
 use eyrie_object_storage::bucket::cause;
 use eyrie_object_storage::progress::Reporter;
+use tokio::task::JoinSet;
 
 use super::http::{self, unavailable};
 use crate::config::Settings;
 use crate::limits::GC_PAUSE;
 use crate::{Error, ErrorKind, Result};
 
-/// Renews the pause until dropped.
-pub(crate) struct Pause(Option<tokio::task::JoinHandle<()>>);
-
-impl Pause {
-    /// Pauses garbage collection and starts the renewal.
-    pub(crate) async fn begin(settings: &Settings, reporter: &Reporter) -> Pause {
-        if !settings.pause_gc {
-            return Pause(None);
-        }
-        let url = format!(
-            "{}/management/datacoord/garbage_collection/pause?pause_seconds={}",
-            settings.milvus.management,
-            GC_PAUSE.as_secs()
-        );
-        let paused = async {
-            let client = http::client(settings.milvus.ca.as_ref(), GC_PAUSE / 30)?;
-            ask(&client, &url).await.map(|()| client)
-        };
-        let client = match paused.await {
-            Ok(client) => client,
-            Err(error) if error.kind == ErrorKind::Unsupported => {
-                reporter.info(
-                    "this Milvus cannot pause garbage collection; the backup detects binlogs that are deleted \
-                     meanwhile",
-                );
-                return Pause(None);
-            }
-            Err(Error { what: why, .. }) => {
-                reporter.warn(format!(
-                    "cannot pause Milvus's garbage collection ({why}); the backup continues and detects binlogs that \
-                     are deleted meanwhile. Check backup.gcPause.address (v2: milvus.management.endpoint)"
-                ));
-                return Pause(None);
-            }
-        };
-
-        let reporter = reporter.clone();
-        Pause(Some(tokio::spawn(async move {
-            loop {
-                tokio::time::sleep(GC_PAUSE / 3).await;
-                if let Err(Error { what: why, .. }) = ask(&client, &url).await {
-                    reporter.warn(format!("cannot renew the pause of Milvus's garbage collection: {why}"));
-                }
-            }
-        })))
+/// Pauses garbage collection. Returns the renewal, which runs until it is dropped.
+pub(crate) async fn pause(settings: &Settings, reporter: &Reporter) -> JoinSet<()> {
+    let mut renewal = JoinSet::new();
+    if !settings.pause_gc {
+        return renewal;
     }
+    let url = format!(
+        "{}/management/datacoord/garbage_collection/pause?pause_seconds={}",
+        settings.milvus.management,
+        GC_PAUSE.as_secs()
+    );
+    let paused = async {
+        let client = http::client(settings.milvus.ca.as_ref(), GC_PAUSE / 30)?;
+        ask(&client, &url).await.map(|()| client)
+    };
+
+    let paused = paused.await;
+    match paused {
+        Ok(client) => drop(renewal.spawn(renew(client, url, reporter.clone()))),
+        Err(error) if error.kind == ErrorKind::Unsupported => reporter
+            .info("this Milvus cannot pause garbage collection; the backup detects binlogs that are deleted meanwhile"),
+        Err(Error { what: why, .. }) => reporter.warn(format!(
+            "cannot pause Milvus's garbage collection ({why}); the backup continues and detects binlogs that are \
+             deleted meanwhile. Check backup.gcPause.address (v2: milvus.management.endpoint)"
+        )),
+    }
+    renewal
 }
 
-impl Drop for Pause {
-    fn drop(&mut self) {
-        if let Some(task) = &self.0 {
-            task.abort();
+async fn renew(client: reqwest::Client, url: String, reporter: Reporter) {
+    loop {
+        tokio::time::sleep(GC_PAUSE / 3).await;
+        if let Err(Error { what: why, .. }) = ask(&client, &url).await {
+            reporter.warn(format!("cannot renew the pause of Milvus's garbage collection: {why}"));
         }
     }
 }

@@ -16,6 +16,7 @@ use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::{Bucket, Created};
 use eyrie_object_storage::ids;
 use serde::{Deserialize, Serialize};
+use tokio::task::JoinSet;
 
 use crate::Error;
 use crate::limits::{WORKING_DEAD_MAX, WORKING_EVERY};
@@ -55,7 +56,7 @@ impl From<Unclaimed> for Error {
 
 /// An acquired lock; renewed until dropped.
 pub struct LockGuard {
-    task: tokio::task::JoinHandle<()>,
+    renewal: JoinSet<()>,
     bucket: Bucket,
     key: String,
     /// Whether a stale lock was taken over.
@@ -88,8 +89,9 @@ impl LockGuard {
                 return Err(Unclaimed::Taken(taken(other)));
             }
         }
-        let task = tokio::spawn(heartbeat(bucket.clone(), key.to_owned(), working));
-        Ok(LockGuard { task, bucket: bucket.clone(), key: key.to_owned(), took_over, _writer: writer })
+        let mut renewal = JoinSet::new();
+        renewal.spawn(heartbeat(bucket.clone(), key.to_owned(), working));
+        Ok(LockGuard { renewal, bucket: bucket.clone(), key: key.to_owned(), took_over, _writer: writer })
     }
 
     /// Creates the lock or takeover object; returns whether it took over a stale lock, whose record is still at `key`.
@@ -122,8 +124,8 @@ impl LockGuard {
     ///
     /// # Errors
     /// The storage failed; a stale lock remains.
-    pub async fn give_back(self) -> storage::Result<()> {
-        self.task.abort();
+    pub async fn give_back(mut self) -> storage::Result<()> {
+        self.renewal.abort_all();
         if self.took_over {
             delete_in_order(&self.bucket, &after_prefix(&self.key)).await?;
         }
@@ -139,12 +141,6 @@ fn after(key: &str, word: &[u8]) -> String {
 
 fn after_prefix(key: &str) -> String {
     format!("{}-after-", key.trim_end_matches(".json"))
-}
-
-impl Drop for LockGuard {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
 }
 
 /// Renews a lock until aborted.

@@ -45,7 +45,7 @@ use self::metadata::there;
 pub(crate) use self::metadata::{complete, put_meta_files, random_id};
 use self::segments::Copied;
 use self::selection::wanted;
-use crate::client::gc::Pause;
+use crate::client::gc;
 use crate::client::milvus::Milvus;
 use crate::client::rest::Rest;
 use crate::clients::Clients;
@@ -225,7 +225,7 @@ pub async fn create(clients: &Clients, settings: &Settings, options: &Options, r
         Strategy::MetaOnly => None,
         // A snapshot protects its files from garbage collection.
         _ if is_export => None,
-        _ => Some(Pause::begin(settings, reporter).await),
+        _ => Some(gc::pause(settings, reporter).await),
     };
     let (done, failed) = run.collections(&wanted).await;
     if let (true, Some((_, why))) = (done.is_empty(), failed.first()) {
