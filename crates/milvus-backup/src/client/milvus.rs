@@ -286,6 +286,12 @@ impl Milvus {
         grpc.streaming(request, path, ProstCodec::default()).await.map(Response::into_inner).map_err(broken)
     }
 
+    /// How far the cluster `source` was replicated to a physical channel of this one.
+    pub(crate) async fn read_checkpoint(&self, source: &str, channel: &str) -> Result<Option<pb::ReplicateCheckpoint>> {
+        let request = pb::GetReplicateInfoRequest { source_cluster_id: source.into(), target_pchannel: channel.into() };
+        Ok(self.get_replicate_info(request).await?.checkpoint)
+    }
+
     /// A timestamp above those of all earlier writes.
     pub(crate) async fn read_clock(&self) -> Result<HybridTs> {
         Ok(HybridTs(self.alloc_timestamp(pb::AllocTimestampRequest {}).await?.timestamp))

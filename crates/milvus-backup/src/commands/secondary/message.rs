@@ -27,33 +27,17 @@ const VIRTUAL_CHANNEL: &str = "_vc";
 const TIME_TICK: &str = "_tt";
 const LAST_CONFIRMED: &str = "_lc";
 
-/// Message types that a restore writes.
+/// Message types that a restore writes, with Milvus's numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum MessageType {
-    CreateCollection,
-    Import,
-    AlterLoadConfig,
-    CreateDatabase,
-    AlterAlias,
-    RestoreRbac,
-    CreateIndex,
-    CommitImport,
-}
-
-impl MessageType {
-    /// Milvus's number of the type, and its format version.
-    const fn numbers(self) -> (u32, u32) {
-        match self {
-            MessageType::CreateCollection => (5, 1),
-            MessageType::Import => (11, 1),
-            MessageType::AlterLoadConfig => (14, 2),
-            MessageType::CreateDatabase => (16, 2),
-            MessageType::AlterAlias => (19, 2),
-            MessageType::RestoreRbac => (21, 2),
-            MessageType::CreateIndex => (34, 2),
-            MessageType::CommitImport => (45, 2),
-        }
-    }
+    CreateCollection = 5,
+    Import = 11,
+    AlterLoadConfig = 14,
+    CreateDatabase = 16,
+    AlterAlias = 19,
+    RestoreRbac = 21,
+    CreateIndex = 34,
+    CommitImport = 45,
 }
 
 /// The source's message queue. All message ids must have its format, since replication resumes at the last one.
@@ -125,12 +109,11 @@ impl Broadcast {
     /// Splits the message by channel; time ticks start at `first`.
     pub(super) fn split(&self, broadcast_id: u64, first: u64, wal: Wal) -> Vec<LogMessage> {
         let all = log::BroadcastHeader { broadcast_id, vchannels: self.vchannels.clone() };
-        let (kind, version) = self.kind.numbers();
-        let ticks = first..;
-        let split = self.vchannels.iter().zip(ticks).map(|(vchannel, tick)| {
+        let version = if matches!(self.kind, MessageType::CreateCollection | MessageType::Import) { 1 } else { 2 };
+        let split = self.vchannels.iter().zip(first..).map(|(vchannel, tick)| {
             let id = wal.id(tick);
             let properties = BTreeMap::from([
-                (TYPE.to_owned(), kind.to_string()),
+                (TYPE.to_owned(), (self.kind as u32).to_string()),
                 (VERSION.to_owned(), version.to_string()),
                 (HEADER.to_owned(), self.header.clone()),
                 (BROADCAST_HEADER.to_owned(), encoded(&all)),
@@ -174,16 +157,10 @@ fn encoded(message: &impl Message) -> String {
     STANDARD.encode(message.encode_to_vec())
 }
 
-fn base36(mut number: u64) -> String {
-    const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
-    let mut text = Vec::new();
-    loop {
-        text.push(char::from(DIGITS[(number % 36) as usize]));
-        number /= 36;
-        if number == 0 {
-            return text.into_iter().rev().collect();
-        }
-    }
+fn base36(number: u64) -> String {
+    let mut text = if number < 36 { String::new() } else { base36(number / 36) };
+    text.extend(char::from_digit((number % 36) as u32, 36));
+    text
 }
 
 #[cfg(test)]

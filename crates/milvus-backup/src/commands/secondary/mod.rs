@@ -16,7 +16,6 @@ mod message;
 mod stream;
 mod target;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
@@ -173,7 +172,7 @@ async fn restore_until(
         info: &backup.info,
         flushed: &flushed,
         options,
-        imports: Arc::new(Semaphore::new(settings.concurrency.import_jobs)),
+        imports: Semaphore::new(settings.concurrency.import_jobs),
         collections_at_once: settings.concurrency.restore_collections,
         reporter,
     };
@@ -208,7 +207,7 @@ struct Run<'r> {
     info: &'r BackupInfo,
     flushed: &'r Flushed,
     options: &'r Options,
-    imports: Arc<Semaphore>,
+    imports: Semaphore,
     collections_at_once: usize,
     reporter: &'r Reporter,
 }
@@ -216,11 +215,8 @@ struct Run<'r> {
 impl Run<'_> {
     async fn fill(&self, items: &[Item]) -> Result<Filled> {
         self.databases().await?;
-        let all = futures::stream::iter(0..items.len()).map(|n| async move {
-            let item = &items[n];
-            let rows = self.collection(item).await;
-            rows.map_err(|failure| failure.context(&item.target))
-        });
+        let all = futures::stream::iter(items)
+            .map(|item| async move { self.collection(item).await.map_err(|failure| failure.context(&item.target)) });
         let rows: Vec<u64> = all.buffered(self.collections_at_once).try_collect().await?;
         self.users().await?;
         self.reporter.step("waiting until Milvus has confirmed all messages");
@@ -228,8 +224,7 @@ impl Run<'_> {
         self.stream.confirmed().await?;
         let mut filled = Filled::default();
         for (item, imported) in items.iter().zip(rows) {
-            let counted = self.counted(item, imported).await;
-            filled.collections.push((item.target.clone(), counted?));
+            filled.collections.push((item.target.clone(), self.counted(item, imported).await?));
         }
         Ok(filled)
     }
@@ -274,12 +269,11 @@ impl Run<'_> {
         let batches = import::batches(collection, self.flushed)?;
         let imports = futures::stream::iter(0..batches.len()).map(|n| self.import(&source, item, &batches[n], &l0));
         let rows: Vec<u64> = imports.buffer_unordered(IMPORTS_WAITING).try_collect().await?;
-        let rows = rows.into_iter().sum();
 
         if is_load_wanted(&collection.load_state) {
             self.stream.send(|_| Ok(source.load()))?;
         }
-        Ok(rows)
+        Ok(rows.into_iter().sum())
     }
 
     /// Whether the collection exists with the expected id.

@@ -131,17 +131,7 @@ impl ReplicateStream {
     /// # Errors
     /// As [`ReplicateStream::has_confirmed`].
     pub(super) async fn confirmed(&self) -> Result<()> {
-        for channel in self.channels.values() {
-            loop {
-                let changed = channel.changed.notified();
-                channel.check()?;
-                if lock(&channel.queue).first().is_none() {
-                    break;
-                }
-                let _ = tokio::time::timeout(REPLICATE_CHECKPOINT_POLL, changed).await;
-            }
-        }
-        Ok(())
+        self.arrived(&Sent(self.channels.keys().map(|name| (name.clone(), u64::MAX)).collect())).await
     }
 }
 
@@ -274,11 +264,7 @@ impl Channel {
 
     /// The tick up to which Milvus has received this channel's messages.
     async fn checkpoint(&self, milvus: &Milvus) -> Result<u64> {
-        let request = pb::GetReplicateInfoRequest {
-            source_cluster_id: self.source.clone(),
-            target_pchannel: self.target.clone(),
-        };
-        Ok(milvus.get_replicate_info(request).await?.checkpoint.map_or(0, |checkpoint| checkpoint.time_tick))
+        Ok(milvus.read_checkpoint(&self.source, &self.target).await?.map_or(0, |checkpoint| checkpoint.time_tick))
     }
 }
 

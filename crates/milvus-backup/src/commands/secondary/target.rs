@@ -68,11 +68,7 @@ async fn configured(milvus: &Milvus, options: &Options) -> Result<BTreeMap<Strin
 async fn unused(milvus: &Milvus, channel: &str, options: &Options) -> Result<()> {
     let (began, mut backoff) = (Instant::now(), poll_backoff());
     let checkpoint = loop {
-        let request = pb::GetReplicateInfoRequest {
-            source_cluster_id: options.source.clone(),
-            target_pchannel: channel.to_owned(),
-        };
-        match milvus.get_replicate_info(request).await?.checkpoint {
+        match milvus.read_checkpoint(&options.source, channel).await? {
             Some(checkpoint) => break checkpoint,
             None if began.elapsed() < options.max_wait => tokio::time::sleep(backoff.next_pause()).await,
             None => {
