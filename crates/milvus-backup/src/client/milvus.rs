@@ -106,7 +106,8 @@ impl Milvus {
                 .advise("check milvus.address and milvus.port (v2: milvus.grpc), and that Milvus is running")
                 .caused_by(error)
         };
-        let channel = dial(&address(settings), &config(settings)?).await.map_err(unreachable)?;
+        let address = Address::new(settings.tls.url(&settings.address, settings.port));
+        let channel = dial(&address, &config(settings, address.clone())?).await.map_err(unreachable)?;
         let mut milvus = Milvus {
             channel,
             login: login(settings)?,
@@ -416,18 +417,7 @@ calls! {
     Read get_replicate_info(GetReplicateInfoRequest) -> GetReplicateInfoResponse;
 }
 
-fn address(settings: &MilvusSettings) -> Address {
-    let scheme = if settings.tls == Tls::Disabled { "http" } else { "https" };
-    let host = &settings.address;
-    let host = if host.contains(':') && !host.starts_with('[') { format!("[{host}]") } else { host.clone() };
-    Address::new(format!("{scheme}://{host}:{}", settings.port))
-}
-
-fn config(settings: &MilvusSettings) -> Result<Config> {
-    let wrong = |why: String| {
-        Error::new(ErrorKind::Request, format!("cannot load the certificates for Milvus: {why}"))
-            .advise("correct the milvus.grpc settings")
-    };
+fn config(settings: &MilvusSettings, address: Address) -> Result<Config> {
     let (cert, key) = settings.identity.clone().unwrap_or_default();
     let files = TlsFiles {
         cacert: settings.ca.clone().unwrap_or_default(),
@@ -436,12 +426,15 @@ fn config(settings: &MilvusSettings) -> Result<Config> {
         insecure_transport: settings.tls == Tls::Disabled,
         insecure_skip_verify: false,
     };
-    let tls = ClientTls::read(&files).map_err(|error| wrong(error.to_string()))?;
+    let tls = ClientTls::read(&files).map_err(|error| {
+        let what = format!("cannot load the certificates for Milvus: {error}");
+        Error::new(ErrorKind::Request, what).advise("correct the milvus.grpc settings").caused_by(error)
+    })?;
     let tls = match &settings.server_name {
         Some(name) => tls.expecting(name),
         None => tls,
     };
-    let mut config = Config::new(vec![address(settings)], tls);
+    let mut config = Config::new(vec![address], tls);
     config.dial_timeout = MILVUS_DIAL_LIMIT;
     config.keepalive_time = Duration::from_secs(30);
     Ok(config)

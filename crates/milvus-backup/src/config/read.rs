@@ -137,7 +137,7 @@ impl Gather {
             if *kind != Kind::Null || text.is_empty() {
                 values.push((key.clone(), text.clone()));
             } else if is_text {
-                self.warn(format!(
+                self.warnings.push(format!(
                     "`{key}` in {file}: `{text}` is read as text; put the value in quotes, or remove the key to leave \
                      it unset"
                 ));
@@ -165,18 +165,20 @@ impl Gather {
             let (user, password) = value.split_once(':').ok_or_else(|| invalid(place, "expected user:password"))?;
             self.put("milvus.user", user.to_owned(), place);
             self.put("milvus.password", password.to_owned(), place);
-            self.warn(format!("{place}: unknown key; its value is used for `milvus.user` and `milvus.password`"));
+            self.warnings
+                .push(format!("{place}: unknown key; its value is used for `milvus.user` and `milvus.password`"));
         } else if let Some((_, v1, v2)) = MEANT.iter().find(|(typed, ..)| is(typed)) {
             self.put(v2, value, place);
             let right = if self.first { v1 } else { v2 };
-            self.warn(format!("{place}: unknown key; its value is used for `{right}`"));
+            self.warnings.push(format!("{place}: unknown key; its value is used for `{right}`"));
         } else if OUTDATED.iter().any(|known| is(known)) {
-            self.warn(format!("{place}: this key no longer has any effect"));
+            self.warnings.push(format!("{place}: this key no longer has any effect"));
         } else if let Some(key) = KEYS.iter().find(|key| is(key.name) || (!key.v1.is_empty() && is(key.v1))) {
             let (right, mine) = if self.first { (key.v1, "v1") } else { (key.name, "v2") };
             let right = if right.is_empty() { "not available".to_owned() } else { format!("`{right}`") };
             self.put(key.name, value, place);
-            self.warn(format!("{place}: this key is {right} in configVersion {mine}; its value is used anyway"));
+            self.warnings
+                .push(format!("{place}: this key is {right} in configVersion {mine}; its value is used anyway"));
         } else {
             let last = typed.rsplit('.').next().unwrap_or_default();
             let name = |key: &'static Key| if self.first { key.v1 } else { key.name };
@@ -187,7 +189,7 @@ impl Gather {
 
             // Without a space after the colon, the value becomes a part of the key.
             let hidden = typed.split_once([':', '=']).map(|(key, _)| place.replace(typed, &format!("{key}:***")));
-            self.warn(format!("{}: unknown key, ignored{near}", hidden.as_deref().unwrap_or(place)));
+            self.warnings.push(format!("{}: unknown key, ignored{near}", hidden.as_deref().unwrap_or(place)));
         }
         Ok(())
     }
@@ -211,7 +213,7 @@ impl Gather {
             };
             // Kubernetes sets NAME_PORT=tcp://… for a service named `milvus` or `minio`.
             if value.starts_with("tcp://") {
-                self.warn(format!(
+                self.warnings.push(format!(
                     "the environment variable {variable} is {value}, which Kubernetes sets for a service; ignored"
                 ));
                 continue;
@@ -257,10 +259,6 @@ impl Gather {
             return;
         }
         self.values.insert(name, (value, place.to_owned()));
-    }
-
-    fn warn(&mut self, warning: String) {
-        self.warnings.push(warning);
     }
 }
 

@@ -7,7 +7,7 @@ use eyrie_object_storage::crypto::Recipients;
 use eyrie_object_storage::limits::PARALLEL_MAX;
 
 use super::read::Values;
-use super::storage::{StorageSettings, in_url, storage_of_backup, storage_of_milvus};
+use super::storage::{self, StorageSettings, in_url};
 use super::typed_values::Get;
 use crate::Result;
 use crate::limits::{IMPORTS_WAITING, STAGED_SEGMENTS_PER_IMPORT};
@@ -94,6 +94,15 @@ pub enum Tls {
     Mutual,
 }
 
+impl Tls {
+    /// The URL of a server in this mode. An IPv6 address gets brackets.
+    pub(crate) fn url(self, host: &str, port: u16) -> String {
+        let scheme = if self == Tls::Disabled { "http" } else { "https" };
+        let host = if host.contains(':') && !host.starts_with('[') { format!("[{host}]") } else { host.to_owned() };
+        format!("{scheme}://{host}:{port}")
+    }
+}
+
 /// Concurrency limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Concurrency {
@@ -110,8 +119,10 @@ pub struct Concurrency {
 impl Settings {
     pub(super) fn of(values: &Values) -> Result<Settings> {
         let get = Get(values);
-        let storage = storage_of_milvus(&get)?;
-        let backup = storage_of_backup(&get, &storage)?;
+        let storage = storage::storage(&get, "milvus.storage", None)?;
+        // A directory has neither an endpoint nor credentials, so nothing is inherited from a bucket.
+        let mut backup = storage::storage(&get, "backup.storage", Some("milvus.storage"))?;
+        backup.volume.clone_from(&storage.volume);
         let milvus = milvus(&get)?;
         for key in PATHS {
             eyrie_text::path(&get.text(key).unwrap_or_default()).map_err(|why| get.wrong(key, why.to_string()))?;
@@ -152,8 +163,7 @@ impl Settings {
         local_path: Option<&Path>,
         folder: &str,
     ) -> Result<Settings> {
-        let scheme = if milvus.tls == Tls::Disabled { "http" } else { "https" };
-        milvus.rest = format!("{scheme}://{}:{}", in_url(&milvus.address), milvus.port);
+        milvus.rest = milvus.tls.url(&milvus.address, milvus.port);
         let storage = StorageSettings::of_bucket(bucket, root, local_path)?;
         let copies = bucket.parallel;
         Ok(Settings {
@@ -221,8 +231,7 @@ fn milvus(get: &Get<'_>) -> Result<MilvusSettings> {
         let why = "`mutual` requires milvus.grpc.mtlsCertPath and milvus.grpc.mtlsKeyPath";
         return Err(get.wrong("milvus.grpc.tlsMode", why.into()));
     }
-    let scheme = if tls == Tls::Disabled { "http" } else { "https" };
-    let rest = get.text("milvus.rest.endpoint").unwrap_or_else(|| format!("{scheme}://{address}:{port}"));
+    let rest = get.text("milvus.rest.endpoint").unwrap_or_else(|| tls.url(&address, port));
     let management = get.text("milvus.management.endpoint").unwrap_or_default();
     Ok(MilvusSettings {
         address,

@@ -55,17 +55,16 @@ pub struct Volume {
 }
 
 impl StorageSettings {
+    /// The location of a directory.
+    pub(crate) fn local(kind: String, config: BucketConfig, volume: Option<Volume>) -> Self {
+        let provider = Provider::Local;
+        Self { provider, kind, seen_by_milvus: None, config, root: String::new(), bucket_name: String::new(), volume }
+    }
+
     /// The location of a bucket of `eyrie.yaml`. `root` is ignored for a directory, which Milvus sees at `local_path`.
     pub(crate) fn of_bucket(bucket: &BucketConfig, root: &str, local_path: Option<&Path>) -> Result<StorageSettings> {
-        let mut settings = StorageSettings {
-            provider: Provider::Local,
-            kind: String::new(),
-            seen_by_milvus: None,
-            config: BucketConfig { url: bucket.url.absolute(), ..bucket.clone() },
-            root: String::new(),
-            bucket_name: String::new(),
-            volume: None,
-        };
+        let config = BucketConfig { url: bucket.url.absolute(), ..bucket.clone() };
+        let mut settings = StorageSettings::local(String::new(), config, None);
         if let BucketUrl::File(on_host) = &settings.config.url {
             settings.volume = local_path.map(|path| Volume { on_host: on_host.clone(), in_milvus: path.to_owned() });
             return Ok(settings);
@@ -169,18 +168,6 @@ impl StorageSettings {
     }
 }
 
-/// Reads Milvus's object storage.
-pub(super) fn storage_of_milvus(get: &Get<'_>) -> Result<StorageSettings> {
-    storage(get, "milvus.storage", None)
-}
-
-/// Reads the backup storage.
-pub(super) fn storage_of_backup(get: &Get<'_>, of_milvus: &StorageSettings) -> Result<StorageSettings> {
-    // A directory has neither an endpoint nor credentials, so nothing is inherited from a bucket.
-    let backup = storage(get, "backup.storage", Some("milvus.storage"))?;
-    Ok(StorageSettings { volume: of_milvus.volume.clone(), ..backup })
-}
-
 /// A configuration section of a storage, and the section that it inherits unset values from.
 struct Section<'s> {
     get: &'s Get<'s>,
@@ -217,7 +204,8 @@ impl Section<'_> {
     }
 }
 
-fn storage(get: &Get<'_>, name: &str, inherits: Option<&str>) -> Result<StorageSettings> {
+/// Reads the section of a storage, whose unset values come from the section `inherits`.
+pub(super) fn storage(get: &Get<'_>, name: &str, inherits: Option<&str>) -> Result<StorageSettings> {
     let section = Section { get, name, inherits };
     let kind = section.text("provider").unwrap_or_default().to_ascii_lowercase();
     let provider = provider(&section, &kind)?;
@@ -289,15 +277,8 @@ fn directory(section: &Section<'_>, kind: String) -> Result<StorageSettings> {
     };
 
     let in_milvus = in_milvus.filter(|path| *path != on_host);
-    Ok(StorageSettings {
-        provider: Provider::Local,
-        kind,
-        seen_by_milvus: None,
-        volume: in_milvus.map(|in_milvus| Volume { on_host: on_host.clone(), in_milvus }),
-        config: BucketConfig::new(BucketUrl::File(on_host)),
-        root: String::new(),
-        bucket_name: String::new(),
-    })
+    let volume = in_milvus.map(|in_milvus| Volume { on_host: on_host.clone(), in_milvus });
+    Ok(StorageSettings::local(kind, BucketConfig::new(BucketUrl::File(on_host)), volume))
 }
 
 /// Sets the endpoint of a bucket, if it does not follow from the provider; returns the endpoint for Milvus, if that
@@ -334,11 +315,9 @@ fn set_endpoint(section: &Section<'_>, provider: Provider, config: &mut BucketCo
         Provider::Azure => true,
         _ => address.is_empty(),
     };
-    if provider == Provider::Gcs && !own {
+    if !own {
         config.endpoint = Some(endpoint(&address, port, secure));
-    } else if !own {
-        config.endpoint = Some(endpoint(&address, port, secure));
-        config.path_style = Some(provider != Provider::S3VirtualHost);
+        config.path_style = (provider != Provider::Gcs).then_some(provider != Provider::S3VirtualHost);
     }
     Ok(seen_by_milvus)
 }

@@ -57,7 +57,7 @@ async fn check_segment(source: &Source, mut segment: FoundSegment) -> Result<Fou
     let files: Vec<(i64, i64, u64)> =
         folders.flat_map(|(folder, logs)| logs.iter().map(|(log, len)| (*folder, *log, *len))).collect();
     let footers = futures::stream::iter(files).map(|(folder, log, len)| async move {
-        match read_footer(source.bucket(), &insert_key(&path, folder, log), folder, len).await {
+        match read_footer(&source.bucket, &insert_key(&path, folder, log), folder, len).await {
             Ok(footer) => Ok((folder, Ok(footer))),
             Err(Unread::Damage(why)) => Ok((folder, Err(why))),
             Err(Unread::Store(failure)) => Err(failure),

@@ -43,7 +43,7 @@ pub(super) async fn detect_generated_keys(
     let sound = |segment: &&FoundSegment| segment.is_counted() && segment.logs.of_field(key).is_some();
     let with_rows = |segment| Some((segment, FoundSegment::first_batch_with_rows(segment)?));
     let Some((segment, batch)) = segments.iter().filter(sound).find_map(with_rows) else { return Ok(()) };
-    let mut reader = BatchReader::new(source.bucket(), segment, batch);
+    let mut reader = BatchReader::new(&source.bucket, segment, batch);
     let are_equal = async { Ok(reader.read_values(key).await? == reader.read_values(ROW_ID_FIELD).await?) };
     seen.keys_are_row_ids = ignore_damage(are_equal.await)?;
     Ok(())
@@ -182,7 +182,7 @@ async fn deletes(
     let mut counts: BTreeMap<SegmentPath, u64> = BTreeMap::new();
     let read = futures::stream::iter(logs).map(|(path, log)| async move {
         let key = delta_key(&path, log);
-        let bytes = read_log(source.bucket(), &key).await;
+        let bytes = read_log(&source.bucket, &key).await;
         let read = bytes.and_then(|bytes| read_deletes(&bytes).map_err(|bad| Unread::damage(&key, bad)));
         (path, key, read)
     });
@@ -228,7 +228,7 @@ async fn fill(
     {
         let segments = paths.iter().enumerate().filter_map(|(n, path)| Some((n, found.segment(path)?)));
         let read = futures::stream::iter(segments)
-            .map(|(n, segment)| async move { (n as u32, segment, columns(source.bucket(), segment, key).await) });
+            .map(|(n, segment)| async move { (n as u32, segment, columns(&source.bucket, segment, key).await) });
         let mut read = read.buffer_unordered(SALVAGE_SEGMENTS_READ);
         while let Some((n, segment, columns)) = read.next().await {
             match columns {

@@ -138,11 +138,11 @@ pub async fn plan(source: &Source, settings: &Settings, wanted: &Wanted, reporte
         reporter.warn(warning);
     }
     if let Some(grouped) = found.segments.iter().find(|segment| segment.own > 0 && segment.logs.is_grouped()) {
-        check_first_rows(source.bucket(), grouped, &wanted.schema).await?;
+        check_first_rows(&source.bucket, grouped, &wanted.schema).await?;
     }
 
     // Milvus imports all files of a folder, and fails at one that is no binlog.
-    let in_place = source.settings().is_one_with(&settings.storage) && found.foreign == 0;
+    let in_place = source.settings.is_one_with(&settings.storage) && found.foreign == 0;
     let steps = found.segments.iter().filter(|segment| segment.own > 0).map(|segment| Step {
         path: segment.path,
         partition: wanted.schema.partition(segment.path.partition.0).unwrap_or_default().to_owned(),
@@ -319,7 +319,7 @@ impl ImportContext<'_> {
         };
         let segment = self.found.segment(&step.path).ok_or_else(gone)?;
         let (folder, staged) = match step.way {
-            ImportMethod::InPlace => (self.source.settings().for_milvus(&insert_folder(&step.path)), Vec::new()),
+            ImportMethod::InPlace => (self.source.settings.for_milvus(&insert_folder(&step.path)), Vec::new()),
             ImportMethod::Copied => (self.staged_folder(&step.path), self.copy_logs(segment).await?),
             ImportMethod::Written(_) => (self.staged_folder(&step.path), self.write_rows(segment).await?),
         };
@@ -350,7 +350,7 @@ impl ImportContext<'_> {
             for log in logs.keys() {
                 let from = insert_key(&segment.path, *field, *log);
                 let to = format!("{}/{from}", self.task);
-                self.clients.storage.copy_from(self.source.bucket(), &from, &to, CopyCheck::Length).await?;
+                self.clients.storage.copy_from(&self.source.bucket, &from, &to, CopyCheck::Length).await?;
                 staged.push(to);
             }
         }

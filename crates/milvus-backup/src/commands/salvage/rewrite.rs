@@ -39,7 +39,7 @@ impl Rewrite<'_> {
             let mut first_row = 0;
             for (log, count) in logs.keys().zip(&self.segment.logs.batches) {
                 let key = insert_key(&self.segment.path, *field, *log);
-                let bytes = read_log(self.context.source.bucket(), &key).await?;
+                let bytes = read_log(&self.context.source.bucket, &key).await?;
                 let filtered = binlog::only(&bytes, &|row| self.is_selected(first_row + row as u64));
                 if let Some(filtered) = filtered.map_err(|bad| Unread::damage(&key, bad))? {
                     written.push(self.put(*field, *log, filtered).await?);
@@ -55,7 +55,7 @@ impl Rewrite<'_> {
         let mut written = Vec::new();
         let mut first_row = 0;
         for (batch, count) in logs.batches.iter().copied().enumerate() {
-            let mut reader = BatchReader::new(self.context.source.bucket(), self.segment, batch);
+            let mut reader = BatchReader::new(&self.context.source.bucket, self.segment, batch);
             let mut part_rows = count.max(1);
             for field in logs.groups.keys() {
                 if let Some(file) = reader.open_group(*field).await? {

@@ -25,8 +25,8 @@ const SUBFOLDERS: [&str; 5] = ["_metadata", "_data", "_delta", "_stats", "_index
 /// The bucket or directory to scan. It is never written to.
 #[derive(Debug, Clone)]
 pub struct Source {
-    settings: StorageSettings,
-    bucket: Bucket,
+    pub(super) settings: StorageSettings,
+    pub(super) bucket: Bucket,
 }
 
 /// The files of one collection.
@@ -114,14 +114,6 @@ impl Source {
     pub fn over(settings: StorageSettings) -> Result<Source> {
         let bucket = with_moved_rows(settings.open()?);
         Ok(Source { settings, bucket })
-    }
-
-    pub(super) fn bucket(&self) -> &Bucket {
-        &self.bucket
-    }
-
-    pub(super) fn settings(&self) -> &StorageSettings {
-        &self.settings
     }
 
     /// Whether this is the storage that Milvus itself uses.
@@ -220,15 +212,7 @@ fn elsewhere(storage: &StorageSettings, text: &str) -> Result<StorageSettings> {
     if let BucketUrl::File(path) = &url {
         let path = std::path::absolute(path).map_err(|error| wrong(format!("{text}: {error}")))?;
         let config = BucketConfig::new(BucketUrl::File(path));
-        return Ok(StorageSettings {
-            kind: "local".to_owned(),
-            seen_by_milvus: None,
-            provider: Provider::Local,
-            config,
-            root: String::new(),
-            bucket_name: String::new(),
-            volume: storage.volume.clone(),
-        });
+        return Ok(StorageSettings::local("local".to_owned(), config, storage.volume.clone()));
     }
     let same = std::mem::discriminant(&url) == std::mem::discriminant(&storage.config.url);
     let mut other = storage.clone();
