@@ -26,11 +26,14 @@ impl Clients {
     /// Milvus is unreachable or a setting is invalid.
     #[boxed]
     pub async fn open(settings: &Settings) -> Result<Clients> {
-        let (store, storage) = (Store::open(settings)?, settings.storage.open()?);
+        let (mut store, storage) = (Store::open(settings)?, settings.storage.open()?);
         // One shared request limit: both buckets are usually in the same object store.
         let requests = settings.requests_per_sec.map(RateLimiter::new);
         let storage = storage.with_requests(requests.clone());
-        let store = store.limited(settings.bytes_per_sec.map(RateLimiter::new), requests);
+        store.bucket = store.bucket.with_requests(requests);
+        if let Some(bytes_per_sec) = settings.bytes_per_sec {
+            store.bucket = store.bucket.with_pace(Some(RateLimiter::new(bytes_per_sec)));
+        }
         Ok(Clients { milvus: Milvus::connect(&settings.milvus).await?, storage, store })
     }
 }

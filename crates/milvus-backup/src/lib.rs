@@ -26,3 +26,8 @@ pub use clients::Clients;
 pub use commands::{archived, check, copy, create, restore, salvage, scheduled, secondary, verify};
 pub use error::{Error, ErrorKind, Result};
 pub use repository::{lock, object_roots, store};
+
+/// Locks a mutex, also after a thread has panicked with it.
+fn locked<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+}

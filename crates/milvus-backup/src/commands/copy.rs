@@ -167,8 +167,7 @@ pub async fn run(from: &Settings, to: &Settings, options: &Options, reporter: &R
     let mut moved = Moved { name, created, restored, compared, missing, kept: true };
     if moved.is_whole() && !options.keep {
         reporter.step(format!("deleting the backup {}", moved.name));
-        let keys = target.store.plan_delete(&moved.name).await?;
-        target.store.delete(&keys, reporter).await?;
+        target.store.remove(&moved.name, reporter).await?;
         moved.kept = false;
     } else if moved.is_whole() {
         restore::forget_all(&target.store.folder(&moved.name)?).await?;
@@ -192,8 +191,7 @@ async fn deleted_the_rest(target: &Clients, name: &BackupName, reporter: &Report
     reporter.info(format!(
         "an earlier run moved everything, but was interrupted while it deleted the backup {name}; deleting the rest"
     ));
-    let keys = target.store.plan_delete(name).await?;
-    target.store.delete(&keys, reporter).await?;
+    target.store.remove(name, reporter).await?;
     let restored = Restored { done, ..Restored::default() };
     let (compared, missing) = (Vec::new(), Vec::new());
     Ok(Some(Moved { name: name.clone(), created: None, restored, compared, missing, kept: false }))

@@ -165,8 +165,7 @@ async fn delete_old(
 ) -> Result<()> {
     let known = backups(store, section).await?;
     for name in expired(&known, section.keep_last, section.keep, UnixMillis::now()) {
-        let keys = store.plan_delete(&name).await?;
-        store.delete(&keys, reporter).await?;
+        store.remove(&name, reporter).await?;
         deleted.push(name);
     }
     Ok(())

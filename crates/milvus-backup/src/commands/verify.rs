@@ -70,7 +70,7 @@ async fn compare(store: &Store, name: &BackupName, read: bool, record: bool, rep
         Err(failure) if failure.kind == ErrorKind::Damaged => {
             return Ok(Verified { faults: vec![failure.line()], ..Verified::default() });
         }
-        Err(failure) if failure.kind == ErrorKind::Denied && store.keys().is_empty() => {
+        Err(failure) if failure.kind == ErrorKind::Denied && store.keys.is_empty() => {
             (None, store.manifest(name).await?)
         }
         Err(failure) => return Err(failure),
@@ -180,26 +180,20 @@ async fn compare_contents(
     record: bool,
     reporter: &Reporter,
 ) -> Result<()> {
-    let folder = &store.folder(name)?;
     reporter.found(manifest.objects.len() as u64, manifest.objects.values().map(|object| object.len).sum());
-    let hashes = futures::stream::iter(&manifest.objects).map(|(key, object)| {
-        let (folder, sealed) = (folder, manifest.is_sealed());
-        async move {
-            let at = match &object.held_by {
-                Some(holder) => store.bucket().below(holder)?,
-                None => folder.clone(),
-            };
-            let stored = if sealed { sealing::named(key) } else { key.clone() };
-            let (mut fault, seen) = content(&at, &stored, object, record).await?;
-            if sealed && fault.is_none() && !store.keys().is_empty() {
-                fault = opened(&at, &stored, object, store).await?;
-            }
-            reporter.done(1, object.len);
-            Ok::<_, Error>((key, checksums::listed(object).is_some(), fault, seen))
+    let sealed = manifest.is_sealed();
+    let hashes = futures::stream::iter(&manifest.objects).map(|(key, object)| async move {
+        let at = &store.bucket().below(object.held_by.as_deref().unwrap_or(name.as_str()))?;
+        let stored = if sealed { sealing::named(key) } else { key.clone() };
+        let (mut fault, seen) = content(at, &stored, object, record).await?;
+        if sealed && fault.is_none() && !store.keys.is_empty() {
+            fault = opened(at, &stored, object, store).await?;
         }
+        reporter.done(1, object.len);
+        Ok::<_, Error>((key, checksums::listed(object).is_some(), fault, seen))
     });
     let hashes: Vec<(&String, bool, Option<String>, Option<String>)> =
-        hashes.buffered(folder.parallel()).try_collect().await?;
+        hashes.buffered(store.bucket().parallel()).try_collect().await?;
     let mut with = record.then(|| manifest.clone());
     for (key, hashed, fault, seen) in hashes {
         found.hashed += u64::from(hashed || seen.is_some());
@@ -277,7 +271,7 @@ async fn md5_of(folder: &Bucket, key: &str) -> Result<String> {
 
 /// Decrypts an object completely, which verifies its integrity and content.
 async fn opened(folder: &Bucket, key: &str, object: &Object, store: &Store) -> Result<Option<String>> {
-    match sealing::len(folder, key, object.content_len(), store.keys()).await {
+    match sealing::len(folder, key, object.content_len(), &store.keys).await {
         Ok(len) if len == object.content_len() => Ok(None),
         Ok(len) => Ok(Some(format!("{key} has {len} bytes after decryption instead of {}", object.content_len()))),
         Err(failure) if matches!(failure.kind, ErrorKind::Damaged | ErrorKind::Denied) => Ok(Some(failure.line())),

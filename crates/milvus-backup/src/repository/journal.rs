@@ -12,8 +12,8 @@
 //! finished.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use eyrie_basics::UnixMillis;
 use eyrie_milvus::logical::CollectionName;
@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 use crate::repository::checksums::short_hash;
 use crate::repository::lock::{LockGuard, LockRecord, Unclaimed};
 use crate::repository::{delete_in_order, list_folders, read_record};
-use crate::{Error, ErrorKind, Result};
+use crate::{Error, ErrorKind, Result, locked};
 
 /// Folder of all journals, relative to the backup folder.
 pub(crate) const FOLDER: &str = "eyrie/restores";
@@ -173,43 +173,37 @@ impl Journal {
 
     /// The collection's entry.
     pub(crate) fn head(&self) -> Option<Head> {
-        lock(&self.head).clone()
-    }
-
-    /// The entry of a segment's import.
-    pub(crate) fn segment(&self, id: i64) -> Option<SubmittedImport> {
-        let segments = lock(&self.segments);
-        segments.get(&id).or_else(|| segments.values().find(|handed| handed.with.contains(&id))).cloned()
+        locked(&self.head).clone()
     }
 
     /// All imports, by first segment id.
     pub(crate) fn segments(&self) -> BTreeMap<i64, SubmittedImport> {
-        lock(&self.segments).clone()
+        locked(&self.segments).clone()
     }
 
     /// Whether it is known of every import that Milvus has received it. Otherwise the collection cannot be resumed.
     pub(crate) fn are_imports_known(&self) -> bool {
-        lock(&self.segments).values().all(|import| import.task.is_some() || import.rows.is_some())
+        locked(&self.segments).values().all(|import| import.task.is_some() || import.rows.is_some())
     }
 
     /// The aliases of the collections that this restore has replaced, until the new one has them.
     pub(crate) fn aliases(&self) -> BTreeSet<String> {
-        lock(&self.aliases).clone()
+        locked(&self.aliases).clone()
     }
 
     /// Deletes the recorded aliases.
     pub(crate) async fn forget_aliases(&self) -> Result<()> {
-        if !self.aliases().is_empty() && !self.silent.load(Ordering::Relaxed) {
-            self.bucket.delete(ALIASES).await?;
+        if !self.aliases().is_empty() {
+            self.delete(ALIASES).await?;
         }
-        lock(&self.aliases).clear();
+        locked(&self.aliases).clear();
         Ok(())
     }
 
     /// Records the collection, before it is created.
     pub(crate) async fn begin(&self, head: Head) -> Result<()> {
         self.write(HEAD, &head).await?;
-        *lock(&self.head) = Some(head);
+        *locked(&self.head) = Some(head);
         Ok(())
     }
 
@@ -227,7 +221,7 @@ impl Journal {
 
     /// Records the state of an import.
     pub(crate) async fn hand(&self, segments: &[i64], task: Option<&str>, rows: Option<u64>) -> Result<()> {
-        let earlier = segments.first().and_then(|first| lock(&self.segments).get(first).cloned()).unwrap_or_default();
+        let earlier = segments.first().and_then(|first| locked(&self.segments).get(first).cloned()).unwrap_or_default();
         self.record(segments, SubmittedImport { task: task.map(str::to_owned), rows, ..earlier }).await
     }
 
@@ -236,47 +230,47 @@ impl Journal {
         let Some((first, with)) = segments.split_first() else { return Ok(()) };
         let handed = SubmittedImport { with: with.to_vec(), ..import };
         self.write(&key(*first), &handed).await?;
-        lock(&self.segments).insert(*first, handed);
+        locked(&self.segments).insert(*first, handed);
         Ok(())
     }
 
     /// Removes the entry of a rejected import, so that it can be repeated.
     pub(crate) async fn take_back(&self, segments: &[i64]) -> Result<()> {
         let Some(id) = segments.first().copied() else { return Ok(()) };
-        if !self.silent.load(Ordering::Relaxed) {
-            self.bucket.delete(&key(id)).await?;
-        }
-        lock(&self.segments).remove(&id);
+        self.delete(&key(id)).await?;
+        locked(&self.segments).remove(&id);
         Ok(())
     }
 
     /// Deletes all entries but not the lock and the aliases, to start again.
     pub(crate) async fn clear(&self) -> Result<()> {
-        *lock(&self.head) = None;
-        lock(&self.segments).clear();
-        if self.silent.load(Ordering::Relaxed) {
-            return Ok(());
-        }
+        *locked(&self.head) = None;
+        locked(&self.segments).clear();
         // Delete the collection's entry last: leftover segment entries without it would be attributed to the next
         // restore.
-        let entries: Vec<_> = self.bucket.list("").try_collect().await?;
-        for entry in entries.iter().filter(|entry| !is_claim(&entry.key) && entry.key != HEAD && entry.key != ALIASES) {
-            self.bucket.delete(&entry.key).await?;
-        }
-        Ok(self.bucket.delete(HEAD).await?)
+        self.delete_matching(|key| !is_claim(key) && key != HEAD && key != ALIASES).await?;
+        self.delete(HEAD).await
     }
 
     /// Deletes the journal, including the lock. Aliases that no collection has got yet stay for the next run.
     pub(crate) async fn forget(&self) -> Result<()> {
         self.clear().await?;
+        self.delete_matching(is_claim).await
+    }
+
+    async fn delete_matching(&self, matches: fn(&str) -> bool) -> Result<()> {
         if self.silent.load(Ordering::Relaxed) {
             return Ok(());
         }
         let entries: Vec<_> = self.bucket.list("").try_collect().await?;
-        for entry in entries.iter().filter(|entry| is_claim(&entry.key)) {
+        for entry in entries.iter().filter(|entry| matches(&entry.key)) {
             self.bucket.delete(&entry.key).await?;
         }
         Ok(())
+    }
+
+    async fn delete(&self, key: &str) -> Result<()> {
+        if self.silent.load(Ordering::Relaxed) { Ok(()) } else { Ok(self.bucket.delete(key).await?) }
     }
 
     async fn write<T: Serialize>(&self, key: &str, what: &T) -> Result<()> {
@@ -354,8 +348,4 @@ fn is_claim(key: &str) -> bool {
 
 fn key(segment: i64) -> String {
     format!("{segment}.json")
-}
-
-fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
-    of.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -9,7 +9,7 @@
 //! succeeds.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use eyrie_basics::UnixMillis;
 use eyrie_object_storage as storage;
@@ -18,10 +18,10 @@ use eyrie_object_storage::ids;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
-use crate::Error;
 use crate::limits::{WORKING_DEAD_MAX, WORKING_EVERY};
 use crate::repository::checksums::short_hash;
 use crate::repository::{delete_in_order, read_optional, read_record};
+use crate::{Error, locked};
 
 /// Owner and heartbeat of a lock; times in milliseconds since the Unix epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -158,22 +158,19 @@ struct ActiveRun(String);
 
 impl ActiveRun {
     fn begin(writer: &str) -> ActiveRun {
-        at_work().insert(writer.to_owned());
+        locked(&ACTIVE_RUNS).insert(writer.to_owned());
         ActiveRun(writer.to_owned())
     }
 }
 
 impl Drop for ActiveRun {
     fn drop(&mut self) {
-        at_work().remove(&self.0);
+        locked(&ACTIVE_RUNS).remove(&self.0);
     }
 }
 
 /// Active runs of this process.
-fn at_work() -> MutexGuard<'static, BTreeSet<String>> {
-    static AT_WORK: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-    AT_WORK.lock().unwrap_or_else(PoisonError::into_inner)
-}
+static ACTIVE_RUNS: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
 impl LockRecord {
     /// The owner of a lock, if it may still be active. An unreadable record has none.
@@ -188,7 +185,7 @@ impl LockRecord {
             && host == ids::host()
         {
             return match pid == std::process::id() {
-                true => at_work().contains(&self.writer),
+                true => locked(&ACTIVE_RUNS).contains(&self.writer),
                 false => std::path::Path::new(&format!("/proc/{pid}")).exists(),
             };
         }

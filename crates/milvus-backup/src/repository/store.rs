@@ -7,7 +7,7 @@ use eyrie_milvus::logical::manifest::Object;
 use eyrie_milvus::logical::meta::{BackupInfo, FORMAT_SEALED};
 use eyrie_milvus::logical::meta_files::{self, BACKUP, COLLECTION, FULL, PARTITION, SEGMENT};
 use eyrie_milvus::logical::{BackupName, Manifest, assemble, read_full};
-use eyrie_object_storage::bucket::{Bucket, RateLimiter};
+use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 use futures::{StreamExt, TryStreamExt};
@@ -25,9 +25,9 @@ pub(crate) const ROWS: [&str; 2] = ["binlogs/", "bundle/"];
 /// The backup storage.
 #[derive(Debug, Clone)]
 pub struct Store {
-    bucket: Bucket,
+    pub(crate) bucket: Bucket,
     /// Private keys for encrypted backups.
-    keys: Identities,
+    pub(crate) keys: Identities,
 }
 
 /// A backup in a listing.
@@ -111,19 +111,6 @@ impl Store {
     #[must_use]
     pub fn with_keys(self, keys: Identities) -> Store {
         Store { keys, ..self }
-    }
-
-    /// Sets bandwidth and request limits.
-    #[must_use]
-    pub(crate) fn limited(self, bytes: Option<RateLimiter>, requests: Option<RateLimiter>) -> Store {
-        let bucket = self.bucket.with_requests(requests);
-        let bucket = if bytes.is_some() { bucket.with_pace(bytes) } else { bucket };
-        Store { bucket, ..self }
-    }
-
-    /// Private keys for encrypted backups.
-    pub(crate) fn keys(&self) -> &Identities {
-        &self.keys
     }
 
     /// The bucket, relative to the root path of the backups.
@@ -388,6 +375,11 @@ impl Store {
         deleted.buffered(self.bucket.parallel()).try_collect().await
     }
 
+    /// Deletes a backup, unless [`Store::plan_delete`] refuses.
+    pub(crate) async fn remove(&self, name: &BackupName, reporter: &Reporter) -> Result<()> {
+        self.delete(&self.plan_delete(name).await?, reporter).await
+    }
+
     async fn read_meta(&self, name: &BackupName, file: &str) -> Result<Option<bytes::Bytes>> {
         Ok(read_optional(&self.bucket, &name.meta(file)).await?)
     }
@@ -397,6 +389,7 @@ impl Store {
         Manifest::read(&bytes).map(Some).map_err(|error| {
             Error::new(ErrorKind::Damaged, format!("cannot read {}: {error}", name.manifest()))
                 .advise("take another backup; without this file, only lengths can be checked")
+                .caused_by(error)
         })
     }
 

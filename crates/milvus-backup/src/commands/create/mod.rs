@@ -23,7 +23,7 @@ mod segments;
 mod selection;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
+use std::sync::{Mutex, Once};
 
 use async_recursion::async_recursion as boxed;
 use eyrie_milvus::logical::manifest::FailedCollection;
@@ -50,7 +50,6 @@ use crate::client::milvus::Milvus;
 use crate::client::rest::Rest;
 use crate::clients::Clients;
 use crate::config::Settings;
-use crate::repository::store::Store;
 use crate::{Error, Result};
 
 /// Whether and how collections are flushed first.
@@ -143,7 +142,7 @@ struct Run<'r> {
     settings: &'r Settings,
     options: &'r Options,
     /// Limits concurrent copies over all collections.
-    copies: Arc<Semaphore>,
+    copies: Semaphore,
     /// Cache of binlogs already processed by this run: segments are listed more than once, and binlogs are immutable.
     known: Mutex<Known>,
     reporter: &'r Reporter,
@@ -217,7 +216,7 @@ pub async fn create(clients: &Clients, settings: &Settings, options: &Options, r
         base,
         settings,
         options,
-        copies: Arc::new(Semaphore::new(settings.concurrency.copies)),
+        copies: Semaphore::new(settings.concurrency.copies),
         known: Mutex::new(Known { counted, copied: BTreeMap::new() }),
         reporter,
     };
@@ -232,7 +231,8 @@ pub async fn create(clients: &Clients, settings: &Settings, options: &Options, r
         // Remove useless objects, but keep those of an earlier run: the next one may resume from them.
         drop(claim);
         if run.earlier.is_empty() {
-            discard(store, &name).await;
+            // If that fails, the backup is listed as incomplete.
+            let _ = store.remove(&name, &Reporter::none()).await;
         }
         return Err(why.clone().context("no collection was backed up; the first error"));
     }
@@ -262,13 +262,6 @@ fn failed_collection((name, why): (CollectionName, Error)) -> FailedCollection {
     FailedCollection { database: name.database, name: name.name, why: why.line() }
 }
 
-/// Deletes the objects of a failed backup. If that fails, the backup is listed as incomplete.
-async fn discard(store: &Store, name: &BackupName) {
-    if let Ok(keys) = store.plan_delete(name).await {
-        let _ = store.delete(&keys, &Reporter::none()).await;
-    }
-}
-
 /// A name like `backup_2026_11_22_14_30_00_123456789`, as milvus-backup generates it.
 pub(crate) fn name_of_now() -> BackupName {
     let now = chrono::Utc::now();
@@ -277,10 +270,6 @@ pub(crate) fn name_of_now() -> BackupName {
 }
 
 impl Run<'_> {
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Backs up all collections concurrently; returns the successful and the failed ones.
     async fn collections(
         &self,

@@ -21,7 +21,7 @@ use super::listed::{Logs, Named};
 use crate::limits::LOG_LEN_MAX;
 use crate::repository::checksums::HASH;
 use crate::repository::sealing;
-use crate::{Error, ErrorKind, Result};
+use crate::{Error, ErrorKind, Result, locked};
 
 /// Copied objects.
 #[derive(Clone, Default)]
@@ -73,7 +73,7 @@ impl Run<'_> {
             listed.buffered(self.settings.concurrency.copies.min(64)).try_collect().await?;
         let listed: Vec<_> = listed.into_iter().flatten().collect();
         let more: Vec<u64> = {
-            let known = self.known();
+            let known = locked(&self.known);
             let jobs = listed.iter().flat_map(|(_, jobs)| jobs);
             jobs.filter(|job| !known.copied.contains_key(&job.to)).map(|job| job.len).collect()
         };
@@ -237,7 +237,7 @@ impl Run<'_> {
         let (mut rows, mut counts) = (0u64, Vec::new());
         for log in &mut times.binlogs {
             let id = (segment.segment_id, log.log_id);
-            let known = self.known().counted.get(&id).filter(|known| known.log_size == log.log_size).cloned();
+            let known = locked(&self.known).counted.get(&id).filter(|known| known.log_size == log.log_size).cloned();
             if let Some(known) = known {
                 (log.timestamp_from, log.timestamp_to) = (known.timestamp_from, known.timestamp_to);
                 rows += u64::try_from(known.entries_num).unwrap_or_default();
@@ -259,7 +259,7 @@ impl Run<'_> {
             rows += count;
             log.entries_num = i64::try_from(count).unwrap_or(i64::MAX);
             counts.push(log.entries_num);
-            self.known().counted.insert(id, log.clone());
+            locked(&self.known).counted.insert(id, log.clone());
         }
         // The nth binlog of every field has the same number of rows.
         for field in &mut segment.binlogs {
@@ -293,7 +293,7 @@ impl Run<'_> {
         for (job, object) in rows.into_iter().zip(objects) {
             let len = object.content_len();
             let one = Copied { objects: BTreeMap::from([(job.to.clone(), object)]), held: 1, ..Copied::default() };
-            if self.known().copied.insert(job.to, one.clone()).is_none() {
+            if locked(&self.known).copied.insert(job.to, one.clone()).is_none() {
                 self.reporter.done(1, len);
             }
             known.add(one);
@@ -304,7 +304,7 @@ impl Run<'_> {
     /// Copies one binlog, unless this run or an earlier one did.
     async fn copy(&self, job: Job) -> Result<Copied> {
         let _turn = self.copies.acquire().await;
-        if let Some(copied) = self.known().copied.get(&job.to).cloned() {
+        if let Some(copied) = locked(&self.known).copied.get(&job.to).cloned() {
             return Ok(copied);
         }
         let mut done = Copied::default();
@@ -329,7 +329,7 @@ impl Run<'_> {
         };
         self.reporter.done(1, object.content_len());
         done.objects.insert(job.to.clone(), object);
-        self.known().copied.insert(job.to, done.clone());
+        locked(&self.known).copied.insert(job.to, done.clone());
         Ok(done)
     }
 }

@@ -121,19 +121,22 @@ pub(super) async fn begun(
         let is_whole = head.rows.is_some() && head.wanted == options.wanted();
         return Ok(if is_whole { Begun::Whole } else { Begun::Part });
     }
-    let job = journal.segment(ALL).and_then(|handed| handed.task?.parse().ok()).filter(|_| head.collection_id == 0);
-    let Some(job_id) = job else { return Ok(Begun::Nothing) };
+    let Some(job_id) = find_job(journal).filter(|_| head.collection_id == 0) else { return Ok(Begun::Nothing) };
     let state = milvus.get_restore_snapshot_state(pb::GetRestoreSnapshotStateRequest { job_id }).await;
     let goes_on = state.is_ok_and(|state| state.info.is_some_and(|info| info.state != FAILED));
     Ok(if goes_on { Begun::Part } else { Begun::Nothing })
+}
+
+/// The restore job that an earlier run has started in Milvus.
+fn find_job(journal: &Journal) -> Option<i64> {
+    journal.segments().remove(&ALL)?.task?.parse().ok()
 }
 
 impl Run<'_> {
     /// Restores the export with Milvus; returns the number of rows.
     pub(super) async fn restored_by_milvus(&self, item: &Item, journal: &Journal) -> Result<u64> {
         let target = &item.target;
-        let earlier = journal.segment(ALL).and_then(|handed| handed.task).filter(|_| item.action == Action::GoOn);
-        let job = match earlier.and_then(|task| task.parse().ok()) {
+        let job = match find_job(journal).filter(|_| item.action == Action::GoOn) {
             Some(job) => {
                 self.reporter.info(format!("{target}: waiting for the restore that an earlier run started in Milvus"));
                 job

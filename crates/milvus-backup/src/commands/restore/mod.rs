@@ -40,7 +40,6 @@ mod swap;
 mod term_vectors;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_api::milvus as pb;
@@ -106,9 +105,9 @@ pub(crate) struct Run<'r> {
     in_place: bool,
     /// Journals, by target collection.
     journals: BTreeMap<CollectionName, Journal>,
-    imports: Arc<Semaphore>,
+    imports: Semaphore,
     /// Limits the number of binlogs in memory.
-    reading: Arc<Semaphore>,
+    reading: Semaphore,
     /// REST client for imports in 2.4 and newer.
     rest: Rest,
     /// Number of rows of exported collections, as far as it is known.
@@ -148,11 +147,11 @@ impl<'r> Run<'r> {
             storage: storage.clone(),
             settings,
             options,
-            keys: is_sealed.then(|| store.keys().clone()),
+            keys: is_sealed.then(|| store.keys.clone()),
             in_place,
             journals: BTreeMap::new(),
-            imports: Arc::new(Semaphore::new(settings.concurrency.import_jobs)),
-            reading: Arc::new(Semaphore::new(RESTORE_LOGS_READ)),
+            imports: Semaphore::new(settings.concurrency.import_jobs),
+            reading: Semaphore::new(RESTORE_LOGS_READ),
             rest: Rest::new(&settings.milvus),
             exported_rows: BTreeMap::new(),
             reporter,

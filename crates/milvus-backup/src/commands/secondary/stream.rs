@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use eyrie_api::backoff::Backoff;
 use eyrie_api::milvus as pb;
@@ -26,7 +26,7 @@ use tokio::time::Instant;
 use super::message::{Broadcast, LogMessage, Wal};
 use crate::client::milvus::{Milvus, poll_backoff};
 use crate::limits::{MILVUS_PAUSE_FIRST, MILVUS_PAUSE_MAX, REPLICATE_CHECKPOINT_POLL, REPLICATE_SILENCE_MAX};
-use crate::{Error, ErrorKind, Result};
+use crate::{Error, ErrorKind, Result, locked};
 
 /// An open replicate stream. Dropping it closes all connections.
 pub(super) struct ReplicateStream {
@@ -71,7 +71,7 @@ impl ReplicateStream {
     /// # Errors
     /// The message can't be created, or a channel does not belong to the source.
     pub(super) fn send(&self, make: impl FnOnce(u64) -> Result<Broadcast>) -> Result<Sent> {
-        let mut next = lock(&self.next);
+        let mut next = locked(&self.next);
         let messages = make(*next)?.split(unique_id(), *next, self.wal);
         *next += messages.len() as u64;
         self.queue(messages)
@@ -82,7 +82,7 @@ impl ReplicateStream {
     /// # Errors
     /// A channel does not belong to the source.
     pub(super) fn forward(&self, messages: Vec<LogMessage>) -> Result<Sent> {
-        let _next = lock(&self.next);
+        let _next = locked(&self.next);
         self.queue(messages)
     }
 
@@ -100,7 +100,7 @@ impl ReplicateStream {
 
     /// Whether any message was queued.
     pub(super) fn has_begun(&self) -> bool {
-        *lock(&self.next) > 1
+        *locked(&self.next) > 1
     }
 
     /// Whether Milvus has confirmed these messages.
@@ -111,7 +111,8 @@ impl ReplicateStream {
         for channel in self.channels.values() {
             channel.check()?;
         }
-        Ok(sent.0.iter().all(|(name, tick)| lock(&self.channels[name].queue).first().is_none_or(|first| first > *tick)))
+        let first_pending = |name: &String| locked(&self.channels[name].queue).first();
+        Ok(sent.0.iter().all(|(name, tick)| first_pending(name).is_none_or(|first| first > *tick)))
     }
 
     /// Waits until Milvus has confirmed these messages.
@@ -190,7 +191,7 @@ impl Queue {
 
 impl Channel {
     fn change<T>(&self, change: impl FnOnce(&mut Queue) -> T) -> T {
-        let changed = change(&mut lock(&self.queue));
+        let changed = change(&mut locked(&self.queue));
         self.changed.notify_waiters();
         changed
     }
@@ -208,7 +209,7 @@ impl Channel {
     async fn filled(&self) {
         loop {
             let changed = self.changed.notified();
-            if lock(&self.queue).first().is_some() {
+            if locked(&self.queue).first().is_some() {
                 return;
             }
             changed.await;
@@ -230,7 +231,7 @@ impl Channel {
         loop {
             let changed = self.changed.notified();
             {
-                let mut queue = lock(&self.queue);
+                let mut queue = locked(&self.queue);
                 if queue.connection != connection {
                     return None;
                 }
@@ -244,7 +245,7 @@ impl Channel {
     }
 
     fn check(&self) -> Result<()> {
-        let queue = lock(&self.queue);
+        let queue = locked(&self.queue);
         if let Some(refused) = &queue.refused {
             return Err(refused.clone());
         }
@@ -273,7 +274,7 @@ async fn replicate(channel: Arc<Channel>, milvus: Milvus, reporter: Reporter) {
     let (mut backoff, mut warned) = (Backoff::new(MILVUS_PAUSE_FIRST, MILVUS_PAUSE_MAX), false);
     loop {
         channel.filled().await;
-        let before = lock(&channel.queue).progress;
+        let before = locked(&channel.queue).progress;
         let Err(broken) = connection(&channel, &milvus).await;
         let why = broken.line();
         let refused = matches!(broken.kind, ErrorKind::Denied | ErrorKind::Unsupported);
@@ -317,7 +318,7 @@ async fn connection(channel: &Arc<Channel>, milvus: &Milvus) -> Result<Infallibl
                 return Err(Error::new(ErrorKind::Unavailable, what));
             }
             Ok(Err(status)) => return Err(milvus.broken("create_replicate_stream", &status)),
-            Err(_silent) if lock(&channel.queue).first().is_none() => {}
+            Err(_silent) if locked(&channel.queue).first().is_none() => {}
             Err(_silent) => {
                 let checkpoint = channel.checkpoint(milvus).await?;
                 channel.change(|queue| queue.confirm(checkpoint));
@@ -329,8 +330,4 @@ async fn connection(channel: &Arc<Channel>, milvus: &Milvus) -> Result<Infallibl
 /// A unique id for a broadcast or import: positive and within the range of `i64`.
 pub(super) fn unique_id() -> u64 {
     (u64::from_str_radix(&ids::random_hex(8), 16).unwrap_or_default() >> 2).max(1)
-}
-
-fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
-    of.lock().unwrap_or_else(PoisonError::into_inner)
 }
