@@ -13,10 +13,13 @@ use crate::{Error, ErrorKind, Result};
 pub(crate) fn client(ca: Option<&String>, limit: Duration) -> Result<reqwest::Client> {
     // Fails if a provider is already installed, which is fine: the process uses only this one.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let trust = Tls::trusting(ca.map(Path::new)).map_err(|error| Error::new(ErrorKind::Config, error.to_string()))?;
+    let trust = Tls::trusting(ca.map(Path::new)).map_err(invalid)?;
     let builder = reqwest::Client::builder().tls_backend_preconfigured(trust);
-    let built = builder.connect_timeout(MILVUS_DIAL_LIMIT).timeout(limit).build();
-    built.map_err(|error| Error::new(ErrorKind::Config, error.to_string()).caused_by(error))
+    builder.connect_timeout(MILVUS_DIAL_LIMIT).timeout(limit).build().map_err(invalid)
+}
+
+fn invalid(error: impl std::error::Error + Send + Sync + 'static) -> Error {
+    Error::new(ErrorKind::Config, error.to_string()).caused_by(error)
 }
 
 /// The error of a request without a usable response.

@@ -1,5 +1,7 @@
 //! Conversion of schemas, users and roles between Milvus's protobuf messages and the metadata files.
 
+use std::collections::BTreeMap;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use eyrie_api::milvus as pb;
@@ -15,6 +17,13 @@ pub(crate) fn pairs(pairs: Vec<pb::KeyValuePair>) -> Vec<KeyValue> {
 /// Key-value pairs for Milvus.
 pub(crate) fn pairs_back(pairs: &[KeyValue]) -> Vec<pb::KeyValuePair> {
     pairs.iter().map(|pair| pb::KeyValuePair { key: pair.key.clone(), value: pair.value.clone() }).collect()
+}
+
+/// An index for the metadata files, without the attributes that only a secondary needs.
+pub(crate) fn index(field_name: String, index_name: String, params: Vec<pb::KeyValuePair>) -> meta::IndexInfo {
+    let params: BTreeMap<String, String> = params.into_iter().map(|pair| (pair.key, pair.value)).collect();
+    let index_type = params.get("index_type").cloned().unwrap_or_default();
+    meta::IndexInfo { field_name, index_name, index_type, params, ..meta::IndexInfo::default() }
 }
 
 /// A schema for the metadata files.
@@ -130,12 +139,9 @@ pub(crate) fn fields_added_later(schema: &mut pb::CollectionSchema) -> Vec<pb::F
 /// # Errors
 /// Its default value can't be decoded.
 pub(crate) fn field_back(field: &meta::FieldSchema) -> Result<pb::FieldSchema> {
-    let unreadable = |why: String| {
-        Error::new(ErrorKind::Damaged, why).advise(
-            "create the collection manually with the field's default value, then restore with --skip_create_collection",
-        )
-    };
-    let default_value = field.encoded_default().map_err(|bad| unreadable(bad.to_string()))?;
+    let next = "create the collection manually with the field's default value, then restore with \
+                --skip_create_collection";
+    let default_value = field.encoded_default().map_err(|bad| Error::from(bad).advise(next))?;
     Ok(pb::FieldSchema {
         field_id: field.field_id,
         name: field.name.clone(),

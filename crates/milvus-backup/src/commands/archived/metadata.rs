@@ -9,23 +9,22 @@ use eyrie_milvus::grants::{Grant, StoredGrants};
 use eyrie_milvus::ids::{CollectionId, DatabaseId, PartitionId, TaskId};
 use eyrie_milvus::imports::{Import, ImportKeys};
 use eyrie_milvus::logical::meta::{
-    ALL_PARTITIONS, CollectionBackup, CollectionSchema, DatabaseBackup, IndexInfo, KeyValue, PartitionBackup,
-    SegmentBackup,
+    CollectionBackup, CollectionSchema, DatabaseBackup, IndexInfo, KeyValue, PartitionBackup, SegmentBackup,
 };
 use eyrie_milvus::logical::stored_segments::{STORAGE_WITH_MANIFEST, StoredSegments};
 use eyrie_milvus::logical::{CollectionName, find_max_field_id};
+use eyrie_milvus::salvage::schema::FIELD_FIRST;
 use eyrie_milvus::value::TOMBSTONE;
 use eyrie_milvus::{Key, Roots, Value, proto};
 use prost::Message;
 
 use crate::client::schema;
+use crate::commands::create::place_segments;
 use crate::commands::restore::LoadSettings;
 use crate::{Error, ErrorKind, Result};
 
 /// The state of a collection, partition or alias that is neither being created nor dropped.
 const CREATED: i32 = 0;
-/// Fields with lower IDs are Milvus's own.
-const USER_FIELD_MIN: i64 = 100;
 /// The property of a database whose binlogs are encrypted by Milvus.
 const ENCRYPTION_ZONE: &str = "cipher.ezID";
 
@@ -161,14 +160,8 @@ impl<'k> StoredMetadata<'k> {
             schema: Some(schema),
             ..CollectionBackup::default()
         };
-        for segment in selected.segments {
-            // the segments of a dropped partition stay live for a while
-            match backup.partition_backups.iter_mut().find(|one| one.partition_id == segment.partition_id) {
-                Some(partition) => partition.segment_backups.push(segment),
-                None if segment.partition_id == ALL_PARTITIONS => backup.l0_segments.push(segment),
-                None => {}
-            }
-        }
+        // the segments of a dropped partition stay live for a while
+        place_segments(&mut backup, selected.segments);
 
         let collection = ArchivedCollection {
             backup,
@@ -277,14 +270,7 @@ impl Parts {
         let described = live.map(|index| {
             // Milvus adds defaults to the parameters, some of which it refuses in a request
             let params = if index.user_index_params.is_empty() { index.index_params } else { index.user_index_params };
-            let params: BTreeMap<String, String> = params.into_iter().map(|pair| (pair.key, pair.value)).collect();
-            IndexInfo {
-                field_name: field_name(schema, index.field_id),
-                index_name: index.index_name,
-                index_type: params.get("index_type").cloned().unwrap_or_default(),
-                params,
-                ..IndexInfo::default()
-            }
+            schema::index(field_name(schema, index.field_id), index.index_name, params)
         });
         described.collect()
     }
@@ -314,7 +300,7 @@ impl ArchivedCollection {
     /// It has no such partition, or a partition key.
     pub fn keep_partition(&mut self, name: &str) -> Result<()> {
         let collection = self.name();
-        if self.backup.schema.iter().flat_map(|schema| &schema.fields).any(|field| field.is_partition_key) {
+        if self.backup.fields().any(|field| field.is_partition_key) {
             let what = format!("{collection} has a partition key, so Milvus manages its partitions");
             return Err(Error::new(ErrorKind::Request, what).advise("select the complete collection, not a partition"));
         }
@@ -356,7 +342,7 @@ impl ArchivedCollection {
 fn user_schema(mut stored: pb::CollectionSchema, max_field_id: i64) -> CollectionSchema {
     let dynamic_id = stored.fields.iter().filter(|field| field.is_dynamic).map(|field| field.field_id).max();
     stored.enable_dynamic_field |= dynamic_id.is_some();
-    stored.fields.retain(|field| field.field_id >= USER_FIELD_MIN && !field.is_dynamic);
+    stored.fields.retain(|field| field.field_id >= FIELD_FIRST && !field.is_dynamic);
     stored.fields.sort_by_key(|field| field.field_id);
     stored.fields.dedup_by_key(|field| field.field_id);
     stored.functions.sort_by_key(|function| function.id);
@@ -382,12 +368,8 @@ fn user_schema(mut stored: pb::CollectionSchema, max_field_id: i64) -> Collectio
 
 /// The name by which an index names a field. Only the dynamic field is not in the schema.
 fn field_name(schema: &CollectionSchema, id: i64) -> String {
-    let plain = schema.fields.iter().map(|field| (field.field_id, field.name.clone()));
-    let nested = schema
-        .struct_array_fields
-        .iter()
-        .flat_map(|array| array.fields.iter().map(|field| (field.field_id, format!("{}[{}]", array.name, field.name))));
-    plain.chain(nested).find(|(found, _)| *found == id).map_or_else(|| "$meta".to_owned(), |(_, name)| name)
+    let field = schema.list_stored_fields().into_iter().find(|field| field.field_id == id);
+    field.map_or_else(|| "$meta".to_owned(), |field| field.name)
 }
 
 fn load_state(is_loaded: bool) -> String {

@@ -47,8 +47,7 @@ pub(super) async fn counted_in(base: Option<&Base>, store: &Store) -> BTreeMap<(
 
 /// Row counts and time ranges of timestamp binlogs, from a backup's metadata.
 fn counted(info: &BackupInfo) -> BTreeMap<(i64, i64), Log> {
-    let partitions = info.collection_backups.iter().flat_map(|collection| &collection.partition_backups);
-    let segments = partitions.flat_map(|partition| &partition.segment_backups);
+    let segments = info.collection_backups.iter().flat_map(|collection| collection.segments());
     let times = segments.flat_map(|segment| {
         let fields = segment.binlogs.iter().filter(|field| field.field_id == TIME_FIELD);
         fields.flat_map(|field| &field.binlogs).map(|log| ((segment.segment_id, log.log_id), log.clone()))

@@ -1,11 +1,10 @@
 //! Backup of one collection: metadata and segments.
 
-use std::collections::BTreeMap;
-
 use eyrie_api::milvus as pb;
-use eyrie_milvus::logical::meta::{ALL_PARTITIONS, CollectionBackup, IndexInfo, PartitionBackup};
+use eyrie_milvus::logical::meta::{ALL_PARTITIONS, CollectionBackup, IndexInfo, PartitionBackup, SegmentBackup};
 use eyrie_milvus::logical::{CollectionName, find_max_field_id};
 
+use super::segment_list::keep_flushed;
 use super::segments::Copied;
 use super::{Run, Strategy};
 use crate::client::{dynamic_field, request, schema};
@@ -17,9 +16,6 @@ pub(super) struct CopiedCollection {
     pub(super) backup: CollectionBackup,
     pub(super) files: Copied,
 }
-
-/// Level of a segment that contains only deletes.
-const LEVEL_ZERO: i32 = 1;
 
 impl Run<'_> {
     /// Backs up one collection.
@@ -112,15 +108,8 @@ impl Run<'_> {
     }
 
     fn index(&self, index: pb::IndexDescription, schema: &eyrie_milvus::logical::meta::CollectionSchema) -> IndexInfo {
-        let params: BTreeMap<String, String> = index.params.into_iter().map(|pair| (pair.key, pair.value)).collect();
         let field_id = schema.fields.iter().find(|field| field.name == index.field_name).map(|field| field.field_id);
-        let mut info = IndexInfo {
-            field_name: index.field_name,
-            index_name: index.index_name,
-            index_type: params.get("index_type").cloned().unwrap_or_default(),
-            params,
-            ..IndexInfo::default()
-        };
+        let mut info = schema::index(index.field_name, index.index_name, index.params);
         if self.options.index_extra {
             info.index_id = index.index_id;
             info.field_id = field_id.unwrap_or_default();
@@ -155,8 +144,8 @@ impl Run<'_> {
         if self.is_export {
             return;
         }
-        if let Ok(flushed) = self.list_some_flushed(name).await {
-            let _ = self.segments(name, before, &flushed).await;
+        if let Ok(listed) = self.milvus.list_segments(name).await {
+            let _ = self.segments(name, before, &keep_flushed(listed)).await;
         }
     }
 
@@ -167,32 +156,25 @@ impl Run<'_> {
         // List partitions after segments: a segment whose partition is missing was dropped with it.
         backup.partition_backups = self.partitions(name).await?;
         let (segments, copied) = self.segments(name, backup, &flushed).await?;
+        place_segments(backup, segments);
         for partition in &mut backup.partition_backups {
             partition.collection_id = backup.collection_id;
-        }
-        backup.l0_segments.clear();
-        for segment in segments {
-            if segment.partition_id == ALL_PARTITIONS {
-                backup.l0_segments.push(segment);
-                continue;
-            }
-            let wanted = segment.partition_id;
-            let partition = backup.partition_backups.iter_mut().find(|partition| partition.partition_id == wanted);
-            if let Some(partition) = partition {
-                partition.segment_backups.push(segment);
-            }
-        }
-        for partition in &mut backup.partition_backups {
             partition.segment_backups.sort_by_key(|segment| segment.segment_id);
             partition.size = partition.segment_backups.iter().map(|segment| segment.size).sum();
         }
-        let l0: i64 = backup.l0_segments.iter().map(|segment| segment.size).sum();
-        backup.size = l0 + backup.partition_backups.iter().map(|partition| partition.size).sum::<i64>();
+        backup.size = backup.segments().map(|segment| segment.size).sum();
         Ok(copied)
     }
 }
 
-/// Whether a segment contains only deletes.
-pub(super) fn is_l0(info: &pb::PersistentSegmentInfo) -> bool {
-    info.level == LEVEL_ZERO
+/// Gives the segments to their partitions, or to the collection. Those of a dropped partition are left out.
+pub(crate) fn place_segments(backup: &mut CollectionBackup, segments: Vec<SegmentBackup>) {
+    backup.l0_segments.clear();
+    for segment in segments {
+        match backup.partition_backups.iter_mut().find(|one| one.partition_id == segment.partition_id) {
+            Some(partition) => partition.segment_backups.push(segment),
+            None if segment.partition_id == ALL_PARTITIONS => backup.l0_segments.push(segment),
+            None => {}
+        }
+    }
 }

@@ -26,32 +26,33 @@ use crate::{Error, ErrorKind, Result};
 const COMPLETED: i32 = 3;
 const FAILED: i32 = 4;
 
-/// A snapshot in Milvus. It protects the collection's files from garbage collection until it is dropped.
-struct Snapshot {
-    name: String,
-    collection: CollectionName,
-}
-
 impl Run<'_> {
-    /// Exports a collection with Milvus.
+    /// Exports a collection with Milvus. Its snapshot protects its files from garbage collection until it is dropped.
     pub(super) async fn export(&self, name: &CollectionName, mut backup: CollectionBackup) -> Result<CopiedCollection> {
-        let snapshot = Snapshot { name: format!("mbk_{}", self.name), collection: name.clone() };
+        let snapshot = format!("mbk_{}", self.name);
         self.reporter.step(format!("{name}: creating a snapshot"));
-        self.take(&snapshot).await?;
-        let done = self.exported(&snapshot, &mut backup).await;
-        self.drop_snapshot(&snapshot).await;
+        self.create_snapshot(name, &snapshot).await?;
+        let done = self.export_snapshot(name, &snapshot, &mut backup).await;
+        if let Err(failure) = self.drop_snapshot(name, &snapshot).await {
+            self.reporter.warn(format!(
+                "cannot drop the snapshot {snapshot} of {name} ({}); drop the snapshot manually: until then, Milvus \
+                 keeps all files that the collection has now",
+                failure.line()
+            ));
+        }
+
         let objects = done?;
         let copied = (objects.len() as u64, objects.values().map(|object| object.len).sum());
         Ok(CopiedCollection { backup, files: Copied { objects, copied, ..Copied::default() } })
     }
 
-    async fn take(&self, snapshot: &Snapshot) -> Result<()> {
+    async fn create_snapshot(&self, name: &CollectionName, snapshot: &str) -> Result<()> {
         let description = "taken for a backup, which drops it".to_owned();
-        let request = request!(snapshot.collection, CreateSnapshotRequest { name: snapshot.name.clone(), description });
+        let request = request!(name, CreateSnapshotRequest { name: snapshot.to_owned(), description });
         match self.milvus.create_snapshot(request.clone()).await {
             // Left by an interrupted run of the same backup.
             Err(failure) if failure.kind == ErrorKind::Refused && failure.reason == Some(Reason::SnapshotExists) => {
-                self.dropped(snapshot).await?;
+                self.drop_snapshot(name, snapshot).await?;
                 self.milvus.create_snapshot(request).await?;
             }
             taken => drop(taken?),
@@ -60,15 +61,19 @@ impl Run<'_> {
     }
 
     /// Exports a snapshot; returns the exported objects.
-    async fn exported(&self, snapshot: &Snapshot, backup: &mut CollectionBackup) -> Result<BTreeMap<String, Object>> {
-        let name = &snapshot.collection;
-        let request = request!(name, DescribeSnapshotRequest { name: snapshot.name.clone() });
+    async fn export_snapshot(
+        &self,
+        name: &CollectionName,
+        snapshot: &str,
+        backup: &mut CollectionBackup,
+    ) -> Result<BTreeMap<String, Object>> {
+        let request = request!(name, DescribeSnapshotRequest { name: snapshot.to_owned() });
         let described = self.milvus.describe_snapshot(request).await?;
         let target = External::of(&self.settings.storage, &self.settings.backup, self.name)?;
         let request = pb::ExportSnapshotRequest {
             target_s3_path: target.at(bundle::BUNDLE),
             external_spec: target.spec.clone(),
-            ..request!(name, ExportSnapshotRequest { name: snapshot.name.clone() })
+            ..request!(name, ExportSnapshotRequest { name: snapshot.to_owned() })
         };
         self.reporter.step(format!("{name}: waiting for the export by Milvus"));
         let job = self.milvus.export_snapshot(request).await?.job_id;
@@ -130,24 +135,11 @@ impl Run<'_> {
         }
     }
 
-    /// Drops a snapshot; on failure, warns about the consequences.
-    async fn drop_snapshot(&self, snapshot: &Snapshot) {
-        if let Err(failure) = self.dropped(snapshot).await {
-            self.reporter.warn(format!(
-                "cannot drop the snapshot {} of {} ({}); drop the snapshot manually: until then, Milvus keeps all \
-                 files that the collection has now",
-                snapshot.name,
-                snapshot.collection,
-                failure.line()
-            ));
-        }
-    }
-
     /// Drops a snapshot, with retries: Milvus keeps it in use for a short time after the export.
-    async fn dropped(&self, snapshot: &Snapshot) -> Result<()> {
+    async fn drop_snapshot(&self, name: &CollectionName, snapshot: &str) -> Result<()> {
         let mut attempt = 1;
         loop {
-            let request = request!(snapshot.collection, DropSnapshotRequest { name: snapshot.name.clone() });
+            let request = request!(name, DropSnapshotRequest { name: snapshot.to_owned() });
             match self.milvus.drop_snapshot(request).await {
                 Err(failure) if failure.kind == ErrorKind::Refused && attempt < SNAPSHOT_DROP_ATTEMPTS => attempt += 1,
                 dropped => return dropped.map(drop),

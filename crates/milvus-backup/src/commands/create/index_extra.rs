@@ -57,6 +57,7 @@ impl IndexExtra {
         let tls = Tls::read(&files).map_err(|why| {
             Error::new(ErrorKind::Request, format!("cannot load the certificates for etcd: {why}"))
                 .advise("correct the eyrie.etcd settings")
+                .caused_by(why)
         })?;
         let addresses = settings.endpoints.iter().map(Address::new).collect();
         let user = settings.user.as_ref();

@@ -36,6 +36,7 @@ use futures::StreamExt;
 use tokio::sync::{OnceCell, Semaphore};
 
 use self::base::{Base, base, counted_in};
+pub(crate) use self::collection::place_segments;
 use self::flush::Flushed;
 pub(crate) use self::flush::{physical, time_of};
 pub(crate) use self::format::EXPORTS;

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use eyrie_api::milvus::PersistentSegmentInfo;
 use eyrie_milvus::logical::CollectionName;
+use eyrie_milvus::value::SegmentState;
 use tokio::time::Instant;
 
 use super::Run;
@@ -14,10 +15,8 @@ use crate::client::milvus::poll_backoff;
 use crate::limits::FLUSH_LIMIT;
 use crate::{Error, ErrorKind, Result};
 
-/// State of a segment whose rows are in object storage.
-const FLUSHED: i32 = 4;
 /// States that a segment soon leaves: its flush or compaction is being completed, or a compaction has replaced it.
-const PASSING: [i32; 2] = [5, 6];
+const PASSING: [SegmentState; 2] = [SegmentState::Flushing, SegmentState::Dropped];
 
 impl Run<'_> {
     /// The segments that together have all flushed rows.
@@ -41,11 +40,6 @@ impl Run<'_> {
             earlier = later;
         }
     }
-
-    /// The flushed segments of one list, which may lack some.
-    pub(super) async fn list_some_flushed(&self, name: &CollectionName) -> Result<Vec<PersistentSegmentInfo>> {
-        Ok(keep_flushed(self.milvus.list_segments(name).await?))
-    }
 }
 
 /// Whether the later of two lists has all rows: no segment is between two states, and no compaction has removed one.
@@ -53,10 +47,11 @@ impl Run<'_> {
 fn is_complete(earlier: &[PersistentSegmentInfo], later: &[PersistentSegmentInfo]) -> bool {
     let listed: BTreeSet<i64> = later.iter().map(|info| info.segment_id).collect();
     earlier.iter().all(|info| listed.contains(&info.segment_id))
-        && !later.iter().any(|info| PASSING.contains(&info.state))
+        && !later.iter().any(|info| PASSING.contains(&SegmentState::from_number(info.state)))
 }
 
-fn keep_flushed(mut infos: Vec<PersistentSegmentInfo>) -> Vec<PersistentSegmentInfo> {
-    infos.retain(|info| info.state == FLUSHED);
+/// The segments whose rows are in object storage.
+pub(super) fn keep_flushed(mut infos: Vec<PersistentSegmentInfo>) -> Vec<PersistentSegmentInfo> {
+    infos.retain(|info| SegmentState::from_number(info.state) == SegmentState::Flushed);
     infos
 }

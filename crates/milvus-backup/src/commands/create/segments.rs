@@ -11,12 +11,12 @@ use eyrie_milvus::logical::meta::{CollectionBackup, FieldLogs, Log, SegmentBacku
 use eyrie_milvus::logical::stored_segments::STORAGE_WITH_MANIFEST;
 use eyrie_milvus::logical::{CollectionName, Grouping, check_segment, layout};
 use eyrie_milvus::salvage::schema::TIME_FIELD;
+use eyrie_milvus::value::SegmentLevel;
 use eyrie_milvus::{LogKind, ObjectName};
 use eyrie_object_storage::bucket::{CopyCheck, Listed};
 use futures::{StreamExt, TryStreamExt};
 
 use super::Run;
-use super::collection::is_l0;
 use super::listed::{Logs, Named};
 use crate::limits::LOG_LEN_MAX;
 use crate::repository::checksums::HASH;
@@ -71,14 +71,12 @@ impl Run<'_> {
             .map(|info| async move { self.segment(name, backup, &info, named.get(&info.segment_id)).await });
         let listed: Vec<Option<(SegmentBackup, Vec<Job>)>> =
             listed.buffered(self.settings.concurrency.copies.min(64)).try_collect().await?;
-        let listed: Vec<_> = listed.into_iter().flatten().collect();
+        let (segments, jobs): (Vec<_>, Vec<_>) = listed.into_iter().flatten().unzip();
         let more: Vec<u64> = {
             let known = locked(&self.known);
-            let jobs = listed.iter().flat_map(|(_, jobs)| jobs);
-            jobs.filter(|job| !known.copied.contains_key(&job.to)).map(|job| job.len).collect()
+            jobs.iter().flatten().filter(|job| !known.copied.contains_key(&job.to)).map(|job| job.len).collect()
         };
         self.reporter.found(more.len() as u64, more.iter().sum());
-        let (segments, jobs): (Vec<_>, Vec<_>) = listed.into_iter().unzip();
         let mut known = Copied::default();
         let jobs: Vec<Job> = jobs.into_iter().flat_map(|jobs| self.not_held(jobs, &mut known)).collect();
         let copies = futures::stream::iter(jobs).map(|job| self.copy(job));
@@ -113,7 +111,8 @@ impl Run<'_> {
                 "{place}: skipping binlogs under the segment's prefix that do not belong to the segment ({left})"
             ));
         }
-        if inserts.is_empty() && !is_l0(info) {
+        let is_l0 = SegmentLevel::from_number(info.level) == SegmentLevel::L0;
+        if inserts.is_empty() && !is_l0 {
             if info.num_rows == 0 && deltas.is_empty() {
                 return Ok(None);
             }
@@ -124,18 +123,18 @@ impl Run<'_> {
             )
             .advise("check that milvus.storage (v1: minio) has Milvus's bucket and rootPath"));
         }
-        if is_l0(info) && deltas.is_empty() {
+        if is_l0 && deltas.is_empty() {
             return Ok(None);
         }
         let mut segment = SegmentBackup {
             segment_id: info.segment_id,
             collection_id: info.collection_id,
             partition_id: info.partition_id,
-            num_of_rows: if is_l0(info) { 0 } else { info.num_rows },
+            num_of_rows: if is_l0 { 0 } else { info.num_rows },
             binlogs: self.fields(&inserts),
             deltalogs: self.fields(&deltas),
-            group_id: if is_l0(info) { 0 } else { info.segment_id },
-            is_l0: is_l0(info),
+            group_id: if is_l0 { 0 } else { info.segment_id },
+            is_l0,
             v_channel: named.map(|named| named.channel.clone()).unwrap_or_default(),
             storage_version: info.storage_version,
             ..SegmentBackup::default()
@@ -251,7 +250,7 @@ impl Run<'_> {
             let bytes = self.source.read_max(&key, LOG_LEN_MAX).await?;
             let damaged = |bad: eyrie_milvus::Error| {
                 let next = "restore this object from another copy of the bucket; Milvus cannot read it either";
-                Error::new(ErrorKind::Damaged, format!("{key} in {}: {bad}", self.source)).advise(next)
+                Error::new(ErrorKind::Damaged, format!("{key} in {}: {bad}", self.source)).advise(next).caused_by(bad)
             };
             let read = binlog::Log::read(&bytes).map_err(damaged)?;
             let count = read.rows().map_err(damaged)?;

@@ -5,6 +5,8 @@ use eyrie_milvus::logical::{CollectionName, Filter};
 use crate::client::milvus::{Milvus, Version};
 use crate::{Error, ErrorKind, Result};
 
+const CHECK_NAMES: &str = "check the names, or omit --filter to back up everything";
+
 /// Selected databases, selected collections and, separately, external collections, whose rows are not in Milvus.
 pub(super) async fn wanted(
     milvus: &Milvus,
@@ -14,9 +16,7 @@ pub(super) async fn wanted(
     let unknown: Vec<&str> = filter.databases().filter(|name| !databases.iter().any(|known| known == name)).collect();
     if !unknown.is_empty() {
         let what = format!("Milvus has no database {}; it has {}", unknown.join(", "), databases.join(", "));
-        return Err(
-            Error::new(ErrorKind::NotFound, what).advise("check the names, or omit --filter to back up everything")
-        );
+        return Err(Error::new(ErrorKind::NotFound, what).advise(CHECK_NAMES));
     }
     let mut collections = Vec::new();
     let databases: Vec<String> = databases.into_iter().filter(|database| filter.has_database(database)).collect();
@@ -29,9 +29,7 @@ pub(super) async fn wanted(
         filter.named().filter(|name| !collections.contains(name)).map(|name| name.to_string()).collect();
     if !missing.is_empty() {
         let what = format!("Milvus has no collection {}", missing.join(", "));
-        return Err(
-            Error::new(ErrorKind::NotFound, what).advise("check the names, or omit --filter to back up everything")
-        );
+        return Err(Error::new(ErrorKind::NotFound, what).advise(CHECK_NAMES));
     }
     collections.sort();
     let mut external = Vec::new();

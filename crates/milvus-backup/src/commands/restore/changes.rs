@@ -104,8 +104,7 @@ impl Changes {
                  backup's point in time may then be included",
             )
         };
-        let rows = collection.segments();
-        if let Some(segment) = rows.into_iter().find(|segment| segment.v_channel.is_empty()) {
+        if let Some(segment) = collection.segments().find(|segment| segment.v_channel.is_empty()) {
             return Err(unknown(&format!("the channel of segment {}", segment.segment_id)));
         }
         let mut ends = BTreeMap::new();

@@ -75,7 +75,7 @@ impl Run<'_> {
 
     fn index_params(&self, item: &Item, index: &IndexInfo) -> Vec<pb::KeyValuePair> {
         let pair = |key: &str, value: &str| pb::KeyValuePair { key: key.into(), value: value.into() };
-        let mut fields = item.collection.schema.iter().flat_map(|schema| &schema.fields);
+        let mut fields = item.collection.fields();
         let is_vector = fields.any(|field| field.name == index.field_name && is_vector_type(field.data_type));
         if self.options.use_auto_index && is_vector {
             let metric = index.params.get("metric_type").map(|metric| pair("metric_type", metric));

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use eyrie_milvus::binlog::{Values, read_values};
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::logical::CollectionName;
-use eyrie_milvus::logical::meta::{FieldSchema, SegmentBackup};
+use eyrie_milvus::logical::meta::SegmentBackup;
 use eyrie_milvus::salvage::schema::TIME_FIELD;
 use eyrie_milvus::salvage::{PrimaryKey, Rows};
 use eyrie_milvus::undo::select_keys;
@@ -130,7 +130,7 @@ impl Run<'_> {
 
         let imports = journal.segments();
         let begun: BTreeSet<&i64> = imports.keys().chain(imports.values().flat_map(|import| &import.with)).collect();
-        let has_partition_key = list_fields(item).any(|field| field.is_partition_key);
+        let has_partition_key = item.collection.fields().any(|field| field.is_partition_key);
         let (mut count, mut elsewhere) = (0, 0);
         for (partition, segment) in item.segments().filter(|(_, segment)| !begun.contains(&segment.segment_id)) {
             let mut rows = self.list_present_rows(item, segment, &[]).await?;
@@ -165,7 +165,7 @@ impl Run<'_> {
 
     /// The positions of a segment's rows whose keys some partitions have; none stands for all.
     async fn list_present_rows(&self, item: &Item, segment: &SegmentBackup, partitions: &[String]) -> Result<Vec<u64>> {
-        let Some(field) = list_fields(item).find(|field| field.is_primary_key) else { return Ok(Vec::new()) };
+        let Some(field) = item.collection.fields().find(|field| field.is_primary_key) else { return Ok(Vec::new()) };
 
         let mut positions = 0..;
         let mut present = Vec::new();
@@ -202,8 +202,4 @@ impl Run<'_> {
     async fn read_field(&self, log: &str, field: i64) -> Result<Values> {
         read_values(&self.read_log(log).await?, field).map_err(|cause| self.damaged(log, &cause))
     }
-}
-
-fn list_fields(item: &Item) -> impl Iterator<Item = &FieldSchema> {
-    item.collection.schema.iter().flat_map(|schema| &schema.fields)
 }

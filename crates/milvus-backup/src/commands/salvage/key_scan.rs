@@ -96,7 +96,9 @@ async fn count_partition(
             }
             key_scan.tally(segments.len(), &mut tally).map_err(|tangled| {
                 let what = format!("partition {partition} of collection {}: {tangled}", found.seen.collection);
-                Error::new(ErrorKind::Damaged, what).advise("select segments manually with --segments")
+                Error::new(ErrorKind::Damaged, what)
+                    .advise("select segments manually with --segments")
+                    .caused_by(tangled)
             })?;
         }
         let choice = SegmentOrder::of(&tally, &rows);

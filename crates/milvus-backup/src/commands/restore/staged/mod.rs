@@ -205,13 +205,7 @@ impl RunningMilvus {
             let is_vector =
                 fields.iter().any(|field| field.name == index.field_name && is_vector_type(field.data_type));
             if is_vector && backup.index_infos.iter().all(|own| own.field_name != index.field_name) {
-                let params = index.params.into_iter().map(|pair| (pair.key, pair.value)).collect();
-                job.further_indexes.push(IndexInfo {
-                    field_name: index.field_name,
-                    index_name: index.index_name,
-                    params,
-                    ..IndexInfo::default()
-                });
+                job.further_indexes.push(schema::index(index.field_name, index.index_name, index.params));
             }
         }
         Ok(job.further_indexes.iter().map(|index| index.field_name.clone()).collect())
