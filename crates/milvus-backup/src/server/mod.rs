@@ -29,6 +29,7 @@ use eyrie_milvus::logical::BackupName;
 use eyrie_object_storage::bucket::Secret;
 use eyrie_object_storage::progress::Reporter;
 use futures::future::BoxFuture;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use self::tasks::{TaskKind, Tasks};
@@ -85,12 +86,12 @@ async fn serve_until(
 
 fn router(app: Arc<App>) -> Router {
     let guarded = Router::new()
-        .route("/create", post(create_backup))
+        .route("/create", post(|app, headers, body| submit(app, headers, body, begin_create)))
         .route("/list", get(list))
         .route("/get_backup", get(get_backup))
         .route("/delete", delete(delete_backup))
-        .route("/restore", post(restore_backup))
-        .route("/restore_secondary", post(secondary::restore_secondary))
+        .route("/restore", post(|app, headers, body| submit(app, headers, body, begin_restore)))
+        .route("/restore_secondary", post(|app, headers, body| submit(app, headers, body, secondary::begin)))
         .route("/get_restore", get(get_restore))
         .route("/tasks", get(list_tasks))
         .route("/cancel", delete(cancel))
@@ -127,14 +128,16 @@ fn same(a: &[u8], b: &[u8]) -> bool {
     a.len() == b.len() && a.iter().zip(b).fold(0, |all, (a, b)| all | (a ^ b)) == 0
 }
 
-async fn create_backup(State(app): Shared, headers: HeaderMap, body: Bytes) -> Response {
-    let request: wire::Create = match wire::parse(&body) {
-        Ok(request) => request,
-        Err(failure) => return answer(&headers, "", Err(failure)),
-    };
-    let id = request.request_id.clone();
-    let done = begin_create(app, request).await;
-    answer(&headers, &id, done)
+/// Parses a request that starts a task, and responds with its ID.
+async fn submit<T, F>(State(app): Shared, headers: HeaderMap, body: Bytes, begin: fn(Arc<App>, T) -> F) -> Response
+where
+    T: DeserializeOwned,
+    F: Future<Output = Result<Value>>,
+{
+    match (wire::parse(&body), wire::parse(&body)) {
+        (Ok(request), Ok(wire::RequestId { id })) => answer(&headers, &id, begin(app, request).await),
+        (Err(failure), _) | (_, Err(failure)) => answer(&headers, "", Err(failure)),
+    }
 }
 
 async fn begin_create(app: Arc<App>, request: wire::Create) -> Result<Value> {
@@ -160,16 +163,6 @@ async fn begin_create(app: Arc<App>, request: wire::Create) -> Result<Value> {
     }
     let task = app.tasks.begin(TaskKind::Create, name.as_str(), run).await?;
     app.tasks.answer(&task, wait).await
-}
-
-async fn restore_backup(State(app): Shared, headers: HeaderMap, body: Bytes) -> Response {
-    let request: wire::Restore = match wire::parse(&body) {
-        Ok(request) => request,
-        Err(failure) => return answer(&headers, "", Err(failure)),
-    };
-    let id = request.request_id.clone();
-    let done = begin_restore(app, request).await;
-    answer(&headers, &id, done)
 }
 
 async fn begin_restore(app: Arc<App>, request: wire::Restore) -> Result<Value> {

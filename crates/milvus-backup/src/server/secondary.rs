@@ -2,25 +2,19 @@
 
 use std::sync::Arc;
 
-use axum::body::Bytes;
-use axum::extract::State;
-use axum::http::HeaderMap;
-use axum::response::Response;
 use eyrie_milvus::logical::CollectionName;
 use eyrie_object_storage::progress::Reporter;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::tasks::TaskKind;
-use super::{App, Shared, answer, wire};
+use super::{App, wire};
 use crate::commands::secondary::{self, Options};
 use crate::{Clients, Error, ErrorKind, Result};
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct RestoreSecondary {
-    #[serde(rename = "requestId")]
-    request_id: String,
+pub(super) struct RestoreSecondary {
     backup_name: String,
     #[serde(rename = "sourceClusterID")]
     source_cluster_id: String,
@@ -33,17 +27,7 @@ struct RestoreSecondary {
     enable_resume: bool,
 }
 
-pub(super) async fn restore_secondary(State(app): Shared, headers: HeaderMap, body: Bytes) -> Response {
-    let request: RestoreSecondary = match wire::parse(&body) {
-        Ok(request) => request,
-        Err(failure) => return answer(&headers, "", Err(failure)),
-    };
-    let id = request.request_id.clone();
-    let done = begin(app, request).await;
-    answer(&headers, &id, done)
-}
-
-async fn begin(app: Arc<App>, request: RestoreSecondary) -> Result<Value> {
+pub(super) async fn begin(app: Arc<App>, request: RestoreSecondary) -> Result<Value> {
     let unsupported = [("path", !request.path.is_empty()), ("enableResume", request.enable_resume)];
     if let Some((name, _)) = unsupported.into_iter().find(|(_, given)| *given) {
         let what = format!("`{name}` is not supported here; nothing was changed");

@@ -13,12 +13,17 @@ use crate::commands::create::{self, Format, Strategy};
 use crate::commands::restore::{self, Changes, Single, Without};
 use crate::{Error, ErrorKind, Result};
 
+/// The ID that every request with a body may have.
+#[derive(Debug, Deserialize)]
+pub(super) struct RequestId {
+    #[serde(default, rename = "requestId")]
+    pub(super) id: String,
+}
+
 /// A request to create a backup.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Create {
-    #[serde(rename = "requestId")]
-    pub(super) request_id: String,
     backup_name: String,
     collection_names: Vec<String>,
     #[serde(rename = "async")]
@@ -47,8 +52,6 @@ struct Collections {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Restore {
-    #[serde(rename = "requestId")]
-    pub(super) request_id: String,
     backup_name: String,
     collection_names: Vec<String>,
     collection_suffix: String,
