@@ -76,7 +76,7 @@ impl World {
     }
 
     async fn restore(&self) -> Result<Filled> {
-        let (name, never) = (name(), std::future::pending());
+        let (name, never) = (name(), Box::pin(std::future::pending()));
         let reporter = Reporter::none();
         let restored = secondary::restore(&self.clients, &self.settings, &name, &self.options, &reporter, never);
         tokio::time::timeout(TEST_LIMIT, restored).await.expect("it ends")
@@ -341,8 +341,9 @@ async fn it_can_be_ended_before_its_time() {
         }
     };
     let (clients, settings, reporter) = (&world.clients, &world.settings, Reporter::none());
-    let failure =
-        secondary::restore(clients, settings, &name(), &world.options, &reporter, importing).await.unwrap_err();
+    let failure = secondary::restore(clients, settings, &name(), &world.options, &reporter, Box::pin(importing))
+        .await
+        .unwrap_err();
     assert_says!(failure.what, "stopped_early");
     assert_eq!(storage.list("").try_collect::<Vec<_>>().await.unwrap().len(), 0, "nothing is left");
     assert!(!world.standby.state().taken.iter().any(|(_, _, kind)| *kind == 37), "replication must not begin");
@@ -355,7 +356,7 @@ async fn the_rest_interface_fills_a_secondary() {
     world.write(&backup()).await;
     let listener = eyrie_api::listener::Listener::bind(([127, 0, 0, 1], 0).into(), None).await.unwrap();
     let url = format!("http://{}/api/v1/restore_secondary", listener.address());
-    tokio::spawn(server::serve(world.settings.clone(), listener, None, std::future::pending()));
+    tokio::spawn(server::serve(world.settings.clone(), listener, None, Box::pin(std::future::pending())));
     let _ = rustls::crypto::ring::default_provider().install_default();
     let ask = async |body: &str| {
         let answer = reqwest::Client::new().post(&url).body(body.to_owned()).send().await.unwrap();
@@ -379,7 +380,7 @@ async fn the_rest_interface_lists_users_without_password_hashes() {
     world.write(&backup()).await;
     let listener = eyrie_api::listener::Listener::bind(([127, 0, 0, 1], 0).into(), None).await.unwrap();
     let url = format!("http://{}/api/v1/get_backup?backup_name={}", listener.address(), backup().name);
-    tokio::spawn(server::serve(world.settings.clone(), listener, None, std::future::pending()));
+    tokio::spawn(server::serve(world.settings.clone(), listener, None, Box::pin(std::future::pending())));
     let _ = rustls::crypto::ring::default_provider().install_default();
 
     let described = reqwest::get(url).await.unwrap().text().await.unwrap();

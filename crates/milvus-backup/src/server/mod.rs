@@ -58,17 +58,8 @@ type Parameters = Query<BTreeMap<String, String>>;
 ///
 /// # Errors
 /// The backup storage can't be read or written.
-pub async fn serve(
-    settings: Settings,
-    listener: Listener,
-    token: Option<Secret>,
-    stop: impl Future<Output = ()> + Send + 'static,
-) -> Result<()> {
-    serve_until(settings, listener, token, Box::pin(stop)).await
-}
-
 #[boxed]
-async fn serve_until(
+pub async fn serve(
     settings: Settings,
     listener: Listener,
     token: Option<Secret>,

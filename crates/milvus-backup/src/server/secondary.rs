@@ -45,7 +45,7 @@ pub(super) async fn begin(app: Arc<App>, request: RestoreSecondary) -> Result<Va
     let (settings, shown) = (app.settings.clone(), name.clone());
     let run = async move |reporter: Reporter| {
         let clients = Clients::open(&settings).await?;
-        let never = std::future::pending();
+        let never = Box::pin(std::future::pending());
         let filled = secondary::restore(&clients, &settings, &name, &options, &reporter, never).await?;
         let task = |(name, rows): &(CollectionName, u64)| wire::collection_task(name, 2, "", Some(*rows));
         let collections: Vec<Value> = filled.collections.iter().map(task).collect();

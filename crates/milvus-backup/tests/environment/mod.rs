@@ -123,7 +123,7 @@ pub(crate) async fn serving(
     let listener = eyrie_api::listener::Listener::bind(([127, 0, 0, 1], 0).into(), None).await.unwrap();
     let address = format!("http://{}/api/v1", listener.address());
     let (settings, token) = (world.settings.clone(), token.map(eyrie_object_storage::bucket::Secret::new));
-    let serving = tokio::spawn(server::serve(settings, listener, token, std::future::pending()));
+    let serving = tokio::spawn(server::serve(settings, listener, token, Box::pin(std::future::pending())));
     let _ = rustls::crypto::ring::default_provider().install_default();
     (address, serving)
 }

@@ -25,7 +25,7 @@ use eyrie_milvus::logical::meta::{BackupInfo, DatabaseBackup};
 use eyrie_milvus::logical::{BackupName, CollectionName};
 use eyrie_object_storage::progress::Reporter;
 use futures::future::BoxFuture;
-use futures::{FutureExt, StreamExt, TryStreamExt};
+use futures::{StreamExt, TryStreamExt};
 use tokio::sync::Semaphore;
 
 use self::backup::Flushed;
@@ -133,25 +133,14 @@ pub async fn plan(clients: &Clients, settings: &Settings, name: &BackupName, opt
 ///
 /// # Errors
 /// Backup or target are unsuitable and nothing was changed, or the restore failed later and the target is unusable.
+#[boxed(?Send)]
 pub async fn restore(
     clients: &Clients,
     settings: &Settings,
     name: &BackupName,
     options: &Options,
     reporter: &Reporter,
-    stop: impl Future<Output = ()> + Send,
-) -> Result<Filled> {
-    restore_until(clients, settings, name, options, reporter, &mut stop.boxed()).await
-}
-
-#[boxed(?Send)]
-async fn restore_until(
-    clients: &Clients,
-    settings: &Settings,
-    name: &BackupName,
-    options: &Options,
-    reporter: &Reporter,
-    stop: &mut BoxFuture<'_, ()>,
+    stop: BoxFuture<'static, ()>,
 ) -> Result<Filled> {
     let backup = clients.store.read(name).await?;
     let flushed = backup::check(&backup)?;
