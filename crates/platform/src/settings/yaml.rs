@@ -1,17 +1,10 @@
 //! Reads a file as Milvus does, which follows YAML 1.1: the last of two equal keys counts, `yes` is true, and `010` is 8.
 
-use std::collections::BTreeMap;
-
 use serde::de::{DeserializeSeed, Deserializer, EnumAccess, IgnoredAny, MapAccess, SeqAccess, VariantAccess, Visitor};
+use serde_json::{Map, Value};
 
 use crate::limits::SETTING_NAME_BYTES_MAX;
 use crate::{Error, Result};
-
-enum Item {
-    Scalar(String),
-    List(Vec<Item>),
-    Map(BTreeMap<String, Item>),
-}
 
 /// The settings of a file by their full names. The items of a list are separated by commas.
 pub(super) fn read_values(text: &str) -> Result<Vec<(String, String)>> {
@@ -24,8 +17,8 @@ pub(super) fn read_values(text: &str) -> Result<Vec<(String, String)>> {
         .deserialize(yaml_serde::Deserializer::from_str(text))
         .map_err(|error| Error::unsupported(error.to_string()))?
     {
-        Item::Map(entries) => flatten("", entries, &mut values)?,
-        Item::Scalar(text) if text.is_empty() => {}
+        Value::Object(entries) => flatten("", entries, &mut values)?,
+        Value::String(text) if text.is_empty() => {}
         _ => return Err(Error::unsupported("no line has the form `key: value`")),
     }
     Ok(values)
@@ -46,7 +39,7 @@ fn first_document(text: &str) -> &str {
     &text[..end]
 }
 
-fn flatten(section: &str, entries: BTreeMap<String, Item>, values: &mut Vec<(String, String)>) -> Result<()> {
+fn flatten(section: &str, entries: Map<String, Value>, values: &mut Vec<(String, String)>) -> Result<()> {
     for (key, item) in entries {
         let name = if section.is_empty() { key } else { format!("{section}.{key}") };
         if name.len() > SETTING_NAME_BYTES_MAX {
@@ -55,49 +48,26 @@ fn flatten(section: &str, entries: BTreeMap<String, Item>, values: &mut Vec<(Str
             )));
         }
         match item {
-            Item::Scalar(text) => values.push((name, text)),
             // Milvus reads a list of maps as JSON. Only Woodpecker's are known to have no secrets.
-            Item::List(items) if name.starts_with("woodpecker.") && items.iter().any(Item::is_map) => {
-                values.push((name, Item::List(items).into_json().to_string()));
+            Value::Array(items) if name.starts_with("woodpecker.") && items.iter().any(Value::is_object) => {
+                values.push((name, Value::Array(items).to_string()));
             }
-            Item::List(items) => {
-                values.push((name, items.into_iter().filter_map(Item::into_text).collect::<Vec<_>>().join(",")));
+            Value::Array(items) => {
+                values.push((name, items.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(",")));
             }
-            Item::Map(inner) => flatten(&name, inner, values)?,
+            Value::Object(inner) => flatten(&name, inner, values)?,
+            scalar => values.push((name, crate::json::text(&scalar).to_owned())),
         }
     }
     Ok(())
 }
 
-impl Item {
-    fn into_text(self) -> Option<String> {
-        match self {
-            Self::Scalar(text) => Some(text),
-            Self::List(_) | Self::Map(_) => None,
-        }
-    }
-
-    fn is_map(&self) -> bool {
-        matches!(self, Self::Map(_))
-    }
-
-    fn into_json(self) -> serde_json::Value {
-        match self {
-            Self::Scalar(text) => serde_json::Value::String(text),
-            Self::List(items) => serde_json::Value::Array(items.into_iter().map(Self::into_json).collect()),
-            Self::Map(entries) => {
-                serde_json::Value::Object(entries.into_iter().map(|(key, item)| (key, item.into_json())).collect())
-            }
-        }
-    }
-
-    /// Adds what a merge key names. Of a list, the first map takes precedence.
-    fn merge_into(self, entries: &mut BTreeMap<String, Item>) {
-        match self {
-            Self::Map(others) => entries.extend(others),
-            Self::List(maps) => maps.into_iter().rev().for_each(|map| map.merge_into(entries)),
-            Self::Scalar(_) => {}
-        }
+/// Adds what a merge key names. Of a list, the first map takes precedence.
+fn merge_into(merged: Value, entries: &mut Map<String, Value>) {
+    match merged {
+        Value::Object(others) => entries.extend(others),
+        Value::Array(maps) => maps.into_iter().rev().for_each(|map| merge_into(map, entries)),
+        _ => {}
     }
 }
 
@@ -115,28 +85,28 @@ fn resolve_word(word: &str) -> Option<String> {
     }
 }
 
-/// Reads a value of this text.
+/// Reads a value of this text. Each scalar becomes a string.
 #[derive(Clone, Copy)]
 struct Reader<'t>(&'t str);
 
 impl<'de> DeserializeSeed<'de> for Reader<'de> {
-    type Value = Item;
+    type Value = Value;
 
-    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<Item, D::Error> {
+    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<Value, D::Error> {
         from.deserialize_any(self)
     }
 }
 
 macro_rules! scalars {
     ($($method:ident($kind:ty),)*) => {$(
-        fn $method<E>(self, value: $kind) -> Result<Item, E> {
-            Ok(Item::Scalar(value.to_string()))
+        fn $method<E>(self, value: $kind) -> Result<Value, E> {
+            Ok(Value::String(value.to_string()))
         }
     )*};
 }
 
 impl<'de> Visitor<'de> for Reader<'de> {
-    type Value = Item;
+    type Value = Value;
 
     fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("any value")
@@ -148,41 +118,41 @@ impl<'de> Visitor<'de> for Reader<'de> {
     }
 
     /// The parser does not say whether a value had quotes, but its place in the text does.
-    fn visit_borrowed_str<E>(self, value: &'de str) -> Result<Item, E> {
+    fn visit_borrowed_str<E>(self, value: &'de str) -> Result<Value, E> {
         let before = value.as_ptr().addr().checked_sub(self.0.as_ptr().addr()).and_then(|at| self.0.get(..at));
         let is_plain = before.is_some_and(|before| !before.ends_with(['"', '\'']));
-        Ok(Item::Scalar(resolve_word(value).filter(|_| is_plain).unwrap_or_else(|| value.to_owned())))
+        Ok(Value::String(resolve_word(value).filter(|_| is_plain).unwrap_or_else(|| value.to_owned())))
     }
 
-    fn visit_unit<E>(self) -> Result<Item, E> {
-        Ok(Item::Scalar(String::new()))
+    fn visit_unit<E>(self) -> Result<Value, E> {
+        Ok(Value::String(String::new()))
     }
 
-    fn visit_none<E>(self) -> Result<Item, E> {
-        Ok(Item::Scalar(String::new()))
+    fn visit_none<E>(self) -> Result<Value, E> {
+        Ok(Value::String(String::new()))
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Item, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Value, A::Error> {
         let mut items = Vec::new();
         while let Some(item) = list.next_element_seed(self)? {
             items.push(item);
         }
-        Ok(Item::List(items))
+        Ok(Value::Array(items))
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Item, A::Error> {
-        let mut entries = BTreeMap::new();
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
+        let mut entries = Map::new();
         while let Some((key, item)) = map.next_entry_seed(self, self)? {
-            match key.into_text() {
-                Some(key) if key == "<<" => item.merge_into(&mut entries),
-                Some(key) => drop(entries.insert(key, item)),
-                None => {}
+            match key {
+                Value::String(key) if key == "<<" => merge_into(item, &mut entries),
+                Value::String(key) => drop(entries.insert(key, item)),
+                _ => {}
             }
         }
-        Ok(Item::Map(entries))
+        Ok(Value::Object(entries))
     }
 
-    fn visit_enum<A: EnumAccess<'de>>(self, tagged: A) -> Result<Item, A::Error> {
+    fn visit_enum<A: EnumAccess<'de>>(self, tagged: A) -> Result<Value, A::Error> {
         let (IgnoredAny, content) = tagged.variant()?;
         content.newtype_variant_seed(self)
     }
