@@ -7,7 +7,7 @@ use base64::Engine;
 use super::manifests::{Manifests, SECRETS, pod_state};
 use super::{AgentFiles, AgentState, CONTAINER_STATE, Choices, Layout, Milvus, Record, Site};
 use crate::json::text;
-use crate::kubernetes::{Kubectl, Objects, ReleaseName, discover_with, read_agent_secrets};
+use crate::kubernetes::{Kubectl, Objects, ReleaseName, discover, has_ended, read_agent_secrets};
 use crate::limits::{AGENT_LOG_LINES, CHECK_POD_POLL, CHECK_POD_START_LIMIT, REQUEST_TIMEOUT_FLAG};
 use crate::{AGENT_CONFIG, AGENT_LABEL, AGENT_NAME, Error, ErrorKind, Output, Result, Tool};
 
@@ -26,11 +26,11 @@ impl KubernetesSite {
     /// There is none, or an agent could not read it.
     pub fn find(name: &ReleaseName, context: Option<&str>, choices: &Choices) -> Result<Self> {
         let kubectl = Kubectl::new(&name.namespace, context);
-        let release = discover_with(&kubectl, &name.name, &choices.overrides)?;
+        let release = discover(&kubectl, &name.name, &choices.overrides)?;
         let front = &release.milvus[0];
         let read = |path: &str| {
             let target = format!("deployment/{}", front.name);
-            let of_pod = || kubectl.tool().run(&["exec", &target, REQUEST_TIMEOUT_FLAG, "--", "cat", path]).ok();
+            let of_pod = || kubectl.tool.run(&["exec", &target, REQUEST_TIMEOUT_FLAG, "--", "cat", path]).ok();
             front.read_mounted_file(&kubectl, path).or_else(of_pod)
         };
         let mut manifests = Manifests::new(&release, &kubectl, choices, &read)?;
@@ -129,7 +129,7 @@ impl Site for KubernetesSite {
             status["observedGeneration"] == deployment["metadata"]["generation"] && status["updatedReplicas"] == 1;
         let mut pods = self.kubectl.list("pods", &self.pod_selector())?;
         // evicted pods stay until they are deleted
-        pods.retain(|pod| !matches!(text(&pod["status"]["phase"]), "Failed" | "Succeeded"));
+        pods.retain(|pod| !has_ended(pod));
         Ok(match pods.as_slice() {
             [pod] if is_current && pod["metadata"]["deletionTimestamp"].is_null() => pod_state(pod),
             _ => AgentState::Starting("its pod is being created".to_owned()),
@@ -139,11 +139,11 @@ impl Site for KubernetesSite {
     fn run_temporary(&self, args: &[&str], stdin: &[u8]) -> Result<Output> {
         let pod = self.manifests.check_pod();
         let name = text(&pod["metadata"]["name"]);
-        let delete = || self.kubectl.tool().run(&["delete", "pod", name, "--ignore-not-found", "--timeout=60s"]);
+        let delete = || self.kubectl.tool.run(&["delete", "pod", name, "--ignore-not-found", "--timeout=60s"]);
         delete()?;
         self.kubectl.apply(&pod)?;
 
-        let exec = self.kubectl.tool().clone().with(["exec", "--stdin", name, "--container=agent", "--", "eyrie"]);
+        let exec = self.kubectl.tool.clone().with(["exec", "--stdin", name, "--container=agent", "--", "eyrie"]);
         let output = self.wait_for_pod(name).and_then(|()| exec.output(args, stdin));
         // a pod that stays ends by itself
         let _ = delete();
@@ -171,20 +171,18 @@ impl Site for KubernetesSite {
     }
 
     fn start(&self) -> Result<()> {
-        let tool = self.kubectl.tool();
         if self.state()? == AgentState::Stopped {
-            return tool.run(&["scale", &self.deployment(), "--replicas=1", REQUEST_TIMEOUT_FLAG]).map(drop);
+            return self.kubectl.request(&["scale", &self.deployment(), "--replicas=1"]).map(drop);
         }
-        tool.run(&["delete", "pods", "--selector", &self.pod_selector(), "--wait=false", REQUEST_TIMEOUT_FLAG])
-            .map(drop)
+        self.kubectl.request(&["delete", "pods", "--selector", &self.pod_selector(), "--wait=false"]).map(drop)
     }
 
     fn eyrie(&self) -> Tool {
-        self.kubectl.tool().clone().with(["exec", "-i", self.deployment().as_str(), "--", "eyrie"])
+        self.kubectl.tool.clone().with(["exec", "-i", self.deployment().as_str(), "--", "eyrie"])
     }
 
     fn log(&self) -> String {
         let lines = format!("--tail={AGENT_LOG_LINES}");
-        self.kubectl.tool().run(&["logs", &self.deployment(), &lines, REQUEST_TIMEOUT_FLAG]).unwrap_or_default()
+        self.kubectl.request(&["logs", &self.deployment(), &lines]).unwrap_or_default()
     }
 }

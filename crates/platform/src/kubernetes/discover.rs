@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::workload::decode_entries;
-use super::{Release, Workload, bitnami};
+use super::{Release, Workload, bitnami, has_labels};
 use crate::init::{Record, Secrets};
-use crate::json::{fields, items, text};
+use crate::json::{items, text};
 use crate::settings::{FILES, Layers, Mode, Overrides, version_of_image};
 use crate::{AGENT_LABEL, AGENT_NAME, Error, ErrorKind, Result};
 
@@ -25,24 +25,19 @@ pub(crate) trait Objects {
     /// It cannot be read.
     fn get(&self, kind: &str, name: &str) -> Result<Option<Value>>;
 
-    /// All objects of some kinds, separated by commas.
+    /// The objects of some kinds, separated by commas, that have these labels. An empty selector matches all.
     ///
     /// # Errors
     /// They cannot be read.
-    fn all(&self, kinds: &str) -> Result<Vec<Value>>;
+    fn list(&self, kinds: &str, selector: &str) -> Result<Vec<Value>>;
 }
 
 /// Finds the Milvus of a Helm release or of a `Milvus` resource. No pod needs to run.
 ///
 /// # Errors
 /// There is no such Milvus, or its settings cannot be read.
-pub(crate) fn discover(objects: &impl Objects, release: &str) -> Result<Release> {
-    discover_with(objects, release, &Overrides::default())
-}
-
-/// The same, with further overrides of its settings.
-pub(crate) fn discover_with(objects: &impl Objects, release: &str, overrides: &Overrides) -> Result<Release> {
-    let all = objects.all("deployments,statefulsets,services")?;
+pub(crate) fn discover(objects: &impl Objects, release: &str, overrides: &Overrides) -> Result<Release> {
+    let all = objects.list("deployments,statefulsets,services", "")?;
     let (services, workloads): (Vec<Value>, Vec<Value>) =
         all.into_iter().partition(|object| object["kind"] == "Service");
     let workloads: Vec<Workload> = workloads.into_iter().map(Workload::new).collect();
@@ -157,9 +152,7 @@ fn serves(set: &Workload, url: &str, namespace: &str, services: &[Value]) -> boo
 }
 
 fn selects(service: &Value, workload: &Workload) -> bool {
-    let labels = &workload.object["spec"]["template"]["metadata"]["labels"];
-    let mut selector = fields(&service["spec"]["selector"]).peekable();
-    selector.peek().is_some() && selector.all(|(name, value)| labels[name] == *value)
+    has_labels(&workload.object["spec"]["template"], &service["spec"]["selector"])
 }
 
 fn not_found(namespace: &str, release: &str, workloads: &[Workload]) -> Error {

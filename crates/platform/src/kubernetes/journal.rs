@@ -13,7 +13,7 @@ use serde_json::{Map, Value, json};
 use super::job::RECOVERY_LABEL;
 use super::{Kubectl, Objects};
 use crate::json::text;
-use crate::limits::{JOURNAL_FIELD_BYTES_MAX, JOURNAL_PART_BYTES_MAX, REQUEST_TIMEOUT_FLAG};
+use crate::limits::{JOURNAL_FIELD_BYTES_MAX, JOURNAL_PART_BYTES_MAX};
 use crate::recover::Journal;
 use crate::{Error, Result};
 
@@ -35,7 +35,7 @@ pub(super) trait ConfigMaps {
 }
 
 /// The stored journal of one release.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct StoredJournal {
     release: String,
     /// The version of its `ConfigMap`, and its content, as they were last read or written.
@@ -56,12 +56,7 @@ struct Head {
 
 impl StoredJournal {
     pub(super) fn read(maps: &impl ConfigMaps, release: &str) -> Result<Self> {
-        let mut stored = Self {
-            release: release.to_owned(),
-            known: None,
-            parts: BTreeSet::new(),
-            unconfirmed_secs: BTreeSet::new(),
-        };
+        let mut stored = Self { release: release.to_owned(), ..Self::default() };
         let Some(map) = maps.read(&stored.name())? else { return Ok(stored) };
 
         let journal = match map["data"][HEAD_ENTRY].as_str() {
@@ -219,7 +214,7 @@ impl ConfigMaps for Kubectl {
     }
 
     fn delete(&self, which: &str) -> Result<()> {
-        self.tool().run(&["delete", "configmap", which, "--ignore-not-found", REQUEST_TIMEOUT_FLAG]).map(drop)
+        self.request(&["delete", "configmap", which, "--ignore-not-found"]).map(drop)
     }
 }
 

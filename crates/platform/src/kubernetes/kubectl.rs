@@ -10,7 +10,8 @@ use crate::{Result, Tool};
 /// Calls `kubectl` in one namespace.
 #[derive(Debug, Clone)]
 pub struct Kubectl {
-    tool: Tool,
+    /// `kubectl` with the flags for context and namespace.
+    pub(crate) tool: Tool,
     namespace: String,
     context: Option<String>,
 }
@@ -28,19 +29,9 @@ impl Kubectl {
         Self::new(namespace, self.context.as_deref())
     }
 
-    /// `kubectl` with the flags for context and namespace.
-    pub(crate) fn tool(&self) -> &Tool {
-        &self.tool
-    }
-
-    /// Lists the objects of some kinds, separated by commas, that have these labels. An empty selector matches all.
-    ///
-    /// # Errors
-    /// `kubectl` has failed.
-    pub(crate) fn list(&self, kinds: &str, selector: &str) -> Result<Vec<Value>> {
-        let selector = format!("--selector={selector}");
-        let list = self.tool.json(&["get", kinds, &selector, "--output=json", REQUEST_TIMEOUT_FLAG])?;
-        Ok(items(&list["items"]).to_vec())
+    /// Runs a command that makes one request, within the time limit of requests.
+    pub(crate) fn request(&self, args: &[&str]) -> Result<String> {
+        self.tool.run(&[args, &[REQUEST_TIMEOUT_FLAG]].concat())
     }
 
     /// Creates or updates an object.
@@ -70,7 +61,9 @@ impl Objects for Kubectl {
         if printed.trim().is_empty() { Ok(None) } else { self.tool.parse_json(&args, &printed).map(Some) }
     }
 
-    fn all(&self, kinds: &str) -> Result<Vec<Value>> {
-        self.list(kinds, "")
+    fn list(&self, kinds: &str, selector: &str) -> Result<Vec<Value>> {
+        let selector = format!("--selector={selector}");
+        let list = self.tool.json(&["get", kinds, &selector, "--output=json", REQUEST_TIMEOUT_FLAG])?;
+        Ok(items(&list["items"]).to_vec())
     }
 }

@@ -16,11 +16,12 @@ mod workload;
 
 use std::str::FromStr;
 
-pub(crate) use discover::{Objects, discover, discover_with, read_agent_secrets};
+pub(crate) use discover::{Objects, discover, read_agent_secrets};
 pub(crate) use job::draft_job;
 pub use kubectl::Kubectl;
 pub use site::KubernetesSite;
-pub(crate) use workload::{Mount, Workload};
+use workload::has_labels;
+pub(crate) use workload::{Mount, Workload, has_ended};
 
 use crate::init::Record;
 use crate::limits::NAME_BYTES_MAX;

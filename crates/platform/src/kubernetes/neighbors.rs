@@ -8,7 +8,7 @@ use super::{Kubectl, Objects, Release, ReleaseName, Workload, discover};
 use crate::json::{items, text};
 use crate::limits::REQUEST_TIMEOUT_FLAG;
 use crate::recover::Neighbor;
-use crate::settings::{Queue, Storage};
+use crate::settings::{Overrides, Queue, Storage};
 use crate::{AGENT_LABEL, Error, ErrorKind, Result};
 
 /// A release with its namespace, in which short host names are resolved.
@@ -26,7 +26,7 @@ pub(super) fn find(kubectl: &Kubectl, release: &Release, named: Option<&str>) ->
     if let Some(named) = named {
         let name = named.parse::<ReleaseName>().map_err(Error::unsupported)?;
         let there = kubectl.in_namespace(&name.namespace);
-        let other = discover(&there, &name.name).map_err(|error| match error.kind {
+        let other = discover(&there, &name.name, &Overrides::default()).map_err(|error| match error.kind {
             ErrorKind::NotFound => {
                 error.advise("correct --beside; or remove that flag if the old Milvus no longer exists")
             }
@@ -52,11 +52,11 @@ pub(super) fn find(kubectl: &Kubectl, release: &Release, named: Option<&str>) ->
         }
 
         // An agent may have outlived its Milvus.
-        let neighbor = match discover(&there, name) {
+        let neighbor = match discover(&there, name, &Overrides::default()) {
             Ok(other) => compare(own, Placed { namespace, release: &other }),
             Err(_) => Neighbor { name: format!("{namespace}/{name}"), ..Neighbor::default() },
         };
-        let stop = there.tool().command_line(&["scale", &key_of(&agent), "--replicas=0"]);
+        let stop = there.tool.command_line(&["scale", &key_of(&agent), "--replicas=0"]);
         neighbors.push(Neighbor { stop_agent: (agent.replicas > 0).then_some(stop), ..neighbor });
     }
     Ok(neighbors)
@@ -81,7 +81,7 @@ fn list_agents(kubectl: &Kubectl) -> Vec<Workload> {
     let selector = format!("--selector={AGENT_LABEL}");
     let args =
         ["get", "deployments,statefulsets", "--all-namespaces", &selector, "--output=json", REQUEST_TIMEOUT_FLAG];
-    items(&kubectl.tool().json(&args).unwrap_or_default()["items"]).iter().cloned().map(Workload::new).collect()
+    items(&kubectl.tool.json(&args).unwrap_or_default()["items"]).iter().cloned().map(Workload::new).collect()
 }
 
 /// The address and the server of a bucket.

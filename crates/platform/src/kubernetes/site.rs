@@ -11,12 +11,12 @@ use super::layout::{self, MemberVolume, key_of};
 use super::stop::{self, Remains};
 use super::{Kubectl, Mount, Objects, Release, Workload, discover, neighbors, worker};
 use crate::json::text;
-use crate::limits::{AGENT_CATCH_UP, HEARTBEAT_EVERY, REQUEST_TIMEOUT_FLAG};
+use crate::limits::{AGENT_CATCH_UP, HEARTBEAT_EVERY};
 use crate::recover::task::{Order, Reply};
 use crate::recover::{
     Access, Heartbeat, Journal, Layout, Neighbor, Part, Progress, Replicas, Site, StoreLayout, wait_until,
 };
-use crate::settings::Storage;
+use crate::settings::{Overrides, Storage};
 use crate::{Error, ErrorKind, Result};
 
 /// While a `Milvus` resource has this annotation, its operator changes nothing.
@@ -42,7 +42,7 @@ impl KubernetesSite {
     /// # Errors
     /// Milvus or its agent is not installed.
     pub fn open(kubectl: Kubectl, name: &str, timeout: Duration) -> Result<Self> {
-        let release = discover(&kubectl, name)?;
+        let release = discover(&kubectl, name, &Overrides::default())?;
         let full_name = format!("{}/{name}", kubectl.namespace());
         let Some(agent) = release.agent.clone() else {
             let cause = format!("{full_name} has no backup agent, so the archive's address is unknown");
@@ -77,7 +77,7 @@ impl KubernetesSite {
             replicas,
             one_worker_because: matches!(release.settings.storage, Storage::Local { .. })
                 .then_some("the objects are on a volume that only one node can mount"),
-            status_command: kubectl.tool().command_line(&["get", "pods"]),
+            status_command: kubectl.tool.command_line(&["get", "pods"]),
         };
         let milvus_mounts = layout::milvus_mounts(&release);
         let heartbeat = Heartbeat::default();
@@ -93,17 +93,16 @@ impl KubernetesSite {
     }
 
     fn scale(&self, workload: &Workload, replicas: u32) -> Result<()> {
-        let args = ["scale", &key_of(workload), &format!("--replicas={replicas}"), REQUEST_TIMEOUT_FLAG];
-        self.kubectl.tool().run(&args).map(drop)
+        self.kubectl.request(&["scale", &key_of(workload), &format!("--replicas={replicas}")]).map(drop)
     }
 
     fn annotate_operated(&self, part: Part, annotation: &str) -> Result<()> {
         if part != Part::Milvus || !self.release.is_operated {
             return Ok(());
         }
-        let args =
-            ["annotate", "--overwrite", "milvuses.milvus.io", &self.release.name, annotation, REQUEST_TIMEOUT_FLAG];
-        self.kubectl.tool().run(&args).map(drop)
+        self.kubectl
+            .request(&["annotate", "--overwrite", "milvuses.milvus.io", &self.release.name, annotation])
+            .map(drop)
     }
 
     /// The claims that a new pod can use.

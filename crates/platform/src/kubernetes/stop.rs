@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use super::layout::key_of;
-use super::{Kubectl, Objects, Workload};
-use crate::json::{fields, items, text};
+use super::{Kubectl, Objects, Workload, has_ended, has_labels};
+use crate::json::{items, text};
 use crate::limits::{KUBELET_KILL_LIMIT, MILVUS_STOP_GRACE, REQUEST_TIMEOUT_FLAG};
 use crate::recover::wait_until;
 use crate::{Error, ErrorKind, Result};
@@ -25,11 +25,8 @@ pub(super) struct Remains {
 impl Remains {
     pub(super) fn read(kubectl: &Kubectl, workloads: &[Workload]) -> Result<Self> {
         let is_of_workload = |pod: &Value| {
-            let has_labels = |workload: &Workload| {
-                let mut selector = fields(&workload.object["spec"]["selector"]["matchLabels"]).peekable();
-                selector.peek().is_some() && selector.all(|(name, value)| pod["metadata"]["labels"][name] == *value)
-            };
-            workloads.iter().any(has_labels) && !matches!(text(&pod["status"]["phase"]), "Succeeded" | "Failed")
+            let is_selected = |one: &Workload| has_labels(pod, &one.object["spec"]["selector"]["matchLabels"]);
+            workloads.iter().any(is_selected) && !has_ended(pod)
         };
         let is_scaled = |now: &Workload| now.replicas > 0 && workloads.iter().any(|one| key_of(one) == key_of(now));
 
@@ -52,25 +49,17 @@ impl Remains {
     /// The kubelet may ignore a shorter grace period for a pod that is ending, and that of Milvus's operator is a month.
     fn kill(&self, kubectl: &Kubectl, is_overdue: bool) -> Result<()> {
         let delete = ["delete", "pods", "--grace-period=1", "--wait=false", "--ignore-not-found", REQUEST_TIMEOUT_FLAG];
-        kubectl.tool().run(&[&delete[..], &self.list_names()].concat())?;
+        kubectl.tool.run(&[&delete[..], &self.list_names()].concat())?;
 
         // with the processes of the node in sight, this would kill those too
         for pod in self.pods.iter().filter(|pod| is_overdue && pod["spec"]["hostPID"] != true) {
+            let name = text(&pod["metadata"]["name"]);
             let running =
                 items(&pod["status"]["containerStatuses"]).iter().filter(|one| one["state"]["running"].is_object());
             for container in running.map(|container| format!("--container={}", text(&container["name"]))) {
-                let args = [
-                    "exec",
-                    text(&pod["metadata"]["name"]),
-                    &container,
-                    REQUEST_TIMEOUT_FLAG,
-                    "--",
-                    "sh",
-                    "-c",
-                    KILL_ALL,
-                ];
+                let args = ["exec", name, &container, REQUEST_TIMEOUT_FLAG, "--", "sh", "-c", KILL_ALL];
                 // it ends with its container
-                kubectl.tool().output(&args, b"")?;
+                kubectl.tool.output(&args, b"")?;
             }
         }
         Ok(())

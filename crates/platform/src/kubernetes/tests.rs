@@ -2,7 +2,7 @@ use eyrie_test_support::assert_says;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::settings::{BucketAccess, Kafka, Mode, Queue, Storage};
+use crate::settings::{BucketAccess, Kafka, Mode, Overrides, Queue, Storage};
 
 pub(crate) struct Namespace(pub(crate) Vec<Value>);
 
@@ -18,9 +18,13 @@ impl Objects for Namespace {
         Ok(self.0.iter().find(is_it).cloned())
     }
 
-    fn all(&self, _kinds: &str) -> crate::Result<Vec<Value>> {
+    fn list(&self, _kinds: &str, _selector: &str) -> crate::Result<Vec<Value>> {
         Ok(self.0.iter().filter(|object| object["spec"].is_object()).cloned().collect())
     }
+}
+
+fn discover(objects: &Namespace, release: &str) -> crate::Result<Release> {
+    super::discover(objects, release, &Overrides::default())
 }
 
 fn deployment(component: &str, container: &Value) -> Value {

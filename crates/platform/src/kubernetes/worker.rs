@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use super::job::CONTAINER;
-use super::{Kubectl, Objects};
+use super::{Kubectl, Objects, has_ended};
 use crate::json::{items, text};
-use crate::limits::{API_OUTAGE_LIMIT, REQUEST_TIMEOUT_FLAG, WAIT_REPORTED_AFTER, WORKER_START_LIMIT};
+use crate::limits::{API_OUTAGE_LIMIT, WAIT_REPORTED_AFTER, WORKER_START_LIMIT};
 use crate::recover::task::{Order, RECEIVED, Reply, WORKER_COMMAND};
 use crate::recover::{Counts, Progress, ProgressLine, wait_until};
 use crate::{Error, ErrorKind, Result};
@@ -39,17 +39,17 @@ pub(super) fn run(kubectl: &Kubectl, job: &Value, orders: &[Order], progress: Pr
         let replies = workers.collect(orders.len(), begin, progress);
 
         // This ends the other workers after a failure. If it fails, the next command deletes the Job, or it expires.
-        let _ = kubectl.tool().run(&["delete", "job", name, "--wait=false", REQUEST_TIMEOUT_FLAG]);
+        let _ = kubectl.request(&["delete", "job", name, "--wait=false"]);
         replies
     })
 }
 
 /// Deletes the Jobs with these labels, and waits until their pods are gone.
 pub(super) fn end_all(kubectl: &Kubectl, selector: &str, timeout: Duration) -> Result<()> {
-    kubectl.tool().run(&["delete", "jobs", &format!("--selector={selector}"), "--wait=false", REQUEST_TIMEOUT_FLAG])?;
+    kubectl.request(&["delete", "jobs", &format!("--selector={selector}"), "--wait=false"])?;
     wait_until(timeout, || {
         let pods = kubectl.list("pods", selector)?;
-        let left = pods.iter().find(|pod| !matches!(text(&pod["status"]["phase"]), "Succeeded" | "Failed"));
+        let left = pods.iter().find(|pod| !has_ended(pod));
         Ok(left.map_or(Ok(()), |pod| {
             Err(format!("the pod {} of an earlier command still exists", text(&pod["metadata"]["name"])))
         }))
@@ -158,7 +158,7 @@ impl Workers<'_> {
     }
 
     fn not_started(&self, missing: &str) -> Error {
-        let events = self.kubectl.tool().command_line(&["get", "events"]);
+        let events = self.kubectl.tool.command_line(&["get", "events"]);
         Error::new(ErrorKind::Timeout, format!("after {} s, {missing}", WORKER_START_LIMIT.as_secs())).advise(format!(
             "see why with `{events}`. If a member's volume is lost, delete that member's PVC. Then run this command \
              again"
@@ -177,17 +177,17 @@ fn converse(kubectl: &Kubectl, pod: &str, order: &Order, log: &(dyn Fn(&str) + S
     let input = format!("{}\n", json!(order));
     if order.task.has_private_reply() {
         let args = [&["exec", "--stdin", &container, pod, "--"], &WORKER_COMMAND[..]].concat();
-        let ended = kubectl.tool().stream(&args, input.as_bytes(), show)?;
+        let ended = kubectl.tool.stream(&args, input.as_bytes(), show)?;
         let cause = || format!("the worker {pod} returned no result: {}", ended.error_summary());
         return Reply::find(&ended.stdout).ok_or_else(|| Error::new(ErrorKind::Failed, cause()));
     }
 
-    let attached = kubectl.tool().stream(&["attach", "--stdin", "--quiet", &container, pod], input.as_bytes(), show)?;
+    let attached = kubectl.tool.stream(&["attach", "--stdin", "--quiet", &container, pod], input.as_bytes(), show)?;
     if let Some(reply) = Reply::find(&attached.stdout) {
         return Ok(reply);
     }
 
-    let read_log = |lines: &str| kubectl.tool().run(&["logs", lines, &container, pod, REQUEST_TIMEOUT_FLAG]);
+    let read_log = |lines: &str| kubectl.request(&["logs", lines, &container, pod]);
     let ended = wait_through_outages(API_OUTAGE_LIMIT, || {
         let found = kubectl.get("pod", pod)?.unwrap_or_default();
         let state = state_of(&found);

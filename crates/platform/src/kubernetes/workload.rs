@@ -192,6 +192,17 @@ impl Workload {
     }
 }
 
+/// Whether a pod has no processes, and will get none.
+pub(crate) fn has_ended(pod: &Value) -> bool {
+    matches!(text(&pod["status"]["phase"]), "Succeeded" | "Failed")
+}
+
+/// Whether a pod or its template has all labels of a selector. An empty selector matches nothing.
+pub(super) fn has_labels(pod: &Value, selector: &Value) -> bool {
+    let mut labels = fields(selector).peekable();
+    labels.peek().is_some() && labels.all(|(name, value)| pod["metadata"]["labels"][name] == *value)
+}
+
 /// Replaces `$(NAME)` as Kubernetes does: unknown names stay, and `$$` is a `$`.
 pub(crate) fn expand(template: &str, variables: &BTreeMap<String, String>) -> String {
     let mut expanded = String::new();
