@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::container::Container;
 use super::service::unescape;
 use super::{AGENT_FILE, Compose, Project, Service, mounts};
-use crate::init::{Record, read_record};
+use crate::init::{AgentFolder, Record};
 use crate::json::{fields, items, remove_fields, text};
 use crate::settings::{FILES, Layers, Mode, Overrides, find_role, read_file, version_of_image};
 use crate::{AGENT_NAME, Error, ErrorKind, Result};
@@ -20,7 +20,7 @@ const CONFIG: [&str; 3] = ["config", "--format", "json"];
 /// The project has no Milvus, its settings cannot be read, or its containers have other folders than its files name.
 pub(crate) fn discover(compose: &mut Compose, overrides: &Overrides) -> Result<Project> {
     let config = if compose.is_single { read_single(compose)? } else { read_with_profiles(compose)? };
-    let mut record = read_record(compose.folder());
+    let mut record = AgentFolder::inside(&compose.folder).read_record();
     record.overrides = record.overrides.with(overrides);
 
     let mut project = project_of(&config, &compose.containers, record, read_if_present)?;
@@ -49,7 +49,7 @@ fn read_if_present(path: &Path) -> Result<Option<String>> {
 /// The container as a project, with the agent that was installed beside it.
 fn read_single(compose: &Compose) -> Result<Value> {
     let mut config = compose.containers[0].to_project();
-    if compose.folder().join(AGENT_FILE).exists() {
+    if compose.folder.join(AGENT_FILE).exists() {
         let installed = compose.tool().json(&CONFIG)?;
         config["services"][AGENT_NAME] = installed["services"][AGENT_NAME].clone();
     }

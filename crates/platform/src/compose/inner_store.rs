@@ -27,7 +27,7 @@ impl InnerStore {
                 "etcd's data directory, {data_dir}, is not on a named volume or in a mounted folder of the host"
             )));
         }
-        let copy = compose.folder().join(format!("eyrie-data-of-{}", service.name));
+        let copy = compose.folder.join(format!("eyrie-data-of-{}", service.name));
         Ok(Self { service: service.name.clone(), data_dir: data_dir.to_owned(), copy })
     }
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::AGENT_FILE;
 use super::container::{Container, docker};
-use crate::init::read_record;
+use crate::init::AgentFolder;
 use crate::{AGENT_NAME, Error, ErrorKind, Result, Tool};
 
 /// The names that Compose looks for. It also reads the file with `.override` before the ending.
@@ -27,7 +27,7 @@ pub struct Origin {
 #[derive(Debug, Clone)]
 pub struct Compose {
     /// Where the agent's files are.
-    folder: PathBuf,
+    pub(crate) folder: PathBuf,
     pub(super) origin: Origin,
     /// The project's containers.
     pub(super) containers: Vec<Container>,
@@ -79,12 +79,14 @@ impl Compose {
     /// The flag that names the Milvus of an agent's configuration, if that agent is a service.
     pub fn find_flag(config: &Path) -> Option<String> {
         let folder = config.parent()?.parent().filter(|folder| folder.join(AGENT_FILE).exists())?;
-        Some(match read_record(folder).project.and_then(|origin| origin.files.into_iter().next()) {
-            Some(file) => {
-                format!("--compose {}", eyrie_text::shell_word(folder.join(file).as_os_str().as_encoded_bytes()))
-            }
-            None => "--compose FILE, or --container NAME".to_owned(),
-        })
+        Some(
+            match AgentFolder::inside(folder).read_record().project.and_then(|origin| origin.files.into_iter().next()) {
+                Some(file) => {
+                    format!("--compose {}", eyrie_text::shell_word(folder.join(file).as_os_str().as_encoded_bytes()))
+                }
+                None => "--compose FILE, or --container NAME".to_owned(),
+            },
+        )
     }
 
     pub(crate) fn choose(files: &[PathBuf], mut all: Vec<Container>, wanted: Option<&str>) -> Result<Self> {
@@ -93,7 +95,7 @@ impl Compose {
             |one: &Container| one.list_paths("project.config_files").iter().any(|file| is_same(file, &files[0]));
         let is_wanted = |one: &Container| wanted.is_none_or(|name| one.label("project") == name);
         let mut found: Vec<&Container> = all.iter().filter(|one| uses_file(one) && is_wanted(one)).collect();
-        let remembered = read_record(&folder).project.filter(|origin| {
+        let remembered = AgentFolder::inside(&folder).read_record().project.filter(|origin| {
             origin.files.iter().any(|file| is_same(&folder.join(file), &files[0]))
                 && wanted.is_none_or(|name| origin.name.as_deref() == Some(name))
         });
@@ -136,12 +138,7 @@ impl Compose {
         docker().with(["compose"]).with(flags)
     }
 
-    /// The folder with the agent's files.
-    pub(crate) fn folder(&self) -> &Path {
-        &self.folder
-    }
-
-    /// An entry of that folder, as a file of the project names it.
+    /// An entry of the folder with the agent's files, as a file of the project names it.
     pub(crate) fn name_beside(&self, name: &str) -> String {
         let first = self.origin.files.first().and_then(|file| file.parent());
         if self.origin.directory.is_none() && first.is_none_or(|parent| parent == Path::new("")) {

@@ -67,7 +67,7 @@ impl ComposeSite {
                 "` with the same flag for Milvus, and with the existing --archive"
             )));
         };
-        let lock = File::open(compose.folder()).map_err(|error| local("open", compose.folder(), error))?;
+        let lock = File::open(&compose.folder).map_err(|error| local("open", &compose.folder, error))?;
         if matches!(lock.try_lock(), Err(std::fs::TryLockError::WouldBlock)) {
             return Err(Error::new(
                 ErrorKind::Failed,
@@ -176,12 +176,12 @@ impl ComposeSite {
 
     fn run_container(&self, access: Access, order: &Order, progress: Progress<'_>) -> Result<Reply> {
         let name = format!(".{WORKER_SERVICE}.json");
-        let path = self.compose.folder().join(&name);
+        let path = self.compose.folder.join(&name);
         let mut service = self.worker_service(access);
         if order.task.has_private_reply() {
             service["logging"] = json!({"driver": "none"});
         }
-        write_json(self.compose.folder(), &name, &json!({"services": {WORKER_SERVICE: service}}))?;
+        write_json(&self.compose.folder, &name, &json!({"services": {WORKER_SERVICE: service}}))?;
 
         let tool = self.compose.tool().with([Path::new("--file"), &path]);
         let args = ["run", "--rm", "--no-TTY", "--no-deps", WORKER_SERVICE];
@@ -194,7 +194,7 @@ impl ComposeSite {
             }
             has_order |= line == RECEIVED;
         };
-        let folder = self.compose.folder();
+        let folder = &self.compose.folder;
         // a lasting failure shows at the end of the step
         let store = |journal: &Journal| drop(write_json(folder, JOURNAL_FILE, &json!(journal)));
         let run = || tool.stream(&args, format!("{}\n", json!(order)).as_bytes(), show);
@@ -249,7 +249,7 @@ impl Site for ComposeSite {
     }
 
     fn read_journal(&mut self) -> Result<Option<Journal>> {
-        let path = self.compose.folder().join(JOURNAL_FILE);
+        let path = self.compose.folder.join(JOURNAL_FILE);
         match std::fs::read(&path) {
             Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(|error| {
                 local("read the unfinished recovery in", &path, error).advise(
@@ -262,14 +262,14 @@ impl Site for ComposeSite {
     }
 
     fn write_journal(&mut self, journal: &Journal) -> Result<()> {
-        write_json(self.compose.folder(), JOURNAL_FILE, &json!(journal))?;
+        write_json(&self.compose.folder, JOURNAL_FILE, &json!(journal))?;
         self.heartbeat = Heartbeat::of(journal);
         Ok(())
     }
 
     fn delete_journal(&mut self) -> Result<()> {
         self.heartbeat = Heartbeat::default();
-        let path = self.compose.folder().join(JOURNAL_FILE);
+        let path = self.compose.folder.join(JOURNAL_FILE);
         match std::fs::remove_file(&path) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(local("delete", &path, error)),
             _ => Ok(()),

@@ -4,10 +4,11 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use super::folder::{self, CONFIG, FOLDER, SECRETS};
+use super::folder::{self, FOLDER, SECRETS};
 use super::milvus::MilvusFiles;
 use super::{
-    AgentFiles, AgentState, CONTAINER_STATE, Choices, Edits, Layout, Milvus, Record, Site, parse_config, to_yaml,
+    AgentFiles, AgentFolder, AgentState, CONTAINER_STATE, Choices, Edits, Layout, Milvus, Record, Site, parse_config,
+    to_yaml,
 };
 use crate::compose::{AGENT_FILE, Compose, Origin, Project, discover};
 use crate::json::{fields, remove_fields, text};
@@ -24,6 +25,7 @@ const STATE_VOLUME: &str = "eyrie-state";
 /// A Milvus in a Compose project, or in a single container.
 pub struct ComposeSite {
     compose: Compose,
+    folder: AgentFolder,
     milvus: Milvus,
     layout: Layout,
     archive_folder: Option<PathBuf>,
@@ -62,11 +64,12 @@ impl ComposeSite {
             settings.etcd.endpoints =
                 settings.etcd.endpoints.iter().map(|url| front.reach_url(url)).collect::<Result<_>>()?;
         }
+        let folder = AgentFolder::inside(&compose.folder);
         let files = MilvusFiles {
             working_dir: front.working_dir().into(),
             is_shared: &|path| front.shared_mount(path).is_some(),
             read: &|path| front.read_file(path),
-            installed: &folder::read_files(&compose.folder().join(FOLDER))?.secrets,
+            installed: &folder.read_files()?.secrets,
             secrets: &layout.secrets,
         };
         let mut milvus = Milvus::new(project.name.clone(), settings, project.record.overrides.clone())
@@ -74,13 +77,13 @@ impl ComposeSite {
         (milvus.version, milvus.host) = (project.version.clone(), Some(host));
 
         let agent_file = draft_agent_file(&compose, project, base_service(project, &milvus, choices));
-        let installed = eyrie_text::read(&compose.folder().join(AGENT_FILE)).unwrap_or_default();
+        let installed = eyrie_text::read(&compose.folder.join(AGENT_FILE)).unwrap_or_default();
         let mut edited = parse_config(&to_yaml(&agent_file));
         let edits = Edits::apply(&project.record.written_service, &installed, &mut edited);
         let edited_file = serde_json::to_value(edited).unwrap_or_else(|_| agent_file.clone());
 
         let archive_folder = choices.archive_folder.clone();
-        Ok(Self { compose, milvus, layout, archive_folder, agent_file, edited_file, edits })
+        Ok(Self { compose, folder, milvus, layout, archive_folder, agent_file, edited_file, edits })
     }
 
     /// The content of [`CHECK_FILE`]: the agent's service without its command, its names, its ports and its own volumes.
@@ -97,7 +100,7 @@ impl ComposeSite {
     }
 
     fn beside(&self, name: &str) -> PathBuf {
-        self.compose.folder().join(name)
+        self.compose.folder.join(name)
     }
 }
 
@@ -111,12 +114,9 @@ impl Site for ComposeSite {
     }
 
     fn describe(&self) -> Vec<String> {
-        let (file, folder) = (self.beside(AGENT_FILE), self.beside(FOLDER));
-        let place = format!(
-            "The agent is the service {AGENT_NAME} in {}, with its files in {}.",
-            file.display(),
-            folder.display()
-        );
+        let file = self.beside(AGENT_FILE);
+        let (file, folder) = (file.display(), self.folder.0.display());
+        let place = format!("The agent is the service {AGENT_NAME} in {file}, with its files in {folder}.");
         let up = self.compose.tool().command_line(&["up", "--detach"]);
         vec![
             place,
@@ -128,15 +128,11 @@ impl Site for ComposeSite {
     }
 
     fn print(&self, files: &AgentFiles) -> String {
-        let secrets = to_yaml(&files.secrets);
-        let (service, config) = (to_yaml(&self.edited_file), &files.config);
-        format!(
-            "# {AGENT_FILE}\n{service}---\n# {FOLDER}/{CONFIG}\n{config}---\n# The files in {FOLDER}/{SECRETS}/\n{secrets}"
-        )
+        format!("# {AGENT_FILE}\n{}---\n{}", to_yaml(&self.edited_file), folder::print(files))
     }
 
     fn read_files(&self) -> Result<AgentFiles> {
-        folder::read_files(&self.beside(FOLDER))
+        self.folder.read_files()
     }
 
     fn state(&self) -> Result<AgentState> {
@@ -169,12 +165,12 @@ impl Site for ComposeSite {
     }
 
     fn install(&self, files: &AgentFiles) -> Result<()> {
-        folder::write_files(&self.beside(FOLDER), files)?;
+        self.folder.write_files(files)?;
         folder::write(&self.beside(AGENT_FILE), &to_yaml(&self.edited_file))
     }
 
     fn write_record(&self, record: &Record) -> Result<()> {
-        folder::write_record(&self.beside(FOLDER), record)
+        self.folder.write_record(record)
     }
 
     fn origin(&self) -> Option<&Origin> {

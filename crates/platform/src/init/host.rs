@@ -10,9 +10,9 @@ use std::process::{Command, Stdio};
 
 use eyrie_text::shell_word;
 
-use super::folder::{self, CONFIG, FOLDER, SECRETS};
+use super::folder::{self, FOLDER};
 use super::milvus::MilvusFiles;
-use super::{AgentFiles, AgentFolder, AgentState, Choices, Layout, Milvus, Record, Site, to_yaml};
+use super::{AgentFiles, AgentFolder, AgentState, Choices, Layout, Milvus, Record, Site};
 use crate::limits::{AGENT_LOG_LINES, AGENT_STOP_LIMIT};
 use crate::recover::wait_until;
 use crate::settings::{Mode, read_layers};
@@ -23,7 +23,7 @@ const LOG: &str = "agent.log";
 /// A Milvus whose configuration and files this machine can read. The agent's files are in the working directory.
 pub struct HostSite {
     program: PathBuf,
-    folder: PathBuf,
+    folder: AgentFolder,
     milvus: Milvus,
     layout: Layout,
 }
@@ -35,17 +35,16 @@ impl HostSite {
     /// The file cannot be read, or has paths that depend on Milvus's working directory.
     pub fn find(config: &Path, program: PathBuf, choices: &Choices) -> Result<Self> {
         let absolute = |path: &Path| std::path::absolute(path).map_err(|error| folder::failed("find", path, error));
-        let (config, folder) = (absolute(config)?, absolute(Path::new(FOLDER))?);
-        let installed = folder::read_files(&folder)?.secrets;
+        let (config, folder) = (absolute(config)?, AgentFolder(absolute(Path::new(FOLDER))?));
+        let installed = folder.read_files()?.secrets;
         let overrides = Record::of(&installed).overrides.with(&choices.overrides);
         let mut layers = read_layers(&config)?;
         layers.add_overrides(&overrides);
 
-        let paths = AgentFolder(folder.clone());
         let layout = Layout {
-            config: paths.config(),
-            secrets: paths.secrets(),
-            state: paths.state(),
+            config: folder.config(),
+            secrets: folder.secrets(),
+            state: folder.state(),
             listen: "127.0.0.1:9180",
             // with overrides, the file no longer says what Milvus uses
             milvus_config: overrides.is_empty().then(|| config.clone()),
@@ -107,22 +106,21 @@ impl Site for HostSite {
     fn describe(&self) -> Vec<String> {
         let process =
             find_agent(&self.layout.config).map(|id| format!("is the process {id}, and ")).unwrap_or_default();
-        let unit = shell_word(AgentFolder(self.folder.clone()).unit().as_os_str().as_bytes());
+        let unit = shell_word(self.folder.unit().as_os_str().as_bytes());
         let config = shell_word(self.layout.config.as_os_str().as_bytes());
         vec![
-            format!("The agent {process}has its files in {}.", self.folder.display()),
+            format!("The agent {process}has its files in {}.", self.folder.0.display()),
             format!("Run this now, so that the agent starts at every boot: sudo systemctl enable {unit}"),
             format!("To stop the agent, send it SIGTERM. To start it again: eyrie agent --config {config}"),
         ]
     }
 
     fn print(&self, files: &AgentFiles) -> String {
-        let (config, secrets) = (&files.config, to_yaml(&files.secrets));
-        format!("# {FOLDER}/{CONFIG}\n{config}---\n# The files in {FOLDER}/{SECRETS}/\n{secrets}")
+        folder::print(files)
     }
 
     fn read_files(&self) -> Result<AgentFiles> {
-        folder::read_files(&self.folder)
+        self.folder.read_files()
     }
 
     fn state(&self) -> Result<AgentState> {
@@ -139,23 +137,23 @@ impl Site for HostSite {
 
     fn install(&self, files: &AgentFiles) -> Result<()> {
         self.stop_agent()?;
-        AgentFolder(self.folder.clone()).install(&self.program, files)
+        self.folder.install(&self.program, files)
     }
 
     fn write_record(&self, record: &Record) -> Result<()> {
-        folder::write_record(&self.folder, record)
+        self.folder.write_record(record)
     }
 
     fn start(&self) -> Result<()> {
         if find_agent(&self.layout.config).is_some() {
             return Ok(());
         }
-        let path = self.folder.join(LOG);
+        let path = self.folder.0.join(LOG);
         let open = || {
             File::options().create(true).append(true).open(&path).map_err(|error| folder::failed("write", &path, error))
         };
         let mut command = Command::new(&self.program);
-        command.args(["agent", "--config"]).arg(&self.layout.config).arg("--standby").current_dir(&self.folder);
+        command.args(["agent", "--config"]).arg(&self.layout.config).arg("--standby").current_dir(&self.folder.0);
         // in a group of its own, Ctrl-C and a closed terminal do not reach it
         command.stdin(Stdio::null()).stdout(open()?).stderr(open()?).process_group(0);
         command.spawn().map(drop).map_err(|error| folder::failed("start", &self.program, error))
@@ -166,7 +164,7 @@ impl Site for HostSite {
     }
 
     fn log(&self) -> String {
-        let log = std::fs::read_to_string(self.folder.join(LOG)).unwrap_or_default();
+        let log = std::fs::read_to_string(self.folder.0.join(LOG)).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
         lines[lines.len().saturating_sub(AGENT_LOG_LINES)..].join("\n")
     }

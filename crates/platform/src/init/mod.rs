@@ -17,20 +17,18 @@ mod milvus;
 mod record;
 #[cfg(test)]
 mod tests;
-mod unit;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 pub use compose::ComposeSite;
 pub use edits::{Edits, carry_over};
-pub(crate) use folder::read_record;
+pub use folder::AgentFolder;
 pub use host::HostSite;
 pub use kubernetes::KubernetesSite;
 pub use locations::{Difference, Locations};
 pub use milvus::Milvus;
 pub use record::Record;
-pub use unit::AgentFolder;
 
 use crate::compose::Origin;
 use crate::settings::Overrides;
