@@ -81,7 +81,7 @@ pub fn first_policy() -> Value {
 /// The files of an agent for this Milvus.
 pub fn agent_files(milvus: &Milvus, layout: &Layout, archive: &Archive, keys: &Keys, access: &Access) -> AgentFiles {
     let mut files = SecretFiles { folder: &layout.secrets, secrets: archive.secrets.clone() };
-    files.secrets.extend(milvus.copies().clone());
+    files.secrets.extend(milvus.copies.clone());
     let has_queue = milvus.queue_obstacle.is_none();
     let (source, mut section) = if let Some(path) = &layout.milvus_config {
         (Value::Null, referring_section(path, &milvus.settings, has_queue))

@@ -9,8 +9,8 @@ use crate::{Error, Result};
 /// The name of the copy of the certificates with which Milvus serves its clients.
 pub(super) const SERVER_CERTIFICATES: &str = "milvus-ca.pem";
 
-/// A Milvus as its agent sees it.
-#[derive(Debug, Clone)]
+/// A Milvus as its agent sees it. It has secrets.
+#[derive(Clone)]
 pub struct Milvus {
     /// What the user calls it.
     pub name: String,
@@ -28,12 +28,9 @@ pub struct Milvus {
     pub skips_queue: bool,
     /// The folders and files that the agent mounts.
     pub(super) paths: Vec<String>,
-    copies: Copies,
+    /// The files that are on no volume, by the names of their copies.
+    pub(super) copies: Secrets,
 }
-
-/// The files that are on no volume, by the names of their copies.
-#[derive(Clone, Default)]
-struct Copies(Secrets);
 
 /// The files of a Milvus.
 pub(super) struct MilvusFiles<'a> {
@@ -68,11 +65,7 @@ impl Milvus {
 
     /// The certificate with which it serves its clients, followed by others, if it has one.
     pub fn server_certificates(&self) -> Option<&str> {
-        self.copies.0.get(SERVER_CERTIFICATES).map(String::as_str)
-    }
-
-    pub(super) fn copies(&self) -> &Secrets {
-        &self.copies.0
+        self.copies.get(SERVER_CERTIFICATES).map(String::as_str)
     }
 
     /// Finds a way to the agent for every file that it needs.
@@ -104,7 +97,7 @@ impl Milvus {
             let [own, issuer] = [&tls.cert_file, &tls.ca_file].map(|path| (files.read)(&files.locate(path)));
             let trusted = own.map(|own| format!("{}\n{}", own.trim_end(), issuer.unwrap_or_default()));
             let trusted = trusted.or_else(|| files.installed.get(SERVER_CERTIFICATES).cloned());
-            self.copies.0.extend(trusted.map(|text| (SERVER_CERTIFICATES.to_owned(), text)));
+            self.copies.extend(trusted.map(|text| (SERVER_CERTIFICATES.to_owned(), text)));
 
             // Milvus has no certificate for clients, and its own one is usually valid for both
             let is_reached = tls.key_file.as_mut().is_some_and(|key| {
@@ -141,7 +134,7 @@ impl Milvus {
     fn mount_or_copy(&mut self, name: &str, path: &mut String, files: &MilvusFiles<'_>) -> Option<()> {
         if self.mount(path, files).is_none() {
             let content = (files.read)(path).or_else(|| files.installed.get(name).cloned())?;
-            self.copies.0.insert(name.to_owned(), content);
+            self.copies.insert(name.to_owned(), content);
             *path = files.secrets.join(name).display().to_string();
         }
         Some(())
@@ -151,12 +144,6 @@ impl Milvus {
 impl MilvusFiles<'_> {
     fn locate(&self, path: &str) -> String {
         self.working_dir.join(path.trim_start_matches("./")).display().to_string()
-    }
-}
-
-impl std::fmt::Debug for Copies {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_list().entries(self.0.keys()).finish()
     }
 }
 
