@@ -31,3 +31,19 @@ pub(crate) fn remove_fields(object: &mut Value, names: &[&str]) {
         fields.retain(|name, _| !names.contains(&name.as_str()));
     }
 }
+
+/// The words of a command, which is a list, or one text as in Podman and in short Compose files.
+pub(crate) fn words(command: &Value) -> Vec<&str> {
+    command.as_str().map_or_else(|| items(command).iter().map(text).collect(), |line| line.split_whitespace().collect())
+}
+
+/// The first of each set of equal values, in their order.
+pub(crate) fn list_distinct<T: PartialEq>(values: impl IntoIterator<Item = T>) -> Vec<T> {
+    let mut distinct = Vec::new();
+    for value in values {
+        if !distinct.contains(&value) {
+            distinct.push(value);
+        }
+    }
+    distinct
+}

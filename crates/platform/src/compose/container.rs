@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use serde_json::{Map, Value, json};
 
-use crate::json::{fields, items, text};
+use crate::json::{fields, items, text, words};
 use crate::settings::find_role;
 use crate::{Result, Tool};
 
@@ -66,8 +66,8 @@ impl Container {
     }
 
     pub(super) fn is_milvus(&self) -> bool {
-        let words = ["Entrypoint", "Cmd"].into_iter().flat_map(|field| self.list_words(field));
-        find_role(&words.collect::<Vec<_>>().join(" ")).is_some()
+        let command = ["Entrypoint", "Cmd"].map(|field| words(&self.0["Config"][field]));
+        find_role(&command.concat().join(" ")).is_some()
     }
 
     /// The port of the host to which one of its TCP ports is published, with the address that reaches it.
@@ -90,7 +90,7 @@ impl Container {
         definition["environment"] =
             variables.map(|(name, value)| (name.to_owned(), escape(value))).collect::<Map<_, _>>().into();
         for (field, own) in [("entrypoint", "Entrypoint"), ("command", "Cmd")] {
-            definition[field] = self.list_words(own).into_iter().map(escape).collect();
+            definition[field] = words(&config[own]).into_iter().map(escape).collect();
         }
         for (field, own) in [("image", "Image"), ("working_dir", "WorkingDir"), ("user", "User")] {
             if !text(&config[own]).is_empty() {
@@ -133,12 +133,6 @@ impl Container {
     fn list_networks(&self) -> Vec<&str> {
         let names = fields(&self.0["NetworkSettings"]["Networks"]).map(|(name, _)| name.as_str());
         names.filter(|name| !UNNAMED_NETWORKS.contains(name)).collect()
-    }
-
-    /// Podman has the entry point as one text.
-    fn list_words(&self, field: &str) -> Vec<&str> {
-        let words = &self.0["Config"][field];
-        words.as_str().map_or_else(|| items(words).iter().map(text).collect(), |line| line.split_whitespace().collect())
     }
 }
 

@@ -38,7 +38,7 @@ impl InnerStore {
 
     /// Gives a worker the present data to look at.
     pub(super) fn inspect<T>(&self, compose: &Compose, work: impl FnOnce() -> Result<T>) -> Result<T> {
-        self.copy_out(compose, &self.copy)?;
+        self.copy_out(compose)?;
         let result = work();
         remove(&self.copy).and(result)
     }
@@ -53,7 +53,7 @@ impl InnerStore {
     ) -> Result<Option<PathBuf>> {
         let kept = self.copy.with_file_name(format!("eyrie-data-of-{}.{label}", self.service));
         if !kept.exists() {
-            self.copy_out(compose, &self.copy)?;
+            self.copy_out(compose)?;
             std::fs::rename(&self.copy, &kept).map_err(|error| failed("create", &kept, error))?;
             // the container is removed next
             crate::Tool::new("sync").with([Path::new("--file-system"), &kept]).run(&[])?;
@@ -72,11 +72,11 @@ impl InnerStore {
         Ok(std::fs::read_dir(&kept).is_ok_and(|mut entries| entries.next().is_some()).then_some(kept))
     }
 
-    fn copy_out(&self, compose: &Compose, to: &Path) -> Result<()> {
-        create_empty(to)?;
+    fn copy_out(&self, compose: &Compose) -> Result<()> {
+        create_empty(&self.copy)?;
         let Some(container) = self.find_container(compose)? else { return Ok(()) };
-        let copied =
-            docker().output(&["cp", &format!("{container}:{}/.", self.data_dir), &to.display().to_string()], b"")?;
+        let source = format!("{container}:{}/.", self.data_dir);
+        let copied = docker().output(&["cp", &source, &self.copy.display().to_string()], b"")?;
         let cause = copied.error_summary();
         let is_absent = ["could not find the file", "no such file", "no such container:path"];
         if copied.code == Some(0) || is_absent.iter().any(|words| cause.to_lowercase().contains(words)) {

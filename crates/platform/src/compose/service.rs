@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 use super::container::{Container, docker};
-use crate::json::{fields, innermost_mount, items, text};
+use crate::json::{fields, innermost_mount, text, words};
 use crate::{Error, MILVUS_HOME, Result};
 
 const LOOPBACK: &str = "127.0.0.1";
@@ -36,11 +36,7 @@ impl Service {
 
     /// The words of its entry point and its command.
     pub(crate) fn command(&self) -> Vec<String> {
-        let words = |value: &Value| match value.as_str() {
-            Some(line) => line.split_whitespace().map(unescape).collect::<Vec<_>>(),
-            None => items(value).iter().map(|word| unescape(text(word))).collect(),
-        };
-        [words(&self.definition["entrypoint"]), words(&self.definition["command"])].concat()
+        ["entrypoint", "command"].into_iter().flat_map(|field| words(&self.definition[field])).map(unescape).collect()
     }
 
     /// Its environment.

@@ -11,7 +11,7 @@ use super::inner_store::InnerStore;
 use super::{Compose, Project, Service, discover};
 use crate::file::write_atomically;
 use crate::init::Locations;
-use crate::json::{fields, items, remove_fields, text};
+use crate::json::{fields, items, list_distinct, remove_fields, text};
 use crate::limits::{AGENT_CATCH_UP, HEARTBEAT_EVERY, MILVUS_STOP_GRACE};
 use crate::recover::task::{Member, Order, RECEIVED, Reply, StoreFormat, Task, WORKER_COMMAND};
 use crate::recover::{
@@ -430,13 +430,8 @@ fn read_store(compose: &Compose, project: &Project, agent: &Service) -> Result<(
 
 /// The mounts of Milvus that have its queue and its objects.
 fn milvus_mounts(project: &Project) -> Vec<Value> {
-    let mut mounts: Vec<Value> = Vec::new();
-    for mount in project.settings.list_data_paths().iter().filter_map(|path| project.milvus[0].shared_mount(path)) {
-        if !mounts.contains(mount) {
-            mounts.push(mount.clone());
-        }
-    }
-    mounts
+    let paths = project.settings.list_data_paths();
+    list_distinct(paths.iter().filter_map(|path| project.milvus[0].shared_mount(path)).cloned())
 }
 
 fn write_json(folder: &Path, name: &str, content: &Value) -> Result<()> {

@@ -11,7 +11,7 @@ use super::{
     to_yaml,
 };
 use crate::compose::{AGENT_FILE, Compose, Origin, Project, discover};
-use crate::json::{fields, remove_fields, text};
+use crate::json::{fields, list_distinct, remove_fields, text};
 use crate::limits::AGENT_LOG_LINES;
 use crate::{AGENT_CONFIG, AGENT_NAME, Output, Result, Tool};
 
@@ -217,14 +217,8 @@ fn draft_agent_file(compose: &Compose, project: &Project, mut service: Value) ->
 /// The agent's service without its command and its own volumes.
 fn base_service(project: &Project, milvus: &Milvus, choices: &Choices) -> Value {
     let front = &project.milvus[0];
-    let mut volumes: Vec<Value> = Vec::new();
-    for mount in milvus.paths.iter().filter_map(|path| front.shared_mount(path)) {
-        let volume =
-            json!({"type": mount["type"], "source": mount["source"], "target": mount["target"], "read_only": true});
-        if !volumes.contains(&volume) {
-            volumes.push(volume);
-        }
-    }
+    let read_only = |mount: &Value| json!({"type": mount["type"], "source": mount["source"], "target": mount["target"], "read_only": true});
+    let mut volumes = list_distinct(milvus.paths.iter().filter_map(|path| front.shared_mount(path)).map(read_only));
     if let Some(archive) = &choices.archive_folder {
         let path = archive.display().to_string().replace('$', "$$");
         volumes.push(json!({"type": "bind", "source": path, "target": path}));

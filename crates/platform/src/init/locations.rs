@@ -92,14 +92,13 @@ impl Locations {
     /// # Errors
     /// It names another location.
     pub fn check(&self, config: &str) -> Result<()> {
-        refuse(&self.compare(&Self::of_config(config))).map_err(|error| {
-            error.advise(concat!(
-                "if Milvus has moved, run `",
-                command_name!("init"),
-                "` with --replace. If you have changed the agent's eyrie.yaml, run `init` without --replace, which \
-                 tests the change and accepts it"
-            ))
-        })
+        let advice = concat!(
+            "if Milvus has moved, run `",
+            command_name!("init"),
+            "` with --replace. If you have changed the agent's eyrie.yaml, run `init` without --replace, which tests \
+             the change and accepts it"
+        );
+        refuse(&self.compare(&Self::of_config(config)), advice)
     }
 
     /// Compares Milvus's with the text of an installed `eyrie.yaml`, and returns the differences that the user has made.
@@ -117,12 +116,9 @@ impl Locations {
 
         let (moves, edits): (Vec<_>, Vec<_>) =
             self.compare(&installed).into_iter().partition(|one| has_moved(&one.key));
-        refuse(&moves).map_err(|error| {
-            error.advise(
-                "add --replace. If the agent's settings are correct and Eyrie has misread Milvus's settings, also \
-                 pass the correct values with --set",
-            )
-        })?;
+        let advice = "add --replace. If the agent's settings are correct and Eyrie has misread Milvus's settings, also \
+                      pass the correct values with --set";
+        refuse(&moves, advice)?;
         Ok(edits)
     }
 
@@ -151,7 +147,7 @@ impl Locations {
 }
 
 /// The differences are those of Milvus from its agent.
-fn refuse(differences: &[Difference]) -> Result<()> {
+fn refuse(differences: &[Difference], advice: &str) -> Result<()> {
     if differences.is_empty() {
         return Ok(());
     }
@@ -159,7 +155,7 @@ fn refuse(differences: &[Difference]) -> Result<()> {
         |one: &Difference| format!("the agent's `{}` is {}, but Milvus uses {}", one.key, one.other, one.own);
     let differences: Vec<String> = differences.iter().map(describe).collect();
     let cause = format!("the agent does NOT back up the data of this Milvus: {}", differences.join("; "));
-    Err(Error::unsupported(cause))
+    Err(Error::unsupported(cause).advise(advice))
 }
 
 fn simplify(location: &str) -> &str {

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use super::milvus::MilvusFiles;
 use super::{AgentFiles, AgentState, CONTAINER_STATE, Choices, Milvus, to_yaml};
-use crate::json::{fields, items, text};
+use crate::json::{fields, items, list_distinct, text};
 use crate::kubernetes::{Mount, Objects, Release, Workload, draft_job, read_agent_secrets};
 use crate::limits::CHECK_POD_LIFE_SECS;
 use crate::settings::Storage;
@@ -249,14 +249,10 @@ impl Manifests {
             if let Some(claim) = volume.get_mut("persistentVolumeClaim") {
                 claim["readOnly"] = json!(true);
             }
-            if !mounts.contains(&mount) {
-                mounts.push(mount);
-            }
-            if !volumes.contains(&volume) {
-                volumes.push(volume);
-            }
+            mounts.push(mount);
+            volumes.push(volume);
         }
-        (mounts, volumes)
+        (list_distinct(mounts), list_distinct(volumes))
     }
 
     fn security_context(&self) -> Value {

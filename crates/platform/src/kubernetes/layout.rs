@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::job::claim_of;
 use super::workload::expand;
 use super::{Mount, Objects, Release, Workload};
-use crate::json::{items, text};
+use crate::json::{items, list_distinct, text};
 use crate::recover::task::{Member, StoreFormat};
 use crate::recover::{QueueLayout, Replicas, StoreLayout, StoreProcess, cluster_of};
 use crate::settings::{Mode, Queue};
@@ -76,13 +76,7 @@ pub(super) fn read_store(
 /// The mounts of Milvus that have its queue and its objects.
 pub(super) fn milvus_mounts(release: &Release) -> Vec<Mount> {
     let paths = release.settings.list_data_paths();
-    let mut mounts: Vec<Mount> = Vec::new();
-    for mount in paths.iter().filter_map(|path| persistent_mount(&release.milvus[0], path)) {
-        if !mounts.iter().any(|known| known.mount == mount.mount) {
-            mounts.push(mount);
-        }
-    }
-    mounts
+    list_distinct(paths.iter().filter_map(|path| persistent_mount(&release.milvus[0], path)))
 }
 
 pub(super) fn queue_layout(release: &Release) -> QueueLayout {

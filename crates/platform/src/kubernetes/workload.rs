@@ -24,7 +24,7 @@ pub(crate) struct Workload {
 }
 
 /// Where a path of a container is stored.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Mount {
     /// The entry of `volumeMounts`.
     pub(crate) mount: Value,

@@ -291,9 +291,7 @@ pub(super) fn requested_point(layout: &Layout, options: &Options) -> StoredPoint
             QueueLayout::Temporary | QueueLayout::External(_) => None,
         },
         is_beside: options.choice.beside.is_some(),
-        is_in_bucket: false,
-        is_newest: false,
-        is_rehearsal: false,
+        ..StoredPointChoice::default()
     }
 }
 

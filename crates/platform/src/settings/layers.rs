@@ -21,7 +21,7 @@ pub struct Layers {
     /// The names in the files and overrides, as they are written there.
     names: BTreeSet<String>,
     /// The variables by their own names.
-    environment: BTreeMap<String, String>,
+    pub(super) environment: BTreeMap<String, String>,
     variables: BTreeMap<String, String>,
     /// Variables with the prefix `MILVUS_CONF_`, which override the others.
     prefixed: BTreeMap<String, String>,
@@ -117,11 +117,6 @@ impl Layers {
             Error::unsupported(format!("Milvus's setting {name} is {text:?}, which is not a port"))
                 .advise("correct it in Milvus's configuration")
         })
-    }
-
-    /// Milvus's variables, by their own names.
-    pub(super) fn environment(&self) -> &BTreeMap<String, String> {
-        &self.environment
     }
 
     /// The settings of these sections that have a value, and that Eyrie neither follows nor knows to be harmless.

@@ -101,7 +101,7 @@ impl Layers {
         };
         let needs_host =
             ["aliyun", "huawei", "tencent"].contains(&provider.as_str()) || address.contains("aliyuncs.com");
-        let of_process = || self.environment().get("SSL_CERT_FILE").filter(|path| !path.is_empty()).cloned();
+        let of_process = || self.environment.get("SSL_CERT_FILE").filter(|path| !path.is_empty()).cloned();
 
         Ok(Storage::Bucket(Bucket {
             endpoint,
@@ -121,7 +121,7 @@ impl Layers {
             let is_identity = IDENTITY_VARIABLES.iter().any(|beginning| name.starts_with(beginning));
             PROXY_VARIABLES.contains(&name.to_uppercase().as_str()) || is_identity && self.is_on("minio.useIAM")
         };
-        let mut variables = self.environment().clone();
+        let mut variables = self.environment.clone();
         variables.retain(|name, value| matches!(storage, Storage::Bucket(_)) && is_needed(name) && !value.is_empty());
         variables
     }
@@ -139,7 +139,7 @@ impl Layers {
 
     /// The account is a part of the host name. A connection string replaces the settings, unless an identity is used.
     fn resolve_azure(&self, address: &str, keys: Option<Login>, endpoint: &mut String) -> BucketAccess {
-        let string = self.environment().get("AZURE_STORAGE_CONNECTION_STRING").filter(|_| keys.is_some());
+        let string = self.environment.get("AZURE_STORAGE_CONNECTION_STRING").filter(|_| keys.is_some());
         let field = |name: &str| string?.split(';').find_map(|pair| pair.trim().strip_prefix(name)?.strip_prefix('='));
         let account = field("AccountName").map_or_else(|| self.get_or("minio.accessKeyID", ""), str::to_owned);
 
