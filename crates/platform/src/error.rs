@@ -46,8 +46,12 @@ impl Error {
 
     /// An error whose cause is `what`, a colon and its source.
     pub(crate) fn caused(kind: ErrorKind, what: &str, source: impl std::error::Error + Send + Sync + 'static) -> Self {
-        let error = Self::new(kind, format!("{what}: {source}"));
-        Self { source: Some(Arc::new(source)), ..error }
+        Self::new(kind, format!("{what}: {source}")).caused_by(source)
+    }
+
+    /// Keeps the source of a cause that already describes it.
+    pub(crate) fn caused_by(self, source: impl std::error::Error + Send + Sync + 'static) -> Self {
+        Self { source: Some(Arc::new(source)), ..self }
     }
 
     /// A failed operation on a file or a folder.

@@ -15,7 +15,7 @@ use super::{Kubectl, Objects};
 use crate::json::text;
 use crate::limits::{JOURNAL_FIELD_BYTES_MAX, JOURNAL_PART_BYTES_MAX};
 use crate::recover::Journal;
-use crate::{Error, Result};
+use crate::{Error, ErrorKind, Result};
 
 /// The label of parts. Its value is the name of Milvus's release.
 const PART_LABEL: &str = "eyrie.io/recovery-part-of";
@@ -62,7 +62,7 @@ impl StoredJournal {
         let journal = match map["data"][HEAD_ENTRY].as_str() {
             Some(head) => stored.join(maps, head)?,
             None => {
-                serde_json::from_str(text(&map["data"][JOURNAL_ENTRY])).map_err(|error| stored.unreadable(&error))?
+                serde_json::from_str(text(&map["data"][JOURNAL_ENTRY])).map_err(|error| stored.unreadable(error))?
             }
         };
         stored.known = Some((map["metadata"]["resourceVersion"].clone(), journal));
@@ -173,17 +173,18 @@ impl StoredJournal {
     }
 
     fn join(&mut self, maps: &impl ConfigMaps, head: &str) -> Result<Journal> {
-        let Head { mut fields, parts } = serde_json::from_str(head).map_err(|error| self.unreadable(&error))?;
+        let Head { mut fields, parts } = serde_json::from_str(head).map_err(|error| self.unreadable(error))?;
         for (field, names) in parts {
             let mut content = String::new();
             for name in names {
-                let part = maps.read(&name)?.ok_or_else(|| self.unreadable(&format!("its part {name} is missing")))?;
+                let missing = || self.unreadable(std::io::Error::other(format!("its part {name} is missing")));
+                let part = maps.read(&name)?.ok_or_else(missing)?;
                 content += text(&part["data"][PART_ENTRY]);
                 self.parts.insert(name);
             }
-            fields.insert(field, serde_json::from_str(&content).map_err(|error| self.unreadable(&error))?);
+            fields.insert(field, serde_json::from_str(&content).map_err(|error| self.unreadable(error))?);
         }
-        serde_json::from_value(Value::Object(fields)).map_err(|error| self.unreadable(&error))
+        serde_json::from_value(Value::Object(fields)).map_err(|error| self.unreadable(error))
     }
 
     fn name(&self) -> String {
@@ -197,9 +198,9 @@ impl StoredJournal {
         map
     }
 
-    fn unreadable(&self, cause: &dyn std::fmt::Display) -> Error {
-        let cause = format!("cannot read the unfinished recovery in the ConfigMap {}: {cause}", self.name());
-        Error::unsupported(cause)
+    fn unreadable(&self, source: impl std::error::Error + Send + Sync + 'static) -> Error {
+        let what = format!("cannot read the unfinished recovery in the ConfigMap {}", self.name());
+        Error::caused(ErrorKind::Unsupported, &what, source)
             .advise("use the release of eyrie that started the recovery; or delete that ConfigMap, and add --at latest")
     }
 }
@@ -225,7 +226,6 @@ mod tests {
     use eyrie_test_support::assert_says;
 
     use super::*;
-    use crate::ErrorKind;
     use crate::json::fields;
 
     /// An API server with its limit of the size, and its check of versions.

@@ -347,7 +347,7 @@ impl Recovery<'_> {
                 self.options.command(&["--start-over", "--store", "SERVER"])
             );
             let cause = format!("etcd does not serve the restored data: {}", error.cause());
-            Error::new(error.kind, cause).advise(next)
+            Error::new(error.kind, cause).advise(next).caused_by(error)
         })
     }
 

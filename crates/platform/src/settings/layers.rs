@@ -37,6 +37,7 @@ impl Layers {
         let values = yaml::read_values(text).map_err(|why| {
             Error::unsupported(format!("cannot read Milvus's settings in {name}: {}", why.cause()))
                 .advise("correct that file")
+                .caused_by(why)
         })?;
         values.into_iter().for_each(|(name, value)| self.add_value(name, value));
         Ok(())

@@ -10,18 +10,19 @@ use crate::{Error, Result};
 pub(super) fn read_values(text: &str) -> Result<Vec<(String, String)>> {
     let text = first_document(text.trim_start_matches('\u{feff}'));
     // it has the limits of all other files, and words the errors
-    eyrie_text::yaml::parse_data::<IgnoredAny>(text).map_err(|error| Error::unsupported(error.to_string()))?;
+    eyrie_text::yaml::parse_data::<IgnoredAny>(text).map_err(invalid)?;
 
     let mut values = Vec::new();
-    match Reader(text)
-        .deserialize(yaml_serde::Deserializer::from_str(text))
-        .map_err(|error| Error::unsupported(error.to_string()))?
-    {
+    match Reader(text).deserialize(yaml_serde::Deserializer::from_str(text)).map_err(invalid)? {
         Value::Object(entries) => flatten("", entries, &mut values)?,
         Value::String(text) if text.is_empty() => {}
         _ => return Err(Error::unsupported("no line has the form `key: value`")),
     }
     Ok(values)
+}
+
+fn invalid(error: impl std::error::Error + Send + Sync + 'static) -> Error {
+    Error::unsupported(error.to_string()).caused_by(error)
 }
 
 /// Milvus ignores all further ones.
