@@ -1,25 +1,18 @@
 //! Hands the metadata to the user, for a store whose data a recovery cannot replace.
 
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use base64::Engine;
 
 use super::task::Snapshot;
+use crate::file::write_atomically;
 use crate::{Error, ErrorKind, Result};
 
 /// Writes a file that only its owner can read, and returns its path.
-pub(super) fn save(snapshot: &Snapshot, folder: &Path, label: &str) -> Result<PathBuf> {
-    let path = folder.join(format!("{}.db", label.replace("before-recover", "eyrie-snapshot")));
-    let write = || {
-        let content =
-            base64::engine::general_purpose::STANDARD.decode(&snapshot.content).map_err(std::io::Error::other)?;
-        let mut file = std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&path)?;
-        file.write_all(&content)?;
-        file.sync_all()
-    };
-    write().map_err(|error| {
+pub(super) fn save(snapshot: &Snapshot, folder: &Path, began_secs: u64) -> Result<PathBuf> {
+    let path = folder.join(format!("eyrie-snapshot-{began_secs}.db"));
+    let content = base64::engine::general_purpose::STANDARD.decode(&snapshot.content).map_err(std::io::Error::other);
+    content.and_then(|content| write_atomically(&path, &content)).map_err(|error| {
         Error::of_file("write", &path, error).advise("run this command again in a folder that you can write to")
     })?;
     Ok(path)

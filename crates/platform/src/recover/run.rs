@@ -321,7 +321,7 @@ impl Recovery<'_> {
         if !journal.restored.as_ref().is_some_and(|planned| snapshot.metadata.has_keys_of(planned)) {
             return Err(self.outdated("the archive has changed, so the snapshot would not match the objects"));
         }
-        let path = own_store::save(&snapshot, &self.options.snapshot_folder, &journal.label())?;
+        let path = own_store::save(&snapshot, &self.options.snapshot_folder, journal.began_secs)?;
         journal.snapshot = Some(path.display().to_string());
         Ok(())
     }
