@@ -19,6 +19,9 @@ use serde::Serialize;
 use crate::api::Problem;
 use crate::limits::{TOKEN_LEN_MIN, WRONG_TOKEN_DELAY};
 
+/// The name of the file with a generated admin token, in the state directory.
+pub const TOKEN_FILE: &str = "console-token";
+
 /// What a client may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -48,7 +51,7 @@ impl Access {
                     .advise("set `console.read-token` or `console.admin-token` to `!file PATH` or `!env NAME`"));
             }
             // without a writable state directory, there is no admin
-            file = Some(pin::state_folder(config.state.as_deref()).join("console-token")).filter(|path| generate(path));
+            file = Some(pin::state_folder(config.state.as_deref()).join(TOKEN_FILE)).filter(|path| generate(path));
         }
         let admin = section.admin_token.clone().or(file.clone().map(SecretSource::File));
         let mut tokens = Vec::new();
@@ -71,8 +74,10 @@ impl Access {
                 "open the console's address directly in the browser",
             ));
         }
-        let next = "sign in with the value of `console.read-token` or `console.admin-token`. If neither is set, use \
-                    the token in the file console-token; Eyrie prints that file's path when it starts";
+        let next = &format!(
+            "sign in with the value of `console.read-token` or `console.admin-token`. If neither is set, use the token \
+             in the file {TOKEN_FILE}; Eyrie prints that file's path when it starts"
+        );
         let role = match header("authorization") {
             // another name may be one that a foreign site has pointed to this host
             None if self.is_open && is_loopback(host) => Role::Reader,

@@ -27,5 +27,6 @@ mod ranges;
 mod server;
 mod trends;
 
+pub use self::access::TOKEN_FILE;
 pub use self::cluster::{ClusterView, Finding, Histogram, Inspector, MemberView};
 pub use self::server::{Console, Setup};
