@@ -24,7 +24,7 @@ use eyrie_object_storage::progress::Reporter;
 use eyrie_repository::archive::readers::finish_releases;
 use eyrie_repository::archive::state_file;
 use eyrie_repository::config::Config;
-use eyrie_repository::{Error, ErrorKind, Result, threads};
+use eyrie_repository::{Result, threads};
 use eyrie_text::safe_text;
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
@@ -134,7 +134,7 @@ impl Actions {
     }
 }
 
-/// Plans an action. Returns the ID that starts it, unless there is nothing to do.
+/// Plans an action that has no missing setting. Returns the ID that starts it, unless there is nothing to do.
 pub(crate) async fn plan(shared: &Arc<Shared>, request: ActionRequest) -> Result<(Option<String>, ActionPlan)> {
     let PreparedAction { plan, pinned, details, work } = prepare(shared, request, &Reporter::none()).await?;
     if work.is_none() {
@@ -214,16 +214,6 @@ async fn run_if_unchanged(shared: &Arc<Shared>, shown: &ShownPlan) -> Outcome {
 
 /// Opens its own connections, because they are bound to the runtime that created them.
 async fn prepare(shared: &Arc<Shared>, request: ActionRequest, reporter: &Reporter) -> Result<PreparedAction> {
-    let kind = match request {
-        ActionRequest::TakeBack(_) => ActionKind::TakeBack,
-        ActionRequest::Heal => ActionKind::Heal,
-        ActionRequest::Drill(_) => ActionKind::Drill,
-        ActionRequest::Undo(_) => ActionKind::Undo,
-    };
-    if let Some(next) = kind.missing_setting(&shared.config) {
-        return Err(Error::new(ErrorKind::Request, "this action is not configured").advise(next));
-    }
-
     let mut prepared = match request {
         ActionRequest::TakeBack(wanted) => take_back::prepare(shared, wanted, reporter).await,
         ActionRequest::Heal => heal::prepare(shared, reporter).await,

@@ -18,12 +18,17 @@ pub(super) async fn list(call: Call) -> Json {
 }
 
 pub(super) async fn plan(call: Call) -> RouteResult {
-    let request = match call.choice("action")?.ok_or_else(|| Problem::invalid("`action` is missing"))? {
+    let kind: ActionKind = call.choice("action")?.ok_or_else(|| missing("action"))?;
+    let request = match kind {
         ActionKind::TakeBack => ActionRequest::TakeBack(take_back(&call)?),
         ActionKind::Heal => ActionRequest::Heal,
         ActionKind::Drill => ActionRequest::Drill(None),
         ActionKind::Undo => ActionRequest::Undo(undo(&call)?),
     };
+    if let Some(next) = kind.missing_setting(&call.shared.config) {
+        return Err(Problem::new(StatusCode::BAD_REQUEST, "this action is not configured", next));
+    }
+
     let (id, plan) = actions::plan(&call.shared, request).await.map_err(Problem::with_own_advice)?;
     Ok(Json(json!({"id": id, "plan": plan})))
 }
@@ -43,7 +48,7 @@ pub(super) async fn act(Path(verb): Path<String>, call: Call) -> RouteResult {
 }
 
 fn take_back(call: &Call) -> Result<TakeBack, Problem> {
-    let name: String = call.get("name")?.ok_or_else(|| Problem::invalid("`name` is missing"))?;
+    let name: String = call.get("name")?.ok_or_else(|| missing("name"))?;
     let timeline = call.timeline()?;
     let at = call.at()?.or(call.get("revision")?.map(|revision| PointInTime::Revision(Revision(revision))));
 
@@ -62,13 +67,16 @@ fn take_back(call: &Call) -> Result<TakeBack, Problem> {
 }
 
 fn undo(call: &Call) -> Result<Undo, Problem> {
-    let missing = |name| Problem::invalid(format!("`{name}` is missing"));
     Ok(Undo {
         name: call.get("name")?.ok_or_else(|| missing("name"))?,
         from_ms: call.parse("from", parse_start)?.ok_or_else(|| missing("from"))?,
         to_ms: call.parse("to", parse_end)?.ok_or_else(|| missing("to"))?,
         removes_inserts: call.get("inserts")?.unwrap_or(false),
     })
+}
+
+fn missing(name: &str) -> Problem {
+    Problem::invalid(format!("`{name}` is missing"))
 }
 
 impl From<Refusal> for Problem {

@@ -5,7 +5,6 @@ use std::convert::Infallible;
 use axum::Extension;
 use axum::response::IntoResponse;
 use axum::response::sse::{Event, Sse};
-use eyrie_archive::record::Depth;
 use eyrie_archive::{Catalog, KeysNeeded};
 use eyrie_basics::UnixMillis;
 use serde_json::{Value, json};
@@ -131,13 +130,9 @@ async fn describe_with_ids(shared: &Shared, role: Role) -> Json {
 
 fn verification(catalog: &Catalog) -> Option<Value> {
     let last = catalog.verifications().last()?;
-    let depth = match last.what.depth {
-        Depth::Structure => "structure",
-        Depth::Sample => "sample",
-        Depth::Data => "data",
-    };
     // one run has a record for each full snapshot
-    Some(json!({"at_ms": last.at_ms, "ok": last.what.ok && catalog.damaged().next().is_none(), "depth": depth}))
+    let ok = last.what.ok && catalog.damaged().next().is_none();
+    Some(json!({"at_ms": last.at_ms, "ok": ok, "depth": last.what.depth}))
 }
 
 /// `keys` are those of the newest point in time.
