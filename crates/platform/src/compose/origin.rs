@@ -79,14 +79,9 @@ impl Compose {
     /// The flag that names the Milvus of an agent's configuration, if that agent is a service.
     pub fn find_flag(config: &Path) -> Option<String> {
         let folder = config.parent()?.parent().filter(|folder| folder.join(AGENT_FILE).exists())?;
-        Some(
-            match AgentFolder::inside(folder).read_record().project.and_then(|origin| origin.files.into_iter().next()) {
-                Some(file) => {
-                    format!("--compose {}", eyrie_text::shell_word(folder.join(file).as_os_str().as_encoded_bytes()))
-                }
-                None => "--compose FILE, or --container NAME".to_owned(),
-            },
-        )
+        let origin = AgentFolder::inside(folder).read_record().project.unwrap_or_default();
+        let Some(file) = origin.files.first() else { return Some("--compose FILE, or --container NAME".to_owned()) };
+        Some(format!("--compose {}", eyrie_text::shell_word(folder.join(file).as_os_str().as_encoded_bytes())))
     }
 
     pub(crate) fn choose(files: &[PathBuf], mut all: Vec<Container>, wanted: Option<&str>) -> Result<Self> {

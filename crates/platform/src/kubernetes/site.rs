@@ -100,9 +100,8 @@ impl KubernetesSite {
         if part != Part::Milvus || !self.release.is_operated {
             return Ok(());
         }
-        self.kubectl
-            .request(&["annotate", "--overwrite", "milvuses.milvus.io", &self.release.name, annotation])
-            .map(drop)
+        let args = ["annotate", "--overwrite", "milvuses.milvus.io", &self.release.name, annotation];
+        self.kubectl.request(&args).map(drop)
     }
 
     /// The claims that a new pod can use.
