@@ -70,7 +70,8 @@ impl KubernetesSite {
     fn wait_for_pod(&self, name: &str) -> Result<()> {
         let deadline = Instant::now() + CHECK_POD_START_LIMIT;
         loop {
-            let why = match pod_state(&self.kubectl.get("pod", name)?.unwrap_or_default()) {
+            let pod = self.kubectl.get("pod", name)?.unwrap_or_default();
+            let why = match pod_state(&pod) {
                 AgentState::Running => return Ok(()),
                 AgentState::Failing(why) => why,
                 AgentState::Starting(why) if Instant::now() > deadline => why,
@@ -79,7 +80,9 @@ impl KubernetesSite {
                     continue;
                 }
             };
-            let next = if why.contains("Image") {
+            // such as `ErrImagePull` and `InvalidImageName`
+            let reason = text(&pod["status"]["containerStatuses"][0]["state"]["waiting"]["reason"]);
+            let next = if reason.contains("Image") {
                 "copy Eyrie's image (docs/install.md) to a registry that the nodes can reach, and pass the copy's \
                  name with --image"
             } else {
