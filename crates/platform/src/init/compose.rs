@@ -217,8 +217,11 @@ fn draft_agent_file(compose: &Compose, project: &Project, mut service: Value) ->
 /// The agent's service without its command and its own volumes.
 fn base_service(project: &Project, milvus: &Milvus, choices: &Choices) -> Value {
     let front = &project.milvus[0];
-    let read_only = |mount: &Value| json!({"type": mount["type"], "source": mount["source"], "target": mount["target"], "read_only": true});
-    let mut volumes = list_distinct(milvus.paths.iter().filter_map(|path| front.shared_mount(path)).map(read_only));
+    let mounts = milvus.paths.iter().filter_map(|path| front.shared_mount(path));
+    let mut volumes = list_distinct(mounts.map(|mount| {
+        // without Milvus's options
+        json!({"type": mount["type"], "source": mount["source"], "target": mount["target"], "read_only": true})
+    }));
     if let Some(archive) = &choices.archive_folder {
         let path = archive.display().to_string().replace('$', "$$");
         volumes.push(json!({"type": "bind", "source": path, "target": path}));
