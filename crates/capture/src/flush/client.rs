@@ -58,10 +58,7 @@ impl FlushClient {
         let milvus = self.identify(collection).await?;
         let count = count_rows(&milvus, &collection.name);
         let counted = self.call(FailureKind::Uncounted, "has not counted the rows", count).await;
-        counted.map_err(|mut failure| {
-            failure.kind = FailureKind::Uncounted;
-            failure
-        })
+        counted.map_err(|failure| Failure { kind: FailureKind::Uncounted, ..failure })
     }
 
     /// The connection, if Milvus has this very collection. Its API takes names, which another Milvus may have too.

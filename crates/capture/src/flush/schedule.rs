@@ -118,9 +118,16 @@ impl FlushSchedule {
         for state in states {
             let key = key_of(&state);
             let mut tracked = earlier.remove(&key).unwrap_or_else(|| Tracked {
+                state: state.clone(),
+                clock_changed_ms: now_ms,
+                starting_until_ms: 0,
+                clean_ms: None,
                 rows: self.has_begun.then(RowCounts::default),
                 is_counted: needs_counts,
-                ..Tracked::new(state.clone(), now_ms)
+                deletes_before_ms: None,
+                unfinished: None,
+                flushes: Calls::default(),
+                inspections: Calls::default(),
             });
             tracked.observe(state, now_ms);
             self.collections.insert(key, tracked);
@@ -175,21 +182,6 @@ impl FlushSchedule {
 }
 
 impl Tracked {
-    fn new(state: WriteState, now_ms: u64) -> Self {
-        Self {
-            state,
-            clock_changed_ms: now_ms,
-            starting_until_ms: 0,
-            clean_ms: None,
-            rows: None,
-            is_counted: false,
-            deletes_before_ms: None,
-            unfinished: None,
-            flushes: Calls::default(),
-            inspections: Calls::default(),
-        }
-    }
-
     fn observe(&mut self, state: WriteState, now_ms: u64) {
         if state.clock_ms != self.state.clock_ms {
             if now_ms.saturating_sub(self.clock_changed_ms) > MILVUS_STOPPED_AFTER_MS {

@@ -1,10 +1,9 @@
 //! Moves an archive to the newest format. That is one record, so an interrupted migration has happened or has not.
 
 use async_recursion::async_recursion as boxed;
+use eyrie_archive::RecordBody;
 use eyrie_archive::limits::FORMAT;
 use eyrie_archive::record::Migrated;
-use eyrie_archive::{Catalog, RecordBody};
-use eyrie_repository::archive::catalog::Writer;
 use eyrie_repository::{Archive, Result};
 
 use super::requests;
@@ -16,12 +15,4 @@ use super::requests;
 #[boxed]
 pub async fn migrate(archive: &Archive) -> Result<()> {
     requests::record(archive, vec![RecordBody::Migrated(Migrated { format: FORMAT })]).await
-}
-
-/// Gives a replica the format of its origin, before it gets files that need it.
-pub(super) async fn follow_origin(replica: &mut Writer, origin: &Catalog) -> Result<()> {
-    if replica.catalog().format() < origin.format() {
-        replica.append(RecordBody::Migrated(Migrated { format: origin.format() })).await?;
-    }
-    Ok(())
 }

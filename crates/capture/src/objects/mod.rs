@@ -37,6 +37,7 @@ use eyrie_repository::milvus_bucket::MilvusBucket;
 use eyrie_repository::progress::{Count, Reporter};
 use eyrie_repository::{Error, ErrorKind, Result};
 use futures::TryStreamExt;
+use futures::future::OptionFuture;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 
@@ -111,12 +112,6 @@ enum Finished {
     Search(Result<FullListing>, Duration),
     Receipts(Result<Box<Adoptable>>),
     ReceiptsRemoved,
-}
-
-impl std::fmt::Debug for Mirror {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Mirror").field("count", &self.count).finish_non_exhaustive()
-    }
 }
 
 impl Mirror {
@@ -236,10 +231,8 @@ impl Mirror {
         if self.is_waiting_for_index() || self.tracker.needs_whole_index() {
             return;
         }
-        while self.later.front().is_some_and(|(at, _)| *at <= Instant::now()) {
-            if let Some((_, path)) = self.later.pop_front() {
-                self.tracker.failed(&path);
-            }
+        while let Some((_, path)) = self.later.pop_front_if(|(at, _)| *at <= Instant::now()) {
+            self.tracker.failed(&path);
         }
         self.review_absences();
         self.pump_repairs();
@@ -316,21 +309,17 @@ impl Mirror {
     #[boxed]
     pub async fn next(&mut self) -> Result<()> {
         let (is_waiting, is_comparing) = (self.is_waiting_for_index(), self.tracker.is_comparing());
-        let read = async {
-            match &mut self.reads {
-                Some(reads) => reads.next().await,
-                None => std::future::pending().await,
-            }
-        };
+        let read = OptionFuture::from(self.reads.as_mut().map(IndexReads::next));
         let ended = tokio::select! {
             biased;
-            read = read => {
+            Some(read) = read => {
                 self.take_in_read(read?);
                 return Ok(());
             }
             Some(ended) = self.jobs.join_next(), if !is_waiting => ended,
             // the comparison continues after whatever else is ready
             () = tokio::task::yield_now(), if is_comparing && !is_waiting => return Ok(()),
+            else => return std::future::pending().await,
         };
         self.take_in(ended)?;
         while let Some(ended) = self.jobs.try_join_next() {

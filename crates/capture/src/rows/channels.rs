@@ -68,7 +68,7 @@ impl Follower {
             return Err(Failure::NewFormat { is_upgrade: is_streaming });
         }
 
-        let created = self.links.changes.take_created();
+        let created = std::mem::take(&mut self.links.changes.lock().created);
         let Some(log) = &self.log else { return self.begin_log().await };
         // a collection may have been created and dropped since the last round
         let created = LogPositions::read(&self.roots, created.iter().map(|(key, value)| (&key[..], &value[..])));

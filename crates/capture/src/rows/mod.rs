@@ -174,10 +174,6 @@ impl RecentChanges {
         self.lock().flushed.insert(flushed.segment, flushed);
     }
 
-    fn take_created(&self) -> BTreeMap<Bytes, Bytes> {
-        std::mem::take(&mut self.lock().created)
-    }
-
     fn lock(&self) -> MutexGuard<'_, Changes> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

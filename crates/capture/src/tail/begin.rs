@@ -209,6 +209,7 @@ impl<'a> Run<'a> {
         // a restore raises the revision, so keys up to the newest archived one are those that it has brought
         let archived_to = self.writer.catalog().timelines().filter_map(Timeline::newest_revision).max();
         let restored_to = archived_to.filter(|to| revision.0 - to.0 >= RESTORED_REVISION_JUMP);
+        let tracked_to = self.mirror.as_mut().map(|mirror| mirror.tracker().tracked_to());
         let receipt = RestoreReceipt::find_in(&full.downloaded)?;
         if let Some(why) = new_timeline.or_else(|| self.why_new_timeline(&full).map(str::to_owned)) {
             self.record_untracked(None).await?;
@@ -216,7 +217,7 @@ impl<'a> Run<'a> {
             if let Some(mirror) = &mut self.mirror {
                 mirror.tracker().abandon();
             }
-        } else if self.tracked_to() < self.writer.catalog().current().newest_revision() {
+        } else if tracked_to < self.writer.catalog().current().newest_revision() {
             self.record_untracked(Some(revision)).await?;
         }
 
@@ -255,11 +256,6 @@ impl<'a> Run<'a> {
         (self.skip_to, self.skip_end, self.up_to_date) = (head.max(revision), None, None);
         self.goal = self.goal.map(|_| revision);
         Ok(())
-    }
-
-    /// The last revision whose objects this run has seen.
-    fn tracked_to(&mut self) -> Option<Revision> {
-        self.mirror.as_mut().map(|mirror| mirror.tracker().tracked_to())
     }
 
     /// Why a full snapshot does not belong to the current timeline.

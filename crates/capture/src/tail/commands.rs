@@ -38,6 +38,7 @@ pub(super) enum TailCommand {
     Repair(Vec<String>),
     RebuildIndex,
     RenewRowMark,
+    /// Records an index that another process has rebuilt. The result is `false` if it is outdated.
     RecordIndex(Box<Rebuilt>, oneshot::Sender<Result<bool>>),
     Full,
     CancelFull,
@@ -59,7 +60,7 @@ pub struct TailHandle(mpsc::Sender<TailCommand>);
 
 /// Receives commands.
 #[derive(Debug)]
-pub struct CommandReceiver(mpsc::Receiver<TailCommand>);
+pub struct CommandReceiver(pub(super) mpsc::Receiver<TailCommand>);
 
 /// Creates a connected pair.
 pub fn channel() -> (TailHandle, CommandReceiver) {
@@ -116,11 +117,6 @@ impl TailHandle {
         let _ = self.0.send(TailCommand::RebuildIndex).await;
     }
 
-    /// Records an index that another process has rebuilt. Returns `false` if it is outdated.
-    pub(super) async fn record_index(&self, rebuilt: Box<Rebuilt>) -> Result<bool> {
-        self.ask(|response| TailCommand::RecordIndex(rebuilt, response)).await?
-    }
-
     /// Requests a full snapshot.
     #[boxed]
     pub async fn full(&self) {
@@ -138,7 +134,7 @@ impl TailHandle {
     }
 
     /// Sends a command, and waits for its result.
-    async fn ask<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> TailCommand) -> Result<T> {
+    pub(super) async fn ask<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> TailCommand) -> Result<T> {
         let (response, outcome) = oneshot::channel();
         self.0.send(command(response)).await.map_err(stopped)?;
         outcome.await.map_err(stopped)
@@ -146,16 +142,6 @@ impl TailHandle {
 }
 
 impl CommandReceiver {
-    /// Whether all handles were dropped.
-    pub(super) fn is_closed(&self) -> bool {
-        self.0.is_closed()
-    }
-
-    /// The next command, if one is waiting.
-    pub(super) fn try_next(&mut self) -> Option<TailCommand> {
-        self.0.try_recv().ok()
-    }
-
     /// The next command; `None` if there is no sender.
     pub(super) async fn next(commands: Option<&mut Self>) -> Option<TailCommand> {
         commands?.0.recv().await
@@ -297,7 +283,7 @@ impl Run<'_> {
         survey: &mut Survey,
         expired: Option<Expired>,
     ) -> Result<Vec<Sweep>> {
-        self.writer.store_policy(survey.policy()).await?;
+        self.writer.store_policy(&survey.policy).await?;
         if let Some(expired) = expired {
             expire::record_expired(&mut self.writer, expired).await?;
             if let Some(mirror) = &mut self.mirror {

@@ -23,7 +23,7 @@ use eyrie_repository::progress::Event;
 use eyrie_repository::receipt::has_new_receipt;
 use eyrie_repository::{Error, ErrorKind, Result, source};
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use tokio::task::{JoinHandle, JoinSet};
 
 use super::batcher::SegmentBatcher;
@@ -225,9 +225,9 @@ impl Run<'_> {
                     Err(error) if needs_full_snapshot(&error) => return Ok(Ended::HistoryBroke(error)),
                     Err(error) => return Err(error),
                 },
-                stored = joined(self.storing.as_mut()) => self.record_piece(stored??).await?,
-                full = joined(self.full.as_mut()) => self.take_in_full(full)?,
-                copied = copied(self.mirror.as_mut()) => copied?,
+                Some(stored) = OptionFuture::from(self.storing.as_mut()) => self.record_piece(stored??).await?,
+                Some(full) = OptionFuture::from(self.full.as_mut()) => self.take_in_full(full.map_err(Error::from))?,
+                Some(copied) = OptionFuture::from(self.mirror.as_mut().map(Mirror::next)) => copied?,
                 Some(swept) = self.sweeping.join_next() => self.take_in_sweep(swept?).await?,
                 Some(merged) = self.merges.under_way.join_next() => {
                     self.take_in_merge(merged.map_err(Error::from).flatten()).await?;
@@ -238,7 +238,7 @@ impl Run<'_> {
             }
             self.step().await?;
             if until == Until::CaughtUp {
-                if self.is_at_goal() && commands.as_deref().is_none_or(CommandReceiver::is_closed) {
+                if self.is_at_goal() && commands.as_deref().is_none_or(|commands| commands.0.is_closed()) {
                     if commands.take().is_some() {
                         // the sender of the commands has seen later revisions than that of the full snapshot
                         self.goal = self.goal.max(Some(self.collections.revision));
@@ -493,19 +493,4 @@ impl Run<'_> {
 fn needs_full_snapshot(error: &Error) -> bool {
     use ErrorKind::{HistoryCompacted, HistoryIncomplete, HistoryReplaced, SourceUnavailable};
     matches!(error.kind, HistoryCompacted | HistoryIncomplete | HistoryReplaced | SourceUnavailable)
-}
-
-/// Awaits an optional task; pends forever if there is none.
-async fn joined<T>(task: Option<&mut JoinHandle<T>>) -> Result<T> {
-    match task {
-        Some(task) => task.await.map_err(Error::from),
-        None => std::future::pending().await,
-    }
-}
-
-async fn copied(mirror: Option<&mut Mirror>) -> Result<()> {
-    match mirror {
-        Some(mirror) => mirror.next().await,
-        None => std::future::pending().await,
-    }
 }

@@ -17,7 +17,7 @@ use crate::maintenance::index_changes::apply_changes;
 /// The object index, and what retention may delete of it.
 #[derive(Debug)]
 pub struct Survey {
-    policy: Policy,
+    pub(crate) policy: Policy,
     pub(super) index: Index,
     /// The newest record that the index includes.
     as_of: Seq,
@@ -70,10 +70,6 @@ impl Survey {
             Self { policy, index, as_of, candidates, young, locked }
         })
         .await
-    }
-
-    pub(crate) fn policy(&self) -> &Policy {
-        &self.policy
     }
 
     /// Applies the index files that the writer has recorded since.

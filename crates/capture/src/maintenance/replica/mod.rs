@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::holds::Label;
 use eyrie_archive::limits::RECORD_BYTES_MAX;
-use eyrie_archive::record::Opened;
+use eyrie_archive::record::{Migrated, Opened};
 use eyrie_archive::replica::{self, Unusable};
 use eyrie_archive::{Catalog, Cause, Damage, Policy, Reading, RecordBody, names};
 use eyrie_object_storage::bucket::Bucket;
@@ -271,7 +271,10 @@ impl Copier {
             },
         };
 
-        super::migrate::follow_origin(&mut writer, origin).await?;
+        // the replica needs the format of its origin before it gets files of that format
+        if writer.catalog().format() < origin.format() {
+            writer.append(RecordBody::Migrated(Migrated { format: origin.format() })).await?;
+        }
         if writer.catalog().replica().is_none() {
             let record = replica::first_record(origin, writer.catalog());
             writer.append(record).await?;
