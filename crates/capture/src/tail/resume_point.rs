@@ -13,6 +13,7 @@ use crate::objects::tracker::History;
 use crate::snapshot::BackupJob;
 
 /// What the source had at the revision from which a run follows it.
+#[derive(Default)]
 pub(super) struct SourceState {
     /// The revision. Later ones up to the end of the change log are read again, for their objects.
     pub(super) revision: Revision,
@@ -51,14 +52,7 @@ impl SourceState {
     }
 
     fn empty(revision: Revision, references: Vec<References>) -> Self {
-        Self {
-            revision,
-            history: History::Continuous,
-            references,
-            written_at: PagedMap::new(),
-            census: Census::default(),
-            roots: Vec::new(),
-        }
+        Self { revision, references, ..Self::default() }
     }
 
     async fn read_at(backup: &BackupJob, timeline: &Timeline, revision: Revision) -> Result<Option<Self>> {

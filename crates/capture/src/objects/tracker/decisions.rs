@@ -69,9 +69,10 @@ impl IndexUpdate {
 }
 
 /// How the first tracked revision relates to what the archive has.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum History {
     /// All revisions of the timeline up to it were tracked.
+    #[default]
     Continuous,
     /// Revisions before it were not: anything may have happened to the source.
     AfterGap,

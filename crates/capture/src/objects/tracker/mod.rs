@@ -53,7 +53,7 @@ use self::unexplained::Unexplained;
 pub(crate) use self::unexplained::{FullListing, Stamp};
 
 /// The state of all objects while a source is watched.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct ObjectTracker {
     milvus: Vec<References>,
     timeline: TimelineId,
@@ -108,32 +108,7 @@ impl ObjectTracker {
     pub fn new(milvus: Vec<References>, known: Known) -> Self {
         let Known { timeline, recorded, used_since, damaged, absences } = known;
         let elsewhere = Elsewhere::new(&milvus);
-        Self {
-            milvus,
-            timeline,
-            began_at: Revision(0),
-            history: History::Continuous,
-            now: Revision(0),
-            recorded,
-            used_since,
-            oldest_waiting: None,
-            damaged,
-            folders: BTreeMap::new(),
-            marks: Vec::new(),
-            open: PagedMap::new(),
-            open_documents: BTreeSet::new(),
-            set_aside: PagedSet::new(),
-            lists: HashMap::new(),
-            queue: PagedSet::new(),
-            holding: BTreeMap::new(),
-            rewritten: Vec::new(),
-            absences,
-            retrying: PagedSet::new(),
-            is_release_pending: false,
-            partial: None,
-            unexplained: Unexplained::default(),
-            elsewhere,
-        }
+        Self { milvus, timeline, recorded, used_since, damaged, absences, elsewhere, ..Self::default() }
     }
 
     /// Requests all objects that are referenced at this revision, which is that of the references.
